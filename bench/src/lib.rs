@@ -21,5 +21,5 @@ pub mod subject;
 mod sys;
 
 pub use args::BenchArgs;
-pub use baseline::{BackendEntry, Place};
-pub use run::{World, deliver, run, run_benchmark};
+pub use baseline::{BackendEntry, Placement};
+pub use run::{Launchers, deliver, run, run_benchmark};

@@ -3,7 +3,7 @@
 
 use crate::args::Common;
 use crate::baseline::scratch::ScratchDir;
-use crate::baseline::{BackendEntry, FileSizes, Pins, Stage};
+use crate::baseline::{BackendEntry, FileSizes, Pins, Testbed};
 use crate::fault::failed;
 use crate::limit::Limit;
 use crate::measure::claim::ROUNDS_MIN;
@@ -12,7 +12,7 @@ use crate::measure::{Part, RoundStats, Series, Verdict, run_rounds};
 use crate::profile;
 use crate::report::progress::Progress;
 use crate::report::units::plural;
-use crate::report::{Document, Facts, PartReport, document::utc};
+use crate::report::{Document, MachineInfo, PartReport, document::utc};
 use flumen_model::error::{Code, Error, Result};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -65,35 +65,35 @@ impl Plan {
 }
 
 /// The ground of a run: the stage, the chosen host, the machine's facts.
-pub struct Ground {
+pub struct Environment {
     /// Where the parts play.
-    pub stage: Arc<Stage>,
+    pub testbed: Arc<Testbed>,
     /// The host that is measured.
     pub backend: BackendEntry,
     /// Others that are measured beside it.
     pub other_backends: Vec<BackendEntry>,
     /// The machine.
-    pub facts: Facts,
+    pub facts: MachineInfo,
     started: String,
 }
 
-impl Ground {
+impl Environment {
     /// Chooses host and CPUs and writes the files of the floors.
-    pub fn prepare(common: &Common, backends: &[BackendEntry]) -> Result<Ground> {
+    pub fn prepare(common: &Common, backends: &[BackendEntry]) -> Result<Environment> {
         let (backend, other_backends) = choose(backends, &common.host)?;
         let pins = Pins::choose(&common.cpus.0)?;
         let cpus =
             crate::sys::allowed_cpus().map_err(|e| failed("cannot ask which CPUs are allowed", e))?.len();
-        let facts = Facts::read(&common.dir, cpus);
+        let facts = MachineInfo::read(&common.dir, cpus);
         let device = (!facts.device.is_empty()).then(|| facts.device.clone());
         ScratchDir::go_with_signals(&common.dir)?;
-        let stage = Arc::new(Stage::build(&common.dir, pins, device, FileSizes::FULL)?);
+        let testbed = Arc::new(Testbed::build(&common.dir, pins, device, FileSizes::FULL)?);
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
-        Ok(Ground { stage, backend, other_backends, facts, started: utc(now) })
+        Ok(Environment { testbed, backend, other_backends, facts, started: utc(now) })
     }
 }
 
-impl Ground {
+impl Environment {
     /// What the names of a host's parts end in: nothing for the one that is measured, else its name.
     pub fn suffix(&self, backend: &BackendEntry) -> String {
         if backend.name() == self.backend.name() { String::new() } else { format!(".{}", backend.name()) }
@@ -120,7 +120,7 @@ fn choose(backends: &[BackendEntry], wanted: &[String]) -> Result<(BackendEntry,
 }
 
 /// Runs a plan and writes its document.
-pub fn execute(mut plan: Plan, ground: &Ground, common: &Common) -> Result<Document> {
+pub fn execute(mut plan: Plan, environment: &Environment, common: &Common) -> Result<Document> {
     let rounds = usize::from(common.rounds);
     plan.keep_only(&common.only)?;
     let progress = Progress::new(plan.parts.len(), rounds, common.json_only);
@@ -131,24 +131,24 @@ pub fn execute(mut plan: Plan, ground: &Ground, common: &Common) -> Result<Docum
     })?;
     let mut document = Document::of(plan.bench, &all, &plan.result, &plan.baseline, &plan.backend_baseline);
     document.claims = plan.limits.iter().filter_map(|limit| limit.judge(&all)).collect();
-    document.host = ground.backend.name().to_owned();
+    document.host = environment.backend.name().to_owned();
     document.durability = plan.durability;
-    document.started = ground.started.clone();
-    document.machine = ground.facts.clone();
-    document.configuration = configuration(ground, common);
-    document.notes = notes(&document, &all, ground);
+    document.started = environment.started.clone();
+    document.machine = environment.facts.clone();
+    document.configuration = configuration(environment, common);
+    document.notes = notes(&document, &all, environment);
     let missed = document.claims.iter().filter(|claim| claim.verdict == Verdict::Missed);
     let missed: BTreeSet<&str> = missed.map(|claim| claim.part.as_str()).collect();
     for name in missed {
         let part = plan.parts.iter_mut().find(|part| part.name() == name).expect("a claim names its part");
         progress.says(format!("profile of {name}"));
-        document.profiles.push(profile::of(part.as_mut(), &ground.stage, common.seconds)?);
+        document.profiles.push(profile::of(part.as_mut(), &environment.testbed, common.seconds)?);
     }
     Ok(document)
 }
 
-fn configuration(ground: &Ground, common: &Common) -> BTreeMap<String, String> {
-    let pins = ground.stage.pins;
+fn configuration(environment: &Environment, common: &Common) -> BTreeMap<String, String> {
+    let pins = environment.testbed.pins;
     [
         ("rounds", common.rounds.to_string()),
         ("seconds a part", common.seconds.as_secs_f64().to_string()),
@@ -165,7 +165,7 @@ fn configuration(ground: &Ground, common: &Common) -> BTreeMap<String, String> {
 }
 
 /// What a reader must know before believing the figures.
-fn notes(document: &Document, all: &[Series], ground: &Ground) -> Vec<String> {
+fn notes(document: &Document, all: &[Series], environment: &Environment) -> Vec<String> {
     let mut notes = Vec::new();
     let shares =
         all.iter().flat_map(|series| series.samples.iter().map(|sample| sample.account.other_share()));
@@ -176,7 +176,7 @@ fn notes(document: &Document, all: &[Series], ground: &Ground) -> Vec<String> {
              busiest): compare ratios within a round, not times"
         ));
     }
-    if ground.stage.pins.server == ground.stage.pins.client {
+    if environment.testbed.pins.server == environment.testbed.pins.client {
         notes.push("server and client shared one CPU: round trips are shorter than between two".to_owned());
     }
     if document.rounds < ROUNDS_MIN && !document.claims.is_empty() {

@@ -1,7 +1,7 @@
 //! Where the time goes in a part that missed its limit: one more run of it under the kernel's profiler, where that
 //! is installed. It must never run beside a measured round.
 
-use crate::baseline::Stage;
+use crate::baseline::Testbed;
 use crate::measure::Part;
 use flumen_model::error::Result;
 use serde::{Deserialize, Serialize};
@@ -23,8 +23,8 @@ pub struct Profile {
 }
 
 /// Runs `part` once more for `length` and says where the time went, in this process and those watched.
-pub fn of(part: &mut dyn Part, stage: &Stage, length: Duration) -> Result<Profile> {
-    let data = stage.path().join("perf.data");
+pub fn of(part: &mut dyn Part, testbed: &Testbed, length: Duration) -> Result<Profile> {
+    let data = testbed.path().join("perf.data");
     let pids = part.pids().into_iter().chain([std::process::id()]);
     let pids = pids.map(|pid| pid.to_string()).collect::<Vec<_>>().join(",");
     let recording = Command::new("perf")
@@ -83,10 +83,10 @@ mod tests {
     #[test]
     fn a_part_is_run_once_more_with_or_without_a_profiler() {
         let dir = tempfile::tempdir_in(".").unwrap();
-        let stage = Stage::build(dir.path(), Pins::choose(&[]).unwrap(), None, FileSizes::TINY).unwrap();
-        let stage = std::sync::Arc::new(stage);
-        let mut part = Blocking::round_trip(&stage);
-        let profile = of(&mut part, &stage, Duration::from_millis(300)).unwrap();
+        let testbed = Testbed::build(dir.path(), Pins::choose(&[]).unwrap(), None, FileSizes::TINY).unwrap();
+        let testbed = std::sync::Arc::new(testbed);
+        let mut part = Blocking::round_trip(&testbed);
+        let profile = of(&mut part, &testbed, Duration::from_millis(300)).unwrap();
         assert_eq!(profile.part, "round_trip");
         assert!(profile.text.starts_with("no profile: ") || profile.text.contains('%'), "{}", profile.text);
     }

@@ -5,7 +5,7 @@ use crate::baseline::BackendEntry;
 use crate::cluster::{self, Members};
 use crate::fault::failed;
 use crate::growth;
-use crate::plan::{Ground, execute};
+use crate::plan::{Environment, execute};
 use crate::report::progress::Progress;
 use crate::report::{Document, html, table};
 use crate::subcommands;
@@ -24,7 +24,7 @@ const FAILED: u8 = 2;
 
 /// What the binary brings: it alone knows the hosts, and how to start a node and reach it.
 #[derive(Clone)]
-pub struct World {
+pub struct Launchers {
     /// The hosts that a node can run on, the default first.
     pub backends: Vec<BackendEntry>,
     /// Where nodes come from; without them only the floors can be measured.
@@ -33,7 +33,7 @@ pub struct World {
     pub members: Option<Arc<dyn Members>>,
 }
 
-impl World {
+impl Launchers {
     fn nodes(&self) -> Result<&Arc<dyn Nodes>> {
         self.nodes.as_ref().ok_or_else(starts_none)
     }
@@ -50,19 +50,19 @@ fn starts_none() -> Error {
 
 /// Runs a verb. The code is 0 when every claim holds and nothing is wrong,
 /// 1 when a claim is missed or there are anomalies, 2 when the run failed; a sentence on standard error says why.
-pub fn run(args: &BenchArgs, world: &World) -> ExitCode {
+pub fn run(args: &BenchArgs, launchers: &Launchers) -> ExitCode {
     let holds = match args.verb {
         BenchCommand::Cluster { seed, grow: true, .. } => {
-            prove(&args.common, seed, cluster::Origin::Alone, world)
+            run_cluster(&args.common, seed, cluster::Origin::Alone, launchers)
         }
-        BenchCommand::Cluster { seed, ref previous, .. } => prove(
+        BenchCommand::Cluster { seed, ref previous, .. } => run_cluster(
             &args.common,
             seed,
             previous.as_deref().map_or(cluster::Origin::Formed, cluster::Origin::Earlier),
-            world,
+            launchers,
         ),
-        BenchCommand::Growth { gigabytes } => grow(&args.common, gigabytes, world),
-        _ => run_benchmark(args, world)
+        BenchCommand::Growth { gigabytes } => run_growth(&args.common, gigabytes, launchers),
+        _ => run_benchmark(args, launchers)
             .and_then(|document| deliver(&document, &args.common).map(|()| document.claims_hold())),
     };
     match holds {
@@ -77,8 +77,13 @@ pub fn run(args: &BenchArgs, world: &World) -> ExitCode {
 }
 
 /// Runs a cluster through faults and prints what came of it; whether all was well.
-fn prove(common: &Common, seed: Option<u64>, origin: cluster::Origin<'_>, world: &World) -> Result<bool> {
-    let members = world.members()?;
+fn run_cluster(
+    common: &Common,
+    seed: Option<u64>,
+    origin: cluster::Origin<'_>,
+    launchers: &Launchers,
+) -> Result<bool> {
+    let members = launchers.members()?;
     let of_now = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros() as u64);
     let report = cluster::run(common, seed.unwrap_or_else(of_now), origin, members)?;
     print(if common.json_only { report.json() + "\n" } else { report.text() })?;
@@ -87,9 +92,13 @@ fn prove(common: &Common, seed: Option<u64>, origin: cluster::Origin<'_>, world:
 }
 
 /// Runs works at three sizes and prints how time and memory grow; whether no faster than the work.
-fn grow(common: &Common, gigabytes: u32, world: &World) -> Result<bool> {
-    let report =
-        growth::run(&Ground::prepare(common, &world.backends)?, common, &**world.nodes()?, gigabytes)?;
+fn run_growth(common: &Common, gigabytes: u32, launchers: &Launchers) -> Result<bool> {
+    let report = growth::run(
+        &Environment::prepare(common, &launchers.backends)?,
+        common,
+        &**launchers.nodes()?,
+        gigabytes,
+    )?;
     print(if common.json_only { report.json() + "\n" } else { report.text() })?;
     common.json.as_ref().map_or(Ok(()), |file| write(file, &(report.json() + "\n")))?;
     common.html.as_ref().map_or(Ok(()), |file| write(file, &report.page()))?;
@@ -97,28 +106,30 @@ fn grow(common: &Common, gigabytes: u32, world: &World) -> Result<bool> {
 }
 
 /// Runs a verb that measures and returns its document.
-pub fn run_benchmark(args: &BenchArgs, world: &World) -> Result<Document> {
+pub fn run_benchmark(args: &BenchArgs, launchers: &Launchers) -> Result<Document> {
     let common = match args.verb {
         BenchCommand::Soak { .. } => Common { rounds: 1, ..args.common.clone() },
         BenchCommand::Hosts if args.common.host.is_empty() => {
-            let host = world.backends.iter().map(|host| host.name().to_owned()).collect();
+            let host = launchers.backends.iter().map(|host| host.name().to_owned()).collect();
             Common { host, ..args.common.clone() }
         }
         _ => args.common.clone(),
     };
     let waiting = Progress::waiting("writing files, starting what is to be measured", common.json_only);
-    let ground = Ground::prepare(&common, &world.backends)?;
+    let environment = Environment::prepare(&common, &launchers.backends)?;
     let plan = match args.verb {
-        BenchCommand::Floor { runs: false } => subcommands::baseline::plan(&ground),
-        BenchCommand::Floor { runs: true } => subcommands::baseline::runs(&ground),
-        BenchCommand::Hosts => subcommands::backends::plan(&ground, &common, world.nodes()?)?,
-        BenchCommand::Ack => subcommands::ack::plan(&ground, &common, world.nodes()?)?,
-        BenchCommand::Load => subcommands::load::plan(&ground, &common, world.nodes()?)?,
-        BenchCommand::Read => subcommands::read::plan(&ground, &common, world.nodes()?)?,
-        BenchCommand::Replicated => subcommands::replicated::plan(&ground, &common, world.members()?)?,
-        BenchCommand::Restart => subcommands::restart::plan(&ground, &common, world.nodes()?)?,
+        BenchCommand::Floor { runs: false } => subcommands::baseline::plan(&environment),
+        BenchCommand::Floor { runs: true } => subcommands::baseline::runs(&environment),
+        BenchCommand::Hosts => subcommands::backends::plan(&environment, &common, launchers.nodes()?)?,
+        BenchCommand::Ack => subcommands::ack::plan(&environment, &common, launchers.nodes()?)?,
+        BenchCommand::Load => subcommands::load::plan(&environment, &common, launchers.nodes()?)?,
+        BenchCommand::Read => subcommands::read::plan(&environment, &common, launchers.nodes()?)?,
+        BenchCommand::Replicated => {
+            subcommands::replicated::plan(&environment, &common, launchers.members()?)?
+        }
+        BenchCommand::Restart => subcommands::restart::plan(&environment, &common, launchers.nodes()?)?,
         BenchCommand::Soak { minutes, rate } => {
-            subcommands::soak::plan(&ground, &common, world.nodes()?, minutes, rate)?
+            subcommands::soak::plan(&environment, &common, launchers.nodes()?, minutes, rate)?
         }
         BenchCommand::Cluster { .. } | BenchCommand::Growth { .. } => {
             return Err(Error::new(
@@ -129,7 +140,7 @@ pub fn run_benchmark(args: &BenchArgs, world: &World) -> Result<Document> {
     };
     // Its ticking thread must not run beside what is measured.
     drop(waiting);
-    execute(plan, &ground, &common)
+    execute(plan, &environment, &common)
 }
 
 /// Prints the report and writes the files that were asked for.

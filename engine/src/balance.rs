@@ -30,7 +30,7 @@ pub struct Weight {
 
 /// What a plan is made from, beside the metadata.
 #[derive(Clone, Debug, Default)]
-pub struct Facts {
+pub struct PlanInput {
     /// The partitions that have a leader. The others cannot move. None takes all for led, and empty.
     pub led: Option<BTreeMap<RaftGroupId, Weight>>,
     /// Nodes that have been away for too long.
@@ -47,7 +47,7 @@ pub struct Facts {
 
 /// One partition's way.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Step {
+pub struct Reassignment {
     /// The partition.
     pub raft_group: RaftGroupId,
     /// Where it was wanted when the plan was made.
@@ -59,12 +59,13 @@ pub struct Step {
 }
 
 /// What is to be done, the most urgent first: partitions with few replicas that answer. Others have their turn in each `pause`.
-pub async fn plan(view: &MetadataView, facts: &Facts, pause: &impl AsyncFn()) -> Vec<Step> {
-    let mut layout = Layout::new(view, facts, pause).await;
+pub async fn plan(view: &MetadataView, input: &PlanInput, pause: &impl AsyncFn()) -> Vec<Reassignment> {
+    let mut layout = Layout::new(view, input, pause).await;
     layout.mend(pause).await;
-    if facts.balances {
+    if input.balances {
         layout.spread_over_racks(pause).await;
-        let cores = view.nodes().iter().filter(|node| facts.is_open(node)).map(|node| Level::Cores(node.id));
+        let cores =
+            view.nodes().iter().filter(|node| input.is_eligible(node)).map(|node| Level::Cores(node.id));
         for level in [Level::Replicas, Level::Leaders].into_iter().chain(cores) {
             layout.even(level, pause).await;
         }
@@ -75,23 +76,23 @@ pub async fn plan(view: &MetadataView, facts: &Facts, pause: &impl AsyncFn()) ->
 }
 
 /// Does something for each of so many partitions, with pauses between.
-async fn each(parts: usize, pause: &impl AsyncFn(), mut work: impl FnMut(usize)) {
-    const AT_ONCE: usize = 256;
-    for first in (0..parts).step_by(AT_ONCE) {
-        (first..parts.min(first + AT_ONCE)).for_each(&mut work);
+async fn for_each_partition(parts: usize, pause: &impl AsyncFn(), mut work: impl FnMut(usize)) {
+    const PARTITIONS_PER_YIELD: usize = 256;
+    for first in (0..parts).step_by(PARTITIONS_PER_YIELD) {
+        (first..parts.min(first + PARTITIONS_PER_YIELD)).for_each(&mut work);
         pause().await;
     }
 }
 
-impl Facts {
+impl PlanInput {
     /// Whether a node can take a replica now.
-    fn takes(&self, node: &Node) -> bool {
+    fn accepts_replicas(&self, node: &Node) -> bool {
         node.counts() && !node.offline && !self.full.contains(&node.id)
     }
 
     /// Whether it shall have its share of replicas and leaderships too.
-    fn is_open(&self, node: &Node) -> bool {
-        node.state == NodeState::Active && self.takes(node)
+    fn is_eligible(&self, node: &Node) -> bool {
+        node.state == NodeState::Active && self.accepts_replicas(node)
     }
 }
 
@@ -122,8 +123,8 @@ pub fn voters(view: &MetadataView, dead: &BTreeSet<NodeId>) -> Vec<NodeId> {
     let mut chosen: Vec<&Node> = Vec::new();
     while chosen.len() < count {
         let rank = |node: &Node| {
-            let beside = chosen.iter().filter(|other| node.shares_rack(other)).count();
-            (objection(node, dead), beside, !node.votes, node.offline)
+            let in_same_rack = chosen.iter().filter(|other| node.shares_rack(other)).count();
+            (objection(node, dead), in_same_rack, !node.votes, node.offline)
         };
         let Some(best) = (0..able.len()).min_by_key(|at| rank(able[*at])) else { break };
         chosen.push(able.remove(best));

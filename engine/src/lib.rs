@@ -6,7 +6,7 @@
 pub mod ack;
 pub mod backup;
 pub mod balance;
-pub mod control;
+pub mod controller;
 pub mod figures;
 pub mod groups;
 mod leadership;
@@ -25,7 +25,7 @@ pub use flumen_state::{metadata, offsets, producers, shares};
 pub use ack::{Ack, AckSink, Acks, Appended, Watcher};
 pub use leadership::Leadership;
 pub use partition::{Partition, TailRead, Watch};
-pub use raft_replica::{Answer, Peers, Records, Sources};
+pub use raft_replica::{CatchUpSource, Peers, Records, ResponseFuture};
 pub use shard::{
     AcquireLimits, AcquireResult, DeadLetterRange, HoldReason, Inspected, ReplicaLag, RetentionStatus, Shard,
     ShardConfig, ShardStatus, batch_bytes_max, inspect,

@@ -27,7 +27,7 @@ use flumen_model::{
     Code, Error, NodeId, Offset, PartitionNumber, ProducerId, RaftGroupId, Result, ShardId, TopicId,
     UnixMillis,
 };
-use flumen_replication::{Driver, Entry, EntryKind, Index, Refused, ReplicaId, Term};
+use flumen_replication::{Driver, Entry, EntryKind, Index, ProposeError, ReplicaId, Term};
 use load::Load;
 use share_groups::ShareState;
 use std::cell::{Cell, RefCell};
@@ -210,7 +210,7 @@ impl<B: IoBackend> Partition<B> {
     /// Whether this node leads the partition and has applied everything from before its term: then every acked
     /// record is readable.
     pub fn is_serving(&self) -> bool {
-        matches!(self.role.get(), Role::Serves(_))
+        matches!(self.role.get(), Role::Leader(_))
     }
 
     /// Notes the producers of entries that were not proposed here, in place of what a truncation takes away. A leader's own
@@ -266,11 +266,11 @@ impl<B: IoBackend> Partition<B> {
             ));
         }
         match self.role.get() {
-            Role::Serves(term) => Ok(term),
+            Role::Leader(term) => Ok(term),
             // Its next offset lies behind what the leaders before it have left, and is known once that is applied.
-            Role::Leads(_) => Err(no_leader_yet()),
-            Role::Follows if is_alone(&self.log) => Err(no_leader_yet()),
-            Role::Follows => not_leader(),
+            Role::NewLeader(_) => Err(no_leader_yet()),
+            Role::Follower if is_alone(&self.log) => Err(no_leader_yet()),
+            Role::Follower => not_leader(),
         }
     }
 
@@ -280,9 +280,9 @@ impl<B: IoBackend> Partition<B> {
         // Just made or just elected: it takes batches in a moment, and nobody else will. Some of Kafka's clients would look for
         // another leader, and come back after 5 seconds.
         let begins = match self.role.get() {
-            Role::Follows => is_alone(&self.log),
-            Role::Leads(_) => !self.stuck.get(),
-            Role::Serves(_) => false,
+            Role::Follower => is_alone(&self.log),
+            Role::NewLeader(_) => !self.stuck.get(),
+            Role::Leader(_) => false,
         };
         if begins && self.corruption().is_none() && !self.closed.get() {
             return false;
@@ -396,9 +396,9 @@ impl<B: IoBackend> Partition<B> {
     }
 
     /// The error for a proposal that Raft refused. Nothing was written.
-    fn refusal<T>(&self, why: Refused) -> Result<T> {
+    fn refusal<T>(&self, why: ProposeError) -> Result<T> {
         match why {
-            Refused::Full => Err(backlogged()),
+            ProposeError::Full => Err(backlogged()),
             _ if is_alone(&self.log) => Err(no_leader_yet()),
             _ => not_leader(),
         }

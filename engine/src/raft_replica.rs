@@ -46,28 +46,28 @@ pub(crate) trait RaftReplica<B: IoBackend> {
 pub(crate) enum Role {
     /// It neither takes nor gives anything.
     #[default]
-    Follows,
+    Follower,
     /// It leads, and does not know yet how far the leaders before it had come, or lacks records.
-    Leads(Term),
+    NewLeader(Term),
     /// It leads and has applied an entry of its own term: nothing older is open any more.
-    Serves(Term),
+    Leader(Term),
 }
 
 impl Role {
     /// The role of a driver whose state machine is where `log` says.
     pub(crate) fn of<B: IoBackend>(driver: Option<&Driver>, log: &RaftGroupLog<B>) -> Role {
         match driver.filter(|driver| driver.is_leader()).map(Driver::term) {
-            None => Role::Follows,
-            Some(term) if log.state().start.term == term && !log.has_holes() => Role::Serves(term),
-            Some(term) => Role::Leads(term),
+            None => Role::Follower,
+            Some(term) if log.state().start.term == term && !log.has_holes() => Role::Leader(term),
+            Some(term) => Role::NewLeader(term),
         }
     }
 
     /// The term in which it leads.
     pub(crate) fn term(self) -> Option<Term> {
         match self {
-            Role::Follows => None,
-            Role::Leads(term) | Role::Serves(term) => Some(term),
+            Role::Follower => None,
+            Role::NewLeader(term) | Role::Leader(term) => Some(term),
         }
     }
 }
@@ -79,7 +79,7 @@ pub(crate) fn is_alone<B: IoBackend>(log: &RaftGroupLog<B>) -> bool {
 }
 
 /// What a question to another shard brings, if it is answered.
-pub type Answer<T> = Pin<Box<dyn Future<Output = Result<T>>>>;
+pub type ResponseFuture<T> = Pin<Box<dyn Future<Output = Result<T>>>>;
 
 /// Records of a partition for a replica that lacks them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,16 +92,16 @@ pub struct Records {
 
 /// Asks shards of other nodes for what a replica here lacks. Nothing here waits for the answer but whoever asked, and not for
 /// ever: questions and answers may be lost.
-pub trait Sources {
+pub trait CatchUpSource {
     /// What [`Shard::image`](crate::Shard::image) says there.
-    fn snapshot(&self, at: (NodeId, ShardId), raft_group: RaftGroupId) -> Answer<Bytes>;
+    fn snapshot(&self, at: (NodeId, ShardId), raft_group: RaftGroupId) -> ResponseFuture<Bytes>;
     /// What [`Shard::records`](crate::Shard::records) says there, of the offsets from the first up to the second.
     fn records(
         &self,
         at: (NodeId, ShardId),
         raft_group: RaftGroupId,
         range: (Offset, Offset),
-    ) -> Answer<Records>;
+    ) -> ResponseFuture<Records>;
 }
 
 /// Takes messages for replicas on other nodes and shards. They may be lost, repeated and reordered.

@@ -42,7 +42,7 @@ use snapshot::CatchUpState;
 pub use status::{ReplicaLag, ShardStatus};
 
 use crate::ack::{Ack, Acks};
-use crate::control::{Control, Follow};
+use crate::controller::{Controller, MetadataUpdate};
 use crate::figures::Figures;
 use crate::leadership::LeadershipUpdates;
 use crate::metadata::{self, MetadataView};
@@ -53,7 +53,7 @@ use bytes::{Bytes, BytesMut};
 use flumen_io::IoBackend;
 use flumen_io::local::{LocalQueue, Notify};
 use flumen_log::journal::frame_bytes;
-use flumen_log::recovery::Traces;
+use flumen_log::recovery::OrphanFrames;
 use flumen_log::segment::SegmentCorruption;
 use flumen_log::{LogEvents, Pieces, RaftGroupLog, RollLimits, ShardLog};
 use flumen_model::node::limits::{BLOCK_BYTES, Limits, ORDINARY_BATCH_BYTES_MAX};
@@ -84,7 +84,7 @@ pub struct Shard<B: IoBackend> {
     pub(crate) topic_defaults: TopicSettings,
     pub(crate) log: Rc<ShardLog<B>>,
     /// What recovery saw of groups that it could not put back.
-    traces: Traces,
+    traces: OrphanFrames,
     /// Batches that its journal refers to and that were not there, until a view says whose topics still live.
     unread: RefCell<BTreeMap<RaftGroupId, SegmentCorruption>>,
     /// The groups of a first view are made: whatever comes now is new.
@@ -93,10 +93,10 @@ pub struct Shard<B: IoBackend> {
     unknown_partitions: RefCell<BTreeSet<RaftGroupId>>,
     seed: u64,
     pub(crate) partitions: RefCell<RaftGroupTable<Rc<Partition<B>>>>,
-    pub(crate) control: Option<Control<B>>,
+    pub(crate) controller: Option<Controller<B>>,
     pub(crate) view: RefCell<MetadataView>,
     /// Where newer ones come in.
-    pub(crate) inbox: RefCell<Option<LocalQueue<Follow>>>,
+    pub(crate) inbox: RefCell<Option<LocalQueue<MetadataUpdate>>>,
     /// Where messages for other replicas go.
     peers: RefCell<Option<Rc<dyn Peers>>>,
     /// What replicas here take from others beside messages.
@@ -174,8 +174,8 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// The control groups, on shard 0.
-    pub fn control(&self) -> Option<&Control<B>> {
-        self.control.as_ref()
+    pub fn controller(&self) -> Option<&Controller<B>> {
+        self.controller.as_ref()
     }
 
     /// The metadata as this shard knows it.
@@ -374,8 +374,8 @@ impl<B: IoBackend> Shard<B> {
     /// Ends the shard's tasks once what is queued is durable.
     pub fn close(&self) {
         self.closing.set(true);
-        if let Some(control) = &self.control {
-            control.close();
+        if let Some(controller) = &self.controller {
+            controller.close();
         }
         self.log.close();
         self.timed_more.notify_one();
@@ -397,16 +397,20 @@ impl<B: IoBackend> LogEvents for Shard<B> {
         if let Some(coming) = self.copies.pending_state_machine(raft_group) {
             return Some(coming);
         }
-        match (raft_group, &self.control) {
-            (RaftGroupId::METADATA, Some(control)) => Some(control.metadata.snapshot()),
-            (RaftGroupId::POSITIONS, Some(control)) => Some(control.offsets.snapshot()),
+        match (raft_group, &self.controller) {
+            (RaftGroupId::METADATA, Some(controller)) => Some(controller.metadata.snapshot()),
+            (RaftGroupId::POSITIONS, Some(controller)) => Some(controller.offsets.snapshot()),
             _ => Some(self.partitions.borrow().get(&raft_group)?.machine_snapshot()),
         }
     }
 
     fn large_machine(&self, raft_group: RaftGroupId) -> Option<Pieces> {
-        let control = self.control.as_ref().filter(|_| raft_group == RaftGroupId::POSITIONS)?;
-        if self.copies.pending_state_machine(raft_group).is_some() { None } else { control.offsets.large() }
+        let controller = self.controller.as_ref().filter(|_| raft_group == RaftGroupId::POSITIONS)?;
+        if self.copies.pending_state_machine(raft_group).is_some() {
+            None
+        } else {
+            controller.offsets.large()
+        }
     }
 
     fn open_entries(&self, raft_group: RaftGroupId) -> Option<Vec<Entry>> {

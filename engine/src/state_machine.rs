@@ -121,7 +121,7 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
     /// The term in which it is serving.
     pub(crate) fn serving_term(&self) -> Option<Term> {
         match self.role.get() {
-            Role::Serves(term) => Some(term),
+            Role::Leader(term) => Some(term),
             _ => None,
         }
     }

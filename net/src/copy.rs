@@ -2,9 +2,9 @@
 //! All of it comes from leaders that have confirmed their leadership: this node's own replicas may lag.
 
 use crate::connection::Connection;
-use crate::elsewhere::Place;
+use crate::elsewhere::ShardAddress;
 use bytes::Bytes;
-use flumen_cores::{Describe, GroupImage, MetadataVersion, MissingRecords, only};
+use flumen_cores::{DescribePartitions, FetchSnapshot, MetadataVersion, MissingRecords, single_result};
 use flumen_engine::groups::{Ask, FetchOffsets};
 use flumen_io::IoBackend;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
@@ -15,7 +15,7 @@ pub(crate) const PIECE_BYTES_MAX: usize = ORDINARY_BATCH_BYTES_MAX / 2;
 
 impl<B: IoBackend> Connection<B> {
     pub(crate) async fn copy(&self, request: CopyRequest) -> Result<CopyReply> {
-        self.shard.control_or_refuse()?;
+        self.shard.require_controller()?;
         let wrong = || {
             Error::new(
                 Code::InvalidRequest,
@@ -43,7 +43,7 @@ impl<B: IoBackend> Connection<B> {
     async fn take_copy(&self, request: &CopyRequest) -> Result<(Bytes, Offset)> {
         if request.group.is_state() {
             let (node, shard) = self.confirmed_leader(request.group).await?;
-            return Ok((self.router.call_node(node, shard, GroupImage(request.group)).await?, request.to));
+            return Ok((self.router.call_node(node, shard, FetchSnapshot(request.group)).await?, request.to));
         }
         match self.copy_partition(request).await {
             // A backup reports the topic as deleted and succeeds without it, so a lagging node must not say this.
@@ -55,7 +55,7 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// The leader of the metadata or of the committed offsets, once it has applied all that was acked before this call.
-    async fn confirmed_leader(&self, raft_group: RaftGroupId) -> Result<Place> {
+    async fn confirmed_leader(&self, raft_group: RaftGroupId) -> Result<ShardAddress> {
         if self.router.is_alone() {
             return Ok((self.shard.node(), self.shard.id()));
         }
@@ -70,7 +70,7 @@ impl<B: IoBackend> Connection<B> {
         if raft_group == RaftGroupId::METADATA {
             self.router.call_node(node, shard, MetadataVersion).await?;
         } else {
-            let barrier = Ask::from(FetchOffsets { group: String::new(), of: None });
+            let barrier = Ask::from(FetchOffsets { group: String::new(), partitions: None });
             self.router.call_node(node, shard, barrier).await?;
         }
         Ok((node, shard))
@@ -95,7 +95,8 @@ impl<B: IoBackend> Connection<B> {
         let own = if self.router.is_alone() { home } else { (self.shard.node(), self.shard.id()) };
         let (node, shard) = self.elsewhere(raft_group).unwrap_or(Ok(own))?;
         // Whoever answers this has all that was acked.
-        let described = only(self.router.call_node(node, shard, Describe(vec![raft_group])).await?)?;
+        let described =
+            single_result(self.router.call_node(node, shard, DescribePartitions(vec![raft_group])).await?)?;
         if let Some(from) = from {
             if from < described.log_start {
                 return Err(Error::new(
@@ -112,6 +113,6 @@ impl<B: IoBackend> Connection<B> {
                 format!("it is damaged from offset {offset} on: see `flumen check`"),
             ));
         }
-        Ok((self.router.call_node(node, shard, GroupImage(raft_group)).await?, to))
+        Ok((self.router.call_node(node, shard, FetchSnapshot(raft_group)).await?, to))
     }
 }

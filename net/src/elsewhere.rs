@@ -4,7 +4,7 @@
 
 use crate::connection::Connection;
 use bytes::BytesMut;
-use flumen_cores::{Append, FetchBounds, FetchPart, FetchedPart, Request, only};
+use flumen_cores::{Append, FetchBounds, FetchPart, FetchedPart, Request, single_result};
 use flumen_engine::{AckSink, Acks, Leadership};
 use flumen_io::IoBackend;
 use flumen_io::local::{Either, select2};
@@ -16,11 +16,11 @@ use std::time::Duration;
 const PASSING_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// A shard of a node.
-pub(crate) type Place = (NodeId, ShardId);
+pub(crate) type ShardAddress = (NodeId, ShardId);
 
 impl<B: IoBackend> Connection<B> {
     /// Where a partition is led, if that is not this shard. Nowhere is where nobody leads it now.
-    pub(crate) fn elsewhere(&self, raft_group: RaftGroupId) -> Option<Result<Place>> {
+    pub(crate) fn elsewhere(&self, raft_group: RaftGroupId) -> Option<Result<ShardAddress>> {
         if self.router.is_alone() {
             return None;
         }
@@ -41,7 +41,7 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// As [`Connection::elsewhere`] for records: clients that follow leaders are sent there.
-    pub(crate) fn records_elsewhere(&self, raft_group: RaftGroupId) -> Option<Result<Place>> {
+    pub(crate) fn records_elsewhere(&self, raft_group: RaftGroupId) -> Option<Result<ShardAddress>> {
         let place = self.elsewhere(raft_group)?;
         Some(place.and_then(|(node, shard)| match self.follows_leaders() {
             false => Ok((node, shard)),
@@ -65,7 +65,7 @@ impl<B: IoBackend> Connection<B> {
 
     /// Has the controller change the metadata, and waits until this shard knows it.
     pub(crate) async fn change<R: Request>(&self, change: R) -> Result<R::Response> {
-        self.shard.control_or_refuse()?;
+        self.shard.require_controller()?;
         let response = self.router.call_controller(change).await?;
         self.router.catch_up(&self.shard).await;
         Ok(response)
@@ -81,7 +81,7 @@ impl<B: IoBackend> Connection<B> {
     /// Passes a batch on, behind all before it. Whoever wants no ack hears of no failure.
     pub(crate) fn pass_on(
         self: &Rc<Self>,
-        (node, shard): Place,
+        (node, shard): ShardAddress,
         raft_group: RaftGroupId,
         batch: BytesMut,
         (acks, slot): (Acks, Option<u64>),
@@ -91,7 +91,7 @@ impl<B: IoBackend> Connection<B> {
         let done = self.router.call_node(node, shard, Append { batches: vec![(raft_group, batch)], acks });
         let this = self.clone();
         drop(self.shard.backend().spawn(async move {
-            let appended = done.await.and_then(|done| only(done.results));
+            let appended = done.await.and_then(|done| single_result(done.results));
             this.passing_bytes.set(this.passing_bytes.get() - bytes);
             this.drained.notify_all();
             if let Some(slot) = slot {
@@ -103,7 +103,7 @@ impl<B: IoBackend> Connection<B> {
     /// Reads a partition from its leader, and waits there for so many bytes. None when the client is gone.
     pub(crate) async fn fetch_from(
         &self,
-        place: Place,
+        place: ShardAddress,
         (raft_group, offset): (RaftGroupId, Offset),
         (bytes_max, bytes_min): (usize, usize),
         wait: Duration,

@@ -1,7 +1,7 @@
 //! Subscriptions and groups: their positions, their members and their readers. The coordinator is the one of Kafka's clients.
 
 use crate::connection::Connection;
-use flumen_cores::{NoteReader, READER_TOLD_EVERY, only};
+use flumen_cores::{READER_HEARTBEAT_INTERVAL, ReaderHeartbeat, single_result};
 use flumen_engine::groups::{
     CommitOffsets, CommittedOffset, ConsumerHeartbeat, DescribeConsumerGroups, DescribeGroups, FetchOffsets,
     ListGroups,
@@ -45,18 +45,22 @@ impl<B: IoBackend> Connection<B> {
     }
 
     pub(crate) async fn fetch_offsets(&self, request: FetchPositionsRequest) -> Result<FetchPositionsReply> {
-        self.shard.control_or_refuse()?;
+        self.shard.require_controller()?;
         let name = request.subscription;
-        let committed = self.router.call_coordinator(FetchOffsets { group: name.clone(), of: None }).await?;
+        let committed =
+            self.router.call_coordinator(FetchOffsets { group: name.clone(), partitions: None }).await?;
         if committed.is_empty() {
             // A group without positions is told from none.
             let describe = DescribeGroups { groups: vec![name.clone()] };
-            only(self.router.call_coordinator(describe).await?).map_err(|error| match error.code {
-                Code::UnknownSubscription => {
-                    let message = format!("there is no subscription {name}: it begins with its first commit");
-                    Error::new(error.code, message)
+            single_result(self.router.call_coordinator(describe).await?).map_err(|error| {
+                match error.code {
+                    Code::UnknownSubscription => {
+                        let message =
+                            format!("there is no subscription {name}: it begins with its first commit");
+                        Error::new(error.code, message)
+                    }
+                    _ => error,
                 }
-                _ => error,
             })?;
         }
         let view = self.shard.view();
@@ -73,7 +77,7 @@ impl<B: IoBackend> Connection<B> {
     }
 
     pub(crate) async fn list_subscriptions(&self) -> Result<ListSubscriptionsReply> {
-        self.shard.control_or_refuse()?;
+        self.shard.require_controller()?;
         let groups = self.router.call_coordinator(ListGroups).await?;
         Ok(ListSubscriptionsReply { names: groups.into_iter().map(|one| one.group.into()).collect() })
     }
@@ -106,28 +110,33 @@ impl<B: IoBackend> Connection<B> {
     }
 
     pub(crate) async fn readers(self: &Rc<Self>, request: ReadersRequest) -> Result<ReadersReply> {
-        let registration =
-            NoteReader { subscription: request.subscription, reader: self.id, is_there: request.is_reader };
-        if registration.is_there {
+        let registration = ReaderHeartbeat {
+            subscription: request.subscription,
+            reader: self.id,
+            is_active: request.is_reader,
+        };
+        if registration.is_active {
             check_name("subscription", &registration.subscription)?;
         }
-        let registration =
-            NoteReader { is_there: registration.is_there && !self.is_reader.replace(true), ..registration };
+        let registration = ReaderHeartbeat {
+            is_active: registration.is_active && !self.is_reader.replace(true),
+            ..registration
+        };
         // A controller of an earlier release knows of nobody.
         let readers = self.router.call_controller(registration.clone()).await.unwrap_or(0) as u32;
-        if registration.is_there {
+        if registration.is_active {
             drop(self.shard.backend().spawn(self.clone().keep_reader_registered(registration.clone())));
         }
         let members = self.members(registration.subscription).await?;
         Ok(ReadersReply { is_group: members.is_some(), members: members.unwrap_or_default(), readers })
     }
 
-    async fn keep_reader_registered(self: Rc<Self>, mut registration: NoteReader) {
-        while registration.is_there {
+    async fn keep_reader_registered(self: Rc<Self>, mut registration: ReaderHeartbeat) {
+        while registration.is_active {
             if !self.is_closed() {
-                let _ = timeout(self.shard.backend(), READER_TOLD_EVERY, self.ended.notified()).await;
+                let _ = timeout(self.shard.backend(), READER_HEARTBEAT_INTERVAL, self.ended.notified()).await;
             }
-            registration.is_there = !self.is_closed();
+            registration.is_active = !self.is_closed();
             let _ = self.router.call_controller(registration.clone()).await;
         }
     }
@@ -136,14 +145,14 @@ impl<B: IoBackend> Connection<B> {
     async fn members(&self, name: String) -> Result<Option<Vec<(String, String)>>> {
         let groups = vec![name];
         let client_and_host = |id: &str, host: &str| (id.to_owned(), host.trim_start_matches('/').to_owned());
-        if let Ok(group) =
-            only(self.router.call_coordinator(DescribeConsumerGroups { groups: groups.clone() }).await?)
-        {
+        if let Ok(group) = single_result(
+            self.router.call_coordinator(DescribeConsumerGroups { groups: groups.clone() }).await?,
+        ) {
             return Ok(Some(
                 group.members.iter().map(|one| client_and_host(&one.client_id, &one.client_host)).collect(),
             ));
         }
-        let classic = only(self.router.call_coordinator(DescribeGroups { groups }).await?);
+        let classic = single_result(self.router.call_coordinator(DescribeGroups { groups }).await?);
         let classic = classic.ok().filter(|group| !group.protocol_type.is_empty());
         Ok(classic.map(|group| {
             group.members.iter().map(|one| client_and_host(&one.client_id, &one.client_host)).collect()

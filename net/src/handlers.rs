@@ -3,12 +3,12 @@
 
 use crate::connection::Connection;
 use crate::copy::PIECE_BYTES_MAX;
-use crate::elsewhere::Place;
+use crate::elsewhere::ShardAddress;
 use crate::reader::unexpected;
 use bytes::{Bytes, BytesMut};
 use flumen_cores::{
-    AlterTopic, CreateTopic, DeleteRecords, DeleteTopic, Describe, Described, GrowTopic, NewProducer,
-    OffsetsByTime, only,
+    AlterTopic, CreateTopic, DeleteRecords, DeleteTopic, DescribePartitions, GrowTopic, NewProducer,
+    OffsetsByTime, PartitionDescription, single_result,
 };
 use flumen_engine::groups::DeleteGroups;
 use flumen_engine::metadata::{self, Topic};
@@ -173,7 +173,7 @@ impl<B: IoBackend> Connection<B> {
             }
             AnyRequest::Trim(request) => {
                 let trim = DeleteRecords(vec![(request.group, Some(request.before_offset))]);
-                let log_start = only(self.call_leader(request.group, trim).await?)?;
+                let log_start = single_result(self.call_leader(request.group, trim).await?)?;
                 Ok(reply::<TrimRequest>(correlation, &TrimReply { log_start }))
             }
             AnyRequest::CreateTopic(request) => {
@@ -181,7 +181,7 @@ impl<B: IoBackend> Connection<B> {
             }
             AnyRequest::AlterTopic(request) => {
                 let changes = changes(request.settings)?;
-                let alter = AlterTopic { name: request.name, changes, replace: false, rehearse: false };
+                let alter = AlterTopic { name: request.name, changes, replace: false, validate_only: false };
                 self.change(alter).await?;
                 Ok(reply::<AlterTopicRequest>(correlation, &self.version_body()))
             }
@@ -224,7 +224,7 @@ impl<B: IoBackend> Connection<B> {
         correlation: u32,
         request: AnyRequest,
     ) -> Result<Vec<Bytes>> {
-        self.shard.control_or_refuse()?;
+        self.shard.require_controller()?;
         match request {
             AnyRequest::InitProducer(_) => {
                 let producer_id = self.router.call_controller(NewProducer).await?;
@@ -259,7 +259,7 @@ impl<B: IoBackend> Connection<B> {
                 Ok(reply::<RecoverRequest>(correlation, &RecoverReply { losses }))
             }
             AnyRequest::GrowTopic(GrowTopicRequest { name, partitions }) => {
-                self.change(GrowTopic { name, partitions, rehearse: false }).await?;
+                self.change(GrowTopic { name, partitions, validate_only: false }).await?;
                 Ok(reply::<GrowTopicRequest>(correlation, &self.version_body()))
             }
             other => Err(unexpected(other.kind())),
@@ -273,7 +273,7 @@ impl<B: IoBackend> Connection<B> {
             0 if self.version >= VERSION_ORDERS => self.shard.limits().default_partitions,
             requested => requested,
         };
-        let create = CreateTopic { name: name.clone(), partitions, replicas, settings, rehearse: false };
+        let create = CreateTopic { name: name.clone(), partitions, replicas, settings, validate_only: false };
         self.change(create).await?;
         let gone = || Error::new(Code::UnknownTopic, "the topic was deleted again meanwhile");
         let id = self.shard.view().topic(&name).ok_or_else(gone)?.id;
@@ -330,7 +330,7 @@ impl<B: IoBackend> Connection<B> {
             return Err(Error::new(Code::InvalidRequest, message));
         }
         // Each leader is asked once, for all that it leads.
-        let mut by_place: BTreeMap<Place, Vec<RaftGroupId>> = BTreeMap::new();
+        let mut by_place: BTreeMap<ShardAddress, Vec<RaftGroupId>> = BTreeMap::new();
         let mut described = BTreeMap::new();
         for &raft_group in distinct(&request.groups) {
             match self.elsewhere(raft_group).unwrap_or(Ok((self.shard.node(), self.shard.id()))) {
@@ -339,7 +339,7 @@ impl<B: IoBackend> Connection<B> {
             }
         }
         for ((node, shard), raft_groups) in by_place {
-            match self.router.call_node(node, shard, Describe(raft_groups.clone())).await {
+            match self.router.call_node(node, shard, DescribePartitions(raft_groups.clone())).await {
                 Ok(responses) => described.extend(raft_groups.into_iter().zip(responses)),
                 Err(error) => described
                     .extend(raft_groups.into_iter().map(|raft_group| (raft_group, Err(error.clone())))),
@@ -363,7 +363,7 @@ impl<B: IoBackend> Connection<B> {
             OffsetOf::Time(time) => time.0,
         };
         let ask = OffsetsByTime(vec![(request.group, None, time)]);
-        let (offset, timestamp) = only(self.call_leader(request.group, ask).await?)?;
+        let (offset, timestamp) = single_result(self.call_leader(request.group, ask).await?)?;
         Ok(ListOffsetsReply { offset, timestamp: Some(timestamp).filter(|timestamp| timestamp.0 >= 0) })
     }
 
@@ -464,7 +464,7 @@ fn changes(settings: Vec<(String, String)>) -> Result<Vec<(String, Change)>> {
     Ok(settings.into_iter().map(|(key, value)| (key, change(value))).collect())
 }
 
-fn description(raft_group: RaftGroupId, found: &Described) -> GroupDescription {
+fn description(raft_group: RaftGroupId, found: &PartitionDescription) -> GroupDescription {
     GroupDescription {
         group: raft_group,
         error: None,

@@ -21,7 +21,7 @@ pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>) {
     status["retention_held_bytes"] =
         Value::from_iter(retention.held_bytes.iter().map(|(reason, bytes)| (reason.name(), *bytes)));
     status["partitions_with_future_timestamps"] = retention.future_timestamp_partitions.into();
-    if shard.control().is_some() {
+    if shard.controller().is_some() {
         let min_insync = |topic: &Topic| shard.settings_of(topic).replicas_min();
         status["min_insync_capped"] = topics(&view, |topic| min_insync(topic) > assigned(topic));
         status["min_insync_all"] =
@@ -62,7 +62,7 @@ fn cluster_status<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value 
         "behind": behind.collect::<Vec<_>>(),
         "records_missing": shard.records_missing(),
     });
-    if shard.control().is_some() {
+    if shard.controller().is_some() {
         value["whole"] = cluster_overview(shard, view);
         value["clock_skew_ms"] = status.clock_skew_ms.into();
         value["mismatches"] = status.mismatches.iter().map(ToString::to_string).collect();

@@ -3,7 +3,7 @@
 //! subscription follows the leader. One never holds up another, nor a slow client anybody else.
 
 use crate::connection::Connection;
-use crate::elsewhere::Place;
+use crate::elsewhere::ShardAddress;
 use bytes::Bytes;
 use flumen_engine::{Partition, TailRead, Watch};
 use flumen_io::IoBackend;
@@ -248,7 +248,7 @@ impl<B: IoBackend> Connection<B> {
 
     /// Pushes what the leader elsewhere has, or soon gets, in a task of its own. While nobody is known to lead, another turn
     /// looks again after a moment.
-    fn push_from_leader(self: &Rc<Self>, turn: Turn<B>, leader: Result<Place>) {
+    fn push_from_leader(self: &Rc<Self>, turn: Turn<B>, leader: Result<ShardAddress>) {
         if let Some(one) = self.subscriptions.borrow_mut().of(&turn) {
             one.reading = true;
         }

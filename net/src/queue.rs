@@ -1,7 +1,7 @@
 //! Workers at queues: what they take is theirs until they settle it, their connection ends, or their time is over.
 
 use crate::connection::Connection;
-use crate::elsewhere::Place;
+use crate::elsewhere::ShardAddress;
 use bytes::{Bytes, BytesMut};
 use flumen_cores::{Acknowledge, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
 use flumen_engine::shares::{AcknowledgeType as Meant, Holder, Member};
@@ -117,7 +117,7 @@ impl<B: IoBackend> Connection<B> {
     ) -> Result<DescribeQueuesReply> {
         check_count(request.groups.len())?;
         let here = (self.shard.node(), self.shard.id());
-        let mut by_place: BTreeMap<Place, Vec<RaftGroupId>> = BTreeMap::new();
+        let mut by_place: BTreeMap<ShardAddress, Vec<RaftGroupId>> = BTreeMap::new();
         let mut found: BTreeMap<RaftGroupId, Result<QueueStatus>> = BTreeMap::new();
         let view = self.shard.view();
         for raft_group in request.groups.iter().copied().collect::<BTreeSet<_>>() {

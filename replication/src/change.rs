@@ -18,7 +18,7 @@ pub enum Role {
     /// It follows without a vote.
     Learner,
     /// It is no member. Its id is never used again.
-    Gone,
+    Removed,
 }
 
 /// Who ends a joint configuration.
@@ -41,7 +41,7 @@ pub struct ConfChange {
 
 /// Why a proposal was not taken. Nothing was appended.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum Refused {
+pub enum ProposeError {
     /// This replica does not lead; the one that does, if it is known.
     #[error("this replica does not lead the group")]
     NotLeader {
@@ -65,7 +65,7 @@ pub enum Refused {
     NotCaughtUp(ReplicaId),
     /// The id belonged to a replica that was removed.
     #[error("replica id {0} was used before: give the new replica a new id")]
-    Condemned(ReplicaId),
+    RemovedId(ReplicaId),
     /// The voters to come have no majority that is alive.
     #[error(
         "the voters to come have no live majority: add a replica first, or replace the dead one in one change"
@@ -97,7 +97,7 @@ impl ConfChange {
         for (id, role) in &self.roles {
             match role {
                 Role::Voter => voters.insert(*id),
-                Role::Learner | Role::Gone => voters.remove(id),
+                Role::Learner | Role::Removed => voters.remove(id),
             };
         }
         voters
@@ -109,7 +109,7 @@ impl ConfChange {
         conf: &Conf,
         removed: impl Fn(ReplicaId) -> bool,
         health: impl Fn(ReplicaId) -> Health,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), ProposeError> {
         let named: BTreeSet<ReplicaId> = self.roles.iter().map(|(id, _)| *id).collect();
         let voters = self.voters_after(conf);
         if named.is_empty()
@@ -117,20 +117,20 @@ impl ConfChange {
             || named.contains(&ReplicaId::NONE)
             || voters.is_empty()
         {
-            return Err(Refused::Invalid);
+            return Err(ProposeError::Invalid);
         }
         for &(id, role) in &self.roles {
-            if role != Role::Gone && !conf.is_member(id) && removed(id) {
-                return Err(Refused::Condemned(id));
+            if role != Role::Removed && !conf.is_member(id) && removed(id) {
+                return Err(ProposeError::RemovedId(id));
             }
             let learns = conf.learners.contains(&id);
             if role == Role::Voter && !conf.voters.contains(&id) && !(learns && health(id).caught_up) {
-                return Err(Refused::NotCaughtUp(id));
+                return Err(ProposeError::NotCaughtUp(id));
             }
         }
         let alive = voters.iter().filter(|id| health(**id).alive).count();
         let shrinks = conf.voters.iter().any(|id| !voters.contains(id));
-        if shrinks && alive <= voters.len() / 2 { Err(Refused::QuorumAtRisk) } else { Ok(()) }
+        if shrinks && alive <= voters.len() / 2 { Err(ProposeError::QuorumAtRisk) } else { Ok(()) }
     }
 
     /// The bytes of the entry.
@@ -147,7 +147,7 @@ impl ConfChange {
             single.set_change_type(match role {
                 Role::Voter => ConfChangeType::AddNode,
                 Role::Learner => ConfChangeType::AddLearnerNode,
-                Role::Gone => ConfChangeType::RemoveNode,
+                Role::Removed => ConfChangeType::RemoveNode,
             });
             single
         });
@@ -192,7 +192,7 @@ fn read(mut data: &[u8]) -> Option<ConfChange> {
 
 fn read_role(single: &[u8]) -> Option<(ReplicaId, Role)> {
     let (role, id) = match single {
-        [0x08, 1, id @ ..] => (Role::Gone, id),
+        [0x08, 1, id @ ..] => (Role::Removed, id),
         [0x08, 2, id @ ..] => (Role::Learner, id),
         id => (Role::Voter, id),
     };

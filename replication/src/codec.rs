@@ -53,7 +53,7 @@ const ENTRY_KINDS: [(u8, EntryKind); 4] =
 pub enum MessageError {
     /// The bytes end before the message does.
     #[error("a message between replicas ends before it is whole")]
-    Cut,
+    Truncated,
     /// Written by a newer release.
     #[error("a message between replicas has kind {0}, which this build does not know: upgrade it")]
     Kind(u8),
@@ -169,7 +169,7 @@ fn entries(
         let kind = kind.ok_or(MessageError::Rule("an entry has an unknown kind"))?;
         rule(before <= term && term <= m.term, "the terms of its entries run back, or ahead of its own")?;
         if bytes > payloads.len() {
-            return Err(MessageError::Cut);
+            return Err(MessageError::Truncated);
         }
         let data = payloads.split_to(bytes);
         rule(kind != EntryKind::Noop || data.is_empty(), "an empty entry has a payload")?;
@@ -197,7 +197,7 @@ fn check_flags(kind: MessageType, flags: u8) -> Result<(), MessageError> {
 }
 
 fn take<'a>(bytes: &mut &'a [u8], count: usize) -> Result<&'a [u8], MessageError> {
-    let (taken, rest) = bytes.split_at_checked(count).ok_or(MessageError::Cut)?;
+    let (taken, rest) = bytes.split_at_checked(count).ok_or(MessageError::Truncated)?;
     *bytes = rest;
     Ok(taken)
 }

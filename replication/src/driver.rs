@@ -9,13 +9,13 @@ mod propose;
 mod quiesce;
 
 use crate::conf::Conf;
+use crate::counters::Counters;
 use crate::entry::Entry;
-use crate::flight::Flight;
 use crate::ids::{Index, ReplicaId, Term};
+use crate::in_flight::InFlightWrites;
+use crate::log_view::LogView;
 use crate::ready::Write;
 use crate::state::{Restored, SnapshotPoint};
-use crate::tally::Tally;
-use crate::view::View;
 pub use members::Candidacy;
 use members::Responses;
 use quiesce::Quiescence;
@@ -90,8 +90,8 @@ impl Config {
 /// One replica of one group.
 pub struct Driver {
     config: Config,
-    raw: RawNode<View>,
-    flight: Flight,
+    raw: RawNode<LogView>,
+    in_flight: InFlightWrites,
     /// Committed and durable here, not yet taken by the caller.
     committed: Vec<Entry>,
     /// How far the caller's state machine is.
@@ -113,7 +113,7 @@ pub struct Driver {
     snapshots: Vec<(ReplicaId, u64)>,
     responses: Responses,
     quiesce: Option<Quiescence>,
-    tally: Tally,
+    counters: Counters,
 }
 
 impl Driver {
@@ -134,13 +134,13 @@ impl Driver {
         let applied = restored.applied;
         let ballot = (restored.hard_state.term, restored.hard_state.vote);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
-        let mut raw = RawNode::new(&config.raft(applied), View::new(restored), &logger)
+        let mut raw = RawNode::new(&config.raft(applied), LogView::new(restored), &logger)
             .expect("the settings are in order, and the view in memory gives no errors at boot");
         raw.raft.maybe_free_inflight_buffers();
         Driver {
             config,
             raw,
-            flight: Flight::default(),
+            in_flight: InFlightWrites::default(),
             committed: Vec::new(),
             applied,
             number: 0,
@@ -154,7 +154,7 @@ impl Driver {
             snapshots: Vec::new(),
             responses: Responses::default(),
             quiesce: None,
-            tally: Tally::default(),
+            counters: Counters::default(),
         }
     }
 
@@ -228,7 +228,7 @@ impl Driver {
 
     /// Entries that were given out to be written and are not applied here, in order.
     pub fn open_entries(&self) -> Vec<Entry> {
-        self.raw.store().behind(self.applied).cloned().collect()
+        self.raw.store().entries_after(self.applied).cloned().collect()
     }
 
     /// Whether [`Driver::tick`] does anything. A leader without company needs no time: ten thousand idle groups
@@ -239,7 +239,7 @@ impl Driver {
 
     /// A Ready that must be durable is under way.
     pub fn is_writing(&self) -> bool {
-        !self.flight.is_empty()
+        !self.in_flight.is_empty()
     }
 
     /// How far a follower's durable log is known to match; leaders only.
@@ -249,8 +249,8 @@ impl Driver {
     }
 
     /// How often it took one of its rare ways.
-    pub fn tally(&self) -> Tally {
-        self.tally
+    pub fn counters(&self) -> Counters {
+        self.counters
     }
 
     /// No other member at all.
@@ -261,14 +261,14 @@ impl Driver {
 
     /// A snapshot is not durable yet: nothing may move before it is.
     fn is_installing(&self) -> bool {
-        self.raw.snap().is_some() || self.flight.has_point()
+        self.raw.snap().is_some() || self.in_flight.has_point()
     }
 
     /// A sole voter that does not lead and has something to write. If it stood for election now it would lead at
     /// once, over a log whose end is not durable.
     fn must_settle(&self) -> bool {
         let log = &self.raw.raft.raft_log;
-        let settled = self.flight.is_empty() && log.persisted == log.last_index();
+        let settled = self.in_flight.is_empty() && log.persisted == log.last_index();
         self.is_sole_voter() && !self.is_leader() && !settled
     }
 }

@@ -38,27 +38,27 @@
 mod change;
 mod codec;
 mod conf;
+mod counters;
 mod driver;
 mod entry;
-mod flight;
 #[doc(hidden)]
 pub mod fuzz_targets;
 mod ids;
+mod in_flight;
 mod jitter;
+mod log_view;
 mod message;
 mod ready;
 mod state;
-mod tally;
-mod view;
 
-pub use change::{ConfChange, Leave, Refused, Role};
+pub use change::{ConfChange, Leave, ProposeError, Role};
 pub use codec::MessageError;
 pub use conf::{Conf, ConfError};
+pub use counters::Counters;
 pub use driver::{Candidacy, Config, Driver};
 pub use entry::{Entry, EntryKind};
 pub use ids::{Index, ReplicaId, Term};
+pub use log_view::Fetch;
 pub use message::Message;
 pub use ready::{Ready, Write};
 pub use state::{HardState, Restored, RestoredError, SnapshotPoint};
-pub use tally::Tally;
-pub use view::Fetch;

@@ -3,8 +3,8 @@
 
 use crate::entry::{EntryKind, kind_of};
 use crate::ids::{ReplicaId, Term};
+use crate::log_view::snapshot_of;
 use crate::state::SnapshotPoint;
-use crate::view::snapshot_of;
 use bytes::Bytes;
 use raft::eraftpb::{self, MessageType};
 use std::fmt;

@@ -35,20 +35,20 @@ impl Space {
 
 /// What no file below `/proc` or `/sys` tells: only the machine itself can be asked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Asked {
+pub struct LiveFacts {
     /// The space under the data directory.
     pub space: Option<Space>,
     /// Whether io_uring can be had, and what to allow where it cannot.
     pub io_uring: Option<Result<(), String>>,
 }
 
-impl Asked {
+impl LiveFacts {
     /// Asks this machine, where `root` is its own.
-    pub fn of(root: &Root, data: &Path) -> Asked {
+    pub fn of(root: &Root, data: &Path) -> LiveFacts {
         if !root.is_system() {
-            return Asked::default();
+            return LiveFacts::default();
         }
-        Asked {
+        LiveFacts {
             space: Space::of(&root.nearest_existing(data)).ok(),
             io_uring: Some(flumen_io::io_uring_refusal().map_or(Ok(()), Err)),
         }
@@ -56,15 +56,15 @@ impl Asked {
 }
 
 /// The findings for `data` on the machine below `root`.
-pub fn check(root: &Root, data: &Path, asked: Asked) -> Report {
+pub fn check(root: &Root, data: &Path, live_facts: LiveFacts) -> Report {
     let directory = root.nearest_existing(data);
     let mount = Mount::of(root, &directory);
     let disks = mount.as_ref().map(|mount| device::disks(root, mount)).unwrap_or_default();
     let cpus = cpu::count(root);
 
-    let mut items = kernel::items(root, asked.io_uring);
+    let mut items = kernel::items(root, live_facts.io_uring);
     items.extend(limits::items(root));
-    items.extend(filesystem::items(mount.as_ref(), asked.space, cpus));
+    items.extend(filesystem::items(mount.as_ref(), live_facts.space, cpus));
     for disk in &disks {
         items.extend(disk::items(root, disk));
     }

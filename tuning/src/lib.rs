@@ -13,7 +13,7 @@ mod run;
 mod table;
 
 pub use args::{CheckArgs, ProbeArgs, TuneArgs, TuneCommand};
-pub use check::{Asked, Space, check};
+pub use check::{LiveFacts, Space, check};
 pub use item::{Item, Report, SCHEMA, Verdict};
 pub use probe::stats::{Bandwidth, Percentiles, Samples, Series};
 pub use probe::{Effort, probe};

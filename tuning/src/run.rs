@@ -1,7 +1,7 @@
 //! The verbs of `flumen tune` from flags to output and exit code.
 
 use crate::args::{CheckArgs, ProbeArgs, TuneArgs, TuneCommand};
-use crate::check::{Asked, check};
+use crate::check::{LiveFacts, check};
 use crate::probe::probe;
 use crate::profile::{Profile, save_profile};
 use crate::root::Root;
@@ -24,7 +24,7 @@ pub fn run(args: &TuneArgs, json: bool) -> u8 {
 
 fn run_check(args: &CheckArgs, json: bool) -> u8 {
     let root = Root::at(&args.root);
-    let report = check(&root, &args.data, Asked::of(&root, &args.data));
+    let report = check(&root, &args.data, LiveFacts::of(&root, &args.data));
     print(&if json { pretty(&report) } else { table::render(&report, io::stdout().is_terminal()) });
     report.exit_code(args.strict)
 }

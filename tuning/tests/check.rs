@@ -2,7 +2,7 @@
 //! meant, run with `BLESS=1` and read the difference.
 #![allow(clippy::unwrap_used)]
 
-use flumen_tuning::{Asked, Root, Space, Verdict, check, render};
+use flumen_tuning::{LiveFacts, Root, Space, Verdict, check, render};
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -48,7 +48,7 @@ fn golden(name: &str, text: &str) {
 
 fn machine(name: &str, space: Option<Space>) -> flumen_tuning::Report {
     let (_directory, root) = unpack(name);
-    check(&root, Path::new("/var/lib/flumen"), Asked { space, io_uring: None })
+    check(&root, Path::new("/var/lib/flumen"), LiveFacts { space, io_uring: None })
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn ids_are_unique() {
 #[test]
 fn an_empty_tree_never_panics_and_fails_nothing_by_guessing() {
     let directory = tempfile::tempdir().unwrap();
-    let report = check(&Root::at(directory.path()), Path::new("/var/lib/flumen"), Asked::default());
+    let report = check(&Root::at(directory.path()), Path::new("/var/lib/flumen"), LiveFacts::default());
     assert_eq!(report.count(Verdict::Fail), 0, "{}", render(&report, false));
 }
 
@@ -148,7 +148,7 @@ fn io_uring_for_a_group_is_fine_for_its_members_only() {
         write("proc/sys/kernel/io_uring_disabled", "1");
         write("proc/sys/kernel/io_uring_group", "995");
         write("proc/self/status", &format!("Gid:\t1000\t1000\t1000\t1000\nGroups:\t{groups}\nCapEff:\t0\n"));
-        let report = check(&Root::at(directory.path()), Path::new("/"), Asked::default());
+        let report = check(&Root::at(directory.path()), Path::new("/"), LiveFacts::default());
         assert_eq!(report.item("kernel.io_uring").unwrap().verdict, verdict, "{groups}");
     }
 }
@@ -157,8 +157,8 @@ fn io_uring_for_a_group_is_fine_for_its_members_only() {
 fn a_refused_ring_counts_for_more_than_the_switch_and_names_the_plain_host() {
     let (_directory, root) = unpack("server");
     let what_to_allow = "allow io_uring_setup in the seccomp profile";
-    let asked = Asked { space: Some(ENOUGH), io_uring: Some(Err(what_to_allow.into())) };
-    let report = check(&root, Path::new("/var/lib/flumen"), asked);
+    let live_facts = LiveFacts { space: Some(ENOUGH), io_uring: Some(Err(what_to_allow.into())) };
+    let report = check(&root, Path::new("/var/lib/flumen"), live_facts);
     let item = report.item("kernel.io_uring").unwrap();
     assert_eq!((item.verdict, item.remedy.as_str()), (Verdict::Warn, what_to_allow));
     assert!(item.now.contains("plain host"), "{}", item.now);
@@ -167,9 +167,9 @@ fn a_refused_ring_counts_for_more_than_the_switch_and_names_the_plain_host() {
 #[test]
 fn the_machine_itself_can_be_checked() {
     let directory = std::env::temp_dir();
-    let asked = Asked::of(&Root::system(), &directory);
-    assert!(asked.space.is_some() && asked.io_uring.is_some());
-    let report = check(&Root::system(), &directory, asked);
+    let live_facts = LiveFacts::of(&Root::system(), &directory);
+    assert!(live_facts.space.is_some() && live_facts.io_uring.is_some());
+    let report = check(&Root::system(), &directory, live_facts);
     assert!(report.item("kernel.version").is_some());
     assert_ne!(report.item("fs.type").unwrap().now, "");
 }

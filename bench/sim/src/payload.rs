@@ -54,7 +54,7 @@ pub fn id_of(value: &[u8]) -> Option<RecordId> {
 
 /// A record where it was seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct SeenRecord {
     /// Its offset.
     pub offset: u64,
     /// Its id; none when its bytes are nobody's.
@@ -65,18 +65,18 @@ pub struct Seen {
 
 /// What was read of a partition with one answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Reading {
+pub struct FetchedBatches {
     /// First and next offset of each batch, in the order of the answer.
     pub batches: Vec<(u64, u64)>,
     /// All records.
-    pub records: Vec<Seen>,
+    pub records: Vec<SeenRecord>,
     /// What is wrong with its bytes.
     pub broken: Option<String>,
 }
 
 /// Opens a run of batches as a reader would, checksums included.
-pub fn open(run: &[u8]) -> Reading {
-    let mut reading = Reading::default();
+pub fn open(run: &[u8]) -> FetchedBatches {
+    let mut reading = FetchedBatches::default();
     let mut batches = Batches::new(run);
     for batch in batches.by_ref() {
         if let Err(error) = batch.check_crc() {
@@ -94,7 +94,7 @@ pub fn open(run: &[u8]) -> Reading {
         };
         for record in opened {
             match record {
-                Ok(record) => reading.records.push(Seen {
+                Ok(record) => reading.records.push(SeenRecord {
                     offset: record.offset.0,
                     id: record.value.and_then(id_of),
                     timestamp: record.timestamp.0,

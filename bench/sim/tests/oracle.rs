@@ -3,10 +3,10 @@
 #![forbid(unsafe_code)]
 
 use flumen_sim::oracle::{
-    Health, Invariant, Known, Listed, Memory, Oracle, PartKey, ProducerKind, Recovery, Sent, TopicKey, Whole,
-    Wish,
+    Health, Invariant, KnownBounds, ListedTopic, Memory, Oracle, PartKey, ProducerKind, Recovery, SentRecord,
+    TopicKey, Whole, Wish,
 };
-use flumen_sim::payload::{Reading, RecordId, Seen};
+use flumen_sim::payload::{FetchedBatches, RecordId, SeenRecord};
 use std::time::Duration;
 
 #[path = "oracle/groups.rs"]
@@ -36,7 +36,7 @@ impl History {
     fn send(&mut self, kind: ProducerKind) -> RecordId {
         self.now += 1;
         let id = self.oracle.ledger.next_id();
-        self.oracle.ledger.sending(Sent {
+        self.oracle.ledger.sending(SentRecord {
             id,
             producer: PRODUCER,
             kind,
@@ -87,7 +87,7 @@ impl History {
         self.oracle.verified(self.key, &whole);
     }
 
-    fn known(&self) -> Known {
+    fn known(&self) -> KnownBounds {
         self.oracle.topics.part(self.key).known(true)
     }
 
@@ -96,16 +96,19 @@ impl History {
     }
 }
 
-fn listed(name: &str, group: u64) -> Listed {
-    Listed { name: name.to_string(), raft_groups: vec![(group, 0)] }
+fn listed(name: &str, group: u64) -> ListedTopic {
+    ListedTopic { name: name.to_string(), raft_groups: vec![(group, 0)] }
 }
 
 /// One batch of records from an offset on.
-fn reading(from: u64, ids: &[RecordId]) -> Reading {
+fn reading(from: u64, ids: &[RecordId]) -> FetchedBatches {
     let end = from + ids.len() as u64;
-    let seen =
-        |(place, id): (usize, &RecordId)| Seen { offset: from + place as u64, id: Some(*id), timestamp: 0 };
-    Reading {
+    let seen = |(place, id): (usize, &RecordId)| SeenRecord {
+        offset: from + place as u64,
+        id: Some(*id),
+        timestamp: 0,
+    };
+    FetchedBatches {
         batches: if ids.is_empty() { Vec::new() } else { vec![(from, end)] },
         records: ids.iter().enumerate().map(seen).collect(),
         broken: None,
@@ -143,9 +146,9 @@ fn a_lost_ack_in_the_middle_is_found_as_what_it_is() {
     let whole = Whole {
         log_start: 0,
         high_watermark: 2,
-        reading: Reading {
+        reading: FetchedBatches {
             batches: vec![(0, 1)],
-            records: vec![Seen { offset: 0, id: Some(first), timestamp: 0 }],
+            records: vec![SeenRecord { offset: 0, id: Some(first), timestamp: 0 }],
             broken: None,
         },
         read_to: 2,

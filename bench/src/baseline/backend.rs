@@ -4,9 +4,9 @@
 use super::backend_server::{BackendServer, ServerEvent};
 use super::client::{PipelinedClient, ping};
 use super::cross::relay;
-use super::stage::{Stage, on_cpu, warm_up};
+use super::testbed::{Testbed, on_cpu, warm_up};
 use super::{REQUEST_BYTES, WINDOW};
-use crate::drive::{Closed, run_closed};
+use crate::drive::{ClosedLoop, run_closed};
 use crate::fault::failed;
 use crate::measure::{Histogram, Part, Sample};
 use flumen_io::Machine;
@@ -18,12 +18,12 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
-type Run = dyn Fn(&Place, BackendServer) -> io::Result<()> + Send + Sync;
-type Relay = dyn Fn(&Place, Duration) -> io::Result<Histogram> + Send + Sync;
+type Run = dyn Fn(&Placement, BackendServer) -> io::Result<()> + Send + Sync;
+type Relay = dyn Fn(&Placement, Duration) -> io::Result<Histogram> + Send + Sync;
 
 /// Where a host is to run, and how.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct Placement {
     /// The CPU of each core.
     pub cpus: Vec<usize>,
     /// Whether an idle core spins as a node's does; else it sleeps at once.
@@ -45,14 +45,14 @@ impl BackendEntry {
     pub fn new<M, Make>(name: &'static str, make: Make) -> BackendEntry
     where
         M: Machine,
-        Make: Fn(&Place) -> io::Result<M> + Send + Sync + 'static,
+        Make: Fn(&Placement) -> io::Result<M> + Send + Sync + 'static,
     {
         let make = Arc::new(make);
         let of_relay = make.clone();
-        let run = move |place: &Place, server: BackendServer| {
-            make(place)?.run(vec![move |backend: M::Backend| server.main(backend)])
+        let run = move |placement: &Placement, server: BackendServer| {
+            make(placement)?.run(vec![move |backend: M::Backend| server.main(backend)])
         };
-        let relay = move |place: &Place, length: Duration| relay(of_relay(place)?, length);
+        let relay = move |placement: &Placement, length: Duration| relay(of_relay(placement)?, length);
         BackendEntry { name, run: Arc::new(run), relay: Arc::new(relay) }
     }
 
@@ -72,7 +72,7 @@ enum Shape {
 
 /// A host under one of the floors.
 pub struct BackendBaseline {
-    stage: Arc<Stage>,
+    testbed: Arc<Testbed>,
     backend: BackendEntry,
     shape: Shape,
     name: String,
@@ -81,9 +81,9 @@ pub struct BackendBaseline {
 
 impl BackendBaseline {
     /// Request and answer, nothing between, one in flight.
-    pub fn round_trip(stage: &Arc<Stage>, backend: &BackendEntry) -> BackendBaseline {
+    pub fn round_trip(testbed: &Arc<Testbed>, backend: &BackendEntry) -> BackendBaseline {
         BackendBaseline::new(
-            stage,
+            testbed,
             backend,
             Shape::RoundTrip,
             "host_round_trip",
@@ -92,15 +92,15 @@ impl BackendBaseline {
     }
 
     /// Request, durable 4 KiB write, answer, one in flight: (c).
-    pub fn one_in_flight(stage: &Arc<Stage>, backend: &BackendEntry) -> BackendBaseline {
+    pub fn one_in_flight(testbed: &Arc<Testbed>, backend: &BackendEntry) -> BackendBaseline {
         let about = "256 B request, durable 4 KiB write, answer; one in flight";
-        BackendBaseline::new(stage, backend, Shape::OneInFlight, "host_floor", about)
+        BackendBaseline::new(testbed, backend, Shape::OneInFlight, "host_floor", about)
     }
 
     /// 256 in flight on one connection, writes gathered: (d).
-    pub fn pipelined(stage: &Arc<Stage>, backend: &BackendEntry) -> BackendBaseline {
+    pub fn pipelined(testbed: &Arc<Testbed>, backend: &BackendEntry) -> BackendBaseline {
         let about = "256 B requests, durable writes gathered, one at a time; 256 in flight on one connection";
-        BackendBaseline::new(stage, backend, Shape::Pipelined, "host_floor_pipelined", about)
+        BackendBaseline::new(testbed, backend, Shape::Pipelined, "host_floor_pipelined", about)
     }
 
     /// The same under a longer name, for runs with several hosts.
@@ -110,7 +110,7 @@ impl BackendBaseline {
     }
 
     fn new(
-        stage: &Arc<Stage>,
+        testbed: &Arc<Testbed>,
         backend: &BackendEntry,
         shape: Shape,
         name: &str,
@@ -118,7 +118,7 @@ impl BackendBaseline {
     ) -> BackendBaseline {
         let about = format!("{} host, none of the engine: {about}", backend.name);
         BackendBaseline {
-            stage: stage.clone(),
+            testbed: testbed.clone(),
             backend: backend.clone(),
             shape,
             name: name.to_owned(),
@@ -129,11 +129,11 @@ impl BackendBaseline {
     /// Starts the server on a thread of its own and connects to it.
     fn start(&self) -> Result<(Server, TcpStream)> {
         let (events, received) = mpsc::channel();
-        let file = (self.shape != Shape::RoundTrip).then(|| self.stage.small().to_owned());
-        let (cpus, dir) = (vec![self.stage.pins.server], self.stage.path().to_owned());
-        let place = Place { cpus, spins: true, dir };
+        let file = (self.shape != Shape::RoundTrip).then(|| self.testbed.small().to_owned());
+        let (cpus, dir) = (vec![self.testbed.pins.server], self.testbed.path().to_owned());
+        let placement = Placement { cpus, spins: true, dir };
         let run = self.backend.run.clone();
-        let thread = thread::spawn(move || run(&place, BackendServer { file, events }));
+        let thread = thread::spawn(move || run(&placement, BackendServer { file, events }));
         let server = Server { backend: self.backend.name, thread, received };
         match server.received.recv() {
             Ok(ServerEvent::Listening(address)) => {
@@ -151,7 +151,7 @@ impl BackendBaseline {
         if self.shape != Shape::Pipelined {
             return ping(stream, length);
         }
-        let load = Closed { window: WINDOW, warm_up: warm_up(length), length };
+        let load = ClosedLoop { window: WINDOW, warm_up: warm_up(length), length };
         run_closed(&mut PipelinedClient::new(stream)?, load)
     }
 }
@@ -168,9 +168,9 @@ impl Part for BackendBaseline {
     fn run(&mut self, length: Duration) -> Result<Sample> {
         let (server, stream) = self.start()?;
         let this = &*self;
-        let sample = this.stage.counted(&[], || {
+        let sample = this.testbed.counted(&[], || {
             thread::scope(|scope| {
-                let client = on_cpu(scope, this.stage.pins.client, || this.run_client(stream, length));
+                let client = on_cpu(scope, this.testbed.pins.client, || this.run_client(stream, length));
                 client.join().expect("a panic of the client ends the run")
             })
         });

@@ -4,7 +4,7 @@
 use super::aligned::Aligned;
 use super::client::ping;
 use super::scratch::{Ring, open_durable};
-use super::stage::{Stage, both, loopback_pair};
+use super::testbed::{Testbed, both, loopback_pair};
 use super::{REQUEST_BYTES, RESPONSE_BYTES};
 use crate::fault::failed;
 use crate::measure::{Part, Sample, ServerUse};
@@ -20,26 +20,26 @@ use std::time::{Duration, Instant};
 
 /// The raw loopback round trip, or with a durable write before the answer: the floor.
 pub struct Blocking {
-    stage: Arc<Stage>,
+    testbed: Arc<Testbed>,
     durable: bool,
 }
 
 impl Blocking {
     /// Request and answer, nothing between.
-    pub fn round_trip(stage: &Arc<Stage>) -> Blocking {
-        Blocking { stage: stage.clone(), durable: false }
+    pub fn round_trip(testbed: &Arc<Testbed>) -> Blocking {
+        Blocking { testbed: testbed.clone(), durable: false }
     }
 
     /// Request, durable 4 KiB write, answer.
-    pub fn durable(stage: &Arc<Stage>) -> Blocking {
-        Blocking { stage: stage.clone(), durable: true }
+    pub fn durable(testbed: &Arc<Testbed>) -> Blocking {
+        Blocking { testbed: testbed.clone(), durable: true }
     }
 
     fn serve(&self, stream: TcpStream) -> Result<ServerUse> {
         if !self.durable {
             return serve(stream, |_| Ok(())).map_err(|e| failed("the round trip's server failed", e));
         }
-        serve_durably(stream, self.stage.small(), self.stage.sizes.small)
+        serve_durably(stream, self.testbed.small(), self.testbed.sizes.small)
     }
 }
 
@@ -57,8 +57,8 @@ impl Part for Blocking {
 
     fn run(&mut self, length: Duration) -> Result<Sample> {
         let (server, client) = loopback_pair()?;
-        self.stage.counted(&[], || {
-            let (server, sample) = both(self.stage.pins, || self.serve(server), || ping(client, length))?;
+        self.testbed.counted(&[], || {
+            let (server, sample) = both(self.testbed.pins, || self.serve(server), || ping(client, length))?;
             Ok(Sample { server, ..sample })
         })
     }

@@ -1,9 +1,9 @@
 //! The clients of the floor servers: one request in flight with blocking calls, or many through a target. They must
 //! never do more for one floor than for another.
 
-use super::stage::warm_up;
+use super::testbed::warm_up;
 use super::{REQUEST_BYTES, RESPONSE_BYTES};
-use crate::drive::{Sending, Target};
+use crate::drive::{SendOutcome, Target};
 use crate::fault::failed;
 use crate::measure::Sample;
 use crate::sys;
@@ -110,14 +110,14 @@ impl PipelinedClient {
 }
 
 impl Target for PipelinedClient {
-    fn send(&mut self, id: u64) -> Result<Sending> {
+    fn send(&mut self, id: u64) -> Result<SendOutcome> {
         if self.out.len() + REQUEST_BYTES > READ_BYTES {
-            return Ok(Sending::Full);
+            return Ok(SendOutcome::Full);
         }
         debug_assert_eq!(id, self.taken, "numbers rise by one");
         self.out.resize(self.out.len() + REQUEST_BYTES, 7);
         self.taken += 1;
-        Ok(Sending::Taken)
+        Ok(SendOutcome::Accepted)
     }
 
     fn poll(&mut self, wait: Duration, done: &mut Vec<u64>) -> Result<()> {
@@ -142,14 +142,14 @@ impl Target for PipelinedClient {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::baseline::stage::loopback_pair;
+    use crate::baseline::testbed::loopback_pair;
 
     #[test]
     fn answers_cut_anywhere_are_counted_once() {
         let (mut server, client) = loopback_pair().unwrap();
         let mut pipe = PipelinedClient::new(client).unwrap();
         let mut done = Vec::new();
-        (0..3).for_each(|id| assert_eq!(pipe.send(id).unwrap(), Sending::Taken));
+        (0..3).for_each(|id| assert_eq!(pipe.send(id).unwrap(), SendOutcome::Accepted));
         pipe.poll(Duration::ZERO, &mut done).unwrap();
         server.read_exact(&mut [0; 3 * REQUEST_BYTES]).unwrap();
         for cut in [40, 10, 46] {

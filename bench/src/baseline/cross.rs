@@ -1,8 +1,8 @@
 //! A message to another core and back, on a host of the seam: what every hop between cores costs at least. It must
 //! never carry anything but the message.
 
-use super::backend::{BackendEntry, Place};
-use super::stage::{Stage, warm_up};
+use super::backend::{BackendEntry, Placement};
+use super::testbed::{Testbed, warm_up};
 use crate::fault::failed;
 use crate::measure::{Histogram, Part, Sample};
 use flumen_io::local::join2;
@@ -21,7 +21,7 @@ type Main<B> = Box<dyn FnOnce(B) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
 /// Round trips between two cores of a host.
 pub struct CrossCore {
-    stage: Arc<Stage>,
+    testbed: Arc<Testbed>,
     backend: BackendEntry,
     spins: bool,
     name: String,
@@ -31,10 +31,10 @@ pub struct CrossCore {
 impl CrossCore {
     /// Both cores spin while they wait, as a node's on CPUs of their own do; or each sleeps at once. The name ends in
     /// `suffix`.
-    pub fn new(stage: &Arc<Stage>, backend: &BackendEntry, spins: bool, suffix: &str) -> CrossCore {
+    pub fn new(testbed: &Arc<Testbed>, backend: &BackendEntry, spins: bool, suffix: &str) -> CrossCore {
         let (name, how) = if spins { ("cross_core", "spin") } else { ("cross_core_parked", "sleep") };
         CrossCore {
-            stage: stage.clone(),
+            testbed: testbed.clone(),
             backend: backend.clone(),
             spins,
             name: format!("{name}{suffix}"),
@@ -56,13 +56,13 @@ impl Part for CrossCore {
     }
 
     fn run(&mut self, length: Duration) -> Result<Sample> {
-        let pins = self.stage.pins;
-        let place = Place {
+        let pins = self.testbed.pins;
+        let place = Placement {
             cpus: vec![pins.server, pins.client],
             spins: self.spins,
-            dir: self.stage.path().to_owned(),
+            dir: self.testbed.path().to_owned(),
         };
-        self.stage.counted(&[], || {
+        self.testbed.counted(&[], || {
             let latencies = (self.backend.relay)(&place, length).map_err(|e| {
                 failed(format!("two cores of the {} host cannot talk", self.backend.name()), e)
             })?;

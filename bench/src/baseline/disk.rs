@@ -3,7 +3,7 @@
 
 use super::aligned::Aligned;
 use super::scratch::{Ring, open_durable, open_read};
-use super::stage::{Stage, on_cpu, warm_up};
+use super::testbed::{Testbed, on_cpu, warm_up};
 use crate::fault::failed;
 use crate::measure::{Part, Sample};
 use flumen_model::error::Result;
@@ -18,7 +18,7 @@ const READ_BYTES: usize = 128 * 1024;
 
 /// One way to use the disk.
 pub struct Disk {
-    stage: Arc<Stage>,
+    testbed: Arc<Testbed>,
     name: &'static str,
     about: &'static str,
     write: bool,
@@ -28,16 +28,16 @@ pub struct Disk {
 
 impl Disk {
     /// Durable writes of one block, one at a time.
-    pub fn small_writes(stage: &Arc<Stage>) -> Disk {
+    pub fn small_writes(testbed: &Arc<Testbed>) -> Disk {
         let about = "pwrite of 4 KiB, O_DIRECT and O_DSYNC, written blocks; one at a time";
-        Disk { stage: stage.clone(), name: "write_4k", about, write: true, bytes: BLOCK_BYTES, depth: 1 }
+        Disk { testbed: testbed.clone(), name: "write_4k", about, write: true, bytes: BLOCK_BYTES, depth: 1 }
     }
 
     /// Durable writes of the largest write group, one at a time: what one journal can do at most.
-    pub fn writes(stage: &Arc<Stage>) -> Disk {
+    pub fn writes(testbed: &Arc<Testbed>) -> Disk {
         let about = "pwrite of 1 MiB, O_DIRECT and O_DSYNC, written blocks; one at a time";
         Disk {
-            stage: stage.clone(),
+            testbed: testbed.clone(),
             name: "write_1m",
             about,
             write: true,
@@ -47,10 +47,10 @@ impl Disk {
     }
 
     /// The same with four in flight: what the device can do at most.
-    pub fn deep_writes(stage: &Arc<Stage>) -> Disk {
+    pub fn deep_writes(testbed: &Arc<Testbed>) -> Disk {
         let about = "pwrite of 1 MiB, O_DIRECT and O_DSYNC, written blocks; four at a time";
         Disk {
-            stage: stage.clone(),
+            testbed: testbed.clone(),
             name: "write_1m_x4",
             about,
             write: true,
@@ -60,17 +60,24 @@ impl Disk {
     }
 
     /// Direct reads, four in flight.
-    pub fn reads(stage: &Arc<Stage>) -> Disk {
+    pub fn reads(testbed: &Arc<Testbed>) -> Disk {
         let about = "pread of 128 KiB, O_DIRECT; four at a time";
-        Disk { stage: stage.clone(), name: "read_128k_x4", about, write: false, bytes: READ_BYTES, depth: 4 }
+        Disk {
+            testbed: testbed.clone(),
+            name: "read_128k_x4",
+            about,
+            write: false,
+            bytes: READ_BYTES,
+            depth: 4,
+        }
     }
 
     /// One of the threads: goes round in its own share of the file until the time is over.
     fn one(&self, lane: usize, start: Instant, length: Duration) -> Result<Sample> {
         let small = self.bytes == BLOCK_BYTES;
         let (path, size) = match small {
-            true => (self.stage.small(), self.stage.sizes.small),
-            false => (self.stage.large(), self.stage.sizes.large),
+            true => (self.testbed.small(), self.testbed.sizes.small),
+            false => (self.testbed.large(), self.testbed.sizes.large),
         };
         let file = if self.write { open_durable(path)? } else { open_read(path)? };
         let share = size / self.depth as u64;
@@ -99,11 +106,11 @@ impl Part for Disk {
 
     fn run(&mut self, length: Duration) -> Result<Sample> {
         let this = &*self;
-        this.stage.counted(&[], || {
+        this.testbed.counted(&[], || {
             let start = Instant::now() + warm_up(length);
             std::thread::scope(|scope| {
                 let lane =
-                    |lane| on_cpu(scope, this.stage.pins.server, move || this.one(lane, start, length));
+                    |lane| on_cpu(scope, this.testbed.pins.server, move || this.one(lane, start, length));
                 let lanes: Vec<_> = (0..this.depth).map(lane).collect();
                 let mut all = Sample::default();
                 for lane in lanes {

@@ -5,7 +5,7 @@ use super::blocking::Blocking;
 use super::disk::Disk;
 use super::loopback::Loopback;
 use super::replicated::Replicated;
-use super::runs::{Runs, Way};
+use super::runs::{Runs, WriteStrategy};
 use super::*;
 use crate::measure::Part;
 use flumen_io::glommio_backend::{DsyncMethod, GlommioConfig, GlommioMachine};
@@ -16,10 +16,10 @@ use std::time::Duration;
 const SHORT: Duration = Duration::from_millis(50);
 
 /// A stage on the disk of the sources: a memory filesystem may refuse direct I/O.
-fn stage() -> (tempfile::TempDir, Arc<Stage>) {
+fn testbed() -> (tempfile::TempDir, Arc<Testbed>) {
     let dir = tempfile::tempdir_in(".").unwrap();
-    let stage = Stage::build(dir.path(), Pins::choose(&[]).unwrap(), None, FileSizes::TINY).unwrap();
-    (dir, Arc::new(stage))
+    let testbed = Testbed::build(dir.path(), Pins::choose(&[]).unwrap(), None, FileSizes::TINY).unwrap();
+    (dir, Arc::new(testbed))
 }
 
 fn glommio() -> BackendEntry {
@@ -43,54 +43,55 @@ fn brings_latencies(mut part: impl Part) {
 
 #[test]
 fn blocking_floors_bring_latencies() {
-    let (_dir, stage) = stage();
-    brings_latencies(Blocking::round_trip(&stage));
-    brings_latencies(Blocking::durable(&stage));
-    brings_latencies(Replicated::new(&stage).unwrap());
+    let (_dir, testbed) = testbed();
+    brings_latencies(Blocking::round_trip(&testbed));
+    brings_latencies(Blocking::durable(&testbed));
+    brings_latencies(Replicated::new(&testbed).unwrap());
 }
 
 #[test]
 fn the_raw_disk_brings_latencies_and_bytes() {
-    let (_dir, stage) = stage();
+    let (_dir, testbed) = testbed();
     for disk in [Disk::small_writes, Disk::writes, Disk::deep_writes, Disk::reads] {
-        brings_latencies(disk(&stage));
+        brings_latencies(disk(&testbed));
     }
 }
 
 #[test]
 fn runs_bring_bytes_in_every_way_and_leave_no_file() {
-    let (_dir, stage) = stage();
-    for way in [Way::Twice, Way::Fresh, Way::Reserved, Way::Recycled] {
-        let sample = Runs::new(&stage, way, 256 << 10, 8).run(SHORT).unwrap();
+    let (_dir, testbed) = testbed();
+    for way in [WriteStrategy::Twice, WriteStrategy::Fresh, WriteStrategy::Reserved, WriteStrategy::Recycled]
+    {
+        let sample = Runs::new(&testbed, way, 256 << 10, 8).run(SHORT).unwrap();
         assert!(sample.bytes >= FileSizes::TINY.large && sample.elapsed >= SHORT, "{way:?}");
     }
-    assert_eq!(std::fs::read_dir(stage.path()).unwrap().count(), 2);
+    assert_eq!(std::fs::read_dir(testbed.path()).unwrap().count(), 2);
 }
 
 #[test]
 fn the_loopback_brings_bytes_without_latencies() {
-    let (_dir, stage) = stage();
-    let sample = Loopback::bandwidth(&stage).run(SHORT).unwrap();
+    let (_dir, testbed) = testbed();
+    let sample = Loopback::bandwidth(&testbed).run(SHORT).unwrap();
     assert!(sample.bytes > 1 << 20 && sample.latencies.count() == 0);
 }
 
 #[test]
 fn host_floors_bring_latencies_again_and_again() {
-    let (_dir, stage) = stage();
+    let (_dir, testbed) = testbed();
     for shape in [BackendBaseline::round_trip, BackendBaseline::one_in_flight, BackendBaseline::pipelined] {
         for _ in 0..2 {
-            brings_latencies(shape(&stage, &glommio()));
+            brings_latencies(shape(&testbed, &glommio()));
         }
     }
 }
 
 #[test]
 fn a_host_that_cannot_start_says_why() {
-    let (_dir, stage) = stage();
+    let (_dir, testbed) = testbed();
     let broken = BackendEntry::new("broken", |_| -> std::io::Result<GlommioMachine> {
         Err(std::io::Error::new(std::io::ErrorKind::Unsupported, "no rings here"))
     });
-    let error = BackendBaseline::one_in_flight(&stage, &broken).run(SHORT).unwrap_err();
+    let error = BackendBaseline::one_in_flight(&testbed, &broken).run(SHORT).unwrap_err();
     assert_eq!(error.code, Code::Unsupported);
     assert!(error.message.contains("broken") && error.message.contains("no rings here"), "{error}");
 }

@@ -1,7 +1,7 @@
 //! Loopback bandwidth: one side sends as fast as it can, the other throws away what comes. Nobody on this machine
 //! can move bytes from a client faster; it must never look at them.
 
-use super::stage::{Stage, both, loopback_pair, warm_up};
+use super::testbed::{Testbed, both, loopback_pair, warm_up};
 use crate::fault::failed;
 use crate::measure::{Part, Sample};
 use flumen_model::error::Result;
@@ -15,13 +15,13 @@ const WRITE_BYTES: usize = 256 * 1024;
 
 /// The stream of bytes.
 pub struct Loopback {
-    stage: Arc<Stage>,
+    testbed: Arc<Testbed>,
 }
 
 impl Loopback {
     /// From the client's CPU to the server's.
-    pub fn bandwidth(stage: &Arc<Stage>) -> Loopback {
-        Loopback { stage: stage.clone() }
+    pub fn bandwidth(testbed: &Arc<Testbed>) -> Loopback {
+        Loopback { testbed: testbed.clone() }
     }
 }
 
@@ -37,10 +37,10 @@ impl Part for Loopback {
     fn run(&mut self, length: Duration) -> Result<Sample> {
         let (server, client) = loopback_pair()?;
         let warm = warm_up(length);
-        self.stage.counted(&[], || {
+        self.testbed.counted(&[], || {
             let server = || receive(server, warm).map_err(|e| failed("the receiving side failed", e));
             let client = || send(client, warm + length).map_err(|e| failed("the sending side failed", e));
-            both(self.stage.pins, server, client).map(|sides| sides.0)
+            both(self.testbed.pins, server, client).map(|sides| sides.0)
         })
     }
 }

@@ -12,10 +12,10 @@ pub mod loopback;
 pub mod replicated;
 pub mod runs;
 pub mod scratch;
-pub mod stage;
+pub mod testbed;
 
-pub use backend::{BackendEntry, Place};
-pub use stage::{FileSizes, Pins, Stage};
+pub use backend::{BackendEntry, Placement};
+pub use testbed::{FileSizes, Pins, Testbed};
 
 /// Payload of a request, as in every figure of the house.
 pub const REQUEST_BYTES: usize = 256;

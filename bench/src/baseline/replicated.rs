@@ -3,7 +3,7 @@
 
 use super::blocking::serve_durably;
 use super::client::ping;
-use super::stage::{Stage, loopback_pair, on_cpu};
+use super::testbed::{Testbed, loopback_pair, on_cpu};
 use super::{REQUEST_BYTES, RESPONSE_BYTES};
 use crate::fault::failed;
 use crate::measure::{Part, Sample, ServerUse};
@@ -27,27 +27,27 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// See the head of this file.
 pub struct Replicated {
     name: &'static str,
-    stage: Arc<Stage>,
+    testbed: Arc<Testbed>,
     /// Behind the leader's disk and those of its followers.
     files: [PathBuf; DISKS],
 }
 
 impl Replicated {
     /// With files of its own.
-    pub fn new(stage: &Arc<Stage>) -> Result<Replicated> {
-        let file = |name| stage.written(name);
+    pub fn new(testbed: &Arc<Testbed>) -> Result<Replicated> {
+        let file = |name| testbed.written(name);
         let files = [file("leader")?, file("follower-1")?, file("follower-2")?];
-        Ok(Replicated { name: "replicated_floor", stage: stage.clone(), files })
+        Ok(Replicated { name: "replicated_floor", testbed: testbed.clone(), files })
     }
 
     /// The same as another part, with the same files.
     pub fn with_name(&self, name: &'static str) -> Replicated {
-        Replicated { name, stage: self.stage.clone(), files: self.files.clone() }
+        Replicated { name, testbed: self.testbed.clone(), files: self.files.clone() }
     }
 
     /// Leader and client as in the other floors; the followers share the client's CPU.
     fn measure(&self, length: Duration) -> Result<Sample> {
-        let (pins, bytes, [own, first, second]) = (self.stage.pins, self.stage.sizes.small, &self.files);
+        let (pins, bytes, [own, first, second]) = (self.testbed.pins, self.testbed.sizes.small, &self.files);
         let (leader, client) = loopback_pair()?;
         let (to_own, at_own) = UnixStream::pair().map_err(|e| failed("cannot open a pair of sockets", e))?;
         let (at_first, to_first) = loopback_pair()?;
@@ -85,7 +85,7 @@ impl Part for Replicated {
     }
 
     fn run(&mut self, length: Duration) -> Result<Sample> {
-        self.stage.counted(&[], || self.measure(length))
+        self.testbed.counted(&[], || self.measure(length))
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::aligned::Aligned;
 use super::scratch::{Ring, create_direct, open_durable};
-use super::stage::{Stage, on_cpu};
+use super::testbed::{Testbed, on_cpu};
 use crate::fault::failed;
 use crate::measure::{Part, Sample};
 use crate::sys;
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 /// How a run becomes durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum WriteStrategy {
     /// In the journal; the segments have space reserved, and are flushed in the end.
     Twice,
     /// Once, in a file that grows.
@@ -30,44 +30,44 @@ pub enum Way {
 
 /// See the head of this file.
 pub struct Runs {
-    stage: Arc<Stage>,
+    testbed: Arc<Testbed>,
     name: String,
     about: String,
-    way: Way,
+    strategy: WriteStrategy,
     run_bytes: usize,
     partitions: usize,
 }
 
 impl Runs {
     /// Runs of one size for so many partitions at once; named as `recycled_1024k_x8`.
-    pub fn new(stage: &Arc<Stage>, way: Way, run_bytes: usize, partitions: usize) -> Runs {
-        let (kib, how) = (run_bytes >> 10, format!("{way:?}").to_lowercase());
-        let goes = match way {
-            Way::Twice => "durable in a journal, and again into reserved segments".to_owned(),
+    pub fn new(testbed: &Arc<Testbed>, strategy: WriteStrategy, run_bytes: usize, partitions: usize) -> Runs {
+        let (kib, how) = (run_bytes >> 10, format!("{strategy:?}").to_lowercase());
+        let goes = match strategy {
+            WriteStrategy::Twice => "durable in a journal, and again into reserved segments".to_owned(),
             _ => format!("durable in {how} segments, and 4 KiB for each in a journal"),
         };
         let (name, about) = (
             format!("{how}_{kib}k_x{partitions}"),
             format!("runs of {kib} KiB, {partitions} at a time: {goes}"),
         );
-        Runs { stage: stage.clone(), name, about, way, run_bytes, partitions }
+        Runs { testbed: testbed.clone(), name, about, strategy, run_bytes, partitions }
     }
 
     /// Bytes of each partition in one pass.
     fn share(&self) -> u64 {
-        self.stage.sizes.large / self.partitions as u64
+        self.testbed.sizes.large / self.partitions as u64
     }
 
     /// A partition's segment, and where it begins in the file. A new one has no name, and goes when it is closed.
     fn segment(&self, partition: usize) -> Result<(File, u64)> {
-        if self.way == Way::Recycled {
-            return Ok((open_durable(self.stage.large())?, self.share() * partition as u64));
+        if self.strategy == WriteStrategy::Recycled {
+            return Ok((open_durable(self.testbed.large())?, self.share() * partition as u64));
         }
-        let path = self.stage.path().join("segment");
+        let path = self.testbed.path().join("segment");
         let at = |error| failed(format!("cannot make {}", path.display()), error);
-        let file = create_direct(&path, self.way != Way::Twice).map_err(at)?;
+        let file = create_direct(&path, self.strategy != WriteStrategy::Twice).map_err(at)?;
         std::fs::remove_file(&path).map_err(at)?;
-        if self.way != Way::Fresh {
+        if self.strategy != WriteStrategy::Fresh {
             sys::allocate(&file, 0, self.share()).map_err(at)?;
         }
         file.sync_all().map_err(at)?;
@@ -76,10 +76,10 @@ impl Runs {
 
     /// Writes one partition's share; where it is written once, each run with its block in the journal.
     fn write_segment(&self, (file, start): &(File, u64), journal: &File, run: &Aligned) -> io::Result<()> {
-        let mut ring = Ring::new(self.stage.sizes.small);
+        let mut ring = Ring::new(self.testbed.sizes.small);
         for at in (0..self.share()).step_by(self.run_bytes) {
             file.write_all_at(&run.bytes()[..self.run_bytes], start + at)?;
-            if self.way != Way::Twice {
+            if self.strategy != WriteStrategy::Twice {
                 journal.write_all_at(&run.bytes()[..BLOCK_BYTES], ring.take(BLOCK_BYTES as u64))?;
             }
         }
@@ -89,27 +89,27 @@ impl Runs {
     /// Writes all shares to the journal, as much at once as has gathered.
     fn write_journal(&self, journal: &File, run: &Aligned) -> io::Result<()> {
         let group = (self.run_bytes * self.partitions).min(WRITE_GROUP_BYTES_MAX);
-        (0..self.stage.sizes.large)
+        (0..self.testbed.sizes.large)
             .step_by(group)
             .try_for_each(|at| journal.write_all_at(&run.bytes()[..group], at))
     }
 
     /// How long it takes to write the stage's large file's worth.
     fn pass(&self, run: &Aligned) -> Result<Duration> {
-        let (stage, is_twice) = (&self.stage, self.way == Way::Twice);
-        let journal = &open_durable(if is_twice { stage.large() } else { stage.small() })?;
+        let (testbed, is_twice) = (&self.testbed, self.strategy == WriteStrategy::Twice);
+        let journal = &open_durable(if is_twice { testbed.large() } else { testbed.small() })?;
         let segments =
             (0..self.partitions).map(|partition| self.segment(partition)).collect::<Result<Vec<_>>>()?;
         let (began, at) = (Instant::now(), |error| failed("the disk failed", error));
         std::thread::scope(|scope| {
             let write = |segment| {
-                on_cpu(scope, stage.pins.server, move || {
+                on_cpu(scope, testbed.pins.server, move || {
                     self.write_segment(segment, journal, run).map_err(at)
                 })
             };
             let mut writers: Vec<_> = segments.iter().map(write).collect();
             writers.extend(is_twice.then(|| {
-                on_cpu(scope, stage.pins.server, move || self.write_journal(journal, run).map_err(at))
+                on_cpu(scope, testbed.pins.server, move || self.write_journal(journal, run).map_err(at))
             }));
             writers
                 .into_iter()
@@ -129,11 +129,11 @@ impl Part for Runs {
     }
 
     fn run(&mut self, length: Duration) -> Result<Sample> {
-        self.stage.counted(&[], || {
+        self.testbed.counted(&[], || {
             let (run, mut sample) = (Aligned::noise(WRITE_GROUP_BYTES_MAX), Sample::default());
             while sample.elapsed < length {
                 sample.elapsed += self.pass(&run)?;
-                sample.bytes += self.stage.sizes.large;
+                sample.bytes += self.testbed.sizes.large;
             }
             Ok(Sample { records: sample.bytes / self.run_bytes as u64, ..sample })
         })

@@ -2,10 +2,10 @@
 //! its own, so that none works beside what else is measured.
 
 use super::chance::Chance;
-use super::faults::Conductor;
-use super::scene::{Phase, Scene, Script};
+use super::context::{Phase, RunContext, Workload};
+use super::faults::FaultInjector;
 use super::{Members, Origin, begin_load, set_up, wait_for};
-use crate::baseline::Stage;
+use crate::baseline::Testbed;
 use crate::measure::{Part, Sample};
 use flumen_model::error::{Code, Error, Result};
 use std::fs;
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 const PARTITIONS: i32 = 100;
 /// Some hundred batches a second: what is measured is no full machine.
-const SCRIPT: Script = Script {
+const WORKLOAD: Workload = Workload {
     topics: &[("failover", PARTITIONS)],
     writers: 1,
     native_writers: 0,
@@ -24,28 +24,28 @@ const SCRIPT: Script = Script {
 
 /// See the head of this file.
 pub(crate) struct Failover {
-    stage: Arc<Stage>,
+    testbed: Arc<Testbed>,
     members: Arc<dyn Members>,
     about: String,
     rng: Chance,
 }
 
 impl Failover {
-    pub(crate) fn new(stage: &Arc<Stage>, members: &Arc<dyn Members>) -> Failover {
+    pub(crate) fn new(testbed: &Arc<Testbed>, members: &Arc<dyn Members>) -> Failover {
         let about = format!(
             "kill -9 of a node that leads a third of {PARTITIONS} partitions under load, until each of those acks again"
         );
-        Failover { stage: stage.clone(), members: members.clone(), about, rng: Chance::new(1) }
+        Failover { testbed: testbed.clone(), members: members.clone(), about, rng: Chance::new(1) }
     }
 
     fn fail_over(&mut self, dir: &Path, calm: Duration) -> Result<Sample> {
-        let (scene, mut conductor) = set_up(dir, (&self.members, Origin::Formed), SCRIPT, &mut self.rng)?;
-        let load = begin_load(&scene, self.rng.fork())?;
-        let partition = self.rng.below(scene.places.len());
-        let killed = kill_leader(&mut conductor, &scene, partition, calm);
-        scene.phase.send_replace(Phase::Over);
-        wait_for(load, &mut conductor)?;
-        let anomaly = scene.ledger().findings().kept().first().cloned();
+        let (context, mut injector) = set_up(dir, (&self.members, Origin::Formed), WORKLOAD, &mut self.rng)?;
+        let load = begin_load(&context, self.rng.fork())?;
+        let partition = self.rng.below(context.partitions.len());
+        let killed = kill_leader(&mut injector, &context, partition, calm);
+        context.phase.send_replace(Phase::Over);
+        wait_for(load, &mut injector)?;
+        let anomaly = context.checker().findings().kept().first().cloned();
         match anomaly {
             Some(found) => Err(Error::new(Code::LogFailed, format!("{}: {}", found.place, found.what))),
             None => killed,
@@ -63,7 +63,7 @@ impl Part for Failover {
     }
 
     fn run(&mut self, length: Duration) -> Result<Sample> {
-        let dir = self.stage.path().join("failover");
+        let dir = self.testbed.path().join("failover");
         let ran = self.fail_over(&dir, length);
         // A later round begins anew; what cannot be removed fails there.
         let _ = fs::remove_dir_all(&dir);
@@ -72,18 +72,24 @@ impl Part for Failover {
 }
 
 /// Lets the load go on for a while, then kills whoever leads a partition.
-fn kill_leader(conductor: &mut Conductor, scene: &Scene, partition: usize, calm: Duration) -> Result<Sample> {
-    conductor.wait_until_all_is_well()?;
-    conductor.wait(calm)?;
-    let node = scene.leader(partition).unwrap_or(0);
-    let led: Vec<usize> = (0..scene.places.len()).filter(|one| scene.leader(*one) == Some(node)).collect();
+fn kill_leader(
+    injector: &mut FaultInjector,
+    context: &RunContext,
+    partition: usize,
+    calm: Duration,
+) -> Result<Sample> {
+    injector.wait_until_healthy()?;
+    injector.wait(calm)?;
+    let node = context.leader(partition).unwrap_or(0);
+    let led: Vec<usize> =
+        (0..context.partitions.len()).filter(|one| context.leader(*one) == Some(node)).collect();
     let began = Instant::now();
-    scene.pauses().count_from(scene.now());
-    scene.pauses().take_each();
-    conductor.fleet.kill(node)?;
-    conductor.wait_until_all_are_led(node)?;
-    conductor.wait_for_acks()?;
-    let pauses = scene.pauses().take_each();
+    context.pauses().count_from(context.now());
+    context.pauses().take_each();
+    injector.fleet.kill(node)?;
+    injector.wait_for_new_leaders(node)?;
+    injector.wait_for_acks()?;
+    let pauses = context.pauses().take_each();
     let mut sample = Sample { records: led.len() as u64, elapsed: began.elapsed(), ..Sample::default() };
     let resumed = led.iter().map(|partition| Duration::from_millis(pauses[*partition].into()));
     resumed.for_each(|pause| sample.latencies.record(pause));

@@ -2,11 +2,11 @@
 //! a name in the table and its arm in [`Conductor::strike`].
 
 use super::chance::Chance;
+use super::context::{Phase, RunContext};
 use super::fleet::Fleet;
 use super::node_status::NodeStatus;
-use super::proxy::Ways;
+use super::proxy::PeerProxies;
 use super::report::Round;
-use super::scene::{Phase, Scene};
 use super::small_disk::SmallDisk;
 use super::{NODES, Origin};
 use flumen_model::error::{Code, Error, Result};
@@ -77,7 +77,7 @@ faults! {
 
 impl Fault {
     /// Why it cannot befall a cluster of this origin.
-    fn lacks(self, origin: Origin<'_>) -> Option<&'static str> {
+    fn unavailable_because(self, origin: Origin<'_>) -> Option<&'static str> {
         match (self, origin) {
             (Fault::Finalize, _) => Some("ends each run with 'upgrade': name that"),
             (Fault::Upgrade, Origin::Formed | Origin::Alone) => {
@@ -95,7 +95,7 @@ impl Fault {
         let find = |name: &String| {
             let names = || Fault::ALL.iter().map(|fault| fault.name()).collect::<Vec<_>>().join(", ");
             let found = Fault::ALL.iter().find(|fault| fault.name() == name).copied();
-            if let Some(why) = found.and_then(|fault| fault.lacks(origin)) {
+            if let Some(why) = found.and_then(|fault| fault.unavailable_because(origin)) {
                 return Err(Error::new(Code::InvalidSetting, format!("'{name}' {why}")));
             }
             found.ok_or_else(|| {
@@ -106,7 +106,7 @@ impl Fault {
         match names.is_empty() {
             true => {
                 let all = Fault::ALL.iter().copied();
-                Ok(all.filter(|fault| fault.lacks(origin).is_none()).collect())
+                Ok(all.filter(|fault| fault.unavailable_because(origin).is_none()).collect())
             }
             false => names.iter().map(find).collect(),
         }
@@ -114,35 +114,35 @@ impl Fault {
 }
 
 /// Breaks nodes and heals them.
-pub(super) struct Conductor {
+pub(super) struct FaultInjector {
     pub(super) fleet: Fleet,
-    pub(super) ways: Ways,
-    pub(super) scene: Arc<Scene>,
+    pub(super) proxies: PeerProxies,
+    pub(super) context: Arc<RunContext>,
     pub(super) rng: Chance,
     /// The disk that can be filled, below one of the nodes; it has to outlive them.
     pub(super) disk: Option<SmallDisk>,
 }
 
-impl Conductor {
+impl FaultInjector {
     /// One fault: how long writes stopped, and everything as before at the end.
     pub(super) fn round(&mut self, fault: Fault, calm: Duration) -> Result<Round> {
         let before = self.rng.between(calm / 4, calm);
         self.wait(before)?;
-        self.scene.pauses().take_longest();
-        let at_ms = self.scene.now();
-        let what = self.strike(fault)?;
-        self.wait_until_all_is_well()?;
-        let stopped_ms = self.scene.pauses().take_longest();
+        self.context.pauses().take_longest();
+        let at_ms = self.context.now();
+        let what = self.inject(fault)?;
+        self.wait_until_healthy()?;
+        let stopped_ms = self.context.pauses().take_longest();
         self.wait(calm.saturating_sub(before))?;
         Ok(Round { at_ms, fault: fault.name(), what, stopped_ms })
     }
 
-    fn strike(&mut self, fault: Fault) -> Result<String> {
-        let partition = self.rng.below(self.scene.places.len());
-        let leader = self.scene.leader(partition).unwrap_or(0);
+    fn inject(&mut self, fault: Fault) -> Result<String> {
+        let partition = self.rng.below(self.context.partitions.len());
+        let leader = self.context.leader(partition).unwrap_or(0);
         let other = (leader + 1 + self.rng.below(NODES - 1)) % NODES;
         let third = (0..NODES).find(|node| ![leader, other].contains(node)).expect("there are three");
-        let leads = format!("node {}, which led {}", leader + 1, self.scene.places[partition].name());
+        let leads = format!("node {}, which led {}", leader + 1, self.context.partitions[partition].name());
         let short = self.rng.between(Duration::from_millis(50), Duration::from_secs(3));
         let long = short + LONGER_THAN_AN_ELECTION;
         match fault {
@@ -162,7 +162,7 @@ impl Conductor {
                 let cuts = vec![(leader, other), (other, leader), (leader, third), (third, leader)];
                 self.cut(cuts, long, &format!("{leads}, and the others do not reach each other"))
             }
-            Fault::Rolling => self.roll(),
+            Fault::Rolling => self.rolling_restart(),
             Fault::Fill => self.fill(long),
             Fault::Wipe => self.wipe(other, short),
             Fault::Upgrade => self.upgrade(short),
@@ -174,53 +174,53 @@ impl Conductor {
         }
     }
 
-    pub(super) fn kill(&mut self, nodes: &[usize], down: Duration, who: &str) -> Result<String> {
-        self.scene.log_action(format!("kill -9 of {who}"));
+    pub(super) fn kill(&mut self, nodes: &[usize], down: Duration, subject: &str) -> Result<String> {
+        self.context.log_action(format!("kill -9 of {subject}"));
         nodes.iter().try_for_each(|node| self.fleet.kill(*node))?;
         self.wait(down)?;
         self.start(nodes)?;
-        Ok(format!("kill -9 of {who}; started again after {}", seconds(down)))
+        Ok(format!("kill -9 of {subject}; started again after {}", seconds(down)))
     }
 
     /// Starts nodes and waits until they serve.
     pub(super) fn start(&mut self, nodes: &[usize]) -> Result<()> {
         nodes.iter().try_for_each(|node| self.fleet.start(*node))?;
         if nodes.len() >= MAJORITY {
-            self.scene.pauses().count_from(self.scene.now());
+            self.context.pauses().count_from(self.context.now());
         }
         let names: Vec<String> = nodes.iter().map(|node| (node + 1).to_string()).collect();
-        self.scene.log_action(format!("start of node {}", names.join(", ")));
+        self.context.log_action(format!("start of node {}", names.join(", ")));
         for node in nodes {
             self.fleet.wait_ready(*node)?;
-            self.scene.log_action(format!("node {} serves", node + 1));
+            self.context.log_action(format!("node {} serves", node + 1));
         }
         Ok(())
     }
 
-    fn pause(&mut self, node: usize, still: Duration, who: &str) -> Result<String> {
-        self.scene.log_action(format!("SIGSTOP for {who}"));
-        self.fleet.hold(node, true)?;
+    fn pause(&mut self, node: usize, still: Duration, subject: &str) -> Result<String> {
+        self.context.log_action(format!("SIGSTOP for {subject}"));
+        self.fleet.set_paused(node, true)?;
         let waited = self.wait(still);
-        self.fleet.hold(node, false)?;
-        self.scene.log_action(format!("SIGCONT for node {}", node + 1));
-        waited.map(|()| format!("{who}, stood still for {}", seconds(still)))
+        self.fleet.set_paused(node, false)?;
+        self.context.log_action(format!("SIGCONT for node {}", node + 1));
+        waited.map(|()| format!("{subject}, stood still for {}", seconds(still)))
     }
 
     fn cut(&mut self, cuts: Vec<(usize, usize)>, closed: Duration, what: &str) -> Result<String> {
-        self.scene.log_action(what.to_owned());
-        self.ways.cut(cuts);
+        self.context.log_action(what.to_owned());
+        self.proxies.cut(cuts);
         let waited = self.wait(closed);
-        self.ways.cut(Vec::new());
-        self.scene.log_action("all nodes reach each other".to_owned());
+        self.proxies.cut(Vec::new());
+        self.context.log_action("all nodes reach each other".to_owned());
         waited.map(|()| format!("{what} for {}", seconds(closed)))
     }
 
-    fn roll(&mut self) -> Result<String> {
+    fn rolling_restart(&mut self) -> Result<String> {
         for node in self.rng.shuffled((0..NODES).collect()) {
-            self.scene.log_action(format!("SIGTERM for node {}", node + 1));
-            self.fleet.end(&[node])?;
+            self.context.log_action(format!("SIGTERM for node {}", node + 1));
+            self.fleet.terminate(&[node])?;
             self.start(&[node])?;
-            self.wait_until_all_is_well()?;
+            self.wait_until_healthy()?;
         }
         Ok("all nodes ended as they were told to and came back, one after the other".to_owned())
     }
@@ -228,33 +228,33 @@ impl Conductor {
     /// The others go on, whether the node only stands there with its full disk or even starts on it.
     fn fill(&mut self, full: Duration) -> Result<String> {
         let disk = self.disk.take().expect("without such a disk the fault is left out");
-        let (node, who) = (disk.node, format!("the disk of node {}", disk.node + 1));
+        let (node, subject) = (disk.node, format!("the disk of node {}", disk.node + 1));
         let filled = self.hold_full(&disk, full);
         // The nodes that still run need it, whatever was found.
         self.disk = Some(disk);
         let how = filled?;
-        self.scene.log_action(format!("{who} has room again"));
-        self.wait_until_whole(node)?;
-        Ok(format!("{who} was full for {}{how}", seconds(full)))
+        self.context.log_action(format!("{subject} has room again"));
+        self.wait_until_caught_up(node)?;
+        Ok(format!("{subject} was full for {}{how}", seconds(full)))
     }
 
     fn hold_full(&mut self, disk: &SmallDisk, full: Duration) -> Result<&'static str> {
         let node = disk.node;
-        self.scene.log_action(format!("the disk of node {} is full", node + 1));
+        self.context.log_action(format!("the disk of node {} is full", node + 1));
         disk.fill()?;
-        let since = self.scene.now();
+        let since = self.context.now();
         let is_killed = self.rng.below(2) == 0;
         if is_killed {
-            self.scene.log_action(format!("kill -9 of node {}", node + 1));
+            self.context.log_action(format!("kill -9 of node {}", node + 1));
             self.fleet.kill(node)?;
             self.start(&[node])?;
         }
         self.wait(full)?;
         self.wait_while(|this| {
             // What the node leads may wait for room.
-            let leads = |at: &usize| this.scene.leader(*at) == Some(node);
-            let silent = this.scene.pauses().silent_since(since).find(|at| !leads(at))?;
-            Some(format!("no record was acked in {}", this.scene.places[silent].name()))
+            let leads = |at: &usize| this.context.leader(*at) == Some(node);
+            let silent = this.context.pauses().silent_since(since).find(|at| !leads(at))?;
+            Some(format!("no record was acked in {}", this.context.partitions[silent].name()))
         })?;
         self.wait_while(|this| match NodeStatus::fetch(&this.fleet.natives(), node) {
             Ok(NodeStatus { is_full: true, .. }) => None,
@@ -265,23 +265,23 @@ impl Conductor {
     }
 
     fn wipe(&mut self, node: usize, down: Duration) -> Result<String> {
-        let who = format!("node {}", node + 1);
-        self.scene.log_action(format!("kill -9 of {who}, and its disk is lost"));
+        let subject = format!("node {}", node + 1);
+        self.context.log_action(format!("kill -9 of {subject}, and its disk is lost"));
         self.fleet.kill(node)?;
         self.fleet.wipe(node)?;
         self.wait(down)?;
         self.start(&[node])?;
         // Until then another lost disk would be one too many.
-        self.wait_until_whole(node)?;
-        Ok(format!("kill -9 of {who}, which lost its disk; started again after {}", seconds(down)))
+        self.wait_until_caught_up(node)?;
+        Ok(format!("kill -9 of {subject}, which lost its disk; started again after {}", seconds(down)))
     }
 
     /// Lets the load go on for a while. No node may end meanwhile.
     pub(super) fn wait(&mut self, time: Duration) -> Result<()> {
         let until = Instant::now() + time;
         loop {
-            self.fleet.must_live()?;
-            if self.scene.is(Phase::Over) {
+            self.fleet.check_alive()?;
+            if self.context.is(Phase::Over) {
                 return Err(Error::new(Code::LogFailed, "the load has ended before it was told to"));
             }
             let left = until.saturating_duration_since(Instant::now());
@@ -293,34 +293,34 @@ impl Conductor {
     }
 
     /// Every partition has to take records again, and every node to name all others to its clients.
-    pub(super) fn wait_until_all_is_well(&mut self) -> Result<()> {
+    pub(super) fn wait_until_healthy(&mut self) -> Result<()> {
         self.wait_for_acks()?;
         self.wait_while(|this| {
-            let unaware = this.scene.routes.borrow().node_with_stale_brokers(&this.fleet.running())?;
+            let unaware = this.context.routes.borrow().node_with_stale_brokers(&this.fleet.running())?;
             Some(format!("node {} does not name all nodes to its clients", unaware + 1))
         })
     }
 
     /// Every partition has to take records from now on.
     pub(super) fn wait_for_acks(&mut self) -> Result<()> {
-        let since = self.scene.now();
+        let since = self.context.now();
         self.wait_while(|this| {
-            let silent = this.scene.pauses().silent_since(since).next()?;
-            Some(format!("no record was acked in {}", this.scene.places[silent].name()))
+            let silent = this.context.pauses().silent_since(since).next()?;
+            Some(format!("no record was acked in {}", this.context.partitions[silent].name()))
         })
     }
 
     /// Others have to lead what a dead node has led.
-    pub(super) fn wait_until_all_are_led(&mut self, without: usize) -> Result<()> {
+    pub(super) fn wait_for_new_leaders(&mut self, without: usize) -> Result<()> {
         self.wait_while(|this| {
-            let mut places = this.scene.places.iter().enumerate();
-            let (_, orphan) = places.find(|(at, _)| this.scene.leader(*at) == Some(without))?;
+            let mut places = this.context.partitions.iter().enumerate();
+            let (_, orphan) = places.find(|(at, _)| this.context.leader(*at) == Some(without))?;
             Some(format!("nobody but the dead node leads {}", orphan.name()))
         })
     }
 
     /// A node has to have room, and everything that the others have.
-    fn wait_until_whole(&mut self, node: usize) -> Result<()> {
+    fn wait_until_caught_up(&mut self, node: usize) -> Result<()> {
         self.wait_while(|this| match NodeStatus::fetch(&this.fleet.natives(), node) {
             Ok(NodeStatus { is_full: false, is_behind: false, .. }) => None,
             Ok(NodeStatus { is_full: true, .. }) => Some(format!("node {} takes no records", node + 1)),
@@ -330,7 +330,7 @@ impl Conductor {
     }
 
     /// Waits while something is wrong, which may not last.
-    pub(super) fn wait_while(&mut self, wrong: impl Fn(&Conductor) -> Option<String>) -> Result<()> {
+    pub(super) fn wait_while(&mut self, wrong: impl Fn(&FaultInjector) -> Option<String>) -> Result<()> {
         let deadline = Instant::now() + TIMEOUT;
         while let Some(what) = wrong(self) {
             if Instant::now() > deadline {

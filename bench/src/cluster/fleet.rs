@@ -43,7 +43,7 @@ pub(super) struct Fleet {
 impl Fleet {
     /// Nodes that begin with the program of an earlier release, if there is one.
     pub(super) fn new(members: Arc<dyn Members>, all: Vec<Member>, earlier: Option<&Path>) -> Fleet {
-        let release = if earlier.is_some() { Release::Earlier } else { Release::Today };
+        let release = if earlier.is_some() { Release::Earlier } else { Release::Current };
         let nodes = all.into_iter().map(|member| Node { member, release, running: None }).collect();
         Fleet { members, earlier: earlier.map(Path::to_path_buf), nodes }
     }
@@ -69,17 +69,17 @@ impl Fleet {
     }
 
     /// Has a node join those that run, with an empty directory, from its next start on.
-    pub(super) fn renew(&mut self, node: usize) -> Result<()> {
+    pub(super) fn prepare_join(&mut self, node: usize) -> Result<()> {
         self.nodes[node].member.join =
             self.running().iter().map(|other| self.nodes[*other].member.peer).collect();
         if self.data(node).exists() { self.wipe(node) } else { Ok(()) }
     }
 
     /// Waits until a node has ended by itself, as it should, and has said why.
-    pub(super) fn wait_refusing(&mut self, node: usize, why: &str) -> Result<()> {
+    pub(super) fn wait_for_exit_with(&mut self, node: usize, why: &str) -> Result<()> {
         match self.wait_ended(node) {
             Err(ended) if self.nodes[node].running.is_none() && ended.message.contains(why) => Ok(()),
-            _ => Err(self.fell(node, format!("should have ended with the words '{why}'"))),
+            _ => Err(self.failure(node, format!("should have ended with the words '{why}'"))),
         }
     }
 
@@ -118,26 +118,26 @@ impl Fleet {
             if running.ready.recv_timeout(POLL_INTERVAL).is_ok() {
                 return Ok(());
             }
-            self.must_live()?;
+            self.check_alive()?;
         }
-        Err(self.fell(node, format!("does not serve after {} s", TIMEOUT.as_secs())))
+        Err(self.failure(node, format!("does not serve after {} s", TIMEOUT.as_secs())))
     }
 
     /// Fails when a node has ended that nobody told to.
-    pub(super) fn must_live(&mut self) -> Result<()> {
+    pub(super) fn check_alive(&mut self) -> Result<()> {
         for node in 0..self.nodes.len() {
             let running = self.nodes[node].running.as_mut();
             let ended = running.and_then(|running| running.child.try_wait().transpose());
             if let Some(ended) = ended {
                 self.nodes[node].running = None;
                 let how = ended.map_or_else(|error| error.to_string(), |status| status.to_string());
-                return Err(self.fell(node, format!("ended by itself ({how})")));
+                return Err(self.failure(node, format!("ended by itself ({how})")));
             }
         }
         Ok(())
     }
 
-    fn fell(&self, node: usize, how: String) -> Error {
+    fn failure(&self, node: usize, how: String) -> Error {
         let log = log_tail(&self.log(node));
         Error::new(Code::Closed, format!("node {} {how}; its log ends with:\n{log}", node + 1))
     }
@@ -168,14 +168,14 @@ impl Fleet {
     }
 
     /// Lets a node stand still, or go on.
-    pub(super) fn hold(&self, node: usize, still: bool) -> Result<()> {
+    pub(super) fn set_paused(&self, node: usize, paused: bool) -> Result<()> {
         let Some(running) = &self.nodes[node].running else { return Ok(()) };
-        sys::set_paused(running.child.id(), still)
+        sys::set_paused(running.child.id(), paused)
             .map_err(|error| failed(format!("node {} cannot be signalled", node + 1), error))
     }
 
     /// Tells nodes to end, all at once, and waits for them. They have to end well.
-    pub(super) fn end(&mut self, nodes: &[usize]) -> Result<()> {
+    pub(super) fn terminate(&mut self, nodes: &[usize]) -> Result<()> {
         for &node in nodes {
             let Some(running) = &self.nodes[node].running else { continue };
             sys::terminate(running.child.id())
@@ -193,12 +193,12 @@ impl Fleet {
                 Ok(Some(status)) if status.success() => return Ok(()),
                 ended => {
                     let how = ended.map_or_else(|error| error.to_string(), how_ended);
-                    return Err(self.fell(node, format!("was told to end, and did so with {how}")));
+                    return Err(self.failure(node, format!("was told to end, and did so with {how}")));
                 }
             }
         }
         self.nodes[node].running = Some(running);
-        Err(self.fell(node, format!("was told to end, and still runs after {} s", TIMEOUT.as_secs())))
+        Err(self.failure(node, format!("was told to end, and still runs after {} s", TIMEOUT.as_secs())))
     }
 }
 

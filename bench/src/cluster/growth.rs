@@ -1,8 +1,8 @@
 //! A cluster that begins as one node and never keeps its shape: machines join, are drained, leave and die, and come back empty as
 //! new nodes. A machine keeps its place and its addresses; the cluster gives it another number each time.
 
-use super::faults::Conductor;
-use super::{Member, NODES, SHARDS, form, node_status};
+use super::faults::FaultInjector;
+use super::{Member, NODES, SHARDS, layout, node_status};
 use flumen_client::blocking::RawConnection;
 use flumen_model::cluster::{Order, Progress};
 use flumen_model::error::{Code, Error, Kind, Result};
@@ -21,7 +21,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 pub(super) fn machines(dir: &Path) -> Result<Vec<Member>> {
     let alone =
         |member| Member { form: Vec::new(), join: Vec::new(), settings: &["replace_after_ms=5s"], ..member };
-    Ok(form::members(dir, SHARDS, MACHINES)?.into_iter().map(alone).collect())
+    Ok(layout::members(dir, SHARDS, MACHINES)?.into_iter().map(alone).collect())
 }
 
 /// Asks one node after the other, until one answers.
@@ -43,9 +43,9 @@ pub(super) fn admin_operation(nodes: &[SocketAddr], admin_operation: Order) -> R
     Ok(call_any_node(nodes, &OrderRequest { order: admin_operation })?.progress)
 }
 
-impl Conductor {
+impl FaultInjector {
     fn natives(&self) -> Vec<SocketAddr> {
-        self.fleet.running().into_iter().map(|machine| self.scene.natives[machine]).collect()
+        self.fleet.running().into_iter().map(|machine| self.context.natives[machine]).collect()
     }
 
     pub(super) fn admin_operation(&self, given: Order) -> Result<Progress> {
@@ -54,7 +54,7 @@ impl Conductor {
 
     /// The number that a machine has now.
     fn number(&self, machine: usize) -> Result<NodeId> {
-        let native = self.scene.natives[machine];
+        let native = self.context.natives[machine];
         let shards = node_status::shards(native)?;
         let mut nodes = shards[0]["cluster"]["whole"]["nodes"].as_array().into_iter().flatten();
         let own = nodes
@@ -69,14 +69,14 @@ impl Conductor {
         let of = |(topic, _): &(&str, i32)| {
             Ok(call_any_node(&self.natives(), &ReplicasRequest { topic: (*topic).to_owned() })?.partitions)
         };
-        Ok(self.scene.script.topics.iter().map(of).collect::<Result<Vec<_>>>()?.concat())
+        Ok(self.context.workload.topics.iter().map(of).collect::<Result<Vec<_>>>()?.concat())
     }
 
     /// For each partition, the machines that must have it.
     pub(super) fn holders(&self) -> Result<Vec<Vec<usize>>> {
         let running = self.fleet.running();
         if running.len() <= NODES {
-            return Ok(vec![running; self.scene.places.len()]);
+            return Ok(vec![running; self.context.partitions.len()]);
         }
         let numbers = running.iter().map(|machine| self.number(*machine)).collect::<Result<Vec<_>>>()?;
         let machines = |one: PartitionReplicas| {
@@ -131,7 +131,7 @@ impl Conductor {
         let Some(machine) = (0..MACHINES).find(|machine| !running.contains(machine)) else {
             return Ok(format!("{}; {}", self.leave()?, self.join()?));
         };
-        self.fleet.renew(machine)?;
+        self.fleet.prepare_join(machine)?;
         self.start(&[machine])?;
         self.wait_until_balanced(None)?;
         Ok(format!(
@@ -144,16 +144,16 @@ impl Conductor {
 
     pub(super) fn leave(&mut self) -> Result<String> {
         let (machine, node) = self.spare()?;
-        self.scene.log_action(format!("node {node} on machine {} is removed", machine + 1));
+        self.context.log_action(format!("node {node} on machine {} is removed", machine + 1));
         self.admin_operation(Order::Remove(node, false))?;
-        self.fleet.wait_refusing(machine, "was removed")?;
+        self.fleet.wait_for_exit_with(machine, "was removed")?;
         self.wait_until_balanced(Some(node))?;
         Ok(format!("node {node} was emptied and left"))
     }
 
     pub(super) fn die(&mut self) -> Result<String> {
         let (machine, node) = self.spare()?;
-        self.scene.log_action(format!("kill -9 of node {node} on machine {}, for good", machine + 1));
+        self.context.log_action(format!("kill -9 of node {node} on machine {}, for good", machine + 1));
         self.fleet.kill(machine)?;
         self.wait_until_balanced(Some(node))?;
         self.admin_operation(Order::Remove(node, false))?;
@@ -163,7 +163,7 @@ impl Conductor {
 
     pub(super) fn drain(&mut self, down: Duration) -> Result<String> {
         let ((_, node), killed) = (self.spare()?, self.any_machine());
-        self.scene.log_action(format!("node {node} is drained"));
+        self.context.log_action(format!("node {node} is drained"));
         self.admin_operation(Order::Drain(node))?;
         self.wait(down / 2)?;
         let meanwhile = self.kill(&[killed], down, &format!("node {}", self.number(killed)?))?;

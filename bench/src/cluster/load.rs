@@ -2,10 +2,10 @@
 //! once more from the start.
 
 use super::chance::Chance;
+use super::checker::Reader;
+use super::context::{Phase, RunContext};
 use super::findings::Kind;
-use super::ledger::Reader;
 use super::link::Links;
-use super::scene::{Phase, Scene};
 use super::{native, offsets, reader, routes, writer};
 use crate::fault::failed;
 use flumen_kafka::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -27,54 +27,54 @@ const TOPIC_ALREADY_EXISTS: i16 = 36;
 const SEGMENT_BYTES: &str = "1048576";
 
 /// Runs all clients until the run is over.
-pub(super) fn run(scene: &Arc<Scene>, rng: Chance) -> Result<()> {
+pub(super) fn run(context: &Arc<RunContext>, rng: Chance) -> Result<()> {
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| failed("no runtime for the clients", error))?;
-    let played = LocalSet::new().block_on(&runtime, play(scene, rng));
-    scene.phase.send_replace(Phase::Over);
+    let played = LocalSet::new().block_on(&runtime, play(context, rng));
+    context.phase.send_replace(Phase::Over);
     played
 }
 
-async fn play(scene: &Arc<Scene>, mut rng: Chance) -> Result<()> {
+async fn play(context: &Arc<RunContext>, mut rng: Chance) -> Result<()> {
     let mut followers = JoinSet::new();
-    for node in 0..scene.nodes.len() {
-        followers.spawn_local(routes::follow(scene.clone(), node));
+    for node in 0..context.nodes.len() {
+        followers.spawn_local(routes::follow(context.clone(), node));
     }
-    create_topics(scene).await?;
-    let has_natives = scene.script.native_writers > 0;
+    create_topics(context).await?;
+    let has_natives = context.workload.native_writers > 0;
     if has_natives {
-        native::wait_for_topics(scene).await;
+        native::wait_for_topics(context).await;
     }
     let (mut writers, mut readers) = (JoinSet::new(), JoinSet::new());
-    for partition in 0..scene.places.len() {
-        for _ in 0..scene.script.writers {
-            writers.spawn_local(writer::write(scene.clone(), partition, rng.fork()));
+    for partition in 0..context.partitions.len() {
+        for _ in 0..context.workload.writers {
+            writers.spawn_local(writer::write(context.clone(), partition, rng.fork()));
         }
-        for _ in 0..scene.script.native_writers {
-            writers.spawn_local(native::write(scene.clone(), partition, rng.fork()));
+        for _ in 0..context.workload.native_writers {
+            writers.spawn_local(native::write(context.clone(), partition, rng.fork()));
         }
-        readers.spawn_local(reader::read(scene.clone(), partition, Reader::Tail));
+        readers.spawn_local(reader::read(context.clone(), partition, Reader::Tail));
     }
     if has_natives {
-        readers.spawn_local(native::read(scene.clone(), rng.fork()));
+        readers.spawn_local(native::read(context.clone(), rng.fork()));
     }
-    writers.spawn_local(offsets::commit_loop(scene.clone(), rng.fork()));
+    writers.spawn_local(offsets::commit_loop(context.clone(), rng.fork()));
     // Whoever fails meanwhile ends the run.
-    let mut phase = scene.phase.subscribe();
+    let mut phase = context.phase.subscribe();
     tokio::select! {
         _ = phase.wait_for(|phase| *phase > Phase::Load) => {}
         failed = first_failure(&mut readers) => return Err(failed),
     }
-    finish(scene, writers, "writers wait for their acks").await?;
-    if scene.is(Phase::Finish) {
-        scene.phase.send_replace(Phase::Read);
+    finish(context, writers, "writers wait for their acks").await?;
+    if context.is(Phase::Finish) {
+        context.phase.send_replace(Phase::Read);
     }
-    finish(scene, readers, "readers beside the load do not come to the end").await?;
-    let each = 0..scene.places.len();
-    let fresh = each.clone().map(|partition| reader::read(scene.clone(), partition, Reader::Fresh));
-    finish(scene, all(fresh), "readers behind the load do not come to the end").await?;
-    let seals = each.map(|partition| writer::seal(scene.clone(), partition, rng.fork()));
-    finish(scene, all(seals), "the last records are not acked").await
+    finish(context, readers, "readers beside the load do not come to the end").await?;
+    let each = 0..context.partitions.len();
+    let fresh = each.clone().map(|partition| reader::read(context.clone(), partition, Reader::Fresh));
+    finish(context, all(fresh), "readers behind the load do not come to the end").await?;
+    let seals = each.map(|partition| writer::seal(context.clone(), partition, rng.fork()));
+    finish(context, all(seals), "the last records are not acked").await
 }
 
 fn all(tasks: impl Iterator<Item = impl Future<Output = ()> + 'static>) -> JoinSet<()> {
@@ -99,8 +99,8 @@ fn client_failed(error: &tokio::task::JoinError) -> Error {
 }
 
 /// Waits until all tasks have ended, or the run is over. A cluster with all of its nodes that keeps them from it is stuck.
-async fn finish(scene: &Scene, mut tasks: JoinSet<()>, stuck: &str) -> Result<()> {
-    let mut phase = scene.phase.subscribe();
+async fn finish(context: &RunContext, mut tasks: JoinSet<()>, stuck: &str) -> Result<()> {
+    let mut phase = context.phase.subscribe();
     let wait = async {
         while let Some(ended) = tasks.join_next().await {
             ended.map_err(|error| client_failed(&error))?;
@@ -113,15 +113,15 @@ async fn finish(scene: &Scene, mut tasks: JoinSet<()>, stuck: &str) -> Result<()
         ended = wait => ended,
         () = sleep(TIMEOUT) => {
             let what = format!("{stuck} for {} s, with all nodes running", TIMEOUT.as_secs());
-            scene.report_anomaly(Kind::Stuck, "the cluster", what);
-            scene.phase.send_replace(Phase::Over);
+            context.report_anomaly(Kind::Stuck, "the cluster", what);
+            context.phase.send_replace(Phase::Over);
             Ok(())
         }
     }
 }
 
 /// Creates the topics through any node, and waits until every partition has a leader.
-async fn create_topics(scene: &Scene) -> Result<()> {
+async fn create_topics(context: &RunContext) -> Result<()> {
     let config = CreatableTopicConfig::default()
         .with_name(StrBytes::from_static_str("segment.bytes"))
         .with_value(Some(StrBytes::from_static_str(SEGMENT_BYTES)));
@@ -132,15 +132,15 @@ async fn create_topics(scene: &Scene) -> Result<()> {
             .with_replication_factor(-1)
             .with_configs(vec![config.clone()])
     };
-    let topics = scene.script.topics.iter().map(topic).collect();
+    let topics = context.workload.topics.iter().map(topic).collect();
     let request = CreateTopicsRequest::default().with_topics(topics).with_timeout_ms(1000);
-    let (mut links, began) = (Links::new(&scene.nodes), Instant::now());
+    let (mut links, began) = (Links::new(&context.nodes), Instant::now());
     let mut last = "no node answered".to_owned();
-    for node in (0..scene.nodes.len()).cycle() {
-        if scene.routes.borrow().all_have_leaders() {
+    for node in (0..context.nodes.len()).cycle() {
+        if context.routes.borrow().all_have_leaders() {
             return Ok(());
         }
-        if scene.is(Phase::Over) || began.elapsed() > TIMEOUT {
+        if context.is(Phase::Over) || began.elapsed() > TIMEOUT {
             break;
         }
         match links.call::<CreateTopicsResponse>(node, Api::CreateTopics, &request).await {

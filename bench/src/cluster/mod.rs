@@ -10,46 +10,46 @@
 //! was acked and read before. No leadership has to move for that, and no node can answer for another.
 
 mod chance;
+mod checker;
+mod context;
 mod failover;
 mod faults;
 mod findings;
 mod fleet;
-mod form;
 mod growth;
-mod ledger;
+mod layout;
 mod link;
 mod load;
-mod mark;
 mod native;
 mod node_status;
 mod offsets;
 mod pauses;
 mod proxy;
 mod reader;
+mod record_id;
 mod releases;
 mod report;
 mod routes;
-mod scene;
 mod small_disk;
 mod spans;
-mod trio;
+mod three_nodes;
 mod writer;
 
 pub(crate) use failover::Failover;
 pub use findings::{Anomaly, Kind};
 pub use report::Report;
-pub(crate) use trio::{Setup, Trio};
+pub(crate) use three_nodes::{Setup, ThreeNodes};
 
 use crate::args::Common;
 use crate::baseline::scratch::ScratchDir;
 use crate::fault::failed;
 use crate::report::progress::Progress;
 use chance::Chance;
-use faults::{Conductor, Fault};
+use checker::{Event, Reader};
+use context::{Phase, RunContext, Workload};
+use faults::{Fault, FaultInjector};
 use fleet::Fleet;
 use flumen_model::error::{Code, Error, Result};
-use ledger::{Event, Reader};
-use scene::{Phase, Scene, Script};
 use small_disk::SmallDisk;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -59,7 +59,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 const NODES: usize = 3;
-const SCRIPT: Script = Script {
+const WORKLOAD: Workload = Workload {
     topics: &[("orders", 4), ("payments", 2)],
     writers: 2,
     native_writers: 1,
@@ -137,15 +137,15 @@ pub fn run(common: &Common, seed: u64, origin: Origin<'_>, members: &Arc<dyn Mem
     if faults.is_empty() {
         return Err(Error::new(Code::Unsupported, format!("nothing to do: {}", report.left_out.join(", "))));
     }
-    let (scene, mut conductor) = set_up(dir.path(), (members, origin), SCRIPT, &mut rng)?;
-    conductor.disk = disk;
-    let load = begin_load(&scene, rng.fork())?;
-    let played = play(&mut conductor, &faults, common, &progress, &mut report);
+    let (context, mut injector) = set_up(dir.path(), (members, origin), WORKLOAD, &mut rng)?;
+    injector.disk = disk;
+    let load = begin_load(&context, rng.fork())?;
+    let played = inject_faults(&mut injector, &faults, common, &progress, &mut report);
     progress.says("reading everything".to_owned());
     // After a failure nobody goes on; else everything is written, and read twice.
-    scene.phase.send_replace(if played.is_ok() { Phase::Finish } else { Phase::Over });
-    let loaded = wait_for(load, &mut conductor);
-    let played = loaded.and(played).and_then(|()| compare(&mut conductor, members, &progress));
+    context.phase.send_replace(if played.is_ok() { Phase::Finish } else { Phase::Over });
+    let loaded = wait_for(load, &mut injector);
+    let played = loaded.and(played).and_then(|()| compare_replicas(&mut injector, members, &progress));
     if let Err(error) = played {
         // What the nodes did is an anomaly; a run that could not be made is an error.
         let kind = match error.code {
@@ -153,11 +153,11 @@ pub fn run(common: &Common, seed: u64, origin: Origin<'_>, members: &Arc<dyn Mem
             Code::Timeout => Kind::Stuck,
             _ => return Err(error),
         };
-        scene.report_anomaly(kind, "the cluster", error.message);
+        context.report_anomaly(kind, "the cluster", error.message);
     }
-    drop(conductor);
+    drop(injector);
     drop(progress);
-    report.judge(&scene);
+    report.judge(&context);
     if !report.is_clean() {
         report.kept = Some(dir.keep());
     }
@@ -178,53 +178,54 @@ fn small_disk(dir: &Path, faults: &mut Vec<Fault>, rng: &mut Chance) -> Result<O
 fn set_up(
     dir: &Path,
     (members, origin): (&Arc<dyn Members>, Origin<'_>),
-    script: Script,
+    workload: Workload,
     rng: &mut Chance,
-) -> Result<(Arc<Scene>, Conductor)> {
+) -> Result<(Arc<RunContext>, FaultInjector)> {
     let earlier = if let Origin::Earlier(file) = origin { Some(releases::program(file)?) } else { None };
     let (mut all, formed) = match origin {
         Origin::Alone => (growth::machines(dir)?, 0),
-        _ => (form::members(dir, SHARDS, NODES)?, NODES),
+        _ => (layout::members(dir, SHARDS, NODES)?, NODES),
     };
-    let ways = form::connect(&mut all[..formed])?;
+    let proxies = layout::connect(&mut all[..formed])?;
     let (nodes, natives) = all.iter().map(|member| (member.kafka, member.native)).unzip();
-    let scene = Arc::new(Scene::new(nodes, natives, script));
+    let context = Arc::new(RunContext::new(nodes, natives, workload));
     let fleet = Fleet::new(members.clone(), all, earlier.as_deref());
-    let mut conductor = Conductor { fleet, ways, scene: scene.clone(), rng: rng.fork(), disk: None };
-    conductor.start(&Vec::from_iter(0..formed.max(1)))?;
-    Ok((scene, conductor))
+    let mut injector =
+        FaultInjector { fleet, proxies, context: context.clone(), rng: rng.fork(), disk: None };
+    injector.start(&Vec::from_iter(0..formed.max(1)))?;
+    Ok((context, injector))
 }
 
 /// Lets the clients begin, on a thread of their own.
-fn begin_load(scene: &Arc<Scene>, rng: Chance) -> Result<JoinHandle<Result<()>>> {
-    let scene = scene.clone();
+fn begin_load(context: &Arc<RunContext>, rng: Chance) -> Result<JoinHandle<Result<()>>> {
+    let context = context.clone();
     let clients = thread::Builder::new().name("clients".into());
-    clients.spawn(move || load::run(&scene, rng)).map_err(|e| failed("no thread for clients", e))
+    clients.spawn(move || load::run(&context, rng)).map_err(|e| failed("no thread for clients", e))
 }
 
 /// All faults once in any order, then again, for as many rounds as are wanted.
-fn play(
-    conductor: &mut Conductor,
+fn inject_faults(
+    injector: &mut FaultInjector,
     faults: &[Fault],
     common: &Common,
     progress: &Progress,
     report: &mut Report,
 ) -> Result<()> {
     // The first records wait for the topics.
-    conductor.wait_until_all_is_well()?;
-    let mut deck = vec![Fault::Join; conductor.scene.nodes.len() - conductor.fleet.running().len()];
+    injector.wait_until_healthy()?;
+    let mut deck = vec![Fault::Join; injector.context.nodes.len() - injector.fleet.running().len()];
     for round in 0..usize::from(common.rounds) {
         if deck.is_empty() {
-            deck = conductor.rng.shuffled(faults.to_vec());
+            deck = injector.rng.shuffled(faults.to_vec());
         }
         let fault = deck.pop().expect("there is at least one fault");
         progress.part(round, round, fault.name());
-        let played = conductor.round(fault, common.seconds)?;
+        let played = injector.round(fault, common.seconds)?;
         progress.line(&played.line());
         report.rounds.push(played);
     }
     if faults.contains(&Fault::Upgrade) {
-        let played = conductor.round(Fault::Finalize, common.seconds)?;
+        let played = injector.round(Fault::Finalize, common.seconds)?;
         progress.line(&played.line());
         report.rounds.push(played);
     }
@@ -232,13 +233,13 @@ fn play(
 }
 
 /// Waits until the clients have ended. A node that falls meanwhile ends them.
-fn wait_for(load: JoinHandle<Result<()>>, conductor: &mut Conductor) -> Result<()> {
+fn wait_for(load: JoinHandle<Result<()>>, injector: &mut FaultInjector) -> Result<()> {
     let mut fell = Ok(());
     while !load.is_finished() {
         if fell.is_ok() {
-            fell = conductor.fleet.must_live();
+            fell = injector.fleet.check_alive();
             if fell.is_err() {
-                conductor.scene.phase.send_replace(Phase::Over);
+                injector.context.phase.send_replace(Phase::Over);
             }
         }
         thread::sleep(Duration::from_millis(50));
@@ -250,25 +251,31 @@ fn wait_for(load: JoinHandle<Result<()>>, conductor: &mut Conductor) -> Result<(
 }
 
 /// Stops all nodes and reads what each has on its disk. One that is behind may catch up.
-fn compare(conductor: &mut Conductor, members: &Arc<dyn Members>, progress: &Progress) -> Result<()> {
-    let scene = conductor.scene.clone();
-    let ends: Vec<u64> = (0..scene.places.len()).map(|partition| scene.ledger().end(partition)).collect();
-    let (all, holders) = (conductor.fleet.running(), conductor.holders()?);
+fn compare_replicas(
+    injector: &mut FaultInjector,
+    members: &Arc<dyn Members>,
+    progress: &Progress,
+) -> Result<()> {
+    let context = injector.context.clone();
+    let ends: Vec<u64> =
+        (0..context.partitions.len()).map(|partition| context.checker().end(partition)).collect();
+    let (all, holders) = (injector.fleet.running(), injector.holders()?);
     for attempt in 1.. {
         progress.says("comparing the disks of the nodes".to_owned());
-        conductor.fleet.end(&all)?;
+        injector.fleet.terminate(&all)?;
         let mut behind = Vec::new();
         for &node in &all {
             let by = Reader::Disk(node as u32 + 1);
-            scene.ledger().forget(by);
-            let read = members.read(conductor.fleet.data(node), &mut |topic, number, batches| {
-                let named = |place: &scene::Place| place.topic == topic && place.number as u32 == number;
-                if let Some(partition) = scene.places.iter().position(named) {
-                    reader::record_batches(&scene, (partition, by), 0, batches);
+            context.checker().forget(by);
+            let read = members.read(injector.fleet.data(node), &mut |topic, number, batches| {
+                let named =
+                    |place: &context::TopicPartition| place.topic == topic && place.number as u32 == number;
+                if let Some(partition) = context.partitions.iter().position(named) {
+                    reader::record_batches(&context, (partition, by), 0, batches);
                 }
             });
             if let Err(error) = read {
-                scene.report_anomaly(
+                context.report_anomaly(
                     Kind::Nonsense,
                     &format!("the disk of node {}", node + 1),
                     error.message,
@@ -278,10 +285,10 @@ fn compare(conductor: &mut Conductor, members: &Arc<dyn Members>, progress: &Pro
             for (partition, end) in
                 ends.iter().enumerate().filter(|(partition, _)| holders[*partition].contains(&node))
             {
-                let has = scene.ledger().position(by, partition);
+                let has = context.checker().position(by, partition);
                 match has < *end {
                     true => behind.push((node, partition, has, *end)),
-                    false => scene.record(Event::AtEnd { by, partition }),
+                    false => context.record(Event::AtEnd { by, partition }),
                 }
             }
         }
@@ -292,11 +299,11 @@ fn compare(conductor: &mut Conductor, members: &Arc<dyn Members>, progress: &Pro
             for (node, partition, has, end) in behind {
                 let what =
                     format!("node {} has the log up to offset {has}, the others up to {end}", node + 1);
-                scene.report_anomaly(Kind::Behind, &scene.places[partition].name(), what);
+                context.report_anomaly(Kind::Behind, &context.partitions[partition].name(), what);
             }
             return Ok(());
         }
-        conductor.start(&all)?;
+        injector.start(&all)?;
         thread::sleep(CATCH_UP);
     }
     unreachable!("the last look ends it")

@@ -2,10 +2,10 @@
 //! leaders and sends again by itself, so whatever it fails with is an anomaly, but for a full disk.
 
 use super::chance::Chance;
+use super::checker::{Event, Reader};
+use super::context::{Phase, RunContext};
 use super::findings::Kind;
-use super::ledger::{Event, Reader};
-use super::mark::Mark;
-use super::scene::{Phase, Scene};
+use super::record_id::RecordId;
 use flumen_client::{
     Client, Delivery, NewRecord, OutOfRange, Producer, ProducerSettings, RecordMetadata, Servers, Settings,
     SubscriberSettings,
@@ -21,8 +21,8 @@ const OPEN_MAX: usize = 100;
 const BURST_MAX: usize = 20;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-fn client(scene: &Scene, rng: &mut Chance) -> Client {
-    let servers = scene.natives.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+fn client(context: &RunContext, rng: &mut Chance) -> Client {
+    let servers = context.natives.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let servers: Servers = servers.parse().expect("addresses are servers");
     // A node that says nothing is given up as soon as Kafka's writers do.
     let settings = Settings {
@@ -34,12 +34,12 @@ fn client(scene: &Scene, rng: &mut Chance) -> Client {
 }
 
 /// Waits until every node knows the topics: this client takes the first one's word that there is none.
-pub(super) async fn wait_for_topics(scene: &Scene) {
+pub(super) async fn wait_for_topics(context: &RunContext) {
     // Others join later.
-    for node in scene.natives.iter().filter(|node| std::net::TcpStream::connect(node).is_ok()) {
+    for node in context.natives.iter().filter(|node| std::net::TcpStream::connect(node).is_ok()) {
         let client = Client::new(&node.to_string(), Settings::default());
-        for (topic, _) in scene.script.topics {
-            while !scene.is(Phase::Over) && !knows(&client, topic).await {
+        for (topic, _) in context.workload.topics {
+            while !context.is(Phase::Over) && !knows(&client, topic).await {
                 sleep(RETRY_DELAY).await;
             }
         }
@@ -54,16 +54,16 @@ async fn knows(client: &Client, topic: &str) -> bool {
 }
 
 /// Writes to a partition until the load is over, as one producer after another.
-pub(super) async fn write(scene: Arc<Scene>, partition: usize, mut rng: Chance) {
-    let client = client(&scene, &mut rng);
-    while scene.is(Phase::Load) {
+pub(super) async fn write(context: Arc<RunContext>, partition: usize, mut rng: Chance) {
+    let client = client(&context, &mut rng);
+    while context.is(Phase::Load) {
         match client.producer(ProducerSettings::default()) {
             Ok(producer) => {
                 let bursts = 50 + rng.below(500);
-                Writer::begin(&scene, partition, producer).run(bursts, &mut rng).await;
+                Writer::begin(&context, partition, producer).run(bursts, &mut rng).await;
             }
             Err(error) => {
-                return scene.report_anomaly(
+                return context.report_anomaly(
                     Kind::Refused,
                     "a producer of our own protocol",
                     error.to_string(),
@@ -74,7 +74,7 @@ pub(super) async fn write(scene: Arc<Scene>, partition: usize, mut rng: Chance) 
 }
 
 struct Writer<'a> {
-    scene: &'a Scene,
+    context: &'a RunContext,
     partition: usize,
     id: u32,
     producer: Producer,
@@ -84,19 +84,19 @@ struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    fn begin(scene: &'a Scene, partition: usize, producer: Producer) -> Writer<'a> {
-        let mut ledger = scene.ledger();
-        let id = ledger.next_writer();
-        ledger.record(scene.now(), Event::Began { writer: id, partition });
-        drop(ledger);
-        Writer { scene, partition, id, producer, next_number: 0, open: VecDeque::new() }
+    fn begin(context: &'a RunContext, partition: usize, producer: Producer) -> Writer<'a> {
+        let mut checker = context.checker();
+        let id = checker.next_writer();
+        checker.record(context.now(), Event::Began { writer: id, partition });
+        drop(checker);
+        Writer { context, partition, id, producer, next_number: 0, open: VecDeque::new() }
     }
 
     /// Writes so many bursts and waits for their acks; now and then it goes without waiting.
     async fn run(mut self, mut bursts: usize, rng: &mut Chance) {
-        let (mut next_burst, mut phase) = (Instant::now(), self.scene.phase.subscribe());
+        let (mut next_burst, mut phase) = (Instant::now(), self.context.phase.subscribe());
         loop {
-            let has_more = bursts > 0 && self.scene.is(Phase::Load);
+            let has_more = bursts > 0 && self.context.is(Phase::Load);
             if self.open.is_empty() && !has_more {
                 return;
             }
@@ -114,7 +114,7 @@ impl<'a> Writer<'a> {
                     if bursts == 0 && rng.below(2) == 0 {
                         return;
                     }
-                    next_burst = Instant::now() + self.scene.script.burst_every;
+                    next_burst = Instant::now() + self.context.workload.burst_every;
                 }
                 _ = phase.wait_for(|phase| *phase == Phase::Over) => return,
             }
@@ -122,31 +122,31 @@ impl<'a> Writer<'a> {
     }
 
     fn send(&mut self, rng: &mut Chance) {
-        let (place, number) = (self.scene.places[self.partition], self.next_number);
+        let (place, number) = (self.context.partitions[self.partition], self.next_number);
         self.next_number += 1;
-        self.scene.record(Event::Sent { writer: self.id, below: self.next_number });
-        let value = Mark { writer: self.id, number }.value(rng.below(200));
+        self.context.record(Event::Sent { writer: self.id, below: self.next_number });
+        let value = RecordId { writer: self.id, number }.value(rng.below(200));
         let record = NewRecord::to(place.topic).partition(place.number as u32).value(value);
         self.open.push_back((number, self.producer.send(record)));
     }
 
     fn judge(&self, number: u32, fate: Result<RecordMetadata>) -> bool {
-        let place = self.scene.places[self.partition].name();
+        let place = self.context.partitions[self.partition].name();
         match fate {
             Ok(at) => {
                 let (writer, offset) = (self.id, at.offset.map(|offset| offset.0));
-                self.scene.record(Event::Acked { writer, numbers: number..number + 1, offset });
+                self.context.record(Event::Acked { writer, numbers: number..number + 1, offset });
                 true
             }
             // Kafka's producers try again by themselves; ours leave it to whoever sent it.
             Err(error) if error.code == Code::DiskFull => {
-                self.scene.record(Event::Refused { writer: self.id, number });
+                self.context.record(Event::Refused { writer: self.id, number });
                 true
             }
             Err(error) => {
                 let what =
                     format!("writer {} of our own protocol is told for record {number}: {error}", self.id);
-                self.scene.report_anomaly(Kind::Refused, &place, what);
+                self.context.report_anomaly(Kind::Refused, &place, what);
                 false
             }
         }
@@ -154,34 +154,34 @@ impl<'a> Writer<'a> {
 }
 
 /// Reads all partitions from their first records on, until all is written and read.
-pub(super) async fn read(scene: Arc<Scene>, mut rng: Chance) {
+pub(super) async fn read(context: Arc<RunContext>, mut rng: Chance) {
     let by = Reader::Subscriber;
     let settings = SubscriberSettings { out_of_range: OutOfRange::Error, ..SubscriberSettings::default() };
-    let mut subscriber = client(&scene, &mut rng).subscriber(settings).expect("the settings fit together");
-    scene.script.topics.iter().for_each(|(topic, _)| subscriber.add_topic(topic));
-    while !is_at_end(&scene, by) {
+    let mut subscriber = client(&context, &mut rng).subscriber(settings).expect("the settings fit together");
+    context.workload.topics.iter().for_each(|(topic, _)| subscriber.add_topic(topic));
+    while !is_at_end(&context, by) {
         let record = tokio::select! {
             record = subscriber.next() => record,
             () = sleep(RETRY_DELAY) => continue,
         };
         let record = match record {
             Ok(record) => record,
-            Err(error) => return scene.report_anomaly(Kind::Refused, "the subscriber", error.to_string()),
+            Err(error) => return context.report_anomaly(Kind::Refused, "the subscriber", error.to_string()),
         };
-        let is_it = |place: &super::scene::Place| {
+        let is_it = |place: &super::context::TopicPartition| {
             *place.topic == *record.topic && place.number as u32 == record.partition.0
         };
-        let partition = scene.places.iter().position(is_it).expect("only these are subscribed to");
-        let mark = record.value.as_deref().and_then(Mark::read);
-        scene.record(Event::Read { by, partition, offset: record.offset.0, mark });
+        let partition = context.partitions.iter().position(is_it).expect("only these are subscribed to");
+        let mark = record.value.as_deref().and_then(RecordId::read);
+        context.record(Event::Read { by, partition, offset: record.offset.0, mark });
     }
-    if !scene.is(Phase::Over) {
-        (0..scene.places.len()).for_each(|partition| scene.record(Event::AtEnd { by, partition }));
+    if !context.is(Phase::Over) {
+        (0..context.partitions.len()).for_each(|partition| context.record(Event::AtEnd { by, partition }));
     }
 }
 
-fn is_at_end(scene: &Scene, by: Reader) -> bool {
-    let ledger = scene.ledger();
-    let has_all = |partition| ledger.position(by, partition) >= ledger.end(partition);
-    scene.is(Phase::Over) || (scene.is(Phase::Read) && (0..scene.places.len()).all(has_all))
+fn is_at_end(context: &RunContext, by: Reader) -> bool {
+    let checker = context.checker();
+    let has_all = |partition| checker.position(by, partition) >= checker.end(partition);
+    context.is(Phase::Over) || (context.is(Phase::Read) && (0..context.partitions.len()).all(has_all))
 }

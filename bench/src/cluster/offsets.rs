@@ -2,9 +2,9 @@
 //! end. None of these may ever run back, whichever node answers.
 
 use super::chance::Chance;
-use super::ledger::{Event, Reader};
+use super::checker::{Event, Reader};
+use super::context::{Phase, RunContext, TopicPartition};
 use super::link::Links;
-use super::scene::{Phase, Place, Scene};
 use flumen_kafka::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use flumen_kafka::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use flumen_kafka::messages::offset_fetch_request::OffsetFetchRequestTopic;
@@ -25,33 +25,34 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 const LATEST: i64 = -1;
 
 struct Member {
-    scene: Arc<Scene>,
+    context: Arc<RunContext>,
     links: Links,
     coordinator: Option<usize>,
 }
 
 /// Commits and asks until the load is over.
-pub(super) async fn commit_loop(scene: Arc<Scene>, mut rng: Chance) {
-    let mut member = Member { links: Links::new(&scene.nodes), scene: scene.clone(), coordinator: None };
-    for partition in (0..scene.places.len()).cycle() {
-        let position = scene.ledger().position(Reader::Tail, partition);
-        scene.record(Event::Committing { partition, position });
+pub(super) async fn commit_loop(context: Arc<RunContext>, mut rng: Chance) {
+    let mut member =
+        Member { links: Links::new(&context.nodes), context: context.clone(), coordinator: None };
+    for partition in (0..context.partitions.len()).cycle() {
+        let position = context.checker().position(Reader::Tail, partition);
+        context.record(Event::Committing { partition, position });
         // The same again until it is kept: a position that was left in doubt could come true behind a later one.
         while !member.commit(partition, position, &mut rng).await {
-            if !scene.is(Phase::Load) {
+            if !context.is(Phase::Load) {
                 return;
             }
             sleep(RETRY_DELAY).await;
         }
-        scene.record(Event::Committed { partition, position });
+        context.record(Event::Committed { partition, position });
         if let Some(returned) = member.fetch_committed(partition, &mut rng).await {
-            scene.record(Event::OffsetFetched { partition, reported: returned });
+            context.record(Event::OffsetFetched { partition, reported: returned });
         }
-        let known = scene.ledger().end(partition);
+        let known = context.checker().end(partition);
         if let Some(returned) = member.end(partition).await {
-            scene.record(Event::End { partition, known, reported: returned });
+            context.record(Event::End { partition, known, reported: returned });
         }
-        if !scene.is(Phase::Load) {
+        if !context.is(Phase::Load) {
             return;
         }
         sleep(RETRY_DELAY).await;
@@ -61,7 +62,7 @@ pub(super) async fn commit_loop(scene: Arc<Scene>, mut rng: Chance) {
 impl Member {
     async fn commit(&mut self, partition: usize, position: u64, rng: &mut Chance) -> bool {
         let Some(node) = self.find_coordinator(rng).await else { return false };
-        let place = self.scene.places[partition];
+        let place = self.context.partitions[partition];
         let part = OffsetCommitRequestPartition::default()
             .with_partition_index(place.number)
             .with_committed_offset(position as i64);
@@ -76,7 +77,7 @@ impl Member {
 
     async fn fetch_committed(&mut self, partition: usize, rng: &mut Chance) -> Option<u64> {
         let node = self.find_coordinator(rng).await?;
-        let place = self.scene.places[partition];
+        let place = self.context.partitions[partition];
         let topic = OffsetFetchRequestTopic::default()
             .with_name(name(place))
             .with_partition_indexes(vec![place.number]);
@@ -94,8 +95,8 @@ impl Member {
     }
 
     async fn end(&mut self, partition: usize) -> Option<u64> {
-        let node = self.scene.leader(partition)?;
-        let place = self.scene.places[partition];
+        let node = self.context.leader(partition)?;
+        let place = self.context.partitions[partition];
         let part = ListOffsetsPartition::default().with_partition_index(place.number).with_timestamp(LATEST);
         let topic = ListOffsetsTopic::default().with_name(name(place)).with_partitions(vec![part]);
         let request = ListOffsetsRequest::default().with_topics(vec![topic]);
@@ -108,13 +109,13 @@ impl Member {
     /// The node that coordinates the group, by the word of any.
     async fn find_coordinator(&mut self, rng: &mut Chance) -> Option<usize> {
         if self.coordinator.is_none() {
-            let node = rng.below(self.scene.nodes.len());
+            let node = rng.below(self.context.nodes.len());
             let request = FindCoordinatorRequest::default().with_key(GROUP);
             let response =
                 self.links.call::<FindCoordinatorResponse>(node, Api::FindCoordinator, &request).await;
             let found = self.check_response(node, response).filter(|response| response.error_code == 0)?;
             let found = SocketAddr::new(found.host.parse().ok()?, u16::try_from(found.port).ok()?);
-            self.coordinator = self.scene.nodes.iter().position(|node| *node == found);
+            self.coordinator = self.context.nodes.iter().position(|node| *node == found);
         }
         self.coordinator
     }
@@ -128,10 +129,10 @@ impl Member {
     }
 
     fn check_response<A>(&self, node: usize, response: io::Result<A>) -> Option<A> {
-        response.inspect_err(|error| self.scene.check_io_error(node, error)).ok()
+        response.inspect_err(|error| self.context.check_io_error(node, error)).ok()
     }
 }
 
-fn name(place: Place) -> TopicName {
+fn name(place: TopicPartition) -> TopicName {
     TopicName(StrBytes::from_static_str(place.topic))
 }

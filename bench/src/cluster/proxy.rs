@@ -35,13 +35,13 @@ struct State {
 }
 
 /// All ways. The proxies end with this.
-pub(super) struct Ways(watch::Sender<State>);
+pub(super) struct PeerProxies(watch::Sender<State>);
 
-impl Ways {
+impl PeerProxies {
     /// Opens the way to each node: where its peers call, and where it listens.
-    pub(super) fn open(listeners: Vec<(std::net::TcpListener, SocketAddr)>) -> Result<Ways> {
+    pub(super) fn open(listeners: Vec<(std::net::TcpListener, SocketAddr)>) -> Result<PeerProxies> {
         let at = |error| failed("the nodes cannot be connected", error);
-        let (ways, state) = watch::channel(State::default());
+        let (proxies, state) = watch::channel(State::default());
         listeners.iter().try_for_each(|(listener, _)| listener.set_nonblocking(true)).map_err(at)?;
         let runtime = Builder::new_current_thread().enable_all().build().map_err(at)?;
         let run_proxies = move || {
@@ -54,7 +54,7 @@ impl Ways {
             });
         };
         thread::Builder::new().name("ways".into()).spawn(run_proxies).map_err(at)?;
-        Ok(Ways(ways))
+        Ok(PeerProxies(proxies))
     }
 
     /// Cuts these ways, and no others.
@@ -72,7 +72,7 @@ async fn accept_loop(
     listener: std::net::TcpListener,
     node: usize,
     listens: SocketAddr,
-    ways: watch::Receiver<State>,
+    proxies: watch::Receiver<State>,
 ) -> io::Result<()> {
     let (at, gone) = (listener.local_addr()?, Arc::new(Notify::new()));
     let mut listener = TcpListener::from_std(listener)?;
@@ -81,7 +81,7 @@ async fn accept_loop(
             accepted = listener.accept() => {
                 // A caller that is gone already is no reason to end.
                 if let Ok((caller, _)) = accepted {
-                    tokio::spawn(proxy_connection(caller, (node, listens), ways.clone(), gone.clone()));
+                    tokio::spawn(proxy_connection(caller, (node, listens), proxies.clone(), gone.clone()));
                 }
             }
             () = gone.notified() => {
@@ -108,7 +108,7 @@ async fn when_back(at: SocketAddr, listens: SocketAddr) -> TcpListener {
 async fn proxy_connection(
     mut caller: TcpStream,
     (to, listens): (usize, SocketAddr),
-    mut ways: watch::Receiver<State>,
+    mut proxies: watch::Receiver<State>,
     gone: Arc<Notify>,
 ) -> io::Result<()> {
     let mut greeting = [0; GREETING_BYTES];
@@ -117,8 +117,8 @@ async fn proxy_connection(
     // Whoever has no number yet is on no way that could be cut.
     let from = (number as usize).wrapping_sub(1);
     // Without a way back there is no connection either.
-    wait_until_open(&mut ways, from, to).await?;
-    wait_until_open(&mut ways, to, from).await?;
+    wait_until_open(&mut proxies, from, to).await?;
+    wait_until_open(&mut proxies, to, from).await?;
     let called = TcpStream::connect(listens).await;
     let mut called = called.inspect_err(|_| gone.notify_one())?;
     caller.set_nodelay(true)?;
@@ -126,8 +126,8 @@ async fn proxy_connection(
     called.write_all(&greeting).await?;
     let ((caller_says, to_caller), (called_says, to_called)) = (caller.into_split(), called.into_split());
     tokio::select! {
-        ended = forward(caller_says, to_called, (from, to), ways.clone()) => ended,
-        ended = forward(called_says, to_caller, (to, from), ways) => ended,
+        ended = forward(caller_says, to_called, (from, to), proxies.clone()) => ended,
+        ended = forward(called_says, to_caller, (to, from), proxies) => ended,
     }
 }
 
@@ -136,7 +136,7 @@ async fn forward(
     mut source: OwnedReadHalf,
     mut destination: OwnedWriteHalf,
     (from, to): (usize, usize),
-    mut ways: watch::Receiver<State>,
+    mut proxies: watch::Receiver<State>,
 ) -> io::Result<()> {
     let mut piece = vec![0; PIECE_BYTES];
     loop {
@@ -144,8 +144,8 @@ async fn forward(
         if bytes == 0 {
             return Ok(());
         }
-        wait_until_open(&mut ways, from, to).await?;
-        let late = ways.borrow().late.filter(|(node, _)| *node == from);
+        wait_until_open(&mut proxies, from, to).await?;
+        let late = proxies.borrow().late.filter(|(node, _)| *node == from);
         if let Some((_, late)) = late {
             sleep(late).await;
         }
@@ -153,8 +153,8 @@ async fn forward(
     }
 }
 
-async fn wait_until_open(ways: &mut watch::Receiver<State>, from: usize, to: usize) -> io::Result<()> {
-    let open = ways.wait_for(|ways| !ways.cuts.contains(&(from, to))).await;
+async fn wait_until_open(proxies: &mut watch::Receiver<State>, from: usize, to: usize) -> io::Result<()> {
+    let open = proxies.wait_for(|proxies| !proxies.cuts.contains(&(from, to))).await;
     open.map(drop).map_err(|_| io::ErrorKind::ConnectionAborted.into())
 }
 
@@ -166,12 +166,12 @@ mod tests {
     use std::time::Instant;
 
     /// Node 1 calls node 2; gives both ends.
-    fn connected() -> (Ways, std::net::TcpStream, std::net::TcpStream) {
+    fn connected() -> (PeerProxies, std::net::TcpStream, std::net::TcpStream) {
         let (listener, node) = (address::listen().unwrap(), address::listen().unwrap());
         let at = listener.local_addr().unwrap();
         // Nobody calls node 1.
         let nobody = address::listen().unwrap();
-        let ways = Ways::open(vec![(nobody, at), (listener, node.local_addr().unwrap())]).unwrap();
+        let proxies = PeerProxies::open(vec![(nobody, at), (listener, node.local_addr().unwrap())]).unwrap();
         let mut caller = std::net::TcpStream::connect(at).unwrap();
         let mut greeting = [7; GREETING_BYTES];
         greeting[NODE_AT..NODE_AT + 4].copy_from_slice(&1u32.to_le_bytes());
@@ -183,13 +183,13 @@ mod tests {
         for end in [&caller, &called] {
             end.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
         }
-        (ways, caller, called)
+        (proxies, caller, called)
     }
 
     #[test]
     fn a_cut_way_holds_back_what_is_said_until_it_is_open_and_the_other_way_goes_on() {
-        let (ways, mut caller, mut called) = connected();
-        ways.cut(vec![(0, 1)]);
+        let (proxies, mut caller, mut called) = connected();
+        proxies.cut(vec![(0, 1)]);
         caller.write_all(b"hello").unwrap();
         called.write_all(b"there").unwrap();
         let mut heard = [0; 5];
@@ -198,7 +198,7 @@ mod tests {
         called.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
         assert!(called.read_exact(&mut heard).is_err(), "the way is cut");
         called.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-        ways.cut(Vec::new());
+        proxies.cut(Vec::new());
         called.read_exact(&mut heard).unwrap();
         assert_eq!(&heard, b"hello");
     }
@@ -206,14 +206,14 @@ mod tests {
     #[test]
     fn what_a_slow_node_says_is_late_and_what_it_hears_is_not() {
         const LATE: Duration = Duration::from_millis(50);
-        let (ways, mut caller, mut called) = connected();
-        ways.slow_down(Some((0, LATE)));
+        let (proxies, mut caller, mut called) = connected();
+        proxies.slow_down(Some((0, LATE)));
         let mut heard = [0; 5];
         let began = Instant::now();
         caller.write_all(b"hello").unwrap();
         called.read_exact(&mut heard).unwrap();
         assert!(began.elapsed() >= LATE);
-        ways.slow_down(Some((1, Duration::from_secs(3600))));
+        proxies.slow_down(Some((1, Duration::from_secs(3600))));
         caller.write_all(b"again").unwrap();
         called.read_exact(&mut heard).unwrap();
         assert_eq!(&heard, b"again");
@@ -223,7 +223,7 @@ mod tests {
     fn nothing_listens_where_a_node_has_ended_until_it_is_back() {
         let (listener, node) = (address::listen().unwrap(), address::listen().unwrap());
         let (at, listens) = (listener.local_addr().unwrap(), node.local_addr().unwrap());
-        let _ways = Ways::open(vec![(listener, listens)]).unwrap();
+        let _proxies = PeerProxies::open(vec![(listener, listens)]).unwrap();
         drop(node);
         let refused = || {
             let mut caller = std::net::TcpStream::connect(at)?;
@@ -244,7 +244,7 @@ mod tests {
 
     #[test]
     fn whoever_hangs_up_is_gone_for_the_other_side_too() {
-        let (_ways, caller, mut called) = connected();
+        let (_proxies, caller, mut called) = connected();
         drop(caller);
         called.set_read_timeout(None).unwrap();
         assert_eq!(called.read(&mut [0]).unwrap(), 0);

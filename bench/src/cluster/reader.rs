@@ -1,10 +1,10 @@
 //! Readers: each takes a partition from its first record on, from whoever leads it, and tells the checker every record.
 
+use super::checker::{Event, Reader};
+use super::context::{Phase, RunContext};
 use super::findings::Kind;
-use super::ledger::{Event, Reader};
 use super::link::Link;
-use super::mark::Mark;
-use super::scene::{Phase, Scene};
+use super::record_id::RecordId;
 use flumen_kafka::messages::fetch_request::{FetchPartition, FetchTopic};
 use flumen_kafka::messages::{FetchRequest, FetchResponse, TopicName};
 use flumen_kafka::{Api, StrBytes};
@@ -23,40 +23,40 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 const OFFSET_OUT_OF_RANGE: i16 = 1;
 
 /// Reads a partition until all is written and read.
-pub(super) async fn read(scene: Arc<Scene>, partition: usize, by: Reader) {
-    while !is_at_end(&scene, partition, by) {
-        if let Some(node) = scene.leader(partition) {
-            let result = match Link::open(scene.nodes[node]).await {
-                Ok(link) => fetch_from(&scene, link, (partition, node), by).await,
+pub(super) async fn read(context: Arc<RunContext>, partition: usize, by: Reader) {
+    while !is_at_end(&context, partition, by) {
+        if let Some(node) = context.leader(partition) {
+            let result = match Link::open(context.nodes[node]).await {
+                Ok(link) => fetch_from(&context, link, (partition, node), by).await,
                 Err(error) => Err(error),
             };
-            result.unwrap_or_else(|error| scene.check_io_error(node, &error));
+            result.unwrap_or_else(|error| context.check_io_error(node, &error));
         }
-        if !is_at_end(&scene, partition, by) {
+        if !is_at_end(&context, partition, by) {
             sleep(RETRY_DELAY).await;
         }
     }
-    if !scene.is(Phase::Over) {
-        scene.record(Event::AtEnd { by, partition });
+    if !context.is(Phase::Over) {
+        context.record(Event::AtEnd { by, partition });
     }
 }
 
-fn is_at_end(scene: &Scene, partition: usize, by: Reader) -> bool {
-    let ledger = scene.ledger();
-    scene.is(Phase::Over)
-        || (scene.is(Phase::Read) && ledger.position(by, partition) >= ledger.end(partition))
+fn is_at_end(context: &RunContext, partition: usize, by: Reader) -> bool {
+    let checker = context.checker();
+    context.is(Phase::Over)
+        || (context.is(Phase::Read) && checker.position(by, partition) >= checker.end(partition))
 }
 
 /// Ends when the node refuses, and when another one leads.
 async fn fetch_from(
-    scene: &Scene,
+    context: &RunContext,
     mut link: Link,
     (partition, node): (usize, usize),
     by: Reader,
 ) -> io::Result<()> {
-    let place = scene.places[partition];
-    while !is_at_end(scene, partition, by) && scene.leader(partition) == Some(node) {
-        let from = scene.ledger().position(by, partition);
+    let place = context.partitions[partition];
+    while !is_at_end(context, partition, by) && context.leader(partition) == Some(node) {
+        let from = context.checker().position(by, partition);
         // No epoch is named: an old leader has to know by itself that it is one.
         let part = FetchPartition::default()
             .with_partition(place.number)
@@ -77,14 +77,14 @@ async fn fetch_from(
         match partition_response {
             Some(partition_response) if partition_response.error_code == 0 => {
                 record_batches(
-                    scene,
+                    context,
                     (partition, by),
                     from,
                     partition_response.records.as_deref().unwrap_or_default(),
                 );
             }
             Some(partition_response) if partition_response.error_code == OFFSET_OUT_OF_RANGE => {
-                scene.record(Event::OutOfRange { by, partition });
+                context.record(Event::OutOfRange { by, partition });
                 return Ok(());
             }
             _ => return Ok(()),
@@ -94,29 +94,39 @@ async fn fetch_from(
 }
 
 /// Tells the checker of the records from an offset on. A batch may begin before it.
-pub(super) fn record_batches(scene: &Scene, (partition, by): (usize, Reader), from: u64, bytes: &[u8]) {
-    let now = scene.now();
-    let mut ledger = scene.ledger();
+pub(super) fn record_batches(
+    context: &RunContext,
+    (partition, by): (usize, Reader),
+    from: u64,
+    bytes: &[u8],
+) {
+    let now = context.now();
+    let mut checker = context.checker();
     let mut batches = Batches::new(bytes);
     for batch in &mut batches {
         let whole = batch.check_crc().map(|()| Records::new(&batch, batch.payload()));
         let mut next = batch.base_offset().0;
         for record in whole.into_iter().flatten() {
             let (offset, mark) = match &record {
-                Ok(record) => (record.offset.0, record.value.and_then(Mark::read)),
+                Ok(record) => (record.offset.0, record.value.and_then(RecordId::read)),
                 Err(_) => (next, None),
             };
             next = offset + 1;
             if offset >= from {
-                ledger.record(now, Event::Read { by, partition, offset, mark });
+                checker.record(now, Event::Read { by, partition, offset, mark });
             }
         }
         if next < batch.next_offset().0 {
             let what = format!("the batch at offset {} is damaged", batch.base_offset());
-            ledger.report_anomaly(now, Kind::Nonsense, &scene.places[partition].name(), what);
+            checker.report_anomaly(now, Kind::Nonsense, &context.partitions[partition].name(), what);
         }
     }
     if let Some(Stop::Malformed(error)) = batches.stop() {
-        ledger.report_anomaly(now, Kind::Nonsense, &scene.places[partition].name(), error.message.clone());
+        checker.report_anomaly(
+            now,
+            Kind::Nonsense,
+            &context.partitions[partition].name(),
+            error.message.clone(),
+        );
     }
 }

@@ -2,7 +2,7 @@
 //! Nothing is asked for here that the earlier one cannot read, so there is a way back until it is closed by an order.
 
 use super::NODES;
-use super::faults::Conductor;
+use super::faults::FaultInjector;
 use crate::fault::failed;
 use flumen_model::cluster::Order;
 use flumen_model::error::{Code, Error, Result};
@@ -17,14 +17,14 @@ pub(super) enum Release {
     /// The program of an earlier release.
     Earlier,
     /// This program.
-    Today,
+    Current,
 }
 
 impl Release {
     fn name(self) -> &'static str {
         match self {
             Release::Earlier => "the earlier release",
-            Release::Today => "today's release",
+            Release::Current => "today's release",
         }
     }
 }
@@ -41,7 +41,7 @@ pub(super) fn with_program(program: &Path, command: &Command) -> Command {
     other
 }
 
-impl Conductor {
+impl FaultInjector {
     /// All nodes go from the earlier release to today's, one after the other. The first one goes back once, and while both
     /// releases are there any node is killed.
     pub(super) fn upgrade(&mut self, down: Duration) -> Result<String> {
@@ -51,14 +51,14 @@ impl Conductor {
             // After another such round.
             self.change(node, Release::Earlier)?;
         }
-        self.change(first, Release::Today)?;
+        self.change(first, Release::Current)?;
         self.change(first, Release::Earlier)?;
-        self.change(second, Release::Today)?;
+        self.change(second, Release::Current)?;
         let killed = self.rng.below(NODES);
         self.kill(&[killed], down, &format!("node {}", killed + 1))?;
-        self.wait_until_all_is_well()?;
-        self.change(first, Release::Today)?;
-        self.change(third, Release::Today)?;
+        self.wait_until_healthy()?;
+        self.change(first, Release::Current)?;
+        self.change(third, Release::Current)?;
         Ok(format!(
             "all nodes were upgraded, one after the other; node {} went back once, and node {} was killed between",
             first + 1,
@@ -68,19 +68,19 @@ impl Conductor {
 
     /// While a node of the earlier release is there, nothing is turned on that it cannot read. Then everything is, and it is refused.
     pub(super) fn finalize(&mut self) -> Result<String> {
-        (1..NODES).try_for_each(|node| self.change(node, Release::Today))?;
+        (1..NODES).try_for_each(|node| self.change(node, Release::Current))?;
         self.change(0, Release::Earlier)?;
         let is_held = match super::growth::admin_operation(&self.fleet.natives()[1..], Order::Finalize) {
             Err(error) if error.code == Code::Unsupported => true,
             done => done.map(|_| false)?,
         };
         if is_held {
-            self.change(0, Release::Today)?;
+            self.change(0, Release::Current)?;
             self.admin_operation(Order::Finalize)?;
-            self.wait_until_all_is_well()?;
+            self.wait_until_healthy()?;
             self.wait(Duration::from_secs(1))?;
         }
-        self.fleet.end(&[0])?;
+        self.fleet.terminate(&[0])?;
         self.fleet.set_release(0, Release::Earlier);
         match (is_held, self.start(&[0])) {
             (false, started) => {
@@ -90,7 +90,7 @@ impl Conductor {
                 Err(Error::new(Code::Closed, "the earlier release opens a directory that was finalized"))
             }
             (true, Err(_)) => {
-                self.change(0, Release::Today)?;
+                self.change(0, Release::Current)?;
                 Ok("finalize was refused beside the earlier release and granted without it, which is refused since".to_owned())
             }
         }
@@ -100,11 +100,15 @@ impl Conductor {
         if self.fleet.release(node) == to {
             return Ok(());
         }
-        self.scene.log_action(format!("SIGTERM for node {}, which comes back with {}", node + 1, to.name()));
-        self.fleet.end(&[node])?;
+        self.context.log_action(format!(
+            "SIGTERM for node {}, which comes back with {}",
+            node + 1,
+            to.name()
+        ));
+        self.fleet.terminate(&[node])?;
         self.fleet.set_release(node, to);
         self.start(&[node])?;
-        self.wait_until_all_is_well()
+        self.wait_until_healthy()
     }
 }
 

@@ -1,12 +1,12 @@
 //! What came of a run: its faults with how long writes stopped after each, and its anomalies with the evidence. Its field
 //! names are read by other programs: they must never change meaning.
 
+use super::context::RunContext;
 use super::findings::Anomaly;
-use super::scene::Scene;
 use crate::args::Common;
 use crate::measure::RoundStats;
 use crate::report::units::{latency, plural};
-use crate::report::{Facts, document::utc};
+use crate::report::{MachineInfo, document::utc};
 use crate::sys;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -75,7 +75,7 @@ pub struct Report {
     /// Where directories and logs of the nodes were left, if there is something to look at.
     pub kept: Option<PathBuf>,
     /// The machine.
-    pub machine: Facts,
+    pub machine: MachineInfo,
 }
 
 /// An anomaly, and what was done to the nodes around that time.
@@ -103,12 +103,12 @@ impl Report {
             anomalies: 0,
             evidence: Vec::new(),
             kept: None,
-            machine: Facts::read(&common.dir, sys::allowed_cpus().map_or(0, |cpus| cpus.len())),
+            machine: MachineInfo::read(&common.dir, sys::allowed_cpus().map_or(0, |cpus| cpus.len())),
         }
     }
 
     /// Takes what the checker found.
-    pub(super) fn judge(&mut self, scene: &Scene) {
+    pub(super) fn judge(&mut self, context: &RunContext) {
         for round in &self.rounds {
             let same = self.rounds.iter().filter(|one| one.fault == round.fault);
             let times: Vec<f64> = same.map(|one| f64::from(one.stopped_ms)).collect();
@@ -117,16 +117,16 @@ impl Report {
             let stopped = Stopped { rounds, median_ms: spread.median, worst_ms: spread.max };
             self.stopped.insert(round.fault, stopped);
         }
-        let (ledger, story) = (scene.ledger(), scene.actions());
-        (self.records_acked, self.positions_committed) = ledger.counts();
-        self.anomalies = ledger.findings().count();
+        let (checker, story) = (context.checker(), context.actions());
+        (self.records_acked, self.positions_committed) = checker.counts();
+        self.anomalies = checker.findings().count();
         let around = |at_ms: u32| {
             let near = story.iter().filter(|(told, _)| told.abs_diff(at_ms) <= AROUND_MS);
             near.cloned().collect()
         };
         let evidence =
             |anomaly: &Anomaly| Evidence { anomaly: anomaly.clone(), around: around(anomaly.at_ms) };
-        self.evidence = ledger.findings().kept().iter().map(evidence).collect();
+        self.evidence = checker.findings().kept().iter().map(evidence).collect();
     }
 
     /// Whether every promise was kept.

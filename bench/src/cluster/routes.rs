@@ -1,8 +1,8 @@
 //! Who leads which partition: what the nodes say, as soon as they say it. A client that follows this notices a new leader
 //! even while the old one neither answers nor hangs up.
 
+use super::context::{Phase, RunContext};
 use super::link::Links;
-use super::scene::{Phase, Scene};
 use flumen_kafka::messages::metadata_request::MetadataRequestTopic;
 use flumen_kafka::messages::{MetadataRequest, MetadataResponse, TopicName};
 use flumen_kafka::{Api, StrBytes};
@@ -48,7 +48,7 @@ impl Routes {
     }
 
     /// Takes what a node says; an older epoch than what is known is old news. Tells whether anything is new.
-    fn update(&mut self, scene: &Scene, node: usize, response: &MetadataResponse) -> bool {
+    fn update(&mut self, context: &RunContext, node: usize, response: &MetadataResponse) -> bool {
         let address = |id| {
             let broker = response.brokers.iter().find(|broker| broker.node_id == id)?;
             Some(SocketAddr::new(broker.host.parse().ok()?, u16::try_from(broker.port).ok()?))
@@ -58,12 +58,14 @@ impl Routes {
         for topic in &response.topics {
             let named = topic.name.as_ref().map(|name| name.as_str());
             for partition in &topic.partitions {
-                let is_it = |place: &super::scene::Place| {
+                let is_it = |place: &super::context::TopicPartition| {
                     Some(place.topic) == named && place.number == partition.partition_index
                 };
-                let Some(at) = scene.places.iter().position(is_it) else { continue };
+                let Some(at) = context.partitions.iter().position(is_it) else { continue };
                 let leader = address(partition.leader_id);
-                let Some(node) = scene.nodes.iter().position(|node| Some(*node) == leader) else { continue };
+                let Some(node) = context.nodes.iter().position(|node| Some(*node) == leader) else {
+                    continue;
+                };
                 let led = Some(Leader { node, epoch: partition.leader_epoch });
                 if self.leaders[at].is_none_or(|known| known.epoch < partition.leader_epoch) {
                     self.leaders[at] = led;
@@ -93,15 +95,15 @@ pub(super) async fn leader_of(links: &mut Links, topic: &'static str) -> io::Res
 }
 
 /// Asks a node again and again, until the run is over.
-pub(super) async fn follow(scene: Arc<Scene>, node: usize) {
-    let request = metadata_request(scene.script.topics.iter().map(|(topic, _)| *topic));
-    let mut links = Links::new(&scene.nodes);
-    while !scene.is(Phase::Over) {
+pub(super) async fn follow(context: Arc<RunContext>, node: usize) {
+    let request = metadata_request(context.workload.topics.iter().map(|(topic, _)| *topic));
+    let mut links = Links::new(&context.nodes);
+    while !context.is(Phase::Over) {
         match links.call::<MetadataResponse>(node, Api::Metadata, &request).await {
             Ok(response) => {
-                scene.routes.send_if_modified(|routes| routes.update(&scene, node, &response));
+                context.routes.send_if_modified(|routes| routes.update(&context, node, &response));
             }
-            Err(error) => scene.check_io_error(node, &error),
+            Err(error) => context.check_io_error(node, &error),
         }
         sleep(REFRESH_INTERVAL).await;
     }

@@ -2,11 +2,11 @@
 //! dies with what it had under way, and another takes its place.
 
 use super::chance::Chance;
+use super::checker::Event;
+use super::context::{Phase, RunContext};
 use super::findings::Kind;
-use super::ledger::Event;
 use super::link::{Link, Links};
-use super::mark::Mark;
-use super::scene::{Phase, Scene};
+use super::record_id::RecordId;
 use bytes::Bytes;
 use flumen_kafka::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use flumen_kafka::messages::{
@@ -38,13 +38,13 @@ const OUT_OF_ORDER_SEQUENCE: i16 = 45;
 const DUPLICATE_SEQUENCE: i16 = 46;
 
 /// Writes to a partition until the load is over, as one producer after another.
-pub(super) async fn write(scene: Arc<Scene>, partition: usize, mut rng: Chance) {
-    let mut links = Links::new(&scene.nodes);
-    while scene.is(Phase::Load) {
-        match new_producer(&scene, &mut links, rng.below(scene.nodes.len())).await {
+pub(super) async fn write(context: Arc<RunContext>, partition: usize, mut rng: Chance) {
+    let mut links = Links::new(&context.nodes);
+    while context.is(Phase::Load) {
+        match new_producer(&context, &mut links, rng.below(context.nodes.len())).await {
             Some(producer) => {
                 let bursts = 50 + rng.below(500);
-                let mut writer = Writer::begin(scene.clone(), partition, producer, bursts);
+                let mut writer = Writer::begin(context.clone(), partition, producer, bursts);
                 writer.run(&mut rng).await;
             }
             None => sleep(RETRY_DELAY).await,
@@ -54,11 +54,11 @@ pub(super) async fn write(scene: Arc<Scene>, partition: usize, mut rng: Chance) 
 
 /// Writes a few records more that nobody counts on. A replica notes with its next write what is committed: behind these
 /// its disk shows that of all others.
-pub(super) async fn seal(scene: Arc<Scene>, partition: usize, mut rng: Chance) {
-    let mut links = Links::new(&scene.nodes);
+pub(super) async fn seal(context: Arc<RunContext>, partition: usize, mut rng: Chance) {
+    let mut links = Links::new(&context.nodes);
     loop {
-        if let Some(producer) = new_producer(&scene, &mut links, rng.below(scene.nodes.len())).await {
-            let mut writer = Writer::begin(scene, partition, producer, 0);
+        if let Some(producer) = new_producer(&context, &mut links, rng.below(context.nodes.len())).await {
+            let mut writer = Writer::begin(context, partition, producer, 0);
             writer.is_seal = true;
             for _ in 0..3 {
                 writer.add_batch(&mut rng);
@@ -71,7 +71,7 @@ pub(super) async fn seal(scene: Arc<Scene>, partition: usize, mut rng: Chance) {
 }
 
 /// An id for a producer, from any node.
-async fn new_producer(scene: &Scene, links: &mut Links, node: usize) -> Option<ProducerId> {
+async fn new_producer(context: &RunContext, links: &mut Links, node: usize) -> Option<ProducerId> {
     let request = InitProducerIdRequest::default()
         .with_transactional_id(None)
         .with_producer_id(flumen_kafka::messages::ProducerId(-1))
@@ -79,7 +79,7 @@ async fn new_producer(scene: &Scene, links: &mut Links, node: usize) -> Option<P
     match links.call::<InitProducerIdResponse>(node, Api::InitProducerId, &request).await {
         Ok(response) => (response.error_code == 0).then_some(ProducerId(response.producer_id.0)),
         Err(error) => {
-            scene.check_io_error(node, &error);
+            context.check_io_error(node, &error);
             None
         }
     }
@@ -91,7 +91,7 @@ struct Batch {
 }
 
 struct Writer {
-    scene: Arc<Scene>,
+    context: Arc<RunContext>,
     partition: usize,
     id: u32,
     producer: ProducerId,
@@ -106,15 +106,15 @@ struct Writer {
 }
 
 impl Writer {
-    fn begin(scene: Arc<Scene>, partition: usize, producer: ProducerId, bursts: usize) -> Writer {
-        let mut ledger = scene.ledger();
-        let id = ledger.next_writer();
-        ledger.record(scene.now(), Event::Began { writer: id, partition });
-        drop(ledger);
+    fn begin(context: Arc<RunContext>, partition: usize, producer: ProducerId, bursts: usize) -> Writer {
+        let mut checker = context.checker();
+        let id = checker.next_writer();
+        checker.record(context.now(), Event::Began { writer: id, partition });
+        drop(checker);
         let next_burst = Instant::now();
         let open = VecDeque::new();
         Writer {
-            scene,
+            context,
             partition,
             id,
             producer,
@@ -130,12 +130,12 @@ impl Writer {
     /// Writes until there is nothing more to do, wherever the partition's leader is.
     async fn run(&mut self, rng: &mut Chance) {
         while !self.is_done() {
-            if let Some(node) = self.scene.leader(self.partition) {
-                let result = match Link::open(self.scene.nodes[node]).await {
+            if let Some(node) = self.context.leader(self.partition) {
+                let result = match Link::open(self.context.nodes[node]).await {
                     Ok(link) => self.produce_to(link, node, rng).await,
                     Err(error) => Err(error),
                 };
-                result.unwrap_or_else(|error| self.scene.check_io_error(node, &error));
+                result.unwrap_or_else(|error| self.context.check_io_error(node, &error));
             }
             if !self.is_done() {
                 sleep(RETRY_DELAY).await;
@@ -144,12 +144,12 @@ impl Writer {
     }
 
     fn has_more(&self) -> bool {
-        self.bursts > 0 && self.scene.is(Phase::Load)
+        self.bursts > 0 && self.context.is(Phase::Load)
     }
 
     /// One that dies leaves open what is open, and so do all when the run is over.
     fn is_done(&self) -> bool {
-        self.is_dead || self.scene.is(Phase::Over) || (self.open.is_empty() && !self.has_more())
+        self.is_dead || self.context.is(Phase::Over) || (self.open.is_empty() && !self.has_more())
     }
 
     /// Everything that is open goes first, in its order. Ends when the node refuses something, after the answers to the
@@ -159,7 +159,7 @@ impl Writer {
         for batch in &self.open {
             in_flight.push_back((self.send(&mut link, batch).await?, batch.numbers.start));
         }
-        let mut routes = self.scene.routes.subscribe();
+        let mut routes = self.context.routes.subscribe();
         let (partition, mut last_response) = (self.partition, Instant::now());
         loop {
             let goes_on = !is_refused && !self.is_dead;
@@ -169,7 +169,7 @@ impl Writer {
             let has_capacity = goes_on && self.has_more() && self.open.len() < IN_FLIGHT_MAX;
             if has_capacity && self.next_burst <= Instant::now() {
                 self.bursts -= 1;
-                self.next_burst = Instant::now() + self.scene.script.burst_every;
+                self.next_burst = Instant::now() + self.context.workload.burst_every;
                 // What was said before a pause of our own is no silence.
                 last_response = if in_flight.is_empty() { Instant::now() } else { last_response };
                 for _ in 0..1 + rng.below(IN_FLIGHT_MAX - self.open.len()) {
@@ -205,7 +205,7 @@ impl Writer {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
         for _ in 0..1 + rng.below(20) {
             let filling_bytes = if rng.below(200) == 0 { 10_000 } else { rng.below(200) };
-            let value = Mark { writer: self.id, number: self.next_number }.value(filling_bytes);
+            let value = RecordId { writer: self.id, number: self.next_number }.value(filling_bytes);
             builder.append(UnixMillis(now), None, Some(&value), &[]).expect("some records fit a batch");
             self.next_number += 1;
         }
@@ -214,12 +214,12 @@ impl Writer {
             producer_epoch: 0,
             base_sequence: first as i32,
         });
-        self.scene.record(Event::Sent { writer: self.id, below: self.next_number });
+        self.context.record(Event::Sent { writer: self.id, below: self.next_number });
         self.open.push_back(Batch { numbers: first..self.next_number, bytes: builder.finish() });
     }
 
     async fn send(&self, link: &mut Link, batch: &Batch) -> io::Result<Header> {
-        let place = self.scene.places[self.partition];
+        let place = self.context.partitions[self.partition];
         let data =
             PartitionProduceData::default().with_index(place.number).with_records(Some(batch.bytes.clone()));
         let topic = TopicProduceData::default()
@@ -235,8 +235,8 @@ impl Writer {
         let partition_response =
             response.responses.first().and_then(|topic| topic.partition_responses.first());
         let Some(partition_response) = partition_response else {
-            let place = self.scene.places[self.partition].name();
-            self.scene.report_anomaly(
+            let place = self.context.partitions[self.partition].name();
+            self.context.report_anomaly(
                 Kind::Nonsense,
                 &place,
                 "the answer to a batch does not name its partition".to_owned(),
@@ -258,7 +258,7 @@ impl Writer {
             // What came before it was refused, and is sent again first.
             OUT_OF_ORDER_SEQUENCE if !is_oldest => {}
             code => {
-                let place = self.scene.places[self.partition].name();
+                let place = self.context.partitions[self.partition].name();
                 let what = format!(
                     "writer {} is told error {code} for its batch from record {first} on, the oldest without an ack: {}",
                     self.id,
@@ -267,7 +267,7 @@ impl Writer {
                         .as_ref()
                         .map_or("no reason given", |message| message.as_str()),
                 );
-                self.scene.report_anomaly(Kind::Refused, &place, what);
+                self.context.report_anomaly(Kind::Refused, &place, what);
                 self.is_dead = true;
             }
         }
@@ -278,8 +278,8 @@ impl Writer {
         let Some(at) = self.open.iter().position(|batch| batch.numbers.start == first) else { return };
         let batch = self.open.remove(at).expect("it was found there");
         if !self.is_seal {
-            self.scene.record(Event::Acked { writer: self.id, numbers: batch.numbers, offset });
-            self.scene.pauses().acked(self.partition, self.scene.now());
+            self.context.record(Event::Acked { writer: self.id, numbers: batch.numbers, offset });
+            self.context.pauses().acked(self.partition, self.context.now());
         }
     }
 }

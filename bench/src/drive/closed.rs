@@ -3,7 +3,7 @@
 //! a slow target slows the load down.
 
 use super::clock::{Clock, Wall};
-use super::target::{Sending, Target};
+use super::target::{SendOutcome, Target};
 use super::timeline::Timeline;
 use crate::measure::Sample;
 use flumen_model::error::{Code, Error, Result};
@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A closed load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Closed {
+pub struct ClosedLoop {
     /// Requests in flight.
     pub window: u64,
     /// How long before anything is counted.
@@ -55,7 +55,7 @@ impl InFlight {
 
 /// Presses `target` and returns what it did. Waits in the end for all that is in flight, so that the target can be
 /// used again.
-pub fn run_closed(target: &mut (impl Target + ?Sized), load: Closed) -> Result<Sample> {
+pub fn run_closed(target: &mut (impl Target + ?Sized), load: ClosedLoop) -> Result<Sample> {
     run(target, load, &mut Wall::start())
 }
 
@@ -66,7 +66,7 @@ pub fn run_count(target: &mut (impl Target + ?Sized), window: u64, requests: u64
     let mut clock = Wall::start();
     let mut now = clock.now();
     while ended < requests {
-        while sent < requests && sent - ended < window && target.send(sent)? == Sending::Taken {
+        while sent < requests && sent - ended < window && target.send(sent)? == SendOutcome::Accepted {
             sent += 1;
         }
         let before = now;
@@ -78,7 +78,7 @@ pub fn run_count(target: &mut (impl Target + ?Sized), window: u64, requests: u64
     Ok(())
 }
 
-fn run(target: &mut (impl Target + ?Sized), load: Closed, clock: &mut impl Clock) -> Result<Sample> {
+fn run(target: &mut (impl Target + ?Sized), load: ClosedLoop, clock: &mut impl Clock) -> Result<Sample> {
     let (start, end) = (load.warm_up, load.warm_up + load.length);
     let mut in_flight = InFlight::default();
     let (mut next, mut done) = (0, Vec::with_capacity(load.window as usize));
@@ -86,7 +86,7 @@ fn run(target: &mut (impl Target + ?Sized), load: Closed, clock: &mut impl Clock
     let mut timeline = Timeline::new(load.length, SLICES);
     let mut now = clock.now();
     while now < end || in_flight.count > 0 {
-        while now < end && in_flight.count < load.window && target.send(next)? == Sending::Taken {
+        while now < end && in_flight.count < load.window && target.send(next)? == SendOutcome::Accepted {
             in_flight.push(now);
             next += 1;
         }
@@ -137,11 +137,11 @@ mod tests {
     }
 
     impl Target for Backwards {
-        fn send(&mut self, id: u64) -> Result<Sending> {
+        fn send(&mut self, id: u64) -> Result<SendOutcome> {
             self.open.push(id);
             self.sent += 1;
             self.most = self.most.max(self.open.len());
-            Ok(Sending::Taken)
+            Ok(SendOutcome::Accepted)
         }
         fn poll(&mut self, _: Duration, done: &mut Vec<u64>) -> Result<()> {
             match self.dead {
@@ -161,8 +161,8 @@ mod tests {
         }
     }
 
-    const SHORT: Closed =
-        Closed { window: 8, warm_up: Duration::from_millis(1), length: Duration::from_millis(20) };
+    const SHORT: ClosedLoop =
+        ClosedLoop { window: 8, warm_up: Duration::from_millis(1), length: Duration::from_millis(20) };
 
     fn press(target: &mut Backwards) -> Result<Sample> {
         let mut clock = target.clock.clone();

@@ -4,7 +4,7 @@
 
 use super::clock::{Clock, Wall};
 use super::closed::alive;
-use super::target::{Sending, Target};
+use super::target::{SendOutcome, Target};
 use super::timeline::Timeline;
 use crate::measure::{Sample, Stalls};
 use flumen_model::error::{Code, Error, Result};
@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An open load.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Open {
+pub struct OpenLoop {
     /// Requests a second.
     pub rate: f64,
     /// How long before anything is counted.
@@ -32,7 +32,7 @@ pub struct Open {
 
 /// What an open load brought.
 #[derive(Clone, Debug)]
-pub struct OpenRun {
+pub struct OpenLoopRun {
     /// Latencies from the due time, and counts.
     pub sample: Sample,
     /// The longest waits.
@@ -54,11 +54,11 @@ impl Schedule {
 }
 
 /// Presses `target` by due times. Ends when all that came due within the length is done.
-pub fn run_open(target: &mut (impl Target + ?Sized), load: Open) -> Result<OpenRun> {
+pub fn run_open(target: &mut (impl Target + ?Sized), load: OpenLoop) -> Result<OpenLoopRun> {
     run(target, load, &mut Wall::start())
 }
 
-fn run(target: &mut (impl Target + ?Sized), load: Open, clock: &mut impl Clock) -> Result<OpenRun> {
+fn run(target: &mut (impl Target + ?Sized), load: OpenLoop, clock: &mut impl Clock) -> Result<OpenLoopRun> {
     if !(load.rate.is_finite() && load.rate > 0.0) {
         return Err(Error::new(Code::InvalidSetting, format!("a rate of {} a second is no load", load.rate)));
     }
@@ -72,7 +72,7 @@ fn run(target: &mut (impl Target + ?Sized), load: Open, clock: &mut impl Clock) 
         let mut full = false;
         while !full && schedule.due(next) <= now && schedule.due(next) < until {
             tally.behind_max = tally.behind_max.max(now - schedule.due(next));
-            full = target.send(next)? == Sending::Full;
+            full = target.send(next)? == SendOutcome::Full;
             (next, in_flight) = if full { (next, in_flight) } else { (next + 1, in_flight + 1) };
         }
         let more = schedule.due(next) < until;
@@ -94,7 +94,7 @@ fn run(target: &mut (impl Target + ?Sized), load: Open, clock: &mut impl Clock) 
 
 /// Counts what is done.
 struct Tally {
-    load: Open,
+    load: OpenLoop,
     schedule: Schedule,
     sample: Sample,
     stalls: Stalls,
@@ -103,7 +103,7 @@ struct Tally {
 }
 
 impl Tally {
-    fn new(load: Open, schedule: Schedule) -> Tally {
+    fn new(load: OpenLoop, schedule: Schedule) -> Tally {
         Tally {
             load,
             schedule,
@@ -126,10 +126,10 @@ impl Tally {
     }
 
     /// The time of the load is its length, or longer when the target did not keep up.
-    fn finish(mut self, now: Duration) -> OpenRun {
+    fn finish(mut self, now: Duration) -> OpenLoopRun {
         self.sample.elapsed = now.saturating_sub(self.load.warm_up).max(self.load.length);
         self.sample.timeline = self.timeline.into_counts();
-        OpenRun { sample: self.sample, stalls: self.stalls, behind_max: self.behind_max }
+        OpenLoopRun { sample: self.sample, stalls: self.stalls, behind_max: self.behind_max }
     }
 }
 

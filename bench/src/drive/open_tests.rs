@@ -21,14 +21,14 @@ impl Server {
 }
 
 impl Target for Server {
-    fn send(&mut self, id: u64) -> Result<Sending> {
+    fn send(&mut self, id: u64) -> Result<SendOutcome> {
         if self.open.len() >= self.room {
-            return Ok(Sending::Full);
+            return Ok(SendOutcome::Full);
         }
         assert_eq!(id, self.sent, "numbers rise by one");
         self.sent += 1;
         self.open.push(id);
-        Ok(Sending::Taken)
+        Ok(SendOutcome::Accepted)
     }
     fn poll(&mut self, wait: Duration, done: &mut Vec<u64>) -> Result<()> {
         if self.clock.read() >= self.stall.0 {
@@ -52,10 +52,15 @@ impl Target for Server {
     }
 }
 
-const LOAD: Open =
-    Open { rate: 1_000.0, warm_up: Duration::ZERO, length: Duration::from_secs(1), slices: 10, stalls: 3 };
+const LOAD: OpenLoop = OpenLoop {
+    rate: 1_000.0,
+    warm_up: Duration::ZERO,
+    length: Duration::from_secs(1),
+    slices: 10,
+    stalls: 3,
+};
 
-fn press(mut server: Server, load: Open) -> (OpenRun, Server) {
+fn press(mut server: Server, load: OpenLoop) -> (OpenLoopRun, Server) {
     let mut clock = server.clock.clone();
     let run = run(&mut server, load, &mut clock).unwrap();
     (run, server)
@@ -96,7 +101,7 @@ fn a_target_without_room_is_charged_for_the_wait() {
 
 #[test]
 fn the_warm_up_is_sent_but_not_counted() {
-    let load = Open { warm_up: Duration::from_millis(500), ..LOAD };
+    let load = OpenLoop { warm_up: Duration::from_millis(500), ..LOAD };
     let (run, server) = press(Server::new(&Fake::default(), Duration::from_micros(10)), load);
     assert_eq!((server.sent, run.sample.records), (1_500, 1_000));
     assert_eq!(run.sample.timeline.iter().sum::<u64>(), 1_000);
@@ -107,7 +112,7 @@ fn a_rate_of_nothing_is_refused() {
     let clock = Fake::default();
     for rate in [0.0, -1.0, f64::NAN, f64::INFINITY] {
         let mut server = Server::new(&clock, Duration::ZERO);
-        let refused = run(&mut server, Open { rate, ..LOAD }, &mut clock.clone()).unwrap_err();
+        let refused = run(&mut server, OpenLoop { rate, ..LOAD }, &mut clock.clone()).unwrap_err();
         assert_eq!(refused.code, Code::InvalidSetting);
     }
 }

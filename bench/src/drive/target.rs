@@ -6,9 +6,9 @@ use std::time::Duration;
 
 /// Whether a target took a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sending {
+pub enum SendOutcome {
     /// Taken: it will be done, or the target fails.
-    Taken,
+    Accepted,
     /// No room now: offer it again after the next poll.
     Full,
 }
@@ -17,7 +17,7 @@ pub enum Sending {
 pub trait Target {
     /// Takes request number `id`. Numbers rise by one; which partition one goes to is the target's business. May
     /// keep it until the next [`Target::poll`] to send many at once.
-    fn send(&mut self, id: u64) -> Result<Sending>;
+    fn send(&mut self, id: u64) -> Result<SendOutcome>;
 
     /// Sends what was kept, waits at most `wait` for something to be done (not at all for zero), and appends the
     /// numbers of what is done to `done`, each once, in any order. A request that failed is an error of the run.

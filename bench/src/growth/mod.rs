@@ -3,18 +3,18 @@
 
 mod disk;
 mod report;
-mod works;
+mod workloads;
 
 use report::Report;
 
 use crate::args::Common;
 use crate::fault::failed;
-use crate::plan::Ground;
+use crate::plan::Environment;
 use crate::report::progress::Progress;
 use crate::subject::{Nodes, Start};
 use crate::sys;
 use flumen_model::error::{Code, Error, Result};
-use works::{GIGABYTE, Site, Work};
+use workloads::{GIGABYTE, Site, Workload};
 
 /// The parts of the largest size that are measured.
 const PARTS: [u64; 3] = [100, 10, 1];
@@ -22,11 +22,16 @@ const PARTS: [u64; 3] = [100, 10, 1];
 const SPARE_BYTES: u64 = 4 * GIGABYTE;
 
 /// Runs the works that are asked for, with so many gigabytes stored at most.
-pub(crate) fn run(ground: &Ground, common: &Common, nodes: &dyn Nodes, gigabytes: u32) -> Result<Report> {
+pub(crate) fn run(
+    environment: &Environment,
+    common: &Common,
+    nodes: &dyn Nodes,
+    gigabytes: u32,
+) -> Result<Report> {
     let works = chosen(common, u64::from(gigabytes) * GIGABYTE)?;
     sys::raise_open_files_limit().map_err(|error| failed("cannot allow a thousand connections", error))?;
-    let (dir, cpu) = (ground.stage.path().join("growth"), ground.stage.pins.server);
-    let site = Site { nodes, start: Start::usual(dir, cpu, ground.backend.name()) };
+    let (dir, cpu) = (environment.testbed.path().join("growth"), environment.testbed.pins.server);
+    let site = Site { nodes, start: Start::usual(dir, cpu, environment.backend.name()) };
     let progress = Progress::new(works.len() * PARTS.len(), common.rounds.into(), common.json_only);
     let (mut found, mut done) = (Vec::new(), 0..);
     for round in 0..usize::from(common.rounds) {
@@ -39,12 +44,12 @@ pub(crate) fn run(ground: &Ground, common: &Common, nodes: &dyn Nodes, gigabytes
             }
         }
     }
-    Ok(Report::of(&found, ground.facts.clone()))
+    Ok(Report::of(&found, environment.facts.clone()))
 }
 
-fn chosen(common: &Common, stored_bytes: u64) -> Result<Vec<Work>> {
+fn chosen(common: &Common, stored_bytes: u64) -> Result<Vec<Workload>> {
     let refuse = |text: String| Err(Error::new(Code::InvalidSetting, text));
-    let mut works = works::all(stored_bytes);
+    let mut works = workloads::all(stored_bytes);
     let names: Vec<_> = works.iter().map(|work| work.name).collect();
     if let Some(unknown) = common.only.iter().find(|name| !names.contains(&name.as_str())) {
         return refuse(format!("bench growth has no part '{unknown}'; there are: {}", names.join(", ")));

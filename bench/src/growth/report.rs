@@ -1,9 +1,9 @@
 //! What growth has found: curves of time and memory over size, as JSON, as text and as a page. Pure.
 
-use super::works::{Found, Step};
+use super::workloads::{Measurement, Step};
 use crate::measure::RoundStats;
 use crate::report::plot::{self, Line};
-use crate::report::{Facts, html, units};
+use crate::report::{MachineInfo, html, units};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -42,19 +42,20 @@ struct Curve {
 pub(crate) struct Report {
     bench: &'static str,
     curves: Vec<Curve>,
-    machine: Facts,
+    machine: MachineInfo,
 }
 
 impl Curve {
     /// `found` has each size once a round, in the order of the rounds.
-    fn of(step: Step, found: &[Found]) -> Option<Curve> {
+    fn of(step: Step, found: &[Measurement]) -> Option<Curve> {
         let of_step = || found.iter().filter(|one| one.step == step);
         let at = |size: u64| of_step().filter(move |one| one.size == size);
         let sizes: Vec<u64> = of_step().map(|one| one.size).collect::<BTreeSet<_>>().into_iter().collect();
-        let (seconds, memory) = (|one: &Found| one.seconds, |one: &Found| one.resident_bytes as f64);
-        let cpu = |one: &Found| one.cpu_seconds;
+        let (seconds, memory) =
+            (|one: &Measurement| one.seconds, |one: &Measurement| one.resident_bytes as f64);
+        let cpu = |one: &Measurement| one.cpu_seconds;
         let point = |&size: &u64| {
-            let of = |get: fn(&Found) -> f64| RoundStats::of(at(size).map(get));
+            let of = |get: fn(&Measurement) -> f64| RoundStats::of(at(size).map(get));
             let disk_seconds = RoundStats::of(at(size).filter_map(|one| one.disk_seconds));
             Some(Point {
                 size,
@@ -66,7 +67,7 @@ impl Curve {
         };
         let [.., tenth, largest] = sizes[..] else { return None };
         let rounds = || at(largest).zip(at(tenth));
-        let tenfold = |get: fn(&Found) -> f64| {
+        let tenfold = |get: fn(&Measurement) -> f64| {
             RoundStats::of(rounds().map(|(much, little)| get(much) / get(little).max(1e-9)))
         };
         let tenfold_disk = RoundStats::of(
@@ -167,9 +168,9 @@ impl Curve {
 }
 
 impl Report {
-    pub(super) fn of(found: &[Found], machine: Facts) -> Report {
+    pub(super) fn of(found: &[Measurement], machine: MachineInfo) -> Report {
         let is_first =
-            |(at, one): &(usize, &Found)| found[..*at].iter().all(|before| before.step != one.step);
+            |(at, one): &(usize, &Measurement)| found[..*at].iter().all(|before| before.step != one.step);
         let curves =
             found.iter().enumerate().filter(is_first).filter_map(|(_, one)| Curve::of(one.step, found));
         Report { bench: "growth", curves: curves.collect(), machine }
@@ -220,7 +221,7 @@ mod tests {
     /// Three rounds of a step whose time and memory are these powers of its size; the machine is ever slower.
     fn report(time: i32, memory: i32) -> Report {
         let rounds = [1.0, 2.0, 40.0].into_iter().flat_map(|slow| [100, 1, 10].map(|size| (slow, size)));
-        let one = |(slow, size): (f64, u64)| Found {
+        let one = |(slow, size): (f64, u64)| Measurement {
             step: Step("count", "sheep"),
             size,
             seconds: slow * (size as f64).powi(time),
@@ -228,7 +229,7 @@ mod tests {
             resident_bytes: size.pow(memory as u32),
             disk_seconds: (time > 1).then_some(slow * (size as f64).powi(3)),
         };
-        Report::of(&rounds.map(one).collect::<Vec<_>>(), Facts::default())
+        Report::of(&rounds.map(one).collect::<Vec<_>>(), MachineInfo::default())
     }
 
     #[test]

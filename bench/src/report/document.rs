@@ -1,7 +1,7 @@
 //! The document of one run, which JSON, page and table are made of. Its field names are read by other programs:
 //! they must never change meaning.
 
-use super::facts::Facts;
+use super::machine::MachineInfo;
 use crate::measure::figures::Figure;
 use crate::measure::{Account, Claim, Figures, JournalTurns, Point, Ratios, RoundStats, Series, Stall};
 use crate::profile::Profile;
@@ -42,7 +42,7 @@ pub struct Document {
     /// The longest waits with their causes; only of open loads that keep them.
     pub stalls: Vec<Stall>,
     /// The machine.
-    pub machine: Facts,
+    pub machine: MachineInfo,
     /// How the run was set up, by name.
     pub configuration: BTreeMap<String, String>,
     /// What a reader must know: a busy machine, a missing part.
@@ -150,7 +150,7 @@ impl Document {
             parts: series.iter().map(PartReport::of).collect(),
             journal: find(result).and_then(Series::journal),
             stalls: find(result).map(stalls).unwrap_or_default(),
-            machine: Facts::default(),
+            machine: MachineInfo::default(),
             configuration: BTreeMap::new(),
             notes: Vec::new(),
         }

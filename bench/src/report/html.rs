@@ -1,7 +1,7 @@
 //! The page of a run: one file that needs nothing else, no script, no font, no network; light and dark. It must
 //! never show a text of the run unescaped.
 
-use super::Facts;
+use super::MachineInfo;
 use super::document::{Document, PartReport};
 use super::plot::{self, Line};
 use super::units;
@@ -328,7 +328,7 @@ fn costs(page: &mut String, document: &Document) {
     );
 }
 
-pub(crate) fn machine(page: &mut String, machine: &Facts) {
+pub(crate) fn machine(page: &mut String, machine: &MachineInfo) {
     let _ = write!(page, "<div><h2>Machine</h2><dl>");
     for (name, value) in machine.rows() {
         let _ = write!(page, "<dt>{name}</dt><dd>{}</dd>", escape(&value));

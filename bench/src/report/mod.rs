@@ -2,12 +2,12 @@
 //! [`progress`] touches the terminal. It must never compute a figure: that is measure's.
 
 pub mod document;
-pub mod facts;
 pub mod html;
+pub mod machine;
 pub mod plot;
 pub mod progress;
 pub mod table;
 pub(crate) mod units;
 
 pub use document::{Document, PartReport};
-pub use facts::Facts;
+pub use machine::MachineInfo;

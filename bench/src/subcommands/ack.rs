@@ -5,20 +5,20 @@ use super::node::{SINGLE, backends, open_as};
 use crate::args::Common;
 use crate::limit::Limit;
 use crate::measure::figures::Figure;
-use crate::plan::{Ground, Plan};
+use crate::plan::{Environment, Plan};
 use crate::subject::Nodes;
-use crate::subject::parts::Press;
+use crate::subject::parts::LoadMode;
 use flumen_model::error::Result;
 use std::sync::Arc;
 
 /// The plan of `bench ack`.
-pub fn plan(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<Plan> {
-    let mut parts = baselines(ground);
+pub fn plan(environment: &Environment, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<Plan> {
+    let mut parts = baselines(environment);
     let mut durability = String::new();
-    for backend in backends(ground) {
-        let scene = open_as("node", backend, ground, common, nodes)?;
-        durability = scene.node.durability();
-        parts.push(scene.produce("ack", SINGLE, Press::Window));
+    for backend in backends(environment) {
+        let subject = open_as("node", backend, environment, common, nodes)?;
+        durability = subject.node.durability();
+        parts.push(subject.produce("ack", SINGLE, LoadMode::Window));
     }
     Ok(Plan {
         bench: "ack",

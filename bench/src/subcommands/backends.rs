@@ -14,9 +14,9 @@ use crate::fault::failed;
 use crate::limit::{Base, Limit};
 use crate::measure::Part;
 use crate::measure::figures::Figure;
-use crate::plan::{Ground, Plan};
+use crate::plan::{Environment, Plan};
 use crate::subject::idle::Idle;
-use crate::subject::parts::Press;
+use crate::subject::parts::LoadMode;
 use crate::subject::{Load, Nodes};
 use crate::sys;
 use flumen_model::error::Result;
@@ -30,17 +30,17 @@ const OTHER_DESCRIPTORS: usize = 1_000;
 const IN_MEMORY: Load = Load { topic: "bench-memory", in_memory: true, ..SINGLE };
 
 /// The plan of `bench hosts`. Nodes are only started for parts that are wanted.
-pub fn plan(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<Plan> {
-    let stage = &ground.stage;
-    let mut parts = baselines(ground);
-    parts.push(Box::new(Blocking::round_trip(stage)));
-    for backend in backends(ground) {
-        let suffix = ground.suffix(backend);
-        parts.push(Box::new(BackendBaseline::round_trip(stage, backend).ending_in(&suffix)));
-        parts.push(Box::new(BackendBaseline::pipelined(stage, backend).ending_in(&suffix)));
-        parts.push(Box::new(CrossCore::new(stage, backend, true, &suffix)));
-        parts.push(Box::new(CrossCore::new(stage, backend, false, &suffix)));
-        parts.extend(of_node(ground, backend, common, nodes)?);
+pub fn plan(environment: &Environment, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<Plan> {
+    let testbed = &environment.testbed;
+    let mut parts = baselines(environment);
+    parts.push(Box::new(Blocking::round_trip(testbed)));
+    for backend in backends(environment) {
+        let suffix = environment.suffix(backend);
+        parts.push(Box::new(BackendBaseline::round_trip(testbed, backend).ending_in(&suffix)));
+        parts.push(Box::new(BackendBaseline::pipelined(testbed, backend).ending_in(&suffix)));
+        parts.push(Box::new(CrossCore::new(testbed, backend, true, &suffix)));
+        parts.push(Box::new(CrossCore::new(testbed, backend, false, &suffix)));
+        parts.extend(of_node(environment, backend, common, nodes)?);
     }
     Ok(Plan {
         bench: "hosts",
@@ -55,41 +55,42 @@ pub fn plan(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<
 
 /// What is measured of a node on a host. What would weigh on other parts has a node of its own.
 fn of_node(
-    ground: &Ground,
+    environment: &Environment,
     backend: &BackendEntry,
     common: &Common,
     nodes: &Arc<dyn Nodes>,
 ) -> Result<Vec<Box<dyn Part>>> {
-    let scene = open_as("node", backend, ground, common, nodes)?;
+    let subject = open_as("node", backend, environment, common, nodes)?;
     let mut parts = vec![
-        scene.produce("ack", SINGLE, Press::Window),
-        scene.produce("ack_memory", IN_MEMORY, Press::Window),
-        scene.produce("singles", SINGLES, Press::Window),
-        scene.produce("batches", BATCHES, Press::Window),
-        scene.produce("large", LARGE, Press::Window),
+        subject.produce("ack", SINGLE, LoadMode::Window),
+        subject.produce("ack_memory", IN_MEMORY, LoadMode::Window),
+        subject.produce("singles", SINGLES, LoadMode::Window),
+        subject.produce("batches", BATCHES, LoadMode::Window),
+        subject.produce("large", LARGE, LoadMode::Window),
     ];
     if common.wants(&["ack_parked", "singles_parked"]) {
-        let parked = open_parked("parked", backend, ground, common, nodes)?;
-        parts.push(parked.produce("ack_parked", SINGLE, Press::Window));
-        parts.push(parked.produce("singles_parked", SINGLES, Press::Window));
+        let parked = open_parked("parked", backend, environment, common, nodes)?;
+        parts.push(parked.produce("ack_parked", SINGLE, LoadMode::Window));
+        parts.push(parked.produce("singles_parked", SINGLES, LoadMode::Window));
     }
     if common.wants(&["partitions_1000"]) {
-        let many = open_as("many", backend, ground, common, nodes)?;
-        parts.push(many.produce("partitions_1000", MANY, Press::Rate(PARTITIONS_RATE)));
+        let many = open_as("many", backend, environment, common, nodes)?;
+        parts.push(many.produce("partitions_1000", MANY, LoadMode::Rate(PARTITIONS_RATE)));
     }
     if common.wants(&["catch_up", "produce_beside"]) {
-        let stored = open_as("stored", backend, ground, common, nodes)?;
+        let stored = open_as("stored", backend, environment, common, nodes)?;
         stored.fill(&STORED, STORED_BYTES)?;
         parts.push(stored.catch_up("catch_up", STORED.topic));
-        parts.push(stored.produce("produce_beside", OPEN, Press::RateBesideReader(RATE, STORED.topic)));
+        parts.push(stored.produce("produce_beside", OPEN, LoadMode::RateBesideReader(RATE, STORED.topic)));
     }
     if common.wants(&["idle", "connections"]) {
         let most =
             sys::raise_open_files_limit().map_err(|e| failed("cannot raise the limit of descriptors", e))?;
         // The clients of all hosts' nodes are this process.
-        let each = (most as usize).saturating_sub(OTHER_DESCRIPTORS) / backends(ground).count();
+        let each = (most as usize).saturating_sub(OTHER_DESCRIPTORS) / backends(environment).count();
         let connections = CONNECTIONS.min(each);
-        let [alone, crowded] = ["idle", "crowded"].map(|name| open_as(name, backend, ground, common, nodes));
+        let [alone, crowded] =
+            ["idle", "crowded"].map(|name| open_as(name, backend, environment, common, nodes));
         parts.push(Box::new(Idle::new(&alone?, "idle", 0)));
         parts.push(Box::new(Idle::new(&crowded?, "connections", connections)));
     }

@@ -5,39 +5,41 @@ use crate::baseline::backend::BackendBaseline;
 use crate::baseline::blocking::Blocking;
 use crate::baseline::disk::Disk;
 use crate::baseline::loopback::Loopback;
-use crate::baseline::runs::{Runs, Way};
+use crate::baseline::runs::{Runs, WriteStrategy};
 use crate::limit::{Base, Limit};
 use crate::measure::Part;
 use crate::measure::figures::Figure;
-use crate::plan::{Ground, Plan};
+use crate::plan::{Environment, Plan};
 
 /// The parts that every other verb measures beside its own: the two floors.
-pub fn baselines(ground: &Ground) -> Vec<Box<dyn Part>> {
-    let Ground { stage, backend, other_backends: beside, .. } = ground;
-    let mut parts: Vec<Box<dyn Part>> =
-        vec![Box::new(Blocking::durable(stage)), Box::new(BackendBaseline::one_in_flight(stage, backend))];
+pub fn baselines(environment: &Environment) -> Vec<Box<dyn Part>> {
+    let Environment { testbed, backend, other_backends: beside, .. } = environment;
+    let mut parts: Vec<Box<dyn Part>> = vec![
+        Box::new(Blocking::durable(testbed)),
+        Box::new(BackendBaseline::one_in_flight(testbed, backend)),
+    ];
     for backend in beside {
         parts.push(Box::new(
-            BackendBaseline::one_in_flight(stage, backend).ending_in(&ground.suffix(backend)),
+            BackendBaseline::one_in_flight(testbed, backend).ending_in(&environment.suffix(backend)),
         ));
     }
     parts
 }
 
 /// The plan of `bench floor`.
-pub fn plan(ground: &Ground) -> Plan {
-    let Ground { stage, backend, .. } = ground;
+pub fn plan(environment: &Environment) -> Plan {
+    let Environment { testbed, backend, .. } = environment;
     let mut parts: Vec<Box<dyn Part>> = vec![
-        Box::new(Disk::small_writes(stage)),
-        Box::new(Blocking::round_trip(stage)),
-        Box::new(BackendBaseline::round_trip(stage, backend)),
+        Box::new(Disk::small_writes(testbed)),
+        Box::new(Blocking::round_trip(testbed)),
+        Box::new(BackendBaseline::round_trip(testbed, backend)),
     ];
-    parts.extend(baselines(ground));
-    parts.push(Box::new(BackendBaseline::pipelined(stage, backend)));
-    parts.push(Box::new(Disk::writes(stage)));
-    parts.push(Box::new(Disk::deep_writes(stage)));
-    parts.push(Box::new(Disk::reads(stage)));
-    parts.push(Box::new(Loopback::bandwidth(stage)));
+    parts.extend(baselines(environment));
+    parts.push(Box::new(BackendBaseline::pipelined(testbed, backend)));
+    parts.push(Box::new(Disk::writes(testbed)));
+    parts.push(Box::new(Disk::deep_writes(testbed)));
+    parts.push(Box::new(Disk::reads(testbed)));
+    parts.push(Box::new(Loopback::bandwidth(testbed)));
     Plan {
         bench: "floor",
         durability: "every answer after O_DIRECT + O_DSYNC".to_owned(),
@@ -50,12 +52,14 @@ pub fn plan(ground: &Ground) -> Plan {
 }
 
 /// The plan of `bench floor --runs`.
-pub fn runs(ground: &Ground) -> Plan {
+pub fn runs(environment: &Environment) -> Plan {
     const WORTH_IT: f64 = 1.5;
-    let mut parts = baselines(ground);
+    let mut parts = baselines(environment);
     for (bytes, partitions) in [(256 << 10, 1), (256 << 10, 8), (1 << 20, 1), (1 << 20, 8)] {
-        for way in [Way::Twice, Way::Fresh, Way::Reserved, Way::Recycled] {
-            parts.push(Box::new(Runs::new(&ground.stage, way, bytes, partitions)));
+        for way in
+            [WriteStrategy::Twice, WriteStrategy::Fresh, WriteStrategy::Reserved, WriteStrategy::Recycled]
+        {
+            parts.push(Box::new(Runs::new(&environment.testbed, way, bytes, partitions)));
         }
     }
     let gains = |(once, twice)| Limit::at_least(once, Figure::Bytes, WORTH_IT, vec![Base::Part(twice)]);
@@ -69,5 +73,5 @@ pub fn runs(ground: &Ground) -> Plan {
         ("reserved_1024k_x8", "twice_1024k_x8"),
         ("recycled_1024k_x8", "twice_1024k_x8"),
     ];
-    Plan { parts, limits: pairs.map(gains).into(), ..plan(ground) }
+    Plan { parts, limits: pairs.map(gains).into(), ..plan(environment) }
 }

@@ -8,8 +8,8 @@ use crate::baseline::disk::Disk;
 use crate::baseline::loopback::Loopback;
 use crate::limit::{Base, Limit};
 use crate::measure::figures::Figure;
-use crate::plan::{Ground, Plan};
-use crate::subject::parts::Press;
+use crate::plan::{Environment, Plan};
+use crate::subject::parts::LoadMode;
 use crate::subject::{Load, Nodes, Until};
 use flumen_model::error::Result;
 use std::sync::Arc;
@@ -44,22 +44,22 @@ pub(super) const LARGE: Load = Load {
 pub(super) const MANY: Load = Load { topic: "bench-many", partitions: 1_000, ..OPEN };
 
 /// The plan of `bench load`.
-pub fn plan(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<Plan> {
-    let mut parts = baselines(ground);
-    parts.push(pipelined_baseline(ground));
-    parts.push(Box::new(Disk::writes(&ground.stage)));
-    parts.push(Box::new(Loopback::bandwidth(&ground.stage)));
+pub fn plan(environment: &Environment, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<Plan> {
+    let mut parts = baselines(environment);
+    parts.push(pipelined_baseline(environment));
+    parts.push(Box::new(Disk::writes(&environment.testbed)));
+    parts.push(Box::new(Loopback::bandwidth(&environment.testbed)));
     let mut durability = String::new();
-    for backend in backends(ground) {
-        let scene = open_as("node", backend, ground, common, nodes)?;
-        durability = scene.node.durability();
-        parts.push(scene.produce("singles", SINGLES, Press::Window));
-        parts.push(scene.produce("batches", BATCHES, Press::Window));
-        parts.push(scene.produce("large", LARGE, Press::Window));
+    for backend in backends(environment) {
+        let subject = open_as("node", backend, environment, common, nodes)?;
+        durability = subject.node.durability();
+        parts.push(subject.produce("singles", SINGLES, LoadMode::Window));
+        parts.push(subject.produce("batches", BATCHES, LoadMode::Window));
+        parts.push(subject.produce("large", LARGE, LoadMode::Window));
         // A thousand partitions are checkpointed once a turn, which the fast loads would pay for.
-        let many = open_as("many", backend, ground, common, nodes)?;
-        parts.push(many.produce("partitions_1", OPEN, Press::Rate(PARTITIONS_RATE)));
-        parts.push(many.produce("partitions_1000", MANY, Press::Rate(PARTITIONS_RATE)));
+        let many = open_as("many", backend, environment, common, nodes)?;
+        parts.push(many.produce("partitions_1", OPEN, LoadMode::Rate(PARTITIONS_RATE)));
+        parts.push(many.produce("partitions_1000", MANY, LoadMode::Rate(PARTITIONS_RATE)));
     }
     Ok(Plan {
         bench: "load",

@@ -4,8 +4,8 @@ use crate::args::Common;
 use crate::baseline::BackendEntry;
 use crate::baseline::backend::BackendBaseline;
 use crate::measure::Part;
-use crate::plan::Ground;
-use crate::subject::parts::Scene;
+use crate::plan::Environment;
+use crate::subject::parts::NodeUnderTest;
 use crate::subject::{Load, Nodes, Start, Until};
 use flumen_model::error::{Code, Error, Result};
 use std::sync::Arc;
@@ -36,8 +36,8 @@ pub const TURN: Load =
     Load { topic: "bench-turn", records: 128, in_flight: 128, keep_bytes: Some(64 << 20), ..SINGLE };
 
 /// Reaches the node that was named, or starts one on the stage and turns its journal once.
-pub fn open(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<Scene> {
-    open_as("node", &ground.backend, ground, common, nodes)
+pub fn open(environment: &Environment, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<NodeUnderTest> {
+    open_as("node", &environment.backend, environment, common, nodes)
 }
 
 /// The same under another name, and on a host: a node beside, for parts that would weigh on the others, or that are
@@ -45,50 +45,56 @@ pub fn open(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<
 pub fn open_as(
     name: &str,
     backend: &BackendEntry,
-    ground: &Ground,
+    environment: &Environment,
     common: &Common,
     nodes: &Arc<dyn Nodes>,
-) -> Result<Scene> {
-    begin(start(name, backend, ground, common)?, ground.suffix(backend), ground, nodes)
+) -> Result<NodeUnderTest> {
+    begin(start(name, backend, environment, common)?, environment.suffix(backend), environment, nodes)
 }
 
 /// The same, on a core that sleeps as soon as it has nothing to do.
 pub fn open_parked(
     name: &str,
     backend: &BackendEntry,
-    ground: &Ground,
+    environment: &Environment,
     common: &Common,
     nodes: &Arc<dyn Nodes>,
-) -> Result<Scene> {
-    let start = Start { spins: false, ..start(name, backend, ground, common)? };
-    begin(start, ground.suffix(backend), ground, nodes)
+) -> Result<NodeUnderTest> {
+    let start = Start { spins: false, ..start(name, backend, environment, common)? };
+    begin(start, environment.suffix(backend), environment, nodes)
 }
 
-fn start(name: &str, backend: &BackendEntry, ground: &Ground, common: &Common) -> Result<Start> {
-    let suffix = ground.suffix(backend);
+fn start(name: &str, backend: &BackendEntry, environment: &Environment, common: &Common) -> Result<Start> {
+    let suffix = environment.suffix(backend);
     if !suffix.is_empty() && common.server.is_some() {
         let text = "a running node has one host: leave --server out, or --host";
         return Err(Error::new(Code::InvalidSetting, text));
     }
-    let dir = ground.stage.path().join(format!("{name}{suffix}"));
-    let cpu = ground.stage.pins.server;
+    let dir = environment.testbed.path().join(format!("{name}{suffix}"));
+    let cpu = environment.testbed.pins.server;
     Ok(Start { server: common.server.clone(), ..Start::usual(dir, cpu, backend.name()) })
 }
 
-fn begin(start: Start, suffix: String, ground: &Ground, nodes: &Arc<dyn Nodes>) -> Result<Scene> {
-    let scene = Scene { stage: ground.stage.clone(), node: nodes.open(&start)?.into(), suffix };
+fn begin(
+    start: Start,
+    suffix: String,
+    environment: &Environment,
+    nodes: &Arc<dyn Nodes>,
+) -> Result<NodeUnderTest> {
+    let subject =
+        NodeUnderTest { testbed: environment.testbed.clone(), node: nodes.open(&start)?.into(), suffix };
     if start.server.is_none() {
-        scene.turn_journal(&TURN, 1.0)?;
+        subject.wrap_journal(&TURN, 1.0)?;
     }
-    Ok(scene)
+    Ok(subject)
 }
 
 /// The hosts that are measured, each of them.
-pub fn backends(ground: &Ground) -> impl Iterator<Item = &BackendEntry> {
-    std::iter::once(&ground.backend).chain(&ground.other_backends)
+pub fn backends(environment: &Environment) -> impl Iterator<Item = &BackendEntry> {
+    std::iter::once(&environment.backend).chain(&environment.other_backends)
 }
 
 /// The floor that pipelined loads are held against: (d).
-pub fn pipelined_baseline(ground: &Ground) -> Box<dyn Part> {
-    Box::new(BackendBaseline::pipelined(&ground.stage, &ground.backend))
+pub fn pipelined_baseline(environment: &Environment) -> Box<dyn Part> {
+    Box::new(BackendBaseline::pipelined(&environment.testbed, &environment.backend))
 }

@@ -8,8 +8,8 @@ use crate::baseline::disk::Disk;
 use crate::baseline::loopback::Loopback;
 use crate::limit::{Base, Limit};
 use crate::measure::figures::Figure;
-use crate::plan::{Ground, Plan};
-use crate::subject::parts::Press;
+use crate::plan::{Environment, Plan};
+use crate::subject::parts::LoadMode;
 use crate::subject::{Load, Nodes, Until};
 use flumen_model::error::Result;
 use std::sync::Arc;
@@ -32,20 +32,20 @@ pub(super) const STORED: Load = Load {
 const TAIL: Load = Load { topic: "bench-tail", until: Until::Delivered, ..SINGLE };
 
 /// The plan of `bench read`; stores what is to be read.
-pub fn plan(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<Plan> {
-    let scene = open(ground, common, nodes)?;
-    scene.fill(&STORED, STORED_BYTES)?;
-    let mut parts = baselines(ground);
-    parts.push(Box::new(Disk::reads(&ground.stage)));
-    parts.push(Box::new(Loopback::bandwidth(&ground.stage)));
-    parts.push(scene.produce("ack", SINGLE, Press::Window));
-    parts.push(scene.produce("delivery", TAIL, Press::Window));
-    parts.push(scene.catch_up("catch_up", STORED.topic));
-    parts.push(scene.produce("produce_alone", OPEN, Press::Rate(RATE)));
-    parts.push(scene.produce("produce_beside", OPEN, Press::RateBesideReader(RATE, STORED.topic)));
+pub fn plan(environment: &Environment, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<Plan> {
+    let subject = open(environment, common, nodes)?;
+    subject.fill(&STORED, STORED_BYTES)?;
+    let mut parts = baselines(environment);
+    parts.push(Box::new(Disk::reads(&environment.testbed)));
+    parts.push(Box::new(Loopback::bandwidth(&environment.testbed)));
+    parts.push(subject.produce("ack", SINGLE, LoadMode::Window));
+    parts.push(subject.produce("delivery", TAIL, LoadMode::Window));
+    parts.push(subject.catch_up("catch_up", STORED.topic));
+    parts.push(subject.produce("produce_alone", OPEN, LoadMode::Rate(RATE)));
+    parts.push(subject.produce("produce_beside", OPEN, LoadMode::RateBesideReader(RATE, STORED.topic)));
     Ok(Plan {
         bench: "read",
-        durability: scene.node.durability(),
+        durability: subject.node.durability(),
         parts,
         result: "delivery".to_owned(),
         baseline: "floor".to_owned(),

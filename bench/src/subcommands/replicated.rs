@@ -5,12 +5,12 @@ use super::baseline::baselines;
 use super::node::{SINGLE, TURN};
 use crate::args::Common;
 use crate::baseline::replicated::Replicated;
-use crate::cluster::{Failover, Members, Setup, Trio};
+use crate::cluster::{Failover, Members, Setup, ThreeNodes};
 use crate::limit::{Base, Limit};
 use crate::measure::figures::Figure;
-use crate::plan::{Ground, Plan};
+use crate::plan::{Environment, Plan};
 use crate::subject::Load;
-use crate::subject::parts::{Press, Scene};
+use crate::subject::parts::{LoadMode, NodeUnderTest};
 use flumen_model::error::{Code, Error, Result};
 use flumen_model::node::limits::Limits;
 use std::sync::Arc;
@@ -28,52 +28,61 @@ const MOVED: Load = Load { topic: "bench-moved", keep_bytes: None, ..FULL };
 const RESUMED_US_MAX: [f64; 2] = [1_300_000.0, 2_000_000.0];
 
 /// The plan of `bench replicated`.
-pub fn plan(ground: &Ground, common: &Common, members: &Arc<dyn Members>) -> Result<Plan> {
-    if common.server.is_some() || !ground.other_backends.is_empty() {
+pub fn plan(environment: &Environment, common: &Common, members: &Arc<dyn Members>) -> Result<Plan> {
+    if common.server.is_some() || !environment.other_backends.is_empty() {
         let text =
             "bench replicated starts its own nodes, on one host: leave --server out, and name one --host";
         return Err(Error::new(Code::InvalidSetting, text));
     }
-    let stage = &ground.stage;
+    let testbed = &environment.testbed;
     let start = |name: &str, setup| {
-        let trio = Trio::start(&stage.path().join(name), members, stage.pins, setup)?;
-        let scene = Scene { stage: stage.clone(), node: trio.clone(), suffix: String::new() };
-        scene.turn_journal(&TURN, 1.0)?;
-        Ok((trio, scene))
+        let cluster = ThreeNodes::start(&testbed.path().join(name), members, testbed.pins, setup)?;
+        let subject =
+            NodeUnderTest { testbed: testbed.clone(), node: cluster.clone(), suffix: String::new() };
+        subject.wrap_journal(&TURN, 1.0)?;
+        Ok((cluster, subject))
     };
-    let mut parts = baselines(ground);
-    let baseline = Replicated::new(stage)?;
+    let mut parts = baselines(environment);
+    let baseline = Replicated::new(testbed)?;
     // What a fill costs anybody who shares its disk and CPUs.
     let bystander = Box::new(baseline.with_name("floor_filled"));
     parts.push(Box::new(baseline));
-    let (trio, scene) = start("direct", Setup::Plain)?;
-    parts.push(scene.produce("replicated", SINGLE, Press::Window));
-    parts.push(trio.clone().during_catch_up(bystander, SINGLE, MISSED));
-    parts.push(trio.during_catch_up(scene.produce("one_filled", SINGLE, Press::Window), SINGLE, MISSED));
+    let (cluster, subject) = start("direct", Setup::Plain)?;
+    parts.push(subject.produce("replicated", SINGLE, LoadMode::Window));
+    parts.push(cluster.clone().during_catch_up(bystander, SINGLE, MISSED));
+    parts.push(cluster.during_catch_up(
+        subject.produce("one_filled", SINGLE, LoadMode::Window),
+        SINGLE,
+        MISSED,
+    ));
     if common.wants(&["all_well", "one_slow"]) {
-        let (trio, scene) = start("slowed", Setup::WithWays)?;
-        parts.push(scene.produce("all_well", SINGLE, Press::Window));
-        let part = scene.produce("one_slow", SINGLE, Press::Window);
-        parts.push(trio.with_slow_follower(part, SINGLE, LATE));
+        let (cluster, subject) = start("slowed", Setup::WithProxies)?;
+        parts.push(subject.produce("all_well", SINGLE, LoadMode::Window));
+        let part = subject.produce("one_slow", SINGLE, LoadMode::Window);
+        parts.push(cluster.with_slow_follower(part, SINGLE, LATE));
     }
     if common.wants(&["still", "moving", "full", "full_moving", "moved", "backed_up"]) {
-        let (trio, scene) = start("four", Setup::WithFourth)?;
-        trio.preload(&MOVED, common.seconds)?;
+        let (cluster, subject) = start("four", Setup::WithFourth)?;
+        cluster.preload(&MOVED, common.seconds)?;
         let beside = |name, load, counts_moved| {
-            trio.clone().during_reassignment(scene.produce(name, load, Press::Window), MOVED, counts_moved)
+            cluster.clone().during_reassignment(
+                subject.produce(name, load, LoadMode::Window),
+                MOVED,
+                counts_moved,
+            )
         };
-        parts.extend([scene.produce("still", SINGLE, Press::Window), beside("moving", SINGLE, false)]);
+        parts.extend([subject.produce("still", SINGLE, LoadMode::Window), beside("moving", SINGLE, false)]);
         parts.extend([
-            scene.produce("full", FULL, Press::Window),
+            subject.produce("full", FULL, LoadMode::Window),
             beside("full_moving", FULL, false),
             beside("moved", FULL, true),
-            trio.clone().during_backup(
-                scene.produce("backed_up", SINGLE, Press::Window),
-                stage.path().join("backup"),
+            cluster.clone().during_backup(
+                subject.produce("backed_up", SINGLE, LoadMode::Window),
+                testbed.path().join("backup"),
             ),
         ]);
     }
-    parts.push(Box::new(Failover::new(stage, members)));
+    parts.push(Box::new(Failover::new(testbed, members)));
     let [half, most] = RESUMED_US_MAX;
     Ok(Plan {
         bench: "replicated",

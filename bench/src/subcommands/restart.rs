@@ -6,7 +6,7 @@ use super::node::RECORD_BYTES;
 use crate::args::Common;
 use crate::limit::{Base, Limit};
 use crate::measure::figures::Figure;
-use crate::plan::{Ground, Plan};
+use crate::plan::{Environment, Plan};
 use crate::subject::restart::{Restart, Stored};
 use crate::subject::{Load, Nodes, Until};
 use flumen_model::error::{Code, Error, Result};
@@ -31,7 +31,7 @@ const LOAD: Load = Load {
 };
 
 /// The plan of `bench restart`. Only nodes that this program starts can be killed.
-pub fn plan(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<Plan> {
+pub fn plan(environment: &Environment, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<Plan> {
     if common.server.is_some() {
         let text =
             "bench restart kills the node with -9: leave --server out, so that it starts one of its own";
@@ -46,9 +46,15 @@ pub fn plan(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<
         stored(10 * STORED_BYTES, PARTITIONS),
         stored(STORED_BYTES, PARTITIONS_MANY),
     );
-    let mut parts = baselines(ground);
+    let mut parts = baselines(environment);
     for (name, stored) in [("restart", little), ("restart_tenfold", much), ("restart_10000", wide)] {
-        parts.push(Box::new(Restart::new(&ground.stage, nodes, ground.backend.name(), name, stored)));
+        parts.push(Box::new(Restart::new(
+            &environment.testbed,
+            nodes,
+            environment.backend.name(),
+            name,
+            stored,
+        )));
     }
     Ok(Plan {
         bench: "restart",

@@ -5,30 +5,30 @@ use super::baseline::baselines;
 use super::node::{OPEN, open};
 use crate::args::Common;
 use crate::measure::RunAs;
-use crate::plan::{Ground, Plan};
+use crate::plan::{Environment, Plan};
 use crate::subject::Nodes;
-use crate::subject::parts::Press;
+use crate::subject::parts::LoadMode;
 use flumen_model::error::Result;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The plan of `bench soak`.
 pub fn plan(
-    ground: &Ground,
+    environment: &Environment,
     common: &Common,
     nodes: &Arc<dyn Nodes>,
     minutes: u32,
     rate: u32,
 ) -> Result<Plan> {
-    let scene = open(ground, common, nodes)?;
-    let mut parts = baselines(ground);
-    let part = scene.produce("soak", OPEN, Press::Rate(f64::from(rate)));
+    let subject = open(environment, common, nodes)?;
+    let mut parts = baselines(environment);
+    let part = subject.produce("soak", OPEN, LoadMode::Rate(f64::from(rate)));
     // For its own time, however long the others of its round run.
     let length = Duration::from_secs(60) * minutes;
     parts.push(Box::new(RunAs::new(part, move |part, _| part.run(length))));
     Ok(Plan {
         bench: "soak",
-        durability: scene.node.durability(),
+        durability: subject.node.durability(),
         parts,
         result: "soak".to_owned(),
         baseline: "floor".to_owned(),

@@ -2,7 +2,7 @@
 //! in the end. The binary knows the command; nothing here knows its flags.
 
 use super::native::NativeNode;
-use super::{Crowd, Load, Node, Nodes, Reader, Start};
+use super::{IdleConnections, Load, Node, Nodes, Reader, Start};
 use crate::address;
 use crate::drive::Target;
 use crate::fault::failed;
@@ -54,7 +54,7 @@ impl Nodes for ChildNodes {
                     return Ok(Box::new(ChildNode { pid: child.child.id(), child: Mutex::new(child), node }));
                 }
                 Err(error) if Instant::now() > deadline => return Err(error),
-                Err(_) => child.must_live()?,
+                Err(_) => child.check_alive()?,
             }
             thread::sleep(RETRY_DELAY);
         }
@@ -88,7 +88,7 @@ impl Running {
         Ok(running)
     }
 
-    fn must_live(&mut self) -> Result<()> {
+    fn check_alive(&mut self) -> Result<()> {
         match self.child.try_wait() {
             Ok(None) => Ok(()),
             Ok(Some(status)) => {
@@ -145,12 +145,12 @@ impl Node for ChildNode {
         Ok(ServerCounters { cpu, resident_bytes, ..self.node.counters()? })
     }
 
-    fn crowd(&self, connections: usize) -> Result<Crowd> {
-        self.node.crowd(connections)
+    fn idle_connections(&self, connections: usize) -> Result<IdleConnections> {
+        self.node.idle_connections(connections)
     }
 
-    fn stand_still(&self, still: bool) -> Result<()> {
-        sys::set_paused(self.pid, still).map_err(|e| failed("cannot let the node stand still or go on", e))
+    fn set_paused(&self, paused: bool) -> Result<()> {
+        sys::set_paused(self.pid, paused).map_err(|e| failed("cannot let the node stand still or go on", e))
     }
 
     fn kill(&self) -> Result<()> {

@@ -1,8 +1,8 @@
 //! A node that nobody asks for anything: what it takes of its core and of memory, alone and with many connections that
 //! say nothing. It must never send a request while it looks.
 
-use super::Crowd;
-use super::parts::Scene;
+use super::IdleConnections;
+use super::parts::NodeUnderTest;
 use crate::measure::{Part, Sample};
 use flumen_model::error::Result;
 use std::thread;
@@ -15,33 +15,33 @@ const CONNECTION_WARM_UP: Duration = Duration::from_secs(3);
 
 /// A node and its silent connections.
 pub struct Idle {
-    scene: Scene,
+    subject: NodeUnderTest,
     name: String,
     about: String,
     connections: usize,
-    crowd: Option<Crowd>,
+    idle_connections: Option<IdleConnections>,
     /// Its memory before the first of them came.
     empty_bytes: u64,
 }
 
 impl Idle {
     /// With so many connections. The node must not be anybody else's: what loads leave behind is memory too.
-    pub fn new(scene: &Scene, name: &str, connections: usize) -> Idle {
-        let name = format!("{name}{}", scene.suffix);
+    pub fn new(subject: &NodeUnderTest, name: &str, connections: usize) -> Idle {
+        let name = format!("{name}{}", subject.suffix);
         let about = format!("a node that nobody asks anything, with {connections} connections");
-        Idle { scene: scene.clone(), name, about, connections, crowd: None, empty_bytes: 0 }
+        Idle { subject: subject.clone(), name, about, connections, idle_connections: None, empty_bytes: 0 }
     }
 
     /// Opens the connections that are not there.
     fn open_connections(&mut self) -> Result<()> {
-        if self.connections == 0 || self.crowd.as_mut().is_some_and(Crowd::is_open) {
+        if self.connections == 0 || self.idle_connections.as_mut().is_some_and(IdleConnections::is_open) {
             return Ok(());
         }
-        let node = &self.scene.node;
-        if self.crowd.take().is_none() {
+        let node = &self.subject.node;
+        if self.idle_connections.take().is_none() {
             self.empty_bytes = node.counters()?.resident_bytes;
         }
-        self.crowd = Some(node.crowd(self.connections)?);
+        self.idle_connections = Some(node.idle_connections(self.connections)?);
         thread::sleep(CONNECTION_WARM_UP);
         Ok(())
     }
@@ -49,9 +49,9 @@ impl Idle {
     fn measure(&mut self, length: Duration) -> Result<Sample> {
         self.open_connections()?;
         thread::sleep(CATCH_UP);
-        let (began, before) = (Instant::now(), self.scene.node.counters()?);
+        let (began, before) = (Instant::now(), self.subject.node.counters()?);
         thread::sleep(length);
-        let now = self.scene.node.counters()?;
+        let now = self.subject.node.counters()?;
         let mut server = now.used_since(before, began.elapsed());
         if self.connections > 0 {
             let grown = now.resident_bytes.saturating_sub(self.empty_bytes);
@@ -71,11 +71,11 @@ impl Part for Idle {
     }
 
     fn pids(&self) -> Vec<u32> {
-        self.scene.node.pids()
+        self.subject.node.pids()
     }
 
     fn run(&mut self, length: Duration) -> Result<Sample> {
-        let scene = self.scene.clone();
-        scene.awake(|| scene.stage.counted(&self.pids(), || self.measure(length)))
+        let subject = self.subject.clone();
+        subject.while_resumed(|| subject.testbed.counted(&self.pids(), || self.measure(length)))
     }
 }

@@ -12,7 +12,7 @@ mod target;
 mod watching;
 
 pub use child::ChildNodes;
-pub use native::Crowd;
+pub use native::IdleConnections;
 
 use crate::drive::Target;
 use crate::measure::ServerCounters;
@@ -53,7 +53,7 @@ pub struct Load {
 
 /// Records taken by a reader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Taken {
+pub struct ReadCount {
     /// How many.
     pub records: u64,
     /// Their payload bytes.
@@ -63,7 +63,7 @@ pub struct Taken {
 /// Reads a topic.
 pub trait Reader {
     /// Waits at most `wait` for records; none when it is over.
-    fn read(&mut self, wait: Duration) -> Result<Taken>;
+    fn read(&mut self, wait: Duration) -> Result<ReadCount>;
 
     /// Whether it has read all that was there when it was opened.
     fn at_end(&self) -> bool;
@@ -87,11 +87,11 @@ pub trait Node: Send + Sync {
     fn counters(&self) -> Result<ServerCounters>;
 
     /// So many connections that said hello and nothing more.
-    fn crowd(&self, connections: usize) -> Result<Crowd>;
+    fn idle_connections(&self, connections: usize) -> Result<IdleConnections>;
 
     /// Lets its process stand still, or go on: a node that is not measured must cost nothing. Does nothing to one that
     /// this program did not start.
-    fn stand_still(&self, still: bool) -> Result<()>;
+    fn set_paused(&self, paused: bool) -> Result<()>;
 
     /// Ends its process at once (kill -9). A node that this program did not start refuses.
     fn kill(&self) -> Result<()>;

@@ -27,7 +27,7 @@ const SEGMENT_BYTES: u64 = 16 << 20;
 
 /// Where a partition lies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct PartitionLocation {
     pub(super) raft_group: RaftGroupId,
     pub(super) shard: ShardId,
     /// The offset behind its last record when it was asked.
@@ -59,7 +59,7 @@ impl NativeNode {
     }
 
     /// A topic's partitions, all of which serve; the topic is created when missing.
-    fn topic(&self, name: &str, load: Option<&Load>) -> Result<Vec<Place>> {
+    fn topic(&self, name: &str, load: Option<&Load>) -> Result<Vec<PartitionLocation>> {
         let mut connection = self.dial(ShardId(0))?;
         if find(&mut connection, name)?.is_none() {
             let load = load.ok_or_else(|| {
@@ -84,7 +84,7 @@ impl NativeNode {
         partitions: &[PartitionMetadata],
         name: &str,
         deadline: Instant,
-    ) -> Result<Vec<Place>> {
+    ) -> Result<Vec<PartitionLocation>> {
         let mut ends: Vec<Option<Offset>> = vec![None; partitions.len()];
         let mut shards: Vec<ShardId> = partitions.iter().map(|partition| partition.shard).collect();
         shards.sort_unstable();
@@ -104,7 +104,7 @@ impl NativeNode {
                 }
             }
         }
-        let place = |(partition, end): (&PartitionMetadata, Option<Offset>)| Place {
+        let place = |(partition, end): (&PartitionMetadata, Option<Offset>)| PartitionLocation {
             raft_group: partition.group,
             shard: partition.shard,
             end: end.expect("settled just above"),
@@ -129,9 +129,9 @@ fn settings(load: &Load) -> Vec<(String, String)> {
 
 /// Connections that do nothing.
 #[derive(Debug, Default)]
-pub struct Crowd(Vec<RawConnection>);
+pub struct IdleConnections(Vec<RawConnection>);
 
-impl Crowd {
+impl IdleConnections {
     /// Whether they are still there: a node closes what is silent for too long.
     pub fn is_open(&mut self) -> bool {
         self.0.iter_mut().all(|connection| matches!(connection.poll(), Ok(None)))
@@ -197,15 +197,15 @@ impl Node for NativeNode {
         Ok(all)
     }
 
-    fn crowd(&self, connections: usize) -> Result<Crowd> {
+    fn idle_connections(&self, connections: usize) -> Result<IdleConnections> {
         let connect = |_| {
             let mut connection = self.dial(ShardId(0))?;
             connection.set_nonblocking(true).map(|()| connection)
         };
-        (0..connections).map(connect).collect::<Result<_>>().map(Crowd)
+        (0..connections).map(connect).collect::<Result<_>>().map(IdleConnections)
     }
 
-    fn stand_still(&self, _: bool) -> Result<()> {
+    fn set_paused(&self, _: bool) -> Result<()> {
         Ok(())
     }
 
@@ -229,12 +229,12 @@ fn turns(journal: &serde_json::Value, referred_bytes: u64) -> Option<f64> {
 /// A shard's core and counters out of its state. Counters that it does not have are 0; without its journal's turns no load
 /// could be believed, so those must be there.
 fn counters_of(json: &str) -> Result<(u64, ServerCounters)> {
-    let odd =
+    let unexpected_frame =
         || Error::new(Code::Unsupported, "the node's state has no journal turns: it is of another release");
-    let state: serde_json::Value = serde_json::from_str(json).map_err(|_| odd())?;
+    let state: serde_json::Value = serde_json::from_str(json).map_err(|_| unexpected_frame())?;
     let count = |name: &str| state[name].as_u64().unwrap_or(0);
     let counters = ServerCounters {
-        turns: turns(&state["journal"], count("written_once_bytes")).ok_or_else(odd)?,
+        turns: turns(&state["journal"], count("written_once_bytes")).ok_or_else(unexpected_frame)?,
         segment_flush_bytes: count("spread_bytes"),
         checkpoints: count("checkpoints"),
         rolls: count("segments_rolled"),

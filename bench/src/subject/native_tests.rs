@@ -2,7 +2,7 @@
 //! real protocol over a real socket and keeps its log in memory.
 
 use super::*;
-use crate::drive::{Closed, Open, run_closed, run_count, run_open};
+use crate::drive::{ClosedLoop, OpenLoop, run_closed, run_count, run_open};
 use crate::subject::Until;
 use bytes::{Bytes, BytesMut};
 use flumen_model::TopicId;
@@ -216,7 +216,7 @@ const LOAD: Load = Load {
     keep_bytes: None,
     in_memory: false,
 };
-const SHORT: Closed = Closed { window: 8, warm_up: Duration::ZERO, length: Duration::from_secs(1) };
+const SHORT: ClosedLoop = ClosedLoop { window: 8, warm_up: Duration::ZERO, length: Duration::from_secs(1) };
 
 /// Reads to the end.
 fn read_all(node: &NativeNode, topic: &str) -> u64 {
@@ -248,7 +248,7 @@ fn a_delivered_request_waits_for_its_subscriber_over_both_drivers() {
     let closed = run_closed(node.producer(&load).unwrap().as_mut(), SHORT).unwrap();
     assert!(closed.records > 0);
     let (warm_up, length) = (Duration::ZERO, Duration::from_millis(50));
-    let paced = Open { rate: 1_000.0, warm_up, length, slices: 1, stalls: 1 };
+    let paced = OpenLoop { rate: 1_000.0, warm_up, length, slices: 1, stalls: 1 };
     let open = run_open(node.producer(&load).unwrap().as_mut(), paced).unwrap();
     assert_eq!(open.sample.latencies.count(), 50);
 }

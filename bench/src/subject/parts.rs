@@ -2,10 +2,10 @@
 //! measured time.
 
 use super::watching::watch;
-use super::{Load, Node, Taken};
-use crate::baseline::Stage;
-use crate::baseline::stage::{on_cpu, warm_up};
-use crate::drive::{Closed, Open, OpenRun, run_closed, run_count, run_open};
+use super::{Load, Node, ReadCount};
+use crate::baseline::Testbed;
+use crate::baseline::testbed::{on_cpu, warm_up};
+use crate::drive::{ClosedLoop, OpenLoop, OpenLoopRun, run_closed, run_count, run_open};
 use crate::measure::{Part, Sample};
 use flumen_model::error::{Code, Error, Result};
 use std::sync::Arc;
@@ -31,9 +31,9 @@ const STALLS: usize = 10;
 
 /// A node on the stage.
 #[derive(Clone)]
-pub struct Scene {
+pub struct NodeUnderTest {
     /// Where it plays.
-    pub stage: Arc<Stage>,
+    pub testbed: Arc<Testbed>,
     /// The node.
     pub node: Arc<dyn Node>,
     /// What the names of its parts end in: nothing, or a host's name where several are measured.
@@ -42,7 +42,7 @@ pub struct Scene {
 
 /// How a part presses.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Press {
+pub enum LoadMode {
     /// A window, always full: as many as the load has in flight.
     Window,
     /// Requests a second, by due time.
@@ -53,42 +53,42 @@ pub enum Press {
 
 /// A producer under load.
 pub struct Produce {
-    scene: Scene,
+    subject: NodeUnderTest,
     name: String,
     about: String,
     load: Load,
-    press: Press,
+    press: LoadMode,
 }
 
-impl Scene {
+impl NodeUnderTest {
     /// A part that presses `load` on the node.
-    pub fn produce(&self, name: &'static str, load: Load, press: Press) -> Box<dyn Part> {
+    pub fn produce(&self, name: &'static str, load: Load, press: LoadMode) -> Box<dyn Part> {
         let until = if load.until == super::Until::Delivered { "delivered to a subscriber" } else { "acked" };
         let size = format!(
             "{} × {} B, {} partitions, until {until}",
             load.records, load.record_bytes, load.partitions
         );
         let about = match press {
-            Press::Window => format!("{size}; {} in flight", load.in_flight),
-            Press::Rate(rate) => format!("{size}; open load of {rate} requests a second"),
-            Press::RateBesideReader(rate, topic) => {
+            LoadMode::Window => format!("{size}; {} in flight", load.in_flight),
+            LoadMode::Rate(rate) => format!("{size}; open load of {rate} requests a second"),
+            LoadMode::RateBesideReader(rate, topic) => {
                 format!(
                     "{size}; open load of {rate} requests a second beside a reader of '{topic}' at full speed"
                 )
             }
         };
         let name = format!("{name}{}", self.suffix);
-        Box::new(Produce { scene: self.clone(), name, about, load, press })
+        Box::new(Produce { subject: self.clone(), name, about, load, press })
     }
 
     /// A part that reads `topic` from its first offset, again and again.
     pub fn catch_up(&self, name: &str, topic: &'static str) -> Box<dyn Part> {
-        Box::new(CatchUp { scene: self.clone(), name: format!("{name}{}", self.suffix), topic })
+        Box::new(CatchUp { subject: self.clone(), name: format!("{name}{}", self.suffix), topic })
     }
 
     /// Lets the node go on for the time of `work`, and until it has done what it put off: it works beside no other.
-    pub fn awake<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
-        self.node.stand_still(false)?;
+    pub fn while_resumed<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        self.node.set_paused(false)?;
         let done = work()?;
         let mut before = self.node.counters()?;
         for _ in 0..POLLS_MAX {
@@ -99,13 +99,13 @@ impl Scene {
             }
             before = now;
         }
-        self.node.stand_still(true)?;
+        self.node.set_paused(true)?;
         Ok(done)
     }
 
     /// Presses `load` until the node has taken `bytes` of payload; nothing is measured.
     pub fn fill(&self, load: &Load, bytes: u64) -> Result<()> {
-        self.awake(|| self.press(load, bytes))
+        self.while_resumed(|| self.press(load, bytes))
     }
 
     fn press(&self, load: &Load, bytes: u64) -> Result<()> {
@@ -115,8 +115,8 @@ impl Scene {
     }
 
     /// Presses `load` until the node's journal has been all round `turns` times more; nothing is measured.
-    pub fn turn_journal(&self, load: &Load, turns: f64) -> Result<()> {
-        self.awake(|| {
+    pub fn wrap_journal(&self, load: &Load, turns: f64) -> Result<()> {
+        self.while_resumed(|| {
             let before = self.node.counters()?;
             let mut filled = 0;
             while self.node.counters()?.since(before).turns < turns {
@@ -137,45 +137,45 @@ impl Scene {
         let pids = self.node.pids();
         let run = || {
             thread::scope(|scope| {
-                on_cpu(scope, self.stage.pins.client, client)
+                on_cpu(scope, self.testbed.pins.client, client)
                     .join()
                     .expect("a panic of the client ends the run")
             })
         };
-        self.stage.counted(&pids, run)
+        self.testbed.counted(&pids, run)
     }
 }
 
 impl Produce {
     fn measure(&self, length: Duration) -> Result<Sample> {
-        let (began, before) = (Instant::now(), self.scene.node.counters()?);
-        let mut sample = self.scene.counted(|| match self.press {
-            Press::Window => {
+        let (began, before) = (Instant::now(), self.subject.node.counters()?);
+        let mut sample = self.subject.counted(|| match self.press {
+            LoadMode::Window => {
                 let window = u64::from(self.load.in_flight);
-                let mut target = self.scene.node.producer(&self.load)?;
-                run_closed(target.as_mut(), Closed { window, warm_up: warm_up(length), length })
+                let mut target = self.subject.node.producer(&self.load)?;
+                run_closed(target.as_mut(), ClosedLoop { window, warm_up: warm_up(length), length })
             }
-            Press::Rate(rate) => self.open(rate, length),
-            Press::RateBesideReader(rate, topic) => self.beside(rate, topic, length),
+            LoadMode::Rate(rate) => self.open(rate, length),
+            LoadMode::RateBesideReader(rate, topic) => self.beside(rate, topic, length),
         })?;
-        let after = self.scene.node.counters()?;
+        let after = self.subject.node.counters()?;
         sample.server = after.used_since(before, began.elapsed());
         sample.journal = Some(after.since(before));
         Ok(sample)
     }
 
     fn open(&self, rate: f64, length: Duration) -> Result<Sample> {
-        let load = Open { rate, warm_up: warm_up(length), length, slices: SLICES, stalls: STALLS };
-        let mut target = self.scene.node.producer(&self.load)?;
+        let load = OpenLoop { rate, warm_up: warm_up(length), length, slices: SLICES, stalls: STALLS };
+        let mut target = self.subject.node.producer(&self.load)?;
         let over = AtomicBool::new(false);
         // Stalls count from the end of the warm-up, and so must what is held against them.
-        let (before, start) = (self.scene.node.counters()?, Instant::now() + load.warm_up);
+        let (before, start) = (self.subject.node.counters()?, Instant::now() + load.warm_up);
         thread::scope(|scope| {
-            let watching = scope.spawn(|| watch(self.scene.node.as_ref(), before, start, &over));
+            let watching = scope.spawn(|| watch(self.subject.node.as_ref(), before, start, &over));
             let run = run_open(target.as_mut(), load);
             over.store(true, Ordering::Relaxed);
             let events = watching.join().expect("a panic of the watcher ends the run")?;
-            let OpenRun { mut sample, stalls, .. } = run?;
+            let OpenLoopRun { mut sample, stalls, .. } = run?;
             sample.stalls = stalls.explained_by(&events);
             Ok(sample)
         })
@@ -183,10 +183,10 @@ impl Produce {
 
     fn beside(&self, rate: f64, topic: &str, length: Duration) -> Result<Sample> {
         let over = AtomicBool::new(false);
-        let node = &self.scene.node;
+        let node = &self.subject.node;
         thread::scope(|scope| {
-            let reader = on_cpu(scope, self.scene.stage.pins.client, || {
-                let mut all = Taken::default();
+            let reader = on_cpu(scope, self.subject.testbed.pins.client, || {
+                let mut all = ReadCount::default();
                 while !over.load(Ordering::Relaxed) {
                     let round = read_to_end(node.as_ref(), topic, || over.load(Ordering::Relaxed))?;
                     all.records += round.records;
@@ -217,18 +217,18 @@ impl Part for Produce {
     }
 
     fn pids(&self) -> Vec<u32> {
-        self.scene.node.pids()
+        self.subject.node.pids()
     }
 
     fn run(&mut self, length: Duration) -> Result<Sample> {
         let this = &*self;
-        this.scene.awake(|| this.measure(length))
+        this.subject.while_resumed(|| this.measure(length))
     }
 }
 
 /// A reader that catches up from the first offset.
 struct CatchUp {
-    scene: Scene,
+    subject: NodeUnderTest,
     name: String,
     topic: &'static str,
 }
@@ -243,7 +243,7 @@ impl Part for CatchUp {
     }
 
     fn pids(&self) -> Vec<u32> {
-        self.scene.node.pids()
+        self.subject.node.pids()
     }
 
     fn run(&mut self, length: Duration) -> Result<Sample> {
@@ -253,21 +253,22 @@ impl Part for CatchUp {
             let mut sample = Sample::default();
             while start.elapsed() < length {
                 let began = Instant::now();
-                let taken = read_to_end(this.scene.node.as_ref(), this.topic, || start.elapsed() >= length)?;
+                let taken =
+                    read_to_end(this.subject.node.as_ref(), this.topic, || start.elapsed() >= length)?;
                 sample.records += taken.records;
                 sample.bytes += taken.bytes;
                 sample.elapsed += began.elapsed();
             }
             Ok(sample)
         };
-        this.scene.awake(|| this.scene.counted(read))
+        this.subject.while_resumed(|| this.subject.counted(read))
     }
 }
 
 /// Reads from the first offset to what was the end, or until `over`.
-pub(crate) fn read_to_end(node: &dyn Node, topic: &str, over: impl Fn() -> bool) -> Result<Taken> {
+pub(crate) fn read_to_end(node: &dyn Node, topic: &str, over: impl Fn() -> bool) -> Result<ReadCount> {
     let mut reader = node.reader(topic)?;
-    let mut all = Taken::default();
+    let mut all = ReadCount::default();
     let mut last_progress = Instant::now();
     while !reader.at_end() && !over() {
         let taken = reader.read(READ_WAIT)?;

@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::baseline::{FileSizes, Pins};
-use crate::drive::{Sending, Target};
+use crate::drive::{SendOutcome, Target};
 use crate::measure::ServerCounters;
-use crate::subject::{Crowd, Reader, Until};
+use crate::subject::{IdleConnections, Reader, Until};
 use std::sync::atomic::AtomicU64;
 
 /// Acks everything at the next poll and keeps what it took in mind.
@@ -24,10 +24,10 @@ struct TameTarget {
 }
 
 impl Target for TameTarget {
-    fn send(&mut self, id: u64) -> Result<Sending> {
+    fn send(&mut self, id: u64) -> Result<SendOutcome> {
         assert!(self.open.len() < self.load.in_flight as usize, "never more in flight than was said");
         self.open.push(id);
-        Ok(Sending::Taken)
+        Ok(SendOutcome::Accepted)
     }
     fn poll(&mut self, wait: Duration, done: &mut Vec<u64>) -> Result<()> {
         if self.mute {
@@ -53,10 +53,10 @@ impl Target for TameTarget {
 struct TameReader(u64);
 
 impl Reader for TameReader {
-    fn read(&mut self, _: Duration) -> Result<Taken> {
+    fn read(&mut self, _: Duration) -> Result<ReadCount> {
         let bytes = self.0.min(64 * 1024);
         self.0 -= bytes;
-        Ok(Taken { records: bytes / 256, bytes })
+        Ok(ReadCount { records: bytes / 256, bytes })
     }
     fn at_end(&self) -> bool {
         self.0 == 0
@@ -81,10 +81,10 @@ impl Node for Tame {
         let checkpoints = self.looks.fetch_add(1, Ordering::Relaxed);
         Ok(ServerCounters { turns, checkpoints, ..ServerCounters::default() })
     }
-    fn crowd(&self, _: usize) -> Result<Crowd> {
-        Ok(Crowd::default())
+    fn idle_connections(&self, _: usize) -> Result<IdleConnections> {
+        Ok(IdleConnections::default())
     }
-    fn stand_still(&self, _: bool) -> Result<()> {
+    fn set_paused(&self, _: bool) -> Result<()> {
         Ok(())
     }
     fn kill(&self) -> Result<()> {
@@ -104,16 +104,16 @@ const LOAD: Load = Load {
 };
 const SHORT: Duration = Duration::from_millis(500);
 
-fn scene(node: Tame) -> (tempfile::TempDir, Scene) {
+fn scene(node: Tame) -> (tempfile::TempDir, NodeUnderTest) {
     let dir = tempfile::tempdir_in(".").unwrap();
-    let stage = Stage::build(dir.path(), Pins::choose(&[]).unwrap(), None, FileSizes::TINY).unwrap();
-    (dir, Scene { stage: Arc::new(stage), node: Arc::new(node), suffix: String::new() })
+    let testbed = Testbed::build(dir.path(), Pins::choose(&[]).unwrap(), None, FileSizes::TINY).unwrap();
+    (dir, NodeUnderTest { testbed: Arc::new(testbed), node: Arc::new(node), suffix: String::new() })
 }
 
 #[test]
 fn a_window_is_pressed_and_the_journals_turns_are_kept() {
     let (_dir, scene) = scene(Tame::default());
-    let sample = scene.produce("window", LOAD, Press::Window).run(SHORT).unwrap();
+    let sample = scene.produce("window", LOAD, LoadMode::Window).run(SHORT).unwrap();
     assert!(sample.records > 0 && sample.bytes == sample.records * 256);
     assert!(sample.journal.unwrap().turns > 0.0);
 }
@@ -122,7 +122,7 @@ fn a_window_is_pressed_and_the_journals_turns_are_kept() {
 fn an_open_loads_stalls_come_with_their_causes() {
     let (_dir, scene) = scene(Tame::default());
     let load = Load { in_flight: u32::MAX, ..LOAD };
-    let sample = scene.produce("rate", load, Press::Rate(2_000.0)).run(SHORT).unwrap();
+    let sample = scene.produce("rate", load, LoadMode::Rate(2_000.0)).run(SHORT).unwrap();
     assert!(!sample.stalls.is_empty() && sample.stalls.iter().all(|stall| stall.cause == "checkpoint"));
     assert!(sample.timeline.iter().sum::<u64>() == sample.records);
 }
@@ -131,7 +131,7 @@ fn an_open_loads_stalls_come_with_their_causes() {
 fn a_reader_beside_producers_must_have_something_to_read() {
     let (_dir, scene) = scene(Tame::default());
     let load = Load { in_flight: u32::MAX, ..LOAD };
-    let mut beside = scene.produce("beside", load, Press::RateBesideReader(2_000.0, "t"));
+    let mut beside = scene.produce("beside", load, LoadMode::RateBesideReader(2_000.0, "t"));
     scene.fill(&LOAD, 1 << 20).unwrap();
     assert!(beside.run(SHORT).unwrap().latencies.count() > 0);
     let caught = scene.catch_up("read", "t").run(SHORT).unwrap();
@@ -141,6 +141,6 @@ fn a_reader_beside_producers_must_have_something_to_read() {
 #[test]
 fn a_node_that_fails_ends_the_part() {
     let (_dir, scene) = scene(Tame { mute: true, ..Tame::default() });
-    assert_eq!(scene.produce("window", LOAD, Press::Window).run(SHORT).unwrap_err().code, Code::Timeout);
+    assert_eq!(scene.produce("window", LOAD, LoadMode::Window).run(SHORT).unwrap_err().code, Code::Timeout);
     assert!(scene.fill(&LOAD, 1).is_err());
 }

@@ -1,8 +1,8 @@
 //! The reader under load: subscriptions of all partitions from their first offsets, on one raw connection a shard.
 //! Counts records and payload; it must never keep what it read.
 
-use super::native::Place;
-use super::{Reader, Taken};
+use super::native::PartitionLocation;
+use super::{ReadCount, Reader};
 use crate::fault::failed;
 use crate::sys;
 use bytes::Bytes;
@@ -34,7 +34,7 @@ struct Lane {
 impl NativeReader {
     /// Subscribes to all places. A subscription's handle is its partition's number.
     pub(super) fn open(
-        places: &[Place],
+        places: &[PartitionLocation],
         dial: impl Fn(ShardId) -> Result<RawConnection>,
     ) -> Result<NativeReader> {
         let mut shards: Vec<ShardId> = places.iter().map(|place| place.shard).collect();
@@ -52,23 +52,23 @@ impl NativeReader {
             })?;
         }
         connections.iter_mut().try_for_each(|connection| connection.set_nonblocking(true))?;
-        let lane = |place: &Place| Lane { end: place.end, reached: place.end == Offset(0) };
+        let lane = |place: &PartitionLocation| Lane { end: place.end, reached: place.end == Offset(0) };
         let lanes: Vec<Lane> = places.iter().map(lane).collect();
         let behind = lanes.iter().filter(|lane| !lane.reached).count();
         Ok(NativeReader { connections, lanes, behind })
     }
 
-    fn sweep(&mut self) -> Result<Taken> {
-        let mut all = Taken::default();
+    fn sweep(&mut self) -> Result<ReadCount> {
+        let mut all = ReadCount::default();
         for connection in &mut self.connections {
             connection.flush()?;
             while let Some(event) = connection.poll()? {
                 let (handle, batches) = match event {
                     Event::Push { handle, push } => (handle, push.batches),
                     Event::PushEnd { error, .. } => return Err(error),
-                    _ => return Err(odd()),
+                    _ => return Err(unexpected_frame()),
                 };
-                let lane = self.lanes.get_mut(handle as usize).ok_or_else(odd)?;
+                let lane = self.lanes.get_mut(handle as usize).ok_or_else(unexpected_frame)?;
                 let next = count(&batches, &mut all);
                 if !lane.reached && next >= Some(lane.end) {
                     lane.reached = true;
@@ -82,7 +82,7 @@ impl NativeReader {
 }
 
 /// Adds records and their bytes, the batches' headers left out. Tells the offset behind the last batch.
-fn count(batches: &Bytes, all: &mut Taken) -> Option<Offset> {
+fn count(batches: &Bytes, all: &mut ReadCount) -> Option<Offset> {
     let mut next = None;
     for batch in Batches::new(batches) {
         all.records += u64::from(batch.record_count());
@@ -93,12 +93,12 @@ fn count(batches: &Bytes, all: &mut Taken) -> Option<Offset> {
 }
 
 #[cold]
-fn odd() -> Error {
+fn unexpected_frame() -> Error {
     Error::new(Code::InvalidRequest, "the node sent what nobody asked for: this is a bug of the node")
 }
 
 impl Reader for NativeReader {
-    fn read(&mut self, wait: Duration) -> Result<Taken> {
+    fn read(&mut self, wait: Duration) -> Result<ReadCount> {
         let taken = self.sweep()?;
         if taken.records > 0 {
             return Ok(taken);

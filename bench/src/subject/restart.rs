@@ -1,9 +1,9 @@
 //! Restart: a node with a full journal is killed with -9 and started again; the time until it acks is measured.
 //! Each part keeps its own directory from round to round; nothing but the start may be in the measured time.
 
-use super::parts::Scene;
+use super::parts::NodeUnderTest;
 use super::{Load, Node, Nodes, Start};
-use crate::baseline::Stage;
+use crate::baseline::Testbed;
 use crate::drive::run_count;
 use crate::measure::{Part, Sample};
 use flumen_model::error::Result;
@@ -22,7 +22,7 @@ pub struct Stored {
 
 /// Restarts of one directory.
 pub struct Restart {
-    stage: Arc<Stage>,
+    testbed: Arc<Testbed>,
     nodes: Arc<dyn Nodes>,
     backend: &'static str,
     name: &'static str,
@@ -34,7 +34,7 @@ pub struct Restart {
 impl Restart {
     /// A part with a directory of its own.
     pub fn new(
-        stage: &Arc<Stage>,
+        testbed: &Arc<Testbed>,
         nodes: &Arc<dyn Nodes>,
         backend: &'static str,
         name: &'static str,
@@ -45,22 +45,31 @@ impl Restart {
             stored.stored_bytes / 1_000_000,
             stored.load.partitions
         );
-        Restart { stage: stage.clone(), nodes: nodes.clone(), backend, name, about, stored, prepared: false }
+        Restart {
+            testbed: testbed.clone(),
+            nodes: nodes.clone(),
+            backend,
+            name,
+            about,
+            stored,
+            prepared: false,
+        }
     }
 
     fn open(&self) -> Result<Arc<dyn Node>> {
-        let dir = self.stage.path().join(self.name);
-        let start = Start::usual(dir, self.stage.pins.server, self.backend);
+        let dir = self.testbed.path().join(self.name);
+        let start = Start::usual(dir, self.testbed.pins.server, self.backend);
         self.nodes.open(&start).map(Arc::from)
     }
 
     /// Stores what is to be stored, fills the journal and kills the node.
     fn prepare(&mut self) -> Result<()> {
         let node = self.open()?;
-        let scene = Scene { stage: self.stage.clone(), node: node.clone(), suffix: String::new() };
+        let subject =
+            NodeUnderTest { testbed: self.testbed.clone(), node: node.clone(), suffix: String::new() };
         let load = &self.stored.load;
         let once = if self.prepared { 0 } else { self.stored.stored_bytes };
-        let filled = scene.fill(load, once).and_then(|()| scene.turn_journal(load, 1.0));
+        let filled = subject.fill(load, once).and_then(|()| subject.wrap_journal(load, 1.0));
         self.prepared = true;
         node.kill()?;
         filled
@@ -78,7 +87,7 @@ impl Part for Restart {
 
     fn run(&mut self, _: Duration) -> Result<Sample> {
         self.prepare()?;
-        self.stage.counted(&[], || {
+        self.testbed.counted(&[], || {
             let began = Instant::now();
             let node = self.open()?;
             let acked =

@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::baseline::{FileSizes, Pins};
-use crate::drive::{Sending, Target};
+use crate::drive::{SendOutcome, Target};
 use crate::measure::ServerCounters;
-use crate::subject::{Crowd, Reader, Until};
+use crate::subject::{IdleConnections, Reader, Until};
 use flumen_model::error::{Code, Error};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -59,10 +59,10 @@ impl Node for Fake {
         let turns = (self.0.bytes.load(Ordering::Relaxed) / TURN_BYTES) as f64;
         Ok(ServerCounters { turns, ..ServerCounters::default() })
     }
-    fn crowd(&self, _: usize) -> Result<Crowd> {
-        Ok(Crowd::default())
+    fn idle_connections(&self, _: usize) -> Result<IdleConnections> {
+        Ok(IdleConnections::default())
     }
-    fn stand_still(&self, _: bool) -> Result<()> {
+    fn set_paused(&self, _: bool) -> Result<()> {
         Ok(())
     }
     fn kill(&self) -> Result<()> {
@@ -73,9 +73,9 @@ impl Node for Fake {
 }
 
 impl Target for Acker {
-    fn send(&mut self, id: u64) -> Result<Sending> {
+    fn send(&mut self, id: u64) -> Result<SendOutcome> {
         self.open.push(id);
-        Ok(Sending::Taken)
+        Ok(SendOutcome::Accepted)
     }
     fn poll(&mut self, _: Duration, done: &mut Vec<u64>) -> Result<()> {
         std::thread::sleep(Duration::from_millis(1));
@@ -94,7 +94,7 @@ impl Target for Acker {
 #[test]
 fn data_is_stored_once_and_the_journal_turned_before_every_kill() {
     let dir = tempfile::tempdir_in(".").unwrap();
-    let stage = Stage::build(dir.path(), Pins::choose(&[]).unwrap(), None, FileSizes::TINY).unwrap();
+    let testbed = Testbed::build(dir.path(), Pins::choose(&[]).unwrap(), None, FileSizes::TINY).unwrap();
     let ledger = Arc::new(Ledger::default());
     let nodes: Arc<dyn Nodes> = Arc::new(Fakes(ledger.clone()));
     let load = Load {
@@ -108,7 +108,7 @@ fn data_is_stored_once_and_the_journal_turned_before_every_kill() {
         in_memory: false,
     };
     let stored = Stored { load, stored_bytes: STORED_BYTES };
-    let mut part = Restart::new(&Arc::new(stage), &nodes, "any", "restart", stored);
+    let mut part = Restart::new(&Arc::new(testbed), &nodes, "any", "restart", stored);
     for _ in 0..2 {
         let sample = part.run(Duration::ZERO).unwrap();
         assert_eq!((sample.records, sample.latencies.count()), (1, 1));

@@ -1,10 +1,10 @@
 //! The producer under load: one raw connection a shard, one prepared batch, acks in the order of the sends; and a
 //! subscriber on connections of its own when delivery is asked for. It must never hold a batch back.
 
-use super::native::Place;
+use super::native::PartitionLocation;
 use super::progress::InOrder;
 use super::{Load, Until};
-use crate::drive::{Sending, Target};
+use crate::drive::{SendOutcome, Target};
 use crate::fault::failed;
 use crate::sys;
 use bytes::Bytes;
@@ -62,7 +62,7 @@ impl NativeTarget {
     /// Opens the connections that the load needs. A subscription's handle is its partition's number.
     pub(super) fn open(
         load: &Load,
-        places: &[Place],
+        places: &[PartitionLocation],
         dial: impl Fn(ShardId) -> Result<RawConnection>,
     ) -> Result<NativeTarget> {
         let delivered = load.until == Until::Delivered;
@@ -71,7 +71,7 @@ impl NativeTarget {
         shards.dedup();
         let at = |shard| shards.binary_search(&shard).expect("made of all places");
         let open = |shard: &ShardId| Ok(Appends { connection: dial(*shard)?, open: VecDeque::new() });
-        let lane = |place: &Place| Lane {
+        let lane = |place: &PartitionLocation| Lane {
             raft_group: place.raft_group,
             appends: at(place.shard),
             undelivered: VecDeque::new(),
@@ -146,12 +146,12 @@ impl NativeTarget {
 }
 
 impl Target for NativeTarget {
-    fn send(&mut self, id: u64) -> Result<Sending> {
+    fn send(&mut self, id: u64) -> Result<SendOutcome> {
         let lanes = self.lanes.len() as u64;
         let lane = &mut self.lanes[(id % lanes) as usize];
         let appends = &mut self.appends[lane.appends];
         if appends.open.len() >= self.load.in_flight as usize {
-            return Ok(Sending::Full);
+            return Ok(SendOutcome::Full);
         }
         appends.connection.queue_batch(lane.raft_group, Acks::Quorum, self.batch.clone());
         appends.open.push_back(id);
@@ -159,7 +159,7 @@ impl Target for NativeTarget {
             lane.undelivered.push_back(id);
         }
         self.progress.begin(id);
-        Ok(Sending::Taken)
+        Ok(SendOutcome::Accepted)
     }
 
     fn poll(&mut self, wait: Duration, done: &mut Vec<u64>) -> Result<()> {
@@ -190,9 +190,9 @@ impl Target for NativeTarget {
 
 impl Appends {
     fn take(&mut self, event: Event, progress: &mut InOrder, done: &mut Vec<u64>) -> Result<()> {
-        let Event::Appended { result, .. } = event else { return Err(odd()) };
+        let Event::Appended { result, .. } = event else { return Err(unexpected_frame()) };
         result?;
-        let id = self.open.pop_front().ok_or_else(odd)?;
+        let id = self.open.pop_front().ok_or_else(unexpected_frame)?;
         progress.step(id, done);
         Ok(())
     }
@@ -200,7 +200,7 @@ impl Appends {
 
 impl Pushes {
     /// Asks for what comes behind the partition's end.
-    fn subscribe(&mut self, handle: u32, place: &Place) -> Result<()> {
+    fn subscribe(&mut self, handle: u32, place: &PartitionLocation) -> Result<()> {
         let request = SubscribeRequest {
             group: place.raft_group,
             handle,
@@ -220,12 +220,12 @@ impl Pushes {
         let (handle, batches) = match event {
             Event::Push { handle, push } => (handle, push.batches),
             Event::PushEnd { error, .. } => return Err(error),
-            _ => return Err(odd()),
+            _ => return Err(unexpected_frame()),
         };
-        let lane = lanes.get_mut(handle as usize).ok_or_else(odd)?;
+        let lane = lanes.get_mut(handle as usize).ok_or_else(unexpected_frame)?;
         let mut came = Batches::new(&batches);
         for _ in came.by_ref() {
-            progress.step(lane.undelivered.pop_front().ok_or_else(odd)?, done);
+            progress.step(lane.undelivered.pop_front().ok_or_else(unexpected_frame)?, done);
         }
         if came.position() != batches.len() {
             return Err(Error::new(
@@ -242,7 +242,7 @@ impl Pushes {
     }
 }
 
-fn odd() -> Error {
+fn unexpected_frame() -> Error {
     Error::new(Code::InvalidRequest, "the node sent what nobody asked for: this is a bug of the node")
 }
 

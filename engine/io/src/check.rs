@@ -46,17 +46,17 @@ pub(crate) fn listener_closed() -> io::Error {
 }
 
 /// Marks a direction of a stream as busy while it lives.
-pub(crate) struct Only<'a>(&'a Cell<bool>);
+pub(crate) struct ExclusiveUse<'a>(&'a Cell<bool>);
 
-impl<'a> Only<'a> {
+impl<'a> ExclusiveUse<'a> {
     /// Takes the mark; a second taker is a bug of the caller.
-    pub(crate) fn one(busy: &'a Cell<bool>, bug: &str) -> Only<'a> {
+    pub(crate) fn acquire(busy: &'a Cell<bool>, bug: &str) -> ExclusiveUse<'a> {
         assert!(!busy.replace(true), "{bug}");
-        Only(busy)
+        ExclusiveUse(busy)
     }
 }
 
-impl Drop for Only<'_> {
+impl Drop for ExclusiveUse<'_> {
     fn drop(&mut self) {
         self.0.set(false);
     }
@@ -67,20 +67,20 @@ pub(crate) struct OnDrop<F: FnMut()>(Option<F>);
 
 impl<F: FnMut()> OnDrop<F> {
     /// Armed.
-    pub(crate) fn new(act: F) -> OnDrop<F> {
-        OnDrop(Some(act))
+    pub(crate) fn new(action: F) -> OnDrop<F> {
+        OnDrop(Some(action))
     }
 
     /// Disarmed.
-    pub(crate) fn forget(mut self) {
+    pub(crate) fn disarm(mut self) {
         self.0 = None;
     }
 }
 
 impl<F: FnMut()> Drop for OnDrop<F> {
     fn drop(&mut self) {
-        if let Some(act) = self.0.as_mut() {
-            act();
+        if let Some(action) = self.0.as_mut() {
+            action();
         }
     }
 }

@@ -23,14 +23,14 @@ pub enum Either<A, B> {
 
 /// The first of two to be done; the other is dropped. The first one wins a draw, so put what must not starve
 /// there. Only for futures that may be dropped at any wait.
-pub fn select2<A: Future, B: Future>(a: A, b: B) -> Race<A, B> {
-    Race { a, b }
+pub fn select2<A: Future, B: Future>(a: A, b: B) -> Select<A, B> {
+    Select { a, b }
 }
 
 pin_project! {
     /// The race of [`select2`]. Holds each future once, which an `async` function with pinned arguments does not.
     #[must_use = "a race does not begin before it is awaited"]
-    pub struct Race<A, B> {
+    pub struct Select<A, B> {
         #[pin]
         a: A,
         #[pin]
@@ -38,7 +38,7 @@ pin_project! {
     }
 }
 
-impl<A: Future, B: Future> Future for Race<A, B> {
+impl<A: Future, B: Future> Future for Select<A, B> {
     type Output = Either<A::Output, B::Output>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {

@@ -3,12 +3,12 @@
 //! the journal, never by what is stored. It drops only a torn tail; acked data that is missing is reported.
 
 mod checkpoints;
-mod judge;
+mod corruption;
+mod orphans;
+mod raft_group_replay;
 mod references;
+mod replayed_tail;
 mod replayer;
-mod replaying;
-mod traces;
-mod trail;
 
 use crate::journal::{self, Journal, JournalSpec, ScanReport};
 use crate::raft_group_log::RaftGroupLog;
@@ -21,13 +21,13 @@ use flumen_io::IoBackend;
 use flumen_model::node::limits::{BATCH_BYTES_HARD_MAX, BLOCK_BYTES, WRITE_GROUP_BYTES_MAX};
 use flumen_model::{Offset, RaftGroupId, Result};
 use flumen_replication::{Entry, Restored};
+use raft_group_replay::RaftGroupReplay;
 use replayer::Replayer;
-use replaying::Replaying;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-pub use traces::{Lost, Traces};
+pub use orphans::{LostState, OrphanFrames};
 
 /// The engine's ear during recovery: the state machines are rebuilt while the frames go by.
 pub trait Replay {
@@ -56,7 +56,7 @@ pub struct Recovered<B: IoBackend> {
     /// As [`Inspected::unread`].
     pub unread: BTreeMap<RaftGroupId, SegmentCorruption>,
     /// What the journal shows of other groups.
-    pub traces: Traces,
+    pub orphans: OrphanFrames,
     /// What the scan of the journal said.
     pub report: ScanReport,
 }
@@ -68,7 +68,7 @@ pub struct Inspected<B: IoBackend> {
     /// The first batch of a group that the journal refers to, and that is not there.
     pub unread: BTreeMap<RaftGroupId, SegmentCorruption>,
     /// What the journal shows of other groups.
-    pub traces: Traces,
+    pub orphans: OrphanFrames,
     /// What the scan of the journal said.
     pub report: ScanReport,
 }
@@ -107,7 +107,7 @@ pub async fn recover<B: IoBackend>(
     let open_files = Rc::new(OpenFiles::new(spec.limits.open_segments_max));
     let budget =
         Rc::new(ReadBudget::new(spec.limits.read_bytes_in_flight_max, spec.limits.read_request_bytes));
-    let ReplayResult { raft_groups: mut replaying, by_file, unread, traces, report } =
+    let ReplayResult { raft_groups: mut replaying, by_file, unread, orphans, report } =
         replay_journal(backend, &spec, &open_files, replay).await?;
     // A damaged group has no driver that would commit what only its journal has: else nothing ever checkpoints it,
     // and the journal could free no file behind it.
@@ -115,7 +115,7 @@ pub async fn recover<B: IoBackend>(
         replaying.iter_mut().filter(|(_, raft_group)| raft_group.log.corrupt_range().is_some())
     {
         raft_group.apply_durable(id, replay)?;
-        raft_group.give_up_open();
+        raft_group.discard_uncommitted();
     }
     let journal = Rc::new(Journal::open(backend, spec.journal_spec(), &report).await?);
     let logs = replaying.iter().map(|(&id, raft_group)| (id, raft_group.log.clone())).collect();
@@ -132,7 +132,7 @@ pub async fn recover<B: IoBackend>(
         log.adopt(&raft_group.log);
         raft_groups.push(raft_group.finish());
     }
-    Ok(Recovered { log, raft_groups, unread, traces, report })
+    Ok(Recovered { log, raft_groups, unread, orphans, report })
 }
 
 /// What [`recover`] would find, without writing anything: for `check`. Holds in memory what the journal has and
@@ -147,20 +147,20 @@ pub async fn inspect<B: IoBackend>(
 ) -> Result<Inspected<B>> {
     spec.limits.cache_bytes = usize::MAX;
     let open_files = Rc::new(OpenFiles::new(spec.limits.open_segments_max));
-    let ReplayResult { raft_groups: mut replaying, unread, traces, report, .. } =
+    let ReplayResult { raft_groups: mut replaying, unread, orphans, report, .. } =
         replay_journal(backend, &spec, &open_files, replay).await?;
     for (&id, raft_group) in &mut replaying {
         raft_group.apply_durable(id, replay)?;
     }
     let raft_groups = replaying.into_values().map(|raft_group| raft_group.log).collect();
-    Ok(Inspected { raft_groups, unread, traces, report })
+    Ok(Inspected { raft_groups, unread, orphans, report })
 }
 
 struct ReplayResult<B: IoBackend> {
-    raft_groups: BTreeMap<RaftGroupId, Replaying<B>>,
+    raft_groups: BTreeMap<RaftGroupId, RaftGroupReplay<B>>,
     by_file: BTreeMap<u64, Vec<RaftGroupId>>,
     unread: BTreeMap<RaftGroupId, SegmentCorruption>,
-    traces: Traces,
+    orphans: OrphanFrames,
     report: ScanReport,
 }
 
@@ -176,16 +176,16 @@ async fn replay_journal<B: IoBackend>(
     let checkpoints = checkpoint_scan.finish();
     let mut replayer = Replayer::new(backend.clone(), spec.clone(), open_files, checkpoints, replay)?;
     let report = journal::scan(backend, &journal_spec, &mut replayer).await?;
-    replayer.judge(&report.corruption);
-    let unread = replayer.judge_unread();
+    replayer.assess_corruption(&report.corruption);
+    let unread = replayer.assess_unreadable();
     for (&id, raft_group) in &replayer.raft_groups {
-        raft_group.cross_examine(id);
+        raft_group.check_consistency(id);
     }
     Ok(ReplayResult {
         raft_groups: replayer.raft_groups,
         by_file: replayer.by_file,
         unread,
-        traces: replayer.traces,
+        orphans: replayer.orphans,
         report,
     })
 }

@@ -18,7 +18,7 @@ mod space;
 use crate::journal::{Journal, Ticket};
 use crate::raft_group_log::RaftGroupLog;
 use crate::raft_group_state::{CorruptRange, RaftGroupState};
-use crate::recovery::Lost;
+use crate::recovery::LostState;
 use crate::segment::{OpenFiles, ReadBudget, Segments, SegmentsSpec};
 use bytes::Bytes;
 use flumen_io::IoBackend;
@@ -287,7 +287,7 @@ impl<B: IoBackend> ShardLog<B> {
         partition: PartitionNumber,
         replica: ReplicaId,
         mut start: SnapshotPoint,
-        lost: Lost,
+        lost: LostState,
     ) -> Rc<RaftGroupLog<B>> {
         start.index = start.index.max(lost.index_max);
         start.term = start.term.max(lost.term_max);

@@ -1,7 +1,7 @@
 //! Evens out partitions among bins, first by count and then by load. Each shift lowers the sum of the squares of the counts, or
 //! keeps that and lowers the one of the loads: so it ends.
 
-use super::each;
+use super::for_each_partition;
 use super::layout::{Count, Layout};
 use crate::metadata::{Place, Places};
 use flumen_model::node::limits::REPLICAS_MAX;
@@ -9,15 +9,15 @@ use flumen_model::{NodeId, ShardId};
 use std::collections::{BTreeSet, VecDeque};
 
 /// The best of so many partitions is shifted: looking at all would take the square of their number.
-const LOOKED_AT_MAX: usize = 128;
+const CANDIDATES_MAX: usize = 128;
 /// Loads are left alone while all are within so many percent of their mean,
 const TOLERATED_PERCENT: i64 = 8;
 /// and else brought to within so many: what is measured next time differs a little.
-const AIMED_PERCENT: i64 = 4;
+const TARGET_PERCENT: i64 = 4;
 /// Below so many bytes a second of a bin there is no load to speak of.
 const LOAD_MIN: i64 = 64 << 10;
 /// A shift must gain one part in so many of the load that it carries.
-const GAIN_PART: i64 = 10;
+const GAIN_DIVISOR: i64 = 10;
 
 /// What is spread over what.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,7 +37,7 @@ struct Bin {
     load: i64,
 }
 
-struct Scales<'l, 'a> {
+struct Balancer<'l, 'a> {
     layout: &'l mut Layout<'a>,
     level: Level,
     bins: Vec<Bin>,
@@ -51,7 +51,7 @@ impl Layout<'_> {
                 .view
                 .nodes()
                 .iter()
-                .filter(|node| self.facts.is_open(node))
+                .filter(|node| self.input.is_eligible(node))
                 .map(|node| (node.id, ShardId(0)))
                 .collect(),
         };
@@ -59,26 +59,26 @@ impl Layout<'_> {
             return;
         }
         let bins = places.iter().map(|&place| Bin { place, parts: VecDeque::new(), load: 0 }).collect();
-        let mut scales = Scales { layout: self, level, bins };
-        each(scales.layout.parts.len(), pause, |part| {
-            for at in 0..scales.layout.parts[part].places.len() {
-                let (node, shard) = scales.layout.parts[part].places[at];
+        let mut balancer = Balancer { layout: self, level, bins };
+        for_each_partition(balancer.layout.parts.len(), pause, |part| {
+            for at in 0..balancer.layout.parts[part].places.len() {
+                let (node, shard) = balancer.layout.parts[part].places[at];
                 let place = match level {
                     Level::Cores(only) if only == node => (node, shard),
                     Level::Leaders if at == 0 => (node, ShardId(0)),
                     Level::Replicas => (node, ShardId(0)),
                     _ => continue,
                 };
-                places.binary_search(&place).into_iter().for_each(|bin| scales.put(part, bin));
+                places.binary_search(&place).into_iter().for_each(|bin| balancer.put(part, bin));
             }
         })
         .await;
         // A shift may open the way for another one.
-        while scales.even_counts(pause).await || scales.even_loads(pause).await {}
+        while balancer.even_counts(pause).await || balancer.even_loads(pause).await {}
     }
 }
 
-impl Scales<'_, '_> {
+impl Balancer<'_, '_> {
     fn load_of(&self, part: usize) -> i64 {
         let part = &self.layout.parts[part];
         // A leader also sends what it writes.
@@ -102,9 +102,10 @@ impl Scales<'_, '_> {
             Level::Cores(_) => places[at] = to,
             Level::Leaders if places.len() == REPLICAS_MAX => places.swap(0, index(to.0)?),
             Level::Replicas if !part.is_on(to.0) => {
-                let beside = |node| layout.beside(&part.places, at, layout.node(node));
-                places[at] =
-                    layout.place_on(part, layout.node(to.0)).filter(|_| beside(to.0) <= beside(from.0))?;
+                let in_same_rack = |node| layout.in_same_rack(&part.places, at, layout.node(node));
+                places[at] = layout
+                    .place_on(part, layout.node(to.0))
+                    .filter(|_| in_same_rack(to.0) <= in_same_rack(from.0))?;
             }
             _ => return None,
         }
@@ -128,33 +129,34 @@ impl Scales<'_, '_> {
         shifts: impl Fn(&mut Self, usize, usize) -> bool,
         pause: &impl AsyncFn(),
     ) -> bool {
-        let (mut in_vain, mut has_shifted) = (BTreeSet::new(), false);
+        let (mut exhausted, mut has_shifted) = (BTreeSet::new(), false);
         loop {
             pause().await;
             let mut order: Vec<(i64, usize)> = self.bins.iter().map(&height).zip(0..).collect();
             order.sort_unstable();
             let pair = order.iter().rev().find_map(|&(high, from)| {
                 let lower = order.iter().take_while(|(low, _)| high > *low && apart(high, *low));
-                lower.map(|&(_, to)| (from, to)).find(|pair| !in_vain.contains(pair))
+                lower.map(|&(_, to)| (from, to)).find(|pair| !exhausted.contains(pair))
             });
             match pair {
                 None => return has_shifted,
                 Some((from, to)) if shifts(self, from, to) => has_shifted = true,
-                Some(pair) => drop(in_vain.insert(pair)),
+                Some(pair) => drop(exhausted.insert(pair)),
             }
         }
     }
 
     async fn even_counts(&mut self, pause: &impl AsyncFn()) -> bool {
-        self.level_off(|bin| bin.parts.len() as i64, |high, low| high - low > 1, Self::give_one, pause).await
+        self.level_off(|bin| bin.parts.len() as i64, |high, low| high - low > 1, Self::move_one, pause).await
     }
 
     /// Shifts the partition that costs least, and does most for cores, loads and its topic.
-    fn give_one(&mut self, from: usize, to: usize) -> bool {
+    fn move_one(&mut self, from: usize, to: usize) -> bool {
         let (high, low, layout) = (&self.bins[from], &self.bins[to], &*self.layout);
         let fitting = (high.load - low.load) / (high.parts.len() - low.parts.len()) as i64;
         let grain = high.load.max(LOAD_MIN) / high.parts.len() as i64 / 2 + 1;
-        let counted = |count: Count| if self.level == Level::Leaders { count.leads } else { count.held };
+        let counted =
+            |count: Count| if self.level == Level::Leaders { count.leaders } else { count.replicas };
         let rank = |&number: &usize| {
             let (part, (at, places)) = (&layout.parts[number], self.shifted(number, from, to)?);
             let (old, new) = (part.places[at], places[at]);
@@ -171,12 +173,12 @@ impl Scales<'_, '_> {
                 number,
             ))
         };
-        let Some((.., part)) = high.parts.iter().filter_map(rank).take(LOOKED_AT_MAX).min() else {
+        let Some((.., part)) = high.parts.iter().filter_map(rank).take(CANDIDATES_MAX).min() else {
             return false;
         };
         self.shift(part, from, to);
         let parts = &mut self.bins[from].parts;
-        parts.rotate_left(LOOKED_AT_MAX % parts.len());
+        parts.rotate_left(CANDIDATES_MAX % parts.len());
         true
     }
 
@@ -188,7 +190,7 @@ impl Scales<'_, '_> {
             && self
                 .level_off(
                     |bin| bin.load,
-                    |high, low| exceeds((high - mean).max(mean - low), AIMED_PERCENT),
+                    |high, low| exceeds((high - mean).max(mean - low), TARGET_PERCENT),
                     Self::exchange,
                     pause,
                 )
@@ -210,7 +212,7 @@ impl Scales<'_, '_> {
             near.map(move |&(other, back)| {
                 ((load - other).min(gap - load + other), back.is_none(), busy, back)
             })
-            .filter(move |(gain, ..)| *gain > load / GAIN_PART)
+            .filter(move |(gain, ..)| *gain > load / GAIN_DIVISOR)
         });
         let Some((_, _, Some(busy), back)) = pairs.max() else { return false };
         self.shift(busy, from, to);

@@ -1,12 +1,12 @@
 //! The cluster as it would be by the plan so far, with the counts that choices go by.
 
-use super::{Facts, Step, Weight, each};
+use super::{PlanInput, Reassignment, Weight, for_each_partition};
 use crate::metadata::{MetadataView, Node, Partition, Place, Places, ReplicationFactor};
 use flumen_model::{NodeId, ShardId};
 use std::collections::BTreeMap;
 
 /// A partition in a plan.
-pub(super) struct Part<'a> {
+pub(super) struct PlannedPartition<'a> {
     pub(super) partition: &'a Partition,
     /// The same for all of one topic.
     pub(super) topic: usize,
@@ -17,7 +17,7 @@ pub(super) struct Part<'a> {
     pub(super) places: Places,
 }
 
-impl Part<'_> {
+impl PlannedPartition<'_> {
     pub(super) fn is_on(&self, node: NodeId) -> bool {
         self.places.iter().any(|(other, _)| *other == node)
     }
@@ -31,8 +31,8 @@ impl Part<'_> {
 /// Replicas, and those of them that lead.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Count {
-    pub(super) held: i64,
-    pub(super) leads: i64,
+    pub(super) replicas: i64,
+    pub(super) leaders: i64,
 }
 
 /// Counts by something.
@@ -46,16 +46,16 @@ impl<K: Ord> Counts<K> {
 
     fn add(&mut self, key: K, leads: bool, more: i64) {
         let count = self.0.entry(key).or_default();
-        count.held += more;
-        count.leads += more * i64::from(leads);
+        count.replicas += more;
+        count.leaders += more * i64::from(leads);
     }
 }
 
 /// See the head of this file.
 pub(super) struct Layout<'a> {
     pub(super) view: &'a MetadataView,
-    pub(super) facts: &'a Facts,
-    pub(super) parts: Vec<Part<'a>>,
+    pub(super) input: &'a PlanInput,
+    pub(super) parts: Vec<PlannedPartition<'a>>,
     pub(super) by_node: Counts<NodeId>,
     pub(super) by_core: Counts<Place>,
     pub(super) by_topic: Counts<(usize, NodeId)>,
@@ -63,13 +63,17 @@ pub(super) struct Layout<'a> {
 
 impl<'a> Layout<'a> {
     /// What is on its way counts where it is going.
-    pub(super) async fn new(view: &'a MetadataView, facts: &'a Facts, pause: &impl AsyncFn()) -> Layout<'a> {
+    pub(super) async fn new(
+        view: &'a MetadataView,
+        input: &'a PlanInput,
+        pause: &impl AsyncFn(),
+    ) -> Layout<'a> {
         let mut parts = view.topics().enumerate().flat_map(|(number, topic)| {
-            topic.partitions.iter().map(move |partition| Part {
+            topic.partitions.iter().map(move |partition| PlannedPartition {
                 partition,
                 topic: number,
                 is_default: topic.replication == ReplicationFactor::Cluster,
-                weight: facts
+                weight: input
                     .led
                     .as_ref()
                     .map_or(Some(Weight::default()), |led| led.get(&partition.raft_group).copied()),
@@ -77,8 +81,8 @@ impl<'a> Layout<'a> {
             })
         });
         let (by_node, by_core, by_topic) = Default::default();
-        let mut layout = Layout { view, facts, parts: Vec::new(), by_node, by_core, by_topic };
-        each(view.partition_count(), pause, |part| {
+        let mut layout = Layout { view, input, parts: Vec::new(), by_node, by_core, by_topic };
+        for_each_partition(view.partition_count(), pause, |part| {
             layout.parts.extend(parts.next());
             layout.count(part, 1);
         })
@@ -87,7 +91,7 @@ impl<'a> Layout<'a> {
     }
 
     fn count(&mut self, part: usize, more: i64) {
-        let Part { topic, places, .. } = &self.parts[part];
+        let PlannedPartition { topic, places, .. } = &self.parts[part];
         for (at, place) in places.iter().enumerate() {
             self.by_node.add(place.0, at == 0, more);
             self.by_core.add(*place, at == 0, more);
@@ -108,29 +112,29 @@ impl<'a> Layout<'a> {
     }
 
     /// Where on a node a partition would lie: where it has a replica, else on the emptiest shard. None when that is full.
-    pub(super) fn place_on(&self, part: &Part<'_>, node: &Node) -> Option<Place> {
+    pub(super) fn place_on(&self, part: &PlannedPartition<'_>, node: &Node) -> Option<Place> {
         part.partition.on(node.id).map(|replica| replica.place()).or_else(|| {
             let places = (0..node.shards).map(|shard| (node.id, ShardId(shard)));
-            let (held, place) = places.map(|place| (self.by_core.of(place).held, place)).min()?;
-            ((held as usize) < self.facts.per_shard_max).then_some(place)
+            let (held, place) = places.map(|place| (self.by_core.of(place).replicas, place)).min()?;
+            ((held as usize) < self.input.per_shard_max).then_some(place)
         })
     }
 
     /// How many of some places, but for the one at `except`, are in a node's rack.
-    pub(super) fn beside(&self, places: &[Place], except: usize, node: &Node) -> usize {
+    pub(super) fn in_same_rack(&self, places: &[Place], except: usize, node: &Node) -> usize {
         let others = places.iter().enumerate().filter(|(at, _)| *at != except && !node.rack.is_empty());
         others.filter(|(_, (other, _))| node.shares_rack(self.node(*other))).count()
     }
 
-    pub(super) async fn steps(&self, pause: &impl AsyncFn()) -> Vec<Step> {
-        let step = |part: &Part<'_>| Step {
+    pub(super) async fn steps(&self, pause: &impl AsyncFn()) -> Vec<Reassignment> {
+        let step = |part: &PlannedPartition<'_>| Reassignment {
             raft_group: part.partition.raft_group,
             from: part.partition.places(),
             to: part.places.clone(),
             bytes: part.copies(&part.places) as u64 * part.weight.unwrap_or_default().bytes,
         };
         let mut steps = Vec::new();
-        each(self.parts.len(), pause, |part| {
+        for_each_partition(self.parts.len(), pause, |part| {
             steps.extend(Some(step(&self.parts[part])).filter(|step| step.from != step.to))
         })
         .await;

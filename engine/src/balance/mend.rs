@@ -1,15 +1,15 @@
 //! What must be, balance or not: each partition has as many replicas as it shall have, on nodes that are to keep them. A replica
 //! stays where it is until there is a better place.
 
-use super::layout::{Layout, Part};
-use super::{Objection, each, objection};
+use super::layout::{Layout, PlannedPartition};
+use super::{Objection, for_each_partition, objection};
 use crate::metadata::{Move, Node, Place, Places};
 use flumen_model::node::limits::REPLICAS_MAX;
 
 impl Layout<'_> {
     pub(super) async fn mend(&mut self, pause: &impl AsyncFn()) {
         let most = self.view.size().min(REPLICAS_MAX);
-        each(self.parts.len(), pause, |at| {
+        for_each_partition(self.parts.len(), pause, |at| {
             if self.parts[at].weight.is_some() {
                 self.set(at, self.mended(&self.parts[at], most));
             }
@@ -18,11 +18,11 @@ impl Layout<'_> {
     }
 
     fn objection(&self, (node, _): Place) -> Objection {
-        objection(self.node(node), &self.facts.dead)
+        objection(self.node(node), &self.input.dead)
     }
 
     /// A replica that has to be made, and finds no room, is as good as dead. One that a person or a balance wants there waits.
-    fn objection_in(&self, part: &Part<'_>, place: Place) -> Objection {
+    fn objection_in(&self, part: &PlannedPartition<'_>, place: Place) -> Objection {
         let Some(Move { original: before, .. }) = part.partition.reassignment.as_deref() else {
             return self.objection(place);
         };
@@ -30,15 +30,15 @@ impl Layout<'_> {
             || before
                 .iter()
                 .any(|old| self.view.node(old.0).is_some() && self.objection(*old) > Objection::None);
-        match is_needed && !before.contains(&place) && self.facts.full.contains(&place.0) {
+        match is_needed && !before.contains(&place) && self.input.full.contains(&place.0) {
             true => Objection::Dead,
             false => self.objection(place),
         }
     }
 
-    fn mended(&self, part: &Part<'_>, most: usize) -> Places {
+    fn mended(&self, part: &PlannedPartition<'_>, most: usize) -> Places {
         let mut places = part.places.clone();
-        let stays_alone = part.is_default && !self.facts.grows && places.len() == 1;
+        let stays_alone = part.is_default && !self.input.grows && places.len() == 1;
         let wanted = if part.partition.is_single || stays_alone { 1 } else { most };
         if places.len() > wanted {
             places.sort_by_key(|place| (self.objection(*place), self.node(place.0).offline));
@@ -62,8 +62,8 @@ impl Layout<'_> {
             // All voters on one node, or the loss of either would stop something.
             places.sort_by_key(|(node, _)| !self.node(*node).votes);
         } else if self.objection(places[0]) > Objection::None {
-            let open = (0..places.len()).filter(|at| self.facts.is_open(self.node(places[*at].0)));
-            let next = open.min_by_key(|at| self.by_node.of(places[*at].0).leads);
+            let open = (0..places.len()).filter(|at| self.input.is_eligible(self.node(places[*at].0)));
+            let next = open.min_by_key(|at| self.by_node.of(places[*at].0).leaders);
             // One that is dead leads nothing anyway, and gets back what it had.
             if let Some(next) = next.filter(|_| self.objection(places[0]) != Objection::Dead) {
                 places.swap(0, next);
@@ -73,18 +73,19 @@ impl Layout<'_> {
     }
 
     /// The best other node for the replica at an index.
-    fn best_place(&self, part: &Part<'_>, places: &[Place], at: usize) -> Option<Place> {
-        let is_free =
-            |node: &&Node| self.facts.takes(node) && places.iter().all(|(taken, _)| *taken != node.id);
+    fn best_place(&self, part: &PlannedPartition<'_>, places: &[Place], at: usize) -> Option<Place> {
+        let is_free = |node: &&Node| {
+            self.input.accepts_replicas(node) && places.iter().all(|(taken, _)| *taken != node.id)
+        };
         let mut free: Vec<&Node> = self.view.nodes().iter().filter(is_free).collect();
         free.sort_by_cached_key(|node| {
             let (all, own) = (self.by_node.of(node.id), self.by_topic.of((part.topic, node.id)));
             (
-                !self.facts.is_open(node),
-                self.beside(places, at, node),
+                !self.input.is_eligible(node),
+                self.in_same_rack(places, at, node),
                 part.partition.on(node.id).is_none(),
-                all.held,
-                own.held,
+                all.replicas,
+                own.replicas,
             )
         });
         free.into_iter().find_map(|node| self.place_on(part, node))
@@ -92,7 +93,7 @@ impl Layout<'_> {
 
     /// Takes replicas out of racks that have several of a partition, where another rack has fewer.
     pub(super) async fn spread_over_racks(&mut self, pause: &impl AsyncFn()) {
-        each(self.parts.len(), pause, |number| {
+        for_each_partition(self.parts.len(), pause, |number| {
             while let Some(places) = self.more_racks(&self.parts[number]) {
                 self.set(number, places);
             }
@@ -100,14 +101,20 @@ impl Layout<'_> {
         .await;
     }
 
-    fn more_racks(&self, part: &Part<'_>) -> Option<Places> {
+    fn more_racks(&self, part: &PlannedPartition<'_>) -> Option<Places> {
         let mut places = part.weight.map(|_| part.places.clone())?;
         let crowd = |at: usize| {
-            (self.beside(&places, at, self.node(places[at].0)), self.by_node.of(places[at].0).held, at)
+            (
+                self.in_same_rack(&places, at, self.node(places[at].0)),
+                self.by_node.of(places[at].0).replicas,
+                at,
+            )
         };
-        let (beside, _, at) = (0..places.len()).map(crowd).max().filter(|(beside, ..)| *beside > 0)?;
+        let (in_same_rack, _, at) =
+            (0..places.len()).map(crowd).max().filter(|(in_same_rack, ..)| *in_same_rack > 0)?;
         places[at] = self.best_place(part, &places, at)?;
         let node = self.node(places[at].0);
-        (self.facts.is_open(node) && self.beside(&places, at, node) < beside).then_some(places)
+        (self.input.is_eligible(node) && self.in_same_rack(&places, at, node) < in_same_rack)
+            .then_some(places)
     }
 }

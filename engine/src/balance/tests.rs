@@ -91,16 +91,16 @@ impl Cluster {
     }
 
     /// Each partition has one byte, and the load of a `look` or none.
-    fn facts(&self, balances: bool, look: Option<u64>) -> Facts {
+    fn input(&self, balances: bool, look: Option<u64>) -> PlanInput {
         let weight =
             |group| (group, Weight { bytes: 1, bytes_per_second: look.map_or(0, |look| load(group, look)) });
         let led = self.machine.view().partitions().map(|one| weight(one.raft_group)).collect();
-        Facts { led: Some(led), grows: true, balances, per_shard_max: 10_000, ..Facts::default() }
+        PlanInput { led: Some(led), grows: true, balances, per_shard_max: 10_000, ..PlanInput::default() }
     }
 
-    fn begin(&mut self, facts: &Facts) -> Vec<Step> {
-        self.run(Reshape::SetVoters(voters(&self.machine.view(), &facts.dead)).into());
-        let steps = futures_lite::future::block_on(plan(&self.machine.view(), facts, &async || ()));
+    fn begin(&mut self, input: &PlanInput) -> Vec<Reassignment> {
+        self.run(Reshape::SetVoters(voters(&self.machine.view(), &input.dead)).into());
+        let steps = futures_lite::future::block_on(plan(&self.machine.view(), input, &async || ()));
         self.run(
             Reshape::Assign(
                 steps
@@ -114,8 +114,8 @@ impl Cluster {
     }
 
     /// Gives the replicas that were copied.
-    fn carry_out(&mut self, facts: &Facts) -> u64 {
-        let steps = self.begin(facts);
+    fn carry_out(&mut self, input: &PlanInput) -> u64 {
+        let steps = self.begin(input);
         let view = self.machine.view();
         let moves =
             view.partitions().filter_map(|one| Some((one.raft_group, one.reassignment.as_ref()?.ticket)));
@@ -150,7 +150,7 @@ fn a_thousand_partitions_end_within_one_replica_and_a_tenth_of_the_load_and_stay
     group.fill(10, 100);
     for nodes in 4..=8 {
         group.let_join(nodes, 4);
-        let copied = group.carry_out(&group.facts(true, Some(0)));
+        let copied = group.carry_out(&group.input(true, Some(0)));
         let share = 3000 / u64::from(nodes);
         assert!((share..=share + share / 10).contains(&copied), "{copied} are copied for a share of {share}");
         for sums in [group.sums(3, |one| one.node), group.sums(1, |one| one.node)] {
@@ -161,9 +161,9 @@ fn a_thousand_partitions_end_within_one_replica_and_a_tenth_of_the_load_and_stay
             );
         }
         assert!(group.sums(3, Replica::place).chunks(4).all(is_within_one));
-        assert_eq!(group.begin(&group.facts(true, Some(0))), [], "the same load asks for nothing more");
+        assert_eq!(group.begin(&group.input(true, Some(0))), [], "the same load asks for nothing more");
         // What lay just within the tolerance may be seen just beyond it, once.
-        let again: u64 = (1..20).map(|look| group.carry_out(&group.facts(true, Some(look)))).sum();
+        let again: u64 = (1..20).map(|look| group.carry_out(&group.input(true, Some(look)))).sum();
         assert!(
             again <= 30,
             "{nodes} nodes: 19 more balances on loads that waver copy {again} of 3,000 replicas"
@@ -176,9 +176,9 @@ fn nodes_that_join_together_get_their_share_and_nothing_else_moves_even_when_the
     let mut group = Cluster::with_moves(3, 2);
     group.fill(4, 30);
     (4..=6).for_each(|node| group.let_join(node, 2));
-    assert_eq!(group.begin(&group.facts(false, None)), [], "nobody has asked");
-    assert_eq!(group.begin(&group.facts(true, None)).iter().map(|step| step.bytes).sum::<u64>(), 180);
-    assert_eq!(group.carry_out(&group.facts(true, None)), 0, "what is on its way counts");
+    assert_eq!(group.begin(&group.input(false, None)), [], "nobody has asked");
+    assert_eq!(group.begin(&group.input(true, None)).iter().map(|step| step.bytes).sum::<u64>(), 180);
+    assert_eq!(group.carry_out(&group.input(true, None)), 0, "what is on its way counts");
     assert_eq!(group.held(), [60; 6]);
 }
 
@@ -188,7 +188,7 @@ fn a_node_that_joins_a_rack_shares_with_that_rack_alone() {
     group.fill(1, 60);
     group.let_join(4, 1);
     (1..=4).for_each(|node| group.put_in_rack(node, node.min(3)));
-    assert_eq!(group.carry_out(&group.facts(true, None)), 30);
+    assert_eq!(group.carry_out(&group.input(true, None)), 30);
     assert_eq!(group.held(), [60, 60, 30, 30]);
     group.fill(1, 2);
     assert_eq!(group.held()[..2], [62, 62]);
@@ -200,17 +200,17 @@ fn a_dead_rack_is_made_good_in_the_others_and_gets_everything_back() {
     (1..=4).for_each(|node| group.put_in_rack(node, node.min(3)));
     group.fill(1, 20);
     group.run(Command::SetOffline { node: NodeId(1), offline: true });
-    assert_eq!(group.carry_out(&group.facts(false, None)), 0, "it may be back in a moment");
-    let dead = Facts { dead: [NodeId(1)].into(), ..group.facts(false, None) };
+    assert_eq!(group.carry_out(&group.input(false, None)), 0, "it may be back in a moment");
+    let dead = PlanInput { dead: [NodeId(1)].into(), ..group.input(false, None) };
     assert_eq!(
-        group.carry_out(&Facts { led: Some(BTreeMap::new()), ..dead.clone() }),
+        group.carry_out(&PlanInput { led: Some(BTreeMap::new()), ..dead.clone() }),
         0,
         "nothing moves without a leader"
     );
     assert_eq!((group.carry_out(&dead), group.held()), (20, vec![20; 3]));
     assert_eq!(voters(&group.machine.view(), &dead.dead), [2, 3, 4].map(NodeId));
     group.run(Command::SetOffline { node: NodeId(1), offline: false });
-    assert_eq!((group.carry_out(&group.facts(true, None)), group.held()), (20, vec![20, 20, 10, 10]));
+    assert_eq!((group.carry_out(&group.input(true, None)), group.held()), (20, vec![20, 20, 10, 10]));
 }
 
 #[test]
@@ -218,7 +218,7 @@ fn one_voter_becomes_three_and_three_one_and_never_two() {
     let mut group = Cluster::with_moves(1, 1);
     group.fill(1, 6);
     let voting = |group: &mut Cluster| {
-        group.carry_out(&group.facts(true, None));
+        group.carry_out(&group.input(true, None));
         let view = group.machine.view();
         let of_partitions: BTreeSet<_> =
             view.partitions().flat_map(Partition::voters).map(|one| one.node).collect();
@@ -226,7 +226,7 @@ fn one_voter_becomes_three_and_three_one_and_never_two() {
         (of_partitions.len(), group.held())
     };
     group.let_join(2, 1);
-    assert_eq!(group.begin(&Facts { grows: false, ..group.facts(false, None) }), []);
+    assert_eq!(group.begin(&PlanInput { grows: false, ..group.input(false, None) }), []);
     assert_eq!(voting(&mut group), (1, vec![6, 6]));
     group.let_join(3, 1);
     assert_eq!(voting(&mut group), (3, vec![6, 6, 6]));
@@ -253,8 +253,8 @@ proptest! {
             let state = [NodeState::Draining, NodeState::Leaving].get(state).copied().unwrap_or_default();
             let _ = group.apply(set(node, state));
         }
-        group.carry_out(&group.facts(true, look));
-        prop_assert_eq!(group.begin(&group.facts(false, look)), []);
+        group.carry_out(&group.input(true, look));
+        prop_assert_eq!(group.begin(&group.input(false, look)), []);
         let view = group.machine.view();
         let stays = |replica: &&Replica| view.node(replica.node).is_some_and(Node::stays);
         prop_assert!(view.partitions().all(|one| one.replicas.iter().filter(stays).count() == view.size().min(3)));

@@ -4,7 +4,7 @@ use super::coordinator::closing;
 use super::{
     Answer, ConsumerGroupDescription, ConsumerHeartbeat, ConsumerStatus, DescribeConsumerGroups, Now,
 };
-use crate::control::Control;
+use crate::controller::Controller;
 use crate::offsets::Subscription;
 use crate::shard::Shard;
 use flumen_io::IoBackend;
@@ -15,24 +15,24 @@ impl<B: IoBackend> Shard<B> {
     /// Answers a member when what it asks for is durable, which most heartbeats need not wait for.
     pub(super) async fn handle_consumer_heartbeat(
         self: &Rc<Self>,
-        control: &Control<B>,
+        controller: &Controller<B>,
         now: Now,
         request: ConsumerHeartbeat,
     ) -> Result<Answer> {
-        let (call, taker) = control.desk.register_call();
+        let (call, taker) = controller.desk.register_call();
         let chance = (u128::from(self.backend.entropy()) << 64) | u128::from(self.backend.entropy());
-        control.offsets.with(|offsets| {
+        controller.offsets.with(|offsets| {
             let stored = offsets.subscription(&request.group).and_then(Subscription::generation);
-            let mut coordinator = control.desk.coordinator.borrow_mut();
-            coordinator.know_settings(offsets.group_settings().clone());
+            let mut coordinator = controller.desk.coordinator.borrow_mut();
+            coordinator.set_group_settings(offsets.group_settings().clone());
             coordinator.consumer_heartbeat(now, call, request, chance, stored);
         });
-        self.apply_effects(control);
+        self.apply_effects(controller);
         taker.take().await.ok_or_else(closing)?
     }
 }
 
-impl<B: IoBackend> Control<B> {
+impl<B: IoBackend> Controller<B> {
     pub(super) fn list_consumer_groups(&self) -> Vec<(Box<str>, ConsumerStatus)> {
         let live = self.desk.coordinator.borrow();
         // One that is not durable yet is told of a moment later.

@@ -4,11 +4,11 @@
 use super::queues::KnownQueues;
 use super::share_groups::ShareGroups;
 use super::{
-    Answer, Ask, Call, ClearOffsets, CommitOffsets, CommittedOffset, Coordinator, DeleteOffsets, Effect,
-    FetchOffsets, GroupDescription, GroupListing, GroupRequest, GroupStatus, Now, Settings, Why, check_named,
-    unknown_group,
+    Answer, Ask, CallId, ClearOffsets, CommitOffsets, CommittedOffset, Coordinator, DeleteOffsets, Effect,
+    FetchOffsets, GroupDescription, GroupListing, GroupRequest, GroupStatus, Now, Settings, StoreReason,
+    check_named, unknown_group,
 };
-use crate::control::Control;
+use crate::controller::Controller;
 use crate::offsets::{
     Bounds, Command, Commit, Entry, Generation, Offsets, SetGeneration, Subscription, SubscriptionName,
 };
@@ -27,7 +27,7 @@ use std::rc::Rc;
 pub(crate) struct GroupCoordinator {
     pub(super) coordinator: RefCell<Coordinator>,
     pub(super) shares: ShareGroups,
-    pending_calls: RefCell<BTreeMap<Call, Giver<Result<Answer>>>>,
+    pending_calls: RefCell<BTreeMap<CallId, Giver<Result<Answer>>>>,
     next_call: Cell<u64>,
     /// Groups with commits under way, and how many: the state does not show yet that they are used.
     committing: RefCell<BTreeMap<SubscriptionName, usize>>,
@@ -74,15 +74,15 @@ impl GroupCoordinator {
         }
     }
 
-    pub(super) fn register_call(&self) -> (Call, Taker<Result<Answer>>) {
-        let call = Call(self.next_call.get());
+    pub(super) fn register_call(&self) -> (CallId, Taker<Result<Answer>>) {
+        let call = CallId(self.next_call.get());
         self.next_call.set(call.0 + 1);
         let (giver, taker) = oneshot();
         self.pending_calls.borrow_mut().insert(call, giver);
         (call, taker)
     }
 
-    fn respond(&self, call: Call, response: Result<Answer>) {
+    fn respond(&self, call: CallId, response: Result<Answer>) {
         let giver = self.pending_calls.borrow_mut().remove(&call);
         if let Some(giver) = giver {
             giver.give(response);
@@ -133,34 +133,34 @@ impl<B: IoBackend> Shard<B> {
     /// # Errors
     /// As [`Shard::ask`].
     pub async fn handle_request(self: &Rc<Self>, request: Ask) -> Result<Answer> {
-        let control = self.control_or_refuse()?;
-        let desk = &control.desk;
+        let controller = self.require_controller()?;
+        let desk = &controller.desk;
         // Damaged positions are told to nobody, and no membership can be kept beside them.
-        let term = control.offsets.check_serving()?;
+        let term = controller.offsets.check_serving()?;
         if desk.term.get() != Some(term) {
             let message = "the node is taking over the groups, or is ending: try again after a moment";
             return Err(Error::new(Code::NotReady, message));
         }
-        self.expel_owners(control);
+        self.expel_owners(controller);
         let now = self.now();
-        desk.coordinator.borrow_mut().know(self.view());
+        desk.coordinator.borrow_mut().set_metadata(self.view());
         desk.shares.members.borrow_mut().sweep(now.mono);
-        control.check_kind(&request)?;
+        controller.check_kind(&request)?;
         Ok(match request {
             Ask::JoinGroup(request) => {
                 let (call, taker) = desk.register_call();
                 let chance = (u128::from(self.backend.entropy()) << 64) | u128::from(self.backend.entropy());
-                control.offsets.with(|offsets| {
+                controller.offsets.with(|offsets| {
                     let stored = offsets.subscription(&request.group).and_then(Subscription::generation);
                     desk.coordinator.borrow_mut().join(now, call, request, chance, stored);
                 });
-                self.apply_effects(control);
+                self.apply_effects(controller);
                 taker.take().await.ok_or_else(closing)??
             }
             Ask::SyncGroup(request) => {
                 let (call, taker) = desk.register_call();
                 desk.coordinator.borrow_mut().sync(now, call, request);
-                self.apply_effects(control);
+                self.apply_effects(controller);
                 taker.take().await.ok_or_else(closing)??
             }
             Ask::Heartbeat(request) => {
@@ -168,63 +168,68 @@ impl<B: IoBackend> Shard<B> {
             }
             Ask::LeaveGroup(request) => {
                 let responses = desk.coordinator.borrow_mut().leave(now, request);
-                self.apply_effects(control);
+                self.apply_effects(controller);
                 Answer::LeaveGroup(responses?)
             }
             Ask::CommitOffsets(request) => {
-                Answer::CommitOffsets(self.commit_offsets(control, request).await?)
+                Answer::CommitOffsets(self.commit_offsets(controller, request).await?)
             }
             Ask::FetchOffsets(request) => {
-                control.check_known(&request)?;
-                self.confirm_leading(&control.offsets).await?;
-                let mut found = control.offsets.with(|offsets| committed(offsets, &request));
-                control.begin_queues(&request, &mut found);
+                controller.check_known(&request)?;
+                self.confirm_leading(&controller.offsets).await?;
+                let mut found = controller.offsets.with(|offsets| committed(offsets, &request));
+                controller.begin_queues(&request, &mut found);
                 Answer::FetchOffsets(found)
             }
-            Ask::ListGroups(_) => Answer::ListGroups(control.list_groups()),
+            Ask::ListGroups(_) => Answer::ListGroups(controller.list_groups()),
             Ask::DescribeGroups(request) => {
-                let groups = request.groups.iter().map(|group| control.describe_group(group));
+                let groups = request.groups.iter().map(|group| controller.describe_group(group));
                 Answer::DescribeGroups(groups.collect())
             }
             Ask::DeleteGroups(request) => {
                 let mut responses = Vec::with_capacity(request.groups.len());
                 for group in &request.groups {
-                    responses.push(self.delete_group(control, group).await);
+                    responses.push(self.delete_group(controller, group).await);
                 }
                 Answer::DeleteGroups(responses)
             }
             Ask::DeleteOffsets(request) => {
-                Answer::DeleteOffsets(self.delete_offsets(control, request).await?)
+                Answer::DeleteOffsets(self.delete_offsets(controller, request).await?)
             }
-            Ask::ConsumerHeartbeat(request) => self.handle_consumer_heartbeat(control, now, request).await?,
-            Ask::ListConsumerGroups(_) => Answer::ListConsumerGroups(control.list_consumer_groups()),
+            Ask::ConsumerHeartbeat(request) => {
+                self.handle_consumer_heartbeat(controller, now, request).await?
+            }
+            Ask::ListConsumerGroups(_) => Answer::ListConsumerGroups(controller.list_consumer_groups()),
             Ask::DescribeConsumerGroups(request) => {
-                Answer::DescribeConsumerGroups(control.describe_consumer_groups(&request))
+                Answer::DescribeConsumerGroups(controller.describe_consumer_groups(&request))
             }
             Ask::ShareHeartbeat(request) => {
-                Answer::ShareHeartbeat(self.handle_share_heartbeat(control, request).await?)
+                Answer::ShareHeartbeat(self.handle_share_heartbeat(controller, request).await?)
             }
             Ask::DescribeShareGroups(request) => {
-                let groups = request.groups.iter().map(|group| control.describe_share_group(group, now.mono));
+                let groups =
+                    request.groups.iter().map(|group| controller.describe_share_group(group, now.mono));
                 Answer::DescribeShareGroups(groups.collect())
             }
             Ask::AlterShareGroup(request) => {
-                Answer::AlterShareGroup(self.alter_share_group(control, request).await?)
+                Answer::AlterShareGroup(self.alter_share_group(controller, request).await?)
             }
-            Ask::ClearOffsets(request) => Answer::ClearOffsets(self.clear_offsets(control, request).await?),
+            Ask::ClearOffsets(request) => {
+                Answer::ClearOffsets(self.clear_offsets(controller, request).await?)
+            }
             Ask::AlterGroupSettings(request) => {
-                Answer::AlterGroupSettings(self.alter_group_settings(control, request).await?)
+                Answer::AlterGroupSettings(self.alter_group_settings(controller, request).await?)
             }
             Ask::ListGroupSettings(request) => {
-                Answer::ListGroupSettings(control.list_group_settings(&request))
+                Answer::ListGroupSettings(controller.list_group_settings(&request))
             }
         })
     }
 
-    async fn clear_offsets(&self, control: &Control<B>, request: ClearOffsets) -> Result<()> {
+    async fn clear_offsets(&self, controller: &Controller<B>, request: ClearOffsets) -> Result<()> {
         let ClearOffsets { mut commit, cleared } = request;
         let subscription = SubscriptionName::of_group(&commit.group)?;
-        let is_known = control.offsets.with(|offsets| offsets.subscription(&commit.group).is_some());
+        let is_known = controller.offsets.with(|offsets| offsets.subscription(&commit.group).is_some());
         // The member is fenced as if it committed in the cleared partitions too.
         let (committed, mut by_topic) = (commit.offsets.len(), BTreeMap::<_, Vec<_>>::new());
         for (topic, partition) in cleared {
@@ -237,31 +242,31 @@ impl<B: IoBackend> Shard<B> {
                 metadata: "".into(),
             });
         }
-        control.check_kind(&Ask::CommitOffsets(commit.clone()))?;
-        control.check_queues(&commit)?;
-        control.desk.coordinator.borrow_mut().check_commit(self.now(), &commit, is_known)?;
+        controller.check_kind(&Ask::CommitOffsets(commit.clone()))?;
+        controller.check_queues(&commit)?;
+        controller.desk.coordinator.borrow_mut().check_commit(self.now(), &commit, is_known)?;
         commit.offsets.truncate(committed);
         for (topic, partitions) in by_topic {
             let reset = Command::Reset { subscription: subscription.clone(), topic, partitions };
             // The commit follows it in the log, so both are durable when that is.
             drop(self.propose_offsets_command(&reset)?);
         }
-        self.commit_offsets(control, commit).await
+        self.commit_offsets(controller, commit).await
     }
 
-    async fn commit_offsets(&self, control: &Control<B>, request: CommitOffsets) -> Result<()> {
+    async fn commit_offsets(&self, controller: &Controller<B>, request: CommitOffsets) -> Result<()> {
         let now = self.now();
-        let is_known = control.offsets.with(|offsets| offsets.subscription(&request.group).is_some());
-        control.check_queues(&request)?;
+        let is_known = controller.offsets.with(|offsets| offsets.subscription(&request.group).is_some());
+        controller.check_queues(&request)?;
         // Whatever there is can be moved, but no new native subscription gets such a name.
         let subscription = match request.is_native && !is_known {
             true => SubscriptionName::new(&request.group)?,
             false => SubscriptionName::of_group(&request.group)?,
         };
-        control.desk.coordinator.borrow_mut().check_commit(now, &request, is_known)?;
-        let _committing = control.desk.track_commit(&subscription);
+        controller.desk.coordinator.borrow_mut().check_commit(now, &request, is_known)?;
+        let _committing = controller.desk.track_commit(&subscription);
         // Proposed before anything else can happen to the group: so the log has all in the order of this check.
-        if !(is_known || request.is_native || control.desk.coordinator.borrow().has(&request.group)) {
+        if !(is_known || request.is_native || controller.desk.coordinator.borrow().has(&request.group)) {
             // Consumers that belong to no group: a native subscription would stay for ever.
             let (group, generation) = (subscription.clone(), Generation::of_nobody(now.wall));
             let set = SetGeneration { group, bounds: self.bounds(), generation };
@@ -271,27 +276,31 @@ impl<B: IoBackend> Shard<B> {
         self.commit_offsets_command(&Command::Commit(commit)).await.map(|_| ())
     }
 
-    async fn delete_group(&self, control: &Control<B>, group: &str) -> Result<()> {
+    async fn delete_group(&self, controller: &Controller<B>, group: &str) -> Result<()> {
         let subscription = SubscriptionName::of_group(group)?;
-        control.desk.coordinator.borrow().check_delete(group)?;
+        controller.desk.coordinator.borrow().check_delete(group)?;
         self.commit_offsets_command(&Command::DeleteSubscription { subscription }).await.map(|_| ())
     }
 
-    async fn delete_offsets(&self, control: &Control<B>, request: DeleteOffsets) -> Result<Vec<Result<()>>> {
+    async fn delete_offsets(
+        &self,
+        controller: &Controller<B>,
+        request: DeleteOffsets,
+    ) -> Result<Vec<Result<()>>> {
         check_named(&request.group)?;
         let name = SubscriptionName::of_group(&request.group)?;
-        let is_known = control.offsets.with(|offsets| offsets.subscription(&request.group).is_some());
-        if !is_known && !control.desk.coordinator.borrow().has(&request.group) {
+        let is_known = controller.offsets.with(|offsets| offsets.subscription(&request.group).is_some());
+        if !is_known && !controller.desk.coordinator.borrow().has(&request.group) {
             return Err(unknown_group(&request.group));
         }
-        control.desk.coordinator.borrow().check_forget(&request.group, std::iter::empty())?;
+        controller.desk.coordinator.borrow().check_forget(&request.group, std::iter::empty())?;
         let mut responses = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
             // Each check reads the subscriptions of all members.
             self.backend.yield_now().await;
             let names = std::iter::once(topic.name.as_str());
             let mut response =
-                control.desk.coordinator.borrow().check_forget(&request.group, names)?.remove(0);
+                controller.desk.coordinator.borrow().check_forget(&request.group, names)?.remove(0);
             // To the command, no partitions mean all of them.
             if response.is_ok() && is_known && !topic.partitions.is_empty() {
                 let (subscription, partitions) = (name.clone(), topic.partitions);
@@ -304,8 +313,8 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Does what the coordinator wants done.
-    pub(super) fn apply_effects(self: &Rc<Self>, control: &Control<B>) {
-        let desk = &control.desk;
+    pub(super) fn apply_effects(self: &Rc<Self>, controller: &Controller<B>) {
+        let desk = &controller.desk;
         let effects = desk.coordinator.borrow_mut().take_effects();
         for effect in effects {
             match effect {
@@ -314,7 +323,9 @@ impl<B: IoBackend> Shard<B> {
                 Effect::HeartbeatResponse(call, response) => {
                     desk.respond(call, response.map(Answer::ConsumerHeartbeat))
                 }
-                Effect::Store { group, generation, why } => self.store_generation(group, generation, why),
+                Effect::Store { group, generation, reason: why } => {
+                    self.store_generation(group, generation, why)
+                }
             }
         }
         let wake = desk.coordinator.borrow().next_wake();
@@ -324,10 +335,10 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Proposed now, so that commits and generations stand in the log as they were decided.
-    fn store_generation(self: &Rc<Self>, group: SubscriptionName, generation: Generation, why: Why) {
+    fn store_generation(self: &Rc<Self>, group: SubscriptionName, generation: Generation, why: StoreReason) {
         let set = SetGeneration { group: group.clone(), bounds: self.bounds(), generation };
         let proposed = self.propose_offsets_command(&Command::SetGeneration(set));
-        let term = self.control().and_then(|control| control.desk.term.get());
+        let term = self.controller().and_then(|controller| controller.desk.term.get());
         let this = self.clone();
         drop(self.backend.spawn(async move {
             let result = match proposed {
@@ -335,10 +346,10 @@ impl<B: IoBackend> Shard<B> {
                 Err(error) => Err(error),
             };
             // Whoever has taken over since knows by himself what is durable.
-            let is_same = |control: &&Control<B>| term.is_some() && control.desk.term.get() == term;
-            let Some(control) = this.control().filter(is_same) else { return };
-            control.desk.coordinator.borrow_mut().stored(this.now(), &group, why, result);
-            this.apply_effects(control);
+            let is_same = |controller: &&Controller<B>| term.is_some() && controller.desk.term.get() == term;
+            let Some(controller) = this.controller().filter(is_same) else { return };
+            controller.desk.coordinator.borrow_mut().stored(this.now(), &group, why, result);
+            this.apply_effects(controller);
         }));
     }
 
@@ -353,7 +364,7 @@ impl<B: IoBackend> Shard<B> {
     }
 }
 
-impl<B: IoBackend> Control<B> {
+impl<B: IoBackend> Controller<B> {
     fn list_groups(&self) -> Vec<GroupListing> {
         self.offsets.with(|offsets| {
             let mut groups: BTreeMap<Box<str>, GroupListing> = BTreeMap::new();
@@ -403,7 +414,7 @@ fn committed(offsets: &Offsets, request: &FetchOffsets) -> Vec<CommittedOffset> 
         partition,
         committed: committed_offset.clone(),
     };
-    match &request.of {
+    match &request.partitions {
         None => subscription
             .offsets()
             .map(|(topic, number, committed_offset)| of(topic, number, committed_offset))

@@ -3,7 +3,7 @@
 
 use super::coordinator::closing;
 use super::{Coordinator, Settings};
-use crate::control::Control;
+use crate::controller::Controller;
 use crate::metadata::Metadata;
 use crate::offsets::{Command, Offsets, SubscriptionName};
 use crate::raft_replica::is_alone;
@@ -26,43 +26,43 @@ const EXPIRE_SLICE: usize = 64;
 impl<B: IoBackend> Shard<B> {
     /// Coordinates the groups from now on, whenever this node leads them.
     pub(crate) fn begin_groups(self: &Rc<Self>) {
-        let Some(control) = self.control() else { return };
-        if let Some(term) = control.offsets.serving_term() {
-            self.take_over_groups(control, term);
+        let Some(controller) = self.controller() else { return };
+        if let Some(term) = controller.offsets.serving_term() {
+            self.take_over_groups(controller, term);
         }
         let this = self.clone();
         drop(self.backend.spawn(async move { this.run_groups().await }));
     }
 
     /// Takes over the groups that are durable: their members go on.
-    fn take_over_groups(&self, control: &Control<B>, term: Term) {
-        control.desk.close(&moved());
+    fn take_over_groups(&self, controller: &Controller<B>, term: Term) {
+        controller.desk.close(&moved());
         let now = self.now();
-        control.offsets.with(|offsets| {
-            let mut coordinator = control.desk.coordinator.borrow_mut();
+        controller.offsets.with(|offsets| {
+            let mut coordinator = controller.desk.coordinator.borrow_mut();
             *coordinator = Coordinator::new(Settings::of(&self.limits));
-            coordinator.know_settings(offsets.group_settings().clone());
-            coordinator.know(self.view());
-            control.desk.shares.take_over(offsets, now.mono);
+            coordinator.set_group_settings(offsets.group_settings().clone());
+            coordinator.set_metadata(self.view());
+            controller.desk.shares.take_over(offsets, now.mono);
             let groups = offsets.subscriptions().filter(|(_, subscription)| subscription.has_members());
             for (name, stored) in groups.filter_map(|(name, group)| Some((name, group.generation()?))) {
                 coordinator.restore(now, name, stored);
             }
         });
-        control.desk.cleaned_topics.take();
-        control.desk.queues.take();
-        control.desk.term.set(Some(term));
+        controller.desk.cleaned_topics.take();
+        controller.desk.queues.take();
+        controller.desk.term.set(Some(term));
     }
 
     /// Opens and closes the desk with the leadership of the groups' log, and looks after their time.
     async fn run_groups(self: Rc<Self>) {
-        let Some(control) = self.control() else { return };
-        let desk = &control.desk;
+        let Some(controller) = self.controller() else { return };
+        let desk = &controller.desk;
         let began = self.backend.now();
         let mut expire_at = began.plus(EXPIRE_EVERY);
         while !self.closing.get() {
-            let news = select2(desk.wakeup.notified(), control.offsets.turned.notified());
-            let Some(term) = control.offsets.serving_term() else {
+            let news = select2(desk.wakeup.notified(), controller.offsets.turned.notified());
+            let Some(term) = controller.offsets.serving_term() else {
                 if desk.term.get().is_some() {
                     desk.close(&moved());
                 }
@@ -70,16 +70,16 @@ impl<B: IoBackend> Shard<B> {
                 continue;
             };
             if desk.term.get() != Some(term) {
-                self.take_over_groups(control, term);
+                self.take_over_groups(controller, term);
             }
-            desk.coordinator.borrow_mut().know(self.view());
+            desk.coordinator.borrow_mut().set_metadata(self.view());
             desk.coordinator.borrow_mut().tick(self.now());
-            self.expel_owners(control);
-            self.apply_effects(control);
-            self.forget_deleted(control);
+            self.expel_owners(controller);
+            self.apply_effects(controller);
+            self.forget_deleted(controller);
             if expire_at <= self.backend.now() {
                 expire_at = self.backend.now().plus(EXPIRE_EVERY);
-                self.expire_groups(control, self.backend.now().since(began)).await;
+                self.expire_groups(controller, self.backend.now().since(began)).await;
             }
             let wake = desk.coordinator.borrow().next_wake();
             let until = wake.map_or(expire_at, |wake| wake.min(expire_at));
@@ -93,12 +93,12 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Deletes positions in deleted topics, which another node may have deleted. One that is alone does that with the topic.
-    fn forget_deleted(&self, control: &Control<B>) {
-        if is_alone(&control.offsets.log) {
+    fn forget_deleted(&self, controller: &Controller<B>) {
+        if is_alone(&controller.offsets.log) {
             return;
         }
-        let view = control.metadata.with(Metadata::view);
-        let mut forgotten = control.desk.cleaned_topics.borrow_mut();
+        let view = controller.metadata.with(Metadata::view);
+        let mut forgotten = controller.desk.cleaned_topics.borrow_mut();
         forgotten.retain(|topic| view.tombstone(*topic).is_some());
         for topic in view.tombstones().map(|tombstone| tombstone.topic) {
             if forgotten.insert(topic) {
@@ -139,12 +139,12 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Forgets groups that nobody has used for so long, and what groups have committed in topics that they read no more.
-    async fn expire_groups(&self, control: &Control<B>, uptime: Duration) {
+    async fn expire_groups(&self, controller: &Controller<B>, uptime: Duration) {
         let Some((now, retention_ms)) = self.offsets_expiry() else { return };
         // Nobody could use a group while its node was off, or lay in a backup.
         let unused_ms =
             if uptime < Duration::from_millis(retention_ms / GRACE_PART) { u64::MAX } else { retention_ms };
-        let all = control.offsets.with(Offsets::clone);
+        let all = controller.offsets.with(Offsets::clone);
         let mut looked = 0;
         for (name, subscription) in all.subscriptions() {
             looked += 1 + subscription.count() / 16;
@@ -152,7 +152,7 @@ impl<B: IoBackend> Shard<B> {
                 looked = 0;
                 self.backend.yield_now().await;
             }
-            for command in self.expired(control, name, now, unused_ms) {
+            for command in self.expired(controller, name, now, unused_ms) {
                 tracing::info!(group = %name, "positions that nobody has used for long are forgotten");
                 // Whatever is refused now is found again next time.
                 drop(self.propose_offsets_command(&command));
@@ -163,16 +163,16 @@ impl<B: IoBackend> Shard<B> {
     /// What is to be forgotten of a group as it is now.
     fn expired(
         &self,
-        control: &Control<B>,
+        controller: &Controller<B>,
         name: &SubscriptionName,
         now: UnixMillis,
         unused_ms: u64,
     ) -> Vec<Command> {
-        if control.desk.has_pending_commit(name) {
+        if controller.desk.has_pending_commit(name) {
             return Vec::new();
         }
-        let coordinator = control.desk.coordinator.borrow();
-        control.offsets.with(|offsets| {
+        let coordinator = controller.desk.coordinator.borrow();
+        controller.offsets.with(|offsets| {
             let Some(known) = offsets.subscription(name.as_str()) else { return Vec::new() };
             if !coordinator.has(name.as_str()) {
                 return match known.is_unused(name, now, unused_ms) {

@@ -1,8 +1,8 @@
 //! Queues: the consumer group with a queue's name owns it, and what it has committed is taken. Whoever can reach all partitions
 //! moves their log starts there.
 
-use super::{CommitOffsets, CommittedOffset, FetchOffsets, Leave, LeaveGroup};
-use crate::control::Control;
+use super::{CommitOffsets, CommittedOffset, FetchOffsets, LeaveGroup, LeavingMember};
+use crate::controller::Controller;
 use crate::metadata::{Metadata, MetadataView, Topic};
 use crate::offsets::{OffsetAndMetadata, Subscription};
 use crate::shard::Shard;
@@ -22,9 +22,9 @@ pub(super) struct KnownQueues {
 impl<B: IoBackend> Shard<B> {
     /// Throws the members out of a group when another queue takes the name that theirs had: they would go on behind offsets of
     /// the old one, and what they commit there would delete what nobody has read.
-    pub(super) fn expel_owners(self: &Rc<Self>, control: &Control<B>) {
-        let view = control.metadata.with(Metadata::view);
-        let mut known = control.desk.queues.borrow_mut();
+    pub(super) fn expel_owners(self: &Rc<Self>, controller: &Controller<B>) {
+        let view = controller.metadata.with(Metadata::view);
+        let mut known = controller.desk.queues.borrow_mut();
         if known.view.version() == view.version() {
             return;
         }
@@ -32,7 +32,7 @@ impl<B: IoBackend> Shard<B> {
         let mut expelled = false;
         for queue in view.topics_unlike(&before).filter(|topic| topic.settings.is_queue()) {
             let name = queue.name.as_str();
-            let since = control.offsets.with(|offsets| {
+            let since = controller.offsets.with(|offsets| {
                 let generation = offsets.subscription(name).and_then(Subscription::generation);
                 generation.map(|generation| generation.since)
             });
@@ -40,9 +40,9 @@ impl<B: IoBackend> Shard<B> {
                 Some(before) => before != queue.id,
                 None => since.is_some_and(|since| since < queue.created),
             };
-            let mut coordinator = control.desk.coordinator.borrow_mut();
+            let mut coordinator = controller.desk.coordinator.borrow_mut();
             let Some(group) = coordinator.describe(name).filter(|_| is_new) else { continue };
-            let leave = |member: &super::MemberDescription| Leave {
+            let leave = |member: &super::MemberDescription| LeavingMember {
                 member: member.member.to_string(),
                 instance: member.instance.as_deref().map(str::to_owned),
             };
@@ -52,24 +52,27 @@ impl<B: IoBackend> Shard<B> {
         }
         drop(known);
         if expelled {
-            self.apply_effects(control);
+            self.apply_effects(controller);
         }
     }
 
     /// While this stays the same, so does [`Shard::taken`].
     pub fn taken_version(&self) -> Option<(u64, u64)> {
-        let control = self.control().filter(|control| control.offsets.is_serving())?;
-        Some((control.offsets.log.state().start.index.0, control.metadata.with(Metadata::view).version()))
+        let controller = self.controller().filter(|controller| controller.offsets.is_serving())?;
+        Some((
+            controller.offsets.log.state().start.index.0,
+            controller.metadata.with(Metadata::view).version(),
+        ))
     }
 
     /// How far the records of queues are taken, as far as this node coordinates the groups: they may go.
     pub fn taken(&self) -> Vec<(RaftGroupId, Offset)> {
-        let Some(control) = self.control().filter(|control| control.offsets.is_serving()) else {
+        let Some(controller) = self.controller().filter(|controller| controller.offsets.is_serving()) else {
             return Vec::new();
         };
-        let view = control.metadata.with(Metadata::view);
+        let view = controller.metadata.with(Metadata::view);
         let mut taken = Vec::new();
-        control.offsets.with(|offsets| {
+        controller.offsets.with(|offsets| {
             for topic in view.topics().filter(|topic| topic.settings.is_queue()) {
                 let Some(owner) = offsets.subscription(topic.name.as_str()) else { continue };
                 taken.extend(topic.partitions.iter().filter_map(|partition| {
@@ -81,7 +84,7 @@ impl<B: IoBackend> Shard<B> {
     }
 }
 
-impl<B: IoBackend> Control<B> {
+impl<B: IoBackend> Controller<B> {
     /// The queue that a group owns.
     fn queue_of(&self, group: &str) -> Option<Arc<Topic>> {
         let view = self.metadata.with(Metadata::view);
@@ -93,7 +96,7 @@ impl<B: IoBackend> Control<B> {
     pub(super) fn check_known(&self, request: &FetchOffsets) -> Result<()> {
         let view = self.metadata.with(Metadata::view);
         let is_known = |topic| view.topic_by_id(topic).is_some() || view.tombstone(topic).is_some();
-        match request.of.iter().flatten().all(|(topic, _)| is_known(*topic)) {
+        match request.partitions.iter().flatten().all(|(topic, _)| is_known(*topic)) {
             true => Ok(()),
             false => Err(Error::new(
                 Code::NotReady,
@@ -107,7 +110,7 @@ impl<B: IoBackend> Control<B> {
     pub(super) fn begin_queues(&self, request: &FetchOffsets, found: &mut Vec<CommittedOffset>) {
         let Some(queue) = self.queue_of(&request.group) else { return };
         let all = || queue.partitions.iter().map(|partition| (queue.id, partition.number)).collect();
-        let wanted = request.of.clone().unwrap_or_else(all);
+        let wanted = request.partitions.clone().unwrap_or_else(all);
         let mut listed: BTreeSet<_> = found.iter().map(|one| (one.topic, one.partition)).collect();
         for (topic, partition) in wanted.into_iter().filter(|(topic, _)| *topic == queue.id) {
             if listed.insert((topic, partition)) {

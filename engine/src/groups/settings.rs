@@ -1,7 +1,7 @@
 //! The coordinator's handlers for the settings of consumer groups.
 
 use super::{AlterGroupSettings, ConsumerSettings, ListGroupSettings, check_named};
-use crate::control::Control;
+use crate::controller::Controller;
 use crate::offsets::{Command, SubscriptionName, UpdateSettings};
 use crate::shard::Shard;
 use flumen_io::IoBackend;
@@ -11,7 +11,7 @@ use flumen_model::{Code, Error, Result};
 impl<B: IoBackend> Shard<B> {
     pub(super) async fn alter_group_settings(
         &self,
-        control: &Control<B>,
+        controller: &Controller<B>,
         request: AlterGroupSettings,
     ) -> Result<()> {
         check_named(&request.group)?;
@@ -23,13 +23,13 @@ impl<B: IoBackend> Shard<B> {
             let message = "the coordinator has not seen yet that group settings are enabled: retry";
             return Err(Error::new(Code::NotReady, message));
         }
-        control.offsets.check_serving()?;
+        controller.offsets.check_serving()?;
         let update = UpdateSettings { group, bounds: self.bounds(), updates: request.updates };
         self.commit_offsets_command(&Command::UpdateSettings(update)).await.map(drop)
     }
 }
 
-impl<B: IoBackend> Control<B> {
+impl<B: IoBackend> Controller<B> {
     pub(super) fn list_group_settings(&self, request: &ListGroupSettings) -> Vec<(String, ConsumerSettings)> {
         let all = self.offsets.with(|offsets| offsets.group_settings().clone());
         let entry = |(group, settings): (&SubscriptionName, &ConsumerSettings)| {

@@ -5,7 +5,7 @@ use super::{
     AlterShareGroup, Ask, HeartbeatResponse, Settings, ShareChange, ShareGroup, ShareGroupDescription,
     ShareHeartbeat, ShareMembers, check_named,
 };
-use crate::control::Control;
+use crate::controller::Controller;
 use crate::offsets::{Command, Generation, Offsets, SetGeneration, Subscription, SubscriptionName};
 use crate::shard::Shard;
 use flumen_io::local::Notify;
@@ -59,32 +59,32 @@ impl Drop for Changing<'_> {
 impl<B: IoBackend> Shard<B> {
     pub(super) async fn handle_share_heartbeat(
         &self,
-        control: &Control<B>,
+        controller: &Controller<B>,
         request: ShareHeartbeat,
     ) -> Result<HeartbeatResponse> {
-        let stored = match control.share_group(&request.group) {
+        let stored = match controller.share_group(&request.group) {
             None if request.joins()? => {
                 let make =
                     AlterShareGroup { group: request.group.clone(), change: ShareChange::Read(Vec::new()) };
-                self.alter_share_group(control, make).await?
+                self.alter_share_group(controller, make).await?
             }
             stored => stored.unwrap_or_default(),
         };
-        let mut members = control.desk.shares.members.borrow_mut();
+        let mut members = controller.desk.shares.members.borrow_mut();
         members.heartbeat(self.backend.now(), &request, &stored, &self.view(), &Settings::of(&self.limits))
     }
 
     pub(super) async fn alter_share_group(
         &self,
-        control: &Control<B>,
+        controller: &Controller<B>,
         request: AlterShareGroup,
     ) -> Result<ShareGroup> {
         check_named(&request.group)?;
         let group = SubscriptionName::of_group(&request.group)?;
-        let _turn = control.desk.shares.turn_of(&request.group).await;
-        control.offsets.check_serving()?;
-        let before = control.share_group(&request.group);
-        if before.is_none() && control.is_consumer_group(&group) {
+        let _turn = controller.desk.shares.turn_of(&request.group).await;
+        controller.offsets.check_serving()?;
+        let before = controller.share_group(&request.group);
+        if before.is_none() && controller.is_consumer_group(&group) {
             let message = format!(
                 "{group} is a consumer group: take another name for the share group, or delete that one"
             );
@@ -93,7 +93,7 @@ impl<B: IoBackend> Shard<B> {
         let mut after = before.clone().unwrap_or_default().altered(&request.change)?;
         after.update_partition_counts(&self.view(), self.now().wall);
         if before.as_ref() == Some(&after) {
-            return self.confirm_leading(&control.offsets).await.map(|()| after);
+            return self.confirm_leading(&controller.offsets).await.map(|()| after);
         }
         // Deleted topics go with the next change. Of one that this node has not heard of yet, whoever reads it tells again.
         let (view, old) = (self.view(), before.map(|group| group.topics).unwrap_or_default());
@@ -104,7 +104,7 @@ impl<B: IoBackend> Shard<B> {
     }
 }
 
-impl<B: IoBackend> Control<B> {
+impl<B: IoBackend> Controller<B> {
     fn share_group(&self, group: &str) -> Option<ShareGroup> {
         self.offsets.with(|offsets| ShareGroup::of(offsets.subscription(group)?.generation()?))
     }

@@ -47,7 +47,7 @@ impl<B: IoBackend> Partition<B> {
         }
         // A new leader does not know yet how far the one before it had come: its consumers wait, and are not sent away.
         let is_beyond =
-            from > end && !matches!(self.role.get(), Role::Leads(_)) && !self.is_in_pending_gap(from);
+            from > end && !matches!(self.role.get(), Role::NewLeader(_)) && !self.is_in_pending_gap(from);
         if is_beyond && !is_alone(&self.log) && !self.has_lease() {
             // Another one may lead by now, and have more.
             return not_leader();
@@ -78,7 +78,7 @@ impl<B: IoBackend> Partition<B> {
     /// [`Code::NotLeader`], and [`Code::NotReady`] while a new leader does not know it yet.
     pub fn readable_end(&self) -> Result<Offset> {
         match self.role.get() {
-            Role::Leads(_) if !is_alone(&self.log) => Err(Error::new(
+            Role::NewLeader(_) if !is_alone(&self.log) => Err(Error::new(
                 Code::NotReady,
                 "the partition has a new leader, which does not know its end yet: ask again after a moment",
             )),
@@ -94,7 +94,7 @@ impl<B: IoBackend> Partition<B> {
 
     /// Whether somebody else may lead. What a node has of a damaged partition is read where nobody else has it.
     fn follows(&self) -> bool {
-        self.role.get() == Role::Follows && !is_alone(&self.log)
+        self.role.get() == Role::Follower && !is_alone(&self.log)
     }
 
     /// Reads from memory without waiting: clones of whole batches, at most `bytes_max` but at least one.

@@ -124,7 +124,7 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
             self.waiting.refuse(&lost_leadership());
         }
         // A leader that begins to serve goes on behind what those before it have left; from then on the log follows it.
-        if before != role || role == Role::Follows {
+        if before != role || role == Role::Follower {
             self.next_offset.set(self.log.high_watermark());
         }
         if before != role || has_committed {

@@ -237,7 +237,7 @@ impl<B: IoBackend> Partition<B> {
     ) -> Result<Option<T>> {
         self.check_open()?;
         let end = self.readable_end()?;
-        if !matches!(self.role.get(), Role::Serves(_)) {
+        if !matches!(self.role.get(), Role::Leader(_)) {
             return not_leader();
         }
         let shares = self.sharing.shares.borrow();

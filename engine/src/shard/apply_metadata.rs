@@ -9,7 +9,7 @@ use crate::raft_replica::is_alone;
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
 use flumen_log::RaftGroupLog;
-use flumen_log::recovery::Lost;
+use flumen_log::recovery::LostState;
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, PartitionNumber, RaftGroupId, Result, TopicId};
 use flumen_replication::{Conf, Config, Driver, Index, ReplicaId, Restored, SnapshotPoint, Term};
@@ -49,7 +49,7 @@ pub(super) struct NewReplica {
     settings: Rc<TopicSettings>,
     start: SnapshotPoint,
     /// What is known of it, if it was here once.
-    lost: Option<Lost>,
+    lost: Option<LostState>,
     /// It came into the world with its topic.
     is_first: bool,
 }

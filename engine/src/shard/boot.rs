@@ -7,7 +7,7 @@ use super::retention::RetentionState;
 use super::share_maintenance::ShareMaintenance;
 use super::snapshot::CatchUpState;
 use super::{Shard, UNFLUSHED_BYTES_MAX};
-use crate::control::Control;
+use crate::controller::Controller;
 use crate::figures::Figures;
 use crate::leadership::LeadershipUpdates;
 use crate::metadata::{Metadata, MetadataView, state_replica};
@@ -19,7 +19,7 @@ use bytes::BytesMut;
 use flumen_io::IoBackend;
 use flumen_io::local::Notify;
 use flumen_log::journal::ScanReport;
-use flumen_log::recovery::{self, RecoveredRaftGroup, Replay, Traces};
+use flumen_log::recovery::{self, OrphanFrames, RecoveredRaftGroup, Replay};
 use flumen_log::segment::SegmentCorruption;
 use flumen_log::{RaftGroupLog, RaftGroupState, ShardLogSpec};
 use flumen_model::batch::BatchView;
@@ -138,7 +138,7 @@ pub struct Inspected<B: IoBackend> {
     /// What the journal's scan said.
     pub report: ScanReport,
     /// What the journal shows of groups that are not among them.
-    pub traces: Traces,
+    pub traces: OrphanFrames,
 }
 
 /// Looks at a shard's directory without changing it.
@@ -148,7 +148,7 @@ pub struct Inspected<B: IoBackend> {
 pub async fn inspect<B: IoBackend>(backend: &B, spec: ShardLogSpec) -> Result<Inspected<B>> {
     let mut machines = Machines::new(&spec.limits);
     let found = recovery::inspect(backend, spec, &mut machines).await?;
-    let recovery::Inspected { raft_groups, unread, traces, report } = found;
+    let recovery::Inspected { raft_groups, unread, orphans: traces, report } = found;
     Ok(Inspected { view: machines.metadata.view(), raft_groups, unread, report, traces })
 }
 
@@ -166,7 +166,7 @@ impl<B: IoBackend> Shard<B> {
         let own = state_replica(config.node, is_later.then_some(config.log.directory_id));
         let mut machines = Machines::new(&limits);
         let recovered = recovery::recover(&backend, config.log, &mut machines).await?;
-        let is_control = id.0 == 0;
+        let is_shard_zero = id.0 == 0;
         if config.members != [config.node] || recovered.log.is_member() {
             // A follower takes what its leader has taken. Versions that know no such batches refuse the directory anyway.
             recovered.log.journal().take_large();
@@ -178,13 +178,13 @@ impl<B: IoBackend> Shard<B> {
             limits,
             topic_defaults: config.topic_defaults,
             log: recovered.log,
-            traces: recovered.traces,
+            traces: recovered.orphans,
             unread: RefCell::new(recovered.unread),
             has_view: Cell::new(false),
             unknown_partitions: RefCell::default(),
             seed: config.seed,
             partitions: RefCell::new(RaftGroupTable::default()),
-            control: None,
+            controller: None,
             view: RefCell::new(MetadataView::default()),
             inbox: RefCell::default(),
             peers: RefCell::default(),
@@ -222,7 +222,7 @@ impl<B: IoBackend> Shard<B> {
                 shard.adopt(raft_group, &mut machines);
             }
         }
-        if is_control {
+        if is_shard_zero {
             if !internal_raft_groups.contains_key(&RaftGroupId::METADATA)
                 && shard.traces.lost(RaftGroupId::METADATA, own, true).is_some()
             {
@@ -232,7 +232,7 @@ impl<B: IoBackend> Shard<B> {
                      restore the directory from a copy (docs/operate.md)",
                 ));
             }
-            shard.control = Some(shard.control_of(internal_raft_groups, machines, own, &config.members));
+            shard.controller = Some(shard.control_of(internal_raft_groups, machines, own, &config.members));
         }
         let shard = Rc::new(shard);
         shard.resume();
@@ -259,7 +259,7 @@ impl<B: IoBackend> Shard<B> {
         machines: Machines,
         own: ReplicaId,
         members: &[NodeId],
-    ) -> Control<B> {
+    ) -> Controller<B> {
         let point = match members {
             [] => SnapshotPoint::default(),
             _ => initial_point(members.iter().map(|node| state_replica(*node, None)), 0),
@@ -284,7 +284,7 @@ impl<B: IoBackend> Shard<B> {
         let (log, driver) = parts(RaftGroupId::METADATA);
         let metadata = ReplicatedStateMachine::new(log, driver, machines.metadata);
         let (log, driver) = parts(RaftGroupId::POSITIONS);
-        Control::new(
+        Controller::new(
             metadata,
             ReplicatedStateMachine::new(log, driver, machines.offsets),
             self.node,
@@ -295,9 +295,9 @@ impl<B: IoBackend> Shard<B> {
     /// Applies what the drivers know to be committed already, and hands their first Readys to the journal.
     fn resume(&self) {
         self.partitions().iter().for_each(|partition| self.advance(&**partition, None));
-        if let Some(control) = &self.control {
-            self.advance(&control.metadata, None);
-            self.advance(&control.offsets, None);
+        if let Some(controller) = &self.controller {
+            self.advance(&controller.metadata, None);
+            self.advance(&controller.offsets, None);
         }
         self.flush();
     }

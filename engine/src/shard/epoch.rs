@@ -25,7 +25,7 @@ impl<B: IoBackend> Shard<B> {
         if epoch > newest {
             return Ok(None);
         }
-        let mut search = Search::new(epoch, partition.log_start(), end);
+        let mut search = EpochSearch::new(epoch, partition.log_start(), end);
         while epoch < newest
             && let Some(middle) = search.middle()
         {
@@ -38,7 +38,7 @@ impl<B: IoBackend> Shard<B> {
                 run => run?,
             };
             let batch = run.first().and_then(|run| Batches::new(run).next());
-            search.see(middle, batch.as_ref().map(Seen::of));
+            search.observe(middle, batch.as_ref().map(BatchEpoch::of));
         }
         Ok(Some((search.found, search.end.max(search.low))))
     }
@@ -59,7 +59,8 @@ impl<B: IoBackend> Shard<B> {
             return Ok(Some(epoch));
         }
         let run = self.read(partition, offset, 1).await?;
-        let epoch = run.first().and_then(|run| Batches::new(run).next()).map(|batch| Seen::of(&batch).epoch);
+        let epoch =
+            run.first().and_then(|run| Batches::new(run).next()).map(|batch| BatchEpoch::of(&batch).epoch);
         if offset == partition.log_start() {
             partition.start_epoch.set(epoch.map(|epoch| (offset, epoch)));
         }
@@ -69,22 +70,22 @@ impl<B: IoBackend> Shard<B> {
 
 /// What matters here of a batch.
 #[derive(Clone, Copy)]
-struct Seen {
+struct BatchEpoch {
     epoch: u32,
     base_offset: Offset,
     next_offset: Offset,
 }
 
-impl Seen {
-    fn of(batch: &BatchView<'_>) -> Seen {
+impl BatchEpoch {
+    fn of(batch: &BatchView<'_>) -> BatchEpoch {
         let epoch = u32::try_from(batch.leader_epoch()).unwrap_or(0);
-        Seen { epoch, base_offset: batch.base_offset(), next_offset: batch.next_offset() }
+        BatchEpoch { epoch, base_offset: batch.base_offset(), next_offset: batch.next_offset() }
     }
 }
 
 /// Looks for the first offset from which on all batches are of later epochs. It lies from `low` to `high`, and each look
 /// leaves at most half of what is between them, wherever batches are missing.
-struct Search {
+struct EpochSearch {
     epoch: u32,
     low: Offset,
     high: Offset,
@@ -94,9 +95,9 @@ struct Search {
     end: Offset,
 }
 
-impl Search {
-    fn new(epoch: u32, start: Offset, end: Offset) -> Search {
-        Search { epoch, low: start, high: end, found: epoch, end }
+impl EpochSearch {
+    fn new(epoch: u32, start: Offset, end: Offset) -> EpochSearch {
+        EpochSearch { epoch, low: start, high: end, found: epoch, end }
     }
 
     /// Where to look next.
@@ -105,7 +106,7 @@ impl Search {
     }
 
     /// Takes the first batch that reaches past the middle, if there is one.
-    fn see(&mut self, middle: Offset, batch: Option<Seen>) {
+    fn observe(&mut self, middle: Offset, batch: Option<BatchEpoch>) {
         match batch {
             Some(batch) if batch.epoch <= self.epoch => {
                 self.found = batch.epoch;
@@ -125,11 +126,11 @@ mod tests {
     use proptest::prelude::*;
 
     /// Searches a log of these batches, and fails when that takes more looks than halving can.
-    fn search(epoch: u32, start: Offset, end: Offset, batches: &[Seen]) -> (u32, Offset) {
-        let mut search = Search::new(epoch, start, end);
+    fn search(epoch: u32, start: Offset, end: Offset, batches: &[BatchEpoch]) -> (u32, Offset) {
+        let mut search = EpochSearch::new(epoch, start, end);
         for _ in 0..=64 {
             let Some(middle) = search.middle() else { return (search.found, search.end.max(search.low)) };
-            search.see(middle, batches.iter().find(|batch| batch.next_offset > middle).copied());
+            search.observe(middle, batches.iter().find(|batch| batch.next_offset > middle).copied());
         }
         panic!("it goes on for ever from {} to {}", search.low, search.high);
     }
@@ -147,9 +148,9 @@ mod tests {
                 newest += newer;
                 let base_offset = Offset(next + gap);
                 next = base_offset.0 + count;
-                Seen { epoch: newest, base_offset, next_offset: Offset(next) }
+                BatchEpoch { epoch: newest, base_offset, next_offset: Offset(next) }
             });
-            let batches: Vec<Seen> = batches.collect();
+            let batches: Vec<BatchEpoch> = batches.collect();
             let end = Offset(next + behind);
             let start = Offset(start).min(end);
             let left = || batches.iter().filter(|batch| batch.next_offset > start);

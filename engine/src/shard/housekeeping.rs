@@ -4,7 +4,7 @@
 use super::Shard;
 use crate::raft_replica::is_alone;
 use flumen_io::IoBackend;
-use flumen_log::segment::Repaired;
+use flumen_log::segment::RepairReport;
 use flumen_log::{LogEvents, RaftGroupLog};
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, TopicId};
 use std::collections::BTreeSet;
@@ -160,7 +160,7 @@ impl<B: IoBackend> Shard<B> {
         }
         let repaired = match log.segments() {
             Some(segments) => segments.repair(&self.backend, self.log.budget(), log.log_start()).await?,
-            None => Repaired::default(),
+            None => RepairReport::default(),
         };
         let corruption = log.corrupt_range();
         if corruption.is_none() && repaired.is_empty() {

@@ -6,7 +6,7 @@
 
 use super::Shard;
 use crate::metadata::{MetadataView, Node, NodeState, Replica};
-use crate::raft_replica::{Answer, RaftReplica, Role};
+use crate::raft_replica::{RaftReplica, ResponseFuture, Role};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_model::RaftGroupId;
@@ -83,7 +83,7 @@ impl Way {
 impl<B: IoBackend> Shard<B> {
     /// Does what the head of this file says, until the shard ends. For nodes of a cluster. `newest_version` asks the controller for
     /// [`Shard::newest_version`].
-    pub async fn run_members(self: Rc<Self>, newest_version: impl Fn() -> Answer<u64>) {
+    pub async fn run_members(self: Rc<Self>, newest_version: impl Fn() -> ResponseFuture<u64>) {
         while !self.closing.get() {
             self.find_ways().await;
             if self.ways.borrow().is_empty() {
@@ -121,9 +121,9 @@ impl<B: IoBackend> Shard<B> {
             }
             self.backend.yield_now().await;
         }
-        if let Some(control) = self.control() {
-            self.find_way(&control.metadata);
-            self.find_way(&control.offsets);
+        if let Some(controller) = self.controller() {
+            self.find_way(&controller.metadata);
+            self.find_way(&controller.offsets);
         }
     }
 
@@ -150,7 +150,7 @@ impl<B: IoBackend> Shard<B> {
         let is_informed = way.version_min.is_some_and(|version| view.version() >= version);
         // One that lacks records sends nobody away who has them.
         let may_act =
-            aim.ticket.is_none() || matches!(Role::of(Some(driver), replica.log()), Role::Serves(_));
+            aim.ticket.is_none() || matches!(Role::of(Some(driver), replica.log()), Role::Leader(_));
         let is_fenced = way.fence.is_some_and(|(ticket, _)| Some(ticket) == aim.ticket)
             && driver.conf().is_of(&aim.voters, &aim.learners);
         if is_informed && may_act && !is_fenced {
@@ -201,6 +201,6 @@ impl<B: IoBackend> Shard<B> {
 
     /// Those that this shard has.
     pub(super) fn internal_raft_groups(&self) -> impl Iterator<Item = RaftGroupId> {
-        self.control.iter().flat_map(|_| [RaftGroupId::METADATA, RaftGroupId::POSITIONS])
+        self.controller.iter().flat_map(|_| [RaftGroupId::METADATA, RaftGroupId::POSITIONS])
     }
 }

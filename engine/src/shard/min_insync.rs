@@ -8,7 +8,7 @@ use flumen_model::node::topic::TopicSettings;
 impl<B: IoBackend> Shard<B> {
     /// Warns once per node: at its start, and when a change causes the mismatch. Call it before the view is replaced.
     pub(super) fn warn_of_capped_min_insync(&self, topic: &Topic, settings: &TopicSettings) {
-        let Some((min_insync_replicas, replicas)) = self.control().and_then(|_| capped(topic, settings))
+        let Some((min_insync_replicas, replicas)) = self.controller().and_then(|_| capped(topic, settings))
         else {
             return;
         };

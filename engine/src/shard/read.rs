@@ -22,7 +22,7 @@ const TIME_MAX: i64 = -3;
 
 /// What a lookup by time found: offset and timestamp, −1 where there is none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TimeFound {
+pub struct OffsetAndTimestamp {
     /// The first offset at or after the time, if there is one.
     pub offset: Option<Offset>,
     /// Its timestamp.
@@ -147,11 +147,11 @@ impl<B: IoBackend> Shard<B> {
         self: &Rc<Self>,
         partition: &Rc<Partition<B>>,
         time: i64,
-    ) -> Result<TimeFound> {
+    ) -> Result<OffsetAndTimestamp> {
         let (none, end) = (UnixMillis(-1), partition.readable_end()?);
         match time {
-            TIME_LATEST => Ok(TimeFound { offset: Some(end), timestamp: none }),
-            TIME_EARLIEST => Ok(TimeFound { offset: Some(partition.log_start()), timestamp: none }),
+            TIME_LATEST => Ok(OffsetAndTimestamp { offset: Some(end), timestamp: none }),
+            TIME_EARLIEST => Ok(OffsetAndTimestamp { offset: Some(partition.log_start()), timestamp: none }),
             _ if time < TIME_MAX => Err(Error::new(
                 Code::InvalidRequest,
                 format!(
@@ -162,8 +162,12 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    async fn search_time(self: &Rc<Self>, partition: &Rc<Partition<B>>, time: i64) -> Result<TimeFound> {
-        let nothing = TimeFound { offset: None, timestamp: UnixMillis(-1) };
+    async fn search_time(
+        self: &Rc<Self>,
+        partition: &Rc<Partition<B>>,
+        time: i64,
+    ) -> Result<OffsetAndTimestamp> {
+        let nothing = OffsetAndTimestamp { offset: None, timestamp: UnixMillis(-1) };
         let Some(segments) = partition.log.segments() else { return Ok(nothing) };
         let time = match time {
             TIME_MAX => match segments.max_timestamp() {
@@ -201,13 +205,15 @@ impl<B: IoBackend> Shard<B> {
         partition: &Rc<Partition<B>>,
         offset: Offset,
         time: UnixMillis,
-    ) -> Result<ControlFlow<TimeFound, Offset>> {
+    ) -> Result<ControlFlow<OffsetAndTimestamp, Offset>> {
         let run = self.read(partition, offset, 1).await?;
         let Some(view) = run.first().and_then(|run| Batches::new(run).next()) else {
             return Ok(ControlFlow::Continue(offset.plus(1)));
         };
         let behind = Ok(ControlFlow::Continue(view.next_offset()));
-        let found = |offset, timestamp| Ok(ControlFlow::Break(TimeFound { offset: Some(offset), timestamp }));
+        let found = |offset, timestamp| {
+            Ok(ControlFlow::Break(OffsetAndTimestamp { offset: Some(offset), timestamp }))
+        };
         if view.max_timestamp() < time {
             return behind;
         }

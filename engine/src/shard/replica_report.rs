@@ -57,7 +57,7 @@ impl<B: IoBackend> Shard<B> {
         Holding {
             group: raft_group,
             replica: id,
-            serves: matches!(Role::of(Some(driver), log), Role::Serves(_)),
+            serves: matches!(Role::of(Some(driver), log), Role::Leader(_)),
             is_whole: log.is_complete()
                 && !self.copies.is_writing(raft_group)
                 && !self.copies.is_backfilling(raft_group),

@@ -2,7 +2,7 @@
 //! logs and state machines. The same for partitions and state groups, alone or with replicas elsewhere.
 
 use super::Shard;
-use crate::control::Control;
+use crate::controller::Controller;
 use crate::leadership::Leadership;
 use crate::partition::log_start_of;
 use crate::raft_replica::{Peers, RaftReplica, Role, is_alone};
@@ -118,9 +118,9 @@ impl<B: IoBackend> Shard<B> {
         raft_group: RaftGroupId,
         access: impl FnOnce(&dyn RaftReplica<B>) -> T,
     ) -> Option<T> {
-        match (raft_group, &self.control) {
-            (RaftGroupId::METADATA, Some(control)) => Some(access(&control.metadata)),
-            (RaftGroupId::POSITIONS, Some(control)) => Some(access(&control.offsets)),
+        match (raft_group, &self.controller) {
+            (RaftGroupId::METADATA, Some(controller)) => Some(access(&controller.metadata)),
+            (RaftGroupId::POSITIONS, Some(controller)) => Some(access(&controller.offsets)),
             _ => {
                 let partition = self.partitions.borrow().get(&raft_group).cloned();
                 partition.map(|partition| access(&*partition))
@@ -234,7 +234,7 @@ impl<B: IoBackend> Shard<B> {
             self.log_start_moved(log, to);
         }
         if has_committed && log.raft_group() == RaftGroupId::METADATA {
-            self.control.iter().for_each(Control::publish);
+            self.controller.iter().for_each(Controller::publish);
         }
     }
 

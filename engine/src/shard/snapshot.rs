@@ -2,8 +2,8 @@
 //! more. From then on it follows like everybody. The records that it passes by so come later.
 
 use super::Shard;
-use crate::control::Control;
-use crate::raft_replica::{RaftReplica, Sources};
+use crate::controller::Controller;
+use crate::raft_replica::{CatchUpSource, RaftReplica};
 use bytes::{Bytes, BytesMut};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
@@ -34,7 +34,7 @@ enum SnapshotInstall {
 /// What the replicas of a shard take from others beside messages.
 #[derive(Default)]
 pub(crate) struct CatchUpState {
-    pub(super) sources: RefCell<Option<Rc<dyn Sources>>>,
+    pub(super) sources: RefCell<Option<Rc<dyn CatchUpSource>>>,
     installs: RefCell<BTreeMap<RaftGroupId, SnapshotInstall>>,
     installed: Cell<u64>,
     /// Groups without all of their records.
@@ -93,7 +93,7 @@ impl CatchUpState {
 
 impl<B: IoBackend> Shard<B> {
     /// Where replicas here ask for what they lack; before, one that lacks much stays behind.
-    pub fn connect_sources(&self, sources: Rc<dyn Sources>) {
+    pub fn connect_sources(&self, sources: Rc<dyn CatchUpSource>) {
         *self.copies.sources.borrow_mut() = Some(sources);
     }
 
@@ -165,7 +165,7 @@ impl<B: IoBackend> Shard<B> {
     async fn install_from(
         self: &Rc<Self>,
         place: (NodeId, ShardId),
-        sources: &dyn Sources,
+        sources: &dyn CatchUpSource,
         raft_group: RaftGroupId,
         message: Message,
     ) -> Result<()> {
@@ -261,7 +261,7 @@ impl<B: IoBackend> Shard<B> {
         tracing::info!(group = raft_group, next, "a replica that was away has begun anew");
         self.log_start_moved(log, log.log_start());
         if log.raft_group() == RaftGroupId::METADATA {
-            self.control.iter().for_each(Control::publish);
+            self.controller.iter().for_each(Controller::publish);
         }
         true
     }

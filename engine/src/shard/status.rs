@@ -55,7 +55,7 @@ impl<B: IoBackend> Shard<B> {
     pub fn status(&self) -> ShardStatus {
         let mut status = ShardStatus { heartbeats: self.heartbeats.get(), ..ShardStatus::default() };
         self.partitions().iter().for_each(|partition| status.add(&**partition));
-        if let Some(control) = &self.control {
+        if let Some(control) = &self.controller {
             status.add_followers(&control.metadata);
             status.add_followers(&control.offsets);
             let controller = self.leader_of(RaftGroupId::METADATA);
@@ -91,8 +91,10 @@ impl<B: IoBackend> Shard<B> {
 
     /// The nodes that vote on the metadata now, as far as this shard has them.
     pub fn voters(&self) -> Vec<NodeId> {
-        let voters =
-            self.control.iter().flat_map(|control| control.metadata.log.state().start.conf.voters.clone());
+        let voters = self
+            .controller
+            .iter()
+            .flat_map(|controller| controller.metadata.log.state().start.conf.voters.clone());
         let mut nodes: Vec<_> = voters.map(node_of_state_replica).collect();
         nodes.sort_unstable();
         nodes
@@ -115,7 +117,7 @@ impl ShardStatus {
     fn add<B: IoBackend>(&mut self, replica: &dyn RaftReplica<B>) {
         self.catching_up += usize::from(!replica.log().is_complete());
         if let Some(driver) = replica.driver().borrow().as_ref() {
-            let serves = matches!(Role::of(Some(driver), replica.log()), Role::Serves(_));
+            let serves = matches!(Role::of(Some(driver), replica.log()), Role::Leader(_));
             self.leaderless += usize::from(driver.leader().is_none() || blocks_partition(replica));
             self.leads += usize::from(driver.is_leader());
             self.available += usize::from(serves && driver.has_lease());

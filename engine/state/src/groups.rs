@@ -9,10 +9,10 @@
 //! place. A group id has at most 249 bytes. What a group's members say and are assigned is bounded, and so are the members
 //! themselves ([`Settings`]).
 
+mod classic_group;
 mod consumer;
 mod consumer_settings;
 mod coordinator;
-mod group;
 mod member;
 mod requests;
 mod share_group;
@@ -23,14 +23,15 @@ mod tests;
 pub use crate::offsets::Protocol;
 pub use consumer::Assigned;
 pub use consumer_settings::{CONSUMER_SETTINGS, CONSUMER_SETTINGS_PREFIX, ConsumerSetting, ConsumerSettings};
-pub use coordinator::{Coordinator, Effect, Now, Settings, Why, check_named, unknown_group};
-pub use member::Call;
+pub use coordinator::{Coordinator, Effect, Now, Settings, StoreReason, check_named, unknown_group};
+pub use member::CallId;
 pub use requests::{
     AlterGroupSettings, Answer, Ask, ClearOffsets, CommitOffsets, CommittedOffset, ConsumerDescription,
     ConsumerGroupDescription, ConsumerHeartbeat, ConsumerStatus, DeleteGroups, DeleteOffsets,
     DescribeConsumerGroups, DescribeGroups, FetchOffsets, GroupDescription, GroupListing, GroupRequest,
-    GroupStatus, Heartbeat, HeartbeatResponse, Join, JoinGroup, Joined, JoinedMember, Leave, LeaveGroup,
-    ListConsumerGroups, ListGroupSettings, ListGroups, MemberDescription, SyncGroup, Synced, TopicOffsets,
+    GroupStatus, Heartbeat, HeartbeatResponse, JoinGroup, JoinResponse, Joined, JoinedMember, LeaveGroup,
+    LeavingMember, ListConsumerGroups, ListGroupSettings, ListGroups, MemberDescription, SyncGroup,
+    SyncResponse, TopicOffsets,
 };
 pub use share_group::{
     AlterShareGroup, DescribeShareGroups, SHARE, SHARE_SETTINGS, ShareChange, ShareGroup,

@@ -6,17 +6,17 @@
 //! [`Producers::prepare`] under its log index, and becomes memory with [`Producers::commit`] or is forgotten with
 //! [`Producers::truncate_from`]. Followers prepare what they append, so that a new leader knows what its log ends with.
 
-mod memory;
+mod history;
 mod sequence;
 mod snapshot;
 #[cfg(test)]
 mod tests;
 
-pub use sequence::{BatchSequence, KeptBatch};
+pub use sequence::{BatchMetadata, BatchSequence};
 
 use flumen_model::node::limits::PRODUCER_BATCHES_KEPT;
 use flumen_model::{Code, Error, Offset, ProducerId, Result, UnixMillis};
-use memory::Memory;
+use history::ProducerHistory;
 use slab::Slab;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -51,7 +51,7 @@ pub struct ProducerState {
     /// Its newest epoch.
     pub epoch: i16,
     /// Its newest batch.
-    pub newest: KeptBatch,
+    pub newest: BatchMetadata,
 }
 
 /// A batch in flight.
@@ -60,7 +60,7 @@ struct Pending {
     index: u64,
     slot: usize,
     epoch: i16,
-    batch: KeptBatch,
+    batch: BatchMetadata,
     /// The number of the same producer's batch before it; stale once that one has left the queue.
     previous: u64,
 }
@@ -69,10 +69,10 @@ struct Pending {
 #[derive(Clone, Debug)]
 struct Slot {
     producer: ProducerId,
-    memory: Memory,
+    history: ProducerHistory,
     /// What it was judged by when it was forgotten while it had batches in flight, and what was committed since. It
     /// goes with the last of them, and is on no snapshot.
-    aside: Option<Box<Memory>>,
+    evicted: Option<Box<ProducerHistory>>,
     /// The number of its newest batch in flight.
     newest_pending: u64,
     /// Neighbours in the order of last use; only producers with memory stand in it.
@@ -82,8 +82,8 @@ struct Slot {
 
 impl Slot {
     /// What is committed of it, as far as anybody here knows.
-    fn judged_by(&self) -> &Memory {
-        self.aside.as_deref().unwrap_or(&self.memory)
+    fn effective_history(&self) -> &ProducerHistory {
+        self.evicted.as_deref().unwrap_or(&self.history)
     }
 }
 
@@ -146,7 +146,7 @@ impl Producers {
         if sequence.base_sequence == next_sequence {
             return Ok(Check::Fresh);
         }
-        Err(self.refusal(slot, sequence, next_sequence))
+        Err(self.sequence_error(slot, sequence, next_sequence))
     }
 
     /// Notes a batch that was appended at log index `index` and not committed yet.
@@ -162,7 +162,7 @@ impl Producers {
     ) {
         let last = self.queue.back().map_or(self.committed_index, |pending| pending.index);
         assert!(index > last, "index {index} is prepared after {last}");
-        let batch = KeptBatch::new(sequence, base_offset, timestamp);
+        let batch = BatchMetadata::new(sequence, base_offset, timestamp);
         let number = self.queue_first + self.queue.len() as u64;
         let key = self.slot_of(sequence.producer);
         let previous = std::mem::replace(&mut self.slots[key].newest_pending, number);
@@ -177,7 +177,7 @@ impl Producers {
             let slot = &mut self.slots[pending.slot];
             if slot.newest_pending == number {
                 slot.newest_pending = NONE;
-                slot.aside = None;
+                slot.evicted = None;
             }
             self.remember(pending.slot, pending.epoch, pending.batch);
         }
@@ -196,7 +196,7 @@ impl Producers {
             let slot = &mut self.slots[pending.slot];
             slot.newest_pending = if left { pending.previous } else { NONE };
             if !left {
-                slot.aside = None;
+                slot.evicted = None;
             }
             self.drop_if_empty(pending.slot);
         }
@@ -210,7 +210,7 @@ impl Producers {
     /// When batches are in flight: recovery comes first.
     pub fn replay(&mut self, sequence: &BatchSequence, base_offset: Offset, timestamp: UnixMillis) {
         assert!(self.queue.is_empty(), "committed batches are replayed before any is prepared");
-        let batch = KeptBatch::new(sequence, base_offset, timestamp);
+        let batch = BatchMetadata::new(sequence, base_offset, timestamp);
         let key = self.slot_of(sequence.producer);
         self.remember(key, sequence.epoch, batch);
     }
@@ -238,10 +238,10 @@ impl Producers {
     /// The remembered producers in the order of their ids.
     pub fn describe(&self) -> impl Iterator<Item = ProducerState> {
         self.by_id.values().filter_map(|&key| {
-            let Slot { producer, memory, .. } = &self.slots[key];
-            memory.newest().map(|&newest| ProducerState {
+            let Slot { producer, history, .. } = &self.slots[key];
+            history.newest().map(|&newest| ProducerState {
                 producer: *producer,
-                epoch: memory.epoch(),
+                epoch: history.epoch(),
                 newest,
             })
         })
@@ -252,8 +252,8 @@ impl Producers {
         match self.pending(slot.newest_pending) {
             Some(pending) => (pending.epoch, pending.batch.next_sequence()),
             None => {
-                let memory = slot.judged_by();
-                (memory.epoch(), memory.newest().map_or(0, KeptBatch::next_sequence))
+                let history = slot.effective_history();
+                (history.epoch(), history.newest().map_or(0, BatchMetadata::next_sequence))
             }
         }
     }
@@ -273,9 +273,9 @@ impl Producers {
     fn original(&self, slot: &Slot, sequence: &BatchSequence) -> Option<Check> {
         let pending =
             self.pendings(slot, sequence.epoch).map(|pending| (&pending.batch, Some(pending.index)));
-        let memory = slot.judged_by();
-        let of_epoch = memory.epoch() == sequence.epoch;
-        let committed = memory.batches().iter().rev().filter(|_| of_epoch).map(|batch| (batch, None));
+        let history = slot.effective_history();
+        let of_epoch = history.epoch() == sequence.epoch;
+        let committed = history.batches().iter().rev().filter(|_| of_epoch).map(|batch| (batch, None));
         pending
             .chain(committed)
             .take(PRODUCER_BATCHES_KEPT)
@@ -289,10 +289,10 @@ impl Producers {
 
     /// Why a batch that is neither next nor a remembered repeat is refused. Only what is committed is ever called a
     /// duplicate: clients take that for success.
-    fn refusal(&self, slot: &Slot, sequence: &BatchSequence, next_sequence: i32) -> Error {
+    fn sequence_error(&self, slot: &Slot, sequence: &BatchSequence, next_sequence: i32) -> Error {
         let in_flight = self.pendings(slot, sequence.epoch).take(PRODUCER_BATCHES_KEPT).count();
         let BatchSequence { producer, epoch, base_sequence, .. } = sequence;
-        if slot.judged_by().was_before(sequence, PRODUCER_BATCHES_KEPT - in_flight) {
+        if slot.effective_history().was_before(sequence, PRODUCER_BATCHES_KEPT - in_flight) {
             let message = format!(
                 "producer {producer} repeats sequence {base_sequence} of epoch {epoch}: it was appended long ago, its \
                  offset is no longer remembered"
@@ -311,8 +311,8 @@ impl Producers {
         *self.by_id.entry(producer).or_insert_with(|| {
             slots.insert(Slot {
                 producer,
-                memory: Memory::NONE,
-                aside: None,
+                history: ProducerHistory::NONE,
+                evicted: None,
                 newest_pending: NONE,
                 newer: END,
                 older: END,
@@ -323,13 +323,13 @@ impl Producers {
     /// Takes a committed batch into a producer's memory, and forgets the least recently used producer when that is
     /// one too many. Offsets only grow, so the order of commits is the order of last offsets. What is in flight has
     /// no say in it, or replicas would differ; a forgotten producer's batches in flight stay known.
-    fn remember(&mut self, key: usize, epoch: i16, batch: KeptBatch) {
-        if self.slots[key].memory.is_known() {
+    fn remember(&mut self, key: usize, epoch: i16, batch: BatchMetadata) {
+        if self.slots[key].history.is_known() {
             self.unlink(key);
         }
         let slot = &mut self.slots[key];
-        slot.aside.iter_mut().for_each(|aside| aside.remember(epoch, batch));
-        slot.memory.remember(epoch, batch);
+        slot.evicted.iter_mut().for_each(|evicted| evicted.remember(epoch, batch));
+        slot.history.remember(epoch, batch);
         self.link_newest(key);
         if self.known > self.producers_max {
             self.forget(self.oldest);
@@ -341,16 +341,16 @@ impl Producers {
     fn forget(&mut self, key: usize) {
         self.unlink(key);
         let slot = &mut self.slots[key];
-        let memory = std::mem::replace(&mut slot.memory, Memory::NONE);
-        if slot.newest_pending != NONE && slot.aside.is_none() {
-            slot.aside = Some(Box::new(memory));
+        let history = std::mem::replace(&mut slot.history, ProducerHistory::NONE);
+        if slot.newest_pending != NONE && slot.evicted.is_none() {
+            slot.evicted = Some(Box::new(history));
         }
         self.drop_if_empty(key);
     }
 
     fn drop_if_empty(&mut self, key: usize) {
         let slot = &self.slots[key];
-        if slot.newest_pending == NONE && !slot.memory.is_known() {
+        if slot.newest_pending == NONE && !slot.history.is_known() {
             self.by_id.remove(&slot.producer);
             self.slots.remove(key);
         }

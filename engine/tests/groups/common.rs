@@ -76,20 +76,21 @@ pub async fn start_with(backend: &MemBackend, limits: Limits) -> [Rc<Shard<MemBa
         });
         shard.start(|error| panic!("the log failed: {error}"));
         let (inbox, say) = (LocalQueue::unbounded(), reports.clone());
-        let follower = shard.clone().run_follower(inbox.clone(), move |report| say.try_push(report).unwrap());
+        let follower =
+            shard.clone().run_metadata_follower(inbox.clone(), move |report| say.try_push(report).unwrap());
         drop(backend.spawn(follower));
         inboxes.push(inbox);
         shards.push(shard);
     }
     let [first, _]: [Rc<Shard<MemBackend>>; 2] = shards.try_into().ok().unwrap();
-    first.control_or_refuse().unwrap().connect(inboxes);
+    first.require_controller().unwrap().connect(inboxes);
     let control = first.clone();
     drop(backend.spawn(async move {
         while let Some(report) = reports.pop().await {
-            control.take_report(report);
+            control.handle_report(report);
         }
     }));
-    first.start_control(NODE, NODE, 2).await.unwrap();
+    first.start_standalone(NODE, NODE, 2).await.unwrap();
     // Two connections of shard 0: from elsewhere questions come through the node's router.
     [first.clone(), first]
 }
@@ -118,15 +119,15 @@ pub fn consumer(member: &str) -> JoinGroup {
         rebalance_timeout_ms: 10_000,
         protocol_type: "consumer".into(),
         protocols: vec![Protocol { name: "range".into(), metadata: Bytes::from_static(&[0; 6]) }],
-        member_id_first: false,
+        requires_member_id: false,
         may_skip_assignment: true,
     }
 }
 
 pub async fn join(shard: &Rc<Shard<MemBackend>>, member: &str) -> Result<Joined> {
     match shard.request(consumer(member)).await? {
-        Join::Joined(joined) => Ok(joined),
-        Join::WithId(id) => panic!("nobody asked for an id first: {id}"),
+        JoinResponse::Joined(joined) => Ok(joined),
+        JoinResponse::MemberIdRequired(id) => panic!("nobody asked for an id first: {id}"),
     }
 }
 
@@ -167,7 +168,7 @@ pub async fn commit(shard: &Rc<Shard<MemBackend>>, joined: &Joined, offset: u64)
 }
 
 pub async fn committed(shard: &Rc<Shard<MemBackend>>) -> Option<u64> {
-    let found = shard.request(FetchOffsets { group: "a group/1".into(), of: None }).await.unwrap();
+    let found = shard.request(FetchOffsets { group: "a group/1".into(), partitions: None }).await.unwrap();
     let position = &found.first()?.committed;
     assert_eq!((position.leader_epoch, &*position.metadata), (5, "kept"));
     Some(position.offset.0)

@@ -31,7 +31,8 @@ fn everywhere(group: u64, offset: u64) -> CommitOffsets {
 }
 
 async fn check(shard: &Rc<Shard<MemBackend>>, group: u64, offset: u64) {
-    let found = shard.request(FetchOffsets { group: format!("group {group}"), of: None }).await.unwrap();
+    let found =
+        shard.request(FetchOffsets { group: format!("group {group}"), partitions: None }).await.unwrap();
     assert_eq!(found.len(), PARTITIONS as usize);
     for (partition, committed) in (0..).zip(found) {
         let offset = offset + u64::from(partition);
@@ -153,7 +154,7 @@ fn a_thousand_members_share_ten_thousand_partitions_and_go_on_after_a_crash() {
         let joins: Vec<_> = (0..1_000).map(|number| join([&first, &second][number % 2])).collect();
         let mut joined = Vec::new();
         for join in joins {
-            let Join::Joined(one) = join.await.unwrap() else { panic!("it has joined") };
+            let JoinResponse::Joined(one) = join.await.unwrap() else { panic!("it has joined") };
             joined.push(one);
         }
         let syncs = joined.iter().map(|one| {
@@ -174,7 +175,7 @@ fn a_thousand_members_share_ten_thousand_partitions_and_go_on_after_a_crash() {
         });
         let syncs: Vec<_> = syncs.collect();
         for sync in syncs {
-            let synced: Result<Synced> = sync.await;
+            let synced: Result<SyncResponse> = sync.await;
             assert_eq!(synced.unwrap().assignment.len(), 300);
         }
         *members.lock().unwrap() = joined;

@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 /// What the member was told until the crash.
 #[derive(Clone, Default)]
-struct Told {
+struct SeedOnPanic {
     member: Option<Joined>,
     /// Of the newest generation that was asked for: it may be durable without an answer.
     asked: i32,
@@ -30,7 +30,7 @@ fn a_member_goes_on_after_a_crash_at_any_moment_and_its_commits_are_kept() {
     let mut went_on = 0;
     for seed in 0..12_u64 {
         let world = formatted();
-        let told: Arc<Mutex<Told>> = Arc::default();
+        let told: Arc<Mutex<SeedOnPanic>> = Arc::default();
         for round in 0..4 {
             let ledger = told.clone();
             let client = move |backend: MemBackend| async move {
@@ -94,7 +94,7 @@ fn a_group_is_deleted_and_its_positions_are_when_nobody_reads() {
             codes(delete().await.unwrap()),
             [Some(Code::GroupNotEmpty), Some(Code::UnknownSubscription)]
         );
-        let leave = vec![Leave { member: joined.member.to_string(), instance: None }];
+        let leave = vec![LeavingMember { member: joined.member.to_string(), instance: None }];
         let left = second.request(LeaveGroup { group: "a group/1".into(), members: leave }).await.unwrap();
         assert_eq!(left, [Ok(())]);
         let forget = |group: &str, partitions: &[u32]| DeleteOffsets {

@@ -31,7 +31,7 @@ async fn commit_alone(shard: &Rc<Shard<MemBackend>>, group: &str, is_native: boo
 }
 
 fn names(shard: &Shard<MemBackend>) -> BTreeSet<String> {
-    let control = shard.control_or_refuse().unwrap();
+    let control = shard.require_controller().unwrap();
     control.offsets.with(|all| all.subscriptions().map(|(name, _)| name.to_string()).collect())
 }
 
@@ -137,7 +137,9 @@ fn positions_in_a_topic_that_a_group_reads_no_more_are_forgotten_and_all_others_
         let mut request = consumer("");
         // Version 1, two topics, by Kafka's consumer protocol.
         request.protocols[0].metadata = Bytes::from_static(b"\0\x01\0\0\0\x02\0\x04read\0\x05quiet");
-        let Join::Joined(joined) = second.request(request).await.unwrap() else { panic!("it has joined") };
+        let JoinResponse::Joined(joined) = second.request(request).await.unwrap() else {
+            panic!("it has joined")
+        };
         sync(&second, &joined).await.unwrap();
         let commit = |topics: Vec<TopicId>| CommitOffsets {
             group: "a group/1".into(),
@@ -155,7 +157,8 @@ fn positions_in_a_topic_that_a_group_reads_no_more_are_forgotten_and_all_others_
             backend.sleep(seconds(9)).await;
             heartbeat(&second, &joined).await.unwrap();
         }
-        let found = first.request(FetchOffsets { group: "a group/1".into(), of: None }).await.unwrap();
+        let found =
+            first.request(FetchOffsets { group: "a group/1".into(), partitions: None }).await.unwrap();
         let found: BTreeSet<TopicId> = found.iter().map(|committed| committed.topic).collect();
         assert_eq!(found, BTreeSet::from([read, quiet]));
     });

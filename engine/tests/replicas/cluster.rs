@@ -78,8 +78,8 @@ impl Cluster {
     pub async fn command(&self, of: impl Fn(UnixMillis) -> Command) -> Outcome {
         loop {
             for shard in self.wire.shards() {
-                let leads = shard.control().unwrap().metadata.is_serving();
-                if leads && let Ok(outcome) = shard.command(&of(UnixMillis(1))).await {
+                let leads = shard.controller().unwrap().metadata.is_serving();
+                if leads && let Ok(outcome) = shard.commit(&of(UnixMillis(1))).await {
                     return outcome;
                 }
             }

@@ -43,21 +43,21 @@ fn run<F: Future<Output = ()> + 'static>(
     main: impl Fn(Cluster) -> F + Copy + 'static,
 ) {
     for seed in seeds {
-        let told = Told(seed);
+        let guard = SeedOnPanic(seed);
         let machines = MemCluster::new();
         let all = machines.clone();
         machines
             .run(seed, move |backend| async move { main(Cluster::start(&all, backend).await).await })
             .unwrap();
         machines.scrap();
-        std::mem::forget(told);
+        std::mem::forget(guard);
     }
 }
 
 /// Says which seed it was when a test panics.
-struct Told(u64);
+struct SeedOnPanic(u64);
 
-impl Drop for Told {
+impl Drop for SeedOnPanic {
     fn drop(&mut self) {
         eprintln!("seed {}", self.0);
     }

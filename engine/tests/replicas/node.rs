@@ -72,9 +72,9 @@ async fn run(backend: MemBackend, number: usize, wire: Rc<Wire>, seed: u64) {
     let (shard, _) = Shard::open(backend.clone(), config).await.unwrap();
     shard.start(|error| panic!("the log failed: {error}"));
     let (inbox, this) = (LocalQueue::unbounded(), shard.clone());
-    shard.control().unwrap().connect(vec![inbox.clone()]);
-    drop(backend.spawn(shard.clone().run_follower(inbox, move |report| this.take_report(report))));
-    shard.control().unwrap().publish();
+    shard.controller().unwrap().connect(vec![inbox.clone()]);
+    drop(backend.spawn(shard.clone().run_metadata_follower(inbox, move |report| this.handle_report(report))));
+    shard.controller().unwrap().publish();
     wire.join(number, &shard);
     std::future::pending::<()>().await;
 }

@@ -29,7 +29,7 @@ async fn commit_positions(cluster: &Cluster, number: u32) {
     });
     loop {
         for shard in cluster.wire.shards() {
-            let leads = shard.control().unwrap().offsets.is_serving();
+            let leads = shard.controller().unwrap().offsets.is_serving();
             if leads && shard.commit_offsets_command(&commit).await.is_ok() {
                 return;
             }
@@ -42,7 +42,7 @@ async fn commit_positions(cluster: &Cluster, number: u32) {
 fn states(cluster: &Cluster) -> Vec<(bytes::Bytes, bytes::Bytes)> {
     let of = |shard: &std::rc::Rc<_>| {
         let shard: &std::rc::Rc<flumen_engine::Shard<_>> = shard;
-        let control = shard.control().unwrap();
+        let control = shard.controller().unwrap();
         (control.metadata.with(|state| state.snapshot()), control.offsets.with(|state| state.snapshot()))
     };
     cluster.wire.shards().iter().map(of).collect()

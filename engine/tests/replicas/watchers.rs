@@ -6,9 +6,9 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 #[derive(Default)]
-struct Told(RefCell<Vec<u64>>);
+struct Recorder(RefCell<Vec<u64>>);
 
-impl Watcher for Told {
+impl Watcher for Recorder {
     fn moved(&self, key: u64) {
         self.0.borrow_mut().push(key);
     }
@@ -19,12 +19,12 @@ fn whoever_has_waited_longest_is_told_first() {
     some(1, |cluster| async move {
         let topic = cluster.create_topic("jobs", 1).await;
         let leader = cluster.wire.shard(cluster.leader(&topic, 0).await).unwrap();
-        let (partition, told) =
-            (leader.partition(topic.partitions[0].raft_group).unwrap(), Rc::<Told>::default());
-        let [served, _second, _third] = [1, 2, 3].map(|key| partition.watch(told.clone(), key));
+        let (partition, recorder) =
+            (leader.partition(topic.partitions[0].raft_group).unwrap(), Rc::<Recorder>::default());
+        let [served, _second, _third] = [1, 2, 3].map(|key| partition.watch(recorder.clone(), key));
         partition.unwatch(served);
-        let _again = partition.watch(told.clone(), 1);
+        let _again = partition.watch(recorder.clone(), 1);
         cluster.append_many(&topic, 1, 10).await;
-        assert_eq!(told.0.borrow()[..3], [2, 3, 1]);
+        assert_eq!(recorder.0.borrow()[..3], [2, 3, 1]);
     });
 }

@@ -1,7 +1,7 @@
 //! The wire between the nodes: messages arrive late, in another order, or not at all. It also knows who is there.
 
 use bytes::Bytes;
-use flumen_engine::{Answer, Peers, Records, Shard, Sources};
+use flumen_engine::{CatchUpSource, Peers, Records, ResponseFuture, Shard};
 use flumen_io::IoBackend;
 use flumen_io::mem::MemBackend;
 use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
@@ -160,7 +160,7 @@ impl Port {
         &self,
         node: NodeId,
         ask: impl FnOnce(Rc<Shard<MemBackend>>) -> F + 'static,
-    ) -> Answer<T> {
+    ) -> ResponseFuture<T> {
         let (wire, from, to) = (self.wire.clone(), self.from, node.0 as usize - 1);
         Box::pin(async move {
             let lost = || Error::new(Code::NotReady, "the link is broken");
@@ -171,8 +171,8 @@ impl Port {
     }
 }
 
-impl Sources for Port {
-    fn snapshot(&self, (node, _): (NodeId, ShardId), raft_group: RaftGroupId) -> Answer<Bytes> {
+impl CatchUpSource for Port {
+    fn snapshot(&self, (node, _): (NodeId, ShardId), raft_group: RaftGroupId) -> ResponseFuture<Bytes> {
         self.ask(node, move |shard| async move { shard.snapshot(raft_group).await })
     }
 
@@ -181,7 +181,7 @@ impl Sources for Port {
         (node, _): (NodeId, ShardId),
         raft_group: RaftGroupId,
         range: (Offset, Offset),
-    ) -> Answer<Records> {
+    ) -> ResponseFuture<Records> {
         let is_stingy = self.wire.is_stingy.get();
         self.ask(node, move |shard| async move {
             match is_stingy {

@@ -140,8 +140,8 @@ kinds! {
     8 DiskBytes;
     9 Producers;
     10 TransferLeadership;
-    11 Describe;
-    12 GroupImage;
+    11 DescribePartitions;
+    12 FetchSnapshot;
     13 MissingRecords;
     14 Acquire;
     15 Acknowledge;
@@ -152,9 +152,9 @@ kinds! {
     20 CountShared;
     21 ResetShared;
     22 Survey;
-    23 Elect;
+    23 ElectPreferred;
     24 ForceReconfigure;
-    25 Leaderships;
+    25 PollLeaderships;
     26 OutOfSync;
     27 EpochsAt;
     28 ExchangeDefaults;

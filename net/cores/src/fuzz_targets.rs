@@ -20,10 +20,10 @@ pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyResponse)> {
         };
     }
     pairs! {
-        Append Fetch CompleteFetch OffsetsByTime EpochEnds DeleteRecords LeaderEpochs DiskBytes Producers TransferLeadership Describe
-        GroupImage MissingRecords Acquire Acknowledge LeaveQueue CountQueues
+        Append Fetch CompleteFetch OffsetsByTime EpochEnds DeleteRecords LeaderEpochs DiskBytes Producers TransferLeadership DescribePartitions
+        FetchSnapshot MissingRecords Acquire Acknowledge LeaveQueue CountQueues
         CreateTopic GrowTopic AlterTopic DeleteTopic NewProducer ChangeMetadata MetadataVersion Groups
-        AcquireShared AcknowledgeShared CountShared ResetShared Survey Elect ForceReconfigure Leaderships EpochsAt ExchangeDefaults Order Reassign NoteReader
+        AcquireShared AcknowledgeShared CountShared ResetShared Survey ElectPreferred ForceReconfigure PollLeaderships EpochsAt ExchangeDefaults Order Reassign NoteReader
         OutOfSync
     }
 }

@@ -2,7 +2,7 @@
 //! node what that one leads, and is answered when it changes.
 
 use crate::leaders::UpdateSource;
-use crate::reassignment::{Leaderships, LedThere};
+use crate::reassignment::{NodeLeaderships, PollLeaderships};
 use crate::router::{CONTROLLER, Router};
 use crate::service::ShardService;
 use flumen_engine::{Leadership, Shard};
@@ -37,7 +37,8 @@ impl<B: IoBackend> Router<B> {
         let (mut version, mut known) = (0, BTreeSet::new());
         while !self.is_closed() && (version > 0 || shard.view().node(node).is_some()) {
             // Who does not answer is not known to lead anything.
-            let response = self.call_node(node, CONTROLLER, Leaderships(version)).await.unwrap_or_default();
+            let response =
+                self.call_node(node, CONTROLLER, PollLeaderships(version)).await.unwrap_or_default();
             let now = BTreeSet::from_iter(response.partitions);
             let gone = known.difference(&now).map(|&(raft_group, ..)| Leadership {
                 raft_group,
@@ -60,7 +61,10 @@ impl<B: IoBackend> Router<B> {
 }
 
 impl<B: IoBackend> ShardService<B> {
-    pub(crate) async fn leaderships(self: Rc<Self>, Leaderships(known): Leaderships) -> Result<LedThere> {
+    pub(crate) async fn leaderships(
+        self: Rc<Self>,
+        PollLeaderships(known): PollLeaderships,
+    ) -> Result<NodeLeaderships> {
         let router = self.router()?;
         let leaders = router.leaders();
         let change = async {
@@ -69,6 +73,6 @@ impl<B: IoBackend> ShardService<B> {
             }
         };
         let _ = timeout(router.backend(), POLL_TIMEOUT, change).await;
-        Ok(LedThere { version: leaders.own_version(), partitions: leaders.own() })
+        Ok(NodeLeaderships { version: leaders.own_version(), partitions: leaders.own() })
     }
 }

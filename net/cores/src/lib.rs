@@ -6,7 +6,7 @@
 
 mod channels;
 mod codec;
-mod fetching;
+mod fetch;
 #[doc(hidden)]
 pub mod fuzz_targets;
 mod isr;
@@ -23,19 +23,19 @@ mod service;
 mod share;
 
 pub use channels::{ChannelEnds, CoreChannels, create_channels};
-pub use fetching::{FetchBounds, Ticket, only};
+pub use fetch::{FetchBounds, FetchId, single_result};
 pub use isr::{OutOfSync, OutOfSyncReport};
 pub use leaders::{Leaders, UpdateSource};
 pub use queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
-pub use reassignment::{Elect, ForceReconfigure, Leaderships, LedThere, Reassign};
+pub use reassignment::{ElectPreferred, ForceReconfigure, NodeLeaderships, PollLeaderships, Reassign};
 pub use request::{
     AlterTopic, AnyRequest, AnyResponse, Append, AppendsDone, ChangeMetadata, CompleteFetch, CreateTopic,
-    DeleteRecords, DeleteTopic, Describe, Described, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchPart,
-    FetchedPart, GroupImage, GrowTopic, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer,
-    OffsetsByTime, Producers, Request, TransferLeadership,
+    DeleteRecords, DeleteTopic, DescribePartitions, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchPart,
+    FetchSnapshot, FetchedPart, GrowTopic, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer,
+    OffsetsByTime, PartitionDescription, Producers, Request, TransferLeadership,
 };
 pub use router::{CONTROLLER, Message, Router, needs_validation};
-pub use service::readers::{NoteReader, READER_TOLD_EVERY};
+pub use service::readers::{READER_HEARTBEAT_INTERVAL, ReaderHeartbeat};
 pub use service::{REFUSED_WAIT, ShardService};
 pub use share::{
     AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared, ShareAcquireParams,

@@ -31,7 +31,7 @@ const CATCH_UP_MOST: Duration = Duration::from_secs(5);
 type Place = (NodeId, ShardId);
 
 /// What became of a request to another node.
-enum Heard {
+enum CallOutcome {
     Response(Result<AnyResponse>),
     /// It never left, or nobody knows whether it was done.
     Lost {
@@ -40,43 +40,45 @@ enum Heard {
     },
 }
 
-struct Waiting {
+struct PendingCall {
     at: Place,
     kind: u16,
-    giver: Giver<Heard>,
+    giver: Giver<CallOutcome>,
 }
 
 /// One core's way to other nodes.
 pub(crate) struct Nodes {
     me: NodeId,
     send: Box<dyn Fn(Place, Vec<Bytes>) -> Result<()>>,
-    waiting: RefCell<Slab<Waiting>>,
+    pending: RefCell<Slab<PendingCall>>,
 }
 
 impl Nodes {
-    fn call(&self, at: Place, request: AnyRequest) -> Taker<Heard> {
+    fn call(&self, at: Place, request: AnyRequest) -> Taker<CallOutcome> {
         let (giver, taker) = oneshot();
-        let id = self.waiting.borrow_mut().insert(Waiting { at, kind: request.kind(), giver });
+        let id = self.pending.borrow_mut().insert(PendingCall { at, kind: request.kind(), giver });
         let sent = request.encode(id as u64).and_then(|frame| (self.send)(at, frame));
         if let Err(error) = sent {
-            let waiting = self.waiting.borrow_mut().remove(id);
-            waiting.giver.give(Heard::Lost { error, has_left: false });
+            let pending = self.pending.borrow_mut().remove(id);
+            pending.giver.give(CallOutcome::Lost { error, has_left: false });
         }
         taker
     }
 }
 
 /// Asked of a leader, here or elsewhere.
-enum Asked {
-    Here(Taker<Result<AnyResponse>>),
-    There(Taker<Heard>),
+enum Call {
+    Local(Taker<Result<AnyResponse>>),
+    Remote(Taker<CallOutcome>),
 }
 
-impl Asked {
-    async fn heard(self) -> Heard {
+impl Call {
+    async fn outcome(self) -> CallOutcome {
         match self {
-            Asked::Here(taker) => Heard::Response(taker.take().await.unwrap_or_else(|| Err(closing()))),
-            Asked::There(taker) => taker.take().await.unwrap_or_else(|| Heard::Response(Err(closing()))),
+            Call::Local(taker) => CallOutcome::Response(taker.take().await.unwrap_or_else(|| Err(closing()))),
+            Call::Remote(taker) => {
+                taker.take().await.unwrap_or_else(|| CallOutcome::Response(Err(closing())))
+            }
         }
     }
 }
@@ -92,7 +94,7 @@ impl<B: IoBackend> Router<B> {
         me: NodeId,
         send: impl Fn((NodeId, ShardId), Vec<Bytes>) -> Result<()> + 'static,
     ) {
-        let nodes = Nodes { me, send: Box::new(send), waiting: RefCell::default() };
+        let nodes = Nodes { me, send: Box::new(send), pending: RefCell::default() };
         assert!(self.nodes.set(nodes).is_ok(), "a core has one way to other nodes");
         let backend = self.backend().clone();
         self.leaders().set_clock(move || backend.now());
@@ -120,15 +122,15 @@ impl<B: IoBackend> Router<B> {
         request: R,
     ) -> impl Future<Output = Result<R::Response>> + use<R, B> {
         let call = match self.nodes.get().filter(|nodes| nodes.me != node) {
-            Some(nodes) => Either::Right(Asked::There(nodes.call((node, shard), request.into()))),
+            Some(nodes) => Either::Right(Call::Remote(nodes.call((node, shard), request.into()))),
             None => Either::Left(self.call(shard, request)),
         };
         async move {
             match call {
                 Either::Left(here) => here.await,
-                Either::Right(there) => match there.heard().await {
-                    Heard::Response(response) => response.map(R::from_any),
-                    Heard::Lost { error, .. } => Err(error),
+                Either::Right(there) => match there.outcome().await {
+                    CallOutcome::Response(response) => response.map(R::from_any),
+                    CallOutcome::Lost { error, .. } => Err(error),
                 },
             }
         }
@@ -202,11 +204,15 @@ impl<B: IoBackend> Router<B> {
             loop {
                 let error = match call {
                     None => no_leader(),
-                    Some(call) => match call.heard().await {
-                        Heard::Response(Err(error)) if is_passing(&error) && may_repeat(&request) => error,
-                        Heard::Response(response) => return response,
-                        Heard::Lost { error, has_left: true } if !may_repeat(&request) => return Err(error),
-                        Heard::Lost { error, .. } => error,
+                    Some(call) => match call.outcome().await {
+                        CallOutcome::Response(Err(error)) if is_passing(&error) && may_repeat(&request) => {
+                            error
+                        }
+                        CallOutcome::Response(response) => return response,
+                        CallOutcome::Lost { error, has_left: true } if !may_repeat(&request) => {
+                            return Err(error);
+                        }
+                        CallOutcome::Lost { error, .. } => error,
                     },
                 };
                 if this.leaders().is_unreachable(raft_group) {
@@ -225,11 +231,11 @@ impl<B: IoBackend> Router<B> {
     }
 
     /// Asks whoever leads a group now, as far as this core knows.
-    fn try_leader(&self, nodes: &Nodes, raft_group: RaftGroupId, request: &AnyRequest) -> Option<Asked> {
+    fn try_leader(&self, nodes: &Nodes, raft_group: RaftGroupId, request: &AnyRequest) -> Option<Call> {
         let (node, shard) = self.leaders().of(raft_group)?.leader?;
         Some(match node == nodes.me {
-            true => Asked::Here(self.call_any(shard, request.clone())),
-            false => Asked::There(nodes.call((node, shard), request.clone())),
+            true => Call::Local(self.call_any(shard, request.clone())),
+            false => Call::Remote(nodes.call((node, shard), request.clone())),
         })
     }
 
@@ -259,11 +265,11 @@ impl<B: IoBackend> Router<B> {
     pub fn receive_response(&self, at: (NodeId, ShardId), frame: Bytes) -> Result<()> {
         let nodes = self.nodes.get().ok_or_else(malformed)?;
         let (id, response) = AnyResponse::decode(frame, self.backend().now(), |id| {
-            let waiting = nodes.waiting.borrow();
-            waiting.get(usize::try_from(id).ok()?).filter(|one| one.at == at).map(|one| one.kind)
+            let pending = nodes.pending.borrow();
+            pending.get(usize::try_from(id).ok()?).filter(|one| one.at == at).map(|one| one.kind)
         })?;
-        let waiting = nodes.waiting.borrow_mut().remove(id as usize);
-        waiting.giver.give(Heard::Response(response));
+        let pending = nodes.pending.borrow_mut().remove(id as usize);
+        pending.giver.give(CallOutcome::Response(response));
         Ok(())
     }
 
@@ -271,18 +277,18 @@ impl<B: IoBackend> Router<B> {
     /// nothing `has_left`.
     pub fn lose_node(&self, at: (NodeId, ShardId), has_left: bool) {
         let Some(nodes) = self.nodes.get() else { return };
-        let mut waiting = nodes.waiting.borrow_mut();
-        let ids: Vec<usize> = waiting.iter().filter(|(_, one)| one.at == at).map(|(id, _)| id).collect();
-        let lost: Vec<Waiting> = ids.into_iter().map(|id| waiting.remove(id)).collect();
-        drop(waiting);
+        let mut pending = nodes.pending.borrow_mut();
+        let ids: Vec<usize> = pending.iter().filter(|(_, one)| one.at == at).map(|(id, _)| id).collect();
+        let lost: Vec<PendingCall> = ids.into_iter().map(|id| pending.remove(id)).collect();
+        drop(pending);
         for one in lost {
-            one.giver.give(Heard::Lost { error: lost_node(at.0, has_left), has_left });
+            one.giver.give(CallOutcome::Lost { error: lost_node(at.0, has_left), has_left });
         }
     }
 
     /// Nobody waits for other nodes any more.
     pub(crate) fn leave_nodes(&self) {
-        drop(self.nodes.get().map(|nodes| nodes.waiting.take()));
+        drop(self.nodes.get().map(|nodes| nodes.pending.take()));
     }
 }
 

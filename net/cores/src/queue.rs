@@ -1,6 +1,6 @@
 //! What workers ask of a queue's partition: plain values like the others in `request.rs`.
 
-use crate::fetching::Ticket;
+use crate::fetch::FetchId;
 use crate::request::CompleteFetch;
 use crate::router::Router;
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use std::time::Duration;
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct Acquire {
     /// Names it, to end its wait.
-    pub ticket: Ticket,
+    pub fetch_id: FetchId,
     /// Partitions of one shard, in the order in which they are looked at.
     pub raft_groups: Vec<RaftGroupId>,
     /// Who asks.
@@ -97,14 +97,14 @@ impl<B: IoBackend> Router<B> {
         wait: Duration,
         gone: impl Future<Output = ()>,
     ) -> Option<Result<AcquiredRecords>> {
-        let ticket = self.next_ticket();
-        let request = Acquire { ticket, raft_groups, holder, records_max, bytes_max, wait };
+        let fetch_id = self.next_fetch_id();
+        let request = Acquire { fetch_id, raft_groups, holder, records_max, bytes_max, wait };
         // A task of its own: it must end in order when nobody waits for it any more.
         let acquired = self.backend().spawn(self.call_node(node, shard, request));
         match select2(acquired, gone).await {
             Either::Left(acquired) => Some(acquired),
             Either::Right(()) => {
-                drop(self.backend().spawn(self.call_node(node, shard, CompleteFetch(ticket))));
+                drop(self.backend().spawn(self.call_node(node, shard, CompleteFetch(fetch_id))));
                 None
             }
         }

@@ -19,7 +19,7 @@ pub struct Reassign(pub Vec<(RaftGroupId, Vec<Target>)>);
 
 /// Has partitions that are led on the shard be led by their first replicas. Answered when that is so, or took too long.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
-pub struct Elect(pub Vec<RaftGroupId>);
+pub struct ElectPreferred(pub Vec<RaftGroupId>);
 
 /// Has the shard's replicas of groups go on as their only voters: the others are lost. Each comes with the records that nobody has.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
@@ -27,11 +27,11 @@ pub struct ForceReconfigure(pub Vec<(RaftGroupId, Vec<(Offset, Offset)>)>);
 
 /// Asks a node what it leads. Answered when that is not the version that the asker knows, or after a while.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
-pub struct Leaderships(pub u64);
+pub struct PollLeaderships(pub u64);
 
 /// What a node leads.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default)]
-pub struct LedThere {
+pub struct NodeLeaderships {
     /// Names this answer; never 0.
     pub version: u64,
     /// Each with its shard and its epoch.

@@ -9,7 +9,7 @@ use crate::reassignment::ReplicaReports;
 use crate::router::Router;
 use crate::service::ShardService;
 use budget::Budget;
-use flumen_engine::balance::{self, Facts, Step, Weight};
+use flumen_engine::balance::{self, PlanInput, Reassignment, Weight};
 use flumen_engine::metadata::{Assignment, MetadataView, Move, Node, NodeState, Partition, Reshape};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::cluster::{Progress, Survey};
@@ -50,7 +50,7 @@ struct PlanState {
     offline_since: BTreeMap<NodeId, Mono>,
     shape: ClusterShape,
     since: Mono,
-    steps: VecDeque<Step>,
+    steps: VecDeque<Reassignment>,
     /// The version of the metadata that the plan was made from, and when.
     planned: Option<(u64, Mono)>,
     /// The plan has the balance that is asked for.
@@ -78,7 +78,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
     /// Works whenever this node leads the metadata, until it ends.
     pub(crate) async fn run(mut self) {
         let shard = self.service.shard().clone();
-        let Some(control) = shard.control() else { return };
+        let Some(control) = shard.controller() else { return };
         while !self.router.is_closed() {
             shard.backend().sleep(RECONCILE_INTERVAL).await;
             let view = control.view();
@@ -93,7 +93,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
     }
 
     async fn commit(&self, reshape: Reshape) -> Result<()> {
-        self.service.shard().command(&reshape.into()).await.map(drop)
+        self.service.shard().commit(&reshape.into()).await.map(drop)
     }
 
     /// Asks all nodes that are there. What would go to a disk that has become full is planned anew.
@@ -210,7 +210,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
         if !balances && (!state.steps.is_empty() || state.planned.is_some_and(is_fresh)) {
             return;
         }
-        let mut facts = Facts {
+        let mut facts = PlanInput {
             led: None,
             dead: state.shape.dead.clone(),
             full: state.full.clone(),
@@ -234,10 +234,10 @@ impl<B: IoBackend> ReassignmentManager<B> {
             && (led.len() == view.partition_count() || now.since(self.state.since) > LEADERLESS_TIMEOUT);
         self.state.leaderless = needed.iter().filter(|step| !led.contains_key(&step.raft_group)).count();
         self.state.has_balance |= facts.balances;
-        self.state.steps = self.compute(view, &Facts { led: Some(led), ..facts }).await.into();
+        self.state.steps = self.compute(view, &PlanInput { led: Some(led), ..facts }).await.into();
     }
 
-    async fn compute(&self, view: &MetadataView, facts: &Facts) -> Vec<Step> {
+    async fn compute(&self, view: &MetadataView, facts: &PlanInput) -> Vec<Reassignment> {
         balance::plan(view, facts, &async || self.router.backend().yield_now().await).await
     }
 
@@ -259,7 +259,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
                 budget.reserve(before, &to, bytes_left(one, reports));
             }
         }
-        let (newest, mut started) = (shard.control_or_refuse()?.view(), Vec::new());
+        let (newest, mut started) = (shard.require_controller()?.view(), Vec::new());
         let mut waiting = Vec::new();
         for step in steps.drain(..steps.len().min(PARTITIONS_PER_COMMAND)) {
             // A person may have had other plans for it.

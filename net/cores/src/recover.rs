@@ -30,7 +30,7 @@ impl<B: IoBackend> Router<B> {
     /// One of them answers, or another one does not.
     pub async fn recover(self: &Rc<Self>, lost: &[NodeId], is_confirmed: bool) -> Result<Vec<Loss>> {
         let service = self.service(CONTROLLER)?;
-        let control = service.shard().control_or_refuse()?;
+        let control = service.shard().require_controller()?;
         let mut found = self.losses(&control.view(), lost).await?;
         if is_confirmed {
             tracing::warn!(?lost, "nodes are given up by order, with all that only they had");

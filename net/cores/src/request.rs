@@ -2,11 +2,11 @@
 //! its own answer; a refusal is the engine's error, from whose code every protocol makes its own number. A new one gets its
 //! row below, and a number in `parcel.rs`.
 
-use crate::NoteReader;
-use crate::fetching::Ticket;
+use crate::ReaderHeartbeat;
+use crate::fetch::FetchId;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
-use crate::reassignment::{Elect, ForceReconfigure, Leaderships, LedThere, Reassign};
+use crate::reassignment::{ElectPreferred, ForceReconfigure, NodeLeaderships, PollLeaderships, Reassign};
 use crate::service::ShardService;
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
 use bytes::{Bytes, BytesMut};
@@ -49,7 +49,7 @@ pub struct AppendsDone {
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct Fetch {
     /// Names the whole fetch, of which this may be a part.
-    pub ticket: Ticket,
+    pub fetch_id: FetchId,
     /// In the order in which they shall be served.
     pub parts: Vec<FetchPart>,
     /// The most that all parts shall bring together; the first batch may exceed it.
@@ -58,7 +58,7 @@ pub struct Fetch {
     pub bytes_min: usize,
     /// Other shards of the asker's node bring something for the same answer: it may have no room for a batch that exceeds the
     /// limit, and what was found counts for all.
-    pub is_shared: bool,
+    pub is_multi_shard: bool,
     /// How long to wait for enough.
     pub wait: Duration,
     /// The client has just been told of what is refused: that ends no wait, but it makes a long one short.
@@ -88,12 +88,12 @@ pub struct FetchedPart {
     /// Whole batches, as the log keeps them.
     pub records: Vec<Bytes>,
     /// It has more, but no room for it: nothing is worth a wait.
-    pub is_cut: bool,
+    pub is_truncated: bool,
 }
 
 /// Ends the wait of a fetch: its client has what it waits for.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
-pub struct CompleteFetch(pub Ticket);
+pub struct CompleteFetch(pub FetchId);
 
 /// Asks for offsets by time, or by one of Kafka's special times: partition, leader epoch as in [`FetchPart`], time.
 /// Answered with the first offset of that time or later and its timestamp, −1 where there is none.
@@ -123,11 +123,11 @@ pub struct Producers(pub Vec<RaftGroupId>);
 
 /// Asks how partitions stand.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
-pub struct Describe(pub Vec<RaftGroupId>);
+pub struct DescribePartitions(pub Vec<RaftGroupId>);
 
 /// How a partition stands.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Described {
+pub struct PartitionDescription {
     /// Records below are deleted.
     pub log_start: Offset,
     /// The end that can be read to.
@@ -156,7 +156,7 @@ pub struct CreateTopic {
     /// Its own settings.
     pub settings: Vec<(String, String)>,
     /// Only says what it would refuse.
-    pub rehearse: bool,
+    pub validate_only: bool,
 }
 
 /// Gives a topic more partitions. Answered when every core knows them.
@@ -167,7 +167,7 @@ pub struct GrowTopic {
     /// How many it shall have in all.
     pub partitions: u32,
     /// Only says what it would refuse.
-    pub rehearse: bool,
+    pub validate_only: bool,
 }
 
 /// Changes a topic's settings, all or none.
@@ -180,7 +180,7 @@ pub struct AlterTopic {
     /// What is not named goes back to its default.
     pub replace: bool,
     /// Only says what it would refuse.
-    pub rehearse: bool,
+    pub validate_only: bool,
 }
 
 /// Deletes the topic of this name.
@@ -201,7 +201,7 @@ pub struct MetadataVersion;
 
 /// Asks for the applied state of a group, for another replica of it that was away for long.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
-pub struct GroupImage(pub RaftGroupId);
+pub struct FetchSnapshot(pub RaftGroupId);
 
 /// Asks for stored records of a partition, for another replica of it that lacks them: from the first offset up to the second.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
@@ -300,8 +300,8 @@ requests! {
     DiskBytes(DiskBytes) -> Vec<Result<u64>>, by disk_bytes;
     Producers(Producers) -> Vec<Result<Vec<ProducerState>>>, by producers;
     TransferLeadership(TransferLeadership) -> (), by transfer_leadership;
-    Describe(Describe) -> Vec<Result<Described>>, by describe;
-    GroupImage(GroupImage) -> Bytes, by group_image;
+    DescribePartitions(DescribePartitions) -> Vec<Result<PartitionDescription>>, by describe;
+    FetchSnapshot(FetchSnapshot) -> Bytes, by fetch_snapshot;
     MissingRecords(MissingRecords) -> Records, by missing_records;
     Acquire(Acquire) -> AcquiredRecords, by acquire;
     Acknowledge(Acknowledge) -> (), by acknowledge;
@@ -312,9 +312,9 @@ requests! {
     CountShared(CountShared) -> Vec<Result<Option<QueueStatus>>>, by count_shared;
     ResetShared(ResetShared) -> Vec<Result<()>>, by reset_shared;
     Survey(Survey) -> Vec<Holding>, by replica_report;
-    Elect(Elect) -> Vec<Result<()>>, by elect;
+    ElectPreferred(ElectPreferred) -> Vec<Result<()>>, by elect;
     ForceReconfigure(ForceReconfigure) -> (), by force_reconfigure;
-    Leaderships(Leaderships) -> LedThere, by leaderships;
+    PollLeaderships(PollLeaderships) -> NodeLeaderships, by leaderships;
     OutOfSync(OutOfSync) -> OutOfSyncReport, by out_of_sync;
     EpochsAt(EpochsAt) -> Vec<Result<Option<u32>>>, by epochs_at;
     // Of shard 0 of any node.
@@ -322,7 +322,7 @@ requests! {
     // Of the controller.
     Order(Order) -> Progress, by admin_operation;
     Reassign(Reassign) -> Vec<Result<()>>, by reassign;
-    NoteReader(NoteReader) -> u64, by note_reader;
+    NoteReader(ReaderHeartbeat) -> u64, by reader_heartbeat;
     CreateTopic(CreateTopic) -> (), by create_topic;
     GrowTopic(GrowTopic) -> (), by grow_topic;
     AlterTopic(AlterTopic) -> (), by alter_topic;

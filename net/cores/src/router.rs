@@ -4,7 +4,7 @@
 
 mod validation;
 
-use crate::fetching::{Shared, Ticket};
+use crate::fetch::{FetchId, MultiShardFetch};
 use crate::isr::{IsrReports, Replicas};
 use crate::leaders::{Leaders, UpdateSource};
 use crate::nodes::Nodes;
@@ -49,7 +49,7 @@ pub enum Message {
     /// A shard of a fetch that the hearer has asked for has found more, or less; it goes on waiting.
     Found {
         /// The fetch.
-        ticket: Ticket,
+        fetch_id: FetchId,
         /// So much more.
         bytes: i64,
     },
@@ -60,7 +60,7 @@ pub enum Message {
 }
 
 /// Somebody who waits for an answer of another core.
-struct Waiting {
+struct PendingCall {
     core: usize,
     giver: Giver<Result<AnyResponse>>,
 }
@@ -76,11 +76,11 @@ pub struct Router<B: IoBackend> {
     services: RefCell<BTreeMap<ShardId, Rc<ShardService<B>>>>,
     leaders: Leaders,
     pub(crate) isr: IsrReports,
-    waiting: RefCell<Slab<Waiting>>,
+    pending: RefCell<Slab<PendingCall>>,
     /// The way to other nodes, if there are any.
     pub(crate) nodes: OnceCell<Nodes>,
     /// Fetches of this core that several shards work at, by number.
-    pub(crate) shared_fetches: RefCell<BTreeMap<u64, Shared>>,
+    pub(crate) multi_shard_fetches: RefCell<BTreeMap<u64, MultiShardFetch>>,
     fetches: Cell<u64>,
     validation: Validation,
     closed: Cell<bool>,
@@ -103,9 +103,9 @@ impl<B: IoBackend> Router<B> {
             services: RefCell::default(),
             leaders: Leaders::default(),
             isr: IsrReports::default(),
-            waiting: RefCell::default(),
+            pending: RefCell::default(),
             nodes: OnceCell::new(),
-            shared_fetches: RefCell::default(),
+            multi_shard_fetches: RefCell::default(),
             fetches: Cell::new(0),
             validation: Validation::default(),
             closed: Cell::new(false),
@@ -127,9 +127,9 @@ impl<B: IoBackend> Router<B> {
     }
 
     /// A name for a new fetch.
-    pub(crate) fn next_ticket(&self) -> Ticket {
+    pub(crate) fn next_fetch_id(&self) -> FetchId {
         self.fetches.set(self.fetches.get() + 1);
-        Ticket { node: self.node(), core: self.core, number: self.fetches.get() }
+        FetchId { node: self.node(), core: self.core, number: self.fetches.get() }
     }
 
     /// Takes requests for a shard of this core from now on.
@@ -205,13 +205,15 @@ impl<B: IoBackend> Router<B> {
     ) -> impl Future<Output = Result<R::Response>> + use<R, B> {
         let core = self.core_of(shard);
         let call = match core == self.core {
-            true => Asked::Here(self.service(shard).map(|service| request.serve(service))),
-            false => Asked::There(self.send(core, shard, request.into())),
+            true => Call::Local(self.service(shard).map(|service| request.serve(service))),
+            false => Call::OtherCore(self.send(core, shard, request.into())),
         };
         async move {
             match call {
-                Asked::Here(response) => response?.await,
-                Asked::There(taker) => taker.take().await.unwrap_or_else(|| Err(closing())).map(R::from_any),
+                Call::Local(response) => response?.await,
+                Call::OtherCore(taker) => {
+                    taker.take().await.unwrap_or_else(|| Err(closing())).map(R::from_any)
+                }
             }
         }
     }
@@ -232,22 +234,22 @@ impl<B: IoBackend> Router<B> {
 
     fn send(&self, core: usize, shard: ShardId, request: AnyRequest) -> Taker<Result<AnyResponse>> {
         let (giver, taker) = oneshot();
-        let id = self.waiting.borrow_mut().insert(Waiting { core, giver });
+        let id = self.pending.borrow_mut().insert(PendingCall { core, giver });
         let message = Message::Request { id, shard, request: Box::new(request) };
         if self.closed.get() || !(self.send)(core, message) {
-            drop(self.waiting.borrow_mut().try_remove(id));
+            drop(self.pending.borrow_mut().try_remove(id));
         }
         taker
     }
 
     /// Tells whoever asked for a fetch how much more a shard has found.
-    pub(crate) fn report_fetch_progress(self: &Rc<Self>, ticket: Ticket, bytes: i64) {
-        match ticket.core == self.core {
+    pub(crate) fn report_fetch_progress(self: &Rc<Self>, fetch_id: FetchId, bytes: i64) {
+        match fetch_id.core == self.core {
             // Shards of other nodes never share a fetch.
-            _ if ticket.node != self.node() => {}
-            true => self.add_found(ticket, bytes),
+            _ if fetch_id.node != self.node() => {}
+            true => self.add_fetched_bytes(fetch_id, bytes),
             // A core that is gone waits for nothing.
-            false => drop((self.send)(ticket.core, Message::Found { ticket, bytes })),
+            false => drop((self.send)(fetch_id.core, Message::Found { fetch_id, bytes })),
         }
     }
 
@@ -266,12 +268,12 @@ impl<B: IoBackend> Router<B> {
                 }
             }
             Message::Response { id, response } => {
-                let waiting = self.waiting.borrow_mut().try_remove(id);
-                if let Some(Waiting { giver, .. }) = waiting {
+                let pending = self.pending.borrow_mut().try_remove(id);
+                if let Some(PendingCall { giver, .. }) = pending {
                     giver.give(*response);
                 }
             }
-            Message::Found { ticket, bytes } => self.add_found(ticket, bytes),
+            Message::Found { fetch_id, bytes } => self.add_fetched_bytes(fetch_id, bytes),
             Message::Leaderships(source, updates) => self.leaders.update(self.node(), source, &updates),
             Message::OutOfSync(replicas) => self.leaders.set_out_of_sync(replicas),
         }
@@ -280,10 +282,10 @@ impl<B: IoBackend> Router<B> {
     /// Another core is gone: whoever waits for it is told so.
     pub fn lose(&self, core: usize) {
         let mut lost = Vec::new();
-        let mut waiting = self.waiting.borrow_mut();
-        let ids: Vec<usize> = waiting.iter().filter(|(_, one)| one.core == core).map(|(id, _)| id).collect();
-        lost.extend(ids.into_iter().map(|id| waiting.remove(id)));
-        drop(waiting);
+        let mut pending = self.pending.borrow_mut();
+        let ids: Vec<usize> = pending.iter().filter(|(_, one)| one.core == core).map(|(id, _)| id).collect();
+        lost.extend(ids.into_iter().map(|id| pending.remove(id)));
+        drop(pending);
         // Outside of the borrow: a giver wakes its taker.
         drop(lost);
     }
@@ -301,15 +303,15 @@ impl<B: IoBackend> Router<B> {
     pub fn end(&self) {
         self.closed.set(true);
         self.services.take();
-        self.shared_fetches.take();
-        drop(self.waiting.take());
+        self.multi_shard_fetches.take();
+        drop(self.pending.take());
         self.leave_nodes();
     }
 }
 
-enum Asked<F> {
-    Here(Result<F>),
-    There(Taker<Result<AnyResponse>>),
+enum Call<F> {
+    Local(Result<F>),
+    OtherCore(Taker<Result<AnyResponse>>),
 }
 
 pub(crate) fn closing() -> Error {

@@ -16,11 +16,11 @@ mod share;
 
 pub use fetch::REFUSED_WAIT;
 
-use crate::fetching::Ticket;
+use crate::fetch::FetchId;
 use crate::router::{Router, closing};
 use ahead::Ahead;
 use append::Proposal;
-use fetch::Waiting;
+use fetch::FetchWaiter;
 use flumen_engine::{Partition, Shard};
 use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
@@ -41,7 +41,7 @@ pub struct ShardService<B: IoBackend> {
     router: Weak<Router<B>>,
     appends: LocalQueue<Proposal>,
     /// Fetches that wait for records.
-    fetches: RefCell<BTreeMap<Ticket, Rc<Waiting>>>,
+    fetches: RefCell<BTreeMap<FetchId, Rc<FetchWaiter>>>,
     ahead: Ahead,
     readers: RefCell<readers::Readers>,
     /// Of the controller: how far its moves are, and in which version of the metadata.

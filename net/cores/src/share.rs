@@ -117,7 +117,7 @@ impl<B: IoBackend> Router<B> {
     ) -> AcquireShared {
         let ShareAcquireParams { holder, bytes_max, whole_batches, .. } = *params;
         let acquire = Acquire {
-            ticket: self.next_ticket(),
+            fetch_id: self.next_fetch_id(),
             raft_groups: raft_groups.to_vec(),
             holder,
             records_max,
@@ -129,19 +129,19 @@ impl<B: IoBackend> Router<B> {
 
     /// Waits until some shard has something to say. All are asked, so the group begins in every partition now.
     pub async fn wait_for_any(&self, params: &ShareAcquireParams, wait: Duration) {
-        let (responded, mut tickets) = (LocalQueue::unbounded(), Vec::new());
+        let (responded, mut fetch_ids) = (LocalQueue::unbounded(), Vec::new());
         for (shard, raft_groups) in &params.raft_groups {
             let request = self.request_of(params, raft_groups, 0, wait);
-            tickets.push((*shard, request.acquire.ticket));
+            fetch_ids.push((*shard, request.acquire.fetch_id));
             let (call, responded) = (self.call(*shard, request), responded.clone());
             drop(self.backend().spawn(async move { responded.try_push(call.await.is_ok()) }));
         }
-        if !tickets.is_empty() {
+        if !fetch_ids.is_empty() {
             responded.pop().await;
         }
-        tickets
-            .into_iter()
-            .for_each(|(shard, ticket)| drop(self.backend().spawn(self.call(shard, CompleteFetch(ticket)))));
+        fetch_ids.into_iter().for_each(|(shard, fetch_id)| {
+            drop(self.backend().spawn(self.call(shard, CompleteFetch(fetch_id))))
+        });
     }
 
     /// How a share group stands in partitions, wherever they are led.

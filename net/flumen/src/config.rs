@@ -196,15 +196,15 @@ pub(crate) struct Override {
 
 /// A configuration that was read, and whose values fit each other.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
-pub(crate) struct Loaded {
+pub(crate) struct LoadedConfig {
     /// The values.
     pub(crate) config: Config,
 }
 
-impl Loaded {
+impl LoadedConfig {
     /// The defaults, then the file, then the flags; checked as a whole.
-    pub(crate) fn read(file: Option<&Path>, overrides: &[Override]) -> Result<Loaded> {
-        let Some(path) = file else { return Loaded::from_text("", "", overrides) };
+    pub(crate) fn read(file: Option<&Path>, overrides: &[Override]) -> Result<LoadedConfig> {
+        let Some(path) = file else { return LoadedConfig::from_text("", "", overrides) };
         // The one file that is read before there is a host to read it through.
         let bytes = std::fs::read(path).map_err(|error| {
             Error::new(
@@ -216,13 +216,13 @@ impl Loaded {
             )
         })?;
         let name = path.display().to_string();
-        Loaded::from_text(&name, file::text(&name, &bytes)?, overrides)
+        LoadedConfig::from_text(&name, file::text(&name, &bytes)?, overrides)
     }
 
     /// Like [`Loaded::read`], from the text of a file called `name`.
-    pub(crate) fn from_text(name: &str, text: &str, overrides: &[Override]) -> Result<Loaded> {
+    pub(crate) fn from_text(name: &str, text: &str, overrides: &[Override]) -> Result<LoadedConfig> {
         let keys = keys();
-        let mut loaded = Loaded::default();
+        let mut loaded = LoadedConfig::default();
         for entry in file::entries(name, text)? {
             let place = format!("{name} line {}", entry.line);
             loaded.set(&keys, &entry.path, &entry.text, &place, Source::File(entry.line))?;

@@ -1,7 +1,7 @@
 //! The machine that nodes and tools run on. The only place that picks a host.
 
 use crate::config::{BackendChoice, Config, Cores};
-use flumen_bench::{BackendEntry, Place};
+use flumen_bench::{BackendEntry, Placement};
 use flumen_io::executor::{CoreConfig, DsyncMethod, cpus_allowed};
 use flumen_io::glommio_backend::{self, GlommioConfig, GlommioMachine};
 use flumen_io::plain_backend::PlainMachine;
@@ -137,17 +137,17 @@ pub(crate) fn baseline_backends() -> Vec<BackendEntry> {
     all.into_iter().filter(|(backend, _)| backend.check().is_ok()).map(|(_, entry)| entry).collect()
 }
 
-fn spin(place: &Place) -> Duration {
+fn spin(place: &Placement) -> Duration {
     if place.spins { Duration::from_micros(Config::default().spin_us) } else { Duration::ZERO }
 }
 
 /// For each of our own hosts.
-fn core_config(place: &Place) -> CoreConfig {
+fn core_config(place: &Placement) -> CoreConfig {
     let (cpus, spin) = (place.cpus.clone(), spin(place));
     CoreConfig { cpus, spin, dsync: DsyncMethod::ODsync, reads_only: false }
 }
 
-fn glommio(place: &Place) -> GlommioMachine {
+fn glommio(place: &Placement) -> GlommioMachine {
     let (cpus, probe_dir) = (place.cpus.clone(), place.dir.clone());
     GlommioMachine::new(GlommioConfig { cpus, spin: spin(place), dsync: DsyncMethod::ODsync, probe_dir })
 }

@@ -16,7 +16,7 @@ mod start;
 
 use cli::Command;
 use cli::node::{ConfigArgs, ShowConfigArgs};
-use config::Loaded;
+use config::LoadedConfig;
 use exit::Exit;
 use std::process::ExitCode;
 
@@ -44,7 +44,7 @@ fn show_config(args: &ShowConfigArgs, json: bool) -> Exit {
         print::out(&config::sample());
         return Exit::Ok;
     }
-    match Loaded::read(args.config.config.as_deref(), &args.config.overrides()) {
+    match LoadedConfig::read(args.config.config.as_deref(), &args.config.overrides()) {
         Ok(loaded) if json => print::out(&config::effective_json(&loaded)),
         Ok(loaded) => print::out(&config::effective_text(&loaded)),
         Err(error) => {
@@ -57,7 +57,7 @@ fn show_config(args: &ShowConfigArgs, json: bool) -> Exit {
 
 /// `flumen start`
 fn start_node(args: &ConfigArgs) -> Exit {
-    let loaded = Loaded::read(args.config.as_deref(), &args.overrides()).and_then(|loaded| {
+    let loaded = LoadedConfig::read(args.config.as_deref(), &args.overrides()).and_then(|loaded| {
         logging::start(&loaded.config.log_level, loaded.config.log_format)?;
         Ok(loaded)
     });

@@ -9,7 +9,7 @@ mod signals;
 
 pub(crate) use signals::stop_on_signals;
 
-use crate::config::{Config, Loaded};
+use crate::config::{Config, LoadedConfig};
 use crate::exit::Exit;
 use crate::fit;
 use crate::http::HttpServer;
@@ -259,7 +259,7 @@ fn machine_failed(error: &std::io::Error) -> Error {
 }
 
 /// `flumen start`
-pub(crate) fn start(loaded: &Loaded) -> Exit {
+pub(crate) fn start(loaded: &LoadedConfig) -> Exit {
     run(&loaded.config).unwrap_or_else(|error| {
         logging::complain(&error.message);
         Exit::of_start(&error)

@@ -1,7 +1,7 @@
 //! The door for Kafka's clients: accepts on the first core and passes each connection on to the core that shall serve
 //! it. Nothing is read here: a client speaks first, and its core listens.
 
-use crate::session::Session;
+use crate::session::FetchSession;
 use crate::setup::Setup;
 use crate::share_session::ShareSessions;
 use bytes::BytesMut;
@@ -47,7 +47,7 @@ pub(crate) struct Luggage {
     pub(crate) software: String,
     pub(crate) client: String,
     pub(crate) migrations: u32,
-    pub(crate) session: Option<Session>,
+    pub(crate) session: Option<FetchSession>,
     pub(crate) share_sessions: ShareSessions,
 }
 

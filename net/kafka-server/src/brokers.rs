@@ -20,7 +20,7 @@ pub(crate) struct Brokers<'a> {
 }
 
 /// A partition as clients are told of it.
-pub(crate) struct Placed {
+pub(crate) struct PartitionPlacement {
     /// [`codes::LEADER_NOT_AVAILABLE`] while nobody leads it.
     pub(crate) error: i16,
     pub(crate) leader: BrokerId,
@@ -34,7 +34,7 @@ impl<'a> Brokers<'a> {
     pub(crate) fn new(setup: &'a Setup, view: &MetadataView, leaders: &'a Leaders) -> Brokers<'a> {
         let all = match setup.listener {
             None => setup.brokers.clone(),
-            Some(listener) => of_cluster(setup, listener, view, leaders),
+            Some(listener) => cluster_brokers(setup, listener, view, leaders),
         };
         Brokers { setup, leaders, all, view: view.clone() }
     }
@@ -68,7 +68,7 @@ impl<'a> Brokers<'a> {
         Some((self.find(self.id_at(node, shard))?, known.epoch as i32))
     }
 
-    fn leader_of_state(&self, raft_group: RaftGroupId) -> Option<&Broker> {
+    fn internal_leader(&self, raft_group: RaftGroupId) -> Option<&Broker> {
         match self.setup.listener {
             None => Some(self.setup.broker_of(ShardId(0))),
             Some(_) => self.leader(raft_group).map(|(broker, _)| broker),
@@ -77,7 +77,7 @@ impl<'a> Brokers<'a> {
 
     /// Who makes changes of the metadata.
     pub(crate) fn controller(&self) -> BrokerId {
-        BrokerId(self.leader_of_state(RaftGroupId::METADATA).map_or(-1, |broker| broker.id))
+        BrokerId(self.internal_leader(RaftGroupId::METADATA).map_or(-1, |broker| broker.id))
     }
 
     /// The broker that Metadata names as the controller. Any node forwards admin requests, so each names itself: the real
@@ -91,11 +91,11 @@ impl<'a> Brokers<'a> {
 
     /// Who coordinates the consumer groups.
     pub(crate) fn coordinator(&self) -> Option<&Broker> {
-        self.leader_of_state(RaftGroupId::POSITIONS)
+        self.internal_leader(RaftGroupId::POSITIONS)
     }
 
     /// Where a partition is.
-    pub(crate) fn placed(&self, partition: &Partition) -> Placed {
+    pub(crate) fn placement(&self, partition: &Partition) -> PartitionPlacement {
         // One that moves between two shards of a node is one to clients.
         let each = partition.replicas.iter().filter(|replica| partition.on(replica.node) == Some(replica));
         let replicas: Vec<BrokerId> =
@@ -122,7 +122,7 @@ impl<'a> Brokers<'a> {
         in_sync.retain(|broker| {
             *broker == leader || self.leaders.is_in_sync(partition.raft_group, NodeId(broker.0 as u32))
         });
-        Placed { error, leader, epoch, replicas, in_sync, offline }
+        PartitionPlacement { error, leader, epoch, replicas, in_sync, offline }
     }
 
     /// The likely leader of a partition that has a majority online, and yet no leader that this node can reach. A client that
@@ -145,17 +145,18 @@ impl<'a> Brokers<'a> {
 
     /// A partition as Metadata lists it. A topic with replication factor 2 has three copies, but tools compare the list with the
     /// factor that they asked for: it shows the first two, with the leader in second place if that is the third.
-    pub(crate) fn listed(&self, topic: &Topic, partition: &Partition) -> Placed {
-        let mut placed = self.placed(partition);
+    pub(crate) fn listed(&self, topic: &Topic, partition: &Partition) -> PartitionPlacement {
+        let mut placement = self.placement(partition);
         if topic.replication == ReplicationFactor::Asked(2) {
-            if let Some(at) = placed.replicas.iter().skip(2).position(|broker| *broker == placed.leader) {
-                placed.replicas.swap(1, 2 + at);
+            if let Some(at) = placement.replicas.iter().skip(2).position(|broker| *broker == placement.leader)
+            {
+                placement.replicas.swap(1, 2 + at);
             }
-            placed.replicas.truncate(2);
-            placed.in_sync.retain(|broker| placed.replicas.contains(broker));
-            placed.offline.retain(|broker| placed.replicas.contains(broker));
+            placement.replicas.truncate(2);
+            placement.in_sync.retain(|broker| placement.replicas.contains(broker));
+            placement.offline.retain(|broker| placement.replicas.contains(broker));
         }
-        placed
+        placement
     }
 
     /// Who leads a group that a client was refused for here; none when nobody else is known to.
@@ -182,7 +183,7 @@ fn id_of(node: NodeId) -> i32 {
 
 /// The nodes that are there and have told where they listen. This one always is: there are clients that never find back from an
 /// answer without brokers.
-fn of_cluster(setup: &Setup, listener: usize, view: &MetadataView, leaders: &Leaders) -> Vec<Broker> {
+fn cluster_brokers(setup: &Setup, listener: usize, view: &MetadataView, leaders: &Leaders) -> Vec<Broker> {
     // A node that the controller cannot reach may still lead partitions, and clients need its address.
     let others = view.nodes().iter().filter(|node| !node.offline || leaders.leads_any(node.id));
     let others = others.filter(|node| node.id != setup.node);

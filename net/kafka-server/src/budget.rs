@@ -37,7 +37,7 @@ impl Budgets {
     }
 
     /// The budget for receiving a large request.
-    pub(crate) fn to_receive(&self, api: Option<Api>) -> &Rc<Budget> {
+    pub(crate) fn receive_budget(&self, api: Option<Api>) -> &Rc<Budget> {
         if api == Some(Api::Produce) { &self.arriving } else { &self.requests }
     }
 
@@ -51,7 +51,7 @@ impl Budgets {
 #[derive(Debug)]
 pub(crate) struct Budget {
     bytes_max: usize,
-    taken: Cell<usize>,
+    reserved: Cell<usize>,
     /// A task waits for memory. Each waiter sets it again after every release.
     is_contended: Cell<bool>,
     freed: Notify,
@@ -59,7 +59,7 @@ pub(crate) struct Budget {
 
 /// Some of it, until dropped.
 #[derive(Debug)]
-pub(crate) struct Share {
+pub(crate) struct Reservation {
     budget: Rc<Budget>,
     bytes: usize,
 }
@@ -68,20 +68,20 @@ impl Budget {
     fn new(bytes_max: usize) -> Rc<Budget> {
         Rc::new(Budget {
             bytes_max,
-            taken: Cell::new(0),
+            reserved: Cell::new(0),
             is_contended: Cell::new(false),
             freed: Notify::new(),
         })
     }
 
     /// Waits until so many bytes are free, or all are.
-    pub(crate) async fn take(self: &Rc<Self>, bytes: usize) -> Share {
-        while self.taken.get() > 0 && self.taken.get() + bytes > self.bytes_max {
+    pub(crate) async fn reserve(self: &Rc<Self>, bytes: usize) -> Reservation {
+        while self.reserved.get() > 0 && self.reserved.get() + bytes > self.bytes_max {
             self.is_contended.set(true);
             self.freed.notified().await;
         }
-        self.taken.set(self.taken.get() + bytes);
-        Share { budget: self.clone(), bytes }
+        self.reserved.set(self.reserved.get() + bytes);
+        Reservation { budget: self.clone(), bytes }
     }
 
     pub(crate) fn is_contended(&self) -> bool {
@@ -89,22 +89,22 @@ impl Budget {
     }
 
     pub(crate) fn is_exceeded(&self) -> bool {
-        self.taken.get() > self.bytes_max
+        self.reserved.get() > self.bytes_max
     }
 
     /// Nothing yet, for somebody who does without what he does not get.
-    pub(crate) fn share(self: &Rc<Self>) -> Share {
-        Share { budget: self.clone(), bytes: 0 }
+    pub(crate) fn empty_reservation(self: &Rc<Self>) -> Reservation {
+        Reservation { budget: self.clone(), bytes: 0 }
     }
 }
 
-impl Share {
+impl Reservation {
     /// Takes or gives back until it has so many bytes; false, and nothing changes, when that is more than is free.
     pub(crate) fn resize(&mut self, bytes: usize) -> bool {
-        let taken = self.budget.taken.get() - self.bytes + bytes;
-        let fits = bytes <= self.bytes || taken <= self.budget.bytes_max;
+        let reserved = self.budget.reserved.get() - self.bytes + bytes;
+        let fits = bytes <= self.bytes || reserved <= self.budget.bytes_max;
         if fits {
-            self.budget.taken.set(taken);
+            self.budget.reserved.set(reserved);
             self.bytes = bytes;
         }
         fits
@@ -112,14 +112,14 @@ impl Share {
 
     /// Counts memory that is in use already, even beyond the budget. A smaller size wakes no waiter.
     pub(crate) fn set(&mut self, bytes: usize) {
-        self.budget.taken.set(self.budget.taken.get() - self.bytes + bytes);
+        self.budget.reserved.set(self.budget.reserved.get() - self.bytes + bytes);
         self.bytes = bytes;
     }
 }
 
-impl Drop for Share {
+impl Drop for Reservation {
     fn drop(&mut self) {
-        self.budget.taken.set(self.budget.taken.get() - self.bytes);
+        self.budget.reserved.set(self.budget.reserved.get() - self.bytes);
         self.budget.is_contended.set(false);
         self.budget.freed.notify_all();
     }

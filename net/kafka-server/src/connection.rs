@@ -4,11 +4,11 @@
 
 use crate::acceptor::Luggage;
 use crate::brokers::Brokers;
-use crate::budget::{Budget, Share};
+use crate::budget::{Budget, Reservation};
 use crate::outgoing::Outgoing;
 use crate::pull::Pull;
 use crate::server::Server;
-use crate::session::Session;
+use crate::session::FetchSession;
 use crate::setup::Setup;
 use crate::share_session::ShareSessions;
 use bytes::{Bytes, BytesMut};
@@ -39,7 +39,7 @@ pub(crate) struct Connection<B: IoBackend> {
     pub(crate) client: RefCell<String>,
     outgoing: RefCell<Outgoing>,
     /// Counts the responses that wait in `outgoing`, and the `writing_bytes`.
-    unsent: RefCell<Share>,
+    unsent: RefCell<Reservation>,
     writing_bytes: Cell<usize>,
     writable: Notify,
     /// Wakes the reader when answers have left.
@@ -47,10 +47,10 @@ pub(crate) struct Connection<B: IoBackend> {
     closed: Cell<bool>,
     pull: RefCell<Pull>,
     /// Its fetch session, with the memory that is counted for it.
-    pub(crate) session: RefCell<Option<(Session, Share)>>,
+    pub(crate) session: RefCell<Option<(FetchSession, Reservation)>>,
     /// Its share sessions, and the memory that is counted for them.
     pub(crate) share_sessions: RefCell<ShareSessions>,
-    pub(crate) share_session_memory: RefCell<Share>,
+    pub(crate) share_session_memory: RefCell<Reservation>,
     /// Its last fetch brought nothing but refusals.
     pub(crate) was_refused: Cell<bool>,
     /// Appends under way that have no answer.
@@ -81,7 +81,7 @@ impl<B: IoBackend> Connection<B> {
         Rc::new(Connection {
             share_sessions: RefCell::default(),
             share_session_memory: RefCell::new(server.session_reservation()),
-            unsent: RefCell::new(server.budgets().unsent.share()),
+            unsent: RefCell::new(server.budgets().unsent.empty_reservation()),
             writing_bytes: Cell::new(0),
             server,
             setup,

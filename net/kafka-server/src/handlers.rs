@@ -22,14 +22,14 @@ mod share_groups;
 mod topics;
 
 use crate::connection::Connection;
-use crate::{Coded, code_on};
+use crate::{KafkaResult, kafka_code};
 use bytes::Bytes;
 use flumen_cores::Request;
 use flumen_engine::metadata::{Partition, Topic};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_kafka::messages::TopicName;
-use flumen_kafka::share::Refusal;
+use flumen_kafka::share::KafkaError;
 use flumen_kafka::{Api, Header, StrBytes, TopicRef, codes, decode, encode_reply};
 use flumen_model::{Error, PartitionNumber, RaftGroupId, Result, ShardId, TopicId};
 use std::collections::BTreeMap;
@@ -117,7 +117,7 @@ impl<B: IoBackend> Connection<B> {
     ///
     /// # Errors
     /// Kafka's code for a name or an id that there is not.
-    fn topic(&self, topic: &TopicRef) -> Coded<Arc<Topic>> {
+    fn topic(&self, topic: &TopicRef) -> KafkaResult<Arc<Topic>> {
         let view = self.view();
         match topic {
             TopicRef::Name(name) => view.topic(name).cloned().ok_or(codes::UNKNOWN_TOPIC_OR_PARTITION),
@@ -131,7 +131,7 @@ impl<B: IoBackend> Connection<B> {
     ///
     /// # Errors
     /// Kafka's code for one that there is not, or not here.
-    fn locate(&self, topic: &TopicName, number: i32) -> Coded<(ShardId, RaftGroupId)> {
+    fn locate(&self, topic: &TopicName, number: i32) -> KafkaResult<(ShardId, RaftGroupId)> {
         let view = self.view();
         let topic = view.topic(topic.as_str()).ok_or(codes::UNKNOWN_TOPIC_OR_PARTITION)?;
         let partition = partition(topic, number)?;
@@ -139,7 +139,7 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// The shard that has this node's replica of a partition. Whether that leads is the shard's to say.
-    fn shard_of(&self, partition: &Partition) -> Coded<ShardId> {
+    fn shard_of(&self, partition: &Partition) -> KafkaResult<ShardId> {
         // While it moves, the node may have two.
         let leader = partition
             .reassignment
@@ -224,7 +224,7 @@ fn is_group_member_api(api: Api) -> bool {
 }
 
 /// The partition of a stranger's number.
-fn partition(topic: &Topic, number: i32) -> Coded<&Partition> {
+fn partition(topic: &Topic, number: i32) -> KafkaResult<&Partition> {
     let number = u32::try_from(number).ok().map(PartitionNumber);
     number.and_then(|number| topic.partition(number)).ok_or(codes::UNKNOWN_TOPIC_OR_PARTITION)
 }
@@ -244,13 +244,13 @@ fn outcome<T>(api: Api, result: &Result<T>) -> (i16, Option<StrBytes>) {
 }
 
 /// The same of an error, for answers that are written by hand.
-fn refusal(api: Api, error: &Error) -> Refusal {
-    Refusal(code_on(api, error), Some(error.message.clone()))
+fn refusal(api: Api, error: &Error) -> KafkaError {
+    KafkaError(kafka_code(api, error), Some(error.message.clone()))
 }
 
 /// The code alone.
 fn code_of<T>(api: Api, result: &Result<T>) -> i16 {
-    result.as_ref().map_or_else(|error| code_on(api, error), |_| codes::NONE)
+    result.as_ref().map_or_else(|error| kafka_code(api, error), |_| codes::NONE)
 }
 
 /// A leader's epoch as a client knows it; −1 knows none.

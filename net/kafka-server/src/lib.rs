@@ -25,9 +25,9 @@ pub use server::Server;
 pub use setup::{Advertised, Broker, KafkaConfig, KafkaListener, Setup};
 
 /// Kafka's code of an error as the clients of an API understand it.
-pub(crate) fn code_on(api: Api, error: &Error) -> i16 {
+pub(crate) fn kafka_code(api: Api, error: &Error) -> i16 {
     error.code.kafka_on(api.row().key)
 }
 
 /// A result, or the error code that Kafka has for what is wrong.
-pub(crate) type Coded<T> = std::result::Result<T, i16>;
+pub(crate) type KafkaResult<T> = std::result::Result<T, i16>;

@@ -1,11 +1,11 @@
 //! Reads a connection's requests and has them answered, one after the other. It never believes a length before the
 //! bytes are there, and counts the memory of a large request before it takes it.
 
-use crate::budget::Share;
+use crate::budget::Reservation;
 use crate::connection::Connection;
 use bytes::{Buf, Bytes, BytesMut};
 use flumen_io::{IoBackend, Read, Stream};
-use flumen_kafka::request::{Frame, LENGTH_BYTES, Opened, open};
+use flumen_kafka::request::{Frame, LENGTH_BYTES, ParsedHeader, open};
 use flumen_kafka::{Api, Header};
 use flumen_model::{Code, Result};
 use std::rc::Rc;
@@ -64,11 +64,11 @@ impl<B: IoBackend> Connection<B> {
                     }
                 }
                 Frame::Partial { bytes } => {
-                    let budget = self.server.budgets().to_receive(api_of(&received));
+                    let budget = self.server.budgets().receive_budget(api_of(&received));
                     if bytes > RECEIVE_BYTES && received.len() >= COUNTED_FROM_BYTES && share.is_none() {
                         // A client that reads no responses must not hold the memory while it waits.
                         self.wait_room().await;
-                        share = Some(budget.take(bytes).await);
+                        share = Some(budget.reserve(bytes).await);
                         self.receiving_since.set(Some(self.server.backend().now()));
                     }
                     reserve(
@@ -98,15 +98,15 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// Answers one request. Appends are only handed in here; their memory is theirs until they are answered.
-    async fn handle(self: &Rc<Self>, frame: BytesMut, share: Option<Share>) -> Result<()> {
+    async fn handle(self: &Rc<Self>, frame: BytesMut, share: Option<Reservation>) -> Result<()> {
         let (header, body_at) = match open(&frame)? {
-            Opened::Request { header, client, body_at } => {
+            ParsedHeader::Request { header, client, body_at } => {
                 if *self.client.borrow() != client {
                     client.clone_into(&mut self.client.borrow_mut());
                 }
                 (header, body_at)
             }
-            Opened::VersionsOnly { correlation } => {
+            ParsedHeader::VersionsOnly { correlation } => {
                 let slot = self.promise();
                 let header = Header { api: Api::ApiVersions, version: 0, correlation };
                 self.respond(slot, vec![self.versions_unsupported(header)?]);

@@ -1,9 +1,9 @@
 //! The Kafka connections of one core: taken over from the door, served, watched for silence, ended with the core.
 
 use crate::acceptor::{Arrival, Luggage};
-use crate::budget::{Budgets, Share};
+use crate::budget::{Budgets, Reservation};
 use crate::connection::Connection;
-use crate::session::Session;
+use crate::session::FetchSession;
 use flumen_cores::Router;
 use flumen_engine::Shard;
 use flumen_io::local::LocalQueue;
@@ -73,12 +73,12 @@ impl<B: IoBackend> Server<B> {
     }
 
     /// No room yet, of that which sessions have.
-    pub(crate) fn session_reservation(&self) -> Share {
-        self.budgets.sessions.share()
+    pub(crate) fn session_reservation(&self) -> Reservation {
+        self.budgets.sessions.empty_reservation()
     }
 
     /// Finds room for a fetch session. Without room a client goes on naming all that it wants.
-    pub(crate) fn keep(&self, session: Session) -> Option<(Session, Share)> {
+    pub(crate) fn keep(&self, session: FetchSession) -> Option<(FetchSession, Reservation)> {
         let mut share = self.session_reservation();
         share.resize(session.bytes()).then_some((session, share))
     }

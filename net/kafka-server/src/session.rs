@@ -8,11 +8,11 @@ use flumen_model::Offset;
 use std::collections::BTreeMap;
 
 /// The memory that a topic of a session takes beside its name and its partitions: mostly one node of a B-tree.
-const TOPIC_BYTES: usize = 8 * size_of::<(i32, Part)>();
+const TOPIC_BYTES: usize = 8 * size_of::<(i32, SessionPartition)>();
 
 /// What the answer to a fetch says of one partition.
 #[derive(Clone, Default)]
-pub(crate) struct PartAnswer {
+pub(crate) struct PartitionResponse {
     pub(crate) error: i16,
     pub(crate) high_watermark: Offset,
     pub(crate) log_start: Offset,
@@ -23,32 +23,32 @@ pub(crate) struct PartAnswer {
     pub(crate) is_known: bool,
 }
 
-impl PartAnswer {
+impl PartitionResponse {
     pub(crate) fn bytes(&self) -> usize {
         self.records.iter().map(Bytes::len).sum()
     }
 
-    pub(crate) fn refused(error: i16) -> PartAnswer {
-        PartAnswer { error, ..PartAnswer::default() }
+    pub(crate) fn refused(error: i16) -> PartitionResponse {
+        PartitionResponse { error, ..PartitionResponse::default() }
     }
 }
 
 /// What a client reads, and what it was told.
 #[derive(Debug)]
-pub(crate) struct Session {
+pub(crate) struct FetchSession {
     id: i32,
     /// The version of its requests: a later one may name topics otherwise.
     version: i16,
     /// What the next request must say.
     epoch: i32,
     /// By topic first, so that a name is stored and compared once, however many partitions it has.
-    topics: BTreeMap<TopicRef, BTreeMap<i32, Part>>,
+    topics: BTreeMap<TopicRef, BTreeMap<i32, SessionPartition>>,
     /// The next place at the end of the line, where those go that are new or have brought records.
     end: u64,
 }
 
 #[derive(Debug)]
-struct Part {
+struct SessionPartition {
     requested: FetchPartition,
     /// High watermark and log start as the client knows them, if it does.
     told: Option<(Offset, Offset)>,
@@ -56,10 +56,10 @@ struct Part {
     place: u64,
 }
 
-impl Session {
+impl FetchSession {
     /// Begins with a request that names all that it wants.
-    pub(crate) fn begin(id: i32, version: i16, request: &FetchRequest) -> Session {
-        let mut session = Session { id, version, epoch: 1, topics: BTreeMap::new(), end: 0 };
+    pub(crate) fn begin(id: i32, version: i16, request: &FetchRequest) -> FetchSession {
+        let mut session = FetchSession { id, version, epoch: 1, topics: BTreeMap::new(), end: 0 };
         session.change(request);
         session
     }
@@ -72,7 +72,9 @@ impl Session {
     pub(crate) fn bytes(&self) -> usize {
         let topics = self.topics.iter();
         topics
-            .map(|(topic, parts)| TOPIC_BYTES + name_bytes(topic) + parts.len() * size_of::<(i32, Part)>())
+            .map(|(topic, parts)| {
+                TOPIC_BYTES + name_bytes(topic) + parts.len() * size_of::<(i32, SessionPartition)>()
+            })
             .sum()
     }
 
@@ -101,7 +103,7 @@ impl Session {
             for part in &requested.partitions {
                 let known = parts.entry(part.number).or_insert_with(|| {
                     self.end += 1;
-                    Part { requested: *part, told: None, place: self.end }
+                    SessionPartition { requested: *part, told: None, place: self.end }
                 });
                 known.requested = *part;
             }
@@ -127,7 +129,7 @@ impl Session {
     }
 
     /// Takes what was found of `topics`, and marks what the client knows already.
-    pub(crate) fn tell(&mut self, topics: &[FetchTopic], fetched: &mut [PartAnswer]) {
+    pub(crate) fn tell(&mut self, topics: &[FetchTopic], fetched: &mut [PartitionResponse]) {
         let mut found = fetched.iter_mut();
         let mut served = Vec::new();
         for requested in topics {
@@ -165,7 +167,7 @@ fn name_bytes(topic: &TopicRef) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use flumen_kafka::fetch::InSession;
+    use flumen_kafka::fetch::SessionMode;
 
     const VERSION: i16 = 12;
 
@@ -181,14 +183,14 @@ mod tests {
             wait_ms: 0,
             bytes_min: 0,
             bytes_max: 0,
-            session: InSession::Begins,
+            session: SessionMode::Create,
             topics: topics.collect(),
             forgotten: forgotten.iter().map(|(name, number)| (topic(name), vec![*number])).collect(),
         }
     }
 
     /// What would be read: each with its offset.
-    fn wanted(session: &Session) -> Vec<(String, i32, i64)> {
+    fn wanted(session: &FetchSession) -> Vec<(String, i32, i64)> {
         let all = session.wanted().0.into_iter().flat_map(|requested| {
             let TopicRef::Name(name) = requested.topic else { panic!("by name") };
             requested.partitions.into_iter().map(move |part| (name.clone(), part.number, part.offset))
@@ -197,11 +199,11 @@ mod tests {
     }
 
     /// Lets each partition that would be read answer, and returns whom the client hears of.
-    fn told(session: &mut Session, response: impl Fn(i32) -> PartAnswer) -> Vec<i32> {
+    fn told(session: &mut FetchSession, response: impl Fn(i32) -> PartitionResponse) -> Vec<i32> {
         let (topics, _) = session.wanted();
         let numbers: Vec<i32> =
             topics.iter().flat_map(|requested| &requested.partitions).map(|part| part.number).collect();
-        let mut fetched: Vec<PartAnswer> = numbers.iter().map(|number| response(*number)).collect();
+        let mut fetched: Vec<PartitionResponse> = numbers.iter().map(|number| response(*number)).collect();
         session.tell(&topics, &mut fetched);
         numbers
             .into_iter()
@@ -211,13 +213,14 @@ mod tests {
             .collect()
     }
 
-    fn at(high_watermark: u64) -> PartAnswer {
-        PartAnswer { high_watermark: Offset(high_watermark), ..PartAnswer::default() }
+    fn at(high_watermark: u64) -> PartitionResponse {
+        PartitionResponse { high_watermark: Offset(high_watermark), ..PartitionResponse::default() }
     }
 
     #[test]
     fn a_client_names_only_what_changes() {
-        let mut session = Session::begin(9, VERSION, &request(&[("a", 0, 5), ("a", 1, 6), ("b", 0, 7)], &[]));
+        let mut session =
+            FetchSession::begin(9, VERSION, &request(&[("a", 0, 5), ("a", 1, 6), ("b", 0, 7)], &[]));
         let change = request(&[("a", 1, 60), ("c", 3, 8)], &[("a", 0), ("x", 0)]);
         session.go_on(9, 1, VERSION, &change).unwrap();
         let expected = [("a", 1, 60), ("b", 0, 7), ("c", 3, 8)];
@@ -225,19 +228,19 @@ mod tests {
             wanted(&session),
             expected.map(|(name, number, offset)| (name.to_owned(), number, offset))
         );
-        assert_eq!(session.bytes(), Session::begin(9, VERSION, &request(&expected, &[])).bytes());
+        assert_eq!(session.bytes(), FetchSession::begin(9, VERSION, &request(&expected, &[])).bytes());
     }
 
     #[test]
     fn a_long_topic_name_is_stored_once_for_all_its_partitions() {
         let name = "n".repeat(30_000);
         let wanted: Vec<_> = (0..100).map(|number| (name.as_str(), number, 0)).collect();
-        assert!(Session::begin(9, VERSION, &request(&wanted, &[])).bytes() < 2 * name.len());
+        assert!(FetchSession::begin(9, VERSION, &request(&wanted, &[])).bytes() < 2 * name.len());
     }
 
     #[test]
     fn a_request_that_is_not_the_next_one_is_refused_and_changes_nothing() {
-        let mut session = Session::begin(9, VERSION, &request(&[("a", 0, 5)], &[]));
+        let mut session = FetchSession::begin(9, VERSION, &request(&[("a", 0, 5)], &[]));
         let other = request(&[("a", 0, 6)], &[]);
         assert_eq!(session.go_on(8, 1, VERSION, &other), Err(codes::FETCH_SESSION_ID_NOT_FOUND));
         assert_eq!(session.go_on(9, 1, VERSION + 1, &other), Err(codes::FETCH_SESSION_ID_NOT_FOUND));
@@ -250,19 +253,19 @@ mod tests {
 
     #[test]
     fn a_client_is_told_what_is_new() {
-        let mut session = Session::begin(9, VERSION, &request(&[("a", 0, 0), ("a", 1, 0)], &[]));
+        let mut session = FetchSession::begin(9, VERSION, &request(&[("a", 0, 0), ("a", 1, 0)], &[]));
         assert_eq!(told(&mut session, |_| at(5)), [0, 1], "nothing is known yet");
         assert_eq!(told(&mut session, |_| at(5)), [0; 0]);
         assert_eq!(told(&mut session, |number| at(5 + number as u64)), [1]);
-        let moved = |_| PartAnswer { log_start: Offset(3), ..at(5) };
+        let moved = |_| PartitionResponse { log_start: Offset(3), ..at(5) };
         assert_eq!(told(&mut session, moved), [0, 1]);
-        let fails = |_| PartAnswer { error: 3, ..moved(0) };
+        let fails = |_| PartitionResponse { error: 3, ..moved(0) };
         assert_eq!([told(&mut session, fails), told(&mut session, fails)], [[0, 1]; 2], "an error each time");
         assert_eq!(told(&mut session, moved), [0, 1], "and that it is over");
     }
 
     /// The partitions' numbers in the order in which they are served.
-    fn fetch_order(session: &Session) -> Vec<i32> {
+    fn fetch_order(session: &FetchSession) -> Vec<i32> {
         let (topics, places) = session.wanted();
         let numbers = topics.iter().flat_map(|requested| &requested.partitions).map(|part| part.number);
         let mut fetch_order: Vec<_> = places.into_iter().zip(numbers).collect();
@@ -273,11 +276,11 @@ mod tests {
     #[test]
     fn who_brought_records_goes_to_the_end_of_the_line_and_nobody_else_loses_his_place() {
         let parts = [("b", 2, 0), ("a", 0, 0), ("a", 1, 0), ("a", 3, 0)];
-        let mut session = Session::begin(9, VERSION, &request(&parts, &[]));
+        let mut session = FetchSession::begin(9, VERSION, &request(&parts, &[]));
         assert_eq!(fetch_order(&session), [2, 0, 1, 3], "as they were named");
         let records = |of: &'static [i32]| {
             move |number: i32| match of.contains(&number) {
-                true => PartAnswer { records: vec![Bytes::from_static(b"batch")], ..at(5) },
+                true => PartitionResponse { records: vec![Bytes::from_static(b"batch")], ..at(5) },
                 false => at(5),
             }
         };
@@ -294,11 +297,12 @@ mod tests {
 
     #[test]
     fn three_that_share_room_for_two_are_served_alike() {
-        let mut session = Session::begin(9, VERSION, &request(&[("a", 0, 0), ("a", 1, 0), ("a", 2, 0)], &[]));
+        let mut session =
+            FetchSession::begin(9, VERSION, &request(&[("a", 0, 0), ("a", 1, 0), ("a", 2, 0)], &[]));
         for next in [[2, 0, 1], [1, 2, 0], [0, 1, 2]] {
             let served = fetch_order(&session)[..2].to_vec();
             told(&mut session, |number| match served.contains(&number) {
-                true => PartAnswer { records: vec![Bytes::from_static(b"batch")], ..at(5) },
+                true => PartitionResponse { records: vec![Bytes::from_static(b"batch")], ..at(5) },
                 false => at(5),
             });
             assert_eq!(fetch_order(&session), next);

@@ -1,7 +1,7 @@
 //! Share sessions (KIP-932): which partitions a member reads at this node, and which have lent it something. A session belongs to
 //! its connection, and ends with it. Pure.
 
-use crate::Coded;
+use crate::KafkaResult;
 use flumen_engine::groups::ShareGroup;
 use flumen_engine::shares::{AcknowledgeType, Holder, Member};
 use flumen_io::Mono;
@@ -51,7 +51,7 @@ impl ShareSessions {
         request: &ShareRequest,
         is_fetch: bool,
         connection_id: impl FnOnce() -> u64,
-    ) -> Coded<ShareSession> {
+    ) -> KafkaResult<ShareSession> {
         let is_name = |name: &str| (1..=NAME_BYTES_MAX).contains(&name.len());
         if !is_name(&request.group) || !is_name(&request.member) {
             return Err(codes::INVALID_REQUEST);

@@ -30,7 +30,7 @@ pub struct FetchRequest {
     /// The most that an answer should hold. One batch may always exceed it.
     pub bytes_max: i32,
     /// Whether a fetch session comes into it.
-    pub session: InSession,
+    pub session: SessionMode,
     /// What is read, in the order in which it shall be served. In a session that goes on, only what has changed.
     pub topics: Vec<FetchTopic>,
     /// What the session shall forget: topics and numbers.
@@ -39,13 +39,13 @@ pub struct FetchRequest {
 
 /// How a request stands to fetch sessions (KIP-227).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum InSession {
+pub enum SessionMode {
     /// It names all that it wants, and wants no session.
-    No,
+    Sessionless,
     /// The same, and a session shall begin with it.
-    Begins,
+    Create,
     /// It names what has changed since the session's last request.
-    GoesOn {
+    Incremental {
         /// The session.
         id: i32,
         /// The number of the request in it, from 1.
@@ -89,7 +89,7 @@ impl FetchRequest {
         let (wait_ms, bytes_min, bytes_max) = (reader.i32()?, reader.i32()?, reader.i32()?);
         // Without transactions both levels read the same.
         let _isolation_level = reader.i8()?;
-        let session = if version >= 7 { InSession::read(&mut reader)? } else { InSession::No };
+        let session = if version >= 7 { SessionMode::read(&mut reader)? } else { SessionMode::Sessionless };
         let topics = (0..reader.count(1)?.unwrap_or(0))
             .map(|_| FetchTopic::read(&mut reader, version))
             .collect::<Result<_>>()?;
@@ -112,14 +112,14 @@ impl FetchRequest {
     }
 }
 
-impl InSession {
-    fn read(reader: &mut Reader<'_>) -> Result<InSession> {
+impl SessionMode {
+    fn read(reader: &mut Reader<'_>) -> Result<SessionMode> {
         let (id, epoch) = (reader.i32()?, reader.i32()?);
         // A request that begins or wants none may name a session that ends with it.
         Ok(match epoch {
-            0 => InSession::Begins,
-            -1 => InSession::No,
-            _ => InSession::GoesOn { id, epoch },
+            0 => SessionMode::Create,
+            -1 => SessionMode::Sessionless,
+            _ => SessionMode::Incremental { id, epoch },
         })
     }
 }
@@ -170,7 +170,7 @@ pub(crate) fn read_forgotten<T>(
 
 /// What one partition has to say.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fetched {
+pub struct FetchPartitionResult {
     /// The partition's number, as it was asked.
     pub number: i32,
     /// Kafka's error code; 0 for none.
@@ -219,7 +219,7 @@ impl FetchReply {
     }
 
     /// Adds a partition; whole batches lie in `records`.
-    pub fn partition(&mut self, fetched: Fetched, records: Vec<Bytes>) {
+    pub fn partition(&mut self, fetched: FetchPartitionResult, records: Vec<Bytes>) {
         let version = self.header.version;
         let out = &mut self.writer.out;
         out.put_i32(fetched.number);
@@ -278,19 +278,24 @@ mod tests {
                 wait_ms: 0,
                 bytes_min: 0,
                 bytes_max: 0,
-                session: InSession::No,
+                session: SessionMode::Sessionless,
                 topics: vec![requested; 3],
                 forgotten: Vec::new(),
             };
-            let served = Fetched { number: 0, error: 0, high_watermark: 9, log_start: 0, leader: None };
-            let moved = Fetched { error: 6, leader: Some(CurrentLeader { broker: 3, epoch: 7 }), ..served };
+            let served =
+                FetchPartitionResult { number: 0, error: 0, high_watermark: 9, log_start: 0, leader: None };
+            let moved = FetchPartitionResult {
+                error: 6,
+                leader: Some(CurrentLeader { broker: 3, epoch: 7 }),
+                ..served
+            };
             for (head, records) in [(served, 20_000), (moved, 0)] {
                 let mut reply = FetchReply::new(header, 0, 0, 3);
                 for _ in 0..3 {
                     reply.topic(&topic, 200);
                     for number in 0..200 {
                         let runs = vec![Bytes::from(vec![7; records]); usize::from(records > 0)];
-                        reply.partition(Fetched { number, ..head }, runs);
+                        reply.partition(FetchPartitionResult { number, ..head }, runs);
                     }
                     reply.end_topic();
                 }

@@ -90,7 +90,7 @@ impl ProduceTopic {
 
 /// What came of one partition's batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Produced {
+pub struct ProducePartitionResult {
     /// The partition's number, as it was asked.
     pub number: i32,
     /// Kafka's error code; 0 for none.
@@ -110,7 +110,7 @@ pub struct Produced {
 /// Encodes the answer to a produce, without its length. `endpoints` has the leaders that it names.
 pub fn encode_reply(
     header: Header,
-    topics: &[(TopicRef, Vec<Produced>)],
+    topics: &[(TopicRef, Vec<ProducePartitionResult>)],
     endpoints: &[Endpoint<'_>],
 ) -> Bytes {
     let (version, flexible) = (header.version, header.api.is_flexible(header.version));
@@ -131,7 +131,7 @@ pub fn encode_reply(
     writer.out.freeze()
 }
 
-impl Produced {
+impl ProducePartitionResult {
     fn write(&self, writer: &mut Writer, version: i16) {
         writer.out.put_i32(self.number);
         writer.out.put_i16(self.error);

@@ -68,7 +68,7 @@ pub struct Header {
 
 /// A request whose header was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Opened<'a> {
+pub enum ParsedHeader<'a> {
     /// One that is spoken here.
     Request {
         /// Its header.
@@ -91,7 +91,7 @@ pub enum Opened<'a> {
 /// # Errors
 /// [`Code::Unsupported`] for an API or a version that is not in the table, [`Code::InvalidRequest`] for a header that
 /// is none. Kafka ends the connection for either, since there is no way to answer.
-pub fn open(frame: &[u8]) -> Result<Opened<'_>> {
+pub fn open(frame: &[u8]) -> Result<ParsedHeader<'_>> {
     let mut reader = Reader::new(frame, false);
     let (key, version, correlation) = (reader.i16()?, reader.i16()?, reader.i32()?);
     let Some(api) = Api::of_key(key) else {
@@ -100,7 +100,7 @@ pub fn open(frame: &[u8]) -> Result<Opened<'_>> {
     let ApiRow { name, versions, .. } = api.row();
     if !versions.contains(&version) {
         if api == Api::ApiVersions {
-            return Ok(Opened::VersionsOnly { correlation });
+            return Ok(ParsedHeader::VersionsOnly { correlation });
         }
         let message =
             format!("{name} is spoken in versions {} to {}, not {version}", versions.start(), versions.end());
@@ -115,7 +115,7 @@ pub fn open(frame: &[u8]) -> Result<Opened<'_>> {
             reader.position() + tags.position()
         }
     };
-    Ok(Opened::Request { header: Header { api, version, correlation }, client, body_at })
+    Ok(ParsedHeader::Request { header: Header { api, version, correlation }, client, body_at })
 }
 
 /// Decodes the body of a request.

@@ -103,10 +103,10 @@ impl ShareRequest {
 
 /// Kafka's error code and its sentence; the default is no error.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Refusal(pub i16, pub Option<String>);
+pub struct KafkaError(pub i16, pub Option<String>);
 
 impl Writer {
-    pub(crate) fn refusal(&mut self, Refusal(code, message): &Refusal) {
+    pub(crate) fn refusal(&mut self, KafkaError(code, message): &KafkaError) {
         self.out.put_i16(*code);
         self.text(message.as_deref());
     }
@@ -114,11 +114,11 @@ impl Writer {
 
 /// What one partition has to say.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SharePart {
+pub struct SharePartitionResult {
     /// Why it lends nothing.
-    pub fetched: Refusal,
+    pub fetched: KafkaError,
     /// Why it has settled nothing.
-    pub acknowledged: Refusal,
+    pub acknowledged: KafkaError,
     /// Who leads, when that is another broker.
     pub leader: Option<CurrentLeader>,
     /// Whole batches.
@@ -131,16 +131,16 @@ pub struct SharePart {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShareReply {
     /// Why nothing at all was done.
-    pub refusal: Refusal,
+    pub refusal: KafkaError,
     /// So long records are lent.
     pub lock_ms: i32,
     /// By topic and number.
-    pub topics: BTreeMap<TopicId, BTreeMap<i32, SharePart>>,
+    pub topics: BTreeMap<TopicId, BTreeMap<i32, SharePartitionResult>>,
 }
 
 impl ShareReply {
     /// A partition's place in the answer.
-    pub fn part(&mut self, (topic, number): SharePartition) -> &mut SharePart {
+    pub fn part(&mut self, (topic, number): SharePartition) -> &mut SharePartitionResult {
         self.topics.entry(topic).or_default().entry(number).or_default()
     }
 
@@ -183,7 +183,7 @@ impl ShareReply {
     }
 }
 
-fn put_records(part: SharePart, writer: &mut Writer, slices: &mut Vec<Bytes>) {
+fn put_records(part: SharePartitionResult, writer: &mut Writer, slices: &mut Vec<Bytes>) {
     writer.length(part.records.iter().map(Bytes::len).sum());
     if !part.records.is_empty() {
         slices.push(writer.out.split().freeze());

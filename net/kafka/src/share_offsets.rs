@@ -2,7 +2,7 @@
 
 use crate::messages::DescribeShareGroupOffsetsRequest;
 use crate::request::put_header;
-use crate::share::Refusal;
+use crate::share::KafkaError;
 use crate::writer::Writer;
 use crate::{Header, decode};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -22,7 +22,7 @@ pub struct GroupOffsets {
     /// Its id.
     pub group: String,
     /// Why nothing is said of it.
-    pub refusal: Refusal,
+    pub refusal: KafkaError,
     /// Names and ids of topics, with their partitions.
     pub topics: Vec<(String, TopicId, Vec<PartitionOffset>)>,
 }
@@ -37,7 +37,7 @@ pub struct PartitionOffset {
     /// Records that are not settled; −1 alike.
     pub lag: i64,
     /// Why that is not known.
-    pub refusal: Refusal,
+    pub refusal: KafkaError,
 }
 
 /// The answer, without its length.

@@ -14,7 +14,7 @@ use crate::retention::RetentionTask;
 use crate::{Handle, Listening, NodeConfig, Observer, ports};
 use flumen_cores::{ChannelEnds, Router, TransferLeadership, create_channels};
 use flumen_engine::Shard;
-use flumen_engine::control::Follow;
+use flumen_engine::controller::MetadataUpdate;
 use flumen_io::local::{LocalQueue, timeout};
 use flumen_io::{IoBackend, Listener, Machine};
 use flumen_log::superblock::Superblock;
@@ -123,9 +123,9 @@ async fn serve<B: IoBackend>(
         Rc::new(CoreShards::open(backend, common, &superblock, router, channels, membership.peers()).await?);
     let control = core_shards.control().clone();
     let retention = RetentionTask::load(common, &control, router, channels, found.is_new).await;
-    let wishes = control.control_or_refuse()?.wishes().clone();
+    let wishes = control.require_controller()?.proposals().clone();
     drop(backend.spawn(carry_wishes(backend.clone(), router.clone(), wishes)));
-    control.control_or_refuse()?.connect(inboxes(backend, &superblock, &core_shards, router, channels));
+    control.require_controller()?.connect(inboxes(backend, &superblock, &core_shards, router, channels));
     drop(backend.spawn(listen(core_shards.clone(), channels.clone())));
     let mut beginning = pin!(membership.begin(backend, common, &control, router, channels));
     let begun = match common.config.cluster {
@@ -189,7 +189,7 @@ fn inboxes<B: IoBackend>(
     core_shards: &CoreShards<B>,
     router: &Router<B>,
     channels: &Channels<B>,
-) -> Vec<LocalQueue<Follow>> {
+) -> Vec<LocalQueue<MetadataUpdate>> {
     let inbox = |id: ShardId| {
         core_shards.inbox(id).cloned().unwrap_or_else(|| {
             let (core, channels, queue) = (router.core_of(id), channels.clone(), LocalQueue::unbounded());

@@ -26,7 +26,7 @@ const FEATURES: [Feature; 4] =
     [Feature::SettingsAsText, Feature::Queues, Feature::ShareGroups, Feature::Delays];
 
 /// How a run has ended.
-pub struct Made {
+pub struct BackupOutcome {
     /// The topics that the backup has.
     pub view: MetadataView,
     /// It has all that was acked before then.
@@ -37,11 +37,11 @@ pub struct Made {
     pub deleted: BTreeSet<String>,
 }
 
-impl Made {
+impl BackupOutcome {
     /// Notes an error that is one partition's own. Any other ends the run.
-    fn note(&mut self, raft_group: RaftGroupId, error: Error) -> Result<()> {
-        let (topic, placed) = self.view.partition(raft_group).expect("the view has what is copied");
-        let name = format!("{}/{}", topic.name.as_str(), placed.number);
+    fn record_error(&mut self, raft_group: RaftGroupId, error: Error) -> Result<()> {
+        let (topic, partition) = self.view.partition(raft_group).expect("the view has what is copied");
+        let name = format!("{}/{}", topic.name.as_str(), partition.number);
         match error.kind() {
             _ if error.code == Code::UnknownTopic => drop(self.deleted.insert(topic.name.to_string())),
             Kind::Corrupt | Kind::NotLeader | Kind::Retry => self.missing.push((name, error)),
@@ -58,48 +58,49 @@ impl Made {
 pub async fn back_up<B: IoBackend>(
     backend: &B,
     config: &NodeConfig,
-    original: &mut impl Original,
-) -> Result<Made> {
+    source: &mut impl Original,
+) -> Result<BackupOutcome> {
     let _lock = take(backend, config).await.map_err(|error| in_use(config, error))?;
     let moment = UnixMillis(backend.wall_ms());
-    let offsets = image(original, RaftGroupId::POSITIONS).await?;
+    let offsets = snapshot(source, RaftGroupId::POSITIONS).await?;
     let committed = Offsets::restore(&offsets.machine)?;
-    let metadata = image(original, RaftGroupId::METADATA).await?;
+    let metadata = snapshot(source, RaftGroupId::METADATA).await?;
     let machine = Metadata::restore(&metadata.machine)?;
     let of = machine.view().identity().map(|birth| birth.cluster).unwrap_or_default();
     let superblock = superblock(backend, config, of).await?;
     let alone = machine.alone(superblock.directory_id, superblock.shards);
     let (view, metadata) = (alone.view(), RaftGroupState { machine: alone.snapshot(), ..metadata });
-    let mut made = Made { view: view.clone(), moment, missing: Vec::new(), deleted: BTreeSet::new() };
+    let mut outcome =
+        BackupOutcome { view: view.clone(), moment, missing: Vec::new(), deleted: BTreeSet::new() };
     let shards = open_shards(backend, config, &superblock).await?;
-    let (mut images, mut records) = (vec![BTreeMap::new(); shards.len()], 0);
-    for placed in view.partitions() {
-        let (raft_group, shard) = (placed.raft_group, usize::from(placed.shard().0));
-        let image = image(original, raft_group).await;
-        match &image {
-            Ok(image) => {
+    let (mut snapshots, mut records) = (vec![BTreeMap::new(); shards.len()], 0);
+    for partition in view.partitions() {
+        let (raft_group, shard) = (partition.raft_group, usize::from(partition.shard().0));
+        let snapshot = snapshot(source, raft_group).await;
+        match &snapshot {
+            Ok(snapshot) => {
                 let here = shards[shard]
                     .log()
                     .raft_group(raft_group)
                     .map(|log| log.high_watermark())
                     .unwrap_or_default();
-                records += image.next_offset.0.saturating_sub(here.max(image.log_start).0);
+                records += snapshot.next_offset.0.saturating_sub(here.max(snapshot.log_start).0);
             }
             // Without a node nothing is to be had of the others either.
             Err(error) if error.kind() == Kind::Closed => return Err(error.clone()),
             Err(_) => {}
         }
-        images[shard].insert(raft_group, image);
+        snapshots[shard].insert(raft_group, snapshot);
     }
-    original.expect(records);
+    source.expect(records);
     let mut copy = async |number: usize, ends: &mut BTreeMap<_, _>| {
         let shard = &shards[number];
         shard.follow(&view).await?;
-        for (raft_group, image) in std::mem::take(&mut images[number]) {
-            if let Err(error) = async { shard.copy(raft_group, image?, original).await }.await {
-                made.note(raft_group, error)?;
-                let (topic, placed) = view.partition(raft_group).expect("the view has what is copied");
-                ends.insert((topic.id, placed.number), shard.keep_part(raft_group).await?);
+        for (raft_group, snapshot) in std::mem::take(&mut snapshots[number]) {
+            if let Err(error) = async { shard.copy(raft_group, snapshot?, source).await }.await {
+                outcome.record_error(raft_group, error)?;
+                let (topic, partition) = view.partition(raft_group).expect("the view has what is copied");
+                ends.insert((topic.id, partition.number), shard.keep_part(raft_group).await?);
             }
         }
         Ok(())
@@ -122,8 +123,8 @@ pub async fn back_up<B: IoBackend>(
     for journal in journal_specs(config, &superblock) {
         sparse::shrink(backend, &journal).await?;
     }
-    Label { of, moment: Some(moment), missing: made.missing.len() }.finish(backend, &config.data).await?;
-    Ok(made)
+    Label { of, moment: Some(moment), missing: outcome.missing.len() }.finish(backend, &config.data).await?;
+    Ok(outcome)
 }
 
 /// The format features that the copy needs. Newer ones are set only where they are used, so that release 0.1.0 opens it.
@@ -149,8 +150,8 @@ async fn open_shards<B: IoBackend>(
     Ok(shards)
 }
 
-async fn image(original: &mut impl Original, raft_group: RaftGroupId) -> Result<RaftGroupState> {
-    RaftGroupState::decode(original.snapshot(raft_group).await?, raft_group)
+async fn snapshot(source: &mut impl Original, raft_group: RaftGroupId) -> Result<RaftGroupState> {
+    RaftGroupState::decode(source.snapshot(raft_group).await?, raft_group)
 }
 
 /// Whoever names the directory of a running node means to copy that, and must not be told to stop it.
@@ -164,7 +165,7 @@ fn in_use(config: &NodeConfig, error: Error) -> Error {
 
 /// That of a new directory, or of an earlier backup of the same original.
 async fn superblock<B: IoBackend>(backend: &B, config: &NodeConfig, of: Uuid) -> Result<Superblock> {
-    let Some(found) = Superblock::load(backend, &config.data).await? else {
+    let Some(existing) = Superblock::load(backend, &config.data).await? else {
         label::begin(backend, &config.data).await?;
         let create = async |journals: &[JournalSpec]| {
             for journal in journals {
@@ -175,9 +176,9 @@ async fn superblock<B: IoBackend>(backend: &B, config: &NodeConfig, of: Uuid) ->
         return format(backend, config, Label { of, moment: None, missing: 0 }.name(), create).await;
     };
     let data = config.data.display();
-    let why = match Label::of(&found) {
-        Some(label) if label.of == of && found.member.is_none() => return Ok(found),
-        None if found.node_name == label::RESTORED => format!("a node has run on this backup in {data}"),
+    let why = match Label::of(&existing) {
+        Some(label) if label.of == of && existing.member.is_none() => return Ok(existing),
+        None if existing.node_name == label::RESTORED => format!("a node has run on this backup in {data}"),
         _ => format!("{data} holds a node, or the backup of another one"),
     };
     Err(Error::new(Code::InvalidRequest, format!("{why}: name an empty directory")))

@@ -7,7 +7,7 @@ use flumen_engine::metadata::{MetadataView, Partition, Replica, Topic};
 use flumen_engine::{Inspected, inspect};
 use flumen_io::{IoBackend, Lock, Machine};
 use flumen_log::journal::ScanReport;
-use flumen_log::segment::{ReadBudget, SegmentCorruption, Visitor};
+use flumen_log::segment::{ReadBudget, SegmentCorruption, VerifyVisitor};
 use flumen_log::superblock::Superblock;
 use flumen_log::{CorruptRange, RaftGroupLog};
 use flumen_model::node::limits::Limits;
@@ -263,7 +263,7 @@ struct Collector<'a> {
     lost: &'a mut Vec<(Offset, Offset)>,
 }
 
-impl Visitor for Collector<'_> {
+impl VerifyVisitor for Collector<'_> {
     fn on_corruption(&mut self, corruption: SegmentCorruption) {
         let SegmentCorruption { file, position, what, .. } = corruption;
         self.corruption.push(CorruptionReport { file, position, what, owner: Some(self.owner.clone()) });

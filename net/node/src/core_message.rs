@@ -1,7 +1,7 @@
 //! What the cores of a node say to each other beside requests for shards: the first core tells the others what to open, follow
 //! and serve, and hears what came of it. Connections move from core to core. It never leaves the node.
 
-use flumen_engine::control::{Follow, Report};
+use flumen_engine::controller::{MetadataUpdate, ShardReport};
 use flumen_engine::retention::RetentionPolicy;
 use flumen_io::IoBackend;
 use flumen_kafka_server::Arrival;
@@ -19,7 +19,7 @@ pub(crate) enum CoreMessage<P> {
     /// Open your shards of this directory.
     Open(Box<Superblock>),
     /// News of the metadata for one of your shards.
-    Follow(ShardId, Follow),
+    Follow(ShardId, MetadataUpdate),
     /// The retention policy for all of your shards.
     Retention(Box<RetentionPolicy>),
     /// A connection for one of your shards.
@@ -31,7 +31,7 @@ pub(crate) enum CoreMessage<P> {
     /// Another node's connection to one of your shards.
     ServePeer(flumen_peers::Handoff<P>),
     /// To the first core: a shard has something to say of what it follows.
-    Report(Report),
+    Report(ShardReport),
     /// End cleanly. Whoever has done so closes his lines.
     Stop,
 }

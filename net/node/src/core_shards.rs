@@ -7,7 +7,7 @@ use crate::directory::shard_spec;
 use crate::kafka::KafkaFrontend;
 use crate::peers::PeerLinks;
 use flumen_cores::{CONTROLLER, MetadataVersion, Router};
-use flumen_engine::control::Follow;
+use flumen_engine::controller::MetadataUpdate;
 use flumen_engine::{Shard, ShardConfig};
 use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
@@ -27,7 +27,7 @@ struct RunningShard<B: IoBackend> {
     shard: Rc<Shard<B>>,
     server: Rc<Server<B>>,
     incoming: LocalQueue<Handoff<B::Parts>>,
-    inbox: LocalQueue<Follow>,
+    inbox: LocalQueue<MetadataUpdate>,
 }
 
 /// All of one core.
@@ -92,7 +92,7 @@ impl<B: IoBackend> CoreShards<B> {
     }
 
     /// Where a shard of this core takes its news from.
-    pub(crate) fn inbox(&self, shard: ShardId) -> Option<&LocalQueue<Follow>> {
+    pub(crate) fn inbox(&self, shard: ShardId) -> Option<&LocalQueue<MetadataUpdate>> {
         self.shards.get(&shard).map(|running| &running.inbox)
     }
 
@@ -124,7 +124,7 @@ impl<B: IoBackend> CoreShards<B> {
                     peers.serve(handoff);
                 }
             }
-            CoreMessage::Report(report) => self.control().take_report(report),
+            CoreMessage::Report(report) => self.control().handle_report(report),
             CoreMessage::Open(_) | CoreMessage::Stop => {}
         }
     }
@@ -198,6 +198,6 @@ async fn open_shard<B: IoBackend>(
     drop(backend.spawn(server.clone().run_sweeper()));
     let channels = channels.clone();
     let report = move |report| channels.send(0, CoreMessage::Report(report));
-    drop(backend.spawn(shard.clone().run_follower(inbox.clone(), report)));
+    drop(backend.spawn(shard.clone().run_metadata_follower(inbox.clone(), report)));
     Ok(RunningShard { shard, server, incoming, inbox })
 }

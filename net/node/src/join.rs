@@ -111,7 +111,7 @@ impl<B: IoBackend> InquiryHandler<B> {
         else {
             return Err(Error::new(Code::Closed, "the node is closing"));
         };
-        let control = shard.control_or_refuse()?;
+        let control = shard.require_controller()?;
         let (view, id) = (control.view(), who.node.unwrap_or_default());
         peers.discover(&self.cluster, &view, &who, address.clone());
         if !view.is_cluster() || view.node(shard.node()).is_none_or(|own| own.peer_address().is_none()) {
@@ -225,7 +225,7 @@ impl<B: IoBackend> Inquirer<B> {
             let Some(shard) = self.shard.upgrade().filter(|_| !self.common.handle.is_stopped()) else {
                 return;
             };
-            let Some(view) = shard.control().map(|control| control.view()) else { return };
+            let Some(view) = shard.controller().map(|control| control.view()) else { return };
             if let Some(message) =
                 self.fatal.take().or_else(|| is_out(&view, shard.node()).then(|| self.removed()))
             {

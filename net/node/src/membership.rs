@@ -104,11 +104,11 @@ impl<B: IoBackend> Membership<B> {
     ) -> Result<()> {
         let Superblock { directory_id, shards, .. } = self.superblock;
         let Some(place) = &self.cluster else {
-            return control.start_control(directory_id, directory_id, shards).await;
+            return control.start_standalone(directory_id, directory_id, shards).await;
         };
         common.observer.waiting_for_peers();
         let readers = place.peers.roster().clone();
-        control.control_or_refuse()?.connect_readers(move |node| readers.features_of(node));
+        control.require_controller()?.connect_readers(move |node| readers.features_of(node));
         let (common, superblock) = (common.clone(), self.superblock.clone());
         let keep = publish_members(
             backend.clone(),
@@ -140,7 +140,7 @@ impl<B: IoBackend> Membership<B> {
             place.peers.clone(),
             Rc::downgrade(control),
         )));
-        control.follow_control().await
+        control.start_in_cluster().await
     }
 
     /// Tells the cluster where this node listens, and waits a moment until it knows: whoever is told that the node is ready may
@@ -164,12 +164,12 @@ impl<B: IoBackend> Membership<B> {
             rack: cluster.rack.clone(),
             addresses: Addresses { peers, native, kafka: kafka.collect() },
         };
-        let Some(control) = control.control() else { return };
+        let Some(control) = control.controller() else { return };
         let is_known = || {
             let view = control.metadata.with(|metadata| metadata.view());
             view.node(said.node).is_some_and(|node| node.addresses.as_ref() == Some(&said.addresses))
         };
-        let _ = control.wishes().try_push(Command::Announce(said.clone()));
+        let _ = control.proposals().try_push(Command::Announce(said.clone()));
         let until = backend.now().plus(KNOWN_WITHIN);
         while !is_known() && backend.now() < until && !common.handle.is_stopped() {
             backend.sleep(LOOK_EVERY).await;
@@ -214,7 +214,7 @@ async fn bootstrap_metadata<B: IoBackend>(
     let Some(cluster) = &common.config.cluster else { return };
     let mut told = String::new();
     while let Some(shard) = shard.upgrade().filter(|_| !common.handle.is_stopped()) {
-        let Some(control) = shard.control() else { return };
+        let Some(control) = shard.controller() else { return };
         if control.view().is_cluster() {
             return;
         }
@@ -242,10 +242,10 @@ async fn propose_bootstrap<B: IoBackend>(
         // By itself; it may have been alone before, with topics.
         let Superblock { directory_id, shards, .. } = *superblock;
         let init = Command::Init(Init::fresh(directory_id, directory_id, shards, 0, now));
-        let was_empty = matches!(shard.command(&init).await?, Outcome::Initialized);
+        let was_empty = matches!(shard.commit(&init).await?, Outcome::Initialized);
         // Which releases will join is not known yet, so it starts with the features that release 0.1.0 has too.
         let features = if was_empty { FEATURES_BEFORE_JOURNAL_BYPASS } else { FEATURE_REASSIGNMENTS };
-        shard.command(&Command::FinalizeFeatures { features: FEATURE_CLUSTER | features }).await?;
+        shard.commit(&Command::FinalizeFeatures { features: FEATURE_CLUSTER | features }).await?;
         if was_empty {
             drop(backend.spawn(finalize_when_grown(
                 backend.clone(),
@@ -282,7 +282,7 @@ async fn propose_bootstrap<B: IoBackend>(
         // Finalizing a feature later needs every node, and a new cluster has no release to go back to.
         init.features |= FEATURES_KNOWN & !FEATURES_OF_MEMBERS;
     }
-    shard.command(&Command::Init(init)).await.map(|_| ())
+    shard.commit(&Command::Init(init)).await.map(|_| ())
 }
 
 /// Turns on all features of a cluster that this node started with an empty directory, once it has three nodes. Does nothing if a
@@ -300,8 +300,8 @@ async fn finalize_when_grown<B: IoBackend>(backend: B, roster: Rc<Roster>, shard
         if known.filter(|node| node.id != shard.node()).count() + 1 >= REPLICAS_MAX {
             let features = FEATURES_KNOWN & !FEATURES_OF_MEMBERS;
             // The controller may be another node by now.
-            if let Some(control) = shard.control() {
-                let _ = control.wishes().try_push(Command::FinalizeFeatures { features });
+            if let Some(control) = shard.controller() {
+                let _ = control.proposals().try_push(Command::FinalizeFeatures { features });
             }
             return;
         }

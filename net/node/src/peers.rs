@@ -7,9 +7,9 @@ use crate::cluster::{ClusterConfig, identity};
 use crate::core_message::{Channels, CoreMessage};
 use crate::join::{Listed, Roll};
 use bytes::Bytes;
-use flumen_cores::{GroupImage, MissingRecords, Request, Router};
+use flumen_cores::{FetchSnapshot, MissingRecords, Request, Router};
 use flumen_engine::metadata::{Address, MetadataView};
-use flumen_engine::{Answer, Peers, Records, Shard, Sources};
+use flumen_engine::{CatchUpSource, Peers, Records, ResponseFuture, Shard};
 use flumen_io::IoBackend;
 use flumen_log::superblock::{FEATURES_OF_MEMBERS, Superblock};
 use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
@@ -242,7 +242,7 @@ struct ReplicaSource<B: IoBackend> {
 }
 
 impl<B: IoBackend> ReplicaSource<B> {
-    fn call<R: Request>(&self, (node, shard): (NodeId, ShardId), request: R) -> Answer<R::Response> {
+    fn call<R: Request>(&self, (node, shard): (NodeId, ShardId), request: R) -> ResponseFuture<R::Response> {
         match self.router.upgrade() {
             Some(router) => Box::pin(router.call_node(node, shard, request)),
             None => Box::pin(async { Err(Error::new(Code::Closed, "the node is closing")) }),
@@ -250,9 +250,9 @@ impl<B: IoBackend> ReplicaSource<B> {
     }
 }
 
-impl<B: IoBackend> Sources for ReplicaSource<B> {
-    fn snapshot(&self, at: (NodeId, ShardId), raft_group: RaftGroupId) -> Answer<Bytes> {
-        self.call(at, GroupImage(raft_group))
+impl<B: IoBackend> CatchUpSource for ReplicaSource<B> {
+    fn snapshot(&self, at: (NodeId, ShardId), raft_group: RaftGroupId) -> ResponseFuture<Bytes> {
+        self.call(at, FetchSnapshot(raft_group))
     }
 
     fn records(
@@ -260,7 +260,7 @@ impl<B: IoBackend> Sources for ReplicaSource<B> {
         at: (NodeId, ShardId),
         raft_group: RaftGroupId,
         range: (Offset, Offset),
-    ) -> Answer<Records> {
+    ) -> ResponseFuture<Records> {
         self.call(at, MissingRecords(raft_group, range))
     }
 }
@@ -293,7 +293,7 @@ pub(crate) async fn publish_members<B: IoBackend>(
     let Some(cluster) = &common.config.cluster else { return };
     let mut published = (Vec::new(), 0);
     while let Some(shard) = shard.upgrade().filter(|_| !common.handle.is_stopped()) {
-        let view = shard.control().map(|control| control.metadata.with(|metadata| metadata.view()));
+        let view = shard.controller().map(|control| control.metadata.with(|metadata| metadata.view()));
         drop(shard);
         let view = view.unwrap_or_default();
         let now = (peers.members(cluster, &superblock, &view), view.features());

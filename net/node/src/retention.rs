@@ -54,7 +54,7 @@ impl<B: IoBackend> RetentionTask<B> {
                 RetentionCoordinator::restore(own, &file::read(shard.backend(), &common.config.data).await)
             }
         };
-        shard.control().expect("shard 0 has the control groups").set_retention_coordinator(coordinator);
+        shard.controller().expect("shard 0 has the control groups").set_retention_coordinator(coordinator);
         RetentionTask {
             common: common.clone(),
             shard: shard.clone(),
@@ -70,7 +70,8 @@ impl<B: IoBackend> RetentionTask<B> {
     /// Runs until the node stops. The metadata must be known.
     pub(crate) async fn run(mut self) {
         let shard = self.shard.clone();
-        let (backend, control) = (shard.backend(), shard.control().expect("shard 0 has the control groups"));
+        let (backend, control) =
+            (shard.backend(), shard.controller().expect("shard 0 has the control groups"));
         while !self.common.handle.is_stopped() {
             self.exchange().await;
             let has_majority = self.publish().await != ClusterTime::Unknown;
@@ -108,7 +109,7 @@ impl<B: IoBackend> RetentionTask<B> {
     }
 
     fn with<T>(&self, access: impl FnOnce(&mut RetentionCoordinator) -> T) -> T {
-        let control = self.shard.control().and_then(|control| control.with_retention_coordinator(access));
+        let control = self.shard.controller().and_then(|control| control.with_retention_coordinator(access));
         control.expect("it was set when the task was loaded")
     }
 

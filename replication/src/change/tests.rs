@@ -17,7 +17,7 @@ fn change(roles: &[(u64, Role)]) -> ConfChange {
 }
 
 /// 1, 2 and 4 are alive; of the learners only 4 has the log; 9 was removed once.
-fn check(roles: &[(u64, Role)]) -> Result<(), Refused> {
+fn check(roles: &[(u64, Role)]) -> Result<(), ProposeError> {
     let health = |id: ReplicaId| Health { alive: [1, 2, 4].contains(&id.0), caught_up: id.0 != 5 };
     change(roles).check(&conf(), |id| id == ReplicaId(9), health)
 }
@@ -26,9 +26,9 @@ fn check(roles: &[(u64, Role)]) -> Result<(), Refused> {
 fn changes_that_keep_a_live_majority_pass() {
     assert_eq!(check(&[(6, Role::Learner)]), Ok(()));
     assert_eq!(check(&[(4, Role::Voter)]), Ok(()), "a fourth voter");
-    assert_eq!(check(&[(3, Role::Gone)]), Ok(()), "the dead one goes");
-    assert_eq!(check(&[(3, Role::Gone), (4, Role::Voter)]), Ok(()), "and is replaced");
-    assert_eq!(check(&[(5, Role::Gone)]), Ok(()), "a learner may always go");
+    assert_eq!(check(&[(3, Role::Removed)]), Ok(()), "the dead one goes");
+    assert_eq!(check(&[(3, Role::Removed), (4, Role::Voter)]), Ok(()), "and is replaced");
+    assert_eq!(check(&[(5, Role::Removed)]), Ok(()), "a learner may always go");
 }
 
 #[test]
@@ -39,19 +39,22 @@ fn what_takes_no_vote_away_needs_no_live_majority() {
 
 #[test]
 fn changes_that_risk_the_group_are_refused() {
-    assert_eq!(check(&[(2, Role::Gone)]), Err(Refused::QuorumAtRisk), "with 3 dead, 2 must stay");
-    assert_eq!(check(&[(2, Role::Learner)]), Err(Refused::QuorumAtRisk));
-    assert_eq!(check(&[(5, Role::Voter)]), Err(Refused::NotCaughtUp(ReplicaId(5))));
-    assert_eq!(check(&[(6, Role::Voter)]), Err(Refused::NotCaughtUp(ReplicaId(6))));
-    assert_eq!(check(&[(9, Role::Learner)]), Err(Refused::Condemned(ReplicaId(9))));
+    assert_eq!(check(&[(2, Role::Removed)]), Err(ProposeError::QuorumAtRisk), "with 3 dead, 2 must stay");
+    assert_eq!(check(&[(2, Role::Learner)]), Err(ProposeError::QuorumAtRisk));
+    assert_eq!(check(&[(5, Role::Voter)]), Err(ProposeError::NotCaughtUp(ReplicaId(5))));
+    assert_eq!(check(&[(6, Role::Voter)]), Err(ProposeError::NotCaughtUp(ReplicaId(6))));
+    assert_eq!(check(&[(9, Role::Learner)]), Err(ProposeError::RemovedId(ReplicaId(9))));
 }
 
 #[test]
 fn changes_without_sense_are_refused() {
-    assert_eq!(check(&[]), Err(Refused::Invalid));
-    assert_eq!(check(&[(0, Role::Learner)]), Err(Refused::Invalid));
-    assert_eq!(check(&[(6, Role::Learner), (6, Role::Gone)]), Err(Refused::Invalid));
-    assert_eq!(check(&[(1, Role::Gone), (2, Role::Gone), (3, Role::Learner)]), Err(Refused::Invalid));
+    assert_eq!(check(&[]), Err(ProposeError::Invalid));
+    assert_eq!(check(&[(0, Role::Learner)]), Err(ProposeError::Invalid));
+    assert_eq!(check(&[(6, Role::Learner), (6, Role::Removed)]), Err(ProposeError::Invalid));
+    assert_eq!(
+        check(&[(1, Role::Removed), (2, Role::Removed), (3, Role::Learner)]),
+        Err(ProposeError::Invalid)
+    );
 }
 
 #[test]
@@ -62,7 +65,7 @@ fn one_replica_is_a_simple_change_and_several_are_a_joint_one() {
     };
     let one = written(&change(&[(4, Role::Voter)]));
     assert_eq!((one.enter_joint(), one.leave_joint(), one.get_changes().len()), (None, false, 1));
-    let two = change(&[(4, Role::Voter), (3, Role::Gone)]);
+    let two = change(&[(4, Role::Voter), (3, Role::Removed)]);
     assert_eq!(written(&two).enter_joint(), Some(true));
     assert_eq!(written(&ConfChange { leave: Leave::Explicit, ..two }).enter_joint(), Some(false));
 }

@@ -114,10 +114,14 @@ fn a_message_that_ends_early_is_refused_wherever_it_ends() {
     for message in all() {
         let (heads, payloads) = (encoded(&message), payloads(&message));
         for end in 0..heads.len() {
-            assert_eq!(decoded(&heads[..end], &payloads), Err(MessageError::Cut), "{message:?} up to {end}");
+            assert_eq!(
+                decoded(&heads[..end], &payloads),
+                Err(MessageError::Truncated),
+                "{message:?} up to {end}"
+            );
         }
         if !payloads.is_empty() {
-            assert_eq!(decoded(&heads, &payloads.slice(1..)), Err(MessageError::Cut));
+            assert_eq!(decoded(&heads, &payloads.slice(1..)), Err(MessageError::Truncated));
         }
     }
 }
@@ -156,7 +160,7 @@ fn what_no_driver_says_is_refused_with_a_reason() {
 #[test]
 fn a_change_of_configuration_is_taken_only_in_the_form_that_a_leader_writes() {
     let roles = |roles: &[(u64, Role)]| roles.iter().map(|&(id, role)| (ReplicaId(id), role)).collect();
-    let two = roles(&[(1, Role::Gone), (u64::MAX, Role::Voter)]);
+    let two = roles(&[(1, Role::Removed), (u64::MAX, Role::Voter)]);
     for change in [
         ConfChange::one(ReplicaId(300), Role::Learner),
         ConfChange { roles: two, leave: Leave::Auto },

@@ -2,7 +2,7 @@
 //! configuration than the one in force.
 
 use super::Driver;
-use crate::change::{ConfChange, Health, Leave, Refused, Role};
+use crate::change::{ConfChange, Health, Leave, ProposeError, Role};
 use crate::entry::{EntryKind, proposal};
 use crate::ids::{Index, ReplicaId, Term};
 use bytes::Bytes;
@@ -19,10 +19,10 @@ impl Driver {
     ///
     /// # Errors
     /// Every [`Refused`] but `Full`; nothing was appended.
-    pub fn propose_conf(&mut self, made_for: Index, change: &ConfChange) -> Result<Index, Refused> {
+    pub fn propose_conf(&mut self, made_for: Index, change: &ConfChange) -> Result<Index, ProposeError> {
         self.check_may_change(made_for)?;
         if self.conf().is_joint() {
-            return Err(Refused::Joint);
+            return Err(ProposeError::Joint);
         }
         let confs = self.raw.store();
         let removed =
@@ -48,7 +48,7 @@ impl Driver {
         let roles = if let Some(id) = wanted().find(|id| !conf.is_member(**id)) {
             vec![(*id, Role::Learner)]
         } else if let Some(id) = conf.learners.iter().find(|id| !wanted().any(|one| one == *id)) {
-            vec![(*id, Role::Gone)]
+            vec![(*id, Role::Removed)]
         } else if let Some(next) =
             voters.iter().find(|id| self.can_take_over(**id)).filter(|_| !voters.contains(&own))
         {
@@ -85,7 +85,7 @@ impl Driver {
         // Where none comes, a leader that leaves waits for whoever takes over.
         let stays_led = voters.contains(&self.config.id) || come.clone().next().is_some();
         let go = go.filter(|id| stays_led && **id != self.config.id);
-        let go = go.map(|id| (*id, if learners.contains(id) { Role::Learner } else { Role::Gone }));
+        let go = go.map(|id| (*id, if learners.contains(id) { Role::Learner } else { Role::Removed }));
         come.map(|id| (*id, Role::Voter)).chain(go).collect()
     }
 
@@ -128,10 +128,10 @@ impl Driver {
     ///
     /// # Errors
     /// As for [`Driver::propose_conf`].
-    pub fn propose_leave(&mut self, made_for: Index) -> Result<Index, Refused> {
+    pub fn propose_leave(&mut self, made_for: Index) -> Result<Index, ProposeError> {
         self.check_may_change(made_for)?;
         if !self.conf().is_joint() {
-            return Err(Refused::Joint);
+            return Err(ProposeError::Joint);
         }
         self.append_conf(Bytes::new())
     }
@@ -142,38 +142,38 @@ impl Driver {
     ///
     /// # Errors
     /// `NotLeader`, `Full`, or `Pending` as long as the removal is not settled in this leader's own term.
-    pub fn propose_fence(&mut self, gone: ReplicaId) -> Result<(Index, Term), Refused> {
+    pub fn propose_fence(&mut self, gone: ReplicaId) -> Result<(Index, Term), ProposeError> {
         self.check_leads()?;
         let settled = self.raw.raft.apply_to_current_term() && !self.raw.raft.has_pending_conf();
         if !settled || self.conf().is_member(gone) {
-            return Err(Refused::Pending);
+            return Err(ProposeError::Pending);
         }
         let index = self.append(EntryKind::Noop, Bytes::new())?;
         Ok((index, self.term()))
     }
 
-    fn check_may_change(&self, made_for: Index) -> Result<(), Refused> {
+    fn check_may_change(&self, made_for: Index) -> Result<(), ProposeError> {
         self.check_leads()?;
         if self.raw.raft.has_pending_conf() {
-            return Err(Refused::Pending);
+            return Err(ProposeError::Pending);
         }
         if made_for != self.conf_index() {
-            return Err(Refused::Stale(self.conf_index()));
+            return Err(ProposeError::Stale(self.conf_index()));
         }
         Ok(())
     }
 
     /// Through Raft's own door, which keeps account of pending changes. It turns a change that it does not like
     /// into an empty entry without an error: so look at what it appended.
-    fn append_conf(&mut self, data: Bytes) -> Result<Index, Refused> {
+    fn append_conf(&mut self, data: Bytes) -> Result<Index, ProposeError> {
         let entries = vec![proposal(EntryKind::Conf, data)].into();
         let mut m = eraftpb::Message { from: self.config.id.0, entries, ..Default::default() };
         m.set_msg_type(MessageType::MsgPropose);
-        self.raw.raft.step(m).map_err(|_| Refused::Full)?;
+        self.raw.raft.step(m).map_err(|_| ProposeError::Full)?;
         let appended = self.raw.raft.raft_log.unstable_entries().last();
         match appended.map(|entry| entry.entry_type) {
             Some(EntryType::EntryConfChangeV2) => Ok(self.last_index()),
-            _ => Err(Refused::Pending),
+            _ => Err(ProposeError::Pending),
         }
     }
 

@@ -18,12 +18,12 @@ impl Driver {
     /// or once for a whole bunch of them: the more comes together, the fewer journal groups.
     pub fn take_ready(&mut self) -> Option<Ready> {
         self.pump();
-        if self.backlog.is_empty() && !self.flight.has_released() {
+        if self.backlog.is_empty() && !self.in_flight.has_released() {
             return None;
         }
         self.given = self.number;
         let write = std::mem::take(&mut self.backlog);
-        Some(Ready { number: self.number, write, send: self.flight.take_released() })
+        Some(Ready { number: self.number, write, send: self.in_flight.take_released() })
     }
 
     /// Moves everything that Raft has ready to where the caller takes it from.
@@ -62,19 +62,19 @@ impl Driver {
         self.raw.mut_store().append(&write.entries);
         self.raw.advance_append_async(ready);
         shrink_idle(&mut self.raw.raft.raft_log.unstable.entries);
-        self.launch(&write);
+        self.begin_write(&write);
         self.post(messages, at_once);
         self.backlog.merge(write);
         self.apply(committed);
     }
 
-    fn launch(&mut self, write: &Write) {
+    fn begin_write(&mut self, write: &Write) {
         let ballot = write.hard_state.map_or(self.ballot, |state| (state.term, state.vote));
         let new_ballot = std::mem::replace(&mut self.ballot, ballot) != ballot;
         if write.must_sync {
             let point = write.point.as_ref().map(|point| point.index.0);
-            self.flight.launch(self.number, new_ballot, point);
-        } else if self.flight.is_empty() {
+            self.in_flight.begin(self.number, new_ballot, point);
+        } else if self.in_flight.is_empty() {
             // Nothing to wait for; Raft still wants to hear it, or it would remember this Ready for ever.
             self.raw.on_persist_ready(self.number);
         }
@@ -86,7 +86,7 @@ impl Driver {
         }
         let all = messages.len();
         let messages: Vec<_> = messages.into_iter().filter(is_whole).map(crate::Message).collect();
-        self.tally.messages_not_whole += (all - messages.len()) as u32;
+        self.counters.messages_malformed += (all - messages.len()) as u32;
         for message in messages.iter().filter(|message| message.is_snapshot()) {
             self.snapshots.retain(|(id, _)| *id != message.to());
             self.snapshots.push((message.to(), self.now_ticks));
@@ -97,7 +97,7 @@ impl Driver {
             let message = self.mark_if_quiesced(message);
             message.cut(self.config.message_bytes_max, &mut parts);
         }
-        self.tally.messages_held += self.flight.send(parts, at_once);
+        self.counters.messages_held += self.in_flight.send(parts, at_once);
     }
 
     /// Applies changes of configuration in their order, then tells Raft how far it is applied.
@@ -126,7 +126,7 @@ impl Driver {
             // Raft would drive it on as a leader, and panic at its next commit.
             let term = self.raw.raft.term;
             self.raw.raft.become_follower(term, 0);
-            self.tally.step_downs += 1;
+            self.counters.step_downs += 1;
         }
         if !self.is_leader() {
             self.raw.raft.maybe_free_inflight_buffers();
@@ -140,9 +140,9 @@ impl Driver {
     /// When no such Ready was given.
     pub fn persisted(&mut self, number: u64) {
         assert!(number <= self.given, "only what was given can be durable");
-        let point = self.flight.land(number);
+        let point = self.in_flight.complete(number);
         // What stands between two writes had nothing to write.
-        let done = self.flight.oldest().map_or(self.number, |oldest| oldest - 1);
+        let done = self.in_flight.oldest().map_or(self.number, |oldest| oldest - 1);
         self.raw.on_persist_ready(done);
         if let Some(index) = point {
             // Raft does not do it by itself, and would look for entries that are gone.
@@ -167,7 +167,7 @@ impl Driver {
     pub fn compact(&mut self, to: SnapshotPoint) {
         assert!(to.index <= self.applied, "only what is applied can be cut off");
         if to.index > self.start().index {
-            let known = self.raw.mut_store().cut(to.index);
+            let known = self.raw.mut_store().compact(to.index);
             assert_eq!(known, to, "a start has the term and configuration that were in force there");
         }
     }

@@ -5,8 +5,8 @@ use super::{Candidacy, Driver};
 use crate::entry::Entry;
 use crate::ids::{Index, ReplicaId};
 use crate::jitter::election_timeout;
+use crate::log_view::Fetch;
 use crate::message::Message;
-use crate::view::Fetch;
 use raft::eraftpb::MessageType;
 use raft::{ProgressState, SnapshotStatus};
 
@@ -38,7 +38,7 @@ impl Driver {
             return;
         }
         if self.is_installing() || self.must_settle() {
-            self.tally.elections_held += 1;
+            self.counters.elections_held += 1;
             return;
         }
         let log = &self.raw.raft.raft_log;
@@ -56,7 +56,7 @@ impl Driver {
     pub fn tick(&mut self, now_ticks: u64) {
         self.now_ticks = now_ticks;
         if self.is_installing() || self.must_settle() {
-            self.tally.ticks_held += 1;
+            self.counters.ticks_held += 1;
             return;
         }
         let is_leader = self.is_leader();
@@ -88,7 +88,7 @@ impl Driver {
             // This log has lost what it once acked. Raft would panic.
             || (m.msg_type == MessageType::MsgHeartbeat && m.commit > self.last_index().0)
         {
-            self.tally.messages_dropped += 1;
+            self.counters.messages_dropped += 1;
             return;
         }
         match message.kind() {
@@ -110,7 +110,7 @@ impl Driver {
             | MessageType::MsgRequestVoteResponse
             | MessageType::MsgRequestPreVoteResponse => {
                 if self.must_settle() {
-                    self.tally.elections_held += 1;
+                    self.counters.elections_held += 1;
                     return;
                 }
             }
@@ -137,7 +137,7 @@ impl Driver {
         let hears_leader = raft.leader_id != 0 && raft.election_elapsed < raft.election_timeout();
         if term > raft.term + 1 && !hears_leader {
             raft.become_follower(term - 1, 0);
-            self.tally.terms_adopted += 1;
+            self.counters.terms_adopted += 1;
         }
     }
 
@@ -183,7 +183,7 @@ impl Driver {
             }
             waits && !late.contains(&to)
         });
-        self.tally.snapshots_given_up += late.len() as u32;
+        self.counters.snapshots_timed_out += late.len() as u32;
         late.into_iter().for_each(|to| self.report_snapshot(to, false));
     }
 
@@ -196,14 +196,14 @@ impl Driver {
     /// any more, the log is cut behind them first ([`Driver::compact`]): then the follower is sent a snapshot.
     pub fn fetched(&mut self, fetch: Fetch, entries: Vec<Entry>) {
         let useless = entries.is_empty() && fetch.first > self.start().index;
-        if !self.raw.mut_store().answer(fetch.first, entries) {
-            self.tally.answers_refused += 1;
+        if !self.raw.mut_store().set_fetched(fetch.first, entries) {
+            self.counters.fetches_rejected += 1;
         }
         if useless {
             return; // The follower's next heartbeat asks again.
         }
         self.raw.on_entries_fetched(fetch.context);
-        self.raw.mut_store().drop_answer();
+        self.raw.mut_store().clear_fetched();
     }
 
     /// The caller has applied everything up to `index`, which it got from [`Driver::take_committed`]. Older
@@ -223,13 +223,13 @@ impl Driver {
     pub(super) fn trim(&mut self) {
         let applied = self.applied;
         if !self.is_leader() || self.is_alone() {
-            return self.raw.mut_store().forget(applied, 0);
+            return self.raw.mut_store().evict(applied, 0);
         }
         let others = self.raw.raft.prs().iter().filter(|(id, _)| **id != self.config.id.0);
         let floor = others.map(|(_, progress)| Index(progress.matched)).min().unwrap_or(applied);
         let kept = self.config.kept_bytes_max;
         let store = self.raw.mut_store();
-        store.forget(applied.min(floor), 0);
-        store.forget(applied, kept);
+        store.evict(applied.min(floor), 0);
+        store.evict(applied, kept);
     }
 }

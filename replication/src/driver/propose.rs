@@ -2,7 +2,7 @@
 //! append.
 
 use super::Driver;
-use crate::change::Refused;
+use crate::change::ProposeError;
 use crate::entry::{EntryKind, proposal};
 use crate::ids::Index;
 use bytes::Bytes;
@@ -16,7 +16,7 @@ impl Driver {
     ///
     /// # Panics
     /// When `kind` is neither `Batch` nor `Command`.
-    pub fn propose(&mut self, kind: EntryKind, data: Bytes) -> Result<Index, Refused> {
+    pub fn propose(&mut self, kind: EntryKind, data: Bytes) -> Result<Index, ProposeError> {
         assert!(matches!(kind, EntryKind::Batch | EntryKind::Command), "the others are the driver's own");
         self.append(kind, data)
     }
@@ -25,7 +25,7 @@ impl Driver {
     ///
     /// # Errors
     /// As for [`Driver::propose`].
-    pub fn propose_nothing(&mut self) -> Result<Index, Refused> {
+    pub fn propose_nothing(&mut self) -> Result<Index, ProposeError> {
         self.append(EntryKind::Noop, Bytes::new())
     }
 
@@ -37,21 +37,21 @@ impl Driver {
             && (held == 0 || bytes == 0 || (held + bytes) as u64 <= self.config.uncommitted_bytes_max)
     }
 
-    pub(super) fn append(&mut self, kind: EntryKind, data: Bytes) -> Result<Index, Refused> {
+    pub(super) fn append(&mut self, kind: EntryKind, data: Bytes) -> Result<Index, ProposeError> {
         self.check_leads()?;
         if !self.has_capacity(data.len()) || !self.raw.raft.append_entry(&mut [proposal(kind, data)]) {
-            return Err(Refused::Full);
+            return Err(ProposeError::Full);
         }
         self.broadcast = true;
         Ok(self.last_index())
     }
 
-    pub(super) fn check_leads(&self) -> Result<(), Refused> {
+    pub(super) fn check_leads(&self) -> Result<(), ProposeError> {
         if !self.is_leader() {
-            return Err(Refused::NotLeader { leader: self.leader() });
+            return Err(ProposeError::NotLeader { leader: self.leader() });
         }
         match self.raw.raft.lead_transferee {
-            Some(_) => Err(Refused::NotLeader { leader: None }),
+            Some(_) => Err(ProposeError::NotLeader { leader: None }),
             None => Ok(()),
         }
     }

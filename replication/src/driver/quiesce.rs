@@ -56,7 +56,7 @@ impl Driver {
         };
         self.is_leader()
             && (self.commit(), self.applied) == (end, end)
-            && self.flight.is_empty()
+            && self.in_flight.is_empty()
             && self.raw.raft.lead_transferee.is_none()
             && !self.raw.raft.has_pending_conf()
             && !self.conf().is_joint()

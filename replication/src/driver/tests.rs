@@ -1,7 +1,7 @@
 //! Tests of one driver by itself: the way of an entry, what is shared and what is kept.
 
 use super::*;
-use crate::{ConfChange, EntryKind, HardState, Refused, Role};
+use crate::{ConfChange, EntryKind, HardState, ProposeError, Role};
 use bytes::Bytes;
 
 fn fresh() -> Restored {
@@ -35,13 +35,13 @@ fn a_log_that_has_lost_what_it_acked_does_not_follow_a_commit_beyond_its_end() {
     let mut heartbeat = raft::eraftpb::Message { from: 2, to: 1, term: 2, commit: 9, ..Default::default() };
     heartbeat.set_msg_type(raft::eraftpb::MessageType::MsgHeartbeat);
     driver.step(crate::Message(heartbeat));
-    assert_eq!((driver.commit(), driver.tally().messages_dropped), (Index(1), 1));
+    assert_eq!((driver.commit(), driver.counters().messages_dropped), (Index(1), 1));
 }
 
 #[test]
 fn a_sole_voter_leads_with_its_first_ready_and_commits_what_is_durable() {
     let mut driver = Driver::new(Config::new(ReplicaId(1), 7), fresh());
-    assert_eq!(driver.propose(EntryKind::Batch, Bytes::new()), Err(Refused::NotLeader { leader: None }));
+    assert_eq!(driver.propose(EntryKind::Batch, Bytes::new()), Err(ProposeError::NotLeader { leader: None }));
     driver.campaign(0);
     assert!(driver.is_leader() && driver.is_sole_voter());
     let index = driver.propose(EntryKind::Batch, Bytes::from_static(b"one")).expect("it leads");
@@ -157,9 +157,9 @@ fn a_change_is_taken_behind_other_entries_and_a_second_one_appends_nothing() {
     let mut driver = leader();
     driver.propose(EntryKind::Batch, Bytes::from_static(b"a")).expect("it leads");
     let (in_force, learner) = (driver.conf_index(), |id| ConfChange::one(ReplicaId(id), Role::Learner));
-    assert_eq!(driver.propose_leave(Index(99)), Err(Refused::Stale(in_force)));
+    assert_eq!(driver.propose_leave(Index(99)), Err(ProposeError::Stale(in_force)));
     assert_eq!(driver.propose_conf(in_force, &learner(2)), Ok(Index(4)));
-    assert_eq!(driver.propose_conf(in_force, &learner(3)), Err(Refused::Pending));
+    assert_eq!(driver.propose_conf(in_force, &learner(3)), Err(ProposeError::Pending));
     assert_eq!(driver.last_index(), Index(4));
     assert!(!driver.needs_ticks());
     let ready = driver.take_ready().expect("both entries");

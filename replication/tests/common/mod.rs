@@ -10,8 +10,8 @@ pub(crate) mod replica;
 use bytes::Bytes;
 use disk::Disk;
 use flumen_replication::{
-    Conf, ConfChange, Config, Driver, EntryKind, Index, Leave, Message, Refused, ReplicaId, Restored, Role,
-    SnapshotPoint, Term,
+    Conf, ConfChange, Config, Driver, EntryKind, Index, Leave, Message, ProposeError, ReplicaId, Restored,
+    Role, SnapshotPoint, Term,
 };
 use notes::{Kind, Notes};
 use oracle::Oracle;
@@ -358,7 +358,7 @@ impl Ring {
         Bytes::from(format!("write {}", self.written))
     }
 
-    pub(crate) fn propose(&mut self, leader: ReplicaId) -> Result<Index, Refused> {
+    pub(crate) fn propose(&mut self, leader: ReplicaId) -> Result<Index, ProposeError> {
         let data = self.payload();
         let kind = if self.written.is_multiple_of(5) { EntryKind::Command } else { EntryKind::Batch };
         let Ring { replicas, oracle, .. } = self;

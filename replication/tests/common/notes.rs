@@ -1,7 +1,7 @@
 //! What happens in a ring: counted by kind, folded into one number, and told as sentences when somebody listens.
 //! It must never change what happens.
 
-use flumen_replication::{Conf, Refused, ReplicaId, Tally};
+use flumen_replication::{Conf, Counters, ProposeError, ReplicaId};
 use std::hash::{Hash, Hasher};
 
 macro_rules! kinds {
@@ -203,18 +203,18 @@ impl Notes {
         self.hushed = true;
     }
 
-    pub(crate) fn refused(&mut self, why: &Refused) {
+    pub(crate) fn refused(&mut self, why: &ProposeError) {
         self.tell(|| format!("    refused: {why}"));
         self.count(match why {
-            Refused::NotLeader { .. } => Kind::RefusedNotLeader,
-            Refused::Full => Kind::RefusedFull,
-            Refused::Pending => Kind::RefusedPending,
-            Refused::Stale(_) => Kind::RefusedStale,
-            Refused::Joint => Kind::RefusedJoint,
-            Refused::NotCaughtUp(_) => Kind::RefusedNotCaughtUp,
-            Refused::Condemned(_) => Kind::RefusedCondemned,
-            Refused::QuorumAtRisk => Kind::RefusedQuorum,
-            Refused::Invalid => panic!("a change that names nobody was proposed"),
+            ProposeError::NotLeader { .. } => Kind::RefusedNotLeader,
+            ProposeError::Full => Kind::RefusedFull,
+            ProposeError::Pending => Kind::RefusedPending,
+            ProposeError::Stale(_) => Kind::RefusedStale,
+            ProposeError::Joint => Kind::RefusedJoint,
+            ProposeError::NotCaughtUp(_) => Kind::RefusedNotCaughtUp,
+            ProposeError::RemovedId(_) => Kind::RefusedCondemned,
+            ProposeError::QuorumAtRisk => Kind::RefusedQuorum,
+            ProposeError::Invalid => panic!("a change that names nobody was proposed"),
         });
     }
 
@@ -250,17 +250,17 @@ impl Notes {
     }
 
     /// What a driver alone has seen; it is gone now.
-    pub(crate) fn tally(&mut self, tally: Tally) {
+    pub(crate) fn tally(&mut self, tally: Counters) {
         let all = [
-            (Kind::NotWhole, tally.messages_not_whole),
+            (Kind::NotWhole, tally.messages_malformed),
             (Kind::Held, tally.messages_held),
             (Kind::Dropped, tally.messages_dropped),
             (Kind::TermAdopted, tally.terms_adopted),
-            (Kind::SnapshotGivenUp, tally.snapshots_given_up),
+            (Kind::SnapshotGivenUp, tally.snapshots_timed_out),
             (Kind::SteppedDown, tally.step_downs),
             (Kind::TickHeld, tally.ticks_held),
             (Kind::ElectionHeld, tally.elections_held),
-            (Kind::FetchRefused, tally.answers_refused),
+            (Kind::FetchRefused, tally.fetches_rejected),
         ];
         all.into_iter().for_each(|(kind, times)| self.count_times(kind, times.into()));
     }

@@ -6,7 +6,7 @@ use super::notes::{Kind, Notes};
 use super::oracle::Oracle;
 use bytes::{Bytes, BytesMut};
 use flumen_replication::{
-    Conf, Config, Driver, Entry, EntryKind, Fetch, Index, Message, Ready, Refused, ReplicaId, Term,
+    Conf, Config, Driver, Entry, EntryKind, Fetch, Index, Message, ProposeError, Ready, ReplicaId, Term,
 };
 use std::collections::VecDeque;
 
@@ -130,8 +130,8 @@ impl Replica {
         kind: EntryKind,
         data: Bytes,
         oracle: &mut Oracle,
-    ) -> Result<Index, Refused> {
-        let Some(driver) = self.driver.as_mut() else { return Err(Refused::NotLeader { leader: None }) };
+    ) -> Result<Index, ProposeError> {
+        let Some(driver) = self.driver.as_mut() else { return Err(ProposeError::NotLeader { leader: None }) };
         let index = driver.propose(kind, data.clone())?;
         oracle.proposed(index, driver, self.boots, data);
         Ok(index)

@@ -113,7 +113,7 @@ impl fmt::Display for Act {
                     let role = match role {
                         Role::Voter => "a voter",
                         Role::Learner => "a learner",
-                        Role::Gone => "go",
+                        Role::Removed => "go",
                     };
                     write!(f, " {id} {role}")?;
                 }

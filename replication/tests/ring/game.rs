@@ -167,7 +167,7 @@ impl Game {
 
     fn change(&mut self, id: ReplicaId, made_for: Index, change: &ConfChange) {
         let exists = |id: &ReplicaId| self.ring.replicas.contains_key(id);
-        if change.roles.iter().any(|(named, role)| *role != Role::Gone && !exists(named)) {
+        if change.roles.iter().any(|(named, role)| *role != Role::Removed && !exists(named)) {
             return;
         }
         let Some(driver) = self.driver_mut(id) else { return };
@@ -189,7 +189,7 @@ impl Game {
             let was = |conf: &flumen_replication::Conf| conf.is_member(named);
             let known = was(&driver.start().conf) || driver.confs().iter().any(|(_, conf)| was(conf));
             assert!(
-                role == Role::Gone || driver.conf().is_member(named) || !known,
+                role == Role::Removed || driver.conf().is_member(named) || !known,
                 "the id of a removed replica was taken again"
             );
             let new = role == Role::Voter && !driver.conf().is_voter(named);
@@ -296,7 +296,7 @@ impl Game {
 
     fn fold_tally(&mut self, id: ReplicaId) {
         if let Some(driver) = self.driver(id) {
-            let tally = driver.tally();
+            let tally = driver.counters();
             self.ring.notes.tally(tally);
         }
     }

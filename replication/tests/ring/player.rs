@@ -343,14 +343,14 @@ impl Player {
         let dead_learner = conf.learners.iter().find(is_dead).copied();
         let learners: Vec<ReplicaId> = conf.learners.iter().filter(|id| !is_dead(id)).copied().collect();
         if let Some(id) = dead_learner {
-            return vec![(id, Role::Gone)];
+            return vec![(id, Role::Removed)];
         }
         if conf.voters.len() > self.voters_wanted {
             return self.shrink(conf, dead_voter);
         }
         if let Some(dead) = dead_voter {
             return match learners.first() {
-                Some(learner) => vec![(*learner, Role::Voter), (dead, Role::Gone)],
+                Some(learner) => vec![(*learner, Role::Voter), (dead, Role::Removed)],
                 None => self.recruit(),
             };
         }
@@ -374,20 +374,20 @@ impl Player {
         let excess = conf.voters.len() - self.voters_wanted;
         if excess > 1 && self.game.staff.dead.is_empty() && self.rng.one_in(2) {
             let more = conf.voters.iter().filter(|id| **id != victim).take(excess - 1);
-            roles.extend(more.map(|id| (*id, Role::Gone)));
+            roles.extend(more.map(|id| (*id, Role::Removed)));
         }
         roles
     }
 
     fn fate(&mut self, dead: bool) -> Role {
-        if dead || self.rng.one_in(2) { Role::Gone } else { Role::Learner }
+        if dead || self.rng.one_in(2) { Role::Removed } else { Role::Learner }
     }
 
     /// As many voters as before, but others; or fewer learners.
     fn swap(&mut self, conf: &Conf, learners: &[ReplicaId]) -> Vec<(ReplicaId, Role)> {
         let count = match self.rng.below(4) {
             0 => learners.len().min(conf.voters.len()),
-            1 => return vec![(learners[self.rng.below(learners.len())], Role::Gone)],
+            1 => return vec![(learners[self.rng.below(learners.len())], Role::Removed)],
             2 => return Vec::new(),
             _ => 1,
         };

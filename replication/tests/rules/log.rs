@@ -389,7 +389,7 @@ fn rule_09_a_sole_voter_with_a_write_in_flight_stands_for_election_when_it_is_du
     // 2 removes itself and appends one more entry before the removal is committed.
     let driver = ring.driver(2);
     let removal =
-        driver.propose_conf(driver.conf_index(), &ConfChange::one(id(2), Role::Gone)).expect("taken");
+        driver.propose_conf(driver.conf_index(), &ConfChange::one(id(2), Role::Removed)).expect("taken");
     ring.sync(id(2), 9);
     ring.deliver_to(1);
     ring.sync(id(1), 9);
@@ -426,9 +426,9 @@ fn rule_09_one_voter_on_both_sides_of_a_joint_configuration_is_a_sole_voter_too(
     ring.wire.clear();
     // Meanwhile 1 is alone, and on its way to another learner: joint, with itself on both sides.
     ring.run_without(30, &[3]);
-    ring.change_without(&[(2, Role::Learner), (3, Role::Gone)], Leave::Auto, &[3]);
+    ring.change_without(&[(2, Role::Learner), (3, Role::Removed)], Leave::Auto, &[3]);
     ring.run_without(10, &[3]);
-    ring.change_without(&[(2, Role::Gone)], Leave::Explicit, &[3]);
+    ring.change_without(&[(2, Role::Removed)], Leave::Explicit, &[3]);
     let driver = ring.driver(1);
     assert!(driver.is_leader() && driver.conf().is_joint() && driver.conf().voters == ids([1]));
     assert!(driver.is_sole_voter(), "nobody else is asked");

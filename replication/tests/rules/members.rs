@@ -55,7 +55,7 @@ fn a_learner_counts_while_it_answers_and_a_removed_replica_does_not() {
     ring.run(30);
     assert_eq!(answering(&mut ring, 1), ids([1, 2, 3, 4]));
     let driver = ring.driver(1);
-    driver.propose_conf(driver.conf_index(), &ConfChange::one(id(2), Role::Gone)).expect("taken");
+    driver.propose_conf(driver.conf_index(), &ConfChange::one(id(2), Role::Removed)).expect("taken");
     ring.settle();
     assert_eq!(answering(&mut ring, 1), ids([1, 3, 4]));
 }
@@ -85,7 +85,7 @@ fn a_change_is_not_refused_because_the_leader_has_just_counted_its_quorum() {
         ring.now += 1;
         ring.tick(id(1));
         let driver = ring.driver(1);
-        let change = driver.propose_conf(driver.conf_index(), &ConfChange::one(id(3), Role::Gone));
+        let change = driver.propose_conf(driver.conf_index(), &ConfChange::one(id(3), Role::Removed));
         assert!(change.is_ok(), "after {ticks} ticks: {change:?}");
     }
 }

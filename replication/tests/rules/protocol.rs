@@ -2,13 +2,13 @@
 
 use crate::common::{Haste, Ring, id, ids};
 use bytes::Bytes;
-use flumen_replication::{Candidacy, Conf, ConfChange, EntryKind, Leave, Refused, Restored, Role, Term};
+use flumen_replication::{Candidacy, Conf, ConfChange, EntryKind, Leave, ProposeError, Restored, Role, Term};
 
 // 10. A leader that loses its vote steps down in the same call.
 
 #[test]
 fn rule_10_a_leader_that_applies_its_own_removal_steps_down_and_lives_on() {
-    for role in [Role::Gone, Role::Learner] {
+    for role in [Role::Removed, Role::Learner] {
         let mut ring = Ring::new(3);
         ring.elect_this(1);
         ring.write();
@@ -154,10 +154,10 @@ fn rule_12_a_message_for_another_replica_is_dropped() {
 fn rule_12_the_id_of_a_removed_replica_is_refused() {
     let mut ring = Ring::new(3);
     ring.elect_this(1);
-    ring.change(&[(3, Role::Gone)], Leave::Auto);
+    ring.change(&[(3, Role::Removed)], Leave::Auto);
     let driver = ring.driver(1);
     let again = driver.propose_conf(driver.conf_index(), &ConfChange::one(id(3), Role::Learner));
-    assert_eq!(again, Err(Refused::Condemned(id(3))));
+    assert_eq!(again, Err(ProposeError::RemovedId(id(3))));
 }
 
 // 13. A removed replica is destroyed behind a fence only.
@@ -167,9 +167,9 @@ fn rule_13_a_fence_is_given_once_the_removal_is_settled_in_the_leaders_own_term(
     let mut ring = Ring::new(3);
     ring.elect_this(1);
     let driver = ring.driver(1);
-    assert_eq!(driver.propose_fence(id(3)), Err(Refused::Pending), "still a member");
-    driver.propose_conf(driver.conf_index(), &ConfChange::one(id(3), Role::Gone)).expect("taken");
-    assert_eq!(driver.propose_fence(id(3)), Err(Refused::Pending), "not committed yet");
+    assert_eq!(driver.propose_fence(id(3)), Err(ProposeError::Pending), "still a member");
+    driver.propose_conf(driver.conf_index(), &ConfChange::one(id(3), Role::Removed)).expect("taken");
+    assert_eq!(driver.propose_fence(id(3)), Err(ProposeError::Pending), "not committed yet");
     ring.settle();
     let (index, term) = ring.driver(1).propose_fence(id(3)).expect("settled");
     ring.settle();
@@ -182,7 +182,7 @@ fn rule_13_a_fence_is_given_once_the_removal_is_settled_in_the_leaders_own_term(
 fn rule_13_a_new_leader_gives_no_fence_before_it_has_committed_in_its_term() {
     let mut ring = Ring::new(3);
     ring.elect_this(1);
-    ring.change(&[(3, Role::Gone)], Leave::Auto);
+    ring.change(&[(3, Role::Removed)], Leave::Auto);
     ring.run(3);
     ring.driver(1).transfer_leader(id(2));
     // Everything but what commits the new leader's first entry.
@@ -201,7 +201,7 @@ fn rule_13_a_new_leader_gives_no_fence_before_it_has_committed_in_its_term() {
         }
     }
     assert!(ring.driver(2).is_leader());
-    assert_eq!(ring.driver(2).propose_fence(id(3)), Err(Refused::Pending));
+    assert_eq!(ring.driver(2).propose_fence(id(3)), Err(ProposeError::Pending));
     ring.settle();
     ring.driver(2).propose_fence(id(3)).expect("committed in its own term");
 }
@@ -214,14 +214,14 @@ fn rule_14_only_a_learner_that_has_the_log_is_promoted() {
     ring.elect();
     let driver = ring.driver(1);
     let blind = driver.propose_conf(driver.conf_index(), &ConfChange::one(id(2), Role::Voter));
-    assert_eq!(blind, Err(Refused::NotCaughtUp(id(2))), "not even a learner");
+    assert_eq!(blind, Err(ProposeError::NotCaughtUp(id(2))), "not even a learner");
     for _ in 0..100 {
         ring.write();
     }
     ring.change(&[(2, Role::Learner)], Leave::Auto);
     let driver = ring.driver(1);
     let empty = driver.propose_conf(driver.conf_index(), &ConfChange::one(id(2), Role::Voter));
-    assert_eq!(empty, Err(Refused::NotCaughtUp(id(2))));
+    assert_eq!(empty, Err(ProposeError::NotCaughtUp(id(2))));
     ring.create(id(2), Restored::joining());
     ring.run(100);
     ring.change(&[(2, Role::Voter)], Leave::Auto);
@@ -238,9 +238,9 @@ fn rule_14_with_a_dead_voter_no_other_is_removed_but_it_may_be_replaced() {
     ring.at(3).crash(0);
     ring.run(25);
     let driver = ring.driver(1);
-    let remove = driver.propose_conf(driver.conf_index(), &ConfChange::one(id(2), Role::Gone));
-    assert_eq!(remove, Err(Refused::QuorumAtRisk));
-    ring.change(&[(4, Role::Voter), (3, Role::Gone)], Leave::Auto);
+    let remove = driver.propose_conf(driver.conf_index(), &ConfChange::one(id(2), Role::Removed));
+    assert_eq!(remove, Err(ProposeError::QuorumAtRisk));
+    ring.change(&[(4, Role::Voter), (3, Role::Removed)], Leave::Auto);
     ring.run(10);
     assert_eq!(ring.driver(1).conf(), &Conf::of_voters(ids([1, 2, 4])));
 }
@@ -256,7 +256,8 @@ fn rule_15_an_automatic_joint_change_is_left_by_the_next_leader_too() {
         ring.change(&[(n, Role::Learner)], Leave::Auto);
     });
     ring.run(40);
-    let roles = vec![(id(4), Role::Voter), (id(5), Role::Voter), (id(1), Role::Gone), (id(2), Role::Learner)];
+    let roles =
+        vec![(id(4), Role::Voter), (id(5), Role::Voter), (id(1), Role::Removed), (id(2), Role::Learner)];
     let change = ConfChange { roles, leave: Leave::Auto };
     let driver = ring.driver(1);
     driver.propose_conf(driver.conf_index(), &change).expect("taken");
@@ -306,24 +307,30 @@ fn rule_16_a_change_is_checked_before_it_is_proposed() {
     let follower = ring.driver(2);
     let learner = ConfChange::one(id(4), Role::Learner);
     let made_for = follower.conf_index();
-    assert_eq!(follower.propose_conf(made_for, &learner), Err(Refused::NotLeader { leader: Some(id(1)) }));
+    assert_eq!(
+        follower.propose_conf(made_for, &learner),
+        Err(ProposeError::NotLeader { leader: Some(id(1)) })
+    );
     let driver = ring.driver(1);
-    assert_eq!(driver.propose_leave(made_for), Err(Refused::Joint), "nothing to leave");
+    assert_eq!(driver.propose_leave(made_for), Err(ProposeError::Joint), "nothing to leave");
     driver.propose_conf(made_for, &learner).expect("taken");
-    assert_eq!(driver.propose_conf(made_for, &ConfChange::one(id(5), Role::Learner)), Err(Refused::Pending));
+    assert_eq!(
+        driver.propose_conf(made_for, &ConfChange::one(id(5), Role::Learner)),
+        Err(ProposeError::Pending)
+    );
     ring.settle();
     let driver = ring.driver(1);
     let now = driver.conf_index();
     assert_eq!(
         driver.propose_conf(made_for, &ConfChange::one(id(5), Role::Learner)),
-        Err(Refused::Stale(now))
+        Err(ProposeError::Stale(now))
     );
     let nobody = ConfChange { roles: Vec::new(), leave: Leave::Auto };
-    assert_eq!(driver.propose_conf(now, &nobody), Err(Refused::Invalid));
+    assert_eq!(driver.propose_conf(now, &nobody), Err(ProposeError::Invalid));
     ring.change(&[(2, Role::Learner), (3, Role::Learner)], Leave::Explicit);
     let driver = ring.driver(1);
     let now = driver.conf_index();
-    assert_eq!(driver.propose_conf(now, &ConfChange::one(id(5), Role::Learner)), Err(Refused::Joint));
+    assert_eq!(driver.propose_conf(now, &ConfChange::one(id(5), Role::Learner)), Err(ProposeError::Joint));
 }
 
 // 17. A snapshot that is neither answered nor reported is given up by itself.
@@ -361,7 +368,7 @@ fn rule_18_proposals_stop_at_a_bound_of_entries_and_of_bytes() {
     while ring.propose(id(1)).is_ok() {
         taken += 1;
     }
-    assert_eq!((taken, ring.propose(id(1))), (60, Err(Refused::Full)));
+    assert_eq!((taken, ring.propose(id(1))), (60, Err(ProposeError::Full)));
     ring.settle();
     ring.propose(id(1)).expect("room again");
     ring.settle();

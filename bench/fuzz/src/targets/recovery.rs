@@ -8,7 +8,7 @@ use crate::targets::log::on_core;
 use base::{Base, NoMachine};
 use bytes::Bytes;
 use flumen_io::mem::MemBackend;
-use flumen_log::recovery::Traces;
+use flumen_log::recovery::OrphanFrames;
 use flumen_log::segment::ReadBudget;
 use flumen_log::{RaftGroupLog, recovery as log_recovery};
 use flumen_model::RaftGroupId;
@@ -59,14 +59,14 @@ impl Edit {
 }
 
 /// What recovery showed of one group.
-struct Shown {
+struct Recovered {
     batches: Vec<Bytes>,
     /// It said that something is missing.
-    admits: bool,
+    reports_loss: bool,
 }
 
 /// What recovery showed at all; `None` when it refused the directory with a clear error.
-type Outcome = Option<(BTreeMap<RaftGroupId, Shown>, Traces, bool)>;
+type Outcome = Option<(BTreeMap<RaftGroupId, Recovered>, OrphanFrames, bool)>;
 
 pub(super) fn recovery(data: &[u8]) {
     BASE.with(|base| {
@@ -78,20 +78,20 @@ pub(super) fn recovery(data: &[u8]) {
             let found = log_recovery::inspect(&backend, spec, &mut NoMachine).await.ok()?;
             let mut groups = BTreeMap::new();
             for log in found.raft_groups {
-                let shown = read_all(&backend, &log).await;
-                groups.insert(log.raft_group(), shown);
+                let recovered = read_all(&backend, &log).await;
+                groups.insert(log.raft_group(), recovered);
             }
-            Some((groups, found.traces, !found.report.corruption.is_empty()))
+            Some((groups, found.orphans, !found.report.corruption.is_empty()))
         });
         edits.iter().rev().for_each(|edit| edit.apply(base));
         judge(base, &outcome, edits.len());
     });
 }
 
-async fn read_all(backend: &MemBackend, log: &Rc<RaftGroupLog<MemBackend>>) -> Shown {
+async fn read_all(backend: &MemBackend, log: &Rc<RaftGroupLog<MemBackend>>) -> Recovered {
     let budget = ReadBudget::new(1 << 20, 128 * 1024);
-    let mut shown = Shown { batches: Vec::new(), admits: log.corrupt_range().is_some() };
-    let Some(segments) = log.segments() else { return shown };
+    let mut recovered = Recovered { batches: Vec::new(), reports_loss: log.corrupt_range().is_some() };
+    let Some(segments) = log.segments() else { return recovered };
     let (mut from, end) = (log.log_start(), log.high_watermark());
     while from < end {
         match segments.read(backend, &budget, from, end, 1 << 20).await {
@@ -100,42 +100,44 @@ async fn read_all(backend: &MemBackend, log: &Rc<RaftGroupLog<MemBackend>>) -> S
                 for run in runs {
                     for batch in Batches::new(&run) {
                         from = batch.next_offset();
-                        shown.batches.push(Bytes::copy_from_slice(batch.bytes()));
+                        recovered.batches.push(Bytes::copy_from_slice(batch.bytes()));
                     }
                 }
             }
             Err(_) => {
-                shown.admits = true;
+                recovered.reports_loss = true;
                 break;
             }
         }
     }
-    shown
+    recovered
 }
 
 fn judge(base: &Base, outcome: &Outcome, edits: usize) {
-    let Some((groups, traces, damage)) = outcome else {
+    let Some((groups, traces, corruption)) = outcome else {
         assert!(edits > 0, "an unharmed directory is recovered");
         return;
     };
     for (raft_group, written) in &base.written {
-        let shown = groups.get(raft_group).map_or(&[][..], |shown| &shown.batches);
+        let recovered = groups.get(raft_group).map_or(&[][..], |recovered| &recovered.batches);
         assert!(
-            shown.iter().all(|batch| written.contains(batch)),
+            recovered.iter().all(|batch| written.contains(batch)),
             "group {raft_group} shows what was never written"
         );
         assert!(
-            shown.is_sorted_by_key(|batch| written.iter().position(|one| one == batch)),
+            recovered.is_sorted_by_key(|batch| written.iter().position(|one| one == batch)),
             "in order, each once"
         );
-        let shows = groups
+        let group_reports_loss = groups
             .get(raft_group)
-            .map_or(traces.lost(*raft_group, base::REPLICA, true).is_some(), |shown| shown.admits);
-        let admits = *damage || shows;
+            .map_or(traces.lost(*raft_group, base::REPLICA, true).is_some(), |recovered| {
+                recovered.reports_loss
+            });
+        let reports_loss = *corruption || group_reports_loss;
         // One broken block is always noticed; several may look like a write that a crash tore.
-        let whole = shown == written.as_slice();
+        let whole = recovered == written.as_slice();
         assert!(
-            whole || (edits == 1 && admits) || edits > 1,
+            whole || (edits == 1 && reports_loss) || edits > 1,
             "group {raft_group} lost acked records in silence"
         );
     }

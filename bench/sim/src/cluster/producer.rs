@@ -2,7 +2,7 @@
 //! whoever leads by then.
 
 use super::guide::Guide;
-use super::scene::{Acked, Scene};
+use super::scene::{Ack, Scene};
 use super::{TOPIC, site};
 use crate::chance::Chance;
 use crate::oracle::{Invariant, ProducerKind};
@@ -74,10 +74,10 @@ struct PendingBatch {
 
 /// How an attempt went.
 #[derive(PartialEq, Eq)]
-enum Turn {
+enum Attempt {
     Good,
     /// Somebody else may lead.
-    Elsewhere,
+    WrongNode,
 }
 
 impl Producer {
@@ -106,7 +106,7 @@ impl Producer {
 
     pub(super) async fn run(mut self) {
         while !self.scene.is_over() || (!self.open.is_empty() && !self.scene.book.has_violation()) {
-            if !self.has_identity().await || self.round().await == Turn::Elsewhere {
+            if !self.has_identity().await || self.round().await == Attempt::WrongNode {
                 let wait = self.rng.below(self.back_off_ms + 1);
                 self.scene.backend.sleep(Duration::from_millis(wait)).await;
                 let acked_at = Mono(self.progress.acked_at.get());
@@ -130,7 +130,7 @@ impl Producer {
     }
 
     /// Sends a few requests, one behind the other: first what is open, then something new.
-    async fn round(&mut self) -> Turn {
+    async fn round(&mut self) -> Attempt {
         let depth = self.rng.between(1, IN_FLIGHT_MAX) as usize;
         while self.open.len() < depth && !self.scene.is_over() {
             let pending = self.pack();
@@ -142,12 +142,12 @@ impl Producer {
         self.open.iter_mut().take(sent).for_each(|pending| pending.tries += 1);
         let names: Vec<i32> = self.open.iter().take(sent).map(|pending| pending.sequence).collect();
         let responses: Vec<Option<ProduceResponse>> = self.guide.pipeline(Api::Produce, &requests).await;
-        let mut turn = Turn::Good;
+        let mut turn = Attempt::Good;
         for (sequence, response) in names.into_iter().zip(responses) {
             let part = response.and_then(|mut response| response.responses.pop()?.partition_responses.pop());
             let Some(part) = part else {
                 self.refused("no answer");
-                return Turn::Elsewhere;
+                return Attempt::WrongNode;
             };
             match part.error_code {
                 codes::NONE | REPEATED => {
@@ -157,7 +157,7 @@ impl Producer {
                 code => {
                     let why = part.error_message.as_ref().map_or("", |message| message.as_str());
                     self.refuse(sequence, code, why);
-                    turn = Turn::Elsewhere;
+                    turn = Attempt::WrongNode;
                 }
             }
         }
@@ -170,7 +170,7 @@ impl Producer {
         let (now, producer) = (self.scene.backend.now().0, self.identity.map_or(0, |(id, _)| id.0));
         self.scene.book.stats.borrow_mut().most("milliseconds to an ack", (now - pending.since) / 1_000_000);
         self.progress.acked_at.set(now);
-        self.scene.acked(&Acked {
+        self.scene.acked(&Ack {
             part: self.part,
             ids: pending.ids,
             base,

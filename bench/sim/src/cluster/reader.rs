@@ -6,7 +6,7 @@ use super::guide::Guide;
 use super::scene::Scene;
 use crate::chance::Chance;
 use crate::oracle::{Invariant, PartKey};
-use crate::payload::{Reading, open};
+use crate::payload::{FetchedBatches, open};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_kafka::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -78,7 +78,7 @@ pub(super) async fn fetch(
     guide: &mut Guide,
     next: u64,
     bytes_max: i32,
-) -> Option<(u64, Reading)> {
+) -> Option<(u64, FetchedBatches)> {
     let key = guide.key();
     let known = scene.end_of(key);
     let wanted = FetchPartition::default()
@@ -128,7 +128,7 @@ fn take(
     next: u64,
     high_watermark: u64,
     records: &Bytes,
-) -> (u64, Reading) {
+) -> (u64, FetchedBatches) {
     let reading = open(records);
     scene.count("records read", reading.records.len() as u64);
     scene.log_verbose(|| {

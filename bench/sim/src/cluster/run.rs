@@ -1,6 +1,6 @@
 //! One seed from three empty disks to the last check.
 
-use super::checks::{Wanted, judge_copies};
+use super::checks::{ExpectedPartition, judge_copies};
 use super::group::Committer;
 use super::member::Member;
 use super::operator::Operator;
@@ -335,9 +335,9 @@ fn is_reported_corrupt(disk: MemWorld, seed: u64) -> bool {
 }
 
 /// All partitions that are there, with the newest log start that anybody asked for.
-fn wanted(oracle: &Oracle) -> Vec<Wanted> {
+fn wanted(oracle: &Oracle) -> Vec<ExpectedPartition> {
     let keys = oracle.topics.live().flat_map(|run| run.keys().map(|key| (run.name.clone(), key)));
-    keys.map(|(topic, key)| Wanted {
+    keys.map(|(topic, key)| ExpectedPartition {
         topic,
         number: key.number,
         trim_requested: oracle.topics.part(key).trim_requested,

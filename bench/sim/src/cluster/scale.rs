@@ -3,7 +3,7 @@
 //! that is told by the time that the simulation itself takes.
 
 use super::REPLICAS;
-use super::site::{self, Seen};
+use super::site::{self, NodeObserver};
 use crate::transport::{NativeClient, Response};
 use flumen_engine::metadata::{Command, CreateTopic, FEATURE_REASSIGNMENTS, Init, Member, Metadata};
 use flumen_io::IoBackend;
@@ -70,8 +70,8 @@ pub fn run(nodes: usize, partitions: usize, report: impl Fn(String) + 'static) -
     cluster.run(1, script).map(drop)
 }
 
-fn start((number, machine): (usize, &ClusterMachine)) -> (Arc<Seen>, Arc<Handle>) {
-    let (seen, handle) = (Arc::new(Seen::default()), Arc::new(Handle::new(1)));
+fn start((number, machine): (usize, &ClusterMachine)) -> (Arc<NodeObserver>, Arc<Handle>) {
+    let (seen, handle) = (Arc::new(NodeObserver::default()), Arc::new(Handle::new(1)));
     let limits =
         Limits { scrub_interval_ms: 0, auto_balance: false, disk_reserve_bytes: 1 << 20, ..Limits::small() };
     let config = NodeConfig { limits, ..site::config(number, REPLICAS, 1) };

@@ -5,7 +5,7 @@ use super::checks::{Disks, Terms};
 use super::plan::ClusterPlan;
 use super::site::Site;
 use super::{REPLICAS, TOPIC};
-use crate::oracle::{Invariant, Oracle, PartKey, ProducerKind, Sent, TopicKey, Wish};
+use crate::oracle::{Invariant, Oracle, PartKey, ProducerKind, SentRecord, TopicKey, Wish};
 use crate::payload::{RecordId, value};
 use crate::report::{EventLog, Stats};
 use flumen_io::IoBackend;
@@ -50,7 +50,7 @@ impl Book {
 }
 
 /// An ack as a client got it.
-pub(super) struct Acked {
+pub(super) struct Ack {
     pub(super) part: u32,
     /// Its records, in the order of their offsets.
     pub(super) ids: Vec<RecordId>,
@@ -179,7 +179,16 @@ impl Scene {
         let mut oracle = self.book.oracle.borrow_mut();
         let id = oracle.ledger.next_id();
         let number = Some(key.number);
-        oracle.ledger.sending(Sent { id, producer, kind, topic, number, at, settled_at: None, home: None });
+        oracle.ledger.sending(SentRecord {
+            id,
+            producer,
+            kind,
+            topic,
+            number,
+            at,
+            settled_at: None,
+            home: None,
+        });
         (id, value(id, len))
     }
 
@@ -293,7 +302,7 @@ impl Scene {
     }
 
     /// Judges an ack at the moment when it comes.
-    pub(super) fn acked(&self, acked: &Acked) {
+    pub(super) fn acked(&self, acked: &Ack) {
         let now = self.backend.now().0;
         if self.leader.replace(acked.node) != acked.node {
             self.log(|| format!("node {} acks {TOPIC} {}", acked.node + 1, acked.part));
@@ -327,14 +336,14 @@ impl Scene {
 
     /// Whether it is known where a batch lies that was sent several times: no node has begun again since, of whose last writes
     /// nobody was told, and no journal file is used again so soon.
-    fn is_fresh(&self, acked: &Acked) -> bool {
+    fn is_fresh(&self, acked: &Ack) -> bool {
         const REMEMBERED: Duration = Duration::from_secs(5);
         let is_young = self.backend.now().0 - acked.since < REMEMBERED.as_nanos() as u64;
         is_young && !self.plan.is_heavy && self.sites.iter().all(|site| site.runs_since(acked.since))
     }
 
     /// Whoever acks a batch says that most of its replicas have it for good.
-    fn check_durability(&self, acked: &Acked) {
+    fn check_durability(&self, acked: &Ack) {
         self.look_at_disks();
         let has = |site: &&Rc<Site>| {
             // The ack may have been on its way when the disk went.

@@ -9,13 +9,13 @@ use crate::report::EventLog;
 /// Tries at most.
 const TRIES_MAX: usize = 60;
 
-struct Shrinking {
+struct Shrinker {
     invariant: Invariant,
     best: ClusterPlan,
     tries: usize,
 }
 
-impl Shrinking {
+impl Shrinker {
     /// Whether a plan breaks the same promise; then it is the best one.
     fn fails(&mut self, plan: ClusterPlan) -> bool {
         if self.tries >= TRIES_MAX || plan == self.best {
@@ -57,18 +57,18 @@ fn without(plan: &ClusterPlan, from: usize, count: usize) -> ClusterPlan {
 
 /// Shrinks a plan that broke a promise, and runs the result once more with its story. Says in how many runs.
 pub fn shrink(plan: &ClusterPlan, invariant: Invariant) -> (ClusterVerdict, usize) {
-    let mut shrinking = Shrinking { invariant, best: plan.clone(), tries: 0 };
-    shrinking.fewer_troubles();
-    let best = shrinking.best.clone();
-    shrinking.fails(ClusterPlan { partitions: 1, ..best });
-    let best = shrinking.best.clone();
-    shrinking.fails(ClusterPlan { producers: 1, ..best });
-    let best = shrinking.best.clone();
-    shrinking.fails(ClusterPlan { cores: 1, ..best });
-    let best = shrinking.best.clone();
-    shrinking.fails(ClusterPlan { members: 0, ..best });
-    let best = shrinking.best.clone();
-    shrinking.fails(ClusterPlan { has_operator: false, ..best });
-    shrinking.fewer_troubles();
-    (run(&shrinking.best, EventLog::kept()), shrinking.tries + 1)
+    let mut shrinker = Shrinker { invariant, best: plan.clone(), tries: 0 };
+    shrinker.fewer_troubles();
+    let best = shrinker.best.clone();
+    shrinker.fails(ClusterPlan { partitions: 1, ..best });
+    let best = shrinker.best.clone();
+    shrinker.fails(ClusterPlan { producers: 1, ..best });
+    let best = shrinker.best.clone();
+    shrinker.fails(ClusterPlan { cores: 1, ..best });
+    let best = shrinker.best.clone();
+    shrinker.fails(ClusterPlan { members: 0, ..best });
+    let best = shrinker.best.clone();
+    shrinker.fails(ClusterPlan { has_operator: false, ..best });
+    shrinker.fewer_troubles();
+    (run(&shrinker.best, EventLog::kept()), shrinker.tries + 1)
 }

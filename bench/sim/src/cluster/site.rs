@@ -60,17 +60,17 @@ pub(super) struct Site {
 struct Running {
     process: MemProcess,
     handle: Arc<Handle>,
-    seen: Arc<Seen>,
+    seen: Arc<NodeObserver>,
 }
 
 /// What the node tells.
 #[derive(Default)]
-pub(super) struct Seen {
+pub(super) struct NodeObserver {
     pub(super) ready: OnceLock<()>,
     failed: OnceLock<Error>,
 }
 
-impl Observer for Seen {
+impl Observer for NodeObserver {
     fn formatting(&self, _: u64, _: u64) {}
 
     fn ready(&self, _: Listening) {
@@ -160,7 +160,7 @@ fn planned_config(number: usize, plan: &ClusterPlan) -> NodeConfig {
 
 fn start(machine: &ClusterMachine, config: &NodeConfig) -> Running {
     let cores = usize::from(config.shards);
-    let (seen, handle) = (Arc::new(Seen::default()), Arc::new(Handle::new(cores)));
+    let (seen, handle) = (Arc::new(NodeObserver::default()), Arc::new(Handle::new(cores)));
     let process =
         machine.start(|machine| mains(machine, cores, config.clone(), seen.clone(), handle.clone()));
     Running { process, handle, seen }

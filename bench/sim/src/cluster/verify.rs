@@ -8,7 +8,7 @@ use super::scene::Scene;
 use super::site::{self, Site};
 use super::{HEALS_WITHIN, REPLICAS, queue};
 use crate::oracle::{Health, Invariant, Memory, PartKey, Whole};
-use crate::payload::Reading;
+use crate::payload::FetchedBatches;
 use flumen_io::IoBackend;
 use flumen_kafka::Api;
 use flumen_kafka::messages::{MetadataRequest, MetadataResponse};
@@ -52,7 +52,7 @@ pub(super) async fn all_is_settled(scene: &Rc<Scene>, clients: &[Rc<Progress>]) 
 
 /// What nodes still lack when all troubles are over.
 #[derive(Default)]
-struct Lacking {
+struct Outstanding {
     /// So many nodes may have nothing of a partition.
     spare: usize,
     /// How many have nothing, where that is not none.
@@ -72,11 +72,11 @@ pub(super) async fn all_have_everything(scene: &Rc<Scene>) {
     // First the others give a new disk its number back, which takes them ten seconds on purpose.
     let until = if has_new_disk { until.plus(HEALS_WITHIN) } else { until };
     loop {
-        let lacking = look(scene).await;
+        let outstanding = look(scene).await;
         let found = [
-            (Invariant::CatchesUp, lacking.behind),
-            (Invariant::JournalsReclaimed, lacking.crowded),
-            (Invariant::RecoversAfterFaults, lacking.left),
+            (Invariant::CatchesUp, outstanding.behind),
+            (Invariant::JournalsReclaimed, outstanding.crowded),
+            (Invariant::RecoversAfterFaults, outstanding.left),
         ];
         if found.iter().all(|(_, what)| what.is_empty()) || scene.book.has_violation() {
             return;
@@ -92,29 +92,30 @@ pub(super) async fn all_have_everything(scene: &Rc<Scene>) {
 }
 
 /// Who lacks what, in words.
-async fn look(scene: &Rc<Scene>) -> Lacking {
-    let mut lacking = Lacking { spare: scene.used().count().saturating_sub(REPLICAS), ..Lacking::default() };
+async fn look(scene: &Rc<Scene>) -> Outstanding {
+    let mut outstanding =
+        Outstanding { spare: scene.used().count().saturating_sub(REPLICAS), ..Outstanding::default() };
     for site in scene.used() {
         // Its disk has lost something for good: what becomes of it is the others' to make good.
         if site.has_bit_rot() {
             continue;
         }
-        look_at(scene, site, &mut lacking).await;
+        look_at(scene, site, &mut outstanding).await;
     }
     let keys: Vec<PartKey> = scene.book.oracle.borrow().topics.live().flat_map(|run| run.keys()).collect();
     let too_many =
-        keys.into_iter().filter(|key| lacking.without.get(key).copied().unwrap_or(0) < lacking.spare);
-    lacking
+        keys.into_iter().filter(|key| outstanding.without.get(key).copied().unwrap_or(0) < outstanding.spare);
+    outstanding
         .left
         .extend(too_many.map(|key| format!("{} has more than {REPLICAS} replicas", scene.describe(key))));
-    lacking
+    outstanding
 }
 
-async fn look_at(scene: &Rc<Scene>, site: &Site, lacking: &mut Lacking) {
+async fn look_at(scene: &Rc<Scene>, site: &Site, outstanding: &mut Outstanding) {
     let node = site.number + 1;
     let topics = match topics(scene, site.number).await {
         Ok(topics) => topics,
-        Err(why) => return lacking.behind.push(format!("node {node} {why}")),
+        Err(why) => return outstanding.behind.push(format!("node {node} {why}")),
     };
     let reports = site.reports().await;
     let shards: Vec<_> = reports.iter().flat_map(|report| &report.shards).collect();
@@ -126,32 +127,36 @@ async fn look_at(scene: &Rc<Scene>, site: &Site, lacking: &mut Lacking) {
             found.number.0 == key.number && topics.get(&name).is_some_and(|topic| *topic == found.topic)
         };
         let found = ends.iter().find(is_it);
-        if found.is_none() && lacking.spare > 0 {
-            let without = lacking.without.entry(key).or_default();
+        if found.is_none() && outstanding.spare > 0 {
+            let without = outstanding.without.entry(key).or_default();
             *without += 1;
-            if *without <= lacking.spare {
+            if *without <= outstanding.spare {
                 continue;
             }
         }
         if found.is_none_or(|found| found.high_watermark.0 < end) {
             let words = scene.describe(key);
             let found = found.map(|found| found.high_watermark.0);
-            lacking.behind.push(format!("node {node} has {words} to {found:?} of {end}"));
+            outstanding.behind.push(format!("node {node} has {words} to {found:?} of {end}"));
         }
         let start = scene.start_of(key);
         if found.is_some_and(|found| found.log_start.0 < start) {
-            lacking.behind.push(format!("node {node} still has {} from before {start}", scene.describe(key)));
+            outstanding
+                .behind
+                .push(format!("node {node} still has {} from before {start}", scene.describe(key)));
         }
     }
     for shard in &shards {
         look_at_memory(scene, shard);
         if shard.records_missing > 0 {
-            lacking.behind.push(format!("node {node} has {} records yet to fetch", shard.records_missing));
+            outstanding
+                .behind
+                .push(format!("node {node} has {} records yet to fetch", shard.records_missing));
         }
         if shard.journal_files_free < FREE_FILES_MIN {
             let (free, live) = (shard.journal_files_free, shard.journal_files_live);
             let shard = shard.shard;
-            lacking
+            outstanding
                 .crowded
                 .push(format!("shard {shard} of node {node} has {free} free journal files, {live} live"));
         }
@@ -169,7 +174,7 @@ async fn look_at(scene: &Rc<Scene>, site: &Site, lacking: &mut Lacking) {
     };
     let files = site.machine.world().files();
     let files = files.iter().map(|(path, _)| path.to_string_lossy());
-    lacking.left.extend(files.filter(|path| is_left(path)).map(|path| format!("node {node} has {path}")));
+    outstanding.left.extend(files.filter(|path| is_left(path)).map(|path| format!("node {node} has {path}")));
 }
 
 /// The topics that a node knows, by name; or what is wrong with them.
@@ -228,7 +233,7 @@ async fn read_whole(scene: &Scene, guide: &mut Guide) -> bool {
     let known = scene.book.oracle.borrow().topics.part(key).known(true);
     let Some(log_start) = offset_of(guide, EARLIEST).await else { return false };
     let Some(high_watermark) = offset_of(guide, LATEST).await else { return false };
-    let (mut read_to, mut reading) = (log_start, Reading::default());
+    let (mut read_to, mut reading) = (log_start, FetchedBatches::default());
     while read_to < high_watermark {
         match fetch(scene, guide, read_to, 1 << 20).await {
             Some((reached, mut more)) if reached > read_to => {

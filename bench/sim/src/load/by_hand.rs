@@ -5,7 +5,7 @@
 use super::producer::one_record;
 use super::{Place, is_quiet, places, some_place};
 use crate::chance::Chance;
-use crate::oracle::{Invariant, PartKey, ProducerKind, Sent};
+use crate::oracle::{Invariant, PartKey, ProducerKind, SentRecord};
 use crate::payload::{RecordId, value};
 use crate::sim::Shared;
 use crate::transport::{NativeClient, Response};
@@ -23,11 +23,11 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub(crate) struct ByHand {
     number: u32,
-    kept: Arc<Mutex<Kept>>,
+    kept: Arc<Mutex<ClientState>>,
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct ClientState {
     identity: Option<(ProducerId, i16)>,
     partitions: BTreeMap<PartKey, PartitionState>,
 }
@@ -37,16 +37,16 @@ struct Kept {
 struct PartitionState {
     next_sequence: i32,
     /// Sent, and without a fate.
-    open: Option<Numbered>,
+    open: Option<SequencedRecord>,
     /// The newest that was acked, and its offset.
-    acked: Option<(Numbered, u64)>,
+    acked: Option<(SequencedRecord, u64)>,
     /// A number may have been given that is not counted here: nothing more is sent.
     over: bool,
 }
 
 /// A record with its number, as it was sent.
 #[derive(Clone, Debug)]
-struct Numbered {
+struct SequencedRecord {
     id: RecordId,
     batch: Bytes,
 }
@@ -62,7 +62,7 @@ impl ByHand {
         ByHandAtWork { own: self.clone(), backend: backend.clone(), shared: shared.clone(), rpc, rng }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Kept> {
+    fn lock(&self) -> MutexGuard<'_, ClientState> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -117,7 +117,7 @@ impl ByHandAtWork {
         }
         let next = partition_state.open.take().unwrap_or_else(|| {
             let id = self.record(place);
-            Numbered { id, batch: self.batch(id, identity, partition_state.next_sequence) }
+            SequencedRecord { id, batch: self.batch(id, identity, partition_state.next_sequence) }
         });
         partition_state.open = Some(next.clone());
         self.own.keep(place.key, partition_state.clone());
@@ -201,7 +201,7 @@ impl ByHandAtWork {
     fn record(&self, place: &Place) -> RecordId {
         let mut sim = self.shared.lock();
         let id = sim.oracle.ledger.next_id();
-        sim.oracle.ledger.sending(Sent {
+        sim.oracle.ledger.sending(SentRecord {
             id,
             producer: self.own.number,
             kind: ProducerKind::Idempotent,

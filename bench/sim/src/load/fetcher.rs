@@ -4,7 +4,7 @@
 use super::{Place, some_place};
 use crate::chance::Chance;
 use crate::oracle::Invariant;
-use crate::payload::{Reading, open};
+use crate::payload::{FetchedBatches, open};
 use crate::sim::Shared;
 use crate::transport::{NativeClient, Response};
 use flumen_io::IoBackend;
@@ -57,7 +57,13 @@ impl Fetcher {
         drop(self.fetch(place, offset, bytes_max, wait_ms).await);
     }
 
-    async fn fetch(&mut self, place: &Place, offset: u64, bytes_max: u32, wait_ms: u32) -> Option<Reading> {
+    async fn fetch(
+        &mut self,
+        place: &Place,
+        offset: u64,
+        bytes_max: u32,
+        wait_ms: u32,
+    ) -> Option<FetchedBatches> {
         let bytes_min = u32::from(wait_ms > 0);
         let request =
             FetchRequest { group: place.raft_group, offset: Offset(offset), bytes_max, wait_ms, bytes_min };

@@ -3,11 +3,11 @@
 
 use super::{is_quiet, settings};
 use crate::chance::Chance;
-use crate::oracle::{ProducerKind, Sent};
+use crate::oracle::{ProducerKind, SentRecord};
 use crate::payload::{RecordId, VALUE_BYTES_MIN, value};
 use crate::plan::{Client, Plan};
 use crate::sim::{Shared, Sim};
-use crate::transport::{Driver, Held};
+use crate::transport::{Driver, SharedEngine};
 use flumen_client::core::producer::{Done, ProducerEngine, RecordRef};
 use flumen_client::{ProducerSettings, RecordMetadata};
 use flumen_io::IoBackend;
@@ -27,7 +27,7 @@ const FLUSH_TAG: u64 = 0;
 /// A producer over all lives of its node.
 #[derive(Clone, Debug)]
 pub(crate) struct Producer {
-    held: Held<ProducerEngine>,
+    held: SharedEngine<ProducerEngine>,
     number: u32,
     kind: ProducerKind,
     acks: Acks,
@@ -62,7 +62,7 @@ impl Producer {
             buffer_bytes_max: 4 << 20,
         };
         let engine = ProducerEngine::new(settings("producer", rng.next()), producer);
-        let held = Held::new(engine.expect("settings that fit each other"));
+        let held = SharedEngine::new(engine.expect("settings that fit each other"));
         Producer { held, number, kind, acks, client }
     }
 
@@ -165,7 +165,7 @@ impl ProducerAtWork {
         let id = {
             let mut sim = self.shared.lock();
             let id = sim.oracle.ledger.next_id();
-            sim.oracle.ledger.sending(Sent {
+            sim.oracle.ledger.sending(SentRecord {
                 id,
                 producer: self.own.number,
                 kind: self.own.kind,
@@ -244,7 +244,7 @@ pub(super) fn one_record(shared: &Shared, now: u64, place: &super::Place) -> Rec
     const NOBODY: u32 = u32::MAX;
     let mut sim = shared.lock();
     let id = sim.oracle.ledger.next_id();
-    sim.oracle.ledger.sending(Sent {
+    sim.oracle.ledger.sending(SentRecord {
         id,
         producer: NOBODY,
         kind: ProducerKind::Free,

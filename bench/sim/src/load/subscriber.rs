@@ -7,7 +7,7 @@ use crate::oracle::{Invariant, PartKey, ReaderId};
 use crate::payload::id_of;
 use crate::plan::{Client, Plan};
 use crate::sim::Shared;
-use crate::transport::{Driver, Held};
+use crate::transport::{Driver, SharedEngine};
 use flumen_client::core::CallId;
 use flumen_client::core::subscriber::{Read, SubscriberEngine};
 use flumen_client::{OutOfRange, Record, Start, SubscriberSettings};
@@ -35,7 +35,7 @@ struct SubscriberState {
 /// A subscriber over all lives of its node.
 #[derive(Clone, Debug)]
 pub(crate) struct Subscriber {
-    held: Held<SubscriberEngine>,
+    held: SharedEngine<SubscriberEngine>,
     state: Arc<Mutex<SubscriberState>>,
     name: Option<String>,
     number: u32,
@@ -59,7 +59,7 @@ impl Subscriber {
             _ => None,
         };
         let mut rng = Chance::of(plan.seed, 0x5b0 + u64::from(number));
-        let held = Held::new(engine(name.as_deref(), &mut rng));
+        let held = SharedEngine::new(engine(name.as_deref(), &mut rng));
         Subscriber { held, state: Arc::default(), name, number }
     }
 

@@ -2,8 +2,8 @@
 //! again where a fault came between; where nothing answers, nothing is judged, and the caller is told.
 
 use super::{Place, fetcher::reports_corruption, places};
-use crate::oracle::{Health, Invariant, Known, Listed, Whole};
-use crate::payload::{Reading, open};
+use crate::oracle::{Health, Invariant, KnownBounds, ListedTopic, Whole};
+use crate::payload::{FetchedBatches, open};
 use crate::scenario::Fault;
 use crate::sim::Shared;
 use crate::transport::{NativeClient, Response};
@@ -72,11 +72,12 @@ pub(super) async fn topics(rpc: &mut NativeClient, shared: &Shared, now: u64, se
     let Response::Ok(reply) = rpc.request_with_retry(ShardId(0), &request, WITHIN).await else {
         return false;
     };
-    let listed = |topic: TopicMetadata| Listed {
+    let listed = |topic: TopicMetadata| ListedTopic {
         name: topic.name,
         raft_groups: topic.partitions.iter().map(|one| (one.group.0, one.shard.0)).collect(),
     };
-    let listing: Vec<Listed> = reply.topics.into_iter().filter(|topic| !topic.internal).map(listed).collect();
+    let listing: Vec<ListedTopic> =
+        reply.topics.into_iter().filter(|topic| !topic.internal).map(listed).collect();
     shared.lock().oracle.listed(&listing, settled, now);
     true
 }
@@ -125,7 +126,7 @@ async fn read_whole(
     backend: &MemBackend,
     shared: &Shared,
     place: &Place,
-    known: Known,
+    known: KnownBounds,
 ) -> Result<Option<Whole>, Unverified> {
     let request = DescribeRequest { groups: vec![place.raft_group] };
     let response = rpc.request_with_retry(place.shard, &request, WITHIN).await;
@@ -141,8 +142,14 @@ async fn read_whole(
         _ => Health::Whole,
     };
     let (log_start, high_watermark) = (described.log_start.0, described.high_watermark.0);
-    let mut whole =
-        Whole { log_start, high_watermark, reading: Reading::default(), read_to: log_start, health, known };
+    let mut whole = Whole {
+        log_start,
+        high_watermark,
+        reading: FetchedBatches::default(),
+        read_to: log_start,
+        health,
+        known,
+    };
     let mut bytes = 0;
     while whole.read_to < high_watermark {
         let fetch = FetchRequest {

@@ -3,10 +3,10 @@
 use super::Whole;
 use super::invariant::{Findings, Invariant};
 use super::part::{Part, PartKey};
-use crate::payload::Reading;
+use crate::payload::FetchedBatches;
 
 /// An answer to a fetch.
-pub(super) fn read(key: PartKey, high_watermark: u64, reading: &Reading, findings: &mut Findings) {
+pub(super) fn read(key: PartKey, high_watermark: u64, reading: &FetchedBatches, findings: &mut Findings) {
     if let Some((_, behind)) = reading.batches.last().filter(|(_, behind)| *behind > high_watermark) {
         let what = format!("{key} gave records up to {behind} with a high watermark of {high_watermark}");
         findings.report(Invariant::CommitIndex, what);

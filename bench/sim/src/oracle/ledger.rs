@@ -18,7 +18,7 @@ pub enum ProducerKind {
 
 /// A record as it was sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sent {
+pub struct SentRecord {
     /// Its id; a producer's ids grow in the order of its calls.
     pub id: RecordId,
     /// Who sent it.
@@ -40,7 +40,7 @@ pub struct Sent {
 /// All that was sent.
 #[derive(Debug, Default)]
 pub struct Ledger {
-    sent: BTreeMap<RecordId, Sent>,
+    sent: BTreeMap<RecordId, SentRecord>,
 }
 
 impl Ledger {
@@ -54,12 +54,12 @@ impl Ledger {
     }
 
     /// A record is about to be sent.
-    pub fn sending(&mut self, sent: Sent) {
+    pub fn sending(&mut self, sent: SentRecord) {
         self.sent.insert(sent.id, sent);
     }
 
     /// A record, if it was ever sent.
-    pub fn sent(&self, id: RecordId) -> Option<&Sent> {
+    pub fn sent(&self, id: RecordId) -> Option<&SentRecord> {
         self.sent.get(&id)
     }
 
@@ -68,7 +68,7 @@ impl Ledger {
         self.sent.len()
     }
 
-    pub(super) fn settle(&mut self, id: RecordId, now: u64) -> Option<Sent> {
+    pub(super) fn settle(&mut self, id: RecordId, now: u64) -> Option<SentRecord> {
         let sent = self.sent.get_mut(&id)?;
         sent.settled_at.get_or_insert(now);
         Some(sent.clone())
@@ -82,7 +82,7 @@ impl Ledger {
 }
 
 /// Why a record has no business in a partition, if so.
-pub(super) fn misplaced(sent: &Sent, key: PartKey, run: &TopicIncarnation) -> Option<String> {
+pub(super) fn misplaced(sent: &SentRecord, key: PartKey, run: &TopicIncarnation) -> Option<String> {
     let id = sent.id;
     if sent.topic != run.name {
         return Some(format!("{id} was sent to {}, not to {}", sent.topic, run.name));

@@ -22,12 +22,12 @@ pub use corruption::Health;
 pub use delivery::ReaderId;
 pub use groups::{CommitId, Credentials, Groups, Named};
 pub use invariant::{Findings, Invariant, Violation};
-pub use ledger::{ProducerKind, Sent};
+pub use ledger::{ProducerKind, SentRecord};
 pub use liveness::HEALS_WITHIN;
-pub use part::{Evidence, Known, PartKey};
-pub use topics::{Listed, TopicIncarnation, TopicKey, TopicState, Wish};
+pub use part::{Evidence, KnownBounds, PartKey};
+pub use topics::{ListedTopic, TopicIncarnation, TopicKey, TopicState, Wish};
 
-use crate::payload::{Reading, RecordId};
+use crate::payload::{FetchedBatches, RecordId};
 use delivery::Readers;
 use ledger::Ledger;
 use subscriptions::SubscriptionOffsets;
@@ -56,13 +56,13 @@ pub struct Whole {
     /// Its high watermark before the reading.
     pub high_watermark: u64,
     /// Everything from the log start on, in the order of the answers.
-    pub reading: Reading,
+    pub reading: FetchedBatches,
     /// The offset that the reading came to: the high watermark, unless something kept it.
     pub read_to: u64,
     /// What the node says of it.
     pub health: Health,
     /// What was known of it before it was asked: only that must be there.
-    pub known: Known,
+    pub known: KnownBounds,
 }
 
 impl Oracle {
@@ -134,7 +134,14 @@ impl Oracle {
     }
 
     /// Batches of a partition came for a fetch from `wanted`.
-    pub fn fetched(&mut self, key: PartKey, wanted: u64, high_watermark: u64, reading: &Reading, now: u64) {
+    pub fn fetched(
+        &mut self,
+        key: PartKey,
+        wanted: u64,
+        high_watermark: u64,
+        reading: &FetchedBatches,
+        now: u64,
+    ) {
         if let Some(what) = &reading.broken {
             let what = format!("{key} served broken bytes at {wanted}: {what}");
             self.findings.report(Invariant::CorruptionNotServed, what);
@@ -203,8 +210,8 @@ impl Oracle {
         let of_reader = self.topics.candidates(name, number, self.readers.since(reader), now);
         let sent = id.and_then(|id| self.ledger.sent(id));
         match sent {
-            Some(Sent { home: Some(home), .. }) if of_reader.contains(home) => Some(*home),
-            Some(Sent { home: Some(home), id, .. }) => {
+            Some(SentRecord { home: Some(home), .. }) if of_reader.contains(home) => Some(*home),
+            Some(SentRecord { home: Some(home), id, .. }) => {
                 let what = format!("a subscriber of {name} {number} got {id} of {home}");
                 self.findings.report(Invariant::NoDataFromDeletedTopic, what);
                 None
@@ -304,7 +311,7 @@ impl Oracle {
     }
 
     /// All topics of the node. `settled` says that nothing can be under way any more.
-    pub fn listed(&mut self, listing: &[Listed], settled: bool, now: u64) {
+    pub fn listed(&mut self, listing: &[ListedTopic], settled: bool, now: u64) {
         self.topics.listed(listing, settled, now, &mut self.findings);
     }
 

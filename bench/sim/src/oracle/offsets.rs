@@ -3,7 +3,7 @@
 use super::Whole;
 use super::invariant::{Findings, Invariant};
 use super::part::{Part, PartKey};
-use crate::payload::{Reading, RecordId};
+use crate::payload::{FetchedBatches, RecordId};
 
 /// The smallest `retention.bytes` that any topic ever has.
 const RETENTION_BYTES_MIN: u64 = 400_000;
@@ -11,7 +11,7 @@ const RETENTION_BYTES_MIN: u64 = 400_000;
 pub(super) const RETENTION: u64 = 8_000_000_000;
 
 /// Batches follow each other without a hole, the first one holds the wanted offset, records fill their batches.
-pub(super) fn dense(key: PartKey, wanted: u64, reading: &Reading, findings: &mut Findings) {
+pub(super) fn dense(key: PartKey, wanted: u64, reading: &FetchedBatches, findings: &mut Findings) {
     let mut next = wanted;
     for (at, (first, behind)) in reading.batches.iter().enumerate() {
         let fits = if at == 0 { *first <= next && next < *behind } else { *first == next };

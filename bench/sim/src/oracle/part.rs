@@ -1,7 +1,7 @@
 //! One partition as the oracle knows it: what lies where, and on what evidence. The promises judge it.
 
 use super::invariant::{Findings, Invariant};
-use super::ledger::{ProducerKind, Sent};
+use super::ledger::{ProducerKind, SentRecord};
 use super::topics::TopicKey;
 use crate::payload::RecordId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +33,7 @@ pub enum Evidence {
 
 /// A record in its place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Placed {
+pub struct PlacedRecord {
     /// Which.
     pub id: RecordId,
     /// How that is known.
@@ -42,7 +42,7 @@ pub struct Placed {
 
 /// What was known of a partition at some moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Known {
+pub struct KnownBounds {
     /// The high watermark was at least here.
     pub end: u64,
     /// Behind the last record that was known to be there.
@@ -57,7 +57,7 @@ pub struct Part {
     /// Which.
     pub key: PartKey,
     /// What lies where; below the log start nothing is kept.
-    pub placed: BTreeMap<u64, Placed>,
+    pub placed: BTreeMap<u64, PlacedRecord>,
     /// Where the records of idempotent producers lie.
     pub place_of: BTreeMap<RecordId, u64>,
     /// Acked, and nobody could say at which offset.
@@ -91,15 +91,15 @@ impl Part {
     }
 
     /// What is known now, for a reading that begins now.
-    pub fn known(&self, quiet: bool) -> Known {
+    pub fn known(&self, quiet: bool) -> KnownBounds {
         let placed_to = self.placed.last_key_value().map_or(0, |(offset, _)| offset + 1);
-        Known { end: self.end, placed_to, quiet }
+        KnownBounds { end: self.end, placed_to, quiet }
     }
 
     /// A record is known to lie at an offset.
-    pub fn place(&mut self, offset: u64, sent: &Sent, evidence: Evidence, findings: &mut Findings) {
+    pub fn place(&mut self, offset: u64, sent: &SentRecord, evidence: Evidence, findings: &mut Findings) {
         let (key, id) = (self.key, sent.id);
-        let placed = self.placed.entry(offset).or_insert(Placed { id, evidence });
+        let placed = self.placed.entry(offset).or_insert(PlacedRecord { id, evidence });
         if placed.id != id {
             let what = format!("{key} had {} at {offset} and has {id} there now", placed.id);
             return findings.report(Invariant::OffsetsAreStable, what);

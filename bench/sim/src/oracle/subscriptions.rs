@@ -6,7 +6,7 @@ use super::part::PartKey;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
-struct Kept {
+struct CommitHistory {
     acked: Option<u64>,
     /// Asked and not acked since: any of them may be kept.
     open: Vec<u64>,
@@ -20,10 +20,10 @@ struct Kept {
 
 /// All subscriptions.
 #[derive(Debug, Default)]
-pub struct SubscriptionOffsets(BTreeMap<String, BTreeMap<PartKey, Kept>>);
+pub struct SubscriptionOffsets(BTreeMap<String, BTreeMap<PartKey, CommitHistory>>);
 
 impl SubscriptionOffsets {
-    fn kept(&mut self, subscription: &str, key: PartKey) -> &mut Kept {
+    fn kept(&mut self, subscription: &str, key: PartKey) -> &mut CommitHistory {
         self.0.entry(subscription.to_string()).or_default().entry(key).or_default()
     }
 

@@ -70,7 +70,7 @@ impl TopicIncarnation {
 
 /// A topic as the node lists it: name, and group and shard of each partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listed {
+pub struct ListedTopic {
     /// Its name.
     pub name: String,
     /// Group and shard of each partition.
@@ -206,8 +206,15 @@ impl Topics {
     }
 
     /// Everything that the node lists. `settled`: nothing that was asked can be under way any more.
-    pub(super) fn listed(&mut self, listing: &[Listed], settled: bool, now: u64, findings: &mut Findings) {
-        let listed: BTreeMap<&str, &Listed> = listing.iter().map(|one| (one.name.as_str(), one)).collect();
+    pub(super) fn listed(
+        &mut self,
+        listing: &[ListedTopic],
+        settled: bool,
+        now: u64,
+        findings: &mut Findings,
+    ) {
+        let listed: BTreeMap<&str, &ListedTopic> =
+            listing.iter().map(|one| (one.name.as_str(), one)).collect();
         for at in 0..self.runs.len() {
             let (key, state) = (self.runs[at].key, self.runs[at].state);
             match (state, listed.get(self.runs[at].name.as_str()).copied()) {
@@ -230,7 +237,7 @@ impl Topics {
         }
     }
 
-    fn found(&mut self, key: TopicKey, found: &Listed, settled: bool, findings: &mut Findings) {
+    fn found(&mut self, key: TopicKey, found: &ListedTopic, settled: bool, findings: &mut Findings) {
         let run = self.run_mut(key);
         if found.raft_groups.len() != run.parts.len() {
             let what = format!(

@@ -7,5 +7,5 @@ mod stats;
 
 pub use event_log::EventLog;
 pub(crate) use log_counter::counted;
-pub use shrink::{Shrunk, shrink};
+pub use shrink::{ShrinkResult, shrink};
 pub use stats::Stats;

@@ -11,20 +11,20 @@ const TRIES_MAX: usize = 60;
 
 /// The smallest case that was found.
 #[derive(Debug)]
-pub struct Shrunk {
+pub struct ShrinkResult {
     /// Its verdict, with the story.
     pub verdict: Verdict,
     /// How many runs that took.
     pub tries: usize,
 }
 
-struct Shrinking {
+struct Shrinker {
     invariant: Invariant,
     best: Plan,
     tries: usize,
 }
 
-impl Shrinking {
+impl Shrinker {
     /// Whether a plan breaks the same promise; then it is the best one.
     fn fails(&mut self, plan: Plan) -> bool {
         if self.tries >= TRIES_MAX || plan == self.best {
@@ -73,12 +73,12 @@ impl Shrinking {
 }
 
 /// Shrinks a plan that broke a promise, and runs the result once more with its story.
-pub fn shrink(plan: &Plan, invariant: Invariant) -> Shrunk {
-    let mut shrinking = Shrinking { invariant, best: plan.clone(), tries: 0 };
-    shrinking.fewer_steps();
-    shrinking.fewer_incarnations();
-    shrinking.fewer_clients();
-    shrinking.fewer_faults();
-    shrinking.fewer_steps();
-    Shrunk { verdict: run(&shrinking.best, EventLog::kept()), tries: shrinking.tries + 1 }
+pub fn shrink(plan: &Plan, invariant: Invariant) -> ShrinkResult {
+    let mut shrinker = Shrinker { invariant, best: plan.clone(), tries: 0 };
+    shrinker.fewer_steps();
+    shrinker.fewer_incarnations();
+    shrinker.fewer_clients();
+    shrinker.fewer_faults();
+    shrinker.fewer_steps();
+    ShrinkResult { verdict: run(&shrinker.best, EventLog::kept()), tries: shrinker.tries + 1 }
 }

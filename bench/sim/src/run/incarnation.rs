@@ -73,14 +73,14 @@ pub(super) struct End {
 
 /// What the node tells.
 #[derive(Default)]
-struct Seen {
+struct NodeObserver {
     ready: OnceLock<SocketAddr>,
     failed: OnceLock<Error>,
     at: AtomicU64,
     gone_at: AtomicU64,
 }
 
-impl Observer for Seen {
+impl Observer for NodeObserver {
     fn formatting(&self, _: u64, _: u64) {}
 
     fn ready(&self, listening: Listening) {
@@ -128,7 +128,7 @@ pub(super) fn run_incarnation(
         Some(Kill::Change(aim)) => machine.stop_at_change(aim),
         None => machine,
     };
-    let seen = Arc::new(Seen::default());
+    let seen = Arc::new(NodeObserver::default());
     let handle = Arc::new(Handle::new(plan.cores));
     let mut all: Vec<Main<MemBackend>> =
         mains(&mut machine, plan.cores, config(plan), seen.clone(), handle.clone());
@@ -155,7 +155,13 @@ pub(super) fn run_incarnation(
 }
 
 /// What the end of a life says.
-fn check(plan: &Plan, incarnation: &Incarnation, world: &MemWorld, shared: &Shared, seen: &Seen) -> End {
+fn check(
+    plan: &Plan,
+    incarnation: &Incarnation,
+    world: &MemWorld,
+    shared: &Shared,
+    seen: &NodeObserver,
+) -> End {
     let report = world.last_run().expect("it has just run");
     let stopped = report.outcome == Outcome::Stopped;
     let killed = stopped && report.elapsed < INCARNATION_MAX;
@@ -191,7 +197,7 @@ fn may_fail(plan: &Plan, incarnation: &Incarnation, error: &Error) -> bool {
 /// Runs the clients of a life.
 struct Conductor {
     shared: Shared,
-    seen: Arc<Seen>,
+    seen: Arc<NodeObserver>,
     crew: Crew,
     incarnation: Incarnation,
     /// What was read from the disk before this life.
@@ -330,7 +336,7 @@ async fn end_faults(backend: MemBackend, shared: Shared, at_peace: Rc<Cell<bool>
 }
 
 /// Ends the life when the node fails, and keeps the time for whoever looks at it afterwards.
-async fn watch(backend: MemBackend, shared: Shared, seen: Arc<Seen>) {
+async fn watch(backend: MemBackend, shared: Shared, seen: Arc<NodeObserver>) {
     loop {
         let now = backend.now().0;
         seen.gone_at.store(now, Ordering::Relaxed);

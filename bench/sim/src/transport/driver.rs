@@ -26,7 +26,7 @@ const SLEEP_MIN: Duration = Duration::from_millis(1);
 
 /// An engine and the sockets that it believes in.
 #[derive(Debug)]
-pub struct Kept<E> {
+pub struct EngineState<E> {
     /// The engine.
     pub engine: E,
     sockets: BTreeSet<SocketId>,
@@ -34,27 +34,27 @@ pub struct Kept<E> {
 
 /// An engine that outlives the runs of the machine. The lock is never contended: everything runs on one thread.
 #[derive(Debug)]
-pub struct Held<E>(Arc<Mutex<Kept<E>>>);
+pub struct SharedEngine<E>(Arc<Mutex<EngineState<E>>>);
 
-impl<E> Clone for Held<E> {
+impl<E> Clone for SharedEngine<E> {
     fn clone(&self) -> Self {
-        Held(self.0.clone())
+        SharedEngine(self.0.clone())
     }
 }
 
-impl<E> Held<E> {
+impl<E> SharedEngine<E> {
     /// Holds an engine that has no socket.
-    pub fn new(engine: E) -> Held<E> {
-        Held(Arc::new(Mutex::new(Kept { engine, sockets: BTreeSet::new() })))
+    pub fn new(engine: E) -> SharedEngine<E> {
+        SharedEngine(Arc::new(Mutex::new(EngineState { engine, sockets: BTreeSet::new() })))
     }
 
     /// Puts another engine in its place, as a client that was started anew.
     pub fn renew(&self, engine: E) {
-        *self.lock() = Kept { engine, sockets: BTreeSet::new() };
+        *self.lock() = EngineState { engine, sockets: BTreeSet::new() };
     }
 
     /// The engine.
-    pub fn lock(&self) -> MutexGuard<'_, Kept<E>> {
+    pub fn lock(&self) -> MutexGuard<'_, EngineState<E>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -78,7 +78,7 @@ impl Wire {
 /// An engine in one run of the machine.
 pub struct Driver<E: Engine> {
     backend: MemBackend,
-    held: Held<E>,
+    held: SharedEngine<E>,
     wires: RefCell<BTreeMap<SocketId, Rc<Wire>>>,
     armed: Cell<Option<Duration>>,
     keeper: Notify,
@@ -92,7 +92,7 @@ fn gone() -> Error {
 
 impl<E: Engine> Driver<E> {
     /// Takes an engine over. The sockets of an earlier run are lost.
-    pub fn start(backend: &MemBackend, held: Held<E>) -> Rc<Driver<E>> {
+    pub fn start(backend: &MemBackend, held: SharedEngine<E>) -> Rc<Driver<E>> {
         {
             let mut kept = held.lock();
             let now = moment(backend);

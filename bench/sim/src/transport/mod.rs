@@ -5,7 +5,7 @@ mod driver;
 mod kafka;
 mod native;
 
-pub use driver::{Driver, Held, Kept};
+pub use driver::{Driver, EngineState, SharedEngine};
 pub use kafka::{Dialect, KAFKA, KafkaClient};
 pub use native::{NativeClient, Response};
 

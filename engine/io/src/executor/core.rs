@@ -83,7 +83,7 @@ impl Core {
             let waker = core.tasks.borrow_mut().try_remove(key);
             drop(waker);
         });
-        let future = Ending { future, ended };
+        let future = TrackedTask { future, ended };
         let wake_queue = Arc::clone(&self.wake_queue);
         let (task, wait) = async_task::spawn_local(future, move |task| wake_queue.schedule(task));
         entry.insert(task.waker());
@@ -219,14 +219,14 @@ impl Core {
 pin_project! {
     /// A task's future, and what happens when it is over. An `async` block around the future would hold it twice, and
     /// there are thousands of tasks.
-    struct Ending<F, E> {
+    struct TrackedTask<F, E> {
         #[pin]
         future: F,
         ended: E,
     }
 }
 
-impl<F: Future, E> Future for Ending<F, E> {
+impl<F: Future, E> Future for TrackedTask<F, E> {
     type Output = F::Output;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {

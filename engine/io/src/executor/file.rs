@@ -18,7 +18,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-struct Open {
+struct FileState {
     core: Rc<Core>,
     file: Arc<std::fs::File>,
     access: Access,
@@ -28,7 +28,7 @@ struct Open {
 
 /// A direct file.
 #[derive(Clone)]
-pub struct CoreFile(Rc<Open>);
+pub struct CoreFile(Rc<FileState>);
 
 impl CoreFile {
     pub(super) async fn open(
@@ -46,11 +46,11 @@ impl CoreFile {
         // On a helper, since a descriptor that arrives when nobody waits any more is closed there.
         let opened = core.helper.call(move || {
             let file = filesystem::open_direct(&path, access)?;
-            let is_sure = !access.durable || filesystem::honors_dsync(file.as_raw_fd());
-            io::Result::Ok((file, if is_sure { dsync } else { DsyncMethod::WriteFlush }))
+            let honors_dsync = !access.durable || filesystem::honors_dsync(file.as_raw_fd());
+            io::Result::Ok((file, if honors_dsync { dsync } else { DsyncMethod::WriteFlush }))
         });
         let (file, dsync) = opened.await?;
-        Ok(CoreFile(Rc::new(Open {
+        Ok(CoreFile(Rc::new(FileState {
             core,
             file: Arc::new(file),
             access,
@@ -65,8 +65,8 @@ impl CoreFile {
 
     async fn write(&self, buf: CoreBuf, position: u64, durability: Durability) -> (io::Result<()>, CoreBuf) {
         let is_urgent = durability == Durability::Durable;
-        let at_once = durability.is_durable() && self.0.dsync.get() == DsyncMethod::ODsync;
-        let mut flags = if at_once { libc::RWF_DSYNC } else { 0 };
+        let uses_dsync = durability.is_durable() && self.0.dsync.get() == DsyncMethod::ODsync;
+        let mut flags = if uses_dsync { libc::RWF_DSYNC } else { 0 };
         let mut transfer = self.transfer(buf, position);
         while !transfer.is_done() {
             let (written, back) = self.0.core.write(transfer, flags, is_urgent).await;

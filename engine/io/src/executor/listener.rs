@@ -54,7 +54,7 @@ impl Listener for CoreListener {
     type Stream = CoreStream;
 
     async fn accept(&self) -> io::Result<CoreStream> {
-        let _only = check::Only::one(&self.accepting, "two accepts at once on one listener");
+        let _only = check::ExclusiveUse::acquire(&self.accepting, "two accepts at once on one listener");
         loop {
             let socket = self.socket.borrow().clone().ok_or_else(check::listener_closed)?;
             match self.try_accept(&socket) {

@@ -77,7 +77,7 @@ impl Stream for CoreStream {
 
     async fn read(&self, mut buf: BytesMut) -> (io::Result<Read>, BytesMut) {
         assert!(buf.capacity() > buf.len(), "a read needs room: reserve before it");
-        let _only = check::Only::one(&self.reading, "two reads at once on one stream");
+        let _only = check::ExclusiveUse::acquire(&self.reading, "two reads at once on one stream");
         let read = loop {
             match socket::receive(self.fd(), &mut buf) {
                 Ok(0) => break Ok(Read::End),
@@ -99,14 +99,14 @@ impl Stream for CoreStream {
     }
 
     async fn write(&self, mut slices: Vec<Bytes>) -> (io::Result<()>, Vec<Bytes>) {
-        let _only = check::Only::one(&self.writing, "two writes at once on one stream");
+        let _only = check::ExclusiveUse::acquire(&self.writing, "two writes at once on one stream");
         let unfinished = check::OnDrop::new(|| {
             let _ = self.shutdown(Shutdown::Both);
         });
         let blocked = async |_: &Bytes| self.ready(Direction::Out).await.map(|()| 0);
         let result =
             socket::send_all(self.fd(), &mut slices, blocked, async || self.core.yield_now().await).await;
-        unfinished.forget();
+        unfinished.disarm();
         slices.clear();
         (result, slices)
     }

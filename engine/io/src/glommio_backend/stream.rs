@@ -122,18 +122,18 @@ impl Stream for GlommioStream {
 
     async fn read(&self, mut buf: BytesMut) -> (io::Result<Read>, BytesMut) {
         assert!(buf.capacity() > buf.len(), "a read needs room: reserve before it");
-        let _only = check::Only::one(&self.reading, "two reads at once on one stream");
+        let _only = check::ExclusiveUse::acquire(&self.reading, "two reads at once on one stream");
         let read = poll_fn(|cx| self.poll_read(&mut buf, cx)).await;
         (read, buf)
     }
 
     async fn write(&self, mut slices: Vec<Bytes>) -> (io::Result<()>, Vec<Bytes>) {
-        let _only = check::Only::one(&self.writing, "two writes at once on one stream");
+        let _only = check::ExclusiveUse::acquire(&self.writing, "two writes at once on one stream");
         let unfinished = check::OnDrop::new(|| {
             let _ = self.shutdown(Shutdown::Both);
         });
         let result = self.write_all(&mut slices).await;
-        unfinished.forget();
+        unfinished.disarm();
         slices.clear();
         (result, slices)
     }

@@ -11,7 +11,7 @@ use super::net::{ConnectFault, Net};
 use super::pipe::{End, Exposure};
 use super::process::{Process, ProcessId};
 use super::stream::{MemListener, MemParts, MemStream};
-use super::trace::What;
+use super::trace::EventKind;
 use super::wait::{OpWait, Sleep};
 use super::world::MemWorld;
 use crate::traits::{Access, Core, IoBackend, Lock, Mono, PathKind, Space};
@@ -107,7 +107,7 @@ impl MemBackend {
     }
 
     async fn dial(&self, address: SocketAddr, exposure: Exposure) -> io::Result<End> {
-        match &self.0.world.0.place {
+        match &self.0.world.0.attachment {
             None => self.net().connect(address, exposure),
             Some(place) => {
                 let limit = self.net().connect_timeout();
@@ -128,7 +128,7 @@ impl MemBackend {
     ) -> impl Future<Output = io::Result<T>> + 'static {
         let (backend, path) = (self.clone(), path.to_owned());
         async move {
-            backend.0.process.trace.bytes(What::Name, path.as_os_str().as_encoded_bytes());
+            backend.0.process.trace.bytes(EventKind::Name, path.as_os_str().as_encoded_bytes());
             let target = path.clone();
             if matches!(what, "rename" | "remove" | "flush directory") {
                 backend.changes(Target::Path(&target));
@@ -295,7 +295,7 @@ impl IoBackend for MemBackend {
     fn listen(&self, address: SocketAddr) -> impl Future<Output = io::Result<MemListener>> + 'static {
         let backend = self.clone();
         async move {
-            if let Some(place) = &backend.0.world.0.place {
+            if let Some(place) = &backend.0.world.0.attachment {
                 place.check_own(address.ip())?;
             }
             let (address, queue) = backend.net().listen(address, backend.owner())?;
@@ -306,7 +306,7 @@ impl IoBackend for MemBackend {
     fn connect(&self, address: SocketAddr) -> impl Future<Output = io::Result<MemStream>> + 'static {
         let backend = self.clone();
         async move {
-            backend.0.process.trace.event(What::Connect, u64::from(address.port()), 0);
+            backend.0.process.trace.event(EventKind::Connect, u64::from(address.port()), 0);
             let end = backend.reach(address).await;
             backend.0.process.injector.log_event(|| match &end {
                 Ok(end) => format!("connect to {address}: connection {}", end.exposure().id),

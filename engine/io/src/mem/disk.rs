@@ -2,7 +2,7 @@
 //! says what an operation does and how long it takes; the host says when. Knows no tasks.
 
 use super::content::{Content, Loss, SECTOR_BYTES, Shape};
-use super::disk_faults::{Landing, Target};
+use super::disk_faults::{Target, WriteDestination};
 use super::injector::{Fault, FaultInjector};
 use super::names::{Inode, Node, Tree};
 use super::process::ProcessId;
@@ -32,7 +32,7 @@ pub enum DiskOp {
 
 /// A fault that a test asked for.
 #[derive(Debug)]
-struct Asked {
+struct ScriptedFailure {
     op: DiskOp,
     pattern: String,
 }
@@ -90,7 +90,7 @@ pub(super) struct Disk {
     flushing: BTreeMap<u64, (ProcessId, Inode)>,
     /// Until when nothing that begins gets done.
     pub(super) hangs_until: u64,
-    asked: Vec<Asked>,
+    scripted: Vec<ScriptedFailure>,
     space_limit: Option<u64>,
     /// A lower limit, drawn by chance.
     pub(super) squeeze: Option<u64>,
@@ -120,7 +120,7 @@ impl Disk {
             in_flight: BTreeMap::new(),
             flushing: BTreeMap::new(),
             hangs_until: 0,
-            asked: Vec::new(),
+            scripted: Vec::new(),
             space_limit: None,
             squeeze: None,
             versions_max: 0,
@@ -242,14 +242,15 @@ impl Disk {
     }
 
     /// Takes the fault that the next such operation on this file meets, if a test set one.
-    fn take_asked(&mut self, op: DiskOp, path: impl FnOnce(&Tree) -> Option<PathBuf>) -> bool {
-        if !self.asked.iter().any(|asked| asked.op == op) {
+    fn take_scripted(&mut self, op: DiskOp, path: impl FnOnce(&Tree) -> Option<PathBuf>) -> bool {
+        if !self.scripted.iter().any(|scripted| scripted.op == op) {
             return false;
         }
         let Some(path) = path(&self.tree) else { return false };
         let path = path.to_string_lossy().into_owned();
-        let place = self.asked.iter().position(|asked| asked.op == op && path.contains(&asked.pattern));
-        place.map(|place| self.asked.remove(place)).is_some()
+        let place =
+            self.scripted.iter().position(|scripted| scripted.op == op && path.contains(&scripted.pattern));
+        place.map(|place| self.scripted.remove(place)).is_some()
     }
 
     /// Hands a write to the device. From here on a crash may keep any of its sectors.
@@ -287,17 +288,17 @@ impl Disk {
         if let Err(e) = self.check_space(missing) {
             return (Err(e), write.bytes);
         }
-        if self.take_asked(DiskOp::Write, |tree| tree.path_of(write.inode)) || self.write_fails(&write) {
+        if self.take_scripted(DiskOp::Write, |tree| tree.path_of(write.inode)) || self.write_fails(&write) {
             match write.durable && self.injector.faults().disk.page_cache {
                 true => self.content(write.inode).write_to_cache_only(write.position, &write.bytes),
                 false => self.write_some(&write),
             }
             return (Err(eio()), write.bytes);
         }
-        let (inode, position) = match self.landing(&write) {
-            Landing::AsAsked => (write.inode, write.position),
-            Landing::At(inode, position) => (inode, position),
-            Landing::Nowhere => return (Ok(()), write.bytes),
+        let (inode, position) = match self.write_destination(&write) {
+            WriteDestination::AsRequested => (write.inode, write.position),
+            WriteDestination::At(inode, position) => (inode, position),
+            WriteDestination::Nowhere => return (Ok(()), write.bytes),
         };
         let seq = self.next_seq();
         self.content(inode).write(position, &write.bytes, seq, write.durable);
@@ -340,7 +341,8 @@ impl Disk {
     }
 
     pub(super) fn read(&mut self, inode: Inode, position: u64, len: usize) -> io::Result<Vec<u8>> {
-        if self.take_asked(DiskOp::Read, |tree| tree.path_of(inode)) || self.read_fails(inode, position, len)
+        if self.take_scripted(DiskOp::Read, |tree| tree.path_of(inode))
+            || self.read_fails(inode, position, len)
         {
             return Err(eio());
         }
@@ -361,7 +363,7 @@ impl Disk {
 
     pub(super) fn finish_flush(&mut self, flush: Flush) -> io::Result<()> {
         self.flushing.remove(&flush.seq);
-        let failed = self.take_asked(DiskOp::Sync, |tree| tree.path_of(flush.inode))
+        let failed = self.take_scripted(DiskOp::Sync, |tree| tree.path_of(flush.inode))
             || self.flush_fails(Fault::FlushError, Target::File(flush.inode));
         self.content(flush.inode).end_flush(flush.seq, flush.size, !failed);
         let end = if failed { "failed" } else { "is done" };
@@ -372,7 +374,7 @@ impl Disk {
     pub(super) fn sync_dir(&mut self, path: &Path) -> io::Result<()> {
         self.take_descriptor(path)?;
         let owned = path.to_owned();
-        if self.take_asked(DiskOp::Sync, |_| Some(owned))
+        if self.take_scripted(DiskOp::Sync, |_| Some(owned))
             || self.flush_fails(Fault::DirFlushError, Target::Path(path))
         {
             return Err(eio());
@@ -472,7 +474,7 @@ impl Disk {
     }
 
     pub(super) fn fail_next(&mut self, op: DiskOp, pattern: &str) {
-        self.asked.push(Asked { op, pattern: pattern.to_owned() });
+        self.scripted.push(ScriptedFailure { op, pattern: pattern.to_owned() });
     }
 
     pub(super) fn files(&self) -> Vec<(PathBuf, u64)> {

@@ -24,8 +24,8 @@ pub(super) enum Target<'a> {
 }
 
 /// Where a write goes in truth.
-pub(super) enum Landing {
-    AsAsked,
+pub(super) enum WriteDestination {
+    AsRequested,
     Nowhere,
     At(Inode, u64),
 }
@@ -129,10 +129,10 @@ impl Disk {
     }
 
     /// Where a write lands. Only one within the file may go astray, so that sizes stay true.
-    pub(super) fn landing(&mut self, write: &InFlight) -> Landing {
+    pub(super) fn write_destination(&mut self, write: &InFlight) -> WriteDestination {
         let len = write.bytes.len() as u64;
         if write.position + len > self.size(write.inode) {
-            return Landing::AsAsked;
+            return WriteDestination::AsRequested;
         }
         let target = Target::File(write.inode);
         if let Some(path) = self.meets(Fault::LostWrite, |disk| &disk.lost_write, target)
@@ -142,15 +142,15 @@ impl Disk {
                 format!("{} at {} + {len}", path.display(), write.position)
             });
             self.injector.record_corruption(Fault::LostWrite, path, write.position, len);
-            return Landing::Nowhere;
+            return WriteDestination::Nowhere;
         }
         match self.meets(Fault::MisdirectedWrite, |disk| &disk.misdirected_write, target) {
-            Some(path) => self.misdirect(write, path).unwrap_or(Landing::AsAsked),
-            None => Landing::AsAsked,
+            Some(path) => self.misdirect(write, path).unwrap_or(WriteDestination::AsRequested),
+            None => WriteDestination::AsRequested,
         }
     }
 
-    fn misdirect(&mut self, write: &InFlight, path: PathBuf) -> Option<Landing> {
+    fn misdirect(&mut self, write: &InFlight, path: PathBuf) -> Option<WriteDestination> {
         let len = write.bytes.len() as u64;
         let (other_path, inode) = self.victim(write.inode, &path, len)?;
         let last_block = (self.size(inode) - len) / BLOCK_BYTES as u64;
@@ -167,7 +167,7 @@ impl Disk {
         });
         self.injector.record_corruption(Fault::MisdirectedWrite, path, write.position, len);
         self.injector.record_corruption(Fault::MisdirectedWrite, other_path, position, len);
-        Some(Landing::At(inode, position))
+        Some(WriteDestination::At(inode, position))
     }
 
     /// The same file as often as another of its directory, if that one holds so many bytes.

@@ -4,7 +4,7 @@
 
 use super::process::{Process, ProcessId};
 use super::rng::Rng;
-use super::trace::{Trace, What};
+use super::trace::{EventKind, Trace};
 use crate::Mono;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -175,7 +175,7 @@ impl Exec {
     /// Runs until the mains of the first process are done or something else ends it; then drops every task, in order of
     /// birth.
     pub(super) fn run(&self, first: &Process, bounds: Bounds) -> Outcome {
-        let guard = Clearing(self);
+        let guard = ClearOnDrop(self);
         let outcome = self.run_loop(first, bounds);
         drop(guard);
         outcome
@@ -260,7 +260,7 @@ impl Exec {
             let future = task.future.take().expect("only this loop takes futures, and it puts them back");
             (future, Arc::clone(&task.waker))
         };
-        self.trace.event(What::Poll, id, core as u64);
+        self.trace.event(EventKind::Poll, id, core as u64);
         let cost = self.rng.borrow_mut().between(POLL_NANOS.0, POLL_NANOS.1);
         self.time.set(self.time.get() + cost);
         self.polls.set(self.polls.get() + 1);
@@ -318,9 +318,9 @@ impl Exec {
 }
 
 /// Clears on every way out, a panic of a task included: tasks hold the executor, and would keep it for ever.
-struct Clearing<'a>(&'a Exec);
+struct ClearOnDrop<'a>(&'a Exec);
 
-impl Drop for Clearing<'_> {
+impl Drop for ClearOnDrop<'_> {
     fn drop(&mut self) {
         self.0.clear();
     }

@@ -4,7 +4,7 @@
 use super::backend::{FLUSH_NANOS, MemBackend};
 use super::disk_faults::Target;
 use super::names::Inode;
-use super::trace::What;
+use super::trace::EventKind;
 use crate::check;
 use crate::traits::{Access, Buf, Durability, File};
 use bytes::Bytes;
@@ -68,8 +68,8 @@ impl MemFile {
         }
         let durable = durability.is_durable();
         let backend = &self.0.backend;
-        backend.0.process.trace.event(What::Write, self.0.inode, position);
-        backend.0.process.trace.bytes(What::Write, &buf.0);
+        backend.0.process.trace.event(EventKind::Write, self.0.inode, position);
+        backend.0.process.trace.bytes(EventKind::Write, &buf.0);
         backend.changes(Target::File(self.0.inode));
         let len = buf.0.len();
         let id = backend.disk().begin_write(self.0.inode, position, buf.0, durable, backend.0.process.id);
@@ -107,7 +107,7 @@ impl File for MemFile {
         async move {
             check::read(position, len)?;
             let inode = open.inode;
-            open.backend.0.process.trace.event(What::Read, inode, position);
+            open.backend.0.process.trace.event(EventKind::Read, inode, position);
             let held = Rc::clone(&open);
             let read = move |disk: &mut super::disk::Disk| (held, disk.read(inode, position, len));
             let (_, bytes) = open.backend.disk_op(Target::File(inode), READ_NANOS, len, read).await;
@@ -118,7 +118,7 @@ impl File for MemFile {
     fn sync_data(&self) -> impl Future<Output = io::Result<()>> + 'static {
         let open = Rc::clone(&self.0);
         async move {
-            open.backend.0.process.trace.event(What::Sync, open.inode, 0);
+            open.backend.0.process.trace.event(EventKind::Sync, open.inode, 0);
             open.backend.changes(Target::File(open.inode));
             let flush = open.backend.disk().begin_flush(open.inode, open.backend.0.process.id);
             let held = Rc::clone(&open);

@@ -4,7 +4,7 @@
 use super::event_log::EventLog;
 use super::faults::{Corruption, Faults, Pace, Rate};
 use super::rng::Rng;
-use super::trace::{Trace, What};
+use super::trace::{EventKind, Trace};
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -274,7 +274,7 @@ impl FaultInjector {
     /// A fault happened: counts it, and tells trace and story.
     pub(super) fn happened<T: Display>(&self, fault: Fault, detail: u64, what: impl FnOnce() -> T) {
         self.streams.borrow_mut()[fault as usize].fired += 1;
-        self.trace.borrow().event(What::Fault, self.machine.0 << 32 | fault as u64, detail);
+        self.trace.borrow().event(EventKind::Fault, self.machine.0 << 32 | fault as u64, detail);
         self.log_event(|| format!("FAULT {}: {}", fault.name(), what()));
     }
 

@@ -32,7 +32,7 @@ type Names = BTreeMap<OsString, Node>;
 
 /// One name's new meaning; `None` is no meaning.
 #[derive(Clone, Debug)]
-struct Put {
+struct NameUpdate {
     directory: Inode,
     name: OsString,
     node: Option<Node>,
@@ -42,7 +42,7 @@ struct Put {
 #[derive(Clone, Debug)]
 struct Change {
     number: u64,
-    puts: Vec<Put>,
+    puts: Vec<NameUpdate>,
 }
 
 #[derive(Clone, Debug)]
@@ -117,7 +117,7 @@ impl Tree {
         Ok((self.directory(parent)?, name))
     }
 
-    fn change(&mut self, puts: Vec<Put>) {
+    fn change(&mut self, puts: Vec<NameUpdate>) {
         for put in &puts {
             let names = self.live.get_mut(&put.directory).expect("looked up before");
             let old = match put.node {
@@ -141,7 +141,7 @@ impl Tree {
     pub(super) fn create_file(&mut self, path: &Path) -> io::Result<Inode> {
         let (directory, name) = self.split(path)?;
         let inode = self.new_inode();
-        self.change(vec![Put { directory, name: name.to_owned(), node: Some(Node::File(inode)) }]);
+        self.change(vec![NameUpdate { directory, name: name.to_owned(), node: Some(Node::File(inode)) }]);
         Ok(inode)
     }
 
@@ -157,7 +157,11 @@ impl Tree {
         let (directory, name) = self.split(path)?;
         let inode = self.new_inode();
         self.live.insert(inode, Names::new());
-        self.change(vec![Put { directory, name: name.to_owned(), node: Some(Node::Directory(inode)) }]);
+        self.change(vec![NameUpdate {
+            directory,
+            name: name.to_owned(),
+            node: Some(Node::Directory(inode)),
+        }]);
         Ok(())
     }
 
@@ -180,8 +184,8 @@ impl Tree {
             _ => {}
         }
         self.change(vec![
-            Put { directory: from_directory, name: from_name.to_owned(), node: None },
-            Put { directory: to_directory, name: to_name.to_owned(), node: Some(node) },
+            NameUpdate { directory: from_directory, name: from_name.to_owned(), node: None },
+            NameUpdate { directory: to_directory, name: to_name.to_owned(), node: Some(node) },
         ]);
         Ok(())
     }
@@ -191,7 +195,7 @@ impl Tree {
             return Err(error(io::ErrorKind::IsADirectory, path, "is a directory"));
         }
         let (directory, name) = self.split(path)?;
-        self.change(vec![Put { directory, name: name.to_owned(), node: None }]);
+        self.change(vec![NameUpdate { directory, name: name.to_owned(), node: None }]);
         Ok(())
     }
 
@@ -201,7 +205,7 @@ impl Tree {
             return Err(error(io::ErrorKind::DirectoryNotEmpty, path, "is not empty"));
         }
         let (directory, name) = self.split(path)?;
-        self.change(vec![Put { directory, name: name.to_owned(), node: None }]);
+        self.change(vec![NameUpdate { directory, name: name.to_owned(), node: None }]);
         Ok(())
     }
 

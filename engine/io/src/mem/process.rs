@@ -4,7 +4,7 @@
 use super::aim::Aim;
 use super::exec::{Effect, EventKey, Exec, TaskId};
 use super::injector::{Fault, FaultInjector, core_name};
-use super::trace::{Trace, What};
+use super::trace::{EventKind, Trace};
 use super::wait::{Op, OpWait};
 use crate::Mono;
 use std::cell::{Cell, RefCell};
@@ -222,13 +222,13 @@ impl Process {
     /// Its tasks stand still; what they asked the machine for goes on, and so does time.
     pub(super) fn pause(&self) {
         self.log_event("is paused");
-        self.trace.event(What::Process, self.id, PAUSED);
+        self.trace.event(EventKind::Process, self.id, PAUSED);
         self.paused.borrow_mut().get_or_insert_default();
     }
 
     pub(super) fn resume(&self) {
         self.log_event("goes on");
-        self.trace.event(What::Process, self.id, RESUMED);
+        self.trace.event(EventKind::Process, self.id, RESUMED);
         let aside = self.paused.borrow_mut().take();
         self.exec.make_ready(aside.unwrap_or_default());
     }
@@ -266,7 +266,7 @@ impl Process {
             return;
         }
         self.exit.set(Some(exit));
-        self.trace.event(What::Process, self.id, exit as u64);
+        self.trace.event(EventKind::Process, self.id, exit as u64);
         self.log_event(if exit == Exit::Done { "is done" } else { "is killed" });
         self.exec.forget(self.id);
         if let Some(clean_up) = self.clean_up.take() {

@@ -3,7 +3,7 @@
 use super::backend::MemBackend;
 use super::pipe::{End, Sent};
 use super::process::Process;
-use super::trace::What;
+use super::trace::EventKind;
 use crate::local::LocalQueue;
 use crate::traits::{Listener, Read, Stream};
 use bytes::{Bytes, BytesMut};
@@ -88,7 +88,7 @@ impl MemStream {
                 let now = self.process().now().0;
                 let sent: Sent =
                     poll_fn(|cx| self.end.poll_send(&mut self.backend.net(), now, &rest, cx)).await?;
-                self.process().trace.bytes(What::Send, &rest[..sent.bytes]);
+                self.process().trace.bytes(EventKind::Send, &rest[..sent.bytes]);
                 self.log_event(|| format!("sends {} bytes", sent.bytes));
                 if let Some(arrives) = sent.arrives {
                     let travel = arrives.saturating_sub(self.process().now().0);
@@ -106,7 +106,7 @@ impl Stream for MemStream {
 
     async fn read(&self, mut buf: BytesMut) -> (io::Result<Read>, BytesMut) {
         assert!(buf.capacity() > buf.len(), "a read needs room: reserve before it");
-        let _only = crate::check::Only::one(&self.reading, "two reads at once on one stream");
+        let _only = crate::check::ExclusiveUse::acquire(&self.reading, "two reads at once on one stream");
         let received = poll_fn(|cx| {
             let now = self.process().now().0;
             self.end.poll_receive(&mut self.backend.net(), now, &mut buf, cx)
@@ -120,7 +120,7 @@ impl Stream for MemStream {
         let read = received.map(|bytes| match bytes {
             0 => Read::End,
             bytes => {
-                self.process().trace.event(What::Receive, bytes as u64, 0);
+                self.process().trace.event(EventKind::Receive, bytes as u64, 0);
                 Read::Bytes(bytes)
             }
         });
@@ -128,10 +128,10 @@ impl Stream for MemStream {
     }
 
     async fn write(&self, mut slices: Vec<Bytes>) -> (io::Result<()>, Vec<Bytes>) {
-        let _only = crate::check::Only::one(&self.writing, "two writes at once on one stream");
+        let _only = crate::check::ExclusiveUse::acquire(&self.writing, "two writes at once on one stream");
         let unfinished = crate::check::OnDrop::new(|| self.end.shutdown(Shutdown::Both));
         let result = self.send_all(&slices).await;
-        unfinished.forget();
+        unfinished.disarm();
         if let Err(e) = &result {
             self.log_event(|| format!("cannot write: {e}"));
         }

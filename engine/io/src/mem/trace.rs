@@ -8,7 +8,7 @@ const BYTES_TRACED_MAX: usize = 4096;
 /// What kind of thing happened.
 #[derive(Clone, Copy, Debug)]
 #[repr(u64)]
-pub(super) enum What {
+pub(super) enum EventKind {
     Poll = 1,
     Write,
     Read,
@@ -34,9 +34,9 @@ impl Default for Trace {
 
 impl Trace {
     /// Adds one event.
-    pub(super) fn event(&self, what: What, a: u64, b: u64) {
+    pub(super) fn event(&self, kind: EventKind, a: u64, b: u64) {
         let mut hash = self.0.get();
-        for word in [what as u64, a, b] {
+        for word in [kind as u64, a, b] {
             hash = (hash ^ word).wrapping_mul(0x0000_0100_0000_01B3).rotate_left(29);
             hash = hash.wrapping_mul(0x9E37_79B9_7F4A_7C15);
         }
@@ -44,14 +44,14 @@ impl Trace {
     }
 
     /// Adds bytes, by their length and their beginning.
-    pub(super) fn bytes(&self, what: What, bytes: &[u8]) {
+    pub(super) fn bytes(&self, kind: EventKind, bytes: &[u8]) {
         let traced = &bytes[..bytes.len().min(BYTES_TRACED_MAX)];
         let sum = traced.chunks(8).fold(0u64, |hash, chunk| {
             let mut word = [0; 8];
             word[..chunk.len()].copy_from_slice(chunk);
             (hash ^ u64::from_le_bytes(word)).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(31)
         });
-        self.event(what, bytes.len() as u64, sum);
+        self.event(kind, bytes.len() as u64, sum);
     }
 
     /// The number so far.

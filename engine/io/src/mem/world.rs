@@ -2,7 +2,7 @@
 //! crash, damage, fill and look at the disk between runs or while one goes on.
 
 use super::clock::WallClock;
-use super::cluster::Place;
+use super::cluster::Attachment;
 use super::disk::{Disk, DiskOp};
 use super::exec::Outcome;
 use super::faults::{Corruption, Faults};
@@ -50,7 +50,7 @@ pub(super) struct Inner {
     /// How far its monotonic clocks are ahead of the simulated time: each machine counts from a moment of its own.
     pub(super) uptime: Cell<u64>,
     /// Where it stands among others.
-    pub(super) place: Option<Place>,
+    pub(super) attachment: Option<Attachment>,
     last_run: RefCell<Option<RunReport>>,
 }
 
@@ -70,7 +70,7 @@ impl MemWorld {
         MemWorld::of(Rc::default(), None)
     }
 
-    pub(super) fn of(injector: Rc<FaultInjector>, place: Option<Place>) -> MemWorld {
+    pub(super) fn of(injector: Rc<FaultInjector>, attachment: Option<Attachment>) -> MemWorld {
         MemWorld(Rc::new(Inner {
             disk: RefCell::new(Disk::new(Rng::new(0, DISK_SALT), Rc::clone(&injector))),
             net: RefCell::new(Net::new(Rng::new(0, NET_SALT), Rc::clone(&injector))),
@@ -78,7 +78,7 @@ impl MemWorld {
             clock: Cell::new(0),
             wall: WallClock::default(),
             uptime: Cell::new(0),
-            place,
+            attachment,
             last_run: RefCell::new(None),
         }))
     }

@@ -10,9 +10,9 @@ use flumen_model::{Lsn, Result};
 use std::path::PathBuf;
 
 use super::frame::FrameKind;
-use super::parse::Found;
-use super::region::Region;
-use super::report::{FileSpan, JournalCorruption, ScanVisitor, ScannedFrame, Torn};
+use super::parse::ParseOutput;
+use super::region::SuspectRegion;
+use super::report::{FileSpan, JournalCorruption, ScanVisitor, ScannedFrame, TornWrite};
 use crate::ways;
 
 /// The conclusions so far.
@@ -21,7 +21,7 @@ pub(crate) struct ScanClassifier<'v, V> {
     /// The file being scanned.
     file: PathBuf,
     first: Lsn,
-    region: Option<Region>,
+    region: Option<SuspectRegion>,
     frames_scratch: Vec<ScannedFrame>,
     /// The end of the last intact write of the file being scanned.
     file_end: Lsn,
@@ -35,7 +35,7 @@ pub(crate) struct ScanClassifier<'v, V> {
 pub(crate) struct ScanTotals {
     pub(crate) end: Lsn,
     pub(crate) durable: Lsn,
-    pub(crate) torn: Option<Torn>,
+    pub(crate) torn: Option<TornWrite>,
     pub(crate) corruption: Vec<JournalCorruption>,
     pub(crate) writes: u64,
     pub(crate) frames: u64,
@@ -66,7 +66,7 @@ impl<'v, V: ScanVisitor> ScanClassifier<'v, V> {
     }
 
     /// An intact write; `write` are its bytes.
-    pub(crate) fn write(&mut self, start: Lsn, write: &Bytes, found: &mut Found) {
+    pub(crate) fn write(&mut self, start: Lsn, write: &Bytes, found: &mut ParseOutput) {
         self.note_durable(start);
         self.close_region(start);
         let end = start.plus(write.len() as u64);
@@ -98,9 +98,10 @@ impl<'v, V: ScanVisitor> ScanClassifier<'v, V> {
     }
 
     /// A block at `lsn` that begins no intact write.
-    pub(crate) fn broken(&mut self, lsn: Lsn, found: &mut Found) {
-        let region =
-            self.region.get_or_insert_with(|| Region::new(self.file.clone(), lsn.0 - self.first.0, lsn));
+    pub(crate) fn broken(&mut self, lsn: Lsn, found: &mut ParseOutput) {
+        let region = self
+            .region
+            .get_or_insert_with(|| SuspectRegion::new(self.file.clone(), lsn.0 - self.first.0, lsn));
         for remains in found.remains.drain(..) {
             if remains.write_start >= region.from() {
                 self.totals.durable = self.totals.durable.max(remains.write_start);
@@ -112,7 +113,7 @@ impl<'v, V: ScanVisitor> ScanClassifier<'v, V> {
     /// A file of the ring is lost whose positions would follow here.
     pub(crate) fn lost_file(&mut self, file: PathBuf, span: FileSpan) {
         ways::take(ways::FILE_LOST);
-        self.region.get_or_insert_with(|| Region::new(file, 0, span.first)).lose_file(span.seq);
+        self.region.get_or_insert_with(|| SuspectRegion::new(file, 0, span.first)).lose_file(span.seq);
     }
 
     /// Everything below `end` was or may have been durable: a later file says so, or the file is cut short.

@@ -13,7 +13,7 @@ const ROW_BYTES: usize = 40;
 
 /// What one group has in one write: a row of the write's directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Owner {
+pub struct DirectoryEntry {
     /// The group.
     pub raft_group: RaftGroupId,
     /// The lowest Raft index among its entries; 0 when it has no entries in the write.
@@ -39,7 +39,7 @@ pub(crate) const fn payload_bytes(rows: usize) -> usize {
 }
 
 /// Fills `rows` with one row per group, by group. Marks have no owner.
-pub(crate) fn of_frames(frames: &[Frame], rows: &mut Vec<Owner>) {
+pub(crate) fn of_frames(frames: &[Frame], rows: &mut Vec<DirectoryEntry>) {
     rows.clear();
     let mut position = 0;
     for frame in frames {
@@ -61,9 +61,9 @@ pub(crate) fn of_frames(frames: &[Frame], rows: &mut Vec<Owner>) {
     });
 }
 
-fn row_of(frame: &Frame, position: u32) -> Owner {
+fn row_of(frame: &Frame, position: u32) -> DirectoryEntry {
     let index = if frame.kind.is_entry() { frame.index } else { 0 };
-    Owner {
+    DirectoryEntry {
         raft_group: frame.raft_group,
         first_index: index,
         last_index: index,
@@ -73,7 +73,7 @@ fn row_of(frame: &Frame, position: u32) -> Owner {
     }
 }
 
-fn join(row: &mut Owner, later: &Owner) {
+fn join(row: &mut DirectoryEntry, later: &DirectoryEntry) {
     row.kinds |= later.kinds;
     row.frames += later.frames;
     if later.last_index != 0 {
@@ -84,7 +84,7 @@ fn join(row: &mut Owner, later: &Owner) {
 }
 
 /// Encodes the payload into its place.
-pub(crate) fn encode(mut out: &mut [u8], rows: &[Owner], frames: usize) {
+pub(crate) fn encode(mut out: &mut [u8], rows: &[DirectoryEntry], frames: usize) {
     out.put_u32_le(rows.len() as u32);
     out.put_u32_le(frames as u32);
     for row in rows {
@@ -99,12 +99,12 @@ pub(crate) fn encode(mut out: &mut [u8], rows: &[Owner], frames: usize) {
 }
 
 /// Decodes a payload whose checksum was right: the rows and the number of frames before the directory.
-pub(crate) fn decode(payload: &[u8]) -> Option<(Vec<Owner>, u32)> {
+pub(crate) fn decode(payload: &[u8]) -> Option<(Vec<DirectoryEntry>, u32)> {
     let (head, rows) = payload.split_at_checked(HEAD_BYTES)?;
     if rows.len() != (u32_at(head, 0) as usize).checked_mul(ROW_BYTES)? {
         return None;
     }
-    let rows = rows.chunks_exact(ROW_BYTES).map(|row| Owner {
+    let rows = rows.chunks_exact(ROW_BYTES).map(|row| DirectoryEntry {
         raft_group: RaftGroupId(u64_at(row, 0)),
         first_index: u64_at(row, 8),
         last_index: u64_at(row, 16),
@@ -154,7 +154,7 @@ mod tests {
         of_frames(&frames, &mut rows);
         let kinds = |kinds: &[FrameKind]| kinds.iter().map(|kind| kind.bit()).sum::<u32>();
         let expected = [
-            Owner {
+            DirectoryEntry {
                 raft_group: RaftGroupId(17),
                 first_index: 3,
                 last_index: 3,
@@ -162,7 +162,7 @@ mod tests {
                 position: 80,
                 frames: 2,
             },
-            Owner {
+            DirectoryEntry {
                 raft_group: RaftGroupId(20),
                 first_index: 5,
                 last_index: 7,

@@ -84,7 +84,7 @@ impl FrameKind {
     }
 
     /// Whether callers may append it.
-    pub(crate) fn is_callers(self) -> bool {
+    pub(crate) fn is_appendable(self) -> bool {
         !matches!(self, FrameKind::Directory | FrameKind::Mark)
     }
 }
@@ -248,7 +248,7 @@ impl Header {
     }
 
     /// Whether this payload is the frame's.
-    pub(crate) fn owns(&self, payload: &[u8], seed: u32) -> bool {
+    pub(crate) fn matches_payload(&self, payload: &[u8], seed: u32) -> bool {
         payload.len() == self.payload_len as usize && crc32c::crc32c_append(seed, payload) == self.crc_payload
     }
 
@@ -320,7 +320,11 @@ mod tests {
         encode_header(&mut out, &sample(), b"payload", PLACE, 7);
         let lsn = PLACE.write_start.plus(128);
         let header = decode_header(&out, lsn, 7).expect("what was encoded is decoded");
-        assert!(header.owns(b"payload", 7) && !header.owns(b"paYload", 7) && !header.owns(b"payload", 8));
+        assert!(
+            header.matches_payload(b"payload", 7)
+                && !header.matches_payload(b"paYload", 7)
+                && !header.matches_payload(b"payload", 8)
+        );
         assert_eq!(header.into_frame(Bytes::from_static(b"payload")), sample());
         assert_eq!(
             (header.write_start(), header.write_end()),

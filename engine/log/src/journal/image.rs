@@ -8,8 +8,8 @@ use std::path::PathBuf;
 
 use super::classifier::ScanClassifier;
 use super::file::{DATA_START, FileHeader};
-use super::parse::{self, Found, Place, Step};
-use super::plan::{Head, Stretch};
+use super::parse::{self, ParseOutput, Step, WindowPosition};
+use super::plan::{FileFront, PlannedFile};
 use super::report::{FileInfo, FileSpan, JournalCorruption, ScanReport, ScanVisitor, ScannedFrame};
 use super::scan;
 
@@ -17,38 +17,38 @@ use super::scan;
 pub(crate) fn scan_image<V: ScanVisitor>(
     path: PathBuf,
     image: &Bytes,
-    stretch: &Stretch,
+    planned: &PlannedFile,
     classifier: &mut ScanClassifier<'_, V>,
 ) -> FileInfo {
-    let mut info = scan::info(stretch);
-    match &stretch.header {
+    let mut info = scan::info(planned);
+    match &planned.header {
         Some(header) => {
-            classifier.begin(path, stretch.span, header.first.plus(DATA_START));
-            writes(image, stretch, header, classifier);
+            classifier.begin(path, planned.span, header.first.plus(DATA_START));
+            writes(image, planned, header, classifier);
             (info.span.end, info.only_marks) = classifier.file_end();
         }
-        None => classifier.lost_file(path, stretch.span),
+        None => classifier.lost_file(path, planned.span),
     }
-    scan::close(classifier, stretch, &mut info);
+    scan::close(classifier, planned, &mut info);
     info
 }
 
 fn writes<V: ScanVisitor>(
     image: &Bytes,
-    stretch: &Stretch,
+    planned: &PlannedFile,
     header: &FileHeader,
     classifier: &mut ScanClassifier<'_, V>,
 ) {
-    let mut found = Found::default();
-    let limit = (stretch.span.end.0 - header.first.0).min(image.len() as u64) as usize;
+    let mut found = ParseOutput::default();
+    let limit = (planned.span.end.0 - header.first.0).min(image.len() as u64) as usize;
     let mut at = DATA_START as usize;
     while at < limit {
         let lsn = header.first.plus(at as u64);
-        let place = Place { lsn, left: (limit - at) as u64, seed: header.seed() };
+        let place = WindowPosition { lsn, left: (limit - at) as u64, seed: header.seed() };
         let window = image.slice(at..limit);
         let step = parse::step(&window, place, &mut found);
         assert!(!matches!(step, Step::More(_)), "the whole file is there");
-        at += scan::conclude(classifier, step, place, &window, &mut found);
+        at += scan::record_step(classifier, step, place, &window, &mut found);
     }
 }
 
@@ -58,7 +58,7 @@ fn writes<V: ScanVisitor>(
 pub fn fuzz_scan_file(data: &[u8]) -> ScanReport {
     let whole = data.len() - data.len() % BLOCK_BYTES;
     let image = Bytes::copy_from_slice(&data[..whole]);
-    let head = Head::read(0, &image, whole as u64);
+    let head = FileFront::read(0, &image, whole as u64);
     let header = head.header.filter(|header| header.first.0 < u64::MAX / 2).unwrap_or(FileHeader {
         shard: ShardId(0),
         directory_id: uuid::Uuid::nil(),
@@ -72,16 +72,16 @@ pub fn fuzz_scan_file(data: &[u8]) -> ScanReport {
         file_bytes: whole as u64,
     });
     let span = FileSpan { seq: header.seq, first: header.first, end: header.first.plus(whole as u64) };
-    let stretch = Stretch { span, slot: Some(0), name: 0, header: Some(header), sealed: false };
-    let mut nobody = Nobody;
-    let mut classifier = ScanClassifier::new(&mut nobody);
-    let info = scan_image(PathBuf::new(), &image, &stretch, &mut classifier);
+    let planned = PlannedFile { span, slot: Some(0), name: 0, header: Some(header), sealed: false };
+    let mut visitor = NullVisitor;
+    let mut classifier = ScanClassifier::new(&mut visitor);
+    let info = scan_image(PathBuf::new(), &image, &planned, &mut classifier);
     scan::report(classifier.finish(), vec![info])
 }
 
-struct Nobody;
+struct NullVisitor;
 
-impl ScanVisitor for Nobody {
+impl ScanVisitor for NullVisitor {
     fn on_write(&mut self, _: Lsn, _: &[ScannedFrame]) {}
 
     fn on_corruption(&mut self, _: &JournalCorruption) {}

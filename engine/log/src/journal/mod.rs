@@ -28,14 +28,14 @@ mod writer;
 #[cfg(test)]
 mod tests;
 
-pub use directory::Owner;
+pub use directory::DirectoryEntry;
 pub use frame::{Frame, FrameKind, frame_bytes};
 #[doc(hidden)]
 pub use image::fuzz_scan_file;
 pub use prewrite::{discard, format, format_all};
 pub use report::{
     AffectedRaftGroups, FileInfo, FileSpan, FileState, JournalCorruption, ScanReport, ScanVisitor,
-    ScannedFrame, Torn,
+    ScannedFrame, TornWrite,
 };
 pub use scan::scan;
 pub use spec::JournalSpec;

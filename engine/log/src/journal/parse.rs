@@ -5,12 +5,12 @@ use flumen_model::Lsn;
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::ops::Range;
 
-use super::directory::{self, Owner};
+use super::directory::{self, DirectoryEntry};
 use super::frame::{self, FRAME_ALIGN, FrameKind, HEADER_BYTES, Header};
 
 /// Where a window of bytes stands. Windows begin at blocks.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
+pub(crate) struct WindowPosition {
     /// The position of the window's first byte.
     pub(crate) lsn: Lsn,
     /// Bytes from there to the end of what counts in the file.
@@ -31,32 +31,32 @@ pub(crate) enum Step {
 }
 
 /// A frame in a window: its header and where its payload is.
-pub(crate) type FoundFrame = (Header, Range<usize>);
+pub(crate) type ParsedFrame = (Header, Range<usize>);
 
 /// What a step found. Used again for every step.
 #[derive(Default)]
-pub(crate) struct Found {
+pub(crate) struct ParseOutput {
     /// The frames of an intact write, without its directory.
-    pub(crate) frames: Vec<FoundFrame>,
+    pub(crate) frames: Vec<ParsedFrame>,
     /// The write's directory was damaged, though nothing else was.
     pub(crate) is_directory_corrupt: bool,
     /// Headers that survived in a broken block.
-    pub(crate) remains: Vec<Remains>,
+    pub(crate) remains: Vec<SurvivingHeader>,
 }
 
 /// A surviving header of a damaged write.
 #[derive(Debug)]
-pub(crate) struct Remains {
+pub(crate) struct SurvivingHeader {
     /// Where the damaged write begins; everything below was durable when it was built.
     pub(crate) write_start: Lsn,
     /// Where it ends.
     pub(crate) write_end: Lsn,
     /// Its directory, when this is it.
-    pub(crate) directory: Option<Vec<Owner>>,
+    pub(crate) directory: Option<Vec<DirectoryEntry>>,
 }
 
 /// Looks at the front of a window.
-pub(crate) fn step(window: &[u8], place: Place, found: &mut Found) -> Step {
+pub(crate) fn step(window: &[u8], place: WindowPosition, found: &mut ParseOutput) -> Step {
     found.frames.clear();
     found.remains.clear();
     match write(window, place, found) {
@@ -73,7 +73,7 @@ enum Attempt {
 }
 
 /// The write that begins with the window, if it is whole: every frame, up to its directory.
-fn write(window: &[u8], place: Place, found: &mut Found) -> Attempt {
+fn write(window: &[u8], place: WindowPosition, found: &mut ParseOutput) -> Attempt {
     if window.len() < HEADER_BYTES && (window.len() as u64) < place.left {
         return Attempt::More(HEADER_BYTES);
     }
@@ -92,7 +92,7 @@ fn write(window: &[u8], place: Place, found: &mut Found) -> Attempt {
 }
 
 /// Walks the frames of a write up to its directory; `None` when one of them is damaged.
-fn frames(write: &[u8], place: Place, found: &mut Found) -> Option<()> {
+fn frames(write: &[u8], place: WindowPosition, found: &mut ParseOutput) -> Option<()> {
     let end = place.lsn.plus(write.len() as u64);
     let mut at = 0;
     loop {
@@ -102,7 +102,7 @@ fn frames(write: &[u8], place: Place, found: &mut Found) -> Option<()> {
         }
         let range = at + HEADER_BYTES..at + HEADER_BYTES + header.payload_len as usize;
         let payload = write.get(range.clone())?;
-        let owned = header.owns(payload, place.seed);
+        let owned = header.matches_payload(payload, place.seed);
         if header.kind() == FrameKind::Directory {
             // The walk came to the directory, so every frame before it is there and whole. A directory whose
             // own payload is damaged takes nothing from that.
@@ -120,7 +120,7 @@ fn frames(write: &[u8], place: Place, found: &mut Found) -> Option<()> {
 }
 
 /// What survives in the block at the front of the window: headers at any frame boundary.
-fn block(window: &[u8], place: Place, found: &mut Found) -> Step {
+fn block(window: &[u8], place: WindowPosition, found: &mut ParseOutput) -> Step {
     found.frames.clear();
     // A header that begins in the block may end behind it.
     let wanted = place.left.min((BLOCK_BYTES + HEADER_BYTES) as u64) as usize;
@@ -142,16 +142,16 @@ fn block(window: &[u8], place: Place, found: &mut Found) -> Step {
 }
 
 /// What a surviving header tells, or how many bytes from it are needed to read its directory.
-fn remains(bytes: &[u8], header: &Header, left: u64, seed: u32) -> Result<Remains, usize> {
+fn remains(bytes: &[u8], header: &Header, left: u64, seed: u32) -> Result<SurvivingHeader, usize> {
     let mut directory = None;
     if header.kind() == FrameKind::Directory {
         let end = HEADER_BYTES + header.payload_len as usize;
         if end as u64 <= left {
             let payload = bytes.get(HEADER_BYTES..end).ok_or(end)?;
-            if header.owns(payload, seed) {
+            if header.matches_payload(payload, seed) {
                 directory = directory::decode(payload).map(|(rows, _)| rows);
             }
         }
     }
-    Ok(Remains { write_start: header.write_start(), write_end: header.write_end(), directory })
+    Ok(SurvivingHeader { write_start: header.write_start(), write_end: header.write_end(), directory })
 }

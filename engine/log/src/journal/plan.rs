@@ -10,31 +10,31 @@ use super::report::FileSpan;
 use super::spec::JournalSpec;
 
 /// What the front of a file says.
-pub(crate) struct Head {
+pub(crate) struct FileFront {
     /// The file's place in the ring.
     pub(crate) slot: usize,
     /// The newest intact copy of its header.
     pub(crate) header: Option<FileHeader>,
     /// Where the first write claims to begin. Read only when there is no header.
-    pub(crate) claim: Option<Lsn>,
+    pub(crate) claimed_start: Option<Lsn>,
     /// The file is shorter than it was made.
-    pub(crate) cut: bool,
+    pub(crate) is_truncated: bool,
 }
 
-impl Head {
+impl FileFront {
     /// Reads the front of a file: the copies of the header and the first block of data.
-    pub(crate) fn read(slot: usize, front: &[u8], bytes: u64) -> Head {
+    pub(crate) fn read(slot: usize, front: &[u8], bytes: u64) -> FileFront {
         let header = FileHeader::newest(front);
-        let claim = front.get(DATA_START as usize..).and_then(frame::claimed_write_start);
+        let claimed_start = front.get(DATA_START as usize..).and_then(frame::claimed_write_start);
         let cut = header.is_some_and(|header| bytes < header.file_bytes);
-        Head { slot, header, claim, cut }
+        FileFront { slot, header, claimed_start, is_truncated: cut }
     }
 }
 
 /// What to scan.
 pub(crate) struct Plan {
     /// Live and lost files, by number.
-    pub(crate) stretches: Vec<Stretch>,
+    pub(crate) planned_files: Vec<PlannedFile>,
     /// Files that hold nothing that is needed.
     pub(crate) free: Vec<usize>,
     /// Places of the ring that have no file, and that no stretch is known to have had.
@@ -43,7 +43,7 @@ pub(crate) struct Plan {
 
 /// A live or lost file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Stretch {
+pub(crate) struct PlannedFile {
     /// Its number and positions: the end is the end of its last write when the next file tells it, else the end
     /// of the file.
     pub(crate) span: FileSpan,
@@ -59,19 +59,19 @@ pub(crate) struct Stretch {
 }
 
 /// Decides what to scan.
-pub(crate) fn plan(heads: Vec<Head>, spec: &JournalSpec) -> Result<Plan> {
+pub(crate) fn plan(heads: Vec<FileFront>, spec: &JournalSpec) -> Result<Plan> {
     let mut missing: Vec<usize> =
         (0..spec.files).filter(|slot| heads.iter().all(|head| head.slot != *slot)).collect();
     let mut by_seq = BTreeMap::new();
-    let (mut headless, mut free) = (Vec::new(), Vec::new());
+    let (mut headerless, mut free) = (Vec::new(), Vec::new());
     for head in heads {
         match head.header {
-            None => headless.push(head),
+            None => headerless.push(head),
             Some(header) => {
                 let slot = head.slot;
                 check(&header, slot, spec)?;
                 if let Some((other, _)) = by_seq.insert(header.seq, (head, header)) {
-                    return Err(twice(&header, [other.slot, slot], spec));
+                    return Err(duplicate_error(&header, [other.slot, slot], spec));
                 }
             }
         }
@@ -80,12 +80,12 @@ pub(crate) fn plan(heads: Vec<Head>, spec: &JournalSpec) -> Result<Plan> {
     let oldest_live = newest.map_or(1, |newest| newest.oldest_live_seq.min(newest.seq));
     let live = by_seq.split_off(&oldest_live);
     free.extend(by_seq.into_values().map(|(head, _)| head.slot));
-    let mut stretches = live_stretches(live, oldest_live, spec)?;
-    give_places(&mut stretches, &mut missing, &mut headless);
-    stretches.extend(lost_newest(newest.as_ref(), &mut headless, spec));
-    free.extend(headless.into_iter().map(|head| head.slot));
+    let mut planned_files = plan_live_files(live, oldest_live, spec)?;
+    assign_slots(&mut planned_files, &mut missing, &mut headerless);
+    planned_files.extend(lost_newest(newest.as_ref(), &mut headerless, spec));
+    free.extend(headerless.into_iter().map(|head| head.slot));
     free.sort_unstable();
-    Ok(Plan { stretches, free, missing })
+    Ok(Plan { planned_files, free, missing })
 }
 
 fn check(header: &FileHeader, slot: usize, spec: &JournalSpec) -> Result<()> {
@@ -110,7 +110,7 @@ fn check(header: &FileHeader, slot: usize, spec: &JournalSpec) -> Result<()> {
     Ok(())
 }
 
-fn twice(header: &FileHeader, slots: [usize; 2], spec: &JournalSpec) -> Error {
+fn duplicate_error(header: &FileHeader, slots: [usize; 2], spec: &JournalSpec) -> Error {
     let [one, two] = slots.map(|slot| spec.file_path(slot));
     let message = format!(
         "{} and {} both say that they are journal file number {}: remove the copy",
@@ -122,12 +122,12 @@ fn twice(header: &FileHeader, slots: [usize; 2], spec: &JournalSpec) -> Error {
 }
 
 /// The files from the oldest live one to the newest, with a lost one wherever a number is missing.
-fn live_stretches(
-    live: BTreeMap<u64, (Head, FileHeader)>,
+fn plan_live_files(
+    live: BTreeMap<u64, (FileFront, FileHeader)>,
     oldest_live: u64,
     spec: &JournalSpec,
-) -> Result<Vec<Stretch>> {
-    let mut stretches: Vec<Stretch> = Vec::new();
+) -> Result<Vec<PlannedFile>> {
+    let mut planned_files: Vec<PlannedFile> = Vec::new();
     let mut seq = oldest_live;
     for (_, (head, header)) in live {
         if header.seq - seq > spec.files as u64 * 2 {
@@ -139,35 +139,35 @@ fn live_stretches(
             return Err(Error::new(Code::Corrupt, message));
         }
         while seq < header.seq {
-            let first = match stretches.last() {
+            let first = match planned_files.last() {
                 Some(before) => before.span.end,
                 None => Lsn(header.first.0.saturating_sub((header.seq - seq) * spec.file_bytes)),
             };
-            stretches.push(lost(seq, first, spec));
+            planned_files.push(lost(seq, first, spec));
             seq += 1;
         }
-        if let Some(before) = stretches.last_mut() {
+        if let Some(before) = planned_files.last_mut() {
             seal(before, &header, spec);
         }
         let span = FileSpan { seq, first: header.first, end: header.end_max() };
-        let (slot, sealed) = (head.slot, head.cut);
-        stretches.push(Stretch { span, slot: Some(slot), name: slot, header: Some(header), sealed });
+        let (slot, sealed) = (head.slot, head.is_truncated);
+        planned_files.push(PlannedFile { span, slot: Some(slot), name: slot, header: Some(header), sealed });
         seq += 1;
     }
-    Ok(stretches)
+    Ok(planned_files)
 }
 
-fn lost(seq: u64, first: Lsn, spec: &JournalSpec) -> Stretch {
+fn lost(seq: u64, first: Lsn, spec: &JournalSpec) -> PlannedFile {
     let span = FileSpan { seq, first, end: first.plus(spec.file_bytes) };
-    Stretch { span, slot: None, name: 0, header: None, sealed: false }
+    PlannedFile { span, slot: None, name: 0, header: None, sealed: false }
 }
 
 /// What the next file's header says about the file before it.
-fn seal(before: &mut Stretch, next: &FileHeader, spec: &JournalSpec) {
+fn seal(before: &mut PlannedFile, next: &FileHeader, spec: &JournalSpec) {
     if before.header.is_some_and(|header| header.nonce != next.previous_nonce) {
         // Not the use that the next file followed: an old copy of the file, put back.
         let (slot, name) = (before.slot, before.name);
-        *before = Stretch { slot, name, ..lost(before.span.seq, before.span.first, spec) };
+        *before = PlannedFile { slot, name, ..lost(before.span.seq, before.span.first, spec) };
     }
     before.span.end = next.previous_end.max(before.span.first).min(next.first);
     before.sealed = true;
@@ -175,24 +175,28 @@ fn seal(before: &mut Stretch, next: &FileHeader, spec: &JournalSpec) {
 
 /// Files that are not there are the lost ones. Where there are fewer, files without a header stand in for the others, so
 /// that nothing writes over what may be left of them.
-fn give_places(stretches: &mut [Stretch], missing: &mut Vec<usize>, headless: &mut Vec<Head>) {
-    for stretch in stretches.iter_mut().filter(|stretch| stretch.slot.is_none()) {
+fn assign_slots(
+    planned_files: &mut [PlannedFile],
+    missing: &mut Vec<usize>,
+    headerless: &mut Vec<FileFront>,
+) {
+    for planned in planned_files.iter_mut().filter(|planned| planned.slot.is_none()) {
         if !missing.is_empty() {
-            stretch.name = missing.remove(0);
-        } else if !headless.is_empty() {
-            stretch.name = headless.remove(0).slot;
-            stretch.slot = Some(stretch.name);
+            planned.name = missing.remove(0);
+        } else if !headerless.is_empty() {
+            planned.name = headerless.remove(0).slot;
+            planned.slot = Some(planned.name);
         }
     }
 }
 
 /// A place of the ring has no file, and no number below the newest is missing: when no append was sure to fit into the
 /// newest file that is there any more, the one that is gone may have been newer. `newest` is as the scan left it.
-pub(crate) fn gone_newest(
+pub(crate) fn missing_newest(
     missing: &[usize],
     newest: Option<FileSpan>,
     spec: &JournalSpec,
-) -> Option<Stretch> {
+) -> Option<PlannedFile> {
     let name = *missing.first()?;
     let (seq, first) = match newest {
         None => (1, Lsn(0)),
@@ -204,17 +208,24 @@ pub(crate) fn gone_newest(
             (newest.seq + 1, end)
         }
     };
-    Some(Stretch { name, sealed: true, ..lost(seq, first, spec) })
+    Some(PlannedFile { name, sealed: true, ..lost(seq, first, spec) })
 }
 
 /// A file without a header whose first write claims positions past the newest file's: it was the newest.
-fn lost_newest(newest: Option<&FileHeader>, headless: &mut Vec<Head>, spec: &JournalSpec) -> Option<Stretch> {
+fn lost_newest(
+    newest: Option<&FileHeader>,
+    headerless: &mut Vec<FileFront>,
+    spec: &JournalSpec,
+) -> Option<PlannedFile> {
     let end = newest.map_or(Lsn(0), FileHeader::end_max);
-    let follows =
-        |head: &Head| head.claim.is_some_and(|claim| claim > end && claim.0 % spec.file_bytes == DATA_START);
-    let at = headless.iter().position(follows)?;
-    let head = headless.remove(at);
-    let first = Lsn(head.claim.expect("it follows").0 - DATA_START);
+    let follows = |head: &FileFront| {
+        head.claimed_start.is_some_and(|claimed_start| {
+            claimed_start > end && claimed_start.0 % spec.file_bytes == DATA_START
+        })
+    };
+    let at = headerless.iter().position(follows)?;
+    let head = headerless.remove(at);
+    let first = Lsn(head.claimed_start.expect("it follows").0 - DATA_START);
     let seq = newest.map_or(1, |newest| newest.seq + 1);
-    Some(Stretch { slot: Some(head.slot), name: head.slot, sealed: true, ..lost(seq, first, spec) })
+    Some(PlannedFile { slot: Some(head.slot), name: head.slot, sealed: true, ..lost(seq, first, spec) })
 }

@@ -6,7 +6,7 @@ use super::frame::{self, Frame};
 use super::{directory, spec};
 
 /// Putting a write of this size together takes long.
-pub(crate) const LONG_BYTES: usize = 256 * 1024;
+pub(crate) const LARGE_WRITE_BYTES: usize = 256 * 1024;
 
 /// The queue of appends.
 #[derive(Default)]
@@ -33,7 +33,7 @@ struct Append {
 
 /// What a write took.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Taken {
+pub(crate) struct Dequeued {
     /// The number of the last append taken.
     pub(crate) up_to: u64,
     /// Appends taken.
@@ -54,7 +54,7 @@ impl Queue {
         let mut append = Append { frames: 0, bytes: 0, rows: 0, lazy };
         let mut raft_group = None;
         for frame in frames {
-            assert!(frame.kind.is_callers(), "{:?} frames are not the caller's to append", frame.kind);
+            assert!(frame.kind.is_appendable(), "{:?} frames are not the caller's to append", frame.kind);
             append.frames += 1;
             append.bytes += frame::frame_bytes(frame.payload.len());
             append.rows += usize::from(raft_group != Some(frame.raft_group));
@@ -92,7 +92,7 @@ impl Queue {
         bytes_max: u64,
         free_bytes: u64,
         out: &mut Vec<Frame>,
-    ) -> Option<Taken> {
+    ) -> Option<Dequeued> {
         let (mut frames, mut bytes, mut rows, mut appends) = (0, own, 0, 0);
         for append in &self.appends {
             let cost = spec::cost(bytes + append.bytes, rows + append.rows);
@@ -113,7 +113,7 @@ impl Queue {
             self.cost -= spec::cost(append.bytes, append.rows);
             self.bytes -= append.bytes;
         }
-        Some(Taken { up_to: self.newest - self.appends.len() as u64, appends: appends as u64 })
+        Some(Dequeued { up_to: self.newest - self.appends.len() as u64, appends: appends as u64 })
     }
 
     /// Whether an append waits that wants a write.
@@ -166,18 +166,18 @@ mod tests {
         for raft_group in 1..=3 {
             assert_eq!(queue.push(append(raft_group, &[3000, 3000]), false, 1 << 20), raft_group);
         }
-        assert_eq!(queue.take(0, 16384, 1 << 20, &mut out), Some(Taken { up_to: 2, appends: 2 }));
+        assert_eq!(queue.take(0, 16384, 1 << 20, &mut out), Some(Dequeued { up_to: 2, appends: 2 }));
         assert_eq!(out.iter().map(|frame| frame.raft_group.0).collect::<Vec<_>>(), [1, 1, 2, 2]);
         assert_eq!(queue.take(0, 4096, 4096, &mut out), None, "never half an append");
         assert_eq!(
             queue.take(0, 4096, 8192, &mut out),
-            Some(Taken { up_to: 3, appends: 1 }),
+            Some(Dequeued { up_to: 3, appends: 1 }),
             "one may be larger"
         );
         assert_eq!((queue.is_empty(), queue.is_urgent(), queue.cost()), (true, false, 0));
         assert_eq!(
             queue.take(64, 4096, 8192, &mut out),
-            Some(Taken { up_to: 3, appends: 0 }),
+            Some(Dequeued { up_to: 3, appends: 0 }),
             "a mark alone"
         );
         assert_eq!(queue.take(64, 4096, 0, &mut out), None);
@@ -190,7 +190,7 @@ mod tests {
         assert!(!queue.is_urgent() && !queue.is_empty());
         queue.push(append(2, &[1]), false, 4096);
         let mut out = Vec::new();
-        assert_eq!(queue.take(0, 4096, 4096, &mut out), Some(Taken { up_to: 2, appends: 2 }));
+        assert_eq!(queue.take(0, 4096, 4096, &mut out), Some(Dequeued { up_to: 2, appends: 2 }));
         assert_eq!((out[0].raft_group, out[1].raft_group), (RaftGroupId(1), RaftGroupId(2)));
     }
     #[test]
@@ -213,9 +213,9 @@ mod tests {
             queue.push(append(raft_group, &[0]), false, 4096);
         }
         // 64 bytes of frame and 40 of row each, and 72 of the directory itself.
-        assert_eq!(queue.take(0, 4096, 1 << 20, &mut Vec::new()), Some(Taken { up_to: 38, appends: 38 }));
+        assert_eq!(queue.take(0, 4096, 1 << 20, &mut Vec::new()), Some(Dequeued { up_to: 38, appends: 38 }));
         queue.take(0, 4096, 4096, &mut Vec::new());
-        assert_eq!(queue.take(64, 4096, 4096, &mut Vec::new()), Some(Taken { up_to: 50, appends: 0 }));
+        assert_eq!(queue.take(64, 4096, 4096, &mut Vec::new()), Some(Dequeued { up_to: 50, appends: 0 }));
     }
 
     #[test]

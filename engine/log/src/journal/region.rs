@@ -5,31 +5,31 @@ use flumen_model::Lsn;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use super::directory::Owner;
-use super::parse::Remains;
-use super::report::{AffectedRaftGroups, JournalCorruption, Torn};
+use super::directory::DirectoryEntry;
+use super::parse::SurvivingHeader;
+use super::report::{AffectedRaftGroups, JournalCorruption, TornWrite};
 
 /// A stretch that is not intact. Where it ends is known later.
-pub(crate) struct Region {
+pub(crate) struct SuspectRegion {
     file: PathBuf,
     /// Where in the file it begins.
     position: u64,
     from: Lsn,
     /// Traces of writes, by where they begin.
-    writes: BTreeMap<Lsn, Traces>,
+    writes: BTreeMap<Lsn, WriteRemnant>,
     /// The number of a whole file that is lost in it.
     lost_file: Option<u64>,
 }
 
-struct Traces {
+struct WriteRemnant {
     end: Lsn,
-    directory: Option<Vec<Owner>>,
+    directory: Option<Vec<DirectoryEntry>>,
 }
 
-impl Region {
+impl SuspectRegion {
     /// A region that begins here.
-    pub(crate) fn new(file: PathBuf, position: u64, from: Lsn) -> Region {
-        Region { file, position, from, writes: BTreeMap::new(), lost_file: None }
+    pub(crate) fn new(file: PathBuf, position: u64, from: Lsn) -> SuspectRegion {
+        SuspectRegion { file, position, from, writes: BTreeMap::new(), lost_file: None }
     }
 
     /// Where it begins.
@@ -43,23 +43,28 @@ impl Region {
     }
 
     /// Takes a surviving header. One that reaches outside the region is not believed.
-    pub(crate) fn add(&mut self, remains: Remains) {
+    pub(crate) fn add(&mut self, remains: SurvivingHeader) {
         if remains.write_start < self.from || remains.write_end <= remains.write_start {
             return;
         }
         let traces = self
             .writes
             .entry(remains.write_start)
-            .or_insert(Traces { end: remains.write_end, directory: None });
+            .or_insert(WriteRemnant { end: remains.write_end, directory: None });
         if remains.directory.is_some() {
             traces.directory = remains.directory;
         }
     }
 
     /// The first write with traces that begins at or after `from`: was cut off when nothing says otherwise.
-    pub(crate) fn torn(&self, from: Lsn) -> Option<Torn> {
+    pub(crate) fn torn(&self, from: Lsn) -> Option<TornWrite> {
         let (&start, traces) = self.writes.range(from..).next()?;
-        Some(Torn { file: self.file.clone(), position: self.position_of(start), from: start, to: traces.end })
+        Some(TornWrite {
+            file: self.file.clone(),
+            position: self.position_of(start),
+            from: start,
+            to: traces.end,
+        })
     }
 
     /// The region up to `to` as damage: one piece for each write whose directory survived, and pieces of
@@ -112,8 +117,8 @@ mod tests {
     use super::*;
     use flumen_model::RaftGroupId;
 
-    fn owner(raft_group: u64) -> Owner {
-        Owner {
+    fn owner(raft_group: u64) -> DirectoryEntry {
+        DirectoryEntry {
             raft_group: RaftGroupId(raft_group),
             first_index: 1,
             last_index: 1,
@@ -125,10 +130,10 @@ mod tests {
 
     #[test]
     fn damage_is_told_write_by_write_with_the_owners_that_its_own_directory_names() {
-        let mut region = Region::new("J0001".into(), 100, Lsn(1000));
+        let mut region = SuspectRegion::new("J0001".into(), 100, Lsn(1000));
         let mut add = |start, end, raft_group: Option<u64>| {
             let directory = raft_group.map(|raft_group| vec![owner(raft_group)]);
-            region.add(Remains { write_start: Lsn(start), write_end: Lsn(end), directory });
+            region.add(SurvivingHeader { write_start: Lsn(start), write_end: Lsn(end), directory });
         };
         // Neither a write that begins before the damage nor one without bytes is believed.
         add(900, 1100, Some(20));

@@ -5,7 +5,7 @@ use flumen_model::{Lsn, Result};
 use std::future::Future;
 use std::path::PathBuf;
 
-use super::directory::Owner;
+use super::directory::DirectoryEntry;
 use super::frame::Frame;
 
 /// Is shown what a scan meets, in the order of positions.
@@ -87,7 +87,7 @@ pub struct ScanReport {
     /// The files: live and lost ones in the order of their numbers, then free ones.
     pub files: Vec<FileInfo>,
     /// The write that a crash cut off, if one left traces. It was never acked and is dropped.
-    pub torn: Option<Torn>,
+    pub torn: Option<TornWrite>,
     /// Acked data that is damaged, by position.
     pub corruption: Vec<JournalCorruption>,
     /// Intact writes.
@@ -102,7 +102,7 @@ pub struct ScanReport {
 
 /// The write that a crash cut off.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Torn {
+pub struct TornWrite {
     /// The file.
     pub file: PathBuf,
     /// Where in the file it begins.
@@ -134,7 +134,7 @@ pub struct JournalCorruption {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AffectedRaftGroups {
     /// The write's directory survived: these groups, and nobody else.
-    Known(Vec<Owner>),
+    Known(Vec<DirectoryEntry>),
     /// Every group of the shard that is not proven whole by what follows.
     Unknown,
 }

@@ -31,22 +31,22 @@ struct Current {
     header: FileHeader,
     seed: u32,
     /// Where the next write goes.
-    place: u64,
+    position: u64,
 }
 
 /// Where a write goes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Target {
+pub(crate) struct WriteTarget {
     pub(crate) slot: usize,
     pub(crate) seq: u64,
-    pub(crate) place: u64,
+    pub(crate) position: u64,
     pub(crate) lsn: Lsn,
     pub(crate) seed: u32,
 }
 
 /// A file about to be begun.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Start {
+pub(crate) struct NextFile {
     /// Its place in the ring.
     pub(crate) slot: usize,
     /// Whether the place has no file yet.
@@ -102,7 +102,7 @@ impl Ring {
     }
 
     /// The next file to begin, when no more fits into the current one.
-    pub(crate) fn start(&mut self) -> Start {
+    pub(crate) fn start(&mut self) -> NextFile {
         let previous = match &self.current {
             Some(current) => (current.header.nonce, self.end()),
             None => self.previous,
@@ -110,7 +110,7 @@ impl Ring {
         let taken = self.free.pop_front();
         let slot = taken.unwrap_or(self.slots);
         self.slots = self.slots.max(slot + 1);
-        Start {
+        NextFile {
             surplus: self.take_surplus(),
             slot,
             added: taken.is_none(),
@@ -138,11 +138,11 @@ impl Ring {
     }
 
     /// The file that was started has its header.
-    pub(crate) fn started(&mut self, start: Start, header: FileHeader) {
+    pub(crate) fn started(&mut self, start: NextFile, header: FileHeader) {
         if let Some(full) = &self.current {
             self.live.push_back((self.current_span(), Some(full.slot)));
         }
-        self.current = Some(Current { slot: start.slot, header, seed: header.seed(), place: DATA_START });
+        self.current = Some(Current { slot: start.slot, header, seed: header.seed(), position: DATA_START });
         self.next_seq = header.seq + 1;
         self.next_first = header.end_max();
     }
@@ -153,21 +153,21 @@ impl Ring {
 
     /// Bytes left in the current file.
     pub(crate) fn free_bytes(&self) -> u64 {
-        self.current().header.file_bytes - self.current().place
+        self.current().header.file_bytes - self.current().position
     }
 
     /// Takes `bytes` of the current file for a write.
-    pub(crate) fn place(&mut self, bytes: u64) -> Target {
+    pub(crate) fn allocate(&mut self, bytes: u64) -> WriteTarget {
         assert!(bytes <= self.free_bytes(), "a write never spans files");
         let current = self.current.as_mut().expect("an open journal has a current file");
-        let target = Target {
+        let target = WriteTarget {
             slot: current.slot,
             seq: current.header.seq,
-            place: current.place,
-            lsn: current.header.first.plus(current.place),
+            position: current.position,
+            lsn: current.header.first.plus(current.position),
             seed: current.seed,
         };
-        current.place += bytes;
+        current.position += bytes;
         target
     }
 
@@ -184,7 +184,7 @@ impl Ring {
     }
 
     fn current_span(&self) -> FileSpan {
-        let Current { header, place, .. } = self.current();
+        let Current { header, position: place, .. } = self.current();
         FileSpan { seq: header.seq, first: header.first, end: header.first.plus(*place) }
     }
 

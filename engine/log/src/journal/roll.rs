@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::file::{COPIES, FileHeader};
 use super::prewrite;
-use super::ring::Start;
+use super::ring::NextFile;
 use super::scan;
 use super::writer::Journal;
 
@@ -59,7 +59,7 @@ impl<B: IoBackend> Journal<B> {
         }
     }
 
-    fn header_of(&self, start: &Start) -> FileHeader {
+    fn header_of(&self, start: &NextFile) -> FileHeader {
         let mut nonce = [0; 16];
         nonce[..8].copy_from_slice(&self.backend.entropy().to_le_bytes());
         nonce[8..].copy_from_slice(&self.backend.entropy().to_le_bytes());
@@ -79,7 +79,7 @@ impl<B: IoBackend> Journal<B> {
 
     /// Makes the file that is about to be begun when no file was free: the ring grows rather than stop. Makes
     /// it again when something cut it short.
-    async fn ensure_preallocated(&self, start: &Start) -> Result<()> {
+    async fn ensure_preallocated(&self, start: &NextFile) -> Result<()> {
         let slot = start.slot;
         let size = if start.added { Ok(0) } else { self.file(slot).size() };
         if size.map_err(|error| scan::failed(&self.spec, slot, "measured", &error))? >= self.spec.file_bytes {

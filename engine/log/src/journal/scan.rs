@@ -8,8 +8,8 @@ use flumen_model::{Code, Error, Result};
 
 use super::classifier::{ScanClassifier, ScanTotals};
 use super::file::DATA_START;
-use super::parse::{self, Found, Place, Step};
-use super::plan::{self, Head, Stretch};
+use super::parse::{self, ParseOutput, Step, WindowPosition};
+use super::plan::{self, FileFront, PlannedFile};
 use super::report::{FileInfo, FileSpan, FileState, ScanReport, ScanVisitor};
 use super::spec::JournalSpec;
 use super::window::{Window, read_or_zeros};
@@ -44,17 +44,17 @@ pub async fn scan<B: IoBackend>(
         file.sync_data().await.map_err(|error| failed(spec, *slot, "flushed", &error))?;
         let front = read_or_zeros::<B>(file.clone(), 0, DATA_START as usize + BLOCK_BYTES).await;
         let bytes = file.size().map_err(|error| failed(spec, *slot, "measured", &error))?;
-        heads.push(Head::read(*slot, &front, bytes));
+        heads.push(FileFront::read(*slot, &front, bytes));
     }
     let plan = plan::plan(heads, spec)?;
     let mut classifier = ScanClassifier::new(visitor);
     let mut infos = Vec::with_capacity(files.len());
-    for stretch in &plan.stretches {
-        let file = files.iter().find(|(slot, _)| Some(*slot) == stretch.slot).map(|(_, file)| file.clone());
-        infos.push(scan_stretch(backend, spec, stretch, file, &mut classifier).await?);
+    for planned in &plan.planned_files {
+        let file = files.iter().find(|(slot, _)| Some(*slot) == planned.slot).map(|(_, file)| file.clone());
+        infos.push(scan_file(backend, spec, planned, file, &mut classifier).await?);
     }
-    if let Some(gone) = plan::gone_newest(&plan.missing, infos.last().map(|info| info.span), spec) {
-        infos.push(scan_stretch(backend, spec, &gone, None, &mut classifier).await?);
+    if let Some(gone) = plan::missing_newest(&plan.missing, infos.last().map(|info| info.span), spec) {
+        infos.push(scan_file(backend, spec, &gone, None, &mut classifier).await?);
     }
     infos.extend(plan.free.into_iter().map(free_info));
     Ok(report(classifier.finish(), infos))
@@ -94,29 +94,29 @@ pub(crate) fn failed(spec: &JournalSpec, slot: usize, what: &str, error: &std::i
     Error::new(Code::LogFailed, format!("{} cannot be {what}: {error}; check the disk", path.display()))
 }
 
-async fn scan_stretch<B: IoBackend, V: ScanVisitor>(
+async fn scan_file<B: IoBackend, V: ScanVisitor>(
     backend: &B,
     spec: &JournalSpec,
-    stretch: &Stretch,
+    planned: &PlannedFile,
     file: Option<B::File>,
     classifier: &mut ScanClassifier<'_, V>,
 ) -> Result<FileInfo> {
-    let path = spec.file_path(stretch.name);
-    let mut info = info(stretch);
-    match (stretch.header, file) {
+    let path = spec.file_path(planned.name);
+    let mut info = info(planned);
+    match (planned.header, file) {
         (Some(header), Some(file)) => {
-            let (first, end) = (header.first, stretch.span.end.min(header.end_max()));
-            classifier.begin(path, stretch.span, first.plus(DATA_START));
+            let (first, end) = (header.first, planned.span.end.min(header.end_max()));
+            classifier.begin(path, planned.span, first.plus(DATA_START));
             let mut window = Window::new(backend, file, DATA_START, (end.0 - first.0).max(DATA_START));
-            let mut found = Found::default();
+            let mut found = ParseOutput::default();
             let mut lsn = first.plus(DATA_START);
             while lsn < end {
-                let place = Place { lsn, left: end.0 - lsn.0, seed: header.seed() };
+                let place = WindowPosition { lsn, left: end.0 - lsn.0, seed: header.seed() };
                 let step = parse::step(window.bytes(), place, &mut found);
                 match step {
                     Step::More(bytes) => window.fill(bytes).await,
                     Step::Write(_) | Step::Broken => {
-                        let bytes = conclude(classifier, step, place, window.bytes(), &mut found);
+                        let bytes = record_step(classifier, step, place, window.bytes(), &mut found);
                         window.advance(bytes);
                         lsn = lsn.plus(bytes as u64);
                         if matches!(step, Step::Write(_)) {
@@ -127,31 +127,31 @@ async fn scan_stretch<B: IoBackend, V: ScanVisitor>(
             }
             (info.span.end, info.only_marks) = classifier.file_end();
         }
-        _ => classifier.lost_file(path, stretch.span),
+        _ => classifier.lost_file(path, planned.span),
     }
-    close(classifier, stretch, &mut info);
+    close(classifier, planned, &mut info);
     Ok(info)
 }
 
 /// The stretch is over.
 pub(crate) fn close<V: ScanVisitor>(
     classifier: &mut ScanClassifier<'_, V>,
-    stretch: &Stretch,
+    planned: &PlannedFile,
     info: &mut FileInfo,
 ) {
-    if stretch.sealed {
-        classifier.seal(stretch.span.end);
-        info.span.end = stretch.span.end;
+    if planned.sealed {
+        classifier.seal(planned.span.end);
+        info.span.end = planned.span.end;
     }
 }
 
 /// Tells the survey about a step that came to something, and how many bytes it took.
-pub(crate) fn conclude<V: ScanVisitor>(
+pub(crate) fn record_step<V: ScanVisitor>(
     classifier: &mut ScanClassifier<'_, V>,
     step: Step,
-    place: Place,
+    place: WindowPosition,
     window: &Bytes,
-    found: &mut Found,
+    found: &mut ParseOutput,
 ) -> usize {
     match step {
         Step::Write(bytes) => {
@@ -167,13 +167,13 @@ pub(crate) fn conclude<V: ScanVisitor>(
 }
 
 /// What is known of a stretch before it is read.
-pub(crate) fn info(stretch: &Stretch) -> FileInfo {
+pub(crate) fn info(planned: &PlannedFile) -> FileInfo {
     FileInfo {
-        slot: stretch.slot,
-        state: if stretch.header.is_some() { FileState::Live } else { FileState::Lost },
-        span: stretch.span,
-        nonce: stretch.header.map_or([0; 16], |header| header.nonce),
-        previous: stretch
+        slot: planned.slot,
+        state: if planned.header.is_some() { FileState::Live } else { FileState::Lost },
+        span: planned.span,
+        nonce: planned.header.map_or([0; 16], |header| header.nonce),
+        previous: planned
             .header
             .map_or_else(Default::default, |header| (header.previous_nonce, header.previous_end)),
         only_marks: false,

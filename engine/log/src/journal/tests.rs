@@ -21,7 +21,7 @@ use uuid::Uuid;
 
 use super::classifier::ScanClassifier;
 use super::image::scan_image;
-use super::plan::{self, Head};
+use super::plan::{self, FileFront};
 use super::*;
 
 /// A ring of five files with 16 KiB of data each.
@@ -72,7 +72,7 @@ async fn opened(
     spec: &JournalSpec,
     acked: mpsc::Sender<Durable>,
 ) -> (Rc<Journal<MemBackend>>, Writer) {
-    let report = scan(backend, spec, &mut Seen::default()).await.expect("the journal is there");
+    let report = scan(backend, spec, &mut ScanLog::default()).await.expect("the journal is there");
     let journal =
         Rc::new(Journal::open(backend, spec.clone(), &report).await.expect("a fresh file is begun"));
     let writing = Rc::clone(&journal);
@@ -84,14 +84,14 @@ async fn opened(
 
 /// What a scan showed.
 #[derive(Default)]
-struct Seen {
+struct ScanLog {
     /// Numbers of the live files.
     files: Vec<u64>,
     writes: Vec<(Lsn, Vec<ScannedFrame>)>,
     lost: Vec<JournalCorruption>,
 }
 
-impl ScanVisitor for Seen {
+impl ScanVisitor for ScanLog {
     fn on_file(&mut self, span: FileSpan) {
         self.files.push(span.seq);
     }
@@ -107,26 +107,26 @@ impl ScanVisitor for Seen {
     }
 }
 
-impl Seen {
+impl ScanLog {
     fn frames(&self) -> Vec<Frame> {
         self.writes.iter().flat_map(|(_, frames)| frames.iter().map(|frame| frame.frame.clone())).collect()
     }
 }
 
 /// Scans files in memory.
-fn scanned(spec: &JournalSpec, images: &[Bytes]) -> (Seen, ScanReport) {
-    let head = |(slot, image): (usize, &Bytes)| Head::read(slot, image, image.len() as u64);
+fn scanned(spec: &JournalSpec, images: &[Bytes]) -> (ScanLog, ScanReport) {
+    let head = |(slot, image): (usize, &Bytes)| FileFront::read(slot, image, image.len() as u64);
     let plan = plan::plan(images.iter().enumerate().map(head).collect(), spec)
         .expect("the files are this journal's");
-    let mut seen = Seen::default();
+    let mut seen = ScanLog::default();
     let mut classifier = ScanClassifier::new(&mut seen);
     let mut infos = Vec::new();
-    for stretch in &plan.stretches {
-        let slot = stretch.slot.unwrap_or_default();
+    for planned in &plan.planned_files {
+        let slot = planned.slot.unwrap_or_default();
         // What is cut off reads as zeros.
         let mut image = images[slot].to_vec();
         image.resize(spec.file_bytes as usize, 0);
-        infos.push(scan_image(spec.file_path(slot), &image.into(), stretch, &mut classifier));
+        infos.push(scan_image(spec.file_path(slot), &image.into(), planned, &mut classifier));
     }
     let report = scan::report(classifier.finish(), infos);
     assert_eq!(report.corruption, seen.lost, "the visitor saw all the damage");
@@ -155,9 +155,9 @@ fn frame(index: u64) -> Frame {
 }
 
 /// A small deterministic source of chance.
-struct Dice(u64);
+struct TestRng(u64);
 
-impl Dice {
+impl TestRng {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % bound

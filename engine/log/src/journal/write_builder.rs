@@ -6,13 +6,13 @@ use flumen_model::copy::copy;
 use flumen_model::node::limits::BLOCK_BYTES;
 use flumen_model::{Lsn, RaftGroupId};
 
-use super::directory::{self, Owner};
+use super::directory::{self, DirectoryEntry};
 use super::frame::{self, Frame, FrameKind, HEADER_BYTES, Placement};
 
 /// Builds writes, one after the other, with the same scratch memory.
 #[derive(Default)]
 pub(crate) struct WriteBuilder {
-    rows: Vec<Owner>,
+    rows: Vec<DirectoryEntry>,
     frames_bytes: usize,
 }
 

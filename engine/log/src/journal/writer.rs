@@ -12,9 +12,9 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use super::frame::{self, Frame, FrameKind};
-use super::queue::{LONG_BYTES, Queue, Taken};
+use super::queue::{Dequeued, LARGE_WRITE_BYTES, Queue};
 use super::report::{FileSpan, ScanReport};
-use super::ring::{Ring, Target};
+use super::ring::{Ring, WriteTarget};
 use super::scan;
 use super::spec::{self, JournalSpec};
 use super::stats::Stats;
@@ -89,11 +89,11 @@ struct Scratch {
 /// A write that is built and has its place.
 struct PreparedWrite<B> {
     buf: B,
-    target: Target,
+    target: WriteTarget,
     /// Bytes before padding.
     measured: usize,
     frames: u64,
-    taken: Taken,
+    taken: Dequeued,
     durability: Durability,
     mark: bool,
 }
@@ -218,7 +218,7 @@ impl<H: IoBackend> Journal<H> {
                 Some(built) => self.write(built, &mut scratch, &mut on_durable).await,
                 None => match self.next_work().await {
                     WriterAction::Write => {
-                        if self.state.borrow().queue.fills(LONG_BYTES) {
+                        if self.state.borrow().queue.fills(LARGE_WRITE_BYTES) {
                             // Whoever was just told of an ack goes first.
                             self.backend.yield_now().await;
                         }
@@ -294,7 +294,7 @@ impl<H: IoBackend> Journal<H> {
         }
         let measured = scratch.builder.measure(&scratch.frames);
         let bytes = measured.next_multiple_of(BLOCK_BYTES);
-        let target = self.state.borrow_mut().ring.place(bytes as u64);
+        let target = self.state.borrow_mut().ring.allocate(bytes as u64);
         let mut buf = self.backend.buf_to_fill(bytes);
         scratch.builder.fill(buf.bytes_mut(), &scratch.frames, target.lsn, target.seed);
         let frames = scratch.frames.len() as u64 - u64::from(mark);
@@ -312,7 +312,7 @@ impl<H: IoBackend> Journal<H> {
     ) -> Result<Option<PreparedWrite<H::Buf>>> {
         let PreparedWrite { buf, target, measured, frames, taken, durability, mark } = built;
         let bytes = buf.bytes().len();
-        let mut write = pin!(self.file(target.slot).write_at(buf, target.place, durability));
+        let mut write = pin!(self.file(target.slot).write_at(buf, target.position, durability));
         let mut next = None;
         let began = self.backend.now();
         self.state.borrow_mut().writing_since = Some(began);
@@ -355,14 +355,14 @@ impl<H: IoBackend> Journal<H> {
         None
     }
 
-    fn take(&self, scratch: &mut Scratch, mark: bool) -> Option<Taken> {
+    fn take(&self, scratch: &mut Scratch, mark: bool) -> Option<Dequeued> {
         let mut state = self.state.borrow_mut();
         let free_bytes = state.ring.free_bytes();
         let own = if mark { frame::frame_bytes(0) } else { 0 };
         state.queue.take(own, self.spec.write_bytes_max as u64, free_bytes, &mut scratch.frames)
     }
 
-    fn count(&self, bytes: usize, measured: usize, frames: u64, taken: Taken, mark: bool) {
+    fn count(&self, bytes: usize, measured: usize, frames: u64, taken: Dequeued, mark: bool) {
         let mut state = self.state.borrow_mut();
         state.unmarked = !mark;
         state.stats.count_write(bytes, bytes - measured);
@@ -371,7 +371,13 @@ impl<H: IoBackend> Journal<H> {
         state.stats.marks += u64::from(mark);
     }
 
-    fn report(&self, target: Target, bytes: usize, taken: Taken, on_durable: &mut impl FnMut(Durable)) {
+    fn report(
+        &self,
+        target: WriteTarget,
+        bytes: usize,
+        taken: Dequeued,
+        on_durable: &mut impl FnMut(Durable),
+    ) {
         if taken.appends > 0 {
             on_durable(Durable {
                 up_to: Ticket { seq: taken.up_to },

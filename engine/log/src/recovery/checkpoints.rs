@@ -2,7 +2,7 @@
 //! frames and decides nothing else.
 
 use super::Replay;
-use super::references::{Found, References};
+use super::references::{FoundReference, References};
 use crate::frames;
 use crate::journal::{FileSpan, Frame, FrameKind, JournalCorruption, ScanVisitor, ScannedFrame};
 use crate::raft_group_state::RaftGroupState;
@@ -60,7 +60,7 @@ pub(super) struct BaseCheckpoint {
     /// The highest log start that the journal asks for.
     pub(super) log_start: Offset,
     /// What the journal refers to, before the checkpoint too.
-    pub(super) references: Vec<Found>,
+    pub(super) references: Vec<FoundReference>,
 }
 
 impl<R: Replay> ScanVisitor for CheckpointScan<'_, R> {

@@ -14,11 +14,11 @@ use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
 use std::collections::BTreeMap;
 
 /// Raft index, term and spot of a reference.
-pub(super) type Found = (u64, u32, BatchLocation);
+pub(super) type FoundReference = (u64, u32, BatchLocation);
 
 /// The references that no later frame has replaced, by group and in order.
 #[derive(Default)]
-pub(super) struct References(BTreeMap<RaftGroupId, Vec<Found>>);
+pub(super) struct References(BTreeMap<RaftGroupId, Vec<FoundReference>>);
 
 impl References {
     /// Takes the next entry of the journal, of any kind.
@@ -39,7 +39,7 @@ impl References {
         Ok(())
     }
 
-    pub(super) fn take(&mut self, raft_group: RaftGroupId) -> Vec<Found> {
+    pub(super) fn take(&mut self, raft_group: RaftGroupId) -> Vec<FoundReference> {
         self.0.remove(&raft_group).unwrap_or_default()
     }
 }
@@ -55,7 +55,7 @@ fn decode(frame: &Frame) -> Result<Reference> {
 }
 
 /// A reference whose batch is not there.
-pub(super) struct Unread {
+pub(super) struct UnreadableBatch {
     pub(super) index: u64,
     pub(super) corruption: SegmentCorruption,
 }
@@ -74,7 +74,7 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
                     ways::take(ways::READ_BACK);
                     (frame.kind, frame.payload) = (FrameKind::Batch, batch);
                 }
-                Err(corruption) => self.unread = Some(Unread { index: frame.index, corruption }),
+                Err(corruption) => self.unread = Some(UnreadableBatch { index: frame.index, corruption }),
             }
         }
         self.frame(lsn, &frame)
@@ -82,11 +82,11 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
 
     /// An entry whose batch is not there. A sole voter's was committed, and its log goes on behind it; another's may still be
     /// replaced.
-    pub(super) fn pass_unread(&mut self, frame: &Frame) -> Result<()> {
+    pub(super) fn skip_unreadable(&mut self, frame: &Frame) -> Result<()> {
         ways::take(ways::NOT_READ_BACK);
         let unread = self.unread.take().expect("it was tried");
-        if self.raft_groups[&frame.raft_group].is_alone {
-            self.jump_gap(frame)?;
+        if self.raft_groups[&frame.raft_group].is_sole_voter {
+            self.skip_gap(frame)?;
             let log = &self.raft_groups[&frame.raft_group].log;
             let (from, mut point) = (log.high_watermark(), log.state().start.clone());
             let to = Offset(frame.base_offset).plus(u64::from(frame.last_offset_delta) + 1);
@@ -103,10 +103,10 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
     }
 
     /// Groups that lack a batch in the end are damaged. Nothing is logged: those of deleted topics do.
-    pub(super) fn judge_unread(&mut self) -> BTreeMap<RaftGroupId, SegmentCorruption> {
+    pub(super) fn assess_unreadable(&mut self) -> BTreeMap<RaftGroupId, SegmentCorruption> {
         let mut corruptions = BTreeMap::new();
         for (&id, raft_group) in &mut self.raft_groups {
-            let Some(Unread { corruption, .. }) = raft_group.unread.take() else { continue };
+            let Some(UnreadableBatch { corruption, .. }) = raft_group.unread.take() else { continue };
             if raft_group.log.corrupt_range().is_none() {
                 let from = raft_group.log.high_watermark();
                 raft_group.log.set_corrupt_range(Some(CorruptRange { from, to: from }));

@@ -2,9 +2,9 @@
 //! the segments and the state machines, the rest waits for Raft.
 
 use super::checkpoints::{BaseCheckpoint, Reset, restore_segments};
-use super::references::Unread;
-use super::replaying::Replaying;
-use super::{Replay, Traces};
+use super::raft_group_replay::RaftGroupReplay;
+use super::references::UnreadableBatch;
+use super::{OrphanFrames, Replay};
 use crate::frames;
 use crate::journal::{FileSpan, Frame, FrameKind, JournalCorruption, ScanVisitor, ScannedFrame};
 use crate::raft_group_log::RaftGroupLog;
@@ -23,15 +23,15 @@ use std::rc::Rc;
 pub(super) struct Replayer<'a, B: IoBackend, R: Replay> {
     pub(super) backend: B,
     spec: ShardLogSpec,
-    pub(super) raft_groups: BTreeMap<RaftGroupId, Replaying<B>>,
+    pub(super) raft_groups: BTreeMap<RaftGroupId, RaftGroupReplay<B>>,
     pub(super) resets: BTreeMap<RaftGroupId, Reset>,
     pub(super) by_file: BTreeMap<u64, Vec<RaftGroupId>>,
-    pub(super) traces: Traces,
+    pub(super) orphans: OrphanFrames,
     unflushed: Vec<Rc<RaftGroupLog<B>>>,
     /// The frames of a write with references, until they can be read back.
     waiting: Vec<ScannedFrame>,
     /// Why the reference that is being put back has no batch.
-    pub(super) unread: Option<Unread>,
+    pub(super) unread: Option<UnreadableBatch>,
     cached_bytes: usize,
     file_seq: u64,
     error: Option<Error>,
@@ -76,10 +76,10 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
         (bases, resets): (BTreeMap<RaftGroupId, BaseCheckpoint>, BTreeMap<RaftGroupId, Reset>),
         replay: &'a mut R,
     ) -> Result<Self> {
-        let (mut raft_groups, mut traces) = (BTreeMap::new(), Traces::default());
+        let (mut raft_groups, mut orphans) = (BTreeMap::new(), OrphanFrames::default());
         for (id, base) in bases {
             let state = RaftGroupState::decode(base.state, id)?;
-            traces.found(id, state.replica);
+            orphans.found(id, state.replica);
             replay.restore(id, &state)?;
             let segments = match id.is_state() {
                 true => None,
@@ -91,7 +91,7 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
                 segments.iter().for_each(|segments| segments.restore_reference(index, term, location));
             }
             let log = Rc::new(RaftGroupLog::new(id, state, segments));
-            raft_groups.insert(id, Replaying::new(log, base.lsn, base.file_seq));
+            raft_groups.insert(id, RaftGroupReplay::new(log, base.lsn, base.file_seq));
         }
         let by_file = BTreeMap::new();
         Ok(Replayer {
@@ -100,7 +100,7 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
             raft_groups,
             resets,
             by_file,
-            traces,
+            orphans,
             unflushed: Vec::new(),
             waiting: Vec::new(),
             unread: None,
@@ -123,20 +123,20 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
         let Some(raft_group) = self.raft_groups.get_mut(&frame.raft_group) else {
             // No checkpoint of it is left, not even its birth: it was removed long ago, or its state is lost.
             ways::take(ways::NO_CHECKPOINT);
-            self.traces.frame(frame);
+            self.orphans.frame(frame);
             return Ok(());
         };
         let is_entry = frame.kind.is_entry();
         // Who is alone now may have had company: this was cut off before its checkpoint.
         let is_overruled = |start: &SnapshotPoint| frame.index > start.index.0 && frame.term < start.term.0;
         if is_entry
-            && raft_group.is_alone
+            && raft_group.is_sole_voter
             && lsn < raft_group.base
             && is_overruled(&raft_group.log.state().start)
         {
             return Ok(());
         }
-        if is_entry && !raft_group.is_alone {
+        if is_entry && !raft_group.is_sole_voter {
             raft_group.log.replaced_from(frame.index);
             raft_group.unread.take_if(|unread| unread.index >= frame.index);
         }
@@ -169,7 +169,7 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
             if lsn > raft_group.base {
                 raft_group.proven = lsn;
             }
-            if !raft_group.is_alone {
+            if !raft_group.is_sole_voter {
                 // It took the place of all that follows it, and is in the checkpoint.
                 raft_group.pending.clear();
             }
@@ -181,33 +181,33 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
             raft_group.pending.pop_back();
         }
         // A disk that lost writes and said nothing leaves two histories; what came first counts.
-        let is_stranger = raft_group.is_alone
+        let is_conflicting = raft_group.is_sole_voter
             && frame.kind.has_offsets()
             && Offset(frame.base_offset) < raft_group.end_offset();
-        if is_stranger || (raft_group.is_alone && frame.index > raft_group.last_index() + 1) {
-            self.jump_gap(frame)?;
+        if is_conflicting || (raft_group.is_sole_voter && frame.index > raft_group.last_index() + 1) {
+            self.skip_gap(frame)?;
         }
         let raft_group = self.raft_groups.get_mut(&frame.raft_group).expect("the caller has found it");
-        if is_stranger {
+        if is_conflicting {
             // Nothing will ever be applied of it.
             raft_group.log.replaced_from(frame.index);
             return Ok(());
         }
         if frame.kind == FrameKind::Reference {
-            return self.pass_unread(frame);
+            return self.skip_unreadable(frame);
         }
         raft_group.proven = raft_group.proven.max(lsn);
         let mut entry = frames::to_entry(frame).expect("the caller has asked");
         // The scan's large read buffer must not be held by a small batch.
         entry.data = Bytes::copy_from_slice(&entry.data);
-        raft_group.is_alone &= entry.kind != EntryKind::Conf;
+        raft_group.is_sole_voter &= entry.kind != EntryKind::Conf;
         raft_group.pending.push_back(entry);
         Ok(())
     }
 
     /// Of a sole voter's log entries are missing in front of `frame`, or it does not fit to them: what is intact before the
     /// gap is served, what comes behind it is kept for the day when the loss is accepted.
-    pub(super) fn jump_gap(&mut self, frame: &Frame) -> Result<()> {
+    pub(super) fn skip_gap(&mut self, frame: &Frame) -> Result<()> {
         ways::take(ways::GAP);
         let raft_group = self.raft_groups.get_mut(&frame.raft_group).expect("the caller has found it");
         raft_group.commit = raft_group.commit.max(raft_group.last_index());

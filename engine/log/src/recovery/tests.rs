@@ -260,7 +260,7 @@ fn a_group_whose_state_is_lost_leaves_traces_and_takes_its_place_as_damaged() {
     run(&world, 1, move |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        assert_eq!(recovered.traces.lost(RAFT_GROUP, REPLICA, true), None, "nothing was ever born here");
+        assert_eq!(recovered.orphans.lost(RAFT_GROUP, REPLICA, true), None, "nothing was ever born here");
         // As if the file with the birth had been freed too early.
         recovered.log.write(
             &RaftGroupLog::new(
@@ -277,10 +277,10 @@ fn a_group_whose_state_is_lost_leaves_traces_and_takes_its_place_as_damaged() {
     });
     run(&world, 2, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
-        let lost = recovered.traces.lost(RAFT_GROUP, REPLICA, true).expect("its frames are there");
+        let lost = recovered.orphans.lost(RAFT_GROUP, REPLICA, true).expect("its frames are there");
         assert_eq!((lost.end, lost.index_max), (Offset(10), Index(11)));
         assert_eq!(
-            recovered.traces.lost(RaftGroupId(other.0 + 1), ReplicaId(REPLICA.0 + 1), true),
+            recovered.orphans.lost(RaftGroupId(other.0 + 1), ReplicaId(REPLICA.0 + 1), true),
             None,
             "a newer group is new"
         );

@@ -3,7 +3,7 @@
 //! hands out a block twice.
 
 use super::BatchRef;
-use super::entry::{ChunkMeta, ENTRY_BYTES, IndexEntry, Place};
+use super::entry::{BatchPosition, ChunkMeta, ENTRY_BYTES, IndexEntry};
 use super::index_file::{self, Footer, INDEX_BLOCK_ENTRIES};
 use super::sealed::SealedSegment;
 use super::seed::SegmentSeed;
@@ -50,7 +50,7 @@ pub(crate) struct ActiveSegment {
     /// The running checksum of the blocks of the chunk that `spread` is in.
     pub(crate) chunk_crc: u32,
     /// The newest batch.
-    pub(crate) last: Place,
+    pub(crate) last: BatchPosition,
 }
 
 /// Blocks for the index file.
@@ -84,9 +84,9 @@ impl ActiveSegment {
             index_blocks: 0,
             entries_crc: 0,
             entries: Vec::new(),
-            metas: vec![ChunkMeta::covered_by(Place::default())],
+            metas: vec![ChunkMeta::covered_by(BatchPosition::default())],
             chunk_crc: seed.chunk(0),
-            last: Place::default(),
+            last: BatchPosition::default(),
         }
     }
 
@@ -116,7 +116,7 @@ impl ActiveSegment {
         let relative = |offset: u64| {
             u32::try_from(offset - self.base_offset).expect("a segment rolls before its offsets pass 32 bits")
         };
-        let place = Place {
+        let place = BatchPosition {
             first_offset: relative(batch.base_offset),
             last_offset: relative(batch.last_offset),
             position: u32::try_from(self.bytes).expect("a segment rolls before its positions pass 32 bits"),
@@ -256,7 +256,7 @@ impl ActiveSegment {
 
     /// Whether the fields could have come about by placing and taking: what was read from a checkpoint is
     /// believed only then.
-    pub(crate) fn is_sound(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         let indexed = u64::from(self.index_blocks) * INDEX_BLOCK_ENTRIES as u64;
         self.batches > 0
             && self.flushed_bytes.is_multiple_of(BLOCK)

@@ -25,7 +25,7 @@ pub(crate) struct Malformed {
 }
 
 /// Cuts pieces that follow each other.
-pub(crate) struct Cutter {
+pub(crate) struct BatchSplitter {
     /// Where the next batch to judge begins.
     position: u64,
     /// The front of a batch whose rest comes with the next piece.
@@ -38,10 +38,10 @@ pub(crate) struct Cutter {
 /// Where a batch's length field is, and what comes before what it counts (see [`flumen_model::batch`]).
 const LENGTH_AT: std::ops::Range<usize> = 8..12;
 
-impl Cutter {
+impl BatchSplitter {
     /// A cutter of pieces that begin at `position`, with a batch.
-    pub(crate) fn new(position: u64) -> Cutter {
-        Cutter { position, carry: BytesMut::new(), out: Vec::new(), stopped: false }
+    pub(crate) fn new(position: u64) -> BatchSplitter {
+        BatchSplitter { position, carry: BytesMut::new(), out: Vec::new(), stopped: false }
     }
 
     /// Whether a batch was judged [`Verdict::Stop`].
@@ -68,10 +68,10 @@ impl Cutter {
     pub(crate) fn feed(
         &mut self,
         mut piece: Bytes,
-        judge: &mut impl FnMut(&BatchView<'_>, u64) -> Verdict,
+        classify: &mut impl FnMut(&BatchView<'_>, u64) -> Verdict,
     ) -> Result<(), Malformed> {
         if !self.carry.is_empty() {
-            let Some(rest) = self.complete(piece, judge)? else { return Ok(()) };
+            let Some(rest) = self.complete(piece, classify)? else { return Ok(()) };
             piece = rest;
         }
         let mut run = None;
@@ -80,7 +80,7 @@ impl Cutter {
             let Some(batch) = BatchView::peek(&piece[at..]).map_err(|error| self.malformed(error))? else {
                 break;
             };
-            match judge(&batch, self.position) {
+            match classify(&batch, self.position) {
                 Verdict::Skip => {}
                 Verdict::Take => {
                     run.get_or_insert(at);
@@ -107,7 +107,7 @@ impl Cutter {
     fn complete(
         &mut self,
         mut piece: Bytes,
-        judge: &mut impl FnMut(&BatchView<'_>, u64) -> Verdict,
+        classify: &mut impl FnMut(&BatchView<'_>, u64) -> Verdict,
     ) -> Result<Option<Bytes>, Malformed> {
         let more = BATCH_HEADER_BYTES.saturating_sub(self.carry.len());
         self.carry.extend_from_slice(&piece.split_to(more.min(piece.len())));
@@ -127,7 +127,7 @@ impl Cutter {
         copy::append(&mut self.carry, &piece.split_to(missing));
         let bytes = self.carry.split().freeze();
         let batch = BatchView::parse(&bytes).map_err(|error| self.malformed(error))?;
-        match judge(&batch, self.position) {
+        match classify(&batch, self.position) {
             Verdict::Skip => {}
             Verdict::Take => self.out.push(bytes.clone()),
             Verdict::Stop => self.stopped = true,

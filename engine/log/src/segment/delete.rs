@@ -98,7 +98,7 @@ pub async fn delete_all<B: IoBackend>(
     trash: &Path,
 ) -> Result<()> {
     match move_to_trash(backend, files, dir, trash).await? {
-        Some(doomed) => remove_tree(backend, files, &doomed).await,
+        Some(to_delete) => remove_tree(backend, files, &to_delete).await,
         None => Ok(()),
     }
 }
@@ -118,8 +118,8 @@ pub async fn move_to_trash<B: IoBackend>(
     let made = files.with_descriptor(backend, || backend.create_dir_all(trash)).await;
     made.map_err(|error| write_failed(trash, "create", &error))?;
     let name = dir.file_name().unwrap_or_default().to_string_lossy();
-    let doomed = trash.join(format!("{name}-{:016x}", backend.entropy()));
-    match files.with_descriptor(backend, || backend.rename(dir, &doomed)).await {
+    let to_delete = trash.join(format!("{name}-{:016x}", backend.entropy()));
+    match files.with_descriptor(backend, || backend.rename(dir, &to_delete)).await {
         // Somebody else deletes it at the same time, and has been faster.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         moved => moved.map_err(|error| write_failed(dir, "move to the trash", &error))?,
@@ -128,7 +128,7 @@ pub async fn move_to_trash<B: IoBackend>(
         let flushed = files.sync_dir(backend, changed).await;
         flushed.map_err(|error| write_failed(changed, "make durable", &error))?;
     }
-    Ok(Some(doomed))
+    Ok(Some(to_delete))
 }
 
 /// Removes what deletions that a crash cut short have left in the trash. For boot: the trash is made here, while

@@ -33,7 +33,7 @@ pub(crate) struct IndexEntry {
 
 /// Where a batch lies: offsets relative to the segment's base, position in bytes, Raft index and term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub(crate) struct Place {
+pub(crate) struct BatchPosition {
     pub(crate) first_offset: u32,
     pub(crate) last_offset: u32,
     pub(crate) position: u32,
@@ -45,7 +45,7 @@ pub(crate) struct Place {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ChunkMeta {
     /// The first batch that starts here, or the one that reaches across.
-    pub(crate) first: Place,
+    pub(crate) first: BatchPosition,
     pub(crate) last_offset: u32,
     pub(crate) last_index: u64,
     /// Batches that start here.
@@ -56,7 +56,7 @@ pub(crate) struct ChunkMeta {
 
 impl ChunkMeta {
     /// A chunk in which no batch has started yet, behind the start of `covering`.
-    pub(crate) fn covered_by(covering: Place) -> ChunkMeta {
+    pub(crate) fn covered_by(covering: BatchPosition) -> ChunkMeta {
         ChunkMeta {
             first: covering,
             last_offset: covering.last_offset,
@@ -67,7 +67,7 @@ impl ChunkMeta {
     }
 
     /// Adds a batch that starts in this chunk.
-    pub(crate) fn add(&mut self, batch: Place, max_timestamp: i64) {
+    pub(crate) fn add(&mut self, batch: BatchPosition, max_timestamp: i64) {
         if self.batches == 0 {
             self.first = batch;
         }

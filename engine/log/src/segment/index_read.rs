@@ -6,7 +6,7 @@ use super::files::{Checked, FileKind, ReadFault};
 use super::index_file::{IndexBlock, block_position, check_header};
 use super::seed::SegmentSeed;
 use super::segments::Segments;
-use super::view::{EntryAt, View};
+use super::view::{EntryAt, SegmentView};
 use crate::stubborn;
 use bytes::Bytes;
 use flumen_io::{Access, IoBackend};
@@ -16,7 +16,7 @@ use std::rc::Rc;
 
 impl<B: IoBackend> Segments<B> {
     /// The index entry of a chunk.
-    pub(super) async fn entry(&self, backend: &B, view: &View, chunk: u32) -> Checked<IndexEntry> {
+    pub(super) async fn entry(&self, backend: &B, view: &SegmentView, chunk: u32) -> Checked<IndexEntry> {
         match view.entry_at(self.spec.seed, chunk) {
             EntryAt::Memory(entry) => Ok(entry),
             EntryAt::Block(block) => Ok(self.index_block(backend, view, block).await?.entry(chunk)),
@@ -24,7 +24,7 @@ impl<B: IoBackend> Segments<B> {
     }
 
     /// Where a batch begins from which the one that contains `offset`, or the first behind it, is near.
-    pub(super) async fn position_near(&self, backend: &B, view: &View, offset: u64) -> Checked<u64> {
+    pub(super) async fn position_near(&self, backend: &B, view: &SegmentView, offset: u64) -> Checked<u64> {
         let relative = u32::try_from(offset.saturating_sub(view.base_offset())).unwrap_or(u32::MAX);
         // The last chunk whose first offset is not above: everything before it lies below.
         let (mut low, mut high) = (0, view.entry_count());
@@ -43,7 +43,12 @@ impl<B: IoBackend> Segments<B> {
     }
 
     /// A block of the index file.
-    pub(super) async fn index_block(&self, backend: &B, view: &View, block: u32) -> Checked<Rc<IndexBlock>> {
+    pub(super) async fn index_block(
+        &self,
+        backend: &B,
+        view: &SegmentView,
+        block: u32,
+    ) -> Checked<Rc<IndexBlock>> {
         let base_offset = view.base_offset();
         if let Some(known) = self.spec.open_files.block(self.owner, base_offset, block) {
             return Ok(known);
@@ -78,7 +83,7 @@ impl<B: IoBackend> Segments<B> {
     }
 
     /// The index file, its header checked.
-    pub(super) async fn index_file(&self, backend: &B, view: &View) -> Checked<B::File> {
+    pub(super) async fn index_file(&self, backend: &B, view: &SegmentView) -> Checked<B::File> {
         let base_offset = view.base_offset();
         if let Some(file) = self.spec.open_files.get(self.owner, base_offset, FileKind::Index) {
             return Ok(file);
@@ -93,7 +98,7 @@ impl<B: IoBackend> Segments<B> {
     }
 
     /// The file of batches.
-    pub(super) async fn log_file(&self, backend: &B, view: &View) -> Checked<B::File> {
+    pub(super) async fn log_file(&self, backend: &B, view: &SegmentView) -> Checked<B::File> {
         let base_offset = view.base_offset();
         if let Some(file) = self.spec.open_files.get(self.owner, base_offset, FileKind::Log) {
             return Ok(file);
@@ -104,7 +109,7 @@ impl<B: IoBackend> Segments<B> {
         Ok(file)
     }
 
-    async fn open_to_read(&self, backend: &B, path: &Path, view: &View) -> Checked<B::File> {
+    async fn open_to_read(&self, backend: &B, path: &Path, view: &SegmentView) -> Checked<B::File> {
         let opened =
             self.spec.open_files.try_with_descriptor(backend, || backend.open(path, access(view))).await;
         opened.map_err(|error| ReadFault::read(path, 0, &error))
@@ -112,6 +117,6 @@ impl<B: IoBackend> Segments<B> {
 }
 
 /// The active segment's files are shared with the writer.
-fn access(view: &View) -> Access {
+fn access(view: &SegmentView) -> Access {
     if view.is_sealed() { Access::READ } else { FileKind::WRITE_EXISTING }
 }

@@ -3,13 +3,13 @@
 //! not in the batches; an entry made here has 0 for them. A chunk that its batches do not prove gets a checksum
 //! that its bytes do not have, so that nothing of it is ever served.
 
-use super::entry::{ChunkMeta, IndexEntry, Place};
+use super::entry::{BatchPosition, ChunkMeta, IndexEntry};
 use super::files::{Checked, FileKind, ReadFault, rebuilt_index_path};
 use super::index_file::{self, Footer};
 use super::sealed::SealedSegment;
 use super::seed::SegmentSeed;
 use super::segments::Segments;
-use super::walk::place_of;
+use super::walk::position_of;
 use crc32c::crc32c_append;
 use flumen_io::{Access, Buf, Durability, File, IoBackend};
 use flumen_model::batch::BatchView;
@@ -21,12 +21,12 @@ use zerocopy::IntoBytes;
 const CHUNK: u64 = CHUNK_BYTES as u64;
 
 /// What a walk learnt about a segment's chunks.
-pub(super) struct Patch {
+pub(super) struct IndexRebuild {
     base_offset: u64,
     /// The entries that are intact.
     pub(super) entries: Vec<Option<IndexEntry>>,
     /// Chunks without one.
-    missing: BTreeMap<u32, Missing>,
+    missing: BTreeMap<u32, UnindexedChunk>,
     /// Some batches could not be read.
     pub(super) has_losses: bool,
     /// The index file is this segment's, or there is none.
@@ -35,7 +35,7 @@ pub(super) struct Patch {
 
 /// A chunk without an entry.
 #[derive(Default)]
-struct Missing {
+struct UnindexedChunk {
     meta: Option<ChunkMeta>,
     crc: Option<u32>,
     /// Bytes of it that intact batches cover.
@@ -44,9 +44,15 @@ struct Missing {
     has_gap: bool,
 }
 
-impl Patch {
-    pub(super) fn new(base_offset: u64) -> Patch {
-        Patch { base_offset, entries: Vec::new(), missing: BTreeMap::new(), has_losses: false, is_own: true }
+impl IndexRebuild {
+    pub(super) fn new(base_offset: u64) -> IndexRebuild {
+        IndexRebuild {
+            base_offset,
+            entries: Vec::new(),
+            missing: BTreeMap::new(),
+            has_losses: false,
+            is_own: true,
+        }
     }
 
     /// The intact entry of a chunk.
@@ -68,7 +74,7 @@ impl Patch {
                 continue;
             }
             let start = u64::from(chunk) * CHUNK;
-            let place = place_of(batch, self.base_offset, position);
+            let place = position_of(batch, self.base_offset, position);
             let missing = self.missing.entry(chunk).or_default();
             let meta = missing.meta.get_or_insert(ChunkMeta::covered_by(place));
             if chunk == first {
@@ -83,11 +89,11 @@ impl Patch {
     fn index(&self, partition_seed: u32, segment: &SealedSegment) -> Vec<u8> {
         let seed = SegmentSeed::new(partition_seed, segment.base_offset);
         let mut entries = Vec::with_capacity(self.entries.len());
-        let mut before = Place::default();
+        let mut before = BatchPosition::default();
         for chunk in 0..segment.chunks() {
             let kept = self.entry(chunk).copied();
             let entry = kept.unwrap_or_else(|| self.made(seed, segment, chunk, before));
-            before = Place {
+            before = BatchPosition {
                 first_offset: entry.first_offset(),
                 last_offset: entry.last_offset(),
                 position: entry.position() as u32,
@@ -104,9 +110,15 @@ impl Patch {
     }
 
     /// The entry of a chunk, from its batches; `before` is the place of the entry in front of it.
-    fn made(&self, seed: SegmentSeed, segment: &SealedSegment, chunk: u32, before: Place) -> IndexEntry {
+    fn made(
+        &self,
+        seed: SegmentSeed,
+        segment: &SealedSegment,
+        chunk: u32,
+        before: BatchPosition,
+    ) -> IndexEntry {
         let bytes = (segment.bytes - u64::from(chunk) * CHUNK).min(CHUNK);
-        let nothing = Missing::default();
+        let nothing = UnindexedChunk::default();
         let missing = self.missing.get(&chunk).unwrap_or(&nothing);
         let is_proven = missing.covered == bytes && !(self.has_losses && missing.has_gap);
         let meta = missing.meta.filter(|_| is_proven).unwrap_or(ChunkMeta::covered_by(before));
@@ -126,14 +138,14 @@ impl Footer {
 
 impl<B: IoBackend> Segments<B> {
     /// Writes the index of a sealed segment, under another name first. The caller has the turn.
-    pub(super) async fn write_patched(
+    pub(super) async fn write_rebuilt_index(
         &self,
         backend: &B,
         segment: &SealedSegment,
-        patch: &Patch,
+        rebuild: &IndexRebuild,
     ) -> Checked<()> {
         let base_offset = segment.base_offset;
-        let index = patch.index(self.spec.seed, segment);
+        let index = rebuild.index(self.spec.seed, segment);
         let new = rebuilt_index_path(&self.spec.dir, base_offset);
         let failed =
             |error: io::Error| ReadFault::new(&new, 0, format_args!("the index cannot be written ({error})"));

@@ -6,7 +6,7 @@ use super::budget::ReadBudget;
 use super::files::{Checked, FileKind, ReadFault};
 use super::seed::SegmentSeed;
 use super::segments::Segments;
-use super::view::View;
+use super::view::SegmentView;
 use bytes::Bytes;
 use crc32c::crc32c_append;
 use flumen_io::{File, IoBackend};
@@ -28,11 +28,11 @@ struct Request {
 }
 
 /// The pieces of one segment.
-pub(crate) struct Pieces<'a, B: IoBackend> {
+pub(crate) struct SegmentReader<'a, B: IoBackend> {
     segments: &'a Segments<B>,
     backend: &'a B,
     budget: &'a ReadBudget,
-    view: &'a View,
+    view: &'a SegmentView,
     /// The next byte to hand out.
     position: u64,
     /// The next chunk to request.
@@ -45,21 +45,21 @@ pub(crate) struct Pieces<'a, B: IoBackend> {
     failed: Option<ReadFault>,
 }
 
-impl<'a, B: IoBackend> Pieces<'a, B> {
+impl<'a, B: IoBackend> SegmentReader<'a, B> {
     /// The pieces from `position` on; about `bytes` of them are wanted. A long read adds what precedes the first
     /// wanted batch in its chunk.
     pub(crate) fn new(
         segments: &'a Segments<B>,
         backend: &'a B,
         budget: &'a ReadBudget,
-        view: &'a View,
+        view: &'a SegmentView,
         position: u64,
         bytes: usize,
-    ) -> Pieces<'a, B> {
+    ) -> SegmentReader<'a, B> {
         let skipped = if bytes as u64 > CHUNK { CHUNK } else { 0 };
         let ahead_to = position.saturating_add(bytes as u64 + skipped);
         let next = position - position % CHUNK;
-        Pieces {
+        SegmentReader {
             segments,
             backend,
             budget,

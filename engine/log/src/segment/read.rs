@@ -3,11 +3,11 @@
 //! batch that lies within one request.
 
 use super::budget::ReadBudget;
-use super::cut::{Cutter, Verdict};
+use super::cut::{BatchSplitter, Verdict};
 use super::files::{Checked, FileKind, ReadFault};
-use super::pieces::Pieces;
+use super::pieces::SegmentReader;
 use super::segments::Segments;
-use super::view::View;
+use super::view::SegmentView;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::batch::BatchView;
@@ -81,7 +81,7 @@ impl<B: IoBackend> Segments<B> {
     }
 
     /// Remembers that a segment is to be looked at as a whole, unless it was the machine that could not read.
-    pub(super) fn suspect(&self, view: &View, fault: ReadFault) -> Error {
+    pub(super) fn suspect(&self, view: &SegmentView, fault: ReadFault) -> Error {
         let inner = &mut *self.inner_mut();
         if fault.shortage.is_none() && !inner.rewrites.contains_key(&view.base_offset()) {
             inner.suspects.insert(view.base_offset());
@@ -103,27 +103,27 @@ impl<B: IoBackend> Segments<B> {
     }
 
     /// The segment that has the first batch reaching past an offset.
-    pub(super) fn view_at(&self, offset: u64) -> Option<View> {
+    pub(super) fn view_at(&self, offset: u64) -> Option<SegmentView> {
         let inner = self.inner();
         let at = inner.sealed.partition_point(|segment| segment.end_offset <= offset);
-        let sealed = inner.sealed.get(at).copied().map(View::Sealed);
-        sealed.or_else(|| inner.active.clone().map(View::Active))
+        let sealed = inner.sealed.get(at).copied().map(SegmentView::Sealed);
+        sealed.or_else(|| inner.active.clone().map(SegmentView::Active))
     }
 
     async fn read_view(
         &self,
         backend: &B,
         budget: &ReadBudget,
-        view: &View,
+        view: &SegmentView,
         range: Range<Offset>,
         bytes_max: usize,
         sink: &mut impl AsyncFnMut(&mut Vec<Bytes>) -> bool,
     ) -> Checked<()> {
         let position = self.position_near(backend, view, range.start.0).await?;
-        let mut pieces = Pieces::new(self, backend, budget, view, position, bytes_max);
-        let mut cutter = Cutter::new(position);
+        let mut reader = SegmentReader::new(self, backend, budget, view, position, bytes_max);
+        let mut splitter = BatchSplitter::new(position);
         let taken = Cell::new(0);
-        let mut judge = |batch: &BatchView<'_>, _| {
+        let mut classify = |batch: &BatchView<'_>, _| {
             let bytes = batch.total_bytes();
             if batch.last_offset() < range.start {
                 return Verdict::Skip;
@@ -135,20 +135,21 @@ impl<B: IoBackend> Segments<B> {
             Verdict::Take
         };
         // A batch that was taken and what is known of the next one say when more bytes cannot help.
-        let is_full = |cutter: &Cutter| taken.get() > 0 && taken.get() + cutter.carried() >= bytes_max;
-        while !cutter.stopped() && !is_full(&cutter) {
-            let piece = match pieces.next().await {
+        let is_full =
+            |splitter: &BatchSplitter| taken.get() > 0 && taken.get() + splitter.carried() >= bytes_max;
+        while !splitter.stopped() && !is_full(&splitter) {
+            let piece = match reader.next().await {
                 Ok(Some(piece)) => piece,
                 Ok(None) => break,
                 // What lies before the damage is good; the next read starts at it.
                 Err(_) if taken.get() > 0 => return Ok(()),
                 Err(error) => return Err(error),
             };
-            let fed = cutter.feed(piece, &mut judge);
-            if !cutter.out.is_empty() && !sink(&mut cutter.out).await {
+            let fed = splitter.feed(piece, &mut classify);
+            if !splitter.out.is_empty() && !sink(&mut splitter.out).await {
                 return Ok(());
             }
-            cutter.out.clear();
+            splitter.out.clear();
             match fed {
                 Err(malformed) if taken.get() == 0 => {
                     let path = self.path(view.base_offset(), FileKind::Log);
@@ -158,7 +159,7 @@ impl<B: IoBackend> Segments<B> {
                 Ok(()) => {}
             }
         }
-        match cutter.cut_off_at() {
+        match splitter.cut_off_at() {
             Some(position) if taken.get() == 0 => {
                 let path = self.path(view.base_offset(), FileKind::Log);
                 Err(ReadFault::new(&path, position, "the segment ends within a batch"))

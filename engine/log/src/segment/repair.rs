@@ -4,25 +4,25 @@
 
 use super::budget::ReadBudget;
 use super::files::{Checked, FileKind, ReadFault};
-use super::patch::Patch;
+use super::patch::IndexRebuild;
 use super::segments::Segments;
 use super::verify::Findings;
-use super::view::View;
-use super::walk::Walk;
+use super::view::SegmentView;
+use super::walk::SegmentScan;
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Offset, Result};
 use std::path::PathBuf;
 
 /// What a repair did to one partition's segments.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Repaired {
+pub struct RepairReport {
     /// Offsets that were given up, as half-open ranges: their bytes are damaged.
     pub lost: Vec<(Offset, Offset)>,
     /// Index files that were made anew from the batches: no record was lost with them.
     pub indexes: Vec<PathBuf>,
 }
 
-impl Repaired {
+impl RepairReport {
     /// Nothing was damaged.
     pub fn is_empty(&self) -> bool {
         self.lost.is_empty() && self.indexes.is_empty()
@@ -36,7 +36,7 @@ impl<B: IoBackend> Segments<B> {
         &self,
         backend: &B,
         budget: &ReadBudget,
-        view: &View,
+        view: &SegmentView,
         fault: ReadFault,
     ) -> Checked<()> {
         let base_offset = view.base_offset();
@@ -46,7 +46,7 @@ impl<B: IoBackend> Segments<B> {
         }
         let _write_lock = self.write_lock.acquire(1).await;
         let Some(view) = self.view_of(base_offset).filter(|_| self.may_write()) else { return Err(fault) };
-        let (findings, patch) = self.scan_segment(backend, budget, view).await;
+        let (findings, rebuild) = self.scan_segment(backend, budget, view).await;
         if let Some(corruption) = findings.corruptions.iter().find(|corruption| !corruption.in_index) {
             return Err(ReadFault::new(&corruption.file, corruption.position, &corruption.what));
         }
@@ -54,7 +54,7 @@ impl<B: IoBackend> Segments<B> {
             // Somebody else has mended it meanwhile.
             return Ok(());
         }
-        if !patch.is_own {
+        if !rebuild.is_own {
             return Err(fault);
         }
         tracing::warn!(path = %path.display(), what = fault.what, "the index is made anew from the batches");
@@ -67,10 +67,10 @@ impl<B: IoBackend> Segments<B> {
     ///
     /// # Errors
     /// What the disk says; what was done until then stays and is right.
-    pub async fn repair(&self, backend: &B, budget: &ReadBudget, log_start: Offset) -> Result<Repaired> {
+    pub async fn repair(&self, backend: &B, budget: &ReadBudget, log_start: Offset) -> Result<RepairReport> {
         let _write_lock = self.write_lock.acquire(1).await;
         self.check_failed()?;
-        let mut repaired = Repaired::default();
+        let mut repaired = RepairReport::default();
         for view in self.views() {
             if self.inner().trimmed_below.max(log_start.0) < view.end_offset() {
                 self.repair_segment(backend, budget, view, u64::MAX, &mut repaired).await?;
@@ -91,7 +91,7 @@ impl<B: IoBackend> Segments<B> {
         let _write_lock = self.write_lock.acquire(1).await;
         self.check_failed()?;
         let Some(view) = self.view_of(base_offset) else { return Ok(()) };
-        self.repair_segment(backend, budget, view, log_start.0, &mut Repaired::default()).await
+        self.repair_segment(backend, budget, view, log_start.0, &mut RepairReport::default()).await
     }
 
     /// Repairs a segment, unless that would give up records at or behind `kept_from`. The caller has the turn.
@@ -99,9 +99,9 @@ impl<B: IoBackend> Segments<B> {
         &self,
         backend: &B,
         budget: &ReadBudget,
-        view: View,
+        view: SegmentView,
         kept_from: u64,
-        repaired: &mut Repaired,
+        repaired: &mut RepairReport,
     ) -> Result<()> {
         let (base_offset, is_active) = (view.base_offset(), !view.is_sealed());
         let (mut findings, _) = self.scan_segment(backend, budget, view).await;
@@ -134,12 +134,12 @@ impl<B: IoBackend> Segments<B> {
             self.seal_active(backend).await?;
         }
         let view = find();
-        let (findings, patch) = self.scan_segment(backend, budget, view.clone()).await;
-        let View::Sealed(segment) = view else { unreachable!("it was sealed") };
+        let (findings, rebuild) = self.scan_segment(backend, budget, view.clone()).await;
+        let SegmentView::Sealed(segment) = view else { unreachable!("it was sealed") };
         if !findings.in_index() {
             return Ok(());
         }
-        self.write_patched(backend, &segment, &patch)
+        self.write_rebuilt_index(backend, &segment, &rebuild)
             .await
             .map_err(|fault| Error::new(Code::LogFailed, format!("{}: {}", fault.file.display(), fault.what)))
     }
@@ -148,11 +148,11 @@ impl<B: IoBackend> Segments<B> {
         &self,
         backend: &B,
         budget: &ReadBudget,
-        view: View,
-    ) -> (Findings, Patch) {
+        view: SegmentView,
+    ) -> (Findings, IndexRebuild) {
         let mut findings = Findings::default();
-        let patch = Walk::new(self, backend, budget, view, &mut findings).run().await;
-        (findings, patch)
+        let rebuild = SegmentScan::new(self, backend, budget, view, &mut findings).run().await;
+        (findings, rebuild)
     }
 
     pub(super) fn may_write(&self) -> bool {

@@ -1,8 +1,8 @@
 //! Queries about the records that remain in the segments: their size after the log start, and offsets lost in a repair.
 
 use super::budget::ReadBudget;
-use super::cut::{Cutter, Verdict};
-use super::pieces::Pieces;
+use super::cut::{BatchSplitter, Verdict};
+use super::pieces::SegmentReader;
 use super::segments::Segments;
 use flumen_io::IoBackend;
 use flumen_model::Offset;
@@ -53,8 +53,8 @@ impl<B: IoBackend> Segments<B> {
             return Some(previous);
         }
         let mut bytes = self.position_near(backend, &view, end_offset).await.ok()?;
-        let (mut pieces, mut cutter) =
-            (Pieces::new(self, backend, budget, &view, bytes, 1), Cutter::new(bytes));
+        let (mut reader, mut splitter) =
+            (SegmentReader::new(self, backend, budget, &view, bytes, 1), BatchSplitter::new(bytes));
         let mut count = |batch: &BatchView<'_>, position: u64| {
             if batch.last_offset() >= log_start {
                 return Verdict::Stop;
@@ -62,9 +62,9 @@ impl<B: IoBackend> Segments<B> {
             bytes = position + batch.total_bytes() as u64;
             Verdict::Skip
         };
-        while !cutter.stopped() {
-            let Some(piece) = pieces.next().await.ok()? else { break };
-            cutter.feed(piece, &mut count).ok()?;
+        while !splitter.stopped() {
+            let Some(piece) = reader.next().await.ok()? else { break };
+            splitter.feed(piece, &mut count).ok()?;
         }
         Some(DeletedPrefix { segment, end_offset, bytes })
     }

@@ -4,7 +4,7 @@
 use super::files::{FileKind, write_failed};
 use super::segments::Segments;
 use super::verify::CorruptSegment;
-use super::view::View;
+use super::view::SegmentView;
 use super::{BatchRef, ReadBudget};
 use crate::stubborn;
 use flumen_io::{Access, Buf, IoBackend};
@@ -75,17 +75,18 @@ impl<B: IoBackend> Segments<B> {
         if view.is_some_and(|view| !view.is_sealed()) {
             self.seal_active(backend).await?;
         }
-        let Some(View::Sealed(segment)) = self.view_of(base_offset).filter(|_| self.may_write()) else {
+        let Some(SegmentView::Sealed(segment)) = self.view_of(base_offset).filter(|_| self.may_write())
+        else {
             return Ok(None);
         };
-        let (findings, patch) = self.scan_segment(backend, budget, View::Sealed(segment)).await;
+        let (findings, rebuild) = self.scan_segment(backend, budget, SegmentView::Sealed(segment)).await;
         let Some(&(from, to)) = findings.lost.iter().find(|(_, to)| *to > log_start.0) else {
             if findings.lost.is_empty() && findings.in_index() {
                 self.rebuild_index(backend, budget, base_offset).await?;
             }
             return Ok(None);
         };
-        let known = patch.entries.iter().flatten();
+        let known = rebuild.entries.iter().flatten();
         let mut known = known.map(|entry| (base_offset + u64::from(entry.first_offset()), entry.position()));
         let (next_offset, position) =
             known.clone().take_while(|(offset, _)| *offset <= from).last().unwrap_or((base_offset, 0));
@@ -104,7 +105,8 @@ impl<B: IoBackend> Segments<B> {
         let first =
             self.inner().rewrites.first_key_value().map(|(base_offset, known)| (*base_offset, *known));
         let Some((base_offset, Some(range))) = first else { return Ok(()) };
-        let Some(View::Sealed(segment)) = self.view_of(base_offset).filter(|_| self.may_write()) else {
+        let Some(SegmentView::Sealed(segment)) = self.view_of(base_offset).filter(|_| self.may_write())
+        else {
             return Ok(());
         };
         let bytes: u64 = batches.iter().map(|batch| batch.bytes.len() as u64).sum();

@@ -6,7 +6,7 @@ use super::active::ActiveSegment;
 use super::ahead::ReferencedBatch;
 use super::files::{FileKind, write_failed};
 use super::segments::{BatchRef, Inner, Segments};
-use super::stream::Stream;
+use super::stream::BatchStream;
 use super::verify::SegmentCorruption;
 use crate::reference::{BatchLocation, Reference};
 use crate::stubborn;
@@ -23,7 +23,7 @@ const BLOCK: u64 = BLOCK_BYTES as u64;
 pub(crate) struct BypassWrite<B: IoBackend> {
     file: B::File,
     blocks: Range<u64>,
-    stream: Stream,
+    stream: BatchStream,
     /// Those that frames will refer to, by their Raft indexes.
     pub(crate) locations: Vec<(u64, BatchLocation)>,
 }
@@ -72,8 +72,8 @@ impl<B: IoBackend> Segments<B> {
             return None;
         }
         let batches = inner.cache.pending().chain(&inner.bypass.uncommitted).map(|batch| batch.bytes.clone());
-        let mut stream: Stream = std::iter::once(active.tail.clone()).chain(batches).collect();
-        stream.pour(blocks.start - active.flushed_bytes, |_| {});
+        let mut stream: BatchStream = std::iter::once(active.tail.clone()).chain(batches).collect();
+        stream.consume(blocks.start - active.flushed_bytes, |_| {});
         let locations = referenced.iter().map(|one| (one.index, one.location)).collect();
         referenced.into_iter().for_each(|one| inner.bypass.add_reference(one));
         inner.bypass.writing += 1;

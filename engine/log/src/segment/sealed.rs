@@ -48,7 +48,7 @@ impl SealedSegment {
     }
 
     /// Whether the fields make sense by themselves.
-    pub(crate) fn is_sound(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         self.base_offset < self.end_offset
             && self.end_offset <= i64::MAX as u64
             && (1..=u64::from(u32::MAX)).contains(&self.bytes)

@@ -48,23 +48,23 @@ impl<B: IoBackend> OpenFiles<B> {
     /// Deletes the spares that are too old or too many, in the background; the first time, what an earlier run left. To be called
     /// every second or so, by one task.
     pub(crate) async fn expire_recycled_files(self: &Rc<Self>, backend: &B, dir: PathBuf, bytes_max: u64) {
-        let (recycled, mut doomed) = (&self.recycled, Vec::new());
+        let (recycled, mut to_delete) = (&self.recycled, Vec::new());
         if recycled.dir.borrow().is_none() {
             let Ok(left) = list(backend, self, &dir).await else { return };
-            doomed = left;
+            to_delete = left;
             recycled.dir.replace(Some(dir));
         }
         recycled.bytes_max.set(bytes_max);
         let is_over = |recycled_file: &mut RecycledFile| {
             bytes_max == 0 || backend.now().since(recycled_file.since) >= KEPT_FOR
         };
-        doomed.extend(
+        to_delete.extend(
             recycled.files.borrow_mut().extract_if(.., is_over).map(|recycled_file| recycled_file.path),
         );
-        if !doomed.is_empty() {
+        if !to_delete.is_empty() {
             let (backend, files) = (backend.clone(), self.clone());
             drop(backend.clone().spawn(async move {
-                for path in doomed {
+                for path in to_delete {
                     files.discard_recycled_file(&backend, &path).await;
                 }
             }));

@@ -5,7 +5,7 @@
 use super::active::{ActiveSegment, IndexWrite};
 use super::files::{FileKind, write_failed};
 use super::segments::{BatchRef, Inner, Segments};
-use super::stream::Stream;
+use super::stream::BatchStream;
 use crate::RollLimits;
 use flumen_io::local::join2;
 use flumen_io::{Access, Buf, Durability, File, IoBackend};
@@ -50,7 +50,7 @@ enum Plan<B> {
 }
 
 /// A file to go on with, or one that is missing or short although a checkpoint says otherwise.
-enum Writer<F> {
+enum OpenOutcome<F> {
     Open(F),
     Broken(String),
 }
@@ -110,7 +110,7 @@ impl<H: IoBackend> Segments<H> {
         roll: RollLimits,
     ) -> Option<Box<Step<H::Buf>>> {
         let inner = self.inner();
-        let mut stream: Stream = [next.tail.clone()].into_iter().collect();
+        let mut stream: BatchStream = [next.tail.clone()].into_iter().collect();
         let (mut batches, mut bytes, mut written) = (0, 0, Vec::new());
         for batch in inner.cache.pending().skip(skip) {
             let fits = bytes == 0 || bytes + batch.bytes.len() <= STEP_BYTES;
@@ -133,7 +133,7 @@ impl<H: IoBackend> Segments<H> {
                 next.take(self.spec.seed, buf.bytes());
                 blocks.push((at, buf));
             }
-            stream.pour(there.end - there.start, |part| next.take(self.spec.seed, part));
+            stream.consume(there.end - there.start, |part| next.take(self.spec.seed, part));
         }
         next.take_tail(stream.rest());
         Some(Box::new(Step { next, batches, bytes: bytes as u64, position, blocks }))
@@ -154,8 +154,8 @@ impl<H: IoBackend> Segments<H> {
         }
         let base_offset = next.base_offset;
         let file = match self.writer(backend, base_offset, position).await? {
-            Writer::Open(file) => file,
-            Writer::Broken(what) => {
+            OpenOutcome::Open(file) => file,
+            OpenOutcome::Broken(what) => {
                 return self.seal_corrupt_active(backend, &what, done).await.map(|()| None);
             }
         };
@@ -166,7 +166,7 @@ impl<H: IoBackend> Segments<H> {
         // The index goes first: when it does not fit on the disk, no block of data was written in vain.
         if let Some(write) = next.take_index_blocks(self.spec.seed) {
             done.bytes += write.blocks.len() as u64;
-            if let Writer::Broken(what) = self.write_index(backend, base_offset, write).await? {
+            if let OpenOutcome::Broken(what) = self.write_index(backend, base_offset, write).await? {
                 return self.seal_corrupt_active(backend, &what, done).await.map(|()| None);
             }
         }
@@ -238,8 +238,8 @@ impl<H: IoBackend> Segments<H> {
         self.spec.open_files.close(self.owner, base_offset, FileKind::Durable);
         let seal = ActiveSegment::clone(&active).seal(self.spec.seed);
         let file = match self.writer(backend, base_offset, active.flushed_bytes).await? {
-            Writer::Open(file) => file,
-            Writer::Broken(_) => {
+            OpenOutcome::Open(file) => file,
+            OpenOutcome::Broken(_) => {
                 self.inner_mut().allocated = Some(active.flushed_bytes);
                 self.create(backend, base_offset, FileKind::Log).await?
             }
@@ -250,9 +250,11 @@ impl<H: IoBackend> Segments<H> {
         done.bytes += seal.index.blocks.len() as u64;
         let index_end = seal.index.position + seal.index.blocks.len() as u64;
         match self.write_index(backend, base_offset, seal.index).await? {
-            Writer::Open(index) => self.cut(backend, &index, base_offset, FileKind::Index, index_end).await?,
+            OpenOutcome::Open(index) => {
+                self.cut(backend, &index, base_offset, FileKind::Index, index_end).await?
+            }
             // Without an index file a reader makes it anew from the batches.
-            Writer::Broken(what) => tracing::error!(what, "the index of a segment is gone"),
+            OpenOutcome::Broken(what) => tracing::error!(what, "the index of a segment is gone"),
         }
         if let Some(block) = seal.block {
             let mut buf = backend.buf_to_fill(block.len());
@@ -271,12 +273,17 @@ impl<H: IoBackend> Segments<H> {
     }
 
     /// The active segment's file, of which `spread` bytes are written.
-    async fn writer(&self, backend: &H, base_offset: u64, flushed_bytes: u64) -> Result<Writer<H::File>> {
+    async fn writer(
+        &self,
+        backend: &H,
+        base_offset: u64,
+        flushed_bytes: u64,
+    ) -> Result<OpenOutcome<H::File>> {
         let file = match self.spec.open_files.get(self.owner, base_offset, FileKind::Log) {
             Some(file) => file,
             None if flushed_bytes == 0 => self.create(backend, base_offset, FileKind::Log).await?,
             None => match self.open_existing(backend, base_offset, FileKind::Log).await? {
-                Writer::Open(file) => file,
+                OpenOutcome::Open(file) => file,
                 broken => return Ok(broken),
             },
         };
@@ -284,25 +291,30 @@ impl<H: IoBackend> Segments<H> {
             let path = self.path(base_offset, FileKind::Log);
             let size = file.size().map_err(|error| write_failed(&path, "read the size of", &error))?;
             if size < flushed_bytes {
-                return Ok(Writer::Broken(format!(
+                return Ok(OpenOutcome::Broken(format!(
                     "{} ends at byte {size}, not {flushed_bytes}",
                     path.display()
                 )));
             }
             self.inner_mut().allocated = Some(size);
         }
-        Ok(Writer::Open(file))
+        Ok(OpenOutcome::Open(file))
     }
 
-    async fn open_existing(&self, backend: &H, base_offset: u64, kind: FileKind) -> Result<Writer<H::File>> {
+    async fn open_existing(
+        &self,
+        backend: &H,
+        base_offset: u64,
+        kind: FileKind,
+    ) -> Result<OpenOutcome<H::File>> {
         let path = self.path(base_offset, kind);
         match self.open(backend, &path, FileKind::WRITE_EXISTING).await {
             Ok(file) => {
                 self.spec.open_files.put(self.owner, base_offset, kind, file.clone());
-                Ok(Writer::Open(file))
+                Ok(OpenOutcome::Open(file))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                Ok(Writer::Broken(format!("{} is missing", path.display())))
+                Ok(OpenOutcome::Broken(format!("{} is missing", path.display())))
             }
             Err(error) => Err(write_failed(&path, "open", &error)),
         }
@@ -383,19 +395,24 @@ impl<H: IoBackend> Segments<H> {
         Ok(())
     }
 
-    async fn write_index(&self, backend: &H, base_offset: u64, write: IndexWrite) -> Result<Writer<H::File>> {
+    async fn write_index(
+        &self,
+        backend: &H,
+        base_offset: u64,
+        write: IndexWrite,
+    ) -> Result<OpenOutcome<H::File>> {
         let file = match self.spec.open_files.get(self.owner, base_offset, FileKind::Index) {
             Some(file) => file,
             None if write.position == 0 => self.create(backend, base_offset, FileKind::Index).await?,
             None => match self.open_existing(backend, base_offset, FileKind::Index).await? {
-                Writer::Open(file) => file,
+                OpenOutcome::Open(file) => file,
                 broken => return Ok(broken),
             },
         };
         let mut buf = backend.buf_to_fill(write.blocks.len());
         buf.bytes_mut().copy_from_slice(&write.blocks);
         self.write(&file, buf, write.position, base_offset, FileKind::Index).await?;
-        Ok(Writer::Open(file))
+        Ok(OpenOutcome::Open(file))
     }
 
     pub(super) async fn write(

@@ -4,7 +4,7 @@
 
 use super::BatchRef;
 use super::active::ActiveSegment;
-use super::entry::{ChunkMeta, ENTRY_BYTES, IndexEntry, Place};
+use super::entry::{BatchPosition, ChunkMeta, ENTRY_BYTES, IndexEntry};
 use super::index_file::INDEX_BLOCK_ENTRIES;
 use super::lost::LostRanges;
 use super::sealed::SealedSegment;
@@ -128,27 +128,27 @@ impl SegmentsState {
             .collect::<Result<Vec<_>>>()?;
         reader.end()?;
         let terms = Terms::from_runs(terms);
-        let unsound =
+        let invalid =
             || Error::new(Code::Corrupt, "the state of a partition's segments does not fit together");
         let lost = LostRanges::from_ranges(lost).filter(|lost| lost.ranges().is_empty() != has_lost);
-        let lost = lost.ok_or_else(unsound)?;
+        let lost = lost.ok_or_else(invalid)?;
         let state =
             SegmentsState { trimmed_below, end_offset, covered, terms, sealed, lost, active, pending };
-        match flags & !(HAS_ACTIVE | HAS_LOST) == 0 && state.is_sound() {
+        match flags & !(HAS_ACTIVE | HAS_LOST) == 0 && state.is_valid() {
             true => Ok(state),
-            false => Err(unsound()),
+            false => Err(invalid()),
         }
     }
 
-    fn is_sound(&self) -> bool {
+    fn is_valid(&self) -> bool {
         let mut end = 0;
         let mut follows = |first: u64, next: u64| {
             let fits = first >= end && next > first;
             end = next;
             fits
         };
-        let in_order = self.sealed.iter().all(|s| s.is_sound() && follows(s.base_offset, s.end_offset))
-            && self.active.iter().all(|a| a.is_sound() && follows(a.base_offset, a.end_offset()))
+        let in_order = self.sealed.iter().all(|s| s.is_valid() && follows(s.base_offset, s.end_offset))
+            && self.active.iter().all(|a| a.is_valid() && follows(a.base_offset, a.end_offset()))
             && self.pending.iter().all(|b| follows(b.base_offset, b.last_offset + 1));
         in_order && end <= self.end_offset && self.end_offset.max(self.trimmed_below) <= i64::MAX as u64
     }
@@ -162,7 +162,7 @@ fn put_sealed(out: &mut BytesMut, segment: &SealedSegment) {
     out.put_u64_le(segment.first_index);
 }
 
-fn put_place(out: &mut BytesMut, place: &Place) {
+fn put_place(out: &mut BytesMut, place: &BatchPosition) {
     out.put_u32_le(place.first_offset);
     out.put_u32_le(place.last_offset);
     out.put_u32_le(place.position);
@@ -208,8 +208,8 @@ fn sealed(reader: &mut Reader) -> Result<SealedSegment> {
     })
 }
 
-fn place(reader: &mut Reader) -> Result<Place> {
-    Ok(Place {
+fn place(reader: &mut Reader) -> Result<BatchPosition> {
+    Ok(BatchPosition {
         first_offset: reader.u32()?,
         last_offset: reader.u32()?,
         position: reader.u32()?,

@@ -6,21 +6,21 @@ use flumen_model::copy::copy;
 use std::collections::VecDeque;
 
 /// What is not taken yet.
-pub(super) struct Stream(VecDeque<Bytes>);
+pub(super) struct BatchStream(VecDeque<Bytes>);
 
-impl FromIterator<Bytes> for Stream {
-    fn from_iter<I: IntoIterator<Item = Bytes>>(parts: I) -> Stream {
-        Stream(parts.into_iter().collect())
+impl FromIterator<Bytes> for BatchStream {
+    fn from_iter<I: IntoIterator<Item = Bytes>>(parts: I) -> BatchStream {
+        BatchStream(parts.into_iter().collect())
     }
 }
 
-impl Stream {
+impl BatchStream {
     pub(super) fn push(&mut self, part: Bytes) {
         self.0.push_back(part);
     }
 
     /// Takes the next bytes, and shows them where they lie.
-    pub(super) fn pour(&mut self, bytes: u64, mut sink: impl FnMut(&[u8])) {
+    pub(super) fn consume(&mut self, bytes: u64, mut sink: impl FnMut(&[u8])) {
         let mut left = bytes as usize;
         while left > 0 {
             let part = self.0.front_mut().expect("nobody takes more than there is");
@@ -36,7 +36,7 @@ impl Stream {
     pub(super) fn fill<B: IoBackend>(&mut self, backend: &B, bytes: u64) -> B::Buf {
         let mut buf = backend.buf_to_fill(bytes as usize);
         let mut filled = 0;
-        self.pour(bytes, |part| {
+        self.consume(bytes, |part| {
             copy(&mut buf.bytes_mut()[filled..filled + part.len()], part);
             filled += part.len();
         });

@@ -4,12 +4,12 @@
 mod untold;
 
 use super::budget::ReadBudget;
-use super::cut::{Cutter, Malformed, Verdict};
+use super::cut::{BatchSplitter, Malformed, Verdict};
 use super::entry::IndexEntry;
 use super::files::{Checked, FileKind, ReadFault};
-use super::pieces::Pieces;
+use super::pieces::SegmentReader;
 use super::segments::Segments;
-use super::view::View;
+use super::view::SegmentView;
 use flumen_io::IoBackend;
 use flumen_model::batch::BatchView;
 use flumen_model::node::limits::CHUNK_BYTES;
@@ -17,7 +17,7 @@ use flumen_model::{Offset, Result, UnixMillis};
 use std::cell::Cell;
 use untold::may_match;
 
-type Found = Option<(Offset, UnixMillis)>;
+type TimeMatch = Option<(Offset, UnixMillis)>;
 /// Whether a batch, chunk or segment with this largest timestamp is searched for.
 type Matches<'a> = &'a dyn Fn(i64) -> bool;
 
@@ -33,7 +33,7 @@ impl<B: IoBackend> Segments<B> {
         budget: &ReadBudget,
         from: Offset,
         timestamp: UnixMillis,
-    ) -> Result<Found> {
+    ) -> Result<TimeMatch> {
         self.find_batch(backend, budget, from, &|max_timestamp| max_timestamp >= timestamp.0).await
     }
 
@@ -47,7 +47,7 @@ impl<B: IoBackend> Segments<B> {
         budget: &ReadBudget,
         from: Offset,
         cutoff: UnixMillis,
-    ) -> Result<Found> {
+    ) -> Result<TimeMatch> {
         self.find_batch(backend, budget, from, &|max_timestamp| !(0..cutoff.0).contains(&max_timestamp)).await
     }
 
@@ -57,7 +57,7 @@ impl<B: IoBackend> Segments<B> {
         budget: &ReadBudget,
         from: Offset,
         matches: Matches<'_>,
-    ) -> Result<Found> {
+    ) -> Result<TimeMatch> {
         let mut next = from;
         let mut index_rebuilt = false;
         while let Some(view) = self.view_for_time(next, matches) {
@@ -87,11 +87,11 @@ impl<B: IoBackend> Segments<B> {
     }
 
     /// The first segment that reaches past an offset and to a time.
-    fn view_for_time(&self, from: Offset, matches: Matches<'_>) -> Option<View> {
+    fn view_for_time(&self, from: Offset, matches: Matches<'_>) -> Option<SegmentView> {
         let inner = self.inner();
         let first = inner.sealed.partition_point(|segment| segment.end_offset <= from.0);
-        let sealed = inner.sealed[first..].iter().copied().map(View::Sealed);
-        let active = inner.active.iter().cloned().map(View::Active);
+        let sealed = inner.sealed[first..].iter().copied().map(SegmentView::Sealed);
+        let active = inner.active.iter().cloned().map(SegmentView::Active);
         sealed
             .chain(active)
             .find(|view| view.end_offset() > from.0 && may_match(view.max_timestamp(), matches))
@@ -101,10 +101,10 @@ impl<B: IoBackend> Segments<B> {
         &self,
         backend: &B,
         budget: &ReadBudget,
-        view: &View,
+        view: &SegmentView,
         from: Offset,
         matches: Matches<'_>,
-    ) -> Checked<Found> {
+    ) -> Checked<TimeMatch> {
         for chunk in 0..view.entry_count() {
             let entry = self.entry(backend, view, chunk).await?;
             let last = view.base_offset() + u64::from(entry.last_offset());
@@ -123,12 +123,12 @@ impl<B: IoBackend> Segments<B> {
         &self,
         backend: &B,
         budget: &ReadBudget,
-        view: &View,
+        view: &SegmentView,
         chunk: u32,
         entry: &IndexEntry,
         from: Offset,
         matches: Matches<'_>,
-    ) -> Checked<Found> {
+    ) -> Checked<TimeMatch> {
         let first = view.base_offset() + u64::from(entry.first_offset());
         // Behind what was given up nothing begins in the same chunk.
         let is_lost = |offset: u64| self.inner().lost.skip(offset) > offset;
@@ -136,11 +136,11 @@ impl<B: IoBackend> Segments<B> {
             return Ok(None);
         }
         let chunk_end = (u64::from(chunk) + 1) * CHUNK_BYTES as u64;
-        let mut pieces = Pieces::new(self, backend, budget, view, entry.position(), 0);
-        let mut cutter = Cutter::new(entry.position());
+        let mut reader = SegmentReader::new(self, backend, budget, view, entry.position(), 0);
+        let mut splitter = BatchSplitter::new(entry.position());
         let mut found = None;
         let next = Cell::new(first);
-        let mut judge = |batch: &BatchView<'_>, position| {
+        let mut classify = |batch: &BatchView<'_>, position| {
             if position >= chunk_end || is_lost(batch.base_offset().0) {
                 return Verdict::Stop;
             }
@@ -151,11 +151,13 @@ impl<B: IoBackend> Segments<B> {
             found = Some((batch.base_offset().max(from), batch.max_timestamp()));
             Verdict::Stop
         };
-        while !cutter.stopped() && cutter.position() < chunk_end {
-            let fed = match pieces.next().await {
-                Ok(Some(piece)) => cutter.feed(piece, &mut judge).map_err(|Malformed { position, what }| {
-                    ReadFault::new(&self.path(view.base_offset(), FileKind::Log), position, what)
-                }),
+        while !splitter.stopped() && splitter.position() < chunk_end {
+            let fed = match reader.next().await {
+                Ok(Some(piece)) => {
+                    splitter.feed(piece, &mut classify).map_err(|Malformed { position, what }| {
+                        ReadFault::new(&self.path(view.base_offset(), FileKind::Log), position, what)
+                    })
+                }
                 Ok(None) => break,
                 Err(fault) => Err(fault),
             };

@@ -21,20 +21,20 @@ impl<B: IoBackend> Segments<B> {
     /// may leave files: [`Segments::remove_orphans`] finds them; a checkpoint from before may name files that are
     /// gone: so trim again after [`Segments::restore`]. Files that the journal refers to are spared until a later call.
     pub async fn trim(&self, backend: &B, log_start: Offset) -> Result<()> {
-        let doomed = {
+        let to_delete = {
             let _write_lock = self.write_lock.acquire(1).await;
             if self.inner().retired {
                 return Ok(());
             }
-            let doomed = self.inner_mut().doom_below(log_start.0);
+            let to_delete = self.inner_mut().trim_below(log_start.0);
             for (base_offset, bytes) in
-                doomed.iter().filter_map(|one| Some((one.base_offset, one.sealed_bytes?)))
+                to_delete.iter().filter_map(|one| Some((one.base_offset, one.sealed_bytes?)))
             {
                 self.recycle_file(backend, base_offset, bytes).await;
             }
-            doomed
+            to_delete
         };
-        for Trimmed { base_offset, .. } in doomed {
+        for Trimmed { base_offset, .. } in to_delete {
             self.spec.open_files.forget(self.owner, base_offset);
             // The index goes last: an index without its segment is no loss, the other way round is a repair.
             for kind in [FileKind::Log, FileKind::Index] {
@@ -57,29 +57,30 @@ impl<B: IoBackend> Segments<B> {
 
 impl Inner {
     /// Forgets whole segments below an offset. Returns all forgotten ones whose files can go now.
-    fn doom_below(&mut self, log_start: u64) -> Vec<Trimmed> {
+    fn trim_below(&mut self, log_start: u64) -> Vec<Trimmed> {
         let passed = self.sealed.iter().take_while(|segment| segment.end_offset <= log_start);
         // They come first among the forgotten.
         let mut sizes = passed.map(SealedSegment::file_bytes).collect::<Vec<_>>().into_iter();
         let forgotten = self.forget_below(log_start).into_iter();
         let mut all = std::mem::take(&mut self.bypass.deferred_deletes);
         all.extend(forgotten.map(|base_offset| Trimmed { base_offset, sealed_bytes: sizes.next() }));
-        let doomed;
-        (doomed, self.bypass.deferred_deletes) =
+        let to_delete;
+        (to_delete, self.bypass.deferred_deletes) =
             all.into_iter().partition(|one| self.bypass.kept_bytes(one.base_offset).is_none());
-        doomed
+        to_delete
     }
 
     /// Forgets whole segments below an offset and returns their base offsets.
     fn forget_below(&mut self, log_start: u64) -> Vec<u64> {
         let gone = self.sealed.partition_point(|segment| segment.end_offset <= log_start);
-        let mut doomed: Vec<u64> = self.sealed.iter().take(gone).map(|segment| segment.base_offset).collect();
+        let mut to_delete: Vec<u64> =
+            self.sealed.iter().take(gone).map(|segment| segment.base_offset).collect();
         if let Some(last) = gone.checked_sub(1).map(|last| self.sealed[last]) {
             self.trimmed_below = self.trimmed_below.max(last.end_offset);
             self.sealed.drain(..gone);
         }
         if log_start >= self.end_offset && log_start > self.trimmed_below {
-            doomed.extend(self.active.take().map(|active| active.base_offset));
+            to_delete.extend(self.active.take().map(|active| active.base_offset));
             self.allocated = None;
             // The end stays: at boot, batches below the log start may still come from the journal.
             self.trimmed_below = log_start;
@@ -90,8 +91,8 @@ impl Inner {
         let first = first.or(self.active.as_ref().map(|active| active.first_index));
         let first = first.or(self.cache.pending().next().map(|batch| batch.index));
         self.terms.forget_below(first.unwrap_or(self.covered.0));
-        self.dirty.retain(|(base_offset, _)| !doomed.contains(base_offset));
-        self.rewrites.retain(|base_offset, _| !doomed.contains(base_offset));
-        doomed
+        self.dirty.retain(|(base_offset, _)| !to_delete.contains(base_offset));
+        self.rewrites.retain(|base_offset, _| !to_delete.contains(base_offset));
+        to_delete
     }
 }

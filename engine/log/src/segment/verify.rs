@@ -4,8 +4,8 @@
 
 use super::budget::ReadBudget;
 use super::segments::Segments;
-use super::view::View;
-use super::walk::Walk;
+use super::view::SegmentView;
+use super::walk::SegmentScan;
 use flumen_io::IoBackend;
 use flumen_model::Offset;
 use std::path::PathBuf;
@@ -27,7 +27,7 @@ pub struct SegmentCorruption {
 }
 
 /// Whoever wants to know what a check finds.
-pub trait Visitor {
+pub trait VerifyVisitor {
     /// Something is damaged.
     fn on_corruption(&mut self, corruption: SegmentCorruption);
 
@@ -62,7 +62,7 @@ pub(super) struct Findings {
     pub(super) lost: Vec<(u64, u64)>,
 }
 
-impl Visitor for Findings {
+impl VerifyVisitor for Findings {
     fn on_corruption(&mut self, corruption: SegmentCorruption) {
         self.corruptions.push(corruption);
     }
@@ -81,7 +81,7 @@ impl Findings {
 
 impl<B: IoBackend> Segments<B> {
     /// Checks everything that is stored as of now. Only a segment that is trimmed meanwhile is left out.
-    pub async fn verify(&self, backend: &B, budget: &ReadBudget, visitor: &mut impl Visitor) {
+    pub async fn verify(&self, backend: &B, budget: &ReadBudget, visitor: &mut impl VerifyVisitor) {
         self.verify_from(backend, budget, Offset(0), visitor).await;
     }
 
@@ -92,7 +92,7 @@ impl<B: IoBackend> Segments<B> {
         backend: &B,
         budget: &ReadBudget,
         log_start: Offset,
-        visitor: &mut impl Visitor,
+        visitor: &mut impl VerifyVisitor,
     ) {
         let mut next_offset = None;
         for view in self.views() {
@@ -104,7 +104,7 @@ impl<B: IoBackend> Segments<B> {
                 visitor.gap(Offset(expected), Offset(base_offset));
             }
             next_offset = Some(view.end_offset());
-            Walk::new(self, backend, budget, view, visitor).run().await;
+            SegmentScan::new(self, backend, budget, view, visitor).run().await;
         }
     }
 
@@ -118,12 +118,12 @@ impl<B: IoBackend> Segments<B> {
         log_start: Offset,
     ) -> Option<CorruptSegment> {
         let suspects = std::mem::take(&mut self.inner_mut().suspects);
-        let views: Vec<View> =
+        let views: Vec<SegmentView> =
             self.views().into_iter().filter(|view| suspects.contains(&view.base_offset())).collect();
         for view in views {
             let base_offset = view.base_offset();
             let mut findings = Findings::default();
-            Walk::new(self, backend, budget, view, &mut findings).run().await;
+            SegmentScan::new(self, backend, budget, view, &mut findings).run().await;
             let lost = findings.lost.iter().find(|&&(_, to)| to > log_start.0);
             // With an index that the batches cannot make anew, nothing of the segment is found.
             let from = lost.map(|&(from, _)| if findings.in_index() { base_offset } else { from });
@@ -146,14 +146,14 @@ impl<B: IoBackend> Segments<B> {
     }
 
     /// All segments as of now, oldest first.
-    pub(super) fn views(&self) -> Vec<View> {
+    pub(super) fn views(&self) -> Vec<SegmentView> {
         let inner = self.inner();
-        let sealed = inner.sealed.iter().copied().map(View::Sealed);
-        sealed.chain(inner.active.iter().cloned().map(View::Active)).collect()
+        let sealed = inner.sealed.iter().copied().map(SegmentView::Sealed);
+        sealed.chain(inner.active.iter().cloned().map(SegmentView::Active)).collect()
     }
 
     /// The segment of this base offset as of now.
-    pub(super) fn view_of(&self, base_offset: u64) -> Option<View> {
+    pub(super) fn view_of(&self, base_offset: u64) -> Option<SegmentView> {
         self.views().into_iter().find(|view| view.base_offset() == base_offset)
     }
 }

@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 /// One segment at one moment.
 #[derive(Clone, Debug)]
-pub(crate) enum View {
+pub(crate) enum SegmentView {
     Sealed(SealedSegment),
     Active(Rc<ActiveSegment>),
 }
@@ -23,42 +23,42 @@ pub(crate) enum EntryAt {
     Block(u32),
 }
 
-impl View {
+impl SegmentView {
     pub(crate) fn base_offset(&self) -> u64 {
         match self {
-            View::Sealed(sealed) => sealed.base_offset,
-            View::Active(active) => active.base_offset,
+            SegmentView::Sealed(sealed) => sealed.base_offset,
+            SegmentView::Active(active) => active.base_offset,
         }
     }
 
     pub(crate) fn end_offset(&self) -> u64 {
         match self {
-            View::Sealed(sealed) => sealed.end_offset,
-            View::Active(active) => active.end_offset(),
+            SegmentView::Sealed(sealed) => sealed.end_offset,
+            SegmentView::Active(active) => active.end_offset(),
         }
     }
 
     /// Bytes of batches, the tail included.
     pub(crate) fn bytes(&self) -> u64 {
         match self {
-            View::Sealed(sealed) => sealed.bytes,
-            View::Active(active) => active.bytes,
+            SegmentView::Sealed(sealed) => sealed.bytes,
+            SegmentView::Active(active) => active.bytes,
         }
     }
 
     /// Bytes of batches on disk.
     pub(crate) fn disk_bytes(&self) -> u64 {
         match self {
-            View::Sealed(sealed) => sealed.bytes,
-            View::Active(active) => active.flushed_bytes,
+            SegmentView::Sealed(sealed) => sealed.bytes,
+            SegmentView::Active(active) => active.flushed_bytes,
         }
     }
 
     /// Bytes on disk that checksums cover: whole blocks.
     pub(crate) fn disk_blocks(&self) -> u64 {
         match self {
-            View::Sealed(sealed) => sealed.file_bytes(),
-            View::Active(active) => active.flushed_bytes,
+            SegmentView::Sealed(sealed) => sealed.file_bytes(),
+            SegmentView::Active(active) => active.flushed_bytes,
         }
     }
 
@@ -70,36 +70,36 @@ impl View {
     /// What is only in memory.
     pub(crate) fn tail(&self) -> Bytes {
         match self {
-            View::Sealed(_) => Bytes::new(),
-            View::Active(active) => active.tail.clone(),
+            SegmentView::Sealed(_) => Bytes::new(),
+            SegmentView::Active(active) => active.tail.clone(),
         }
     }
 
     /// The largest timestamp of its batches.
     pub(crate) fn max_timestamp(&self) -> i64 {
         match self {
-            View::Sealed(sealed) => sealed.max_timestamp,
-            View::Active(active) => active.max_timestamp,
+            SegmentView::Sealed(sealed) => sealed.max_timestamp,
+            SegmentView::Active(active) => active.max_timestamp,
         }
     }
 
     pub(crate) fn is_sealed(&self) -> bool {
-        matches!(self, View::Sealed(_))
+        matches!(self, SegmentView::Sealed(_))
     }
 
     /// Index entries.
     pub(crate) fn entry_count(&self) -> u32 {
         match self {
-            View::Sealed(sealed) => sealed.chunks(),
-            View::Active(active) => active.entry_count(),
+            SegmentView::Sealed(sealed) => sealed.chunks(),
+            SegmentView::Active(active) => active.entry_count(),
         }
     }
 
     /// Whole blocks of entries in the index file.
     pub(crate) fn index_blocks(&self) -> u32 {
         match self {
-            View::Sealed(sealed) => sealed.index_blocks(),
-            View::Active(active) => active.index_blocks,
+            SegmentView::Sealed(sealed) => sealed.index_blocks(),
+            SegmentView::Active(active) => active.index_blocks,
         }
     }
 
@@ -107,8 +107,10 @@ impl View {
     pub(crate) fn entries_in_block(&self, block: u32) -> usize {
         let first = block as usize * INDEX_BLOCK_ENTRIES;
         match self {
-            View::Sealed(sealed) => (sealed.chunks() as usize).saturating_sub(first).min(INDEX_BLOCK_ENTRIES),
-            View::Active(_) => INDEX_BLOCK_ENTRIES,
+            SegmentView::Sealed(sealed) => {
+                (sealed.chunks() as usize).saturating_sub(first).min(INDEX_BLOCK_ENTRIES)
+            }
+            SegmentView::Active(_) => INDEX_BLOCK_ENTRIES,
         }
     }
 
@@ -116,7 +118,7 @@ impl View {
     pub(crate) fn entry_at(&self, partition_seed: u32, chunk: u32) -> EntryAt {
         let block = chunk / INDEX_BLOCK_ENTRIES as u32;
         match self {
-            View::Active(active) if block >= active.index_blocks => {
+            SegmentView::Active(active) if block >= active.index_blocks => {
                 let first = active.index_blocks as usize * INDEX_BLOCK_ENTRIES;
                 let kept = active.entries.get(chunk as usize - first).copied();
                 EntryAt::Memory(kept.unwrap_or_else(|| active.open_entry(partition_seed)))

@@ -3,15 +3,15 @@
 //! the machine has no file or memory for it: that is no damage.
 
 use super::budget::ReadBudget;
-use super::cut::{Cutter, Malformed, Verdict};
-use super::entry::{ENTRY_BYTES, IndexEntry, Place};
+use super::cut::{BatchSplitter, Malformed, Verdict};
+use super::entry::{BatchPosition, ENTRY_BYTES, IndexEntry};
 use super::files::{Checked, FileKind, ReadFault};
 use super::index_file::{Footer, INDEX_BLOCK_ENTRIES, block_position, check_header, is_zero};
-use super::patch::Patch;
+use super::patch::IndexRebuild;
 use super::seed::SegmentSeed;
 use super::segments::Segments;
-use super::verify::{SegmentCorruption, Visitor};
-use super::view::{EntryAt, View};
+use super::verify::{SegmentCorruption, VerifyVisitor};
+use super::view::{EntryAt, SegmentView};
 use crate::stubborn;
 use bytes::Bytes;
 use crc32c::crc32c_append;
@@ -25,11 +25,11 @@ use zerocopy::IntoBytes;
 const CHUNK: u64 = CHUNK_BYTES as u64;
 
 /// One segment under check.
-pub(super) struct Walk<'a, B: IoBackend, V> {
+pub(super) struct SegmentScan<'a, B: IoBackend, V> {
     segments: &'a Segments<B>,
     backend: &'a B,
     budget: &'a ReadBudget,
-    view: View,
+    view: SegmentView,
     visitor: &'a mut V,
     /// The offset that comes next.
     next_offset: u64,
@@ -38,25 +38,35 @@ pub(super) struct Walk<'a, B: IoBackend, V> {
     /// The damage behind which no intact batch was found yet: the first offset it takes, and its places.
     stretch: Option<(u64, Vec<SegmentCorruption>)>,
     /// What makes the index anew where its entries are damaged.
-    patch: Patch,
+    rebuild: IndexRebuild,
 }
 
-impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
+impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
     pub(super) fn new(
         segments: &'a Segments<B>,
         backend: &'a B,
         budget: &'a ReadBudget,
-        view: View,
+        view: SegmentView,
         visitor: &'a mut V,
     ) -> Self {
         let next_offset = view.base_offset();
-        let patch = Patch::new(next_offset);
-        Walk { segments, backend, budget, view, visitor, next_offset, batches: Some(0), stretch: None, patch }
+        let rebuild = IndexRebuild::new(next_offset);
+        SegmentScan {
+            segments,
+            backend,
+            budget,
+            view,
+            visitor,
+            next_offset,
+            batches: Some(0),
+            stretch: None,
+            rebuild,
+        }
     }
 
     /// Walks to the end; what it brings can make the index anew.
-    pub(super) async fn run(mut self) -> Patch {
-        self.patch.entries = self.entries().await;
+    pub(super) async fn run(mut self) -> IndexRebuild {
+        self.rebuild.entries = self.entries().await;
         let (backend, segments) = (self.backend, self.segments);
         match segments
             .spec
@@ -71,32 +81,32 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
             }
             Err(_) => {
                 let tail = self.view.tail();
-                self.feed(&mut Some(Cutter::new(0)), 0, tail);
+                self.feed(&mut Some(BatchSplitter::new(0)), 0, tail);
             }
         }
         self.footer().await;
-        self.patch
+        self.rebuild
     }
 
     async fn batches(&mut self, file: &B::File) {
-        let mut cutter = Some(Cutter::new(0));
+        let mut splitter = Some(BatchSplitter::new(0));
         for chunk in 0..self.view.disk_chunks() {
             match self.chunk(file, chunk).await {
-                Ok(bytes) => self.feed(&mut cutter, u64::from(chunk) * CHUNK, bytes),
+                Ok(bytes) => self.feed(&mut splitter, u64::from(chunk) * CHUNK, bytes),
                 Err(fault) => {
                     self.report_corruption(fault);
-                    cutter = None;
+                    splitter = None;
                 }
             }
         }
         let tail = self.view.tail();
         if !tail.is_empty() {
-            self.feed(&mut cutter, self.view.disk_bytes(), tail);
+            self.feed(&mut splitter, self.view.disk_bytes(), tail);
         }
         let end_offset = self.view.end_offset();
-        if let Some(position) = cutter.as_ref().and_then(Cutter::cut_off_at) {
+        if let Some(position) = splitter.as_ref().and_then(BatchSplitter::cut_off_at) {
             self.report_corruption(self.fault(position, "the segment ends within a batch"));
-        } else if cutter.is_some() && self.next_offset != end_offset {
+        } else if splitter.is_some() && self.next_offset != end_offset {
             let what = format!("the segment ends at offset {}, not {end_offset}", self.next_offset);
             self.report_corruption(self.fault(self.view.bytes(), what));
         }
@@ -133,7 +143,7 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
     /// The damaged stretch, if there is one, ends at an offset. What of it was given up before is a gap.
     fn end_stretch(&mut self, to: u64) {
         let Some((from, corruptions)) = self.stretch.take() else { return };
-        self.patch.has_losses = true;
+        self.rebuild.has_losses = true;
         if self.is_gone() {
             return;
         }
@@ -152,7 +162,7 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
         self.segments.spec.open_files.forget(self.segments.owner, base_offset);
         let seed = SegmentSeed::new(self.segments.spec.seed, base_offset);
         let file = self.index_file(seed).await;
-        let is_own = self.patch.is_own;
+        let is_own = self.rebuild.is_own;
         let count = self.view.entry_count();
         let mut entries = Vec::with_capacity(count as usize);
         let mut known = None;
@@ -170,7 +180,7 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
             });
         }
         // An intact entry tells whose the file is, even under a damaged header.
-        self.patch.is_own = is_own || entries.iter().any(Option::is_some);
+        self.rebuild.is_own = is_own || entries.iter().any(Option::is_some);
         entries
     }
 
@@ -193,7 +203,7 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
             check_header(&header, seed, base_offset).map_err(|what| ReadFault::new(&path, 0, what))
         });
         if let Err(fault) = checked {
-            self.patch.is_own = false;
+            self.rebuild.is_own = false;
             self.report_index_corruption(fault);
         }
         Some(file)
@@ -255,31 +265,31 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
         }
         let seed = SegmentSeed::new(self.segments.spec.seed, self.view.base_offset());
         let crc = crc32c_append(seed.chunk(chunk), &bytes);
-        match self.patch.entry(chunk) {
+        match self.rebuild.entry(chunk) {
             Some(entry) if entry.chunk_crc() != crc => {
                 return Err(self.fault(start, "the chunk does not match its checksum"));
             }
             Some(_) => {}
-            None => self.patch.note_chunk(chunk, crc),
+            None => self.rebuild.note_chunk(chunk, crc),
         }
         bytes.truncate((self.view.disk_bytes() - start).min(CHUNK) as usize);
         Ok(bytes)
     }
 
     /// Checks the batches of the next bytes. Behind damage it goes on with the first batch that the index names.
-    fn feed(&mut self, cutter: &mut Option<Cutter>, start: u64, bytes: Bytes) {
+    fn feed(&mut self, splitter: &mut Option<BatchSplitter>, start: u64, bytes: Bytes) {
         let mut piece = bytes;
-        if cutter.is_none() {
+        if splitter.is_none() {
             let Some((position, offset)) = self.next_known(start, piece.len()) else { return };
             self.end_stretch(offset);
             self.next_offset = offset;
             piece = piece.split_off((position - start) as usize);
-            *cutter = Some(Cutter::new(position));
+            *splitter = Some(BatchSplitter::new(position));
         }
-        let Some(cut) = cutter else { return };
+        let Some(cut) = splitter else { return };
         let mut wrong: Option<Malformed> = None;
         let mut gaps = Vec::new();
-        let (next_offset, batches, patch) = (&mut self.next_offset, &mut self.batches, &mut self.patch);
+        let (next_offset, batches, rebuild) = (&mut self.next_offset, &mut self.batches, &mut self.rebuild);
         let end_offset = self.view.end_offset();
         let fed = cut.feed(piece, &mut |batch: &BatchView<'_>, position| {
             let base_offset = batch.base_offset().0;
@@ -295,7 +305,7 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
                     if base_offset > *next_offset {
                         gaps.push((Offset(*next_offset), Offset(base_offset)));
                     }
-                    patch.note_batch(batch, position, base_offset > *next_offset);
+                    rebuild.note_batch(batch, position, base_offset > *next_offset);
                     *next_offset = batch.next_offset().0;
                     *batches = batches.map(|batches| batches + 1);
                     return Verdict::Skip;
@@ -307,13 +317,13 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
         gaps.into_iter().for_each(|(from, to)| self.visitor.gap(from, to));
         if let Some(malformed) = wrong.or(fed.err()) {
             self.report_corruption(self.fault(malformed.position, malformed.what));
-            *cutter = None;
+            *splitter = None;
         }
     }
 
     /// Position and offset of the first batch that the index knows to begin in these bytes, behind what is lost.
     fn next_known(&self, start: u64, len: usize) -> Option<(u64, u64)> {
-        let entry = self.patch.entry((start / CHUNK) as u32)?;
+        let entry = self.rebuild.entry((start / CHUNK) as u32)?;
         let offset = self.view.base_offset() + u64::from(entry.first_offset());
         let here = start..start + len as u64;
         let is_behind = self.stretch.as_ref().is_none_or(|&(from, _)| offset > from);
@@ -323,8 +333,8 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
 
     /// The footer of a sealed segment whose entries are all right.
     async fn footer(&mut self) {
-        let View::Sealed(segment) = self.view.clone() else { return };
-        let entries = self.patch.entries.iter().copied();
+        let SegmentView::Sealed(segment) = self.view.clone() else { return };
+        let entries = self.rebuild.entries.iter().copied();
         let Some(entries) = entries.collect::<Option<Vec<IndexEntry>>>() else { return };
         let entries_crc = entries.iter().fold(0, |crc, entry| crc32c_append(crc, entry.as_bytes()));
         let position = block_position(segment.index_blocks());
@@ -345,9 +355,9 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
 }
 
 /// A batch's place in its segment.
-pub(super) fn place_of(batch: &BatchView<'_>, base_offset: u64, position: u64) -> Place {
+pub(super) fn position_of(batch: &BatchView<'_>, base_offset: u64, position: u64) -> BatchPosition {
     let relative = |offset: Offset| u32::try_from(offset.0.saturating_sub(base_offset)).unwrap_or(u32::MAX);
-    Place {
+    BatchPosition {
         first_offset: relative(batch.base_offset()),
         last_offset: relative(batch.last_offset()),
         position: u32::try_from(position).unwrap_or(u32::MAX),

@@ -19,10 +19,10 @@ mod share;
 mod target;
 mod wanted;
 
+use super::classic_group::{Context, unknown_member};
 use super::coordinator::Effect;
-use super::group::{Turn, unknown_member};
-use super::member::Call;
-use super::requests::{ConsumerHeartbeat, HeartbeatResponse, Leave};
+use super::member::CallId;
+use super::requests::{ConsumerHeartbeat, HeartbeatResponse, LeavingMember};
 use crate::offsets::Entry;
 use assignor::Assignor;
 use flumen_model::{Code, Error, Mono, PartitionNumber, Result, TopicId};
@@ -177,33 +177,33 @@ impl ConsumerGroup {
     /// Takes in what a member says of itself. Its answer is an effect.
     pub(super) fn consumer_heartbeat(
         &mut self,
-        turn: &mut Turn<'_>,
-        call: Call,
+        context: &mut Context<'_>,
+        call: CallId,
         request: ConsumerHeartbeat,
         chance: u128,
     ) -> Result<()> {
         let id: Box<str> = match request.member.as_str() {
-            "" => super::group::uuid(chance).to_string().into(),
+            "" => super::classic_group::uuid(chance).to_string().into(),
             id => id.into(),
         };
         let is_new = match request.epoch {
-            0 => self.join(turn, &id, &request)?,
+            0 => self.join(context, &id, &request)?,
             LEAVES | LEAVES_FOR_A_WHILE => {
                 self.check_member(&id, request.instance.as_deref())?;
                 let is_back_soon = request.epoch == LEAVES_FOR_A_WHILE;
                 if is_back_soon {
-                    self.go_away(turn, &id)
+                    self.go_away(context, &id)
                 } else {
-                    self.remove(turn, &id)
+                    self.remove(context, &id)
                 }
                 let response = HeartbeatResponse {
                     member: id,
                     epoch: request.epoch,
-                    heartbeat_interval_ms: turn.heartbeat_ms,
+                    heartbeat_interval_ms: context.heartbeat_ms,
                     assigned: None,
                 };
-                turn.out.push(Effect::HeartbeatResponse(call, Ok(response)));
-                self.share(turn);
+                context.out.push(Effect::HeartbeatResponse(call, Ok(response)));
+                self.share(context);
                 return Ok(());
             }
             epoch => {
@@ -216,39 +216,39 @@ impl ConsumerGroup {
         let is_full = request.rebalance_timeout_ms.is_some()
             && (request.topics.is_some() || request.pattern.is_some())
             && request.owned.is_some();
-        if self.update(turn, &id, &request) || is_new {
+        if self.update(context, &id, &request) || is_new {
             self.epoch = next(self.epoch);
             epoch = self.epoch;
         }
         let waiting =
             Waiting { call, epoch, owned: request.owned.map(one_by_one), sends_assignment: is_full };
-        self.wait(turn, &id, waiting);
+        self.wait(context, &id, waiting);
         Ok(())
     }
 
     /// Answers a member's call, once the target that it needs is durable.
-    fn wait(&mut self, turn: &mut Turn<'_>, id: &str, mut waiting: Waiting) {
-        if self.look(turn) {
+    fn wait(&mut self, context: &mut Context<'_>, id: &str, mut waiting: Waiting) {
+        if self.look(context) {
             waiting.epoch = self.epoch;
         }
         let member = self.members.get_mut(id).expect("it was looked at");
-        member.renew(turn.now);
+        member.renew(context.now);
         if let Some(older) = member.waiting.replace(waiting) {
-            turn.refuse(older.call, member.classic.is_some(), replaced());
+            context.reject(older.call, member.classic.is_some(), replaced());
         }
-        self.share(turn);
-        self.respond(turn, id);
+        self.share(context);
+        self.respond(context, id);
     }
 
     /// A new member, one that was fenced, or one whose answer was lost. Tells whether the group did not know its id.
-    fn join(&mut self, turn: &mut Turn<'_>, id: &str, request: &ConsumerHeartbeat) -> Result<bool> {
+    fn join(&mut self, context: &mut Context<'_>, id: &str, request: &ConsumerHeartbeat) -> Result<bool> {
         let is_new = !self.members.contains_key(id);
         let holder = request.instance.as_ref().and_then(|instance| self.statics.get(&**instance)).cloned();
         if let Some(holder) = holder.filter(|holder| **holder != *id) {
             let old = &self.members[&holder];
             if old.classic.is_none()
                 && old.is_guess
-                && turn.now < old.first_heartbeat_deadline(turn.heartbeat_ms)
+                && context.now < old.first_heartbeat_deadline(context.heartbeat_ms)
             {
                 let message = "whoever has the static name may live: it has a moment to say so";
                 return Err(Error::new(Code::NotReady, message));
@@ -258,11 +258,11 @@ impl ConsumerGroup {
                     "another member has the static name: stop it, or wait until its session is over";
                 return Err(Error::new(Code::UnreleasedInstance, message));
             }
-            self.rename(turn, &holder, id);
+            self.rename(context, &holder, id);
         }
         if !self.members.contains_key(id) {
-            self.check_capacity(turn)?;
-            self.add(turn, id, request.instance.as_deref(), turn.session_ms);
+            self.check_capacity(context)?;
+            self.add(context, id, request.instance.as_deref(), context.session_ms);
         }
         let member = self.members.get_mut(id).expect("it is there by now");
         (member.is_away, member.classic) = (false, None);
@@ -272,9 +272,9 @@ impl ConsumerGroup {
     }
 
     /// Takes over what a member says anew, and tells whether that asks for another target.
-    fn update(&mut self, turn: &Turn<'_>, id: &str, request: &ConsumerHeartbeat) -> bool {
+    fn update(&mut self, context: &Context<'_>, id: &str, request: &ConsumerHeartbeat) -> bool {
         let member = self.members.get_mut(id).expect("it was looked at");
-        member.session_ms = turn.session_ms;
+        member.session_ms = context.session_ms;
         member.rebalance_ms = request.rebalance_timeout_ms.unwrap_or(member.rebalance_ms);
         // A new wish alone moves nothing: it counts at the next occasion.
         member.assignor = request.assignor.as_deref().map_or(member.assignor, Assignor::of_name);
@@ -287,28 +287,28 @@ impl ConsumerGroup {
         };
         let pattern = request.pattern.as_deref().or(member.wanted.pattern.as_deref());
         let wanted = Wanted::new(names, pattern);
-        self.want(turn.topics, id, wanted)
+        self.want(context.topics, id, wanted)
     }
 
     /// Refuses a newcomer for whom there is no place.
-    pub(super) fn check_join(&self, turn: &Turn<'_>, request: &ConsumerHeartbeat) -> Result<()> {
+    pub(super) fn check_join(&self, context: &Context<'_>, request: &ConsumerHeartbeat) -> Result<()> {
         let has_place = |instance: &String| self.statics.contains_key(&**instance);
         match request.instance.as_ref().is_some_and(has_place) || self.members.contains_key(&*request.member)
         {
             true => Ok(()),
-            false => self.check_capacity(turn),
+            false => self.check_capacity(context),
         }
     }
 
-    fn check_capacity(&self, turn: &Turn<'_>) -> Result<()> {
-        let max = turn.settings.members_max;
+    fn check_capacity(&self, context: &Context<'_>) -> Result<()> {
+        let max = context.settings.members_max;
         if self.members.len() < max {
             return Ok(());
         }
         Err(Error::new(Code::GroupFull, format!("the group has {max} members, which is its limit")))
     }
 
-    fn add(&mut self, turn: &Turn<'_>, id: &str, instance: Option<&str>, session_ms: i32) {
+    fn add(&mut self, context: &Context<'_>, id: &str, instance: Option<&str>, session_ms: i32) {
         let member = Member {
             instance: instance.map(Into::into),
             client_id: Box::default(),
@@ -324,7 +324,7 @@ impl ConsumerGroup {
             revoking: Held::new(),
             is_guess: false,
             is_away: false,
-            alive_until: turn.now,
+            alive_until: context.now,
             moves_until: None,
             waiting: None,
             classic: None,
@@ -333,11 +333,11 @@ impl ConsumerGroup {
     }
 
     /// A static member is back under a new id, and has what the old one had.
-    fn rename(&mut self, turn: &mut Turn<'_>, old: &str, id: &str) {
+    fn rename(&mut self, context: &mut Context<'_>, old: &str, id: &str) {
         let mut member = self.members.remove(old).expect("a static name belongs to a member");
         if let Some(waiting) = member.waiting.take() {
             let error = Error::new(Code::FencedInstance, "another member took over the static name");
-            turn.refuse(waiting.call, member.classic.is_some(), error);
+            context.reject(waiting.call, member.classic.is_some(), error);
         }
         (member.epoch, member.epoch_before) = (0, 0);
         self.put(id.into(), member);
@@ -351,20 +351,20 @@ impl ConsumerGroup {
     }
 
     /// A static member stops, to come back within its session. Its successor needs no new target.
-    fn go_away(&mut self, turn: &Turn<'_>, id: &str) {
+    fn go_away(&mut self, context: &Context<'_>, id: &str) {
         let member = self.members.get_mut(id).expect("it was checked");
         (member.is_away, member.moves_until) = (true, None);
-        member.renew(turn.now);
+        member.renew(context.now);
         let given_up = std::mem::take(&mut member.revoking);
         self.release(given_up.keys());
     }
 
     /// Drops a member; its call is answered.
-    fn remove(&mut self, turn: &mut Turn<'_>, id: &str) {
+    fn remove(&mut self, context: &mut Context<'_>, id: &str) {
         let Some(member) = self.members.remove(id) else { return };
         self.left.extend(member.holds());
         if let Some(waiting) = member.waiting {
-            turn.refuse(waiting.call, member.classic.is_some(), unknown_member());
+            context.reject(waiting.call, member.classic.is_some(), unknown_member());
         }
         if let Some(instance) = &member.instance {
             self.statics.remove(instance);
@@ -373,18 +373,22 @@ impl ConsumerGroup {
     }
 
     /// Members leave by Kafka's older request, which admins send too.
-    pub(super) fn leave(&mut self, turn: &mut Turn<'_>, leaving: Vec<Leave>) -> Vec<Result<()>> {
-        let leave = |one: Leave| -> Result<()> {
+    pub(super) fn leave(
+        &mut self,
+        context: &mut Context<'_>,
+        leaving: Vec<LeavingMember>,
+    ) -> Vec<Result<()>> {
+        let leave = |one: LeavingMember| -> Result<()> {
             let instance = one.instance.as_deref();
             let holder =
                 instance.filter(|_| one.member.is_empty()).and_then(|instance| self.statics.get(instance));
             let id = holder.cloned().unwrap_or_else(|| one.member.as_str().into());
             self.check_member(&id, instance)?;
-            self.remove(turn, &id);
+            self.remove(context, &id);
             Ok(())
         };
         let responses = leaving.into_iter().map(leave).collect();
-        self.share(turn);
+        self.share(context);
         responses
     }
 
@@ -455,17 +459,17 @@ impl ConsumerGroup {
     }
 
     /// Does what time demands.
-    pub(super) fn tick(&mut self, turn: &mut Turn<'_>) {
-        let now = turn.now;
+    pub(super) fn tick(&mut self, context: &mut Context<'_>) {
+        let now = context.now;
         let is_late = |member: &Member| {
             let is_silent = member.waiting.is_none() && member.alive_until <= now;
             is_silent || member.moves_until.is_some_and(|until| until <= now)
         };
         let late: Vec<_> =
             self.members.iter().filter(|(_, member)| is_late(member)).map(|(id, _)| id.clone()).collect();
-        late.iter().for_each(|id| self.remove(turn, id));
-        self.match_patterns(turn.topics, turn.matching, now);
-        self.share(turn);
+        late.iter().for_each(|id| self.remove(context, id));
+        self.match_patterns(context.topics, context.matching, now);
+        self.share(context);
     }
 
     /// When [`ConsumerGroup::tick`] has something to do, if nothing else happens.

@@ -2,15 +2,15 @@
 //! for waiting members and generations to commit go out. It knows no disk, clock or wire. What is durable of a group
 //! lies with the positions; a group without members is nowhere else.
 
-mod admins;
+mod admin;
 
+use super::classic_group::{ClassicGroup, Context, unknown_member};
 use super::consumer::{ConsumerGroup, MatchBudget, check_heartbeat, is_of_consumers};
 use super::consumer_settings::ConsumerSettings;
-use super::group::{Group, Turn, unknown_member};
-use super::member::Call;
+use super::member::CallId;
 use super::requests::{
-    CommitOffsets, ConsumerHeartbeat, Heartbeat, HeartbeatResponse, Join, JoinGroup, LeaveGroup, SyncGroup,
-    Synced,
+    CommitOffsets, ConsumerHeartbeat, Heartbeat, HeartbeatResponse, JoinGroup, JoinResponse, LeaveGroup,
+    SyncGroup, SyncResponse,
 };
 use crate::metadata::MetadataView;
 use crate::offsets::{AllSettings, Generation, Protocol, SubscriptionName};
@@ -45,7 +45,7 @@ pub struct Settings {
     /// The shortest and the longest session timeout that a member may ask for, in ms.
     pub session_ms: (i32, i32),
     /// How long an empty group waits for more members before its first generation.
-    pub first_delay: Duration,
+    pub initial_rebalance_delay: Duration,
 }
 
 impl Settings {
@@ -57,14 +57,14 @@ impl Settings {
             group_bytes_max: GROUP_BYTES_MAX,
             bytes_max: OFFSETS_BYTES_MAX,
             session_ms: (limits.group_session_ms_min, limits.group_session_ms_max),
-            first_delay: Duration::from_millis(limits.group_initial_rebalance_delay_ms),
+            initial_rebalance_delay: Duration::from_millis(limits.group_initial_rebalance_delay_ms),
         }
     }
 }
 
 /// Why a generation is stored; comes back with [`Coordinator::stored`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Why {
+pub enum StoreReason {
     /// The leader has assigned.
     Assigned {
         /// The generation.
@@ -82,7 +82,7 @@ pub enum Why {
     /// The last member is gone.
     Emptied,
     /// The coordinator has shared the partitions.
-    Shared {
+    TargetComputed {
         /// The epoch of the group.
         epoch: i32,
     },
@@ -92,11 +92,11 @@ pub enum Why {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Answer a join.
-    Joined(Call, Result<Join>),
+    Joined(CallId, Result<JoinResponse>),
     /// Answer a sync.
-    Synced(Call, Result<Synced>),
+    Synced(CallId, Result<SyncResponse>),
     /// Answer a [`ConsumerHeartbeat`].
-    HeartbeatResponse(Call, Result<HeartbeatResponse>),
+    HeartbeatResponse(CallId, Result<HeartbeatResponse>),
     /// Commit the generation, then call [`Coordinator::stored`].
     Store {
         /// The group.
@@ -104,15 +104,15 @@ pub enum Effect {
         /// Its generation.
         generation: Generation,
         /// To give back.
-        why: Why,
+        reason: StoreReason,
     },
 }
 
 /// A group by who shares its partitions.
 #[derive(Debug)]
-enum Kind {
+enum GroupKind {
     /// One of its members.
-    Classic(Group),
+    Classic(ClassicGroup),
     /// The coordinator.
     Consumer(ConsumerGroup),
 }
@@ -121,16 +121,16 @@ enum Kind {
 macro_rules! either {
     ($kind:expr, $group:ident => $what:expr) => {
         match $kind {
-            Kind::Classic($group) => $what,
-            Kind::Consumer($group) => $what,
+            GroupKind::Classic($group) => $what,
+            GroupKind::Consumer($group) => $what,
         }
     };
 }
 
 /// A group with what the coordinator counts of it.
 #[derive(Debug)]
-struct Seat {
-    group: Kind,
+struct GroupEntry {
+    group: GroupKind,
     /// When it is looked at next; never later than it must be.
     wake: Option<Mono>,
     bytes: u64,
@@ -138,9 +138,9 @@ struct Seat {
     heartbeating: usize,
 }
 
-impl Seat {
-    fn new(group: Kind) -> Seat {
-        Seat { group, wake: None, bytes: 0, heartbeating: 0 }
+impl GroupEntry {
+    fn new(group: GroupKind) -> GroupEntry {
+        GroupEntry { group, wake: None, bytes: 0, heartbeating: 0 }
     }
 
     fn is_empty(&self) -> bool {
@@ -152,7 +152,7 @@ impl Seat {
 #[derive(Debug)]
 pub struct Coordinator {
     settings: Settings,
-    groups: BTreeMap<SubscriptionName, Seat>,
+    groups: BTreeMap<SubscriptionName, GroupEntry>,
     wakes: BTreeSet<(Mono, SubscriptionName)>,
     /// What all members take.
     bytes: u64,
@@ -181,12 +181,12 @@ impl Coordinator {
     }
 
     /// These are the topics from now on.
-    pub fn know(&mut self, topics: MetadataView) {
+    pub fn set_metadata(&mut self, topics: MetadataView) {
         self.topics = topics;
     }
 
     /// These are the settings of the groups from now on. They apply from each member's next heartbeat.
-    pub fn know_settings(&mut self, settings: AllSettings) {
+    pub fn set_group_settings(&mut self, settings: AllSettings) {
         self.group_settings = settings;
     }
 
@@ -198,12 +198,12 @@ impl Coordinator {
             Some(mut group) => {
                 let session_ms = settings_of(&self.group_settings, name).session_ms();
                 group.restart_sessions(now.mono, session_ms);
-                Kind::Consumer(group)
+                GroupKind::Consumer(group)
             }
-            None => Kind::Classic(Group::restored(stored, now.mono)),
+            None => GroupKind::Classic(ClassicGroup::restored(stored, now.mono)),
         };
-        self.groups.insert(name.clone(), Seat::new(group));
-        self.settle(name);
+        self.groups.insert(name.clone(), GroupEntry::new(group));
+        self.update_accounting(name);
     }
 
     /// What is to be done since the last call.
@@ -222,7 +222,7 @@ impl Coordinator {
         let is_due = |(at, _): &&(Mono, SubscriptionName)| *at <= now.mono;
         let due: Vec<_> = self.wakes.iter().take_while(is_due).map(|(_, name)| name.clone()).collect();
         for name in due {
-            self.step(now, &name, |group, turn| either!(group, group => group.tick(turn)));
+            self.step(now, &name, |group, context| either!(group, group => group.tick(context)));
         }
     }
 
@@ -230,7 +230,7 @@ impl Coordinator {
     pub fn join(
         &mut self,
         now: Now,
-        call: Call,
+        call: CallId,
         request: JoinGroup,
         chance: u128,
         stored: Option<&Generation>,
@@ -243,7 +243,7 @@ impl Coordinator {
     fn try_join(
         &mut self,
         now: Now,
-        call: Call,
+        call: CallId,
         request: JoinGroup,
         chance: u128,
         stored: Option<&Generation>,
@@ -260,25 +260,25 @@ impl Coordinator {
                 return Err(unknown_member());
             }
             self.check_groups()?;
-            self.groups.insert(name.clone(), Seat::new(Kind::Classic(Group::new(stored))));
+            self.groups.insert(name.clone(), GroupEntry::new(GroupKind::Classic(ClassicGroup::new(stored))));
         }
         let left = self.settings.bytes_max.saturating_sub(self.bytes);
         let held = self.groups[&name].bytes;
-        self.step(now, &name, |group, turn| match group {
-            Kind::Classic(group) => {
-                check_size(group.growth(&request), request.protocols.len(), held, turn, left)?;
-                group.join(turn, call, request, chance)
+        self.step(now, &name, |group, context| match group {
+            GroupKind::Classic(group) => {
+                check_size(group.growth(&request), request.protocols.len(), held, context, left)?;
+                group.join(context, call, request, chance)
             }
-            Kind::Consumer(group) => {
+            GroupKind::Consumer(group) => {
                 let subscription_bytes = request.protocols.iter().map(Protocol::bytes).sum();
                 check_size(
                     group.growth(&request.member, subscription_bytes),
                     request.protocols.len(),
                     held,
-                    turn,
+                    context,
                     left,
                 )?;
-                group.join_classic(turn, call, request, chance)
+                group.join_classic(context, call, request, chance)
             }
         })
         .expect("the group is there")
@@ -297,7 +297,7 @@ impl Coordinator {
     pub fn consumer_heartbeat(
         &mut self,
         now: Now,
-        call: Call,
+        call: CallId,
         request: ConsumerHeartbeat,
         chance: u128,
         stored: Option<&Generation>,
@@ -310,15 +310,15 @@ impl Coordinator {
     fn try_heartbeat(
         &mut self,
         now: Now,
-        call: Call,
+        call: CallId,
         request: ConsumerHeartbeat,
         chance: u128,
         stored: Option<&Generation>,
     ) -> Result<()> {
         let name = group_name(&request.group)?;
         self.matching.refill();
-        match self.groups.get(&name).map(|seat| &seat.group) {
-            Some(Kind::Consumer(group)) => check_heartbeat(&request, Some(group), &mut self.matching)?,
+        match self.groups.get(&name).map(|entry| &entry.group) {
+            Some(GroupKind::Consumer(group)) => check_heartbeat(&request, Some(group), &mut self.matching)?,
             _ => check_heartbeat(&request, None, &mut self.matching)?,
         }
         let is_join = request.epoch == 0;
@@ -328,39 +328,39 @@ impl Coordinator {
             }
             self.check_groups()?;
             let group = ConsumerGroup::new(stored.map_or(1, |stored| stored.number.max(1)), stored.is_some());
-            self.groups.insert(name.clone(), Seat::new(Kind::Consumer(group)));
+            self.groups.insert(name.clone(), GroupEntry::new(GroupKind::Consumer(group)));
         }
         let left = self.settings.bytes_max.saturating_sub(self.bytes);
         let held = self.groups[&name].bytes;
-        self.step(now, &name, |group, turn| {
+        self.step(now, &name, |group, context| {
             let names = request.topics.iter().flatten().chain(&request.pattern);
             let subscription_bytes = names.map(|name| 16 + name.len() as u64).sum();
-            let growth = if let Kind::Consumer(group) = group {
+            let growth = if let GroupKind::Consumer(group) = group {
                 group.growth(&request.member, subscription_bytes)
             } else {
                 subscription_bytes
             };
-            check_size(growth, 0, held, turn, left)?;
-            if let Kind::Classic(classic) = group {
+            check_size(growth, 0, held, context, left)?;
+            if let GroupKind::Classic(classic) = group {
                 if !is_join {
                     return Err(unknown_member());
                 }
-                *group = Kind::Consumer(upgraded(classic, turn, &request)?);
+                *group = GroupKind::Consumer(upgraded(classic, context, &request)?);
             }
             match group {
-                Kind::Consumer(group) => group.consumer_heartbeat(turn, call, request, chance),
-                Kind::Classic(_) => unreachable!("it was just made another one"),
+                GroupKind::Consumer(group) => group.consumer_heartbeat(context, call, request, chance),
+                GroupKind::Classic(_) => unreachable!("it was just made another one"),
             }
         })
         .expect("the group is there")
     }
 
     /// Takes in a sync, whose answer is an effect.
-    pub fn sync(&mut self, now: Now, call: Call, request: SyncGroup) {
+    pub fn sync(&mut self, now: Now, call: CallId, request: SyncGroup) {
         let result = group_name(&request.group).and_then(|name| {
-            let response = self.step(now, &name, |group, turn| match group {
-                Kind::Classic(group) => group.sync(turn, call, request),
-                Kind::Consumer(group) => group.sync(turn, call, &request),
+            let response = self.step(now, &name, |group, context| match group {
+                GroupKind::Classic(group) => group.sync(context, call, request),
+                GroupKind::Consumer(group) => group.sync(context, call, &request),
             });
             response.unwrap_or_else(|| Err(unknown_member()))
         });
@@ -375,9 +375,9 @@ impl Coordinator {
     /// An unknown or fenced member, an old generation, or a rebalance that it must take part in.
     pub fn heartbeat(&mut self, now: Now, request: &Heartbeat) -> Result<()> {
         check_named(&request.group)?;
-        let seat = self.groups.get_mut(request.group.as_str()).ok_or_else(unknown_member)?;
+        let entry = self.groups.get_mut(request.group.as_str()).ok_or_else(unknown_member)?;
         // It only ever lives longer: the wake-up that is set stays, and is early.
-        either!(&mut seat.group, group => group.heartbeat(now.mono, request))
+        either!(&mut entry.group, group => group.heartbeat(now.mono, request))
     }
 
     /// Members leave.
@@ -386,7 +386,7 @@ impl Coordinator {
     /// A group without members; what is wrong with a single one stands in its place.
     pub fn leave(&mut self, now: Now, request: LeaveGroup) -> Result<Vec<Result<()>>> {
         let name = group_name(&request.group)?;
-        let leave = |group: &mut Kind, turn: &mut Turn<'_>| either!(group, group => group.leave(turn, request.members));
+        let leave = |group: &mut GroupKind, context: &mut Context<'_>| either!(group, group => group.leave(context, request.members));
         let responses = self.step(now, &name, leave);
         responses.ok_or_else(unknown_member)
     }
@@ -397,12 +397,12 @@ impl Coordinator {
     /// What Kafka refuses a commit with. [`Code::UnknownSubscription`] of a group that is not there: before
     /// OffsetCommit 9 that is shown as [`Code::IllegalGeneration`].
     pub fn check_commit(&mut self, now: Now, request: &CommitOffsets, is_known: bool) -> Result<()> {
-        if let Some(seat) = self.groups.get_mut(request.group.as_str()) {
+        if let Some(entry) = self.groups.get_mut(request.group.as_str()) {
             let (instance, epoch, member) =
                 (request.instance.as_deref(), request.generation, &request.member);
-            return match &mut seat.group {
-                Kind::Classic(group) => group.check_commit(now.mono, epoch, member, instance),
-                Kind::Consumer(group) => group.check_commit(now.mono, epoch, member, &request.offsets),
+            return match &mut entry.group {
+                GroupKind::Classic(group) => group.check_commit(now.mono, epoch, member, instance),
+                GroupKind::Consumer(group) => group.check_commit(now.mono, epoch, member, &request.offsets),
             };
         }
         match request.generation {
@@ -413,13 +413,15 @@ impl Coordinator {
     }
 
     /// What was to be stored is durable, or cannot be.
-    pub fn stored(&mut self, now: Now, group: &SubscriptionName, why: Why, result: Result<()>) {
-        self.step(now, group, |group, turn| match (group, why) {
+    pub fn stored(&mut self, now: Now, group: &SubscriptionName, reason: StoreReason, result: Result<()>) {
+        self.step(now, group, |group, context| match (group, reason) {
             // What the group was before it changed its kind counts no more.
-            (Kind::Classic(_), Why::Shared { .. }) => {}
-            (Kind::Classic(group), why) => group.stored(turn, why, result),
-            (Kind::Consumer(group), Why::Shared { epoch }) => group.stored(turn, epoch, result),
-            (Kind::Consumer(_), _) => {}
+            (GroupKind::Classic(_), StoreReason::TargetComputed { .. }) => {}
+            (GroupKind::Classic(group), reason) => group.stored(context, reason, result),
+            (GroupKind::Consumer(group), StoreReason::TargetComputed { epoch }) => {
+                group.stored(context, epoch, result)
+            }
+            (GroupKind::Consumer(_), _) => {}
         });
     }
 
@@ -428,15 +430,15 @@ impl Coordinator {
         &mut self,
         now: Now,
         name: &SubscriptionName,
-        step: impl FnOnce(&mut Kind, &mut Turn<'_>) -> T,
+        step: impl FnOnce(&mut GroupKind, &mut Context<'_>) -> T,
     ) -> Option<T> {
-        let seat = self.groups.get_mut(name)?;
+        let entry = self.groups.get_mut(name)?;
         let wanted =
             i32::try_from(self.heartbeating).unwrap_or(i32::MAX).saturating_mul(CONSUMER_HEARTBEAT_EVERY_MS);
         let (min, max) = CONSUMER_HEARTBEAT_MS;
         let own = settings_of(&self.group_settings, name);
         let heartbeat_ms = own.heartbeat_ms().unwrap_or(wanted.clamp(min, max));
-        let mut turn = Turn {
+        let mut context = Context {
             now: now.mono,
             wall: now.wall,
             settings: &self.settings,
@@ -448,31 +450,32 @@ impl Coordinator {
             matching: &mut self.matching,
             out: &mut self.out,
         };
-        let response = step(&mut seat.group, &mut turn);
-        if let Kind::Consumer(group) = &mut seat.group
+        let response = step(&mut entry.group, &mut context);
+        if let GroupKind::Consumer(group) = &mut entry.group
             && group.is_left_to_classic()
         {
-            let generation = group.left_to_classic(&mut turn);
-            seat.group = Kind::Classic(Group::given_back(&mut turn, &generation));
+            let generation = group.left_to_classic(&mut context);
+            entry.group = GroupKind::Classic(ClassicGroup::downgraded(&mut context, &generation));
         }
-        self.settle(name);
+        self.update_accounting(name);
         Some(response)
     }
 
     /// Counts a group anew, sets its wake-up, and lets go of it when all that is known of it is durable.
-    fn settle(&mut self, name: &SubscriptionName) {
-        let Some(seat) = self.groups.get_mut(name) else { return };
-        let (bytes, wake) = either!(&seat.group, group => (group.bytes(), group.next_wake()));
-        let heartbeating = if let Kind::Consumer(group) = &seat.group { group.heartbeating() } else { 0 };
-        self.bytes = self.bytes + bytes - std::mem::replace(&mut seat.bytes, bytes);
+    fn update_accounting(&mut self, name: &SubscriptionName) {
+        let Some(entry) = self.groups.get_mut(name) else { return };
+        let (bytes, wake) = either!(&entry.group, group => (group.bytes(), group.next_wake()));
+        let heartbeating =
+            if let GroupKind::Consumer(group) = &entry.group { group.heartbeating() } else { 0 };
+        self.bytes = self.bytes + bytes - std::mem::replace(&mut entry.bytes, bytes);
         self.heartbeating =
-            self.heartbeating + heartbeating - std::mem::replace(&mut seat.heartbeating, heartbeating);
-        if wake != seat.wake {
-            let old = std::mem::replace(&mut seat.wake, wake);
+            self.heartbeating + heartbeating - std::mem::replace(&mut entry.heartbeating, heartbeating);
+        if wake != entry.wake {
+            let old = std::mem::replace(&mut entry.wake, wake);
             old.map(|at| self.wakes.remove(&(at, name.clone())));
             wake.map(|at| self.wakes.insert((at, name.clone())));
         }
-        if either!(&seat.group, group => group.is_idle()) {
+        if either!(&entry.group, group => group.is_idle()) {
             self.groups.remove(name);
         }
     }
@@ -484,31 +487,36 @@ fn settings_of<'a>(all: &'a AllSettings, group: &SubscriptionName) -> &'a Consum
 }
 
 /// A group of the classic protocol becomes one whose partitions the coordinator shares.
-fn upgraded(classic: &mut Group, turn: &mut Turn<'_>, request: &ConsumerHeartbeat) -> Result<ConsumerGroup> {
-    let generation = classic.settled(turn.wall);
+fn upgraded(
+    classic: &mut ClassicGroup,
+    context: &mut Context<'_>,
+    request: &ConsumerHeartbeat,
+) -> Result<ConsumerGroup> {
+    let generation = classic.last_generation(context.wall);
     if classic.is_empty() {
         return Ok(ConsumerGroup::new(generation.number.max(1), classic.is_stored));
     }
     let consumers = Some(&generation).filter(|generation| &*generation.protocol_type == "consumer");
-    let group = consumers
-        .and_then(|generation| ConsumerGroup::taken_over(generation, turn.now, turn.topics, turn.matching));
+    let group = consumers.and_then(|generation| {
+        ConsumerGroup::taken_over(generation, context.now, context.topics, context.matching)
+    });
     let group = group.ok_or_else(|| {
         let message = "the group's members share its partitions in a way of their own: stop them first";
         Error::new(Code::UnknownSubscription, message)
     })?;
     // Nobody rebalances for one that is refused.
-    group.check_join(turn, request)?;
-    classic.send_back(turn);
+    group.check_join(context, request)?;
+    classic.reject_waiting(context);
     Ok(group)
 }
 
 /// Refuses a member with which its group, or all groups, would grow by too much.
-fn check_size(growth: u64, protocols: usize, held: u64, turn: &Turn<'_>, left: u64) -> Result<()> {
+fn check_size(growth: u64, protocols: usize, held: u64, context: &Context<'_>, left: u64) -> Result<()> {
     if protocols > GROUP_PROTOCOLS_MAX {
         let message = format!("a member names at most {GROUP_PROTOCOLS_MAX} protocols");
         return Err(Error::new(Code::GroupFull, message));
     }
-    if growth > 0 && (growth > left || held + growth > turn.settings.group_bytes_max) {
+    if growth > 0 && (growth > left || held + growth > context.settings.group_bytes_max) {
         let message =
             "with this member the group, or all groups, would take more memory than the node gives them";
         return Err(Error::new(Code::GroupFull, message));

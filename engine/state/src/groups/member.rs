@@ -8,16 +8,16 @@ use std::time::Duration;
 
 /// A call that waits for an answer. Numbers are the caller's own and never used twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Call(pub u64);
+pub struct CallId(pub u64);
 
 #[derive(Clone, Debug)]
 pub(super) struct Member {
     /// What is durable of it with its generation.
     pub(super) durable: GroupMember,
     /// Its join, until the generation begins.
-    pub(super) joining: Option<Call>,
+    pub(super) joining: Option<CallId>,
     /// Its sync, until the assignment is durable.
-    pub(super) syncing: Option<Call>,
+    pub(super) syncing: Option<CallId>,
     /// When it is gone unless it is heard of; `None` once that has passed and it was waiting.
     pub(super) alive_until: Option<Mono>,
     /// It never belonged to a generation: waiting does not keep it alive, for its client may be gone.
@@ -28,7 +28,7 @@ pub(super) struct Member {
 
 impl Member {
     /// A member that never belonged to a generation.
-    pub(super) fn new(id: Box<str>, request: JoinGroup, call: Call, alive_until: Mono) -> Member {
+    pub(super) fn new(id: Box<str>, request: JoinGroup, call: CallId, alive_until: Mono) -> Member {
         let durable = GroupMember {
             id,
             instance: request.instance.map(String::into_boxed_str),

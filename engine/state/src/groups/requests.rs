@@ -34,18 +34,18 @@ pub struct JoinGroup {
     /// The protocols that the member knows, the best first.
     pub protocols: Vec<Protocol>,
     /// Whether a new member is told its id first and joins with it (JoinGroup 4 and later).
-    pub member_id_first: bool,
+    pub requires_member_id: bool,
     /// Whether the leader understands that it shall not assign (JoinGroup 9 and later).
     pub may_skip_assignment: bool,
 }
 
 /// What became of a join.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub enum Join {
+pub enum JoinResponse {
     /// The member belongs to a generation.
     Joined(Joined),
     /// A new member: join again with this id (Kafka's error 79, MEMBER_ID_REQUIRED, with the id).
-    WithId(String),
+    MemberIdRequired(String),
 }
 
 /// A generation of a group, as one of its members sees it.
@@ -99,7 +99,7 @@ pub struct SyncGroup {
 
 /// A member's assignment.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub struct Synced {
+pub struct SyncResponse {
     /// The group's type.
     pub protocol_type: Box<str>,
     /// The chosen protocol.
@@ -123,7 +123,7 @@ pub struct Heartbeat {
 
 /// A member that leaves: by its id, or a static one by its name with an empty id.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub struct Leave {
+pub struct LeavingMember {
     /// The member's id, or empty.
     pub member: String,
     /// The name of a static member.
@@ -136,7 +136,7 @@ pub struct LeaveGroup {
     /// The group's id.
     pub group: String,
     /// Who leaves.
-    pub members: Vec<Leave>,
+    pub members: Vec<LeavingMember>,
 }
 
 /// Commits positions, all or none, when the member may. Answered when they are durable. Of a generation of a group that
@@ -191,7 +191,7 @@ pub struct FetchOffsets {
     /// The group's id; the empty one is allowed as in [`CommitOffsets`].
     pub group: String,
     /// Of these partitions; `None` for all.
-    pub of: Option<Vec<(TopicId, PartitionNumber)>>,
+    pub partitions: Option<Vec<(TopicId, PartitionNumber)>>,
 }
 
 /// A committed position.
@@ -476,8 +476,8 @@ macro_rules! questions {
 }
 
 questions! {
-    JoinGroup -> Join;
-    SyncGroup -> Synced;
+    JoinGroup -> JoinResponse;
+    SyncGroup -> SyncResponse;
     Heartbeat -> ();
     LeaveGroup -> Vec<Result<()>>;
     CommitOffsets -> ();

@@ -7,7 +7,7 @@ mod replace;
 
 use super::command::{AlterTopic, Command, CreateTopic};
 use super::factor::ReplicationFactor;
-use super::placement::Wanted;
+use super::placement::PlacementRequest;
 use super::topic::{InitialReplicas, Partition, Places, Replica, Replicas, Tombstone, Topic, Unpurged};
 use super::view::Tables;
 use super::{Metadata, Outcome};
@@ -120,7 +120,7 @@ impl Metadata {
         let end = |next: u64, more: u64| next.checked_add(more).ok_or_else(ids_used_up);
         let raft_group_end = end(self.next_raft_group, partitions.into())?;
         let replica_end = end(self.next_replica, u64::from(partitions) * replicas as u64)?;
-        let wanted = Wanted {
+        let wanted = PlacementRequest {
             partitions,
             replicas,
             first_raft_group: self.next_raft_group,

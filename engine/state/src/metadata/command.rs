@@ -3,7 +3,7 @@
 
 use super::FEATURE_CLUSTER;
 use super::factor::ReplicationFactor;
-use super::flat::{Reader, Reading, put_count, put_head, put_string};
+use super::flat::{ReadContext, Reader, put_count, put_head, put_string};
 use super::node::{Announcement, MEMBER_BYTES, Member, NodeState, put_member, read_flag, read_member};
 use super::reshape::Reshape;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -13,7 +13,7 @@ use flumen_model::{Code, Error, NodeId, ProducerId, RaftGroupId, Result, ShardId
 use flumen_replication::ReplicaId;
 use uuid::Uuid;
 
-const READING: Reading = Reading { what: "metadata command", malformed: Code::InvalidRequest };
+const READING: ReadContext = ReadContext { what: "metadata command", malformed: Code::InvalidRequest };
 
 /// The first replica id that the counter gives; all below belong to the state groups, which are there before it.
 pub const FIRST_DATA_REPLICA: ReplicaId = ReplicaId(16);

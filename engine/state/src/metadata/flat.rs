@@ -8,7 +8,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 /// What the reader reads, for its error messages and for the code of a malformed input.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Reading {
+pub(crate) struct ReadContext {
     /// The name of the whole, for people: "metadata snapshot".
     pub(crate) what: &'static str,
     /// [`Code::Corrupt`] for what this node stored, [`Code::InvalidRequest`] for a command.
@@ -19,12 +19,12 @@ pub(crate) struct Reading {
 #[derive(Clone, Copy)]
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
-    reading: Reading,
+    reading: ReadContext,
 }
 
 impl<'a> Reader<'a> {
     /// A reader of all of `bytes`.
-    pub(crate) fn new(bytes: &'a [u8], reading: Reading) -> Reader<'a> {
+    pub(crate) fn new(bytes: &'a [u8], reading: ReadContext) -> Reader<'a> {
         Reader { rest: bytes, reading }
     }
 

@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
 /// New partitions of one topic.
-pub(super) struct Wanted<'a> {
+pub(super) struct PlacementRequest<'a> {
     /// How many.
     pub(super) partitions: u32,
     /// Replicas of each; never more than there are nodes.
@@ -45,7 +45,7 @@ impl Loads {
 
     /// A shard holds one partition less.
     pub(super) fn release(&mut self, node: NodeId, shard: ShardId) {
-        less(&mut self.held, (node, shard));
+        decrement(&mut self.held, (node, shard));
     }
 
     /// Counts a partition that lives.
@@ -63,30 +63,30 @@ impl Loads {
 
     /// A partition is deleted: it takes room until it is purged, and nobody leads it.
     pub(super) fn delete(&mut self, partition: &Partition) {
-        less(&mut self.leads, partition.replicas[0].node);
+        decrement(&mut self.leads, partition.replicas[0].node);
     }
 
     /// Places for new partitions, in their order, all or none.
     ///
     /// # Errors
     /// [`Code::LimitReached`] when they do not fit under the limit.
-    pub(super) fn place(&self, nodes: &[Node], wanted: &Wanted<'_>) -> Result<Vec<Places>> {
+    pub(super) fn place(&self, nodes: &[Node], request: &PlacementRequest<'_>) -> Result<Vec<Places>> {
         let mut candidates: Vec<_> = nodes
             .iter()
             .filter(|node| node.counts())
-            .map(|node| Candidate::new(self, node, wanted.old))
+            .map(|node| Candidate::new(self, node, request.old))
             .collect();
         candidates.sort_by_key(|candidate| !candidate.node.votes);
-        let raft_groups = (wanted.first_raft_group..).take(wanted.partitions as usize);
+        let raft_groups = (request.first_raft_group..).take(request.partitions as usize);
         raft_groups
             .map(|raft_group| {
-                place_one(&mut candidates, raft_group, wanted).ok_or_else(|| self.full(&candidates, wanted))
+                place_one(&mut candidates, raft_group, request).ok_or_else(|| self.full(&candidates, request))
             })
             .collect()
     }
 
-    fn full(&self, candidates: &[Candidate<'_>], wanted: &Wanted<'_>) -> Error {
-        let Wanted { partitions, per_shard_max, .. } = wanted;
+    fn full(&self, candidates: &[Candidate<'_>], request: &PlacementRequest<'_>) -> Error {
+        let PlacementRequest { partitions, per_shard_max, .. } = request;
         let full = candidates.iter().filter(|candidate| !candidate.has_capacity(*per_shard_max));
         let full = full.map(|Candidate { node, .. }| {
             let of = (0..node.shards).map(|shard| u64::from(self.of(node.id, ShardId(shard))));
@@ -104,7 +104,7 @@ impl Loads {
 }
 
 /// Counts one less; what is not there counts as none, so that equal loads are equal values.
-fn less<K: Ord>(counts: &mut BTreeMap<K, u32>, key: K) {
+fn decrement<K: Ord>(counts: &mut BTreeMap<K, u32>, key: K) {
     let count = counts.get_mut(&key).expect("it was counted");
     *count -= 1;
     if *count == 0 {
@@ -113,19 +113,24 @@ fn less<K: Ord>(counts: &mut BTreeMap<K, u32>, key: K) {
 }
 
 /// Chooses the nodes of one partition and a shard on each; `None` when too few have room.
-fn place_one(candidates: &mut [Candidate<'_>], raft_group: u64, wanted: &Wanted<'_>) -> Option<Places> {
+fn place_one(
+    candidates: &mut [Candidate<'_>],
+    raft_group: u64,
+    request: &PlacementRequest<'_>,
+) -> Option<Places> {
     let (mut places, mut taken) = (Places::new(), Vec::new());
-    while places.len() < wanted.replicas {
+    while places.len() < request.replicas {
         let is_first = places.is_empty();
         // Two nodes are one voter and its copies: all voters on one node, or the loss of either would stop something.
         let choice = if is_first && candidates.len() < REPLICAS_MAX { 1 } else { candidates.len() };
         let free = candidates[..choice].iter_mut().filter(|candidate| {
-            candidate.has_capacity(wanted.per_shard_max)
+            candidate.has_capacity(request.per_shard_max)
                 && places.iter().all(|(node, _)| *node != candidate.node.id)
         });
         let best = free.min_by_key(|candidate| {
-            let beside =
-                taken.iter().filter(|other: &&&Node| wanted.minds_racks && candidate.node.shares_rack(other));
+            let beside = taken
+                .iter()
+                .filter(|other: &&&Node| request.minds_racks && candidate.node.shares_rack(other));
             let rank = if is_first {
                 candidate.rank_to_lead(raft_group)
             } else {
@@ -134,7 +139,7 @@ fn place_one(candidates: &mut [Candidate<'_>], raft_group: u64, wanted: &Wanted<
             (candidate.unwanted, beside.count(), rank)
         })?;
         taken.push(best.node);
-        places.push(best.take(is_first));
+        places.push(best.add_replica(is_first));
     }
     Some(places)
 }
@@ -179,24 +184,24 @@ impl<'a> Candidate<'a> {
     /// A topic's load is spread first, then that of all: one busy topic must not meet one node.
     fn rank_to_lead(&self, raft_group: u64) -> Rank {
         let Candidate { topic_leads, leads, topic_held, held, .. } = *self;
-        (topic_leads, leads, topic_held, held, self.lot(raft_group))
+        (topic_leads, leads, topic_held, held, self.tie_breaker(raft_group))
     }
 
     /// Among equals whoever leads more already: the others keep their room for when it is their turn.
     fn rank_to_follow(&self, raft_group: u64) -> Rank {
         let Candidate { topic_leads, leads, topic_held, held, .. } = *self;
-        (topic_held, held, u32::MAX - topic_leads, u32::MAX - leads, self.lot(raft_group))
+        (topic_held, held, u32::MAX - topic_leads, u32::MAX - leads, self.tie_breaker(raft_group))
     }
 
     /// Decides between equals, another way for each group: by number the same few nodes would always share their
     /// partitions, and the load of a dead one would fall on two others.
-    fn lot(&self, raft_group: u64) -> u64 {
+    fn tie_breaker(&self, raft_group: u64) -> u64 {
         let mixed = (raft_group ^ (u64::from(self.node.id.0) << 40)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         (mixed ^ (mixed >> 32)).wrapping_mul(0xd6e8_feb8_6659_fd93) >> 16
     }
 
     /// Takes a partition in, on the shard that holds the fewest, ties to the lowest.
-    fn take(&mut self, leads: bool) -> (NodeId, ShardId) {
+    fn add_replica(&mut self, leads: bool) -> (NodeId, ShardId) {
         self.topic_leads += u32::from(leads);
         self.leads += u32::from(leads);
         self.topic_held += 1;

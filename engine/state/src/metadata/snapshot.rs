@@ -5,7 +5,7 @@ mod restoring;
 mod rows;
 
 use super::Metadata;
-use super::flat::{Reader, Reading, put_count, put_fixed, put_list};
+use super::flat::{ReadContext, Reader, put_count, put_fixed, put_list};
 use super::node::{MEMBER_BYTES, Node};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Error, NodeId, Result};
@@ -17,7 +17,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 /// The version that a cluster with moves writes; one without them writes 2, and a node that is alone 1.
 const VERSION: u16 = 3;
 
-const READING: Reading = Reading { what: "metadata snapshot", malformed: Code::Corrupt };
+const READING: ReadContext = ReadContext { what: "metadata snapshot", malformed: Code::Corrupt };
 
 /// What stands behind the version.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]

@@ -4,7 +4,7 @@
 use super::generation::Generation;
 use super::settings::{UpdateSettings, put_updates, read_updates};
 use super::subscription::{Key, OFFSET_BYTES, OffsetAndMetadata, SubscriptionName};
-use crate::metadata::flat::{Reader, Reading, put_count, put_fixed, put_head, put_string};
+use crate::metadata::flat::{ReadContext, Reader, put_count, put_fixed, put_head, put_string};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Error, Offset, PartitionNumber, Result, TopicId, UnixMillis};
 use uuid::Uuid;
@@ -15,7 +15,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 /// are never applied.
 pub const OFFSET_METADATA_BYTES_MAX: usize = 4096;
 
-const READING: Reading = Reading { what: "positions command", malformed: Code::InvalidRequest };
+const READING: ReadContext = ReadContext { what: "positions command", malformed: Code::InvalidRequest };
 
 /// One change of the positions. Kinds 1 to 31 are the positions'; 32 to 63 are the consumer groups', 64 to 95 are
 /// kept for share groups.

@@ -10,7 +10,7 @@ use super::subscription::{
     Key, OFFSET_BYTES, OffsetAndMetadata, SUBSCRIPTION_BYTES, Subscription, SubscriptionName,
     bytes_of_generation,
 };
-use crate::metadata::flat::{Reader, Reading, put_count, put_fixed, put_string};
+use crate::metadata::flat::{ReadContext, Reader, put_count, put_fixed, put_string};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Error, Offset, PartitionNumber, Pieces, Result, TopicId, UnixMillis};
 use uuid::Uuid;
@@ -31,7 +31,7 @@ const HEAD_BYTES: usize = 2 + 8 + COUNT_BYTES;
 /// A snapshot of this size takes some 50 µs.
 const AT_ONCE_BYTES_MAX: usize = 64 * 1024;
 
-const READING: Reading = Reading { what: "positions snapshot", malformed: Code::Corrupt };
+const READING: ReadContext = ReadContext { what: "positions snapshot", malformed: Code::Corrupt };
 
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]

@@ -40,11 +40,11 @@ impl BatchSequence {
     /// Refuses what no producer sends: a negative id, epoch or sequence, or an impossible count
     /// (Kafka's `LogValidator`).
     pub(super) fn validate(&self) -> Result<()> {
-        let whole = self.producer.0 >= 0
+        let is_valid = self.producer.0 >= 0
             && self.epoch >= 0
             && self.base_sequence >= 0
             && (1..=i32::MAX as u32).contains(&self.count);
-        if whole {
+        if is_valid {
             return Ok(());
         }
         Err(Error::new(
@@ -59,7 +59,7 @@ impl BatchSequence {
 
 /// A batch that a producer's memory keeps, so that its repeat is answered with the first answer.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct KeptBatch {
+pub struct BatchMetadata {
     /// The sequence of its first record.
     pub first_sequence: i32,
     /// Its last offset less its first; the same distance lies between its sequences.
@@ -70,11 +70,11 @@ pub struct KeptBatch {
     pub timestamp: UnixMillis,
 }
 
-impl KeptBatch {
+impl BatchMetadata {
     /// The memory of a batch that was given `base_offset`.
-    pub(super) fn new(sequence: &BatchSequence, base_offset: Offset, timestamp: UnixMillis) -> KeptBatch {
+    pub(super) fn new(sequence: &BatchSequence, base_offset: Offset, timestamp: UnixMillis) -> BatchMetadata {
         assert!(sequence.validate().is_ok(), "only batches that were checked are appended: {sequence:?}");
-        KeptBatch {
+        BatchMetadata {
             first_sequence: sequence.base_sequence,
             last_offset_delta: sequence.count - 1,
             base_offset,
@@ -131,7 +131,7 @@ mod tests {
     fn a_repeat_has_the_same_first_and_last_sequence() {
         let sequence =
             BatchSequence { producer: ProducerId(1), epoch: 0, base_sequence: i32::MAX - 1, count: 4 };
-        let kept = KeptBatch::new(&sequence, Offset(9), UnixMillis(0));
+        let kept = BatchMetadata::new(&sequence, Offset(9), UnixMillis(0));
         assert_eq!((kept.last_sequence(), kept.next_sequence(), kept.last_offset()), (1, 2, Offset(12)));
         assert!(kept.is_repeated_by(&sequence));
         assert!(!kept.is_repeated_by(&BatchSequence { count: 3, ..sequence }));

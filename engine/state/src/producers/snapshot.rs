@@ -1,10 +1,10 @@
 //! The producers' table as bytes, part of a partition's checkpoint: only what is committed, the least recently used
 //! producer first. Layout: `FORMAT.md` beside the crate. Restoring never trusts a count.
 
-use super::memory::Memory;
-use super::sequence::KeptBatch;
+use super::history::ProducerHistory;
+use super::sequence::BatchMetadata;
 use super::{NONE, Producers, Slot};
-use crate::metadata::flat::{Reader, Reading, put_count, put_fixed};
+use crate::metadata::flat::{ReadContext, Reader, put_count, put_fixed};
 use bytes::{BufMut, BytesMut};
 use flumen_model::node::limits::PRODUCER_BATCHES_KEPT;
 use flumen_model::{Code, Error, Offset, ProducerId, Result, UnixMillis};
@@ -15,7 +15,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 /// The version that is written and the only one that is read.
 const VERSION: u16 = 1;
 
-const READING: Reading = Reading { what: "producers' snapshot", malformed: Code::Corrupt };
+const READING: ReadContext = ReadContext { what: "producers' snapshot", malformed: Code::Corrupt };
 
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
@@ -40,14 +40,14 @@ impl Producers {
     pub fn snapshot(&self, out: &mut BytesMut) {
         out.put_u16_le(VERSION);
         put_count(out, self.known);
-        for Slot { producer, memory, .. } in self.by_last_use() {
-            let batches = memory.batches();
+        for Slot { producer, history, .. } in self.by_last_use() {
+            let batches = history.batches();
             put_fixed(
                 out,
                 &ProducerRow {
                     producer: producer.0.into(),
-                    run: memory.run().into(),
-                    epoch: memory.epoch().into(),
+                    run: history.run().into(),
+                    epoch: history.epoch().into(),
                     kept: (batches.len() as u16).into(),
                 },
             );
@@ -71,50 +71,54 @@ impl Producers {
         let mut table = Producers::new(producers_max);
         let count = reader.count(size_of::<ProducerRow>() + size_of::<BatchRow>())?;
         for place in 0..count {
-            let (producer, memory) = read_producer(&mut reader)?;
+            let (producer, history) = read_producer(&mut reader)?;
             if count - place <= table.producers_max {
-                table.take_in(producer, memory).map_err(|why| reader.malformed(why))?;
+                table.insert_restored(producer, history).map_err(|why| reader.malformed(why))?;
             }
         }
         reader.end()?;
         Ok(table)
     }
 
-    fn take_in(&mut self, producer: ProducerId, memory: Memory) -> std::result::Result<(), &'static str> {
+    fn insert_restored(
+        &mut self,
+        producer: ProducerId,
+        history: ProducerHistory,
+    ) -> std::result::Result<(), &'static str> {
         if self.by_id.contains_key(&producer) {
             return Err("a producer stands in it twice");
         }
-        let newest = self.slots.get(self.newest).and_then(|slot| slot.memory.newest());
-        let grows = newest.map(KeptBatch::last_offset) < memory.newest().map(KeptBatch::last_offset);
+        let newest = self.slots.get(self.newest).and_then(|slot| slot.history.newest());
+        let grows = newest.map(BatchMetadata::last_offset) < history.newest().map(BatchMetadata::last_offset);
         if !grows {
             return Err("its producers are not in the order of their last offsets");
         }
         let key = self.slot_of(producer);
-        self.slots[key] = Slot { memory, newest_pending: NONE, ..self.slots[key].clone() };
+        self.slots[key] = Slot { history, newest_pending: NONE, ..self.slots[key].clone() };
         self.link_newest(key);
         Ok(())
     }
 }
 
-fn read_producer(reader: &mut Reader<'_>) -> Result<(ProducerId, Memory)> {
+fn read_producer(reader: &mut Reader<'_>) -> Result<(ProducerId, ProducerHistory)> {
     let row: &ProducerRow = reader.fixed()?;
     let kept = usize::from(row.kept.get());
     if kept > PRODUCER_BATCHES_KEPT || row.producer.get() < 0 {
         return Err(reader.malformed("a producer has a negative id or more batches than are ever kept"));
     }
-    let mut batches = SmallVec::<[KeptBatch; PRODUCER_BATCHES_KEPT]>::new();
+    let mut batches = SmallVec::<[BatchMetadata; PRODUCER_BATCHES_KEPT]>::new();
     for _ in 0..kept {
         batches.push(reader.fixed::<BatchRow>()?.into());
     }
-    let memory = Memory::restored(row.epoch.get(), row.run.get(), &batches);
+    let history = ProducerHistory::restored(row.epoch.get(), row.run.get(), &batches);
     Ok((
         ProducerId(row.producer.get()),
-        memory.ok_or_else(|| reader.malformed("a producer's batches contradict"))?,
+        history.ok_or_else(|| reader.malformed("a producer's batches contradict"))?,
     ))
 }
 
-impl From<&KeptBatch> for BatchRow {
-    fn from(batch: &KeptBatch) -> BatchRow {
+impl From<&BatchMetadata> for BatchRow {
+    fn from(batch: &BatchMetadata) -> BatchRow {
         BatchRow {
             base_offset: batch.base_offset.0.into(),
             timestamp: batch.timestamp.0.into(),
@@ -124,9 +128,9 @@ impl From<&KeptBatch> for BatchRow {
     }
 }
 
-impl From<&BatchRow> for KeptBatch {
-    fn from(row: &BatchRow) -> KeptBatch {
-        KeptBatch {
+impl From<&BatchRow> for BatchMetadata {
+    fn from(row: &BatchRow) -> BatchMetadata {
+        BatchMetadata {
             first_sequence: row.first_sequence.get(),
             last_offset_delta: row.last_offset_delta.get(),
             base_offset: Offset(row.base_offset.get()),

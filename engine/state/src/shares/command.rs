@@ -1,12 +1,12 @@
 //! A partition's commands about its share groups, and their bytes; see `FORMAT.md` beside the crate.
 
 use super::{DeadLetterReason, RecordState};
-use crate::metadata::flat::{Reader, Reading, put_count, put_head, put_string};
+use crate::metadata::flat::{ReadContext, Reader, put_count, put_head, put_string};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Offset, Result, UnixMillis};
 use std::ops::Range;
 
-const READING: Reading = Reading { what: "share group's command", malformed: Code::InvalidRequest };
+const READING: ReadContext = ReadContext { what: "share group's command", malformed: Code::InvalidRequest };
 
 /// What follows the first offset and the count of a run: its fate's number, deliveries, and a time.
 const RUN_BYTES: usize = 8 + 8 + 1 + 1 + 8;

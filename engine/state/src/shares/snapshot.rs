@@ -3,7 +3,7 @@
 
 use super::command::{put_runs, read_flag, read_runs};
 use super::{Ledger, RecordState, Shares};
-use crate::metadata::flat::{Reader, Reading, put_count, put_string};
+use crate::metadata::flat::{ReadContext, Reader, put_count, put_string};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Offset, Result};
 use rangemap::RangeMap;
@@ -14,7 +14,7 @@ const VERSION: u16 = 2;
 /// Name, start, end of what was lent, whether it takes, and its runs.
 const LEDGER_BYTES_MIN: usize = 4 + 8 + 8 + 1 + 4;
 
-const READING: Reading = Reading { what: "partition's snapshot", malformed: Code::Corrupt };
+const READING: ReadContext = ReadContext { what: "partition's snapshot", malformed: Code::Corrupt };
 
 /// What a partition's checkpoint says of its state beside the log.
 pub fn join(producers: Bytes, shares: &Shares) -> Bytes {

@@ -2,14 +2,15 @@
 //! copied into one.
 
 use super::{RpcFrame, malformed};
-use crate::NoteReader;
+use crate::ReaderHeartbeat;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
-use crate::reassignment::{Elect, ForceReconfigure, Leaderships, LedThere, Reassign};
+use crate::reassignment::{ElectPreferred, ForceReconfigure, NodeLeaderships, PollLeaderships, Reassign};
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CompleteFetch, CreateTopic, DeleteRecords, DeleteTopic,
-    Describe, Described, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchedPart, GroupImage, GrowTopic,
-    LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, Producers, TransferLeadership,
+    DescribePartitions, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchSnapshot, FetchedPart, GrowTopic,
+    LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, PartitionDescription,
+    Producers, TransferLeadership,
 };
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
 use bytes::{Bytes, BytesMut};
@@ -17,9 +18,9 @@ use flumen_engine::groups::{
     AlterGroupSettings, AlterShareGroup, ClearOffsets, CommitOffsets, CommittedOffset,
     ConsumerGroupDescription, ConsumerHeartbeat, ConsumerSettings, ConsumerStatus, DeleteGroups,
     DeleteOffsets, DescribeConsumerGroups, DescribeGroups, DescribeShareGroups, FetchOffsets,
-    GroupDescription, GroupListing, Heartbeat, HeartbeatResponse, Join, JoinGroup, LeaveGroup,
+    GroupDescription, GroupListing, Heartbeat, HeartbeatResponse, JoinGroup, JoinResponse, LeaveGroup,
     ListConsumerGroups, ListGroupSettings, ListGroups, ShareGroup, ShareGroupDescription, ShareHeartbeat,
-    SyncGroup, Synced,
+    SyncGroup, SyncResponse,
 };
 use flumen_engine::metadata::Command;
 use flumen_engine::producers::ProducerState;
@@ -74,19 +75,19 @@ macro_rules! archived {
 archived! {
     // Requests.
     CompleteFetch, OffsetsByTime, EpochEnds, DeleteRecords, LeaderEpochs, DiskBytes, Producers,
-    CreateTopic, GrowTopic, AlterTopic, DeleteTopic, NewProducer, TransferLeadership, Describe, MetadataVersion,
-    GroupImage, MissingRecords, Acquire, Acknowledge, LeaveQueue, CountQueues,
+    CreateTopic, GrowTopic, AlterTopic, DeleteTopic, NewProducer, TransferLeadership, DescribePartitions, MetadataVersion,
+    FetchSnapshot, MissingRecords, Acquire, Acknowledge, LeaveQueue, CountQueues,
     JoinGroup, SyncGroup, Heartbeat, LeaveGroup, CommitOffsets, FetchOffsets, ListGroups, DescribeGroups,
     DeleteGroups, DeleteOffsets, ConsumerHeartbeat, ListConsumerGroups, DescribeConsumerGroups,
     AcquireShared, AcknowledgeShared, CountShared, ResetShared, ShareHeartbeat, DescribeShareGroups, AlterShareGroup,
-    Survey, Elect, ForceReconfigure, Leaderships, OutOfSync, Order, Reassign, NoteReader,
+    Survey, ElectPreferred, ForceReconfigure, PollLeaderships, OutOfSync, Order, Reassign, ReaderHeartbeat,
     DefaultsRequest, EpochsAt, ClearOffsets, AlterGroupSettings, ListGroupSettings,
     // Answers.
     DefaultsResponse, Vec<Result<Option<u32>>>, Vec<(String, ConsumerSettings)>,
-    Vec<Holding>, LedThere, OutOfSyncReport, Progress,
-    Error, (), u64, ProducerId, Join, Synced, HeartbeatResponse,
+    Vec<Holding>, NodeLeaderships, OutOfSyncReport, Progress,
+    Error, (), u64, ProducerId, JoinResponse, SyncResponse, HeartbeatResponse,
     Vec<Result<(Option<Offset>, UnixMillis)>>, Vec<Result<Option<(u32, Offset)>>>, Vec<Result<Offset>>,
-    Vec<Result<u32>>, Vec<Result<Described>>, Vec<Result<QueueStatus>>, Vec<Result<u64>>, Vec<Result<Vec<ProducerState>>>, Vec<Result<()>>,
+    Vec<Result<u32>>, Vec<Result<PartitionDescription>>, Vec<Result<QueueStatus>>, Vec<Result<u64>>, Vec<Result<Vec<ProducerState>>>, Vec<Result<()>>,
     Vec<CommittedOffset>, Vec<GroupListing>, Vec<Result<GroupDescription>>,
     Vec<(Box<str>, ConsumerStatus)>, Vec<Result<ConsumerGroupDescription>>,
     Vec<Result<Option<QueueStatus>>>, Vec<Result<ShareGroupDescription>>, ShareGroup,
@@ -185,7 +186,7 @@ impl Codec for Vec<Result<FetchedPart>> {
             part.map(|part| {
                 let runs = part.records.iter().map(|run| run.len() as u32).collect();
                 records.extend(part.records);
-                (part.high_watermark, part.log_start, part.is_cut, runs)
+                (part.high_watermark, part.log_start, part.is_truncated, runs)
             })
         });
         let description: FetchedDescription = parts.collect();
@@ -197,12 +198,12 @@ impl Codec for Vec<Result<FetchedPart>> {
         let mut parts = Vec::new();
         for part in unarchive!(FetchedDescription, from)? {
             parts.push(match part {
-                Ok((high_watermark, log_start, is_cut, runs)) => {
+                Ok((high_watermark, log_start, is_truncated, runs)) => {
                     let records = runs
                         .into_iter()
                         .map(|bytes| split_off_front(&mut records, bytes))
                         .collect::<Result<_>>()?;
-                    Ok(FetchedPart { high_watermark, log_start, records, is_cut })
+                    Ok(FetchedPart { high_watermark, log_start, records, is_truncated })
                 }
                 Err(error) => Err(error),
             });

@@ -1,16 +1,16 @@
 //! Values by rng, of everything that travels between nodes.
 
 use super::NOW;
-use crate::NoteReader;
-use crate::Ticket;
+use crate::FetchId;
+use crate::ReaderHeartbeat;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
-use crate::reassignment::{Elect, ForceReconfigure, Leaderships, LedThere, Reassign};
+use crate::reassignment::{ElectPreferred, ForceReconfigure, NodeLeaderships, PollLeaderships, Reassign};
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CompleteFetch, CreateTopic, DeleteRecords, DeleteTopic,
-    Describe, Described, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchPart, FetchedPart, GroupImage,
-    GrowTopic, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, Producers,
-    TransferLeadership,
+    DescribePartitions, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchPart, FetchSnapshot, FetchedPart,
+    GrowTopic, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime,
+    PartitionDescription, Producers, TransferLeadership,
 };
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
 use bytes::{Bytes, BytesMut};
@@ -18,14 +18,14 @@ use flumen_engine::groups::{
     AlterGroupSettings, AlterShareGroup, Answer, Ask, ClearOffsets, CommitOffsets, CommittedOffset,
     ConsumerDescription, ConsumerGroupDescription, ConsumerHeartbeat, ConsumerSettings, ConsumerStatus,
     DeleteGroups, DeleteOffsets, DescribeConsumerGroups, DescribeGroups, DescribeShareGroups, FetchOffsets,
-    GroupDescription, GroupListing, GroupStatus, Heartbeat, HeartbeatResponse, Join, JoinGroup, Joined,
-    JoinedMember, Leave, LeaveGroup, ListConsumerGroups, ListGroupSettings, ListGroups, MemberDescription,
-    Protocol, ShareChange, ShareGroup, ShareGroupDescription, ShareHeartbeat, SyncGroup, Synced,
-    TopicOffsets,
+    GroupDescription, GroupListing, GroupStatus, Heartbeat, HeartbeatResponse, JoinGroup, JoinResponse,
+    Joined, JoinedMember, LeaveGroup, LeavingMember, ListConsumerGroups, ListGroupSettings, ListGroups,
+    MemberDescription, Protocol, ShareChange, ShareGroup, ShareGroupDescription, ShareHeartbeat, SyncGroup,
+    SyncResponse, TopicOffsets,
 };
 use flumen_engine::metadata::Command;
 use flumen_engine::offsets::{Entry, OffsetAndMetadata};
-use flumen_engine::producers::{KeptBatch, ProducerState};
+use flumen_engine::producers::{BatchMetadata, ProducerState};
 use flumen_engine::retention::{Announcement, DefaultsRequest, DefaultsResponse, Hold, Retention};
 use flumen_engine::shares::{AcknowledgeType, Acquired, Counts, Holder, Member, Share, Start, Terms};
 use flumen_engine::{Acks, Appended, Records};
@@ -116,8 +116,8 @@ numbers! { u8 u16 u32 u64 i16 i32 i64 }
 tuples! { (A B) (A B C) }
 wrappers! {
     RaftGroupId NodeId Offset PartitionNumber ProducerId ShardId UnixMillis CompleteFetch OffsetsByTime EpochEnds DeleteRecords
-    LeaderEpochs DiskBytes Producers Describe DeleteTopic ChangeMetadata GroupImage Member CountQueues
-    EpochsAt Elect ForceReconfigure Leaderships Reassign ConsumerSettings
+    LeaderEpochs DiskBytes Producers DescribePartitions DeleteTopic ChangeMetadata FetchSnapshot Member CountQueues
+    EpochsAt ElectPreferred ForceReconfigure PollLeaderships Reassign ConsumerSettings
 }
 structs! {
     DefaultsRequest { announcement digest }
@@ -125,13 +125,13 @@ structs! {
     Announcement { node version retention offsets_retention_ms grace_ms settings }
     Retention { ms bytes }
     Hold { previous next_partition until }
-    Ticket { node core number }
+    FetchId { node core number }
     Records { runs end }
-    LedThere { version partitions }
+    NodeLeaderships { version partitions }
     OutOfSyncReport { version replicas }
     Progress { moving waiting bytes_left leaders_astray is_balancing leaving obstacles }
     Holding { group replica bytes bytes_per_second serves is_whole is_damaged applied last end missing is_full fence voters }
-    Acquire { ticket raft_groups holder records_max bytes_max wait }
+    Acquire { fetch_id raft_groups holder records_max bytes_max wait }
     AcquiredRecords { raft_group acquired records }
     Acknowledge { raft_group member acknowledgements }
     LeaveQueue { raft_group connection }
@@ -141,31 +141,31 @@ structs! {
     Acquired { first end deliveries }
     Append { batches acks }
     Appended { base_offset append_time log_start }
-    Fetch { ticket parts bytes_max bytes_min is_shared wait was_refused }
+    Fetch { fetch_id parts bytes_max bytes_min is_multi_shard wait was_refused }
     FetchPart { raft_group leader_epoch offset bytes_max }
-    FetchedPart { high_watermark log_start records is_cut }
-    KeptBatch { first_sequence last_offset_delta base_offset timestamp }
+    FetchedPart { high_watermark log_start records is_truncated }
+    BatchMetadata { first_sequence last_offset_delta base_offset timestamp }
     ProducerState { producer epoch newest }
-    Described { log_start high_watermark log_end bytes leader_epoch is_full corrupt_from }
-    CreateTopic { name partitions replicas settings rehearse }
-    GrowTopic { name partitions rehearse }
-    NoteReader { subscription reader is_there }
-    AlterTopic { name changes replace rehearse }
+    PartitionDescription { log_start high_watermark log_end bytes leader_epoch is_full corrupt_from }
+    CreateTopic { name partitions replicas settings validate_only }
+    GrowTopic { name partitions validate_only }
+    ReaderHeartbeat { subscription reader is_active }
+    AlterTopic { name changes replace validate_only }
     Protocol { name metadata }
     JoinGroup {
         group member instance client_id client_host session_timeout_ms rebalance_timeout_ms protocol_type protocols
-        member_id_first may_skip_assignment
+        requires_member_id may_skip_assignment
     }
     Joined { generation protocol_type protocol leader member skip_assignment members }
     JoinedMember { member instance metadata }
     SyncGroup { group generation member instance protocol_type protocol assignments }
-    Synced { protocol_type protocol assignment }
+    SyncResponse { protocol_type protocol assignment }
     Heartbeat { group generation member instance }
-    Leave { member instance }
+    LeavingMember { member instance }
     LeaveGroup { group members }
     Entry { topic partition offset leader_epoch metadata }
     CommitOffsets { group generation member instance is_native offsets }
-    FetchOffsets { group of }
+    FetchOffsets { group partitions }
     OffsetAndMetadata { offset leader_epoch metadata time }
     CommittedOffset { topic partition committed }
     GroupListing { group protocol_type status }
@@ -216,7 +216,7 @@ one_of! {
     ShareChange: rng =>
         ShareChange::Read(Sample::draw(rng)), ShareChange::Forget(Sample::draw(rng)),
         ShareChange::Settings(Sample::draw(rng)),;
-    Join: rng => Join::Joined(Sample::draw(rng)), Join::WithId(Sample::draw(rng)),;
+    JoinResponse: rng => JoinResponse::Joined(Sample::draw(rng)), JoinResponse::MemberIdRequired(Sample::draw(rng)),;
     GroupStatus: rng =>
         GroupStatus::Empty, GroupStatus::PreparingRebalance, GroupStatus::CompletingRebalance, GroupStatus::Stable,
         GroupStatus::Dead,;

@@ -1,7 +1,7 @@
 //! What people order of the controller: it is written into the metadata, and the steward sees to it from there.
 
 use super::ShardService;
-use crate::reassignment::{Elect, ForceReconfigure, Reassign};
+use crate::reassignment::{ElectPreferred, ForceReconfigure, Reassign};
 use crate::reassignment_manager::PARTITIONS_PER_COMMAND;
 use flumen_engine::metadata::{
     Assignment, Command, Metadata, MetadataView, Node, NodeState, Partition, Place, ReplicationFactor,
@@ -25,7 +25,7 @@ impl<B: IoBackend> ShardService<B> {
         self.shard.replica_report(request).await
     }
 
-    pub(crate) async fn elect(self: Rc<Self>, request: Elect) -> Result<Vec<Result<()>>> {
+    pub(crate) async fn elect(self: Rc<Self>, request: ElectPreferred) -> Result<Vec<Result<()>>> {
         Ok(self.shard.elect_preferred_leaders(&request.0).await)
     }
 
@@ -63,7 +63,7 @@ impl<B: IoBackend> ShardService<B> {
     /// Commits what needs moves. What would be refused turns nothing on.
     pub(super) async fn reshape(&self, command: &Command) -> Result<()> {
         self.shard
-            .control_or_refuse()?
+            .require_controller()?
             .metadata
             .read(|metadata| metadata.validate_with_reassignments(command))??;
         let replaces = matches!(
@@ -72,11 +72,11 @@ impl<B: IoBackend> ShardService<B> {
                 | Command::SetNodeState { state: NodeState::Leaving | NodeState::Lost, .. }
         );
         self.shard.take_on_moves(replaces).await?;
-        self.shard.command(command).await.map(drop)
+        self.shard.commit(command).await.map(drop)
     }
 
     fn latest_metadata(&self) -> Result<MetadataView> {
-        self.shard.control_or_refuse()?.metadata.read(Metadata::view)
+        self.shard.require_controller()?.metadata.read(Metadata::view)
     }
 
     fn commands(&self, view: &MetadataView, operation: Order) -> Result<Vec<Command>> {
@@ -151,7 +151,7 @@ impl<B: IoBackend> ShardService<B> {
         let mut results = Vec::with_capacity(request.len());
         for some in request.chunks(PARTITIONS_PER_COMMAND) {
             let mut assignments = Vec::new();
-            self.shard.control_or_refuse()?.metadata.read(|metadata| {
+            self.shard.require_controller()?.metadata.read(|metadata| {
                 let mut placer = ReplicaPlacer {
                     metadata,
                     assigned: BTreeMap::new(),

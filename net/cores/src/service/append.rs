@@ -22,7 +22,7 @@ pub(super) struct Proposal {
     raft_group: RaftGroupId,
     batch: BytesMut,
     acks: Acks,
-    gathered: Rc<Gathered>,
+    collector: Rc<AppendResults>,
     slot: u64,
 }
 
@@ -41,38 +41,38 @@ impl Proposal {
         let is_known = |producer| {
             shard.partition(self.raft_group).is_ok_and(|one| !one.is_serving() || one.knows(producer))
         };
-        let in_turn = sequence.map_or(Ok(()), |sequence| {
+        let in_order = sequence.map_or(Ok(()), |sequence| {
             gaps.check(self.raft_group, &sequence, || is_known(sequence.producer))
         });
-        let proposed = in_turn.and_then(|()| {
-            let ack = Ack { sink: self.gathered.clone(), slot: self.slot };
+        let proposed = in_order.and_then(|()| {
+            let ack = Ack { sink: self.collector.clone(), slot: self.slot };
             let proposed = shard.produce(self.raft_group, self.batch, self.acks, Some(ack));
             if let Some(sequence) = sequence {
                 gaps.note(self.raft_group, &sequence, &proposed, shard.limits().producers_per_partition_max);
             }
             proposed
         });
-        self.gathered.accepted.set(shard.backend().now());
+        self.collector.accepted.set(shard.backend().now());
         match proposed {
-            Err(error) => self.gathered.appended(self.slot, Err(error)),
-            Ok(()) if self.acks == Acks::None => self.gathered.appended(self.slot, Ok(PROPOSED)),
+            Err(error) => self.collector.appended(self.slot, Err(error)),
+            Ok(()) if self.acks == Acks::None => self.collector.appended(self.slot, Ok(PROPOSED)),
             Ok(()) => {}
         }
     }
 }
 
 /// Results, and when the last batch had its place in the log.
-type Results = (Vec<Result<Appended>>, Mono);
+type Completed = (Vec<Result<Appended>>, Mono);
 
 /// The results of one request's appends, given as a whole.
-struct Gathered {
+struct AppendResults {
     accepted: Cell<Mono>,
     results: RefCell<Vec<Option<Result<Appended>>>>,
     missing: Cell<usize>,
-    giver: RefCell<Option<Giver<Results>>>,
+    giver: RefCell<Option<Giver<Completed>>>,
 }
 
-impl AckSink for Gathered {
+impl AckSink for AppendResults {
     fn appended(&self, slot: u64, result: Result<Appended>) {
         self.results.borrow_mut()[slot as usize] = Some(result);
         self.missing.set(self.missing.get() - 1);
@@ -95,18 +95,18 @@ impl<B: IoBackend> ShardService<B> {
         let Append { batches, acks } = request;
         let (count, backend) = (batches.len(), self.shard.backend().clone());
         let (giver, taker) = oneshot();
-        let gathered = Rc::new(Gathered {
+        let collector = Rc::new(AppendResults {
             accepted: Cell::default(),
             results: RefCell::new(vec![None; count]),
             missing: Cell::new(count),
             giver: RefCell::new(Some(giver)),
         });
         for (slot, (raft_group, batch)) in batches.into_iter().enumerate() {
-            let (gathered, slot) = (gathered.clone(), slot as u64);
+            let (collector, slot) = (collector.clone(), slot as u64);
             // The queue is closed when the node ends, and then nobody is told.
-            drop(self.appends.try_push(Proposal { raft_group, batch, acks, gathered, slot }));
+            drop(self.appends.try_push(Proposal { raft_group, batch, acks, collector, slot }));
         }
-        drop(gathered);
+        drop(collector);
         async move {
             let closing = || Error::new(Code::Closed, "the node is closing");
             let (results, accepted) = taker.take().await.ok_or_else(closing)?;

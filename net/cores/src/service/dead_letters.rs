@@ -171,8 +171,13 @@ impl<B: IoBackend> ShardService<B> {
         let known = || self.shard.view().topic(&name).cloned();
         if known().is_none() {
             let settings = missing(&TopicSettings::default());
-            let create =
-                CreateTopic { name: name.clone(), partitions: 1, replicas: -1, settings, rehearse: false };
+            let create = CreateTopic {
+                name: name.clone(),
+                partitions: 1,
+                replicas: -1,
+                settings,
+                validate_only: false,
+            };
             match router.call_controller(create).await {
                 Err(error) if error.code != Code::TopicExists => return Err(error),
                 _ => {}
@@ -183,7 +188,12 @@ impl<B: IoBackend> ShardService<B> {
             tracing::info!(topic = name, settings = ?unset, "applying the presets of a dead-letter topic");
             let changes = unset.into_iter().map(|(key, value)| (key, Change::Set(value))).collect();
             router
-                .call_controller(AlterTopic { name: name.clone(), changes, replace: false, rehearse: false })
+                .call_controller(AlterTopic {
+                    name: name.clone(),
+                    changes,
+                    replace: false,
+                    validate_only: false,
+                })
                 .await?;
         }
         let complete = || known().filter(|topic| missing(&topic.settings).is_empty());

@@ -11,7 +11,7 @@ impl<B: IoBackend> ShardService<B> {
         self: Rc<Self>,
         request: DefaultsRequest,
     ) -> Result<DefaultsResponse> {
-        let (control, time) = (self.shard.control_or_refuse()?, UnixMillis(self.shard.backend().wall_ms()));
+        let (control, time) = (self.shard.require_controller()?, UnixMillis(self.shard.backend().wall_ms()));
         let response = control.with_retention_coordinator(|coordinator| {
             let digest = coordinator.digest();
             let response = coordinator.respond(request, time);

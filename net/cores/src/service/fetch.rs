@@ -18,38 +18,38 @@ use std::time::Duration;
 /// So long a client that was refused waits when it asks for the same again: some never pause by themselves.
 pub const REFUSED_WAIT: Duration = Duration::from_millis(100);
 /// So many partitions are read before others have a turn on this core: they take some 100 µs.
-const TURN_PARTS: usize = 1000;
+const YIELD_EVERY_PARTS: usize = 1000;
 
 /// What the parts of a fetch have brought so far, with its sums.
-struct Found {
+struct FetchState {
     request: Fetch,
     parts: Vec<Result<FetchedPart>>,
     bytes: usize,
     refused: usize,
-    cut: usize,
+    truncated: usize,
     /// What of `bytes` the asker knows.
     reported: usize,
 }
 
-impl Found {
+impl FetchState {
     /// Takes what a part has now, in place of what it had.
-    fn put(&mut self, part: usize, now: Result<FetchedPart>) {
+    fn replace(&mut self, part: usize, now: Result<FetchedPart>) {
         let counts = |part: &Result<FetchedPart>| match part {
-            Ok(part) => (bytes_of(&part.records), 0, usize::from(part.is_cut)),
+            Ok(part) => (bytes_of(&part.records), 0, usize::from(part.is_truncated)),
             Err(_) => (0, 1, 0),
         };
-        let (bytes, refused, cut) = counts(&now);
-        let (bytes_before, refused_before, cut_before) = counts(&self.parts[part]);
+        let (bytes, refused, truncated) = counts(&now);
+        let (bytes_before, refused_before, truncated_before) = counts(&self.parts[part]);
         self.parts[part] = now;
         self.bytes = self.bytes + bytes - bytes_before;
         self.refused = self.refused + refused - refused_before;
-        self.cut = self.cut + cut - cut_before;
+        self.truncated = self.truncated + truncated - truncated_before;
     }
 
     /// Whether an answer is worth it now, whatever other shards have found.
     fn is_enough(&self) -> bool {
         self.bytes >= self.request.bytes_min
-            || self.cut > 0
+            || self.truncated > 0
             || (self.refused > 0 && !self.request.was_refused)
     }
 
@@ -57,7 +57,7 @@ impl Found {
     fn take_delta(&mut self) -> Option<i64> {
         let delta = self.bytes as i64 - self.reported as i64;
         self.reported = self.bytes;
-        (self.request.is_shared && delta != 0).then_some(delta)
+        (self.request.is_multi_shard && delta != 0).then_some(delta)
     }
 
     /// How long to wait for more in all.
@@ -68,15 +68,15 @@ impl Found {
 
 /// What a waiting fetch is woken for.
 #[derive(Default)]
-pub(super) struct Waiting {
+pub(super) struct FetchWaiter {
     /// The parts that have moved.
-    moved: RefCell<BTreeSet<usize>>,
+    advanced: RefCell<BTreeSet<usize>>,
     /// It shall answer with what it has.
     must_complete: Cell<bool>,
     wake: Notify,
 }
 
-impl Waiting {
+impl FetchWaiter {
     pub(super) fn complete(&self) {
         self.must_complete.set(true);
         self.wake.notify_one();
@@ -89,13 +89,13 @@ impl Waiting {
     /// Waits until something has moved, or it is hurried.
     pub(super) async fn woken(&self) {
         self.wake.notified().await;
-        self.moved.borrow_mut().clear();
+        self.advanced.borrow_mut().clear();
     }
 }
 
-impl Watcher for Waiting {
+impl Watcher for FetchWaiter {
     fn moved(&self, key: u64) {
-        self.moved.borrow_mut().insert(key as usize);
+        self.advanced.borrow_mut().insert(key as usize);
         self.wake.notify_one();
     }
 }
@@ -106,38 +106,38 @@ impl<B: IoBackend> ShardService<B> {
         self: Rc<Self>,
         request: Fetch,
     ) -> impl Future<Output = Result<Vec<Result<FetchedPart>>>> + 'static {
-        let waiting = Rc::new(Waiting::default());
-        let ticket = request.ticket;
-        self.fetches.borrow_mut().insert(ticket, waiting.clone());
+        let waiter = Rc::new(FetchWaiter::default());
+        let fetch_id = request.fetch_id;
+        self.fetches.borrow_mut().insert(fetch_id, waiter.clone());
         async move {
             let all: Vec<usize> = (0..request.parts.len()).collect();
             let parts = vec![Ok(FetchedPart::default()); all.len()];
-            let mut found = Found { request, parts, bytes: 0, refused: 0, cut: 0, reported: 0 };
-            self.read_parts(&mut found, &all).await;
-            if !found.request.wait.is_zero() && !self.is_enough(&mut found) && !waiting.must_complete.get() {
-                self.wait_for_more(&mut found, &waiting).await;
+            let mut state = FetchState { request, parts, bytes: 0, refused: 0, truncated: 0, reported: 0 };
+            self.read_parts(&mut state, &all).await;
+            if !state.request.wait.is_zero() && !self.is_enough(&mut state) && !waiter.must_complete.get() {
+                self.wait_for_more(&mut state, &waiter).await;
             }
-            self.fetches.borrow_mut().remove(&ticket);
-            Ok(found.parts)
+            self.fetches.borrow_mut().remove(&fetch_id);
+            Ok(state.parts)
         }
     }
 
     /// Whether a fetch shall be answered now. If not, and other shards belong to it, its asker adds up what there is.
-    fn is_enough(&self, found: &mut Found) -> bool {
-        let is_enough = found.is_enough();
+    fn is_enough(&self, state: &mut FetchState) -> bool {
+        let is_enough = state.is_enough();
         if !is_enough
-            && let Some(delta) = found.take_delta()
+            && let Some(delta) = state.take_delta()
             && let Some(router) = self.router.upgrade()
         {
-            router.report_fetch_progress(found.request.ticket, delta);
+            router.report_fetch_progress(state.request.fetch_id, delta);
         }
         is_enough
     }
 
-    async fn wait_for_more(&self, found: &mut Found, waiting: &Rc<Waiting>) {
-        let watcher: Rc<dyn Watcher> = waiting.clone();
+    async fn wait_for_more(&self, state: &mut FetchState, waiter: &Rc<FetchWaiter>) {
+        let watcher: Rc<dyn Watcher> = waiter.clone();
         let watched: Vec<_> = (0..)
-            .zip(&found.request.parts)
+            .zip(&state.request.parts)
             .filter_map(|(key, part)| {
                 let partition = self.partition(part.raft_group, part.leader_epoch).ok()?;
                 let watch = partition.watch(watcher.clone(), key);
@@ -145,18 +145,18 @@ impl<B: IoBackend> ShardService<B> {
             })
             .collect();
         // What came between the first look and the watch would wake nobody.
-        *waiting.moved.borrow_mut() = (0..found.parts.len()).collect();
+        *waiter.advanced.borrow_mut() = (0..state.parts.len()).collect();
         let backend = self.shard.backend();
         let began = backend.now();
         loop {
-            let parts = Vec::from_iter(waiting.moved.take());
-            self.read_parts(found, &parts).await;
-            let is_enough = self.is_enough(found);
-            let left = began.plus(found.wait()).since(backend.now());
+            let parts = Vec::from_iter(waiter.advanced.take());
+            self.read_parts(state, &parts).await;
+            let is_enough = self.is_enough(state);
+            let left = began.plus(state.wait()).since(backend.now());
             if is_enough
-                || waiting.must_complete.get()
+                || waiter.must_complete.get()
                 || left.is_zero()
-                || timeout(backend, left, waiting.wake.notified()).await.is_err()
+                || timeout(backend, left, waiter.wake.notified()).await.is_err()
             {
                 break;
             }
@@ -166,23 +166,23 @@ impl<B: IoBackend> ShardService<B> {
 
     pub(crate) fn complete_fetch(
         self: Rc<Self>,
-        CompleteFetch(ticket): CompleteFetch,
+        CompleteFetch(fetch_id): CompleteFetch,
     ) -> impl Future<Output = Result<()>> + 'static {
-        if let Some(fetch) = self.fetches.borrow().get(&ticket) {
+        if let Some(fetch) = self.fetches.borrow().get(&fetch_id) {
             fetch.complete();
         }
         ready(Ok(()))
     }
 
-    async fn read_parts(&self, found: &mut Found, parts: &[usize]) {
+    async fn read_parts(&self, state: &mut FetchState, parts: &[usize]) {
         // What they had makes room for what they have.
-        parts.iter().for_each(|part| found.put(*part, Ok(FetchedPart::default())));
-        for some in parts.chunks(TURN_PARTS) {
+        parts.iter().for_each(|part| state.replace(*part, Ok(FetchedPart::default())));
+        for some in parts.chunks(YIELD_EVERY_PARTS) {
             for &part in some {
-                let now = self.read_part(found, found.request.parts[part]).await;
-                found.put(part, now);
+                let now = self.read_part(state, state.request.parts[part]).await;
+                state.replace(part, now);
             }
-            if some.len() == TURN_PARTS {
+            if some.len() == YIELD_EVERY_PARTS {
                 self.shard.backend().yield_now().await;
             }
         }
@@ -190,15 +190,15 @@ impl<B: IoBackend> ShardService<B> {
 
     /// Reads one partition. Only the first one with records may exceed the limits, so that a fetch always makes
     /// progress (KIP-74).
-    async fn read_part(&self, found: &Found, part: FetchPart) -> Result<FetchedPart> {
+    async fn read_part(&self, state: &FetchState, part: FetchPart) -> Result<FetchedPart> {
         let partition = self.partition(part.raft_group, part.leader_epoch)?;
-        let usual = part.bytes_max.min(found.request.bytes_max);
-        let bytes_max = usual.min(found.request.bytes_max.saturating_sub(found.bytes));
-        let is_first = found.bytes == 0;
+        let usual = part.bytes_max.min(state.request.bytes_max);
+        let bytes_max = usual.min(state.request.bytes_max.saturating_sub(state.bytes));
+        let is_first = state.bytes == 0;
         // What leaves for sure.
-        let capacity = match (is_first, found.request.is_shared) {
+        let capacity = match (is_first, state.request.is_multi_shard) {
             (true, false) => usize::MAX,
-            (true, true) => found.request.bytes_max,
+            (true, true) => state.request.bytes_max,
             (false, _) => bytes_max,
         };
         let mut records = match bytes_max == 0 && !is_first {
@@ -213,13 +213,13 @@ impl<B: IoBackend> ShardService<B> {
         let next = match records.is_empty() {
             true => (!is_first).then_some(part.offset),
             // Only whoever waits for more needs to know.
-            false if found.bytes + bytes_of(&records) < found.request.bytes_min => end_of(&records),
+            false if state.bytes + bytes_of(&records) < state.request.bytes_min => end_of(&records),
             false => None,
         };
         // A new leader does not know yet how far others have read: an end never falls.
         let high_watermark = partition.readable_end()?;
-        let is_cut = next.is_some_and(|next| next < high_watermark);
-        Ok(FetchedPart { high_watermark, log_start: partition.log_start(), records, is_cut })
+        let is_truncated = next.is_some_and(|next| next < high_watermark);
+        Ok(FetchedPart { high_watermark, log_start: partition.log_start(), records, is_truncated })
     }
 
     /// Reads from memory, or what was read ahead, or from disk; then ahead of what the client will ask for next, in

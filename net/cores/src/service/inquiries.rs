@@ -2,9 +2,9 @@
 
 use super::ShardService;
 use crate::request::{
-    AlterTopic, ChangeMetadata, CreateTopic, DeleteRecords, DeleteTopic, Describe, Described, DiskBytes,
-    EpochEnds, EpochsAt, GroupImage, GrowTopic, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer,
-    OffsetsByTime, Producers, TransferLeadership,
+    AlterTopic, ChangeMetadata, CreateTopic, DeleteRecords, DeleteTopic, DescribePartitions, DiskBytes,
+    EpochEnds, EpochsAt, FetchSnapshot, GrowTopic, LeaderEpochs, MetadataVersion, MissingRecords,
+    NewProducer, OffsetsByTime, PartitionDescription, Producers, TransferLeadership,
 };
 use bytes::Bytes;
 use flumen_engine::metadata::Command;
@@ -96,11 +96,14 @@ impl<B: IoBackend> ShardService<B> {
         Ok(request.0.into_iter().map(producers).collect())
     }
 
-    pub(crate) async fn describe(self: Rc<Self>, request: Describe) -> Result<Vec<Result<Described>>> {
+    pub(crate) async fn describe(
+        self: Rc<Self>,
+        request: DescribePartitions,
+    ) -> Result<Vec<Result<PartitionDescription>>> {
         let is_full = self.shard.log().is_full();
         let describe = |raft_group| {
             let partition = self.shard.partition(raft_group)?;
-            Ok(Described {
+            Ok(PartitionDescription {
                 log_start: partition.log_start(),
                 high_watermark: partition.readable_end()?,
                 log_end: partition.log_end(),
@@ -113,7 +116,7 @@ impl<B: IoBackend> ShardService<B> {
         Ok(request.0.into_iter().map(describe).collect())
     }
 
-    pub(crate) async fn group_image(self: Rc<Self>, request: GroupImage) -> Result<Bytes> {
+    pub(crate) async fn fetch_snapshot(self: Rc<Self>, request: FetchSnapshot) -> Result<Bytes> {
         self.shard.snapshot(request.0).await
     }
 
@@ -128,7 +131,7 @@ impl<B: IoBackend> ShardService<B> {
 
     pub(crate) async fn create_topic(self: Rc<Self>, request: CreateTopic) -> Result<()> {
         let settings = request.settings.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-        match request.rehearse {
+        match request.validate_only {
             true => self.shard.rehearse_topic(&request.name, request.partitions, request.replicas, settings),
             false => self
                 .shard
@@ -139,11 +142,11 @@ impl<B: IoBackend> ShardService<B> {
     }
 
     pub(crate) async fn grow_topic(self: Rc<Self>, request: GrowTopic) -> Result<()> {
-        self.shard.grow_topic(&request.name, request.partitions, request.rehearse).await
+        self.shard.grow_topic(&request.name, request.partitions, request.validate_only).await
     }
 
     pub(crate) async fn alter_topic(self: Rc<Self>, request: AlterTopic) -> Result<()> {
-        self.shard.change_topic(&request.name, &request.changes, request.replace, request.rehearse).await
+        self.shard.change_topic(&request.name, &request.changes, request.replace, request.validate_only).await
     }
 
     pub(crate) async fn delete_topic(self: Rc<Self>, request: DeleteTopic) -> Result<()> {
@@ -151,7 +154,7 @@ impl<B: IoBackend> ShardService<B> {
     }
 
     pub(crate) async fn new_producer(self: Rc<Self>, _: NewProducer) -> Result<ProducerId> {
-        self.shard.new_producer().await
+        self.shard.allocate_producer_id().await
     }
 
     pub(crate) async fn change_metadata(self: Rc<Self>, request: ChangeMetadata) -> Result<()> {
@@ -160,12 +163,12 @@ impl<B: IoBackend> ShardService<B> {
             Command::FinalizeFeatures { features } => self.shard.finalize(*features).await,
             command @ (Command::Reshape(_) | Command::SetNodeState { .. }) => self.reshape(command).await,
             Command::DeleteTopic { topic } => self.shard.delete_topic_by_id(*topic).await,
-            command => self.shard.command(command).await.map(|_| ()),
+            command => self.shard.commit(command).await.map(|_| ()),
         }
     }
 
     pub(crate) async fn metadata_version(self: Rc<Self>, _: MetadataVersion) -> Result<u64> {
-        self.shard.newest_version().await
+        self.shard.latest_metadata_version().await
     }
 
     pub(crate) async fn coordinator_request(self: Rc<Self>, request: groups::Ask) -> Result<groups::Answer> {

@@ -1,7 +1,7 @@
 //! Workers at the queues of a shard: each waits for records of its own.
 
 use super::ShardService;
-use super::fetch::Waiting;
+use super::fetch::FetchWaiter;
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
 use crate::share::AcquireOutcome;
 use flumen_engine::shares::{Holder, Share};
@@ -15,12 +15,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// So many partitions are looked at before others have a turn on this core.
-const TURN_PARTITIONS: usize = 64;
+const YIELD_EVERY_PARTITIONS: usize = 64;
 /// A look at a partition's loans costs some microseconds.
-const PAUSE_LEAST: Duration = Duration::from_millis(1);
+const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 /// How a worker takes.
-pub(super) enum Manner {
+pub(super) enum AcquireMode {
     /// In the name of each queue's own group, of one partition at a time.
     Native,
     /// As a member of Kafka's share groups.
@@ -34,8 +34,8 @@ impl<B: IoBackend> ShardService<B> {
         request: Acquire,
     ) -> impl Future<Output = Result<AcquiredRecords>> + 'static {
         let requested = request.raft_groups.len();
-        let acquiring =
-            self.acquire_as(Manner::Native, Acquire { records_max: request.records_max.max(1), ..request });
+        let acquiring = self
+            .acquire_as(AcquireMode::Native, Acquire { records_max: request.records_max.max(1), ..request });
         async move {
             let AcquireOutcome { mut acquired, refused } = acquiring.await?;
             let is_refused = refused.len() == requested;
@@ -46,110 +46,108 @@ impl<B: IoBackend> ShardService<B> {
 
     pub(super) fn acquire_as(
         self: Rc<Self>,
-        manner: Manner,
+        mode: AcquireMode,
         request: Acquire,
     ) -> impl Future<Output = Result<AcquireOutcome>> + 'static {
-        let waiting = Rc::new(Waiting::default());
-        self.fetches.borrow_mut().insert(request.ticket, waiting.clone());
+        let waiter = Rc::new(FetchWaiter::default());
+        self.fetches.borrow_mut().insert(request.fetch_id, waiter.clone());
         async move {
-            let watcher: Rc<dyn Watcher> = waiting.clone();
+            let watcher: Rc<dyn Watcher> = waiter.clone();
             let partitions =
                 request.raft_groups.iter().filter_map(|raft_group| self.partition(*raft_group, None).ok());
             let watched: Vec<_> =
                 partitions.map(|partition| (partition.watch(watcher.clone(), 0), partition)).collect();
-            if let Manner::Shared { share, .. } = &manner {
+            if let AcquireMode::Shared { share, .. } = &mode {
                 self.open_all(share, watched.iter().map(|(_, partition)| partition)).await;
             }
-            let acquired = self.acquire_within(&manner, &request, &waiting).await;
+            let acquired = self.acquire_within(&mode, &request, &waiter).await;
             watched.into_iter().for_each(|(watch, partition)| partition.unwatch(watch));
-            self.fetches.borrow_mut().remove(&request.ticket);
+            self.fetches.borrow_mut().remove(&request.fetch_id);
             acquired
         }
     }
 
     async fn acquire_within(
         &self,
-        manner: &Manner,
+        mode: &AcquireMode,
         request: &Acquire,
-        waiting: &Waiting,
+        waiter: &FetchWaiter,
     ) -> Result<AcquireOutcome> {
         let backend = self.shard.backend();
         let until = backend.now().plus(request.wait);
         // Whoever is gone must get nothing: it would be lent to nobody.
-        while !waiting.must_complete() {
-            let (found, look_again) = self.look(manner, request).await;
-            if waiting.must_complete() {
-                for acquired in found.acquired.iter().filter(|acquired| !acquired.acquired.is_empty()) {
+        while !waiter.must_complete() {
+            let (outcome, retry_at) = self.scan(mode, request).await;
+            if waiter.must_complete() {
+                for acquired in outcome.acquired.iter().filter(|acquired| !acquired.acquired.is_empty()) {
                     self.shard
                         .leave_queue(&self.partition(acquired.raft_group, None)?, request.holder.connection)
                         .await?;
                 }
                 break;
             }
-            let is_refused = match manner {
+            let is_refused = match mode {
                 // Its answer has no place for one partition that is led elsewhere by now.
-                Manner::Native => found.refused.len() == request.raft_groups.len(),
-                Manner::Shared { .. } => !found.refused.is_empty(),
+                AcquireMode::Native => outcome.refused.len() == request.raft_groups.len(),
+                AcquireMode::Shared { .. } => !outcome.refused.is_empty(),
             };
             let now = backend.now();
             let left = until.since(now);
-            if !found.acquired.is_empty() || is_refused || left.is_zero() {
-                return Ok(found);
+            if !outcome.acquired.is_empty() || is_refused || left.is_zero() {
+                return Ok(outcome);
             }
             // What a worker keeps for too long, and what waits for its next delivery, comes back without any news.
-            let pause = look_again.map_or(left, |again| again.since(now).max(PAUSE_LEAST).min(left));
-            let _ = timeout(backend, pause, waiting.woken()).await;
+            let pause = retry_at.map_or(left, |again| again.since(now).max(PAUSE_MIN).min(left));
+            let _ = timeout(backend, pause, waiter.woken()).await;
         }
         Ok(AcquireOutcome::default())
     }
 
     /// Takes from one partition after the other until the worker has enough. Beside that, when there may be more.
-    async fn look(&self, manner: &Manner, request: &Acquire) -> (AcquireOutcome, Option<Mono>) {
-        let (mut found, mut look_again) = (AcquireOutcome::default(), None);
-        let whole_batches = matches!(manner, Manner::Shared { whole_batches: true, .. });
-        let mut appetite = AcquireLimits {
+    async fn scan(&self, mode: &AcquireMode, request: &Acquire) -> (AcquireOutcome, Option<Mono>) {
+        let (mut outcome, mut retry_at) = (AcquireOutcome::default(), None);
+        let whole_batches = matches!(mode, AcquireMode::Shared { whole_batches: true, .. });
+        let mut limits = AcquireLimits {
             records_max: request.records_max,
             bytes_max: request.bytes_max,
             whole_batches,
             has_records: false,
         };
-        for (looked_at, &raft_group) in request.raft_groups.iter().enumerate() {
-            if looked_at % TURN_PARTITIONS == TURN_PARTITIONS - 1 {
+        for (index, &raft_group) in request.raft_groups.iter().enumerate() {
+            if index % YIELD_EVERY_PARTITIONS == YIELD_EVERY_PARTITIONS - 1 {
                 self.shard.backend().yield_now().await;
             }
-            match self.acquire_from(raft_group, manner, request.holder, appetite).await {
-                Ok(AcquireResult::Nothing(again)) => {
-                    look_again = [look_again, again].into_iter().flatten().min()
-                }
+            match self.acquire_from(raft_group, mode, request.holder, limits).await {
+                Ok(AcquireResult::Nothing(again)) => retry_at = [retry_at, again].into_iter().flatten().min(),
                 Ok(AcquireResult::Records(acquired, records)) => {
                     let left =
-                        appetite.after(&acquired, &records).filter(|_| !matches!(manner, Manner::Native));
-                    found.acquired.push(AcquiredRecords { raft_group, acquired, records });
+                        limits.after(&acquired, &records).filter(|_| !matches!(mode, AcquireMode::Native));
+                    outcome.acquired.push(AcquiredRecords { raft_group, acquired, records });
                     let Some(left) = left else { break };
-                    appetite = left;
+                    limits = left;
                 }
-                Err(error) => found.refused.push((raft_group, error)),
+                Err(error) => outcome.refused.push((raft_group, error)),
             }
         }
-        (found, look_again)
+        (outcome, retry_at)
     }
 
     async fn acquire_from(
         &self,
         raft_group: RaftGroupId,
-        manner: &Manner,
+        mode: &AcquireMode,
         holder: Holder,
-        appetite: AcquireLimits,
+        limits: AcquireLimits,
     ) -> Result<AcquireResult> {
         let partition = self.partition(raft_group, None)?;
-        let share = match manner {
-            Manner::Native => &self.shard.owner_of(&partition)?,
-            Manner::Shared { share, .. } => {
+        let share = match mode {
+            AcquireMode::Native => &self.shard.owner_of(&partition)?,
+            AcquireMode::Shared { share, .. } => {
                 partition.set_share_terms(share);
                 share
             }
         };
-        self.shard.acquire(&partition, share, holder, appetite).await
+        self.shard.acquire(&partition, share, holder, limits).await
     }
 
     pub(crate) async fn acknowledge(self: Rc<Self>, request: Acknowledge) -> Result<()> {

@@ -1,8 +1,8 @@
 //! Kafka's share groups at the partitions of a shard; and at their coordinator, what needs the way to other shards.
 
 use super::ShardService;
-use super::queue::Manner;
-use crate::fetching::only;
+use super::queue::AcquireMode;
+use crate::fetch::single_result;
 use crate::queue::QueueStatus;
 use crate::request::ChangeMetadata;
 use crate::router::closing;
@@ -25,7 +25,7 @@ impl<B: IoBackend> ShardService<B> {
         request: AcquireShared,
     ) -> impl Future<Output = Result<AcquireOutcome>> + 'static {
         let AcquireShared { share, acquire: take, whole_batches } = request;
-        self.acquire_as(Manner::Shared { share, whole_batches }, take)
+        self.acquire_as(AcquireMode::Shared { share, whole_batches }, take)
     }
 
     /// A group that begins at the end does so in all partitions at once: what comes to one while another is read is not passed by.
@@ -94,7 +94,7 @@ impl<B: IoBackend> ShardService<B> {
             _ => return Ok(()),
         };
         let (view, features) = (self.shard.view(), Feature::ShareGroups as u64);
-        if view.features() & features != 0 || self.shard.control_or_refuse()?.is_share_group(group) {
+        if view.features() & features != 0 || self.shard.require_controller()?.is_share_group(group) {
             return Ok(());
         }
         if !view.is_cluster() {
@@ -107,11 +107,13 @@ impl<B: IoBackend> ShardService<B> {
     /// Partitions forget a share group before its coordinator does, who alone knows which they are.
     pub(super) async fn delete_group(&self, group: String) -> Result<()> {
         let groups = vec![group];
-        if let Ok(shared) = only(self.shard.request(DescribeShareGroups { groups: groups.clone() }).await?) {
+        if let Ok(shared) =
+            single_result(self.shard.request(DescribeShareGroups { groups: groups.clone() }).await?)
+        {
             let (router, topics) =
                 (self.router.upgrade().ok_or_else(closing)?, shared.without_members()?.topics);
             router.forget_shared(&self.shard.view(), &groups[0], &topics).await?;
         }
-        only(self.shard.request(DeleteGroups { groups }).await?)
+        single_result(self.shard.request(DeleteGroups { groups }).await?)
     }
 }

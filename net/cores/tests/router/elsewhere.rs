@@ -54,7 +54,7 @@ fn lead(node: &Node, leader: Option<(NodeId, ShardId)>) {
 }
 
 fn topic() -> CreateTopic {
-    CreateTopic { name: "t".into(), partitions: 1, replicas: -1, settings: Vec::new(), rehearse: false }
+    CreateTopic { name: "t".into(), partitions: 1, replicas: -1, settings: Vec::new(), validate_only: false }
 }
 
 #[test]

@@ -42,8 +42,13 @@ fn batch() -> BytesMut {
 /// Makes a topic with a partition on each core, and says which groups they are.
 async fn create(node: &Node, partitions: u32) -> Vec<(ShardId, RaftGroupId)> {
     node.lead().await;
-    let wanted =
-        CreateTopic { name: "t".into(), partitions, replicas: -1, settings: Vec::new(), rehearse: false };
+    let wanted = CreateTopic {
+        name: "t".into(),
+        partitions,
+        replicas: -1,
+        settings: Vec::new(),
+        validate_only: false,
+    };
     node.router.call(CONTROLLER, wanted).await.unwrap();
     let first = RaftGroupId::FIRST_DATA.0;
     let mut homes = Vec::new();

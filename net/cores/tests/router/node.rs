@@ -1,7 +1,7 @@
 //! Cores of one shard each on the simulated machine, with nothing in front of them: the first one asks.
 
 use flumen_cores::{ChannelEnds, CoreChannels, LeaderEpochs, Router, create_channels};
-use flumen_engine::control::{Follow, Report};
+use flumen_engine::controller::{MetadataUpdate, ShardReport};
 use flumen_engine::{Shard, ShardConfig};
 use flumen_io::local::LocalQueue;
 use flumen_io::mem::{MemBackend, MemMachine, MemWorld, Outcome};
@@ -23,8 +23,8 @@ const LIFE: Duration = Duration::from_secs(100);
 
 /// What these cores say to each other.
 pub enum CoreMessage {
-    Follow(Follow),
-    Report(Report),
+    Follow(MetadataUpdate),
+    Report(ShardReport),
     /// Ask the first core's shard for so many partitions that are not there.
     Ask(u64),
     /// End cleanly.
@@ -33,7 +33,7 @@ pub enum CoreMessage {
     Vanish,
 }
 
-type Inboxes = Vec<LocalQueue<Follow>>;
+type Inboxes = Vec<LocalQueue<MetadataUpdate>>;
 type Main = Box<dyn FnOnce(MemBackend) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
 /// One core.
@@ -42,7 +42,7 @@ pub struct Node {
     pub router: Rc<Router<MemBackend>>,
     pub channels: Rc<CoreChannels<CoreMessage>>,
     shard: Rc<Shard<MemBackend>>,
-    inbox: LocalQueue<Follow>,
+    inbox: LocalQueue<MetadataUpdate>,
     cores: usize,
 }
 
@@ -72,7 +72,7 @@ impl Node {
         shard.start(|error| panic!("the log failed: {error}"));
         let (inbox, say) = (LocalQueue::unbounded(), channels.clone());
         let report = move |report| say.send(0, CoreMessage::Report(report));
-        drop(backend.spawn(shard.clone().run_follower(inbox.clone(), report)));
+        drop(backend.spawn(shard.clone().run_metadata_follower(inbox.clone(), report)));
         router.open(shard.clone());
         Node { backend, router, channels, shard, inbox, cores }
     }
@@ -88,8 +88,8 @@ impl Node {
                 }
             }));
         }
-        self.shard.control_or_refuse().unwrap().connect(inboxes);
-        self.shard.start_control(NODE, NODE, self.cores as u16).await.unwrap();
+        self.shard.require_controller().unwrap().connect(inboxes);
+        self.shard.start_standalone(NODE, NODE, self.cores as u16).await.unwrap();
     }
 
     /// Asks a shard for partitions that are not there, all at once.
@@ -106,7 +106,7 @@ impl Node {
         while let Some(message) = self.channels.receive().await {
             match message {
                 CoreMessage::Follow(follow) => drop(self.inbox.try_push(follow)),
-                CoreMessage::Report(report) => self.shard.take_report(report),
+                CoreMessage::Report(report) => self.shard.handle_report(report),
                 CoreMessage::Ask(count) => self.ask_for_strangers(ShardId(0), count).await,
                 CoreMessage::Stop => break,
                 CoreMessage::Vanish => return,

@@ -19,24 +19,24 @@ Examples:
   flumen cluster check
   flumen cluster check --restart
   flumen cluster check --restart 2")]
-    Check(CheckCluster),
+    Check(ClusterCheckArgs),
     /// Spread replicas and leaders evenly over racks, nodes and cores, by count and by load.
     Balance {
         /// Begin no further move of the balance that is under way.
         #[arg(long)]
         stop: bool,
         #[command(flatten)]
-        wait: Wait,
+        wait: WaitArgs,
     },
     /// Move everything off a node, as far as others can take it. It stays in the cluster.
-    Drain(OfNode),
+    Drain(NodeArgs),
     /// Take back a drain, or a removal that is not over.
-    Undrain(OfNode),
+    Undrain(NodeArgs),
     /// Empty a node, running or dead, and take it out of the cluster for good.
     #[command(alias = "decommission")]
     Remove {
         #[command(flatten)]
-        of: OfNode,
+        of: NodeArgs,
         /// Even if fewer than three nodes are left: an ack means one disk then.
         #[arg(long)]
         shrink: bool,
@@ -70,7 +70,7 @@ Examples:
 
 /// `flumen cluster check`
 #[derive(Args, Clone, Copy, Debug)]
-pub(crate) struct CheckCluster {
+pub(crate) struct ClusterCheckArgs {
     /// Check whether this node may restart now [default: the node at --server].
     #[arg(long, value_name = "NODE", value_parser = node)]
     pub(crate) restart: Option<Option<NodeId>>,
@@ -78,7 +78,7 @@ pub(crate) struct CheckCluster {
 
 /// Whether a verb stays until the cluster is done.
 #[derive(Args, Clone, Copy, Debug)]
-pub(crate) struct Wait {
+pub(crate) struct WaitArgs {
     /// End when the cluster has taken note. It goes on by itself, as it does after Ctrl-C; the same command shows how far it is.
     #[arg(long)]
     pub(crate) no_wait: bool,
@@ -86,12 +86,12 @@ pub(crate) struct Wait {
 
 /// A verb about one node.
 #[derive(Args, Clone, Copy, Debug)]
-pub(crate) struct OfNode {
+pub(crate) struct NodeArgs {
     /// The node's number, as `flumen cluster status` shows it.
     #[arg(id = "number", value_name = "NODE", value_parser = node)]
     pub(crate) node: NodeId,
     #[command(flatten)]
-    pub(crate) wait: Wait,
+    pub(crate) wait: WaitArgs,
 }
 
 /// `flumen cluster move`
@@ -110,7 +110,7 @@ pub(crate) struct ReassignArgs {
     #[arg(long)]
     pub(crate) shrink: bool,
     #[command(flatten)]
-    pub(crate) wait: Wait,
+    pub(crate) wait: WaitArgs,
 }
 
 fn node(text: &str) -> Result<NodeId, String> {

@@ -144,7 +144,7 @@ fn every_flag_of_start_is_a_key_of_the_configuration() {
     let Command::Start(start) = parsed(line).command else { panic!("not start") };
     let overrides = start.config.overrides();
     assert_eq!(overrides.len(), 13);
-    crate::config::Loaded::read(None, &overrides).unwrap();
+    crate::config::LoadedConfig::read(None, &overrides).unwrap();
 }
 
 #[test]

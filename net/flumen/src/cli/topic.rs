@@ -99,7 +99,7 @@ pub(crate) struct AlterTopic {
     )]
     pub(crate) replicas: Option<i16>,
     #[command(flatten)]
-    pub(crate) wait: super::cluster::Wait,
+    pub(crate) wait: super::cluster::WaitArgs,
 }
 
 impl AlterTopic {

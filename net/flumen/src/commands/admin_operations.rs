@@ -3,7 +3,7 @@
 
 use super::node_client::{NodeClient, call_once, settings};
 use super::{cluster, recover};
-use crate::cli::cluster::{ClusterCommand, ReassignArgs, Wait};
+use crate::cli::cluster::{ClusterCommand, ReassignArgs, WaitArgs};
 use crate::exit::Exit;
 use crate::print::{self, OutputFormat, progress, units};
 use flumen_client::Servers;
@@ -45,7 +45,7 @@ pub(crate) fn run(command: &ClusterCommand, servers: &Servers, output: OutputFor
         ClusterCommand::Undrain(of) => (Order::Undrain(of.node), of.wait),
         ClusterCommand::Remove { of, shrink } => (Order::Remove(of.node, *shrink), of.wait),
         ClusterCommand::Move(args) => (reassignment_of(args, servers)?, args.wait),
-        ClusterCommand::Finalize => (Order::Finalize, Wait { no_wait: true }),
+        ClusterCommand::Finalize => (Order::Finalize, WaitArgs { no_wait: true }),
     };
     let last = submit_and_wait(&mut NodeClient::connect(servers)?, &operation, wait)?;
     if let ClusterCommand::Move(args) = command
@@ -112,7 +112,7 @@ fn check_reassigned(args: &ReassignArgs, servers: &Servers) -> Result<()> {
 pub(super) fn submit_and_wait(
     node_client: &mut NodeClient,
     operation: &Order,
-    wait: Wait,
+    wait: WaitArgs,
 ) -> Result<Progress> {
     let mut nodes = VecDeque::from([node_client.server().to_owned()]);
     nodes.extend(cluster::addresses(node_client)?);

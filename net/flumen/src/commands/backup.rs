@@ -26,7 +26,7 @@ const PATIENCE_LEFT: Duration = Duration::from_millis(200);
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 #[derive(Serialize, Default)]
-struct Copied {
+struct BackupSummary {
     directory: String,
     topics: usize,
     partitions: usize,
@@ -39,7 +39,7 @@ struct Copied {
 }
 
 /// The nodes that are copied.
-struct Remote {
+struct RemoteSource {
     servers: Servers,
     hello: HelloReply,
     connection: Option<RawConnection>,
@@ -48,10 +48,10 @@ struct Remote {
     /// When the next records may be asked for.
     due: Instant,
     bar: ProgressBar,
-    copied: Copied,
+    copied: BackupSummary,
 }
 
-impl Remote {
+impl RemoteSource {
     /// A whole copy, as one piece.
     fn fetch(&mut self, raft_group: RaftGroupId, from: Option<Offset>, to: Offset) -> Result<CopyReply> {
         let began = Instant::now();
@@ -100,7 +100,7 @@ impl Remote {
 }
 
 // These block, on a core that has nothing else to do.
-impl Original for Remote {
+impl Original for RemoteSource {
     async fn snapshot(&mut self, raft_group: RaftGroupId) -> Result<Bytes> {
         Ok(self.fetch(raft_group, None, Offset(0))?.piece)
     }
@@ -124,7 +124,7 @@ impl Original for Remote {
 /// `flumen backup`
 pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) -> Result<Exit> {
     let (began, hello) = (Instant::now(), NodeClient::connect(servers)?.hello().clone());
-    let mut remote = Remote {
+    let mut remote = RemoteSource {
         servers: servers.clone(),
         hello,
         connection: None,
@@ -132,7 +132,7 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) ->
         bytes_per_second: args.rate,
         due: began,
         bar: progress::share("copying"),
-        copied: Copied::default(),
+        copied: BackupSummary::default(),
     };
     let journal_bytes = remote.fetch(RaftGroupId::METADATA, None, Offset(0))?.journal_bytes;
     let config = NodeConfig {
@@ -151,7 +151,7 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) ->
         remote.bar.finish_and_clear();
         made.map(|made| (made, remote.copied))
     })?;
-    let copied = Copied {
+    let copied = BackupSummary {
         directory: args.directory.display().to_string(),
         seconds: began.elapsed().as_secs_f64(),
         topics: made.view.topics().count(),

@@ -7,7 +7,7 @@ use crate::machine;
 use flumen_bench::args::Common;
 use flumen_bench::cluster::Members;
 use flumen_bench::subject::{ChildNodes, Start};
-use flumen_bench::{BenchArgs, World};
+use flumen_bench::{BenchArgs, Launchers};
 use flumen_client::Servers;
 use members::Processes;
 use std::net::SocketAddr;
@@ -25,7 +25,7 @@ pub(crate) fn run(args: &BenchArgs, servers: Option<&Servers>, json: bool) -> Ex
     flumen_bench::run(&args, &world(&args.common))
 }
 
-fn world(common: &Common) -> World {
+fn world(common: &Common) -> Launchers {
     // Without its own path the program can still measure floors.
     let program = std::env::current_exe().ok();
     let journal_mib = common.journal_mib;
@@ -38,7 +38,7 @@ fn world(common: &Common) -> World {
             ChildNodes::new(move |start, address| start_command(&program, journal_mib, start, address));
         Arc::new(nodes) as Arc<dyn flumen_bench::subject::Nodes>
     });
-    World { backends: machine::baseline_backends(), nodes, members }
+    Launchers { backends: machine::baseline_backends(), nodes, members }
 }
 
 /// One shard on the CPU that the harness chose; what the start does not say is as a node has it by default.

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 /// What `flumen check` found.
 #[derive(Serialize)]
-struct Found {
+struct CheckResult {
     directory: PathBuf,
     whole: bool,
     shards: u16,
@@ -23,20 +23,20 @@ struct Found {
     journal_bytes: u64,
     journal_frames: u64,
     torn_writes: usize,
-    partitions: Vec<FoundPartition>,
-    damage: Vec<FoundDamage>,
-    backup: Option<FoundBackup>,
+    partitions: Vec<PartitionResult>,
+    damage: Vec<CorruptionResult>,
+    backup: Option<BackupInfo>,
 }
 
 #[derive(Serialize)]
-struct FoundBackup {
+struct BackupInfo {
     /// None before its first run has ended.
     moment_ms: Option<i64>,
     partitions_missing: usize,
 }
 
-impl FoundBackup {
-    fn is_whole(&self) -> bool {
+impl BackupInfo {
+    fn is_complete(&self) -> bool {
         self.moment_ms.is_some() && self.partitions_missing == 0
     }
 
@@ -44,7 +44,7 @@ impl FoundBackup {
         let missing = units::counted(self.partitions_missing as u64, "partition");
         match self.moment_ms.map(|ms| units::time(UnixMillis(ms))) {
             None => "UNFINISHED: a backup that was cut off: run `flumen backup` on it again".to_owned(),
-            Some(moment) if self.is_whole() => format!("a backup as of {moment}"),
+            Some(moment) if self.is_complete() => format!("a backup as of {moment}"),
             Some(moment) => {
                 format!("INCOMPLETE: a backup as of {moment}, which could not copy {missing}: run it again")
             }
@@ -53,7 +53,7 @@ impl FoundBackup {
 }
 
 #[derive(Serialize)]
-struct FoundPartition {
+struct PartitionResult {
     topic: String,
     partition: u32,
     group: u64,
@@ -90,7 +90,7 @@ impl Range {
 }
 
 #[derive(Serialize)]
-struct FoundDamage {
+struct CorruptionResult {
     file: PathBuf,
     position: u64,
     what: String,
@@ -99,26 +99,26 @@ struct FoundDamage {
     partition: Option<u32>,
 }
 
-impl Found {
-    fn of(directory: &Path, report: Report) -> Found {
-        let partitions = report.partitions.iter().map(|one| FoundPartition::of(one, &report.corruption));
-        let partitions: Vec<FoundPartition> = partitions.collect();
+impl CheckResult {
+    fn of(directory: &Path, report: Report) -> CheckResult {
+        let partitions = report.partitions.iter().map(|one| PartitionResult::of(one, &report.corruption));
+        let partitions: Vec<PartitionResult> = partitions.collect();
         let damage = report.corruption.into_iter();
-        let damage: Vec<FoundDamage> = damage
+        let damage: Vec<CorruptionResult> = damage
             .map(|one| {
                 let (topic, partition) = one.owner.map(|(topic, number)| (topic, number.0)).unzip();
-                FoundDamage { file: one.file, position: one.position, what: one.what, topic, partition }
+                CorruptionResult { file: one.file, position: one.position, what: one.what, topic, partition }
             })
             .collect();
-        let backup = report.backup.map(|label| FoundBackup {
+        let backup = report.backup.map(|label| BackupInfo {
             moment_ms: label.moment.map(|moment| moment.0),
             partitions_missing: label.missing,
         });
-        Found {
+        CheckResult {
             directory: directory.to_path_buf(),
             whole: damage.is_empty()
                 && partitions.iter().all(|partition| partition.damaged_from.is_none())
-                && backup.as_ref().is_none_or(FoundBackup::is_whole),
+                && backup.as_ref().is_none_or(BackupInfo::is_complete),
             shards: report.shards,
             topics: report.topics,
             journal_bytes: report.journal_bytes,
@@ -211,11 +211,11 @@ impl Found {
     }
 }
 
-impl FoundPartition {
-    fn of(report: &PartitionReport, damage: &[CorruptionReport]) -> FoundPartition {
+impl PartitionResult {
+    fn of(report: &PartitionReport, damage: &[CorruptionReport]) -> PartitionResult {
         let owner = Some((report.topic.clone(), report.partition));
         let mine = |one: &&CorruptionReport| one.owner == owner;
-        FoundPartition {
+        PartitionResult {
             topic: report.topic.clone(),
             partition: report.partition.0,
             group: report.raft_group.0,
@@ -254,35 +254,36 @@ pub(crate) fn check(args: &CheckArgs, output: OutputFormat) -> Result<Exit> {
             path.display()
         ));
     }
-    let found = Found::of(path, report);
-    output.print(&found, Found::text);
-    Ok(if found.whole { Exit::Ok } else { Exit::Corrupt })
+    let result = CheckResult::of(path, report);
+    output.print(&result, CheckResult::text);
+    Ok(if result.whole { Exit::Ok } else { Exit::Corrupt })
 }
 
 /// One partition that was given up in part.
 #[derive(Serialize)]
-struct Repaired {
+struct RepairResult {
     directory: PathBuf,
     accepted: Vec<String>,
     /// What was given up of each of them.
-    lost: Vec<Lost>,
+    lost: Vec<LostRange>,
 }
 
 /// A partition's records that were given up.
 #[derive(Serialize)]
-struct Lost {
+struct LostRange {
     topic: String,
     partition: u32,
     #[serde(flatten)]
     range: Range,
 }
 
-impl Repaired {
+impl RepairResult {
     fn text(&self) -> String {
         let line = |name: &String| {
             format!("{name}: its damaged records are given up; what is intact is served again\n")
         };
-        let lost = |one: &Lost| format!("  {}/{}: {} lost\n", one.topic, one.partition, one.range.text());
+        let lost =
+            |one: &LostRange| format!("  {}/{}: {} lost\n", one.topic, one.partition, one.range.text());
         self.accepted.iter().map(line).chain(self.lost.iter().map(lost)).collect()
     }
 }
@@ -301,20 +302,20 @@ pub(crate) fn repair(args: &RepairArgs, output: OutputFormat) -> Result<Exit> {
                 .inspect_err(|_| note(&format!("{name}: not repaired")))?;
         accepted.push(name);
         let ranges = Range::all_of(&ranges).into_iter();
-        all_lost.extend(ranges.map(|range| Lost {
+        all_lost.extend(ranges.map(|range| LostRange {
             topic: lost.topic.clone(),
             partition: lost.partition.0,
             range,
         }));
     }
-    let repaired = Repaired { directory: path.to_path_buf(), accepted, lost: all_lost };
-    output.print(&repaired, Repaired::text);
+    let repaired = RepairResult { directory: path.to_path_buf(), accepted, lost: all_lost };
+    output.print(&repaired, RepairResult::text);
     Ok(Exit::Ok)
 }
 
 /// A directory that has today's format.
 #[derive(Serialize)]
-struct Finalized {
+struct FinalizeResult {
     directory: PathBuf,
     changed: bool,
 }
@@ -323,7 +324,7 @@ struct Finalized {
 pub(crate) fn finalize(args: &FinalizeArgs, output: OutputFormat) -> Result<()> {
     let directory = directory(&args.directory)?.to_path_buf();
     let changed = flumen_node::finalize(machine::of_tool(false)?, directory.clone())?;
-    output.print(&Finalized { directory, changed }, |done| {
+    output.print(&FinalizeResult { directory, changed }, |done| {
         let what = match done.changed {
             true => "long runs are written once from the next start on; earlier versions no longer open it",
             false => "nothing to do: it has today's format",

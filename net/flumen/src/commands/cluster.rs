@@ -3,7 +3,7 @@
 
 use super::node_client::NodeClient;
 use super::status::{of_shard, of_shards};
-use crate::cli::cluster::CheckCluster;
+use crate::cli::cluster::ClusterCheckArgs;
 use crate::exit::Exit;
 use crate::health::snapshot::{self, Cluster, Node};
 use crate::health::{self, Check, Verdict};
@@ -34,7 +34,7 @@ pub(crate) fn run(servers: &Servers, output: OutputFormat) -> Result<()> {
 }
 
 /// `flumen cluster check`
-pub(crate) fn check(args: CheckCluster, servers: &Servers, output: OutputFormat) -> Result<Exit> {
+pub(crate) fn check(args: ClusterCheckArgs, servers: &Servers, output: OutputFormat) -> Result<Exit> {
     if args.restart == Some(None) && servers.addresses().len() > 1 {
         let message = "with several servers, name the node to restart, as in `--restart 2`";
         return Err(Error::new(Code::InvalidRequest, message));

@@ -36,15 +36,15 @@ const COMMIT_WAIT: Duration = Duration::from_secs(1);
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Why a reading ends without an error of the node.
-enum End {
+enum Outcome {
     /// What was asked for is printed, or a signal came.
     Done,
     /// Whoever reads the output has gone.
-    ReaderGone,
+    OutputClosed,
 }
 
 /// A reading under way.
-struct Reading<'a> {
+struct Consumer<'a> {
     args: &'a ConsumeArgs,
     servers: &'a Servers,
     stop: &'a AtomicBool,
@@ -61,9 +61,9 @@ struct Reading<'a> {
     next: Offsets,
     printed: u64,
     /// Whether it was said that the node does not answer.
-    cut_off: bool,
+    is_disconnected: bool,
     /// Whether it was said that another one reads under the same name.
-    has_company: bool,
+    warned_of_other_reader: bool,
     last_commit: Option<Instant>,
 }
 
@@ -95,7 +95,7 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, output: OutputFormat) -
         .subscription
         .as_ref()
         .map(|name| OffsetCommitter::new(node_client, servers, name, &topics, committed));
-    let mut reading = Reading {
+    let mut consumer = Consumer {
         args,
         servers,
         stop: &stop,
@@ -108,25 +108,25 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, output: OutputFormat) -
         ends,
         newest: Newest::default(),
         printed: 0,
-        cut_off: false,
-        has_company: false,
+        is_disconnected: false,
+        warned_of_other_reader: false,
         last_commit: None,
     };
-    match reading.read() {
-        Ok(End::ReaderGone) => Ok(Exit::Ok),
-        Ok(End::Done) => {
-            while let Some(record) = reading.newest.take_oldest()
-                && !reading.is_stopped()
-                && reading.print(record)?
+    match consumer.read() {
+        Ok(Outcome::OutputClosed) => Ok(Exit::Ok),
+        Ok(Outcome::Done) => {
+            while let Some(record) = consumer.newest.take_oldest()
+                && !consumer.is_stopped()
+                && consumer.print(record)?
             {}
-            let is_at_end = args.to_end && reading.is_at_end();
-            reading.close()?;
+            let is_at_end = args.to_end && consumer.is_at_end();
+            consumer.close()?;
             // What is intact was printed; a reader of the exit code must not take it for all.
             corruption.filter(|_| is_at_end).map_or(Ok(Exit::Ok), Err)
         }
         Err(error) => {
             // What is printed is printed, whatever came then.
-            let _ = reading.close();
+            let _ = consumer.close();
             Err(error)
         }
     }
@@ -157,7 +157,7 @@ fn print_group_notes(
 }
 
 /// The partitions to read, by number.
-fn wanted<'a>(
+fn selected_partitions<'a>(
     topic: &'a TopicMetadata,
     args: &ConsumeArgs,
 ) -> impl Iterator<Item = (u32, &'a PartitionMetadata)> {
@@ -203,7 +203,7 @@ fn subscriber(
             subscriber.add_topic(&topic.name);
             continue;
         }
-        for (number, partition) in wanted(topic, args) {
+        for (number, partition) in selected_partitions(topic, args) {
             subscriber.add_partition(&topic.name, number);
             if let Some(start) = starts.get(&partition.group) {
                 subscriber.seek(&topic.name, number, Start::Offset(*start))?;
@@ -213,33 +213,33 @@ fn subscriber(
     Ok(subscriber)
 }
 
-impl Reading<'_> {
-    fn read(&mut self) -> Result<End> {
-        let mut heard = None;
+impl Consumer<'_> {
+    fn read(&mut self) -> Result<Outcome> {
+        let mut idle_since = None;
         loop {
             if self.is_stopped() || self.args.count.is_some_and(|count| self.printed >= count) {
-                return Ok(End::Done);
+                return Ok(Outcome::Done);
             }
             let record = match self.next_record(Duration::ZERO)? {
                 Some(record) => Some(record),
-                None if self.args.to_end && self.is_at_end() => return Ok(End::Done),
+                None if self.args.to_end && self.is_at_end() => return Ok(Outcome::Done),
                 // Nothing more is here: what was printed should be seen before the wait.
-                None if !self.write_while(Output::has_any)? => return Ok(End::ReaderGone),
+                None if !self.write_while(Output::has_any)? => return Ok(Outcome::OutputClosed),
                 None => self.next_record(WAIT)?,
             };
-            if record.is_none() || self.cut_off {
+            if record.is_none() || self.is_disconnected {
                 self.report_connection();
             }
             let Some(record) = record else {
-                self.bear_silence(&mut heard)?;
+                self.check_idle(&mut idle_since)?;
                 continue;
             };
-            heard = None;
-            if !self.take(record)? {
-                return Ok(End::ReaderGone);
+            idle_since = None;
+            if !self.handle_record(record)? {
+                return Ok(Outcome::OutputClosed);
             }
             if self.args.to_end && self.ends.is_empty() {
-                return Ok(End::Done);
+                return Ok(Outcome::Done);
             }
         }
     }
@@ -268,7 +268,7 @@ impl Reading<'_> {
     }
 
     /// Nothing came for a while. Following a log waits for ever; reading to its end fails when no node answers.
-    fn bear_silence(&mut self, since: &mut Option<Instant>) -> Result<()> {
+    fn check_idle(&mut self, since: &mut Option<Instant>) -> Result<()> {
         let began = *since.get_or_insert_with(Instant::now);
         if self.args.to_end && began.elapsed() >= SILENCE_MAX {
             NodeClient::connect(self.servers)?;
@@ -283,20 +283,22 @@ impl Reading<'_> {
         match self.subscriber.trouble() {
             // The stall note has named the missing leader.
             Some(error) if error.code == Code::NotReady => {}
-            Some(error) if !self.cut_off => {
+            Some(error) if !self.is_disconnected => {
                 print::note(&format!("note: lost the connection to {servers}, trying again: {error}"));
-                self.cut_off = true;
+                self.is_disconnected = true;
             }
-            None if self.cut_off => {
+            None if self.is_disconnected => {
                 print::note(&format!("note: connected to {servers} again"));
-                self.cut_off = false;
+                self.is_disconnected = false;
             }
             _ => {}
         }
     }
 
     fn warn_of_other_reader(&mut self) {
-        if self.subscriber.other_readers() > Some(0) && !std::mem::replace(&mut self.has_company, true) {
+        if self.subscriber.other_readers() > Some(0)
+            && !std::mem::replace(&mut self.warned_of_other_reader, true)
+        {
             print::note(
                 "note: another reader has this subscription too, and each gets every record: --group shares them",
             );
@@ -313,7 +315,7 @@ impl Reading<'_> {
     }
 
     /// Prints a record. False when nobody reads any more.
-    fn take(&mut self, record: Record) -> Result<bool> {
+    fn handle_record(&mut self, record: Record) -> Result<bool> {
         // A member prints all that it gets: it would be kept as read.
         if self.args.group.is_some() {
             return self.print(record);

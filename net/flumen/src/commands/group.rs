@@ -27,11 +27,11 @@ const OPENED_BYTES_MAX: usize = 16 * ORDINARY_BATCH_BYTES_MAX;
 #[derive(Serialize)]
 struct List {
     subscriptions: Vec<String>,
-    details: Vec<Listed>,
+    details: Vec<GroupSummary>,
 }
 
 #[derive(Serialize)]
-struct Listed {
+struct GroupSummary {
     name: String,
     members: usize,
     readers: u32,
@@ -42,20 +42,20 @@ struct Listed {
 }
 
 #[derive(Serialize)]
-struct Described {
+struct GroupDetails {
     name: String,
     lag_records: u64,
     lag_seconds: f64,
     /// Partitions that the lag leaves out.
     partitions_unavailable: usize,
-    positions: Vec<Lag>,
+    positions: Vec<PartitionLag>,
     members: Vec<String>,
     readers: u32,
 }
 
 /// How far behind a position is.
 #[derive(Serialize)]
-struct Lag {
+struct PartitionLag {
     topic: String,
     partition: u32,
     offset: u64,
@@ -72,20 +72,20 @@ struct Lag {
 }
 
 #[derive(Serialize)]
-struct Moved {
+struct ResetResult {
     name: String,
-    positions: Vec<MovedTo>,
+    positions: Vec<NewOffset>,
 }
 
 #[derive(Serialize)]
-struct MovedTo {
+struct NewOffset {
     topic: String,
     partition: u32,
     offset: u64,
 }
 
 #[derive(Serialize)]
-struct Named {
+struct GroupName {
     name: String,
 }
 
@@ -103,7 +103,7 @@ pub(crate) fn run(command: &GroupCommand, servers: &Servers, output: OutputForma
         GroupCommand::Delete { name } => {
             check_no_readers(&mut node_client, name)?;
             node_client.call(&DeleteSubscriptionRequest { subscription: name.clone() })?;
-            output.print(&Named { name: name.clone() }, |it| {
+            output.print(&GroupName { name: name.clone() }, |it| {
                 format!("deleted subscription {}\n", escape::line(&it.name))
             });
             Ok(())
@@ -147,7 +147,7 @@ fn list(node_client: &mut NodeClient, is_long: bool, output: OutputFormat) -> Re
             units::if_known(partitions_unavailable == 0, units::count(lag_records)),
             Vec::from_iter(topics.clone()).join(","),
         ]);
-        list.details.push(Listed {
+        list.details.push(GroupSummary {
             name: name.clone(),
             members: members.len(),
             readers,
@@ -162,9 +162,9 @@ fn list(node_client: &mut NodeClient, is_long: bool, output: OutputFormat) -> Re
 
 /// Who reads under a name; nobody, as far as an earlier release knows.
 pub(crate) fn readers(node_client: &mut NodeClient, name: &str) -> Result<ReadersReply> {
-    let told =
+    let reply =
         node_client.call_if_supported(&ReadersRequest { subscription: name.to_owned(), is_reader: false })?;
-    Ok(told.unwrap_or(ReadersReply { members: Vec::new(), readers: 0, is_group: false }))
+    Ok(reply.unwrap_or(ReadersReply { members: Vec::new(), readers: 0, is_group: false }))
 }
 
 /// Refuses a change that a running reader would undo. One that has just ended has a moment to be gone.
@@ -172,8 +172,8 @@ fn check_no_readers(node_client: &mut NodeClient, name: &str) -> Result<()> {
     const MOMENT: Duration = Duration::from_secs(1);
     let began = Instant::now();
     loop {
-        let told = readers(node_client, name)?;
-        match told.members.len() as u64 + u64::from(told.readers) {
+        let reply = readers(node_client, name)?;
+        match reply.members.len() as u64 + u64::from(reply.readers) {
             0 => return Ok(()),
             _ if began.elapsed() < MOMENT => std::thread::sleep(MOMENT / 20),
             running => {
@@ -238,7 +238,7 @@ fn describe(node_client: &mut NodeClient, name: &str, output: OutputFormat) -> R
             committed_offsets.get(&partition.group),
         )?);
     }
-    let described = Described {
+    let described = GroupDetails {
         name: name.to_owned(),
         lag_records: lags.iter().map(|lag| lag.lag_records).sum(),
         lag_seconds: lags.iter().map(|lag| lag.lag_seconds).fold(0.0, f64::max),
@@ -247,7 +247,7 @@ fn describe(node_client: &mut NodeClient, name: &str, output: OutputFormat) -> R
         members: members.iter().map(|(client, host)| format!("{client}@{host}")).collect(),
         readers,
     };
-    output.print(&described, Described::text);
+    output.print(&described, GroupDetails::text);
     Ok(())
 }
 
@@ -287,12 +287,12 @@ fn lag(
     partition: &PartitionMetadata,
     state: &GroupDescription,
     position: Option<&CommittedPosition>,
-) -> Result<Lag> {
+) -> Result<PartitionLag> {
     let offset = position.map_or(state.log_start, |position| position.offset);
     let (next, lag_records) = unread(offset, state.log_start, state.high_watermark);
     let waiting = if lag_records > 0 { time_of(node_client, partition, next)? } else { None };
     let age = waiting.map_or(0, |time| now().0.saturating_sub(time.0).max(0));
-    Ok(Lag {
+    Ok(PartitionLag {
         topic: topic.to_owned(),
         partition: number,
         offset: offset.0,
@@ -326,7 +326,7 @@ fn time_of(
     Ok(None)
 }
 
-impl Described {
+impl GroupDetails {
     fn text(&self) -> String {
         let mut table = Table::new(&[
             ("TOPIC", Side::Left),
@@ -377,7 +377,7 @@ fn reset(node_client: &mut NodeClient, args: &ResetOffsets, output: OutputFormat
             topics
         }
     };
-    let mut moved = Moved { name: args.name.clone(), positions: Vec::new() };
+    let mut result = ResetResult { name: args.name.clone(), positions: Vec::new() };
     let known = committed_offsets(node_client, &args.name)?.unwrap_or_default();
     let mut committed_offsets = Vec::new();
     for topic in &topics {
@@ -402,7 +402,7 @@ fn reset(node_client: &mut NodeClient, args: &ResetOffsets, output: OutputFormat
             leader_epoch: partition.leader_epoch,
             metadata: String::new(),
         });
-        moved.positions.push(MovedTo {
+        result.positions.push(NewOffset {
             topic: topic.name.clone(),
             partition: number as u32,
             offset: offset.0,
@@ -417,10 +417,10 @@ fn reset(node_client: &mut NodeClient, args: &ResetOffsets, output: OutputFormat
             positions: committed_offsets,
         })?;
     }
-    output.print(&moved, |moved| {
+    output.print(&result, |result| {
         let mut table =
             Table::new(&[("TOPIC", Side::Left), ("PARTITION", Side::Right), ("POSITION", Side::Right)]);
-        for to in &moved.positions {
+        for to in &result.positions {
             table.row([to.topic.clone(), to.partition.to_string(), to.offset.to_string()]);
         }
         table.to_string()

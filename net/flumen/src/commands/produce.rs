@@ -30,7 +30,7 @@ const HEADER_LENGTHS_BYTES: usize = 10;
 
 /// What was written.
 #[derive(Serialize)]
-struct Written {
+struct ProduceSummary {
     topic: String,
     /// Records that are written; with acks none, records that were sent.
     records: u64,
@@ -118,13 +118,13 @@ impl Input {
 }
 
 /// A producer and what has become of its records.
-struct Writing {
+struct LineProducer {
     producer: Producer,
     /// What all records have.
-    pattern: NewRecord,
+    template: NewRecord,
     separator: Option<String>,
     /// A larger record may be too large: it is waited for, so that its line is known and no later one is written.
-    sure_bytes: usize,
+    safe_record_bytes: usize,
     sent: u64,
     sent_bytes: u64,
     skipped: u64,
@@ -132,8 +132,8 @@ struct Writing {
     first_error: Option<Error>,
 }
 
-impl Writing {
-    fn open(args: &ProduceArgs, servers: &Servers) -> Result<Writing> {
+impl LineProducer {
+    fn open(args: &ProduceArgs, servers: &Servers) -> Result<LineProducer> {
         // Tells a wrong name at once, instead of after the first line.
         let mut node_client = NodeClient::connect(servers)?;
         let topic = node_client.topic(&args.topic)?;
@@ -141,10 +141,10 @@ impl Writing {
             NodeClient::partition(&topic, number)?;
         }
         let client = Client::of_servers(servers.clone(), settings());
-        let sure_bytes = batch_bytes_max(&mut node_client, &topic)? / 2;
+        let safe_record_bytes = batch_bytes_max(&mut node_client, &topic)? / 2;
         let usual = producer_settings(args);
-        let producer =
-            client.producer(ProducerSettings { batch_bytes: usual.batch_bytes.min(sure_bytes), ..usual })?;
+        let producer = client
+            .producer(ProducerSettings { batch_bytes: usual.batch_bytes.min(safe_record_bytes), ..usual })?;
         let header_bytes = |header: &Header| {
             HEADER_LENGTHS_BYTES + header.key.len() + header.value.as_ref().map_or(0, |value| value.len())
         };
@@ -155,11 +155,11 @@ impl Writing {
             ..NewRecord::to(args.topic.as_str())
         };
         let separator = args.key_separator.as_deref().map(unescaped);
-        Ok(Writing {
+        Ok(LineProducer {
             producer,
-            pattern,
+            template: pattern,
             separator,
-            sure_bytes: sure_bytes.saturating_sub(args.header.iter().map(header_bytes).sum()),
+            safe_record_bytes: safe_record_bytes.saturating_sub(args.header.iter().map(header_bytes).sum()),
             sent: 0,
             sent_bytes: 0,
             skipped: 0,
@@ -169,12 +169,12 @@ impl Writing {
     }
 
     fn send(&mut self, key: Option<&[u8]>, value: &[u8], args: &ProduceArgs) -> Result<()> {
-        let mut record = self.pattern.clone();
+        let mut record = self.template.clone();
         record.key = key.map(|key| key.to_vec().into()).or(record.key);
         record.value =
             (args.null.as_deref().map(str::as_bytes) != Some(value)).then(|| value.to_vec().into());
         let bytes: usize = record.key.iter().chain(&record.value).map(|part| part.len()).sum();
-        if bytes > self.sure_bytes {
+        if bytes > self.safe_record_bytes {
             self.producer.send_record(&record)?;
         } else {
             self.producer.send(&record)?;
@@ -224,7 +224,7 @@ impl Writing {
     }
 
     /// Collects fates. False when one was bad.
-    fn look(&mut self) -> bool {
+    fn collect_results(&mut self) -> bool {
         while let Some((_, result)) = self.producer.next_completed() {
             if let Err(error) = result {
                 self.failed += 1;
@@ -236,7 +236,7 @@ impl Writing {
 
     fn flush(&mut self) -> bool {
         self.producer.flush();
-        self.look()
+        self.collect_results()
     }
 
     /// Sends line after line until there is no more, or one has failed.
@@ -261,7 +261,7 @@ impl Writing {
             }
             if self.sent.is_multiple_of(LOOK_EVERY_LINES) {
                 input.bar.set_position(input.lines.bytes());
-                if !self.look() {
+                if !self.collect_results() {
                     return Ok(());
                 }
             }
@@ -302,31 +302,31 @@ fn producer_settings(args: &ProduceArgs) -> ProducerSettings {
 pub(crate) fn run(args: &ProduceArgs, servers: &Servers, output: OutputFormat) -> Result<Exit> {
     StallNotes::All.enable();
     let mut input = Input::open(args.file.as_deref())?;
-    let mut writing = Writing::open(args, servers)?;
+    let mut producer = LineProducer::open(args, servers)?;
     let began = Instant::now();
-    let read = writing.send_all(&mut input, args);
-    writing.flush();
+    let read = producer.send_all(&mut input, args);
+    producer.flush();
     let took = began.elapsed();
     input.bar.finish_and_clear();
-    let written = Written {
+    let written = ProduceSummary {
         topic: args.topic.clone(),
-        records: writing.sent - writing.failed,
-        bytes: writing.sent_bytes,
-        failed: writing.failed,
-        skipped: writing.skipped,
+        records: producer.sent - producer.failed,
+        bytes: producer.sent_bytes,
+        failed: producer.failed,
+        skipped: producer.skipped,
         seconds: took.as_secs_f64(),
     };
     print::note(&summary(&written, args.acks, took));
     if output == OutputFormat::Json {
         output.print(&written, |_| String::new());
     }
-    match (writing.first_error, read) {
+    match (producer.first_error, read) {
         (Some(error), _) | (None, Err(error)) => Err(error),
         (None, Ok(())) => Ok(Exit::Ok),
     }
 }
 
-fn summary(written: &Written, acks: Acks, took: Duration) -> String {
+fn summary(written: &ProduceSummary, acks: Acks, took: Duration) -> String {
     let verb = if acks == Acks::None { "sent, not acknowledged," } else { "written" };
     let mut text = format!(
         "{} {verb} to {}, {} in {} ({} a second, {}/s)",

@@ -20,7 +20,7 @@ use serde::Serialize;
 
 /// A topic in a list.
 #[derive(Serialize)]
-struct Listed {
+struct TopicSummary {
     name: String,
     id: String,
     partitions: usize,
@@ -38,7 +38,7 @@ struct List<T> {
 
 /// A topic in full.
 #[derive(Serialize)]
-struct Described {
+struct TopicDetails {
     name: String,
     id: String,
     settings: Vec<Setting>,
@@ -70,25 +70,25 @@ struct Partition {
     future_offset: Option<u64>,
     future_timestamp_ms: Option<i64>,
     #[serde(flatten)]
-    placed: Option<Placed>,
+    placed: Option<Placement>,
 }
 
 /// Where a partition of a cluster is: nodes, each with its shard.
 #[derive(Serialize)]
-struct Placed {
+struct Placement {
     leader: Option<u32>,
     replicas: Vec<(u32, u16)>,
     moving_from: Vec<(u32, u16)>,
 }
 
-impl Placed {
-    fn of(told: &PartitionReplicas) -> Placed {
+impl Placement {
+    fn of(reply: &PartitionReplicas) -> Placement {
         let numbers =
             |places: &[(NodeId, ShardId)]| places.iter().map(|(node, shard)| (node.0, shard.0)).collect();
-        Placed {
-            leader: told.leader.map(|node| node.0),
-            replicas: numbers(&told.wanted),
-            moving_from: numbers(&told.before),
+        Placement {
+            leader: reply.leader.map(|node| node.0),
+            replicas: numbers(&reply.wanted),
+            moving_from: numbers(&reply.before),
         }
     }
 
@@ -110,19 +110,19 @@ impl Placed {
 }
 
 #[derive(Serialize)]
-struct Created {
+struct CreateResult {
     name: String,
     id: String,
     partitions: u32,
 }
 
 #[derive(Serialize)]
-struct Named {
+struct TopicName {
     name: String,
 }
 
 #[derive(Serialize)]
-struct Trimmed {
+struct TrimResult {
     name: String,
     partition: u32,
     log_start: u64,
@@ -142,18 +142,18 @@ pub(crate) fn run(command: &TopicCommand, servers: &Servers, output: OutputForma
 }
 
 fn delete(node_client: &mut NodeClient, args: &DeleteTopics, output: OutputFormat) -> Result<()> {
-    let deleted = |topic: &Named| format!("deleted {}\n", topic.name);
+    let deleted = |topic: &TopicName| format!("deleted {}\n", topic.name);
     if let [name] = &args.topics[..]
         && pattern(name, args.regex)?.is_none()
     {
         node_client.call(&DeleteTopicRequest { name: name.clone() })?;
-        output.print(&Named { name: name.clone() }, deleted);
+        output.print(&TopicName { name: name.clone() }, deleted);
         return Ok(());
     }
     let topics: Vec<_> = node_client
         .matching(&args.topics, args.regex)?
         .into_iter()
-        .map(|topic| Named { name: topic.name })
+        .map(|topic| TopicName { name: topic.name })
         .collect();
     if !args.yes {
         topics.iter().for_each(|topic| print::note(&format!("  {}", topic.name)));
@@ -190,7 +190,7 @@ fn create(node_client: &mut NodeClient, args: &CreateTopic, output: OutputFormat
         Some(made) => (made.id.to_string(), node_client.topic(&args.name)?.partitions.len() as u32),
         None => (node_client.call(&request)?.id.to_string(), request.partitions),
     };
-    let created = Created { name: args.name.clone(), id, partitions };
+    let created = CreateResult { name: args.name.clone(), id, partitions };
     output.print(&created, |topic| {
         format!("created {} with {}\n", topic.name, units::counted(topic.partitions.into(), "partition"))
     });
@@ -215,7 +215,7 @@ fn alter(node_client: &mut NodeClient, args: &AlterTopic, output: OutputFormat) 
             args.wait,
         )?;
     }
-    output.print(&Named { name: args.name.clone() }, |topic| format!("changed {}\n", topic.name));
+    output.print(&TopicName { name: args.name.clone() }, |topic| format!("changed {}\n", topic.name));
     Ok(())
 }
 
@@ -224,7 +224,7 @@ fn trim(node_client: &mut NodeClient, args: &TrimTopic, output: OutputFormat) ->
     let partition = NodeClient::partition(&topic, args.partition)?;
     let request = TrimRequest { group: partition.group, before_offset: args.before };
     let log_start = node_client.call_shard(partition.shard, &request)?.log_start.0;
-    let trimmed = Trimmed { name: args.name.clone(), partition: args.partition.0, log_start };
+    let trimmed = TrimResult { name: args.name.clone(), partition: args.partition.0, log_start };
     output.print(&trimmed, |it| format!("{}/{} begins at offset {}\n", it.name, it.partition, it.log_start));
     Ok(())
 }
@@ -235,7 +235,7 @@ fn list(node_client: &mut NodeClient, output: OutputFormat) -> Result<()> {
     let listed = |topic: TopicMetadata| {
         let states: Vec<&GroupDescription> =
             topic.partitions.iter().filter_map(|partition| states.get(&partition.group)).collect();
-        Listed {
+        TopicSummary {
             name: topic.name,
             id: topic.id.to_string(),
             partitions: topic.partitions.len(),
@@ -281,25 +281,26 @@ fn describe(node_client: &mut NodeClient, name: Option<&String>, output: OutputF
         Some(name) => node_client.matching(std::slice::from_ref(name), false)?,
         None => node_client.topics()?,
     };
-    let all =
-        List { topics: topics.iter().map(|topic| described(node_client, topic)).collect::<Result<_>>()? };
+    let all = List { topics: topics.iter().map(|topic| details(node_client, topic)).collect::<Result<_>>()? };
     match &all.topics[..] {
-        [only] if Some(&only.name) == name => output.print(only, Described::text),
-        _ => output.print(&all, |all| all.topics.iter().map(Described::text).collect::<Vec<_>>().join("\n")),
+        [only] if Some(&only.name) == name => output.print(only, TopicDetails::text),
+        _ => {
+            output.print(&all, |all| all.topics.iter().map(TopicDetails::text).collect::<Vec<_>>().join("\n"))
+        }
     }
     Ok(())
 }
 
-fn described(node_client: &mut NodeClient, topic: &TopicMetadata) -> Result<Described> {
+fn details(node_client: &mut NodeClient, topic: &TopicMetadata) -> Result<TopicDetails> {
     let states = node_client.describe(&topic.partitions)?;
     let placed = node_client
         .call_if_supported(&ReplicasRequest { topic: topic.name.clone() })?
-        .map(|told| told.partitions)
+        .map(|reply| reply.partitions)
         .unwrap_or_default();
     let mut partitions = Vec::with_capacity(topic.partitions.len());
     for (number, partition) in topic.partitions.iter().enumerate() {
         let mut shown = Partition::of(number as u32, partition, states.get(&partition.group));
-        shown.placed = placed.get(number).map(Placed::of);
+        shown.placed = placed.get(number).map(Placement::of);
         if shown.records > 0 {
             let of = OffsetOf::Time(UnixMillis(node_client::now().0 + FUTURE_TIMESTAMP_MS));
             // A partition that cannot be searched, such as a corrupt one, is still described.
@@ -312,7 +313,7 @@ fn described(node_client: &mut NodeClient, topic: &TopicMetadata) -> Result<Desc
         }
         partitions.push(shown);
     }
-    Ok(Described {
+    Ok(TopicDetails {
         name: topic.name.clone(),
         id: topic.id.to_string(),
         settings: settings(&topic.settings),
@@ -382,7 +383,7 @@ impl Partition {
     }
 }
 
-impl Described {
+impl TopicDetails {
     fn text(&self) -> String {
         let mut settings = Table::new(&[
             ("SETTING", Side::Left),
@@ -423,7 +424,7 @@ impl Described {
                     Some(offset) => format!("damaged from offset {offset}"),
                     None => {
                         partition.state.to_owned()
-                            + &partition.placed.as_ref().map(Placed::text).unwrap_or_default()
+                            + &partition.placed.as_ref().map(Placement::text).unwrap_or_default()
                     }
                 },
             ]);

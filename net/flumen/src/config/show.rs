@@ -2,7 +2,7 @@
 //! back to the same values.
 
 use super::keys::{Key, keys};
-use super::{Config, Loaded, Source};
+use super::{Config, LoadedConfig, Source};
 use serde::Serialize;
 use std::fmt::Write as _;
 
@@ -11,7 +11,7 @@ const COLUMNS: usize = 100;
 
 /// What `flumen config` prints: a TOML file with every key, and behind each value where it comes from and what it
 /// means.
-pub(crate) fn effective_text(loaded: &Loaded) -> String {
+pub(crate) fn effective_text(loaded: &LoadedConfig) -> String {
     let keys = keys();
     let rows: Vec<(String, String, &Key)> = keys
         .iter()
@@ -66,7 +66,7 @@ struct Row<'a> {
 }
 
 /// What `flumen --json config` prints: a list of keys with value, source, kind, default and meaning.
-pub(crate) fn effective_json(loaded: &Loaded) -> String {
+pub(crate) fn effective_json(loaded: &LoadedConfig) -> String {
     let defaults = Config::default();
     let keys = keys();
     let rows: Vec<Row<'_>> = keys

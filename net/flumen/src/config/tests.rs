@@ -5,8 +5,8 @@ use super::*;
 use flumen_model::NodeId;
 use proptest::prelude::*;
 
-fn read(text: &str) -> Result<Loaded> {
-    Loaded::from_text("flumen.toml", text, &[])
+fn read(text: &str) -> Result<LoadedConfig> {
+    LoadedConfig::from_text("flumen.toml", text, &[])
 }
 
 fn refused(text: &str) -> String {
@@ -20,7 +20,7 @@ fn flag(path: &str, text: &str) -> Override {
 }
 
 /// The printout without sources and meanings.
-fn values(loaded: &Loaded) -> String {
+fn values(loaded: &LoadedConfig) -> String {
     let text = effective_text(loaded);
     let lines: Vec<&str> =
         text.lines().map(|line| line.split("  #").next().unwrap_or(line).trim_end()).collect();
@@ -28,7 +28,7 @@ fn values(loaded: &Loaded) -> String {
 }
 
 /// The printout of keys that are no default, without meanings.
-fn changed(loaded: &Loaded) -> String {
+fn changed(loaded: &LoadedConfig) -> String {
     let text = effective_text(loaded);
     let of_line = |line: &str| {
         let (value, rest) = line.split_once('#')?;
@@ -48,7 +48,7 @@ fn an_empty_file_is_the_defaults() {
 #[test]
 fn the_defaults_print_as_they_did() {
     let wanted = include_str!("golden_defaults.toml");
-    let now = values(&Loaded::default());
+    let now = values(&LoadedConfig::default());
     assert!(wanted.trim_end() == now, "the defaults now print as:\n{now}");
 }
 
@@ -79,7 +79,7 @@ fn what_is_printed_reads_back_to_the_same_configuration() {
 fn every_value_says_whether_it_is_default_file_or_flag() {
     let text = "data = \"/srv/flumen\"\ncores = [2, 3]\n\n[topic]\nretention.ms = \"1d\"\n\n[limits]\nidle_ms_max = \"5m\"\n";
     let flags = [flag("cores", "0-1"), flag("limits.connections_max", "100")];
-    let loaded = Loaded::from_text("flumen.toml", text, &flags).unwrap();
+    let loaded = LoadedConfig::from_text("flumen.toml", text, &flags).unwrap();
     assert_eq!(
         changed(&loaded),
         "data = \"/srv/flumen\" <- line 1\n\
@@ -95,7 +95,7 @@ fn every_value_says_whether_it_is_default_file_or_flag() {
 
 #[test]
 fn json_has_one_row_a_key_with_its_source() {
-    let loaded = Loaded::from_text("flumen.toml", "spin_us = 0\n", &[flag("cores", "0-1")]).unwrap();
+    let loaded = LoadedConfig::from_text("flumen.toml", "spin_us = 0\n", &[flag("cores", "0-1")]).unwrap();
     let rows: serde_json::Value = serde_json::from_str(&effective_json(&loaded)).unwrap();
     let row = |key: &str| rows.as_array().unwrap().iter().find(|row| row["key"] == key).unwrap().clone();
     assert_eq!(rows.as_array().unwrap().len(), keys().len());
@@ -184,7 +184,8 @@ fn an_address_that_others_reach_needs_insecure() {
     for open in ["0.0.0.0:9644", "[::]:9644", "192.168.1.5:9644"] {
         let message = refused(&format!("native = \"{open}\""));
         assert!(message.contains("--insecure") && message.contains(open), "{message}");
-        let allowed = Loaded::from_text("x", &format!("native = \"{open}\""), &[flag("insecure", "true")]);
+        let allowed =
+            LoadedConfig::from_text("x", &format!("native = \"{open}\""), &[flag("insecure", "true")]);
         assert_eq!(allowed.unwrap().config.native.to_string(), open);
     }
     for closed in ["127.0.0.1:1", "[::1]:9644", "localhost:9644"] {
@@ -194,17 +195,18 @@ fn an_address_that_others_reach_needs_insecure() {
 
 #[test]
 fn a_flag_that_is_wrong_is_named() {
-    let error = Loaded::from_text("", "", &[flag("spin_us", "soon")]).unwrap_err();
+    let error = LoadedConfig::from_text("", "", &[flag("spin_us", "soon")]).unwrap_err();
     assert!(error.message.starts_with("--spin_us: spin_us cannot be"), "{}", error.message);
 }
 
 #[test]
 fn a_value_may_keep_the_quotes_that_a_shell_a_unit_file_or_another_file_left_on_it() {
-    let delay =
-        |loaded: Result<Loaded>| loaded.map(|loaded| loaded.config.limits.group_initial_rebalance_delay_ms);
+    let delay = |loaded: Result<LoadedConfig>| {
+        loaded.map(|loaded| loaded.config.limits.group_initial_rebalance_delay_ms)
+    };
     for text in ["0s", "\"0s\"", "'0s'", " \"0s\" ", "\" 0s \""] {
         assert_eq!(
-            delay(Loaded::from_text("", "", &[flag("limits.group_first_delay_ms", text)])),
+            delay(LoadedConfig::from_text("", "", &[flag("limits.group_first_delay_ms", text)])),
             Ok(0),
             "{text}"
         );
@@ -213,20 +215,20 @@ fn a_value_may_keep_the_quotes_that_a_shell_a_unit_file_or_another_file_left_on_
     for text in
         ["\"127.0.0.1:1\",\"127.0.0.1:2\"", "[\"127.0.0.1:1\", '127.0.0.1:2']", "127.0.0.1:1,127.0.0.1:2"]
     {
-        let loaded = Loaded::from_text("", "", &[flag("kafka", text)]).unwrap();
+        let loaded = LoadedConfig::from_text("", "", &[flag("kafka", text)]).unwrap();
         assert_eq!(loaded.config.kafka.len(), 2, "{text}");
     }
     // An address in brackets and half a pair of quotes are no TOML.
-    let native = Loaded::from_text("", "", &[flag("native", "[::1]:9644")]).unwrap().config.native;
+    let native = LoadedConfig::from_text("", "", &[flag("native", "[::1]:9644")]).unwrap().config.native;
     assert_eq!(native.to_string(), "[::1]:9644");
-    assert!(Loaded::from_text("", "", &[flag("spin_us", "\"0")]).is_err());
+    assert!(LoadedConfig::from_text("", "", &[flag("spin_us", "\"0")]).is_err());
 }
 
 #[test]
 fn what_the_printout_shows_of_a_key_can_be_given_as_a_flag() {
     for key in keys() {
         let literal = key.literal(&Config::default());
-        let loaded = Loaded::from_text("", "", &[flag(&key.path(), &literal)]);
+        let loaded = LoadedConfig::from_text("", "", &[flag(&key.path(), &literal)]);
         let loaded = loaded.unwrap_or_else(|error| panic!("{}: {error}", key.path()));
         assert_eq!(key.literal(&loaded.config), literal, "{}", key.path());
     }
@@ -281,7 +283,7 @@ fn the_sample_is_the_defaults_switched_off_and_switched_on() {
         .map(|line| line.strip_prefix('#').filter(|rest| !rest.starts_with(' ')).unwrap_or(line))
         .collect();
     let loaded = read(&on.join("\n")).unwrap();
-    assert_eq!(values(&loaded), values(&Loaded::default()));
+    assert_eq!(values(&loaded), values(&LoadedConfig::default()));
     for key in keys() {
         assert_ne!(loaded.source(&key.path()), Source::Default, "{} is not in the sample", key.path());
     }
@@ -312,7 +314,7 @@ proptest! {
 
     #[test]
     fn any_key_and_value_is_accepted_or_refused_with_its_key(path in "[a-z._]{0,40}", value in "\\PC{0,40}") {
-        if let Err(error) = Loaded::from_text("", "", &[flag(&path, &value)]) {
+        if let Err(error) = LoadedConfig::from_text("", "", &[flag(&path, &value)]) {
             prop_assert!(error.message.len() < 2000);
         }
     }

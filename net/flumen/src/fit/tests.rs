@@ -3,7 +3,7 @@
 
 use super::choice::Choice;
 use super::facts::{Directory, Facts};
-use crate::config::{Config, Cores, Loaded, Override};
+use crate::config::{Config, Cores, LoadedConfig, Override};
 use flumen_model::Code;
 use flumen_model::node::limits::{JOURNAL_BYTES_MIN, Limits};
 use flumen_tuning::Space;
@@ -38,7 +38,7 @@ fn configured(settings: &[(&str, &str)]) -> Config {
         text: (*value).to_owned(),
         flag: "--set".to_owned(),
     });
-    Loaded::read(None, &given.collect::<Vec<_>>()).unwrap().config
+    LoadedConfig::read(None, &given.collect::<Vec<_>>()).unwrap().config
 }
 
 type Settings = Vec<(&'static str, &'static str)>;

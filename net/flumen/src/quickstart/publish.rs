@@ -6,7 +6,7 @@ use super::witness::partition_of;
 use crate::commands::node_client::settings;
 use crate::start::RunningNode;
 use flumen_bench::baseline::blocking::Blocking;
-use flumen_bench::baseline::{FileSizes, Pins, Stage};
+use flumen_bench::baseline::{FileSizes, Pins, Testbed};
 use flumen_bench::measure::{Histogram, Part};
 use flumen_client::blocking::{Client, Producer};
 use flumen_client::{NewRecord, ProducerSettings};
@@ -185,7 +185,7 @@ struct Baseline {
 impl Baseline {
     /// None where it cannot be measured: a quickstart shows the product even there.
     fn build(directory: &Path) -> Option<Baseline> {
-        let stage = Pins::choose(&[]).and_then(|pins| Stage::build(directory, pins, None, BASELINE_FILES));
+        let stage = Pins::choose(&[]).and_then(|pins| Testbed::build(directory, pins, None, BASELINE_FILES));
         match stage {
             Ok(stage) => {
                 Some(Baseline { part: Blocking::durable(&Arc::new(stage)), latencies: Histogram::new() })

@@ -39,9 +39,9 @@ const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
 /// `ConfigSource` of a group's own value.
-const OF_GROUP: i8 = 8;
+const GROUP_CONFIG_SOURCE: i8 = 8;
 /// Of a broker's that was set while it ran.
-const OF_BROKER: i8 = 2;
+const DYNAMIC_BROKER_CONFIG_SOURCE: i8 = 2;
 
 /// `ConfigSource`: a topic's own value, the node's configuration, or the default.
 pub(super) fn source_of(source: Source) -> i8 {
@@ -65,7 +65,7 @@ fn type_of(setting: SettingType) -> i8 {
 }
 
 /// A setting of a topic or a broker as it is shown.
-struct Shown {
+struct ConfigEntry {
     name: String,
     setting_type: SettingType,
     /// What holds, and what would hold without it: each with the name that it has there.
@@ -74,15 +74,15 @@ struct Shown {
     read_only: bool,
 }
 
-impl Shown {
-    fn of_topic(setting: Effective) -> Shown {
+impl ConfigEntry {
+    fn of_topic(setting: Effective) -> ConfigEntry {
         let of_node = broker::name_of(setting.key).unwrap_or_else(|| setting.key.to_owned());
         let values = std::iter::once((setting.source, setting.value)).chain(setting.beneath);
         let named = values.map(|(source, value)| match source {
             Source::Topic => (setting.key.to_owned(), source, value),
             _ => (of_node.clone(), source, value),
         });
-        Shown {
+        ConfigEntry {
             name: setting.key.to_owned(),
             setting_type: setting.setting_type,
             values: named.collect(),
@@ -93,12 +93,12 @@ impl Shown {
 
     fn result(self, kind: i8, synonyms: bool, documentation: bool) -> DescribeConfigsResourceResult {
         let source_of = |source| match (kind, source) {
-            (GROUP, Source::Topic) => OF_GROUP,
-            (BROKER, Source::Topic) => OF_BROKER,
+            (GROUP, Source::Topic) => GROUP_CONFIG_SOURCE,
+            (BROKER, Source::Topic) => DYNAMIC_BROKER_CONFIG_SOURCE,
             _ => source_of(source),
         };
         let (_, source, value) = self.values.first().expect("a setting has a value");
-        let shown = DescribeConfigsResourceResult::default()
+        let entry = DescribeConfigsResourceResult::default()
             .with_name(text(self.name))
             .with_value(Some(text(value.as_str())))
             .with_config_source(source_of(*source))
@@ -112,8 +112,8 @@ impl Shown {
                 .with_source(source_of(source))
         };
         match synonyms {
-            true => shown.with_synonyms(self.values.into_iter().map(synonym).collect()),
-            false => shown,
+            true => entry.with_synonyms(self.values.into_iter().map(synonym).collect()),
+            false => entry,
         }
     }
 }
@@ -164,12 +164,12 @@ impl<B: IoBackend> Connection<B> {
         results.finish(|results| DescribeConfigsResponse::default().with_results(results))
     }
 
-    async fn requested_settings(&self, resource: &DescribeConfigsResource) -> Result<Vec<Shown>> {
+    async fn requested_settings(&self, resource: &DescribeConfigsResource) -> Result<Vec<ConfigEntry>> {
         let name = resource.resource_name.as_str();
         match resource.resource_type {
             TOPIC => {
                 let topic = self.topic(&TopicRef::Name(name.to_owned())).map_err(|_| unknown_topic(name))?;
-                Ok(self.settings_of(&topic).into_iter().map(Shown::of_topic).collect())
+                Ok(self.settings_of(&topic).into_iter().map(ConfigEntry::of_topic).collect())
             }
             BROKER => {
                 let view = self.view();
@@ -206,7 +206,7 @@ impl<B: IoBackend> Connection<B> {
                 let value = config.value.as_ref().map(|value| value.as_str().to_owned());
                 (config.name.as_str().to_owned(), value.map_or(Change::Unset, Change::Set))
             });
-            let requested = Alteration {
+            let requested = ConfigChange {
                 kind: resource.resource_type,
                 name: resource.resource_name.as_str().to_owned(),
                 changes: changes.collect(),
@@ -242,7 +242,7 @@ impl<B: IoBackend> Connection<B> {
             let altered = match changes.collect::<Result<Vec<_>>>() {
                 Err(error) => Err(error),
                 Ok(changes) => {
-                    let requested = Alteration {
+                    let requested = ConfigChange {
                         kind: resource.resource_type,
                         name: resource.resource_name.as_str().to_owned(),
                         changes,
@@ -264,11 +264,11 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// Changes a topic's settings, all or none.
-    async fn alter(&self, requested: Alteration) -> Result<()> {
+    async fn alter(&self, requested: ConfigChange) -> Result<()> {
         if requested.kind == BROKER {
             return self.alter_broker(requested).await;
         }
-        let Alteration { kind, name, changes, replace, validate_only } = requested;
+        let ConfigChange { kind, name, changes, replace, validate_only } = requested;
         if kind == GROUP {
             return self.alter_group(&name, changes, replace, validate_only).await;
         }
@@ -279,12 +279,12 @@ impl<B: IoBackend> Connection<B> {
         if !changes.iter().all(|(key, _)| keys.insert(key)) {
             return Err(Error::new(Code::InvalidRequest, "name each setting of a topic once in a request"));
         }
-        self.router().call_controller(AlterTopic { name, changes, replace, rehearse: validate_only }).await
+        self.router().call_controller(AlterTopic { name, changes, replace, validate_only }).await
     }
 }
 
 /// What a request wants of one topic or broker.
-struct Alteration {
+struct ConfigChange {
     kind: i8,
     name: String,
     changes: Vec<(String, Change)>,
@@ -294,7 +294,7 @@ struct Alteration {
 }
 
 /// The settings that some keys name. No keys select all.
-fn selected(settings: Vec<Shown>, keys: &[StrBytes]) -> impl Iterator<Item = Shown> + use<> {
+fn selected(settings: Vec<ConfigEntry>, keys: &[StrBytes]) -> impl Iterator<Item = ConfigEntry> + use<> {
     let mut named: BTreeMap<String, bool> =
         settings.iter().map(|one| (one.name.clone(), keys.is_empty())).collect();
     for key in keys {

@@ -1,10 +1,10 @@
 //! Consumers whose partitions the coordinator shares (KIP-848): their one request, and their groups as admins see them. Who gets
 //! what is decided there.
 
-use crate::code_on;
 use crate::connection::Connection;
 use crate::handlers::groups::{GROUP_OPERATIONS, owned, owned_option, shared};
 use crate::handlers::{name_of, text};
+use crate::kafka_code;
 use bytes::Bytes;
 use flumen_engine::groups::{self, Assigned, ConsumerDescription, ConsumerGroupDescription};
 use flumen_io::{IoBackend, Stream};
@@ -65,7 +65,7 @@ impl<B: IoBackend> Connection<B> {
         };
         let result = match self.router().call_coordinator(coordinator_request).await {
             Ok(result) => result,
-            Err(error) => return refused(code_on(Api::ConsumerGroupHeartbeat, &error), &error.message),
+            Err(error) => return refused(kafka_code(Api::ConsumerGroupHeartbeat, &error), &error.message),
         };
         let assignment = result.assigned.map(|assigned| {
             let topics = assigned.into_iter().map(|(topic, partitions)| {
@@ -100,7 +100,7 @@ impl<B: IoBackend> Connection<B> {
     fn described(&self, described: Result<ConsumerGroupDescription>) -> DescribedGroup {
         match described {
             Err(error) => DescribedGroup::default()
-                .with_error_code(code_on(Api::ConsumerGroupDescribe, &error))
+                .with_error_code(kafka_code(Api::ConsumerGroupDescribe, &error))
                 .with_error_message(Some(text(error.message))),
             Ok(group) => DescribedGroup::default()
                 .with_group_state(StrBytes::from_static_str(group.status.name()))

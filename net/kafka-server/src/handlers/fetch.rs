@@ -2,14 +2,14 @@
 //! In a session the client names only what has changed, and hears only what is new. Whoever came to the wrong node is told the
 //! right one.
 
-use crate::code_on;
 use crate::connection::Connection;
 use crate::handlers::{known_epoch, partition, signed};
-use crate::session::{PartAnswer, Session};
+use crate::kafka_code;
+use crate::session::{FetchSession, PartitionResponse};
 use bytes::Bytes;
 use flumen_cores::{FetchBounds, FetchPart, FetchedPart, REFUSED_WAIT};
 use flumen_io::IoBackend;
-use flumen_kafka::fetch::{FetchReply, FetchRequest, FetchTopic, Fetched, InSession};
+use flumen_kafka::fetch::{FetchPartitionResult, FetchReply, FetchRequest, FetchTopic, SessionMode};
 use flumen_kafka::{Api, CurrentLeader, Header, TopicRef, codes};
 use flumen_model::{Code, Offset, Result, ShardId};
 use std::cell::OnceCell;
@@ -23,10 +23,10 @@ pub(super) const WAIT_MS_MAX: i32 = 60_000;
 const CONGESTED_BYTES_MAX: usize = 64 * 1024;
 
 /// What is read of each shard, with the places of the parts in the request.
-type Errands = BTreeMap<ShardId, Vec<(usize, FetchPart)>>;
+type ShardFetches = BTreeMap<ShardId, Vec<(usize, FetchPart)>>;
 
 /// A fetch as it shall be answered.
-struct Wanted {
+struct FetchPlan {
     request: FetchRequest,
     /// The session that it is of, or 0.
     session: i32,
@@ -40,24 +40,24 @@ impl<B: IoBackend> Connection<B> {
     /// # Errors
     /// A request that cannot be read.
     pub(crate) async fn fetch(self: &Rc<Self>, header: Header, body: &[u8]) -> Result<Vec<Bytes>> {
-        let wanted = match self.enter_session(header.version, FetchRequest::read(header, body)?) {
-            Ok(wanted) => wanted,
+        let plan = match self.enter_session(header.version, FetchRequest::read(header, body)?) {
+            Ok(plan) => plan,
             Err(code) => return Ok(FetchReply::new(header, code, 0, 0).finish(&[])),
         };
-        let topics = &wanted.request.topics;
+        let topics = &plan.request.topics;
         let count = topics.iter().map(|topic| topic.partitions.len()).sum();
-        let mut fetched = vec![PartAnswer::default(); count];
-        let errands = self.errands(&wanted, &mut fetched);
-        let owners: Vec<ShardId> = errands.keys().copied().collect();
-        self.run_errands(&wanted, errands, &mut fetched).await;
-        let bytes = fetched.iter().map(PartAnswer::bytes).sum();
+        let mut fetched = vec![PartitionResponse::default(); count];
+        let shard_fetches = self.group_by_shard(&plan, &mut fetched);
+        let owners: Vec<ShardId> = shard_fetches.keys().copied().collect();
+        self.fetch_from_shards(&plan, shard_fetches, &mut fetched).await;
+        let bytes = fetched.iter().map(PartitionResponse::bytes).sum();
         self.was_refused.set(bytes == 0 && fetched.iter().any(|part| part.error != codes::NONE));
         self.note_owners(owners, bytes);
         if let Some((session, _)) = &mut *self.session.borrow_mut() {
             session.tell(topics, &mut fetched);
         }
         let leaders: Vec<CurrentLeader> = fetched.iter().filter_map(|part| part.leader).collect();
-        let reply = reply(header, &wanted, fetched);
+        let reply = reply(header, &plan, fetched);
         Ok(match leaders.is_empty() {
             true => reply.finish(&[]),
             false => reply.finish(&self.brokers().endpoints(leaders)),
@@ -66,18 +66,18 @@ impl<B: IoBackend> Connection<B> {
 
     /// Begins, goes on with or ends the connection's session, as the request says. In a session that goes on all that
     /// it reads takes the place of what the request names.
-    fn enter_session(&self, version: i16, mut request: FetchRequest) -> std::result::Result<Wanted, i16> {
+    fn enter_session(&self, version: i16, mut request: FetchRequest) -> std::result::Result<FetchPlan, i16> {
         drop_repeats(&mut request.topics);
         let mut kept = self.session.borrow_mut();
         match (request.session, kept.take()) {
-            (InSession::No, _) => Ok(Wanted { request, session: 0, fetch_order: Vec::new() }),
-            (InSession::Begins, _) => {
-                *kept = self.server.keep(Session::begin(self.server.next_session(), version, &request));
+            (SessionMode::Sessionless, _) => Ok(FetchPlan { request, session: 0, fetch_order: Vec::new() }),
+            (SessionMode::Create, _) => {
+                *kept = self.server.keep(FetchSession::begin(self.server.next_session(), version, &request));
                 let session = kept.as_ref().map_or(0, |(session, _)| session.id());
-                Ok(Wanted { request, session, fetch_order: Vec::new() })
+                Ok(FetchPlan { request, session, fetch_order: Vec::new() })
             }
-            (InSession::GoesOn { .. }, None) => Err(codes::FETCH_SESSION_ID_NOT_FOUND),
-            (InSession::GoesOn { id, epoch }, Some((mut session, mut share))) => {
+            (SessionMode::Incremental { .. }, None) => Err(codes::FETCH_SESSION_ID_NOT_FOUND),
+            (SessionMode::Incremental { id, epoch }, Some((mut session, mut share))) => {
                 session.go_on(id, epoch, version, &request)?;
                 if !share.resize(session.bytes()) {
                     return Err(codes::FETCH_SESSION_ID_NOT_FOUND);
@@ -85,24 +85,26 @@ impl<B: IoBackend> Connection<B> {
                 let fetch_order;
                 (request.topics, fetch_order) = session.wanted();
                 *kept = Some((session, share));
-                Ok(Wanted { request, session: id, fetch_order })
+                Ok(FetchPlan { request, session: id, fetch_order })
             }
         }
     }
 
     /// Sorts the partitions by shard, each shard's as they shall be served. What is refused already stands in the answer.
-    fn errands(&self, wanted: &Wanted, fetched: &mut [PartAnswer]) -> Errands {
-        let mut errands = Errands::new();
-        let mut places = 0..;
-        for requested in &wanted.request.topics {
+    fn group_by_shard(&self, plan: &FetchPlan, fetched: &mut [PartitionResponse]) -> ShardFetches {
+        let mut shard_fetches = ShardFetches::new();
+        let mut indexes = 0..;
+        for requested in &plan.request.topics {
             let topic = self.topic(&requested.topic);
-            for (part, place) in requested.partitions.iter().zip(&mut places) {
+            for (part, index) in requested.partitions.iter().zip(&mut indexes) {
                 let known =
                     topic.as_ref().map_err(|code| *code).and_then(|topic| partition(topic, part.number));
                 let here = known.and_then(|partition| Ok((self.shard_of(partition)?, partition.raft_group)));
                 match (here, u64::try_from(part.offset)) {
-                    (Err(code), _) => fetched[place] = PartAnswer::refused(code),
-                    (_, Err(_)) => fetched[place] = PartAnswer::refused(Code::OffsetOutOfRange.kafka()),
+                    (Err(code), _) => fetched[index] = PartitionResponse::refused(code),
+                    (_, Err(_)) => {
+                        fetched[index] = PartitionResponse::refused(Code::OffsetOutOfRange.kafka())
+                    }
                     (Ok((shard, raft_group)), Ok(offset)) => {
                         let part = FetchPart {
                             raft_group,
@@ -110,28 +112,33 @@ impl<B: IoBackend> Connection<B> {
                             offset: Offset(offset),
                             bytes_max: usize::try_from(part.bytes_max).unwrap_or(0),
                         };
-                        errands.entry(shard).or_default().push((place, part));
+                        shard_fetches.entry(shard).or_default().push((index, part));
                     }
                 }
             }
         }
-        errands
+        shard_fetches
             .values_mut()
-            .for_each(|errand| errand.sort_by_key(|(place, _)| wanted.fetch_order.get(*place)));
-        errands
+            .for_each(|shard_fetch| shard_fetch.sort_by_key(|(index, _)| plan.fetch_order.get(*index)));
+        shard_fetches
     }
 
-    async fn run_errands(&self, wanted: &Wanted, errands: Errands, fetched: &mut [PartAnswer]) {
-        let Wanted { request, fetch_order, .. } = wanted;
+    async fn fetch_from_shards(
+        &self,
+        plan: &FetchPlan,
+        shard_fetches: ShardFetches,
+        fetched: &mut [PartitionResponse],
+    ) {
+        let FetchPlan { request, fetch_order, .. } = plan;
         let was_refused = self.was_refused.get();
         let wait = Duration::from_millis(request.wait_ms.clamp(0, WAIT_MS_MAX) as u64);
-        if errands.is_empty() && was_refused {
+        if shard_fetches.is_empty() && was_refused {
             return self.server.backend().sleep(wait.min(REFUSED_WAIT)).await;
         }
         // Partitions that there are not hold up nobody, as in Kafka; a wrong offset and a wrong node are for the client to mend at
         // once.
-        let mends = [Code::OffsetOutOfRange.kafka(), codes::NOT_LEADER_OR_FOLLOWER];
-        let is_urgent = !was_refused && fetched.iter().any(|part| mends.contains(&part.error));
+        let client_errors = [Code::OffsetOutOfRange.kafka(), codes::NOT_LEADER_OR_FOLLOWER];
+        let is_urgent = !was_refused && fetched.iter().any(|part| client_errors.contains(&part.error));
         let bytes_max = usize::try_from(request.bytes_max).unwrap_or(0);
         let mut bytes_max = bytes_max.min(self.shard().limits().reply_bytes_per_connection_max);
         if self.server.budgets().unsent.is_exceeded() {
@@ -147,36 +154,37 @@ impl<B: IoBackend> Connection<B> {
             wait: if is_urgent { Duration::ZERO } else { wait },
             was_refused,
         };
-        let (mut places, mut wanted) = (Vec::with_capacity(errands.len()), Vec::with_capacity(errands.len()));
-        for (shard, errand) in errands {
+        let (mut indexes, mut plan) =
+            (Vec::with_capacity(shard_fetches.len()), Vec::with_capacity(shard_fetches.len()));
+        for (shard, shard_fetch) in shard_fetches {
             let (of_shard, parts): (Vec<_>, Vec<_>) =
-                errand.into_iter().map(|(place, part)| ((place, part.raft_group), part)).unzip();
-            places.push(of_shard);
-            wanted.push((shard, parts));
+                shard_fetch.into_iter().map(|(index, part)| ((index, part.raft_group), part)).unzip();
+            indexes.push(of_shard);
+            plan.push((shard, parts));
         }
-        let found = self.router().fetch(bounds, wanted).await;
+        let found = self.router().fetch(bounds, plan).await;
         let brokers = OnceCell::new();
-        for ((place, raft_group), part) in places.iter().flatten().zip(found.into_iter().flatten()) {
-            let mut response = self.part_answer(part);
+        for ((index, raft_group), part) in indexes.iter().flatten().zip(found.into_iter().flatten()) {
+            let mut response = self.partition_response(part);
             if response.error != codes::NONE {
                 let brokers = brokers.get_or_init(|| self.brokers());
                 response.leader = brokers.new_leader(*raft_group, response.error);
             }
-            fetched[*place] = response;
+            fetched[*index] = response;
         }
-        if places.len() > 1 {
+        if indexes.len() > 1 {
             fit(fetched, fetch_order, bytes_max);
         }
     }
 
-    fn part_answer(&self, found: Result<FetchedPart>) -> PartAnswer {
+    fn partition_response(&self, found: Result<FetchedPart>) -> PartitionResponse {
         match found {
             Ok(FetchedPart { high_watermark, log_start, records, .. }) => {
-                PartAnswer { high_watermark, log_start, records, ..PartAnswer::default() }
+                PartitionResponse { high_watermark, log_start, records, ..PartitionResponse::default() }
             }
             Err(error) => {
                 self.figures().refused(&error);
-                PartAnswer::refused(code_on(Api::Fetch, &error))
+                PartitionResponse::refused(kafka_code(Api::Fetch, &error))
             }
         }
     }
@@ -195,35 +203,35 @@ fn drop_repeats(topics: &mut [FetchTopic]) {
 
 /// Keeps an answer of several shards to its limit. Each may have brought one batch that exceeds its share: then who has
 /// waited longest goes first, and the first one always fits (KIP-74). What must stay is asked for again.
-fn fit(fetched: &mut [PartAnswer], fetch_order: &[u64], bytes_max: usize) {
-    if fetched.iter().map(PartAnswer::bytes).sum::<usize>() <= bytes_max {
+fn fit(fetched: &mut [PartitionResponse], fetch_order: &[u64], bytes_max: usize) {
+    if fetched.iter().map(PartitionResponse::bytes).sum::<usize>() <= bytes_max {
         return;
     }
-    let mut places: Vec<usize> = (0..fetched.len()).filter(|place| fetched[*place].bytes() > 0).collect();
-    places.sort_by_key(|place| fetch_order.get(*place));
+    let mut indexes: Vec<usize> = (0..fetched.len()).filter(|index| fetched[*index].bytes() > 0).collect();
+    indexes.sort_by_key(|index| fetch_order.get(*index));
     let mut taken = 0;
-    for place in places {
-        let bytes = fetched[place].bytes();
+    for index in indexes {
+        let bytes = fetched[index].bytes();
         match taken == 0 || taken + bytes <= bytes_max {
             true => taken += bytes,
-            false => fetched[place].records.clear(),
+            false => fetched[index].records.clear(),
         }
     }
 }
 
-fn reply(header: Header, wanted: &Wanted, fetched: Vec<PartAnswer>) -> FetchReply {
+fn reply(header: Header, plan: &FetchPlan, fetched: Vec<PartitionResponse>) -> FetchReply {
     let mut fetched = fetched.into_iter();
-    let news = wanted.request.topics.iter().map(|requested| {
+    let changed = plan.request.topics.iter().map(|requested| {
         let parts = requested.partitions.iter().zip(&mut fetched).filter(|(_, part)| !part.is_known);
         (&requested.topic, parts.collect::<Vec<_>>())
     });
-    let news: Vec<_> = news.filter(|(_, parts)| !parts.is_empty()).collect();
-    let mut reply = FetchReply::new(header, codes::NONE, wanted.session, news.len());
-    for (topic, parts) in news {
+    let changed: Vec<_> = changed.filter(|(_, parts)| !parts.is_empty()).collect();
+    let mut reply = FetchReply::new(header, codes::NONE, plan.session, changed.len());
+    for (topic, parts) in changed {
         reply.topic(topic, parts.len());
         for (requested, part) in parts {
             let offset = |offset: Offset| if part.error == codes::NONE { signed(offset.0) } else { -1 };
-            let head = Fetched {
+            let head = FetchPartitionResult {
                 number: requested.number,
                 error: part.error,
                 high_watermark: offset(part.high_watermark),

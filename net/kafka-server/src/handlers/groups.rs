@@ -2,13 +2,13 @@
 //! Who belongs to a group and when it rebalances is decided there.
 
 use super::bounded::{Repeats, SLICE};
-use crate::code_on;
 use crate::connection::Connection;
 use crate::handlers::{code_of, text};
+use crate::kafka_code;
 use bytes::Bytes;
 use flumen_engine::groups::{
-    self, ConsumerStatus, GroupListing, GroupRequest, GroupStatus, Join, JoinGroup, Joined, Leave,
-    LeaveGroup, Protocol, SyncGroup,
+    self, ConsumerStatus, GroupListing, GroupRequest, GroupStatus, JoinGroup, JoinResponse, Joined,
+    LeaveGroup, LeavingMember, Protocol, SyncGroup,
 };
 use flumen_io::{IoBackend, Stream};
 use flumen_kafka::client::Encodable;
@@ -69,7 +69,7 @@ impl<B: IoBackend> Connection<B> {
             },
             protocol_type: owned(&request.protocol_type),
             protocols: request.protocols.into_iter().map(protocol).collect(),
-            member_id_first: version >= 4,
+            requires_member_id: version >= 4,
             may_skip_assignment: version >= 9,
         };
         let refused = JoinGroupResponse::default()
@@ -77,11 +77,11 @@ impl<B: IoBackend> Connection<B> {
             .with_protocol_name((version < 7).then(StrBytes::new))
             .with_member_id(request.member_id);
         match self.router().call_coordinator(coordinator_request).await {
-            Ok(Join::Joined(joined)) => joined_response(joined),
-            Ok(Join::WithId(member)) => {
+            Ok(JoinResponse::Joined(joined)) => joined_response(joined),
+            Ok(JoinResponse::MemberIdRequired(member)) => {
                 refused.with_error_code(codes::MEMBER_ID_REQUIRED).with_member_id(text(member))
             }
-            Err(error) => refused.with_error_code(code_on(Api::JoinGroup, &error)),
+            Err(error) => refused.with_error_code(kafka_code(Api::JoinGroup, &error)),
         }
     }
 
@@ -108,7 +108,7 @@ impl<B: IoBackend> Connection<B> {
                 .with_protocol_type(Some(text(synced.protocol_type)))
                 .with_protocol_name(Some(text(synced.protocol)))
                 .with_assignment(synced.assignment),
-            Err(error) => SyncGroupResponse::default().with_error_code(code_on(Api::SyncGroup, &error)),
+            Err(error) => SyncGroupResponse::default().with_error_code(kafka_code(Api::SyncGroup, &error)),
         }
     }
 
@@ -132,7 +132,7 @@ impl<B: IoBackend> Connection<B> {
         request: LeaveGroupRequest,
         version: i16,
     ) -> LeaveGroupResponse {
-        let leaves = |member: &StrBytes, instance: &Option<StrBytes>| Leave {
+        let leaves = |member: &StrBytes, instance: &Option<StrBytes>| LeavingMember {
             member: owned(member),
             instance: owned_option(instance),
         };
@@ -147,7 +147,7 @@ impl<B: IoBackend> Connection<B> {
             self.router().call_coordinator(LeaveGroup { group: owned(&request.group_id), members }).await;
         let response = LeaveGroupResponse::default();
         match left {
-            Err(error) => response.with_error_code(code_on(Api::LeaveGroup, &error)),
+            Err(error) => response.with_error_code(kafka_code(Api::LeaveGroup, &error)),
             Ok(left) if version < 3 => {
                 let code = |left| code_of(Api::LeaveGroup, left);
                 response.with_error_code(left.first().map_or(codes::NONE, code))
@@ -182,7 +182,7 @@ impl<B: IoBackend> Connection<B> {
             return response;
         }
         let (listed, consumers) = match self.list_all().await {
-            Err(error) => return response.with_error_code(code_on(Api::ListGroups, &error)),
+            Err(error) => return response.with_error_code(kafka_code(Api::ListGroups, &error)),
             Ok(all) => all,
         };
         // The filters may be long, and there are few different states and types.
@@ -292,10 +292,10 @@ fn described_group(described: Result<groups::GroupDescription>, version: i16) ->
     let group = match described {
         Ok(group) => group,
         Err(error) if error.code == Code::UnknownSubscription && version < 6 => return dead,
-        Err(error) if version < 6 => return dead.with_error_code(code_on(Api::DescribeGroups, &error)),
+        Err(error) if version < 6 => return dead.with_error_code(kafka_code(Api::DescribeGroups, &error)),
         Err(error) => {
             return dead
-                .with_error_code(code_on(Api::DescribeGroups, &error))
+                .with_error_code(kafka_code(Api::DescribeGroups, &error))
                 .with_error_message(Some(text(error.message)));
         }
     };

@@ -4,7 +4,7 @@
 use crate::brokers::Brokers;
 use crate::connection::Connection;
 use crate::handlers::{name_of, text};
-use crate::{Coded, code_on};
+use crate::{KafkaResult, kafka_code};
 use flumen_cores::CreateTopic;
 use flumen_engine::metadata::Topic;
 use flumen_io::IoBackend;
@@ -58,7 +58,7 @@ impl<B: IoBackend> Connection<B> {
         let entries = |topic: &Lookup| 1 + topic.as_ref().map_or(0, |topic| topic.partitions.len());
         let bytes = found.iter().map(entries).sum::<usize>() * ENTRY_BYTES;
         // Responses are built in turns with other tasks: without a limit, all of them would be in memory at once.
-        let _memory = self.server.budgets().metadata.take(bytes).await;
+        let _memory = self.server.budgets().metadata.reserve(bytes).await;
         // One picture of the brokers for all: no leader is named that is not among them.
         let known = self.brokers();
         let (mut topics, mut partitions) = (Vec::with_capacity(found.len()), 0);
@@ -118,7 +118,7 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// The topic that is asked for by name or id, created when that is allowed.
-    async fn find(&self, requested: &MetadataRequestTopic, create: bool) -> Coded<Arc<Topic>> {
+    async fn find(&self, requested: &MetadataRequestTopic, create: bool) -> KafkaResult<Arc<Topic>> {
         let Some(name) = requested_name(requested) else {
             return self.topic(&TopicRef::Id(TopicId(requested.topic_id)));
         };
@@ -131,25 +131,25 @@ impl<B: IoBackend> Connection<B> {
             }
             // A name that no topic can have is told apart from one that none has yet.
             Err(code) => Err(check_name("topic", name.as_str())
-                .map_or_else(|error| code_on(Api::Metadata, &error), |()| code)),
+                .map_or_else(|error| kafka_code(Api::Metadata, &error), |()| code)),
             found => found,
         }
     }
 
     /// Creates a topic because somebody asked for it. This core knows it when this returns.
-    async fn auto_create_topic(&self, name: &str) -> Coded<()> {
+    async fn auto_create_topic(&self, name: &str) -> KafkaResult<()> {
         let partitions = self.setup.config.default_partitions;
         let wanted = CreateTopic {
             name: name.to_owned(),
             partitions,
             replicas: -1,
             settings: Vec::new(),
-            rehearse: false,
+            validate_only: false,
         };
         match self.router().call_controller(wanted).await {
             // Somebody else was faster.
             Err(error) if error.code == Code::TopicExists => {}
-            Err(error) => return Err(code_on(Api::Metadata, &error)),
+            Err(error) => return Err(kafka_code(Api::Metadata, &error)),
             Ok(()) => {}
         }
         self.wait_for_topic(name, 1).await;

@@ -4,9 +4,9 @@
 use super::bounded::SLICE;
 use crate::connection::Connection;
 use crate::handlers::code_of;
-use crate::{Coded, code_on};
+use crate::{KafkaResult, kafka_code};
 use bytes::Bytes;
-use flumen_cores::{Describe, only};
+use flumen_cores::{DescribePartitions, single_result};
 use flumen_engine::groups::{
     ClearOffsets, CommitOffsets, DeleteGroups, DeleteOffsets, ListGroups, TopicOffsets, unknown_group,
 };
@@ -73,7 +73,7 @@ impl<B: IoBackend> Connection<B> {
             let code = match error.code {
                 // Older clients do not know that a group can be missing.
                 Code::UnknownSubscription if version < 9 => Code::IllegalGeneration.kafka(),
-                _ => code_on(Api::OffsetCommit, &error),
+                _ => kafka_code(Api::OffsetCommit, &error),
             };
             let taken = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
             taken.filter(|part| part.error_code == codes::NONE).for_each(|part| part.error_code = code);
@@ -118,7 +118,11 @@ impl<B: IoBackend> Connection<B> {
         let retry = || Error::new(Code::NotReady, "the partition has no leader at the moment: retry");
         let group = topic.partitions[number.0 as usize].raft_group;
         let (node, shard) = self.router().place_of(view, group).ok_or_else(retry)?;
-        let described = self.router().call_node(node, shard, Describe(vec![group])).await.and_then(only);
+        let described = self
+            .router()
+            .call_node(node, shard, DescribePartitions(vec![group]))
+            .await
+            .and_then(single_result);
         described.map(|partition| partition.log_start).map_err(|_| retry())
     }
 
@@ -183,7 +187,7 @@ impl<B: IoBackend> Connection<B> {
                 Ok(deleted) => known.into_keys().zip(deleted).collect(),
                 Err(error) => {
                     return OffsetDeleteResponse::default()
-                        .with_error_code(code_on(Api::OffsetDelete, &error));
+                        .with_error_code(kafka_code(Api::OffsetDelete, &error));
                 }
             };
         let topics = request.topics.into_iter().map(|topic| {
@@ -202,7 +206,7 @@ impl<B: IoBackend> Connection<B> {
 }
 
 /// The partition and what to commit there. A negative offset gives `None`, which clears the committed offset.
-fn entry(topic: &Topic, part: &OffsetCommitRequestPartition) -> Coded<(Partition, Option<Entry>)> {
+fn entry(topic: &Topic, part: &OffsetCommitRequestPartition) -> KafkaResult<(Partition, Option<Entry>)> {
     let partition = super::partition(topic, part.partition_index)?.number;
     let metadata = part.committed_metadata.as_ref().map_or("", |metadata| metadata.as_str());
     check_metadata(metadata).map_err(|error| error.code.kafka())?;

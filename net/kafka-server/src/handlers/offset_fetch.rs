@@ -3,7 +3,7 @@
 use super::bounded::Repeats;
 use super::{name_of, signed, text};
 use crate::connection::Connection;
-use crate::{Coded, code_on};
+use crate::{KafkaResult, kafka_code};
 use bytes::Bytes;
 use flumen_engine::groups::FetchOffsets;
 use flumen_engine::metadata::MetadataView;
@@ -109,7 +109,7 @@ impl<B: IoBackend> Connection<B> {
         view: &MetadataView,
         offsets: &mut GroupOffsets,
         is_for_all: bool,
-    ) -> Coded<()> {
+    ) -> KafkaResult<()> {
         let mut wanted = BTreeSet::new();
         for (name, numbers) in &offsets.named {
             let Some(topic) = view.topic(name.as_str()) else { continue };
@@ -124,12 +124,12 @@ impl<B: IoBackend> Connection<B> {
             }
         }
         let of = (!is_for_all).then(|| Vec::from_iter(wanted));
-        let request = FetchOffsets { group: offsets.group.as_str().to_owned(), of };
+        let request = FetchOffsets { group: offsets.group.as_str().to_owned(), partitions: of };
         let found = self
             .router()
             .call_coordinator(request)
             .await
-            .map_err(|error| code_on(Api::OffsetFetch, &error))?;
+            .map_err(|error| kafka_code(Api::OffsetFetch, &error))?;
         offsets.committed =
             found.into_iter().map(|one| ((one.topic, one.partition), one.committed)).collect();
         if is_for_all {

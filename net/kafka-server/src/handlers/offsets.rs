@@ -2,7 +2,7 @@
 
 use crate::connection::Connection;
 use crate::handlers::{known_epoch, signed};
-use crate::{Coded, code_on};
+use crate::{KafkaResult, kafka_code};
 use flumen_cores::{EpochEnds, EpochsAt, OffsetsByTime};
 use flumen_io::IoBackend;
 use flumen_kafka::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
@@ -35,7 +35,7 @@ const LOOKUPS_MAX: usize = 16;
 struct Lookups(BTreeMap<RaftGroupId, usize>);
 
 impl Lookups {
-    fn admit(&mut self, (shard, raft_group): (ShardId, RaftGroupId)) -> Coded<(ShardId, RaftGroupId)> {
+    fn admit(&mut self, (shard, raft_group): (ShardId, RaftGroupId)) -> KafkaResult<(ShardId, RaftGroupId)> {
         let count = self.0.entry(raft_group).or_default();
         *count += 1;
         if *count <= LOOKUPS_MAX { Ok((shard, raft_group)) } else { Err(codes::INVALID_REQUEST) }
@@ -90,7 +90,7 @@ impl<B: IoBackend> Connection<B> {
                     }
                 }
                 (_, Err(error)) => {
-                    part.error_code = match code_on(Api::ListOffsets, &error) {
+                    part.error_code = match kafka_code(Api::ListOffsets, &error) {
                         codes::OFFSET_NOT_AVAILABLE if version < ENDLESS_FROM => codes::LEADER_NOT_AVAILABLE,
                         code => code,
                     }
@@ -138,7 +138,7 @@ impl<B: IoBackend> Connection<B> {
                     let end = end.map_or((-1, -1), |(epoch, offset)| (epoch as i32, signed(offset.0)));
                     (part.leader_epoch, part.end_offset) = end;
                 }
-                Err(error) => part.error_code = code_on(Api::OffsetForLeaderEpoch, &error),
+                Err(error) => part.error_code = kafka_code(Api::OffsetForLeaderEpoch, &error),
             }
         }
         OffsetForLeaderEpochResponse::default().with_topics(topics)

@@ -16,25 +16,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Kafka's code and why.
-pub(super) type Refusal = (i16, &'static str);
+pub(super) type StaticError = (i16, &'static str);
 
 /// The response does not wait longer for replicas and leaders to arrive. They arrive later all the same.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_EVERY: Duration = Duration::from_millis(10);
 
-const ELSEWHERE: Refusal = (
+const SINGLE_NODE: StaticError = (
     codes::INVALID_REPLICA_ASSIGNMENT,
     "there is one node, which places partitions on its cores itself: name no other broker, or ask for a number of them",
 );
-const MISPLACED: Refusal = (
+const MISPLACED: StaticError = (
     codes::INVALID_REPLICA_ASSIGNMENT,
     "assign every partition of the topic to the same number of different brokers, from 1 to 3, that are in the cluster and not \
      leaving it",
 );
-const GAPS: Refusal = (codes::INVALID_REPLICA_ASSIGNMENT, "partitions are numbered from 0, without gaps");
-const MISCOUNTED: Refusal =
+const GAPS: StaticError = (codes::INVALID_REPLICA_ASSIGNMENT, "partitions are numbered from 0, without gaps");
+const MISCOUNTED: StaticError =
     (codes::INVALID_REPLICA_ASSIGNMENT, "give as many assignments as there are to be new partitions");
-const BOTH: Refusal = (
+const BOTH: StaticError = (
     codes::INVALID_REQUEST,
     "beside an assignment, the number of partitions and the replication factor are -1",
 );
@@ -44,7 +44,7 @@ pub(super) fn size_of(
     requested: &CreatableTopic,
     setup: &Setup,
     view: &MetadataView,
-) -> std::result::Result<(u32, i16), Refusal> {
+) -> std::result::Result<(u32, i16), StaticError> {
     if requested.assignments.is_empty() {
         let partitions = match requested.num_partitions {
             -1 => setup.config.default_partitions,
@@ -62,29 +62,32 @@ pub(super) fn size_of(
     }
     let replicas = requested.assignments[0].broker_ids.len();
     let is_valid = (1..=REPLICAS_MAX).contains(&replicas)
-        && requested.assignments.iter().all(|one| is_taken(&one.broker_ids, replicas, setup, view));
+        && requested
+            .assignments
+            .iter()
+            .all(|one| is_valid_assignment(&one.broker_ids, replicas, setup, view));
     if is_valid { Ok((numbers.len() as u32, replicas as i16)) } else { Err(misplaced(setup)) }
 }
 
 /// Why a topic can't grow as it is asked to.
-pub(super) fn refuse_growth(
+pub(super) fn check_new_assignments(
     requested: &CreatePartitionsTopic,
     topic: &Topic,
     setup: &Setup,
     view: &MetadataView,
-) -> Option<Refusal> {
+) -> Option<StaticError> {
     let assignments = requested.assignments.as_ref()?;
     if usize::try_from(requested.count).ok() != Some(topic.partitions.len() + assignments.len()) {
         return Some(MISCOUNTED);
     }
     // With replication factor 2 a client may name the listed replicas, or all three.
     let counts = [listed_count(topic, &topic.partitions[0]), topic.partitions[0].target_replicas().len()];
-    let fits = |count| assignments.iter().all(|one| is_taken(&one.broker_ids, count, setup, view));
+    let fits = |count| assignments.iter().all(|one| is_valid_assignment(&one.broker_ids, count, setup, view));
     (!counts.into_iter().any(fits)).then(|| misplaced(setup))
 }
 
 /// Whether these are as many different brokers as a partition has replicas. A core that is shown as a broker can't be chosen.
-fn is_taken(brokers: &[BrokerId], replicas: usize, setup: &Setup, view: &MetadataView) -> bool {
+fn is_valid_assignment(brokers: &[BrokerId], replicas: usize, setup: &Setup, view: &MetadataView) -> bool {
     if setup.listener.is_none() {
         return matches!((brokers, &setup.brokers[..]), ([replica], [node]) if replica.0 == node.id);
     }
@@ -94,8 +97,8 @@ fn is_taken(brokers: &[BrokerId], replicas: usize, setup: &Setup, view: &Metadat
         && brokers.iter().map(|broker| broker.0).filter(is_node).collect::<BTreeSet<_>>().len() == replicas
 }
 
-fn misplaced(setup: &Setup) -> Refusal {
-    if setup.listener.is_none() { ELSEWHERE } else { MISPLACED }
+fn misplaced(setup: &Setup) -> StaticError {
+    if setup.listener.is_none() { SINGLE_NODE } else { MISPLACED }
 }
 
 impl<B: IoBackend> Connection<B> {

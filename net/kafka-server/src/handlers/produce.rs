@@ -2,16 +2,16 @@
 //! as durable as the producer wants. The connection goes on reading meanwhile. Whoever came to the wrong node is told the right
 //! one.
 
-use crate::budget::Share;
-use crate::code_on;
+use crate::budget::Reservation;
 use crate::connection::Connection;
 use crate::handlers::{partition, signed};
+use crate::kafka_code;
 use bytes::BytesMut;
 use flumen_cores::Append;
 use flumen_engine::figures::Stage;
 use flumen_engine::{Acks, Appended};
 use flumen_io::{IoBackend, Stream};
-use flumen_kafka::produce::{ProducePartition, ProduceRequest, Produced, encode_reply};
+use flumen_kafka::produce::{ProducePartition, ProducePartitionResult, ProduceRequest, encode_reply};
 use flumen_kafka::{Api, Header, TopicRef, codes};
 use flumen_model::batch::{BatchView, Compression};
 use flumen_model::{Offset, RaftGroupId, Result, ShardId};
@@ -23,16 +23,16 @@ use std::rc::Rc;
 const ZSTD_FROM: i16 = 7;
 /// The memory that a partition of a request takes beside its batch, until the response is written.
 const ENTRY_BYTES: usize = 256;
-const ELSEWHERE: &str = "this node has no replica of the partition: refresh the metadata";
+const NO_LOCAL_REPLICA: &str = "this node has no replica of the partition: refresh the metadata";
 
 /// The answer as it fills: topics with their partitions.
-type Answer = Vec<(TopicRef, Vec<Produced>)>;
+type ProduceResults = Vec<(TopicRef, Vec<ProducePartitionResult>)>;
 
 /// What goes to one shard, and the places of its answers: topic and partition in the request, and the group.
 #[derive(Default)]
-struct Load {
+struct ShardAppend {
     batches: Vec<(RaftGroupId, BytesMut)>,
-    places: Vec<(usize, usize, RaftGroupId)>,
+    indexes: Vec<(usize, usize, RaftGroupId)>,
 }
 
 impl<B: IoBackend> Connection<B> {
@@ -45,25 +45,25 @@ impl<B: IoBackend> Connection<B> {
         self: &Rc<Self>,
         header: Header,
         body: BytesMut,
-        received: Option<Share>,
+        received: Option<Reservation>,
     ) -> Result<()> {
         let (since, bytes) = (self.server.backend().now(), body.len());
         let request = ProduceRequest::read(header, body)?;
         let (acks, overhead) = (acks_of(request.acks), overhead(&request));
-        let (mut response, loads) = self.sort(header.version, request, acks.as_ref().err()).await;
+        let (mut response, appends) = self.sort(header.version, request, acks.as_ref().err()).await;
         // Taken only now, so that a batch that is slow to validate holds up no other append.
-        let share = self.server.budgets().appends.take(bytes + overhead).await;
+        let share = self.server.budgets().appends.reserve(bytes + overhead).await;
         drop(received);
         let acks = acks.unwrap_or(Acks::Leader);
         match acks {
             // Whoever waits for nothing saves nothing by a shorter way.
             Acks::None => self.silent.set(self.silent.get() + 1),
-            _ => self.note_owners(loads.keys().copied(), bytes),
+            _ => self.note_owners(appends.keys().copied(), bytes),
         }
-        let pending: Vec<_> = loads
+        let pending: Vec<_> = appends
             .into_iter()
-            .map(|(shard, Load { batches, places })| {
-                (places, self.router().call(shard, Append { batches, acks }))
+            .map(|(shard, ShardAppend { batches, indexes })| {
+                (indexes, self.router().call(shard, Append { batches, acks }))
             })
             .collect();
         let slot = (acks != Acks::None).then(|| self.promise());
@@ -71,15 +71,15 @@ impl<B: IoBackend> Connection<B> {
         drop(self.server.backend().spawn(async move {
             let (mut accepted, mut durable) = (since, since);
             let brokers = OnceCell::new();
-            for (places, appended) in pending {
+            for (indexes, appended) in pending {
                 let results = match appended.await {
                     Ok(done) => {
                         (accepted, durable) = (accepted.max(done.accepted), durable.max(done.durable));
                         done.results
                     }
-                    Err(error) => vec![Err(error); places.len()],
+                    Err(error) => vec![Err(error); indexes.len()],
                 };
-                for ((topic, partition, raft_group), result) in places.into_iter().zip(results) {
+                for ((topic, partition, raft_group), result) in indexes.into_iter().zip(results) {
                     let part = &mut response[topic].1[partition];
                     if let Err(error) = &result {
                         this.figures().refused(error);
@@ -126,10 +126,10 @@ impl<B: IoBackend> Connection<B> {
         &self,
         version: i16,
         request: ProduceRequest,
-        all: Option<&Produced>,
-    ) -> (Answer, BTreeMap<ShardId, Load>) {
-        let mut loads: BTreeMap<ShardId, Load> = BTreeMap::new();
-        let mut response = Answer::with_capacity(request.topics.len());
+        all: Option<&ProducePartitionResult>,
+    ) -> (ProduceResults, BTreeMap<ShardId, ShardAppend>) {
+        let mut appends: BTreeMap<ShardId, ShardAppend> = BTreeMap::new();
+        let mut response = ProduceResults::with_capacity(request.topics.len());
         for (at, requested) in request.topics.into_iter().enumerate() {
             let topic = self.topic(&requested.topic);
             let mut parts = Vec::with_capacity(requested.partitions.len());
@@ -137,29 +137,30 @@ impl<B: IoBackend> Connection<B> {
                 let known = topic.as_ref().map_err(|code| *code).and_then(|topic| partition(topic, number));
                 let known = known.map_err(|code| refusal(code, "there is no such partition".to_owned()));
                 let here = known.and_then(|to| {
-                    let shard = self.shard_of(to).map_err(|code| refusal(code, ELSEWHERE.to_owned()))?;
+                    let shard =
+                        self.shard_of(to).map_err(|code| refusal(code, NO_LOCAL_REPLICA.to_owned()))?;
                     Ok((shard, to.raft_group))
                 });
-                let taken = match (all, here) {
+                let validated = match (all, here) {
                     (Some(refused), _) => Err(refused.clone()),
                     (None, Ok(to)) => self.prepare(version, to.1, &mut records).await.map(|()| to),
                     (None, refused) => refused,
                 };
-                parts.push(match taken {
-                    Err(refused) => Produced { number, ..refused },
+                parts.push(match validated {
+                    Err(refused) => ProducePartitionResult { number, ..refused },
                     Ok((shard, raft_group)) => {
                         let client = || (self.client.borrow().clone(), self.stream.peer_addr());
                         self.shard().warn_of_future_timestamp(raft_group, &records, client);
-                        let load = loads.entry(shard).or_default();
-                        load.batches.push((raft_group, records));
-                        load.places.push((at, parts.len(), raft_group));
-                        Produced { number, ..refusal(codes::NONE, String::new()) }
+                        let append = appends.entry(shard).or_default();
+                        append.batches.push((raft_group, records));
+                        append.indexes.push((at, parts.len(), raft_group));
+                        ProducePartitionResult { number, ..refusal(codes::NONE, String::new()) }
                     }
                 });
             }
             response.push((requested.topic, parts));
         }
-        (response, loads)
+        (response, appends)
     }
 
     /// What this protocol asks of a batch beside what the log does, which judges everything else. The base offset is the
@@ -169,7 +170,7 @@ impl<B: IoBackend> Connection<B> {
         version: i16,
         raft_group: RaftGroupId,
         records: &mut [u8],
-    ) -> std::result::Result<(), Produced> {
+    ) -> std::result::Result<(), ProducePartitionResult> {
         let Ok(batch) = BatchView::parse(records) else { return Ok(()) };
         if batch.compression() == Compression::Zstd && version < ZSTD_FROM {
             let message =
@@ -184,7 +185,7 @@ impl<B: IoBackend> Connection<B> {
     }
 }
 
-fn acks_of(acks: i16) -> std::result::Result<Acks, Produced> {
+fn acks_of(acks: i16) -> std::result::Result<Acks, ProducePartitionResult> {
     match acks {
         0 => Ok(Acks::None),
         1 => Ok(Acks::Leader),
@@ -198,15 +199,25 @@ fn overhead(request: &ProduceRequest) -> usize {
     request.topics.iter().map(|topic| topic.partitions.len().max(1) * ENTRY_BYTES).sum()
 }
 
-fn refusal(error: i16, message: String) -> Produced {
+fn refusal(error: i16, message: String) -> ProducePartitionResult {
     let message = Some(message).filter(|message| !message.is_empty());
-    Produced { number: 0, error, base_offset: -1, append_time_ms: -1, log_start: -1, message, leader: None }
+    ProducePartitionResult {
+        number: 0,
+        error,
+        base_offset: -1,
+        append_time_ms: -1,
+        log_start: -1,
+        message,
+        leader: None,
+    }
 }
 
-fn produced(number: i32, result: Result<Appended>) -> Produced {
+fn produced(number: i32, result: Result<Appended>) -> ProducePartitionResult {
     match result {
-        Err(error) => Produced { number, ..refusal(code_on(Api::Produce, &error), error.message) },
-        Ok(appended) => Produced {
+        Err(error) => {
+            ProducePartitionResult { number, ..refusal(kafka_code(Api::Produce, &error), error.message) }
+        }
+        Ok(appended) => ProducePartitionResult {
             number,
             error: codes::NONE,
             base_offset: signed(appended.base_offset.0),

@@ -1,10 +1,10 @@
 //! Reassignments and elections: Kafka's words for the moves that the cluster makes by itself too.
 
-use super::placement::Refusal;
+use super::placement::StaticError;
 use crate::connection::Connection;
 use crate::handlers::{name_of, outcome, partition};
 use bytes::Bytes;
-use flumen_cores::{ChangeMetadata, Elect, Reassign};
+use flumen_cores::{ChangeMetadata, ElectPreferred, Reassign};
 use flumen_engine::metadata::{
     MetadataView, Node, NodeState, Partition, Place, ReplicationFactor, Reshape, Topic,
 };
@@ -33,17 +33,18 @@ const UNCLEAN: i8 = 1;
 /// Admin clients look for the controller anew, and ask again.
 const NOT_CONTROLLER: i16 = 41;
 
-const UNKNOWN: Refusal = (codes::UNKNOWN_TOPIC_OR_PARTITION, "there is no such partition");
-const NOT_PREFERRED: Refusal =
+const UNKNOWN: StaticError = (codes::UNKNOWN_TOPIC_OR_PARTITION, "there is no such partition");
+const NOT_PREFERRED: StaticError =
     (80, "the replica that shall lead is away, or lacks something: see `flumen cluster status`");
-const NOT_UNCLEAN: Refusal =
+const NOT_UNCLEAN: StaticError =
     (83, "most replicas are away: start them, or give them up with `flumen cluster recover`");
-const NOT_NEEDED: Refusal = (84, "the partition has the leader that is asked for");
-const NO_REASSIGNMENT: Refusal = (85, "the partition is not moving");
-const NO_BROKERS: Refusal = (codes::INVALID_REPLICA_ASSIGNMENT, "name one to three brokers of the cluster");
-const ALONE: Refusal =
+const NOT_NEEDED: StaticError = (84, "the partition has the leader that is asked for");
+const NO_REASSIGNMENT: StaticError = (85, "the partition is not moving");
+const NO_BROKERS: StaticError =
+    (codes::INVALID_REPLICA_ASSIGNMENT, "name one to three brokers of the cluster");
+const ALONE: StaticError =
     (codes::INVALID_REPLICA_ASSIGNMENT, "this node is alone: start it with --peer, and others with --join");
-const OTHER_FACTOR: Refusal = (
+const OTHER_FACTOR: StaticError = (
     codes::INVALID_REPLICATION_FACTOR,
     "this would change the replication factor, which the request forbids",
 );
@@ -51,7 +52,7 @@ const OTHER_FACTOR: Refusal = (
 /// The replication factor that is stored with three copies and listed with two.
 const TWO: ReplicationFactor = ReplicationFactor::Asked(2);
 
-type Checked<T> = std::result::Result<T, Refusal>;
+type Checked<T> = std::result::Result<T, StaticError>;
 
 fn find<'a>(view: &'a MetadataView, topic: &TopicName, number: i32) -> Checked<&'a Partition> {
     view.topic(topic.as_str()).and_then(|topic| partition(topic, number).ok()).ok_or(UNKNOWN)
@@ -198,7 +199,7 @@ impl<B: IoBackend> Connection<B> {
             Some(to) if to.is_empty() || to.iter().any(|broker| broker.0 < 0) => return Err(NO_BROKERS),
             Some(to) if !may_resize && Some(to.len()) != listed => return Err(OTHER_FACTOR),
             Some(to) if self.router().is_alone() => {
-                return (self.brokers().placed(partition).replicas == to).then_some(None).ok_or(ALONE);
+                return (self.brokers().placement(partition).replicas == to).then_some(None).ok_or(ALONE);
             }
             Some(to) if to.len() > REPLICAS_MAX => return Err(NO_BROKERS),
             Some(to) => to,
@@ -222,7 +223,7 @@ impl<B: IoBackend> Connection<B> {
             let moving = partition.reassignment.as_ref().filter(|_| {
                 requested.as_ref().is_none_or(|requested| requested.contains(&partition.raft_group))
             })?;
-            let all = brokers.placed(partition).replicas;
+            let all = brokers.placement(partition).replicas;
             let without = |brokers: &[BrokerId], places: &[Place]| {
                 brokers
                     .iter()
@@ -291,7 +292,7 @@ impl<B: IoBackend> Connection<B> {
         &self,
         partitions: impl Iterator<Item = &Partition>,
         kind: i8,
-    ) -> BTreeMap<RaftGroupId, Refusal> {
+    ) -> BTreeMap<RaftGroupId, StaticError> {
         let (mut refused, mut by_leader) = (BTreeMap::new(), BTreeMap::<Place, Vec<RaftGroupId>>::new());
         for Partition { raft_group, replicas, .. } in partitions {
             let only = || {
@@ -313,7 +314,7 @@ impl<B: IoBackend> Connection<B> {
             refused.insert(*raft_group, refusal);
         }
         let requested = by_leader.into_iter().map(|((node, shard), raft_groups)| {
-            (self.router().call_node(node, shard, Elect(raft_groups.clone())), raft_groups)
+            (self.router().call_node(node, shard, ElectPreferred(raft_groups.clone())), raft_groups)
         });
         for (response, raft_groups) in requested.collect::<Vec<_>>() {
             for (raft_group, _) in raft_groups

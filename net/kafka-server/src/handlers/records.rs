@@ -1,9 +1,9 @@
 //! What partitions hold: records deleted up to an offset, bytes on disk, producers that are remembered.
 
 use super::bounded::{Repeats, SLICE};
-use crate::code_on;
 use crate::connection::Connection;
 use crate::handlers::{name_of, signed, text};
+use crate::kafka_code;
 use bytes::Bytes;
 use flumen_cores::{DeleteRecords, DiskBytes, Producers};
 use flumen_io::IoBackend;
@@ -61,7 +61,7 @@ impl<B: IoBackend> Connection<B> {
             }
             match trimmed.next().expect("every known partition was asked for") {
                 Ok(log_start) => part.low_watermark = signed(log_start.0),
-                Err(error) => part.error_code = code_on(Api::DeleteRecords, &error),
+                Err(error) => part.error_code = kafka_code(Api::DeleteRecords, &error),
             }
         }
         DeleteRecordsResponse::default().with_topics(topics)
@@ -142,7 +142,8 @@ impl<B: IoBackend> Connection<B> {
                             repeats.record(raft_group, partitions.push(&entry));
                         }
                         Ok((_, Some(Err(error)))) => {
-                            partitions.push(&entry.with_error_code(code_on(Api::DescribeProducers, error)));
+                            partitions
+                                .push(&entry.with_error_code(kafka_code(Api::DescribeProducers, error)));
                         }
                         Ok(_) => {}
                     }

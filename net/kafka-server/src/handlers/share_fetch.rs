@@ -5,18 +5,19 @@ mod added;
 
 use super::fetch::WAIT_MS_MAX;
 use super::{partition, refusal};
-use crate::Coded;
+use crate::KafkaResult;
 use crate::connection::Connection;
 use crate::share_session::{ENDS, ShareSession};
 use bytes::Bytes;
 use flumen_cores::{
-    Acknowledge, AcknowledgeShared, AcquiredRecords, LeaveQueue, REFUSED_WAIT, ShareAcquireParams, only,
+    Acknowledge, AcknowledgeShared, AcquiredRecords, LeaveQueue, REFUSED_WAIT, ShareAcquireParams,
+    single_result,
 };
 use flumen_engine::groups::{AlterShareGroup, DescribeShareGroups, ShareChange};
 use flumen_engine::shares::{Rules, Share};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
-use flumen_kafka::share::{Refusal, SharePartition, ShareReply, ShareRequest};
+use flumen_kafka::share::{KafkaError, SharePartition, ShareReply, ShareRequest};
 use flumen_kafka::{Api, Header, TopicRef, codes};
 use flumen_model::{RaftGroupId, Result, ShardId, TopicId, UnixMillis};
 use std::cell::LazyCell;
@@ -36,8 +37,8 @@ impl<B: IoBackend> Connection<B> {
     pub(super) async fn share(self: &Rc<Self>, header: Header, body: &[u8]) -> Result<Vec<Bytes>> {
         let request = ShareRequest::read(header, body)?;
         let reply = self.in_session(request, header.api == Api::ShareFetch).await;
-        let mut reply =
-            reply.unwrap_or_else(|code| ShareReply { refusal: Refusal(code, None), ..ShareReply::default() });
+        let mut reply = reply
+            .unwrap_or_else(|code| ShareReply { refusal: KafkaError(code, None), ..ShareReply::default() });
         let (brokers, mut leaders) = (LazyCell::new(|| self.brokers()), Vec::new());
         for (topic, parts) in &mut reply.topics {
             for (number, part) in parts {
@@ -54,7 +55,7 @@ impl<B: IoBackend> Connection<B> {
         Ok(reply.finish(header, &endpoints))
     }
 
-    async fn in_session(&self, request: ShareRequest, is_fetch: bool) -> Coded<ShareReply> {
+    async fn in_session(&self, request: ShareRequest, is_fetch: bool) -> KafkaResult<ShareReply> {
         let backend = self.server.backend();
         let mut session = self.share_sessions.borrow_mut().enter(&request, is_fetch, || backend.entropy())?;
         let bytes = self.share_sessions.borrow().bytes() + session.bytes();
@@ -90,7 +91,7 @@ impl<B: IoBackend> Connection<B> {
         }
     }
 
-    fn share_place(&self, (topic, number): SharePartition) -> Coded<(ShardId, RaftGroupId)> {
+    fn share_place(&self, (topic, number): SharePartition) -> KafkaResult<(ShardId, RaftGroupId)> {
         let topic = self.topic(&TopicRef::Id(topic))?;
         let partition = partition(&topic, number)?;
         Ok((self.shard_of(partition)?, partition.raft_group))
@@ -103,7 +104,7 @@ impl<B: IoBackend> Connection<B> {
             let part = reply.part(*named);
             match (self.share_place(*named), session.verdicts(acknowledgements)) {
                 _ if acknowledgements.is_empty() => {}
-                (Err(code), _) => part.acknowledged = Refusal(code, None),
+                (Err(code), _) => part.acknowledged = KafkaError(code, None),
                 (_, Err(error)) => part.acknowledged = refusal(Api::ShareAcknowledge, &error),
                 (Ok((shard, raft_group)), Ok(verdicts)) => {
                     let acknowledge =
@@ -137,7 +138,7 @@ impl<B: IoBackend> Connection<B> {
                     by_shard.entry(shard).or_default().push(raft_group);
                     names.insert(raft_group, *named);
                 }
-                (Err(code), _) => reply.part(*named).fetched = Refusal(code, None),
+                (Err(code), _) => reply.part(*named).fetched = KafkaError(code, None),
                 (_, Err(error)) => reply.part(*named).fetched = refusal(Api::ShareFetch, error),
                 // This core has heard of the topic just now.
                 _ => {}
@@ -200,7 +201,8 @@ impl<B: IoBackend> Connection<B> {
             if let Ok(Ok(described)) =
                 timeout(backend, SETTINGS_REFRESH_TIMEOUT, backend.spawn(requested)).await
             {
-                session.group = only(described).map(|raft_group| raft_group.stored).unwrap_or_default();
+                session.group =
+                    single_result(described).map(|raft_group| raft_group.stored).unwrap_or_default();
             }
         }
         session.refresh_at = backend.now().plus(SETTINGS_REFRESH_INTERVAL);

@@ -6,7 +6,7 @@ use super::groups::{GROUP_OPERATIONS, owned};
 use super::{name_of, outcome, partition, refusal, signed, text};
 use crate::connection::Connection;
 use bytes::Bytes;
-use flumen_cores::{QueueStatus, only};
+use flumen_cores::{QueueStatus, single_result};
 use flumen_engine::groups::{
     AlterShareGroup, ConsumerDescription, DescribeShareGroups, ShareChange, ShareGroup,
     ShareGroupDescription, ShareHeartbeat,
@@ -25,7 +25,7 @@ use flumen_kafka::messages::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, TopicName,
     share_group_describe_response as described, share_group_heartbeat_response as heard,
 };
-use flumen_kafka::share::Refusal;
+use flumen_kafka::share::KafkaError;
 use flumen_kafka::share_offsets::{self, GroupOffsets, PartitionOffset};
 use flumen_kafka::{Api, EncodedList, Header};
 use flumen_model::{Code, Error, Kind, Offset, RaftGroupId, Result, TopicId};
@@ -66,7 +66,9 @@ impl<B: IoBackend> Connection<B> {
     }
 
     async fn share_group(&self, group: &str) -> Result<ShareGroupDescription> {
-        only(self.router().call_coordinator(DescribeShareGroups { groups: vec![group.to_owned()] }).await?)
+        single_result(
+            self.router().call_coordinator(DescribeShareGroups { groups: vec![group.to_owned()] }).await?,
+        )
     }
 
     /// What is durable of a share group; nothing of one that is not there yet.
@@ -114,7 +116,7 @@ impl<B: IoBackend> Connection<B> {
         {
             self.pace(groups.len()).await;
             let (topics, refusal) = match self.share_offsets(requested).await {
-                Ok(topics) => (topics, Refusal::default()),
+                Ok(topics) => (topics, KafkaError::default()),
                 Err(error) => (Vec::new(), refusal(header.api, &error)),
             };
             groups.push(GroupOffsets { group: owned(&requested.group_id), refusal, topics });
@@ -149,7 +151,7 @@ impl<B: IoBackend> Connection<B> {
             self.router().count_shared(view, &requested.group_id, groups.into_iter()).await,
         )?;
         let offset = |name: &str, number| {
-            let unknown = PartitionOffset { number, start: -1, lag: -1, refusal: Refusal::default() };
+            let unknown = PartitionOffset { number, start: -1, lag: -1, refusal: KafkaError::default() };
             match raft_group_of(view, name, number).map(|group| &found[&group]) {
                 Ok(Ok(Some(QueueStatus { counts, first, .. }))) => {
                     let lag = signed(counts.ready + counts.acquired + counts.waiting + counts.dead);

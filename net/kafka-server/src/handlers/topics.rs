@@ -22,13 +22,13 @@ use flumen_model::{Code, Error, Result, TopicId};
 use std::collections::BTreeSet;
 
 use super::configs::source_of;
-use super::placement::{Refusal, refuse_growth, size_of};
+use super::placement::{StaticError, check_new_assignments, size_of};
 
 /// Kafka's code and sentence in an answer.
 type ErrorAndMessage = (i16, Option<StrBytes>);
 
-const REPEATED: Refusal = (codes::INVALID_REQUEST, "name each topic once in a request");
-const OTHER_NAME: Refusal =
+const REPEATED: StaticError = (codes::INVALID_REQUEST, "name each topic once in a request");
+const OTHER_NAME: StaticError =
     (codes::INVALID_REQUEST, "the topic with this id has another name: give only one of them");
 
 impl<B: IoBackend> Connection<B> {
@@ -104,8 +104,13 @@ impl<B: IoBackend> Connection<B> {
         if self.topic(&TopicRef::Name(name.clone())).is_ok() {
             // It may have been deleted on another node a moment ago.
             let settings = Vec::new();
-            let again =
-                CreateTopic { name: name.clone(), partitions: 1, replicas: -1, settings, rehearse: true };
+            let again = CreateTopic {
+                name: name.clone(),
+                partitions: 1,
+                replicas: -1,
+                settings,
+                validate_only: true,
+            };
             match self.router().call_controller(again).await {
                 Err(error) if error.code != Code::TopicExists => return Err(to_kafka(error)),
                 Err(_) => return Err(to_kafka(topic_exists(&name))),
@@ -124,7 +129,7 @@ impl<B: IoBackend> Connection<B> {
             }
             settings.push((pair.name.as_str().to_owned(), value.to_owned()));
         }
-        let create = CreateTopic { name, partitions, replicas, settings, rehearse: validate_only };
+        let create = CreateTopic { name, partitions, replicas, settings, validate_only };
         self.router().call_controller(create).await.map_err(to_kafka)?;
         if !validate_only {
             self.wait_for_topic(requested.name.as_str(), 1).await;
@@ -216,15 +221,14 @@ impl<B: IoBackend> Connection<B> {
         // The controller refuses a topic that it does not know.
         let known = self.topic(&TopicRef::Name(requested.name.as_str().to_owned()));
         let refusal =
-            known.ok().and_then(|topic| refuse_growth(&requested, &topic, &self.setup, &self.view()));
+            known.ok().and_then(|topic| check_new_assignments(&requested, &topic, &self.setup, &self.view()));
         if let Some(refusal) = refusal {
             let (code, message) = refused(refusal);
             return result.with_error_code(code).with_error_message(message);
         }
         let (name, partitions) =
             (requested.name.as_str().to_owned(), u32::try_from(requested.count).unwrap_or(0));
-        let grown =
-            self.router().call_controller(GrowTopic { name, partitions, rehearse: validate_only }).await;
+        let grown = self.router().call_controller(GrowTopic { name, partitions, validate_only }).await;
         let (mut code, mut message) = outcome(Api::CreatePartitions, &grown);
         if grown.is_ok() && !validate_only {
             self.wait_for_topic(requested.name.as_str(), partitions as usize).await;
@@ -239,7 +243,7 @@ impl<B: IoBackend> Connection<B> {
     }
 }
 
-fn refused((code, message): Refusal) -> ErrorAndMessage {
+fn refused((code, message): StaticError) -> ErrorAndMessage {
     (code, Some(StrBytes::from_static_str(message)))
 }
 

@@ -3,9 +3,9 @@
 use crate::{body, headers};
 use bytes::{Buf, Bytes, BytesMut};
 use flumen_kafka::examples::{fetch, produce};
-use flumen_kafka::fetch::{FetchReply, FetchRequest, Fetched};
+use flumen_kafka::fetch::{FetchPartitionResult, FetchReply, FetchRequest};
 use flumen_kafka::messages::{FetchResponse, ProduceResponse};
-use flumen_kafka::produce::{ProduceRequest, Produced, encode_reply};
+use flumen_kafka::produce::{ProducePartitionResult, ProduceRequest, encode_reply};
 use flumen_kafka::{Api, CurrentLeader, Endpoint, Header, TopicRef};
 use flumen_model::TopicId;
 use kafka_protocol::protocol::Decodable;
@@ -55,7 +55,7 @@ fn a_produce_is_cut_into_its_batches_without_a_copy() {
 fn the_answer_to_a_produce_is_read_by_clients_in_every_version() {
     for header in headers(Api::Produce) {
         let version = header.version;
-        let part = Produced {
+        let part = ProducePartitionResult {
             number: 3,
             error: 10,
             base_offset: 77,
@@ -64,7 +64,7 @@ fn the_answer_to_a_produce_is_read_by_clients_in_every_version() {
             message: Some("too large".to_owned()),
             leader: None,
         };
-        let moved = Produced { leader: Some(LEADER), ..part.clone() };
+        let moved = ProducePartitionResult { leader: Some(LEADER), ..part.clone() };
         let response = encode_reply(header, &[(named(version), vec![moved, part])], &[ENDPOINT]);
         let mut response = without_header(header, response);
         let read = ProduceResponse::decode(&mut response, version).unwrap();
@@ -104,9 +104,16 @@ fn the_answer_to_a_fetch_is_read_by_clients_and_holds_the_logs_own_bytes() {
         let run = Bytes::from(vec![7; 300]);
         let mut reply = FetchReply::new(header, 0, 0, 1);
         reply.topic(&named(version), 2);
-        let part = Fetched { number: 4, error: 0, high_watermark: 90, log_start: 2, leader: None };
+        let part =
+            FetchPartitionResult { number: 4, error: 0, high_watermark: 90, log_start: 2, leader: None };
         reply.partition(part, vec![run.clone(), run.clone()]);
-        let moved = Fetched { error: 6, high_watermark: -1, log_start: -1, leader: Some(LEADER), ..part };
+        let moved = FetchPartitionResult {
+            error: 6,
+            high_watermark: -1,
+            log_start: -1,
+            leader: Some(LEADER),
+            ..part
+        };
         reply.partition(moved, Vec::new());
         reply.end_topic();
         let slices = reply.finish(&[ENDPOINT]);

@@ -1,7 +1,7 @@
 //! The consumer groups' part of a core's report: their committed offsets, and the ends of the partitions that they read.
 
 use super::{CoreReport, GroupReport, PartitionEnd};
-use flumen_cores::{Describe, Router};
+use flumen_cores::{DescribePartitions, Router};
 use flumen_engine::Shard;
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::offsets::{Offsets, Subscription};
@@ -23,7 +23,7 @@ pub(super) async fn add<B: IoBackend>(
     shard: &Shard<B>,
     report: &mut CoreReport,
 ) {
-    let Some(control) = shard.control() else { return };
+    let Some(control) = shard.controller() else { return };
     let view = shard.view();
     // Every node has the offsets. Only the coordinator reports them, so a sum over nodes counts each group once.
     if view.is_cluster() && shard.leader_of(RaftGroupId::POSITIONS) != Some(shard.node()) {
@@ -83,7 +83,8 @@ async fn remote_ends<B: IoBackend>(
         }
     }
     let request = |((node, shard), partitions): (_, Vec<(_, _, _)>)| {
-        let response = router.call_node(node, shard, Describe(partitions.iter().map(|one| one.0).collect()));
+        let response =
+            router.call_node(node, shard, DescribePartitions(partitions.iter().map(|one| one.0).collect()));
         let timer = backend.clone();
         (partitions, backend.spawn(async move { timeout(&timer, DESCRIBE_TIMEOUT, response).await }))
     };

@@ -7,5 +7,5 @@ mod terms;
 
 pub(super) use acquisitions::{AckType, Acquisitions, Delivery};
 pub(super) use disks::Disks;
-pub(super) use replicas::{Wanted, check as judge_copies};
+pub(super) use replicas::{ExpectedPartition, check as judge_copies};
 pub(super) use terms::Terms;

@@ -7,7 +7,7 @@ use flumen_node::simulated::Copy;
 
 /// A partition that every node must have.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::cluster) struct Wanted {
+pub(in crate::cluster) struct ExpectedPartition {
     pub(in crate::cluster) topic: String,
     pub(in crate::cluster) number: u32,
     /// The newest log start that anybody has asked for.
@@ -17,12 +17,12 @@ pub(in crate::cluster) struct Wanted {
 /// Compares what the nodes' disks have, where that is to be known. Gives the bytes that at least two of them have.
 pub(in crate::cluster) fn check(
     copies: &[Option<Vec<Copy>>],
-    wanted: &[Wanted],
+    wanted: &[ExpectedPartition],
     replicas: usize,
     findings: &mut impl FnMut(Invariant, String),
 ) -> u64 {
     let mut compared = 0;
-    for Wanted { topic, number, trim_requested } in wanted {
+    for ExpectedPartition { topic, number, trim_requested } in wanted {
         let mut seen: Vec<(usize, &Copy)> = Vec::new();
         let known = copies.iter().enumerate().filter_map(|(node, copies)| Some((node, copies.as_ref()?)));
         // Where there are more nodes than copies, some have none.

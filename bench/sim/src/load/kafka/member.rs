@@ -31,12 +31,12 @@ pub(crate) struct Member {
     pub(super) number: u32,
     dialect: Dialect,
     pub(super) instance: Option<String>,
-    kept: Arc<Mutex<Kept>>,
+    kept: Arc<Mutex<ClientState>>,
     pub(super) progress: Progress,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Kept {
+pub(super) struct ClientState {
     /// The id that the node gave it; empty when it has none.
     pub(super) id: String,
     /// What it is in the group, once it has its assignment.
@@ -77,7 +77,7 @@ impl Member {
         }
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, Kept> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, ClientState> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -28,7 +28,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A partition as Kafka's metadata name it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Seat {
+struct ResolvedPartition {
     key: PartKey,
     topic: TopicId,
 }
@@ -39,7 +39,7 @@ struct Catalog {
     /// What there is, by name.
     names: Vec<Named>,
     /// Where the life of the name is known for certain.
-    seats: BTreeMap<Named, Seat>,
+    resolved_by_name: BTreeMap<Named, ResolvedPartition>,
 }
 
 impl Catalog {
@@ -55,7 +55,9 @@ impl Catalog {
             for part in topic.partitions {
                 let named = (name.as_str().to_string(), part.partition_index as u32);
                 if let [key] = sim.oracle.topics.candidates(&named.0, named.1, requested_at, now)[..] {
-                    catalog.seats.insert(named.clone(), Seat { key, topic: TopicId(topic.topic_id) });
+                    catalog
+                        .resolved_by_name
+                        .insert(named.clone(), ResolvedPartition { key, topic: TopicId(topic.topic_id) });
                 }
                 catalog.names.push(named);
             }

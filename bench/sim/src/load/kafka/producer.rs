@@ -2,10 +2,10 @@
 //! The idempotent one names topics by id, numbers its batches, and sends each again until its fate is known, also over
 //! restarts. The plain one names topics and sends once; nobody knows what became of what it heard nothing of.
 
-use super::{Catalog, REQUEST_TIMEOUT, Seat, topic_name};
+use super::{Catalog, REQUEST_TIMEOUT, ResolvedPartition, topic_name};
 use crate::chance::Chance;
 use crate::load::is_quiet;
-use crate::oracle::{Named, PartKey, ProducerKind, Sent, TopicState};
+use crate::oracle::{Named, PartKey, ProducerKind, SentRecord, TopicState};
 use crate::payload::{RecordId, VALUE_BYTES_MIN, value};
 use crate::plan::Client;
 use crate::sim::Shared;
@@ -40,11 +40,11 @@ const NUMBERS: u32 = 1_000;
 pub(crate) struct KafkaProducer {
     number: u32,
     is_idempotent: bool,
-    kept: Arc<Mutex<Kept>>,
+    kept: Arc<Mutex<ClientState>>,
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct ClientState {
     identity: Option<(ProducerId, i16)>,
     /// How many identities it had.
     identities: u32,
@@ -55,7 +55,7 @@ struct Kept {
 #[derive(Debug)]
 struct PartitionState {
     name: Named,
-    seat: Seat,
+    resolved: ResolvedPartition,
     next_sequence: i32,
     open: VecDeque<PendingBatch>,
 }
@@ -95,7 +95,7 @@ impl KafkaProducer {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Kept> {
+    fn lock(&self) -> MutexGuard<'_, ClientState> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -119,7 +119,7 @@ impl KafkaProducerAtWork {
             self.give_up();
         }
         while self.shared.step() {
-            if self.catalog.seats.is_empty() || self.rng.one_in(1, 8) {
+            if self.catalog.resolved_by_name.is_empty() || self.rng.one_in(1, 8) {
                 self.look_around().await;
             }
             let depth = self.rng.between(1, IN_FLIGHT_MAX as u64) as usize;
@@ -186,22 +186,22 @@ impl KafkaProducerAtWork {
             return keys;
         }
         keys.retain(|key| !kept.partitions[key].open.is_empty());
-        let seats: Vec<_> = self.catalog.seats.iter().collect();
+        let resolved_by_name: Vec<_> = self.catalog.resolved_by_name.iter().collect();
         for _ in 0..self.rng.between(1, 3) {
-            let Some((name, seat)) = self.rng.pick(&seats) else { break };
-            let may_forget = self.shared.lock().oracle.topics.run(seat.key.topic).wish.memory;
+            let Some((name, resolved)) = self.rng.pick(&resolved_by_name) else { break };
+            let may_forget = self.shared.lock().oracle.topics.run(resolved.key.topic).wish.memory;
             // What a crash may take back has no numbers that could be counted on.
-            if is_quiet(seat.key.topic) || (self.own.is_idempotent && may_forget) {
+            if is_quiet(resolved.key.topic) || (self.own.is_idempotent && may_forget) {
                 continue;
             }
             let partition_state = || PartitionState {
                 name: (*name).clone(),
-                seat: **seat,
+                resolved: **resolved,
                 next_sequence: 0,
                 open: VecDeque::new(),
             };
-            kept.partitions.entry(seat.key).or_insert_with(partition_state);
-            keys.insert(seat.key);
+            kept.partitions.entry(resolved.key).or_insert_with(partition_state);
+            keys.insert(resolved.key);
         }
         keys
     }
@@ -246,7 +246,7 @@ impl KafkaProducerAtWork {
             let len = self.rng.skewed(VALUE_BYTES_MIN as u64, bytes_max) as usize;
             let mut sim = self.shared.lock();
             let id = sim.oracle.ledger.next_id();
-            sim.oracle.ledger.sending(Sent {
+            sim.oracle.ledger.sending(SentRecord {
                 id,
                 producer,
                 kind,
@@ -260,7 +260,7 @@ impl KafkaProducerAtWork {
             builder.append(wall, None, Some(&value(id, len)), &[]).expect("small records fit");
             ids.push(id);
         }
-        PendingBatch { key: partition_state.seat.key, ids, batch: builder.finish(), since: now }
+        PendingBatch { key: partition_state.resolved.key, ids, batch: builder.finish(), since: now }
     }
 
     fn produce_request(&self, pending_batches: &[(Named, PendingBatch)]) -> ProduceRequest {
@@ -275,7 +275,7 @@ impl KafkaProducerAtWork {
                 let topic = TopicProduceData::default().with_partition_data(parts.collect());
                 match self.rpc.dialect {
                     Dialect::Java => {
-                        topic.with_topic_id(kept.partitions[&pending_batches[0].1.key].seat.topic.0)
+                        topic.with_topic_id(kept.partitions[&pending_batches[0].1.key].resolved.topic.0)
                     }
                     Dialect::Librdkafka => topic.with_name(topic_name(&pending_batches[0].0.0)),
                 }
@@ -311,7 +311,7 @@ impl KafkaProducerAtWork {
             code => {
                 sim.stats.count(&format!("batches refused through Kafka: {code}"), 1);
                 if [codes::UNKNOWN_TOPIC_OR_PARTITION, codes::UNKNOWN_TOPIC_ID].contains(&code) {
-                    self.catalog.seats.clear();
+                    self.catalog.resolved_by_name.clear();
                 }
                 sim.event_log
                     .log(now, || format!("{:?} are refused at {topic} {number}: {code}", pending.ids));

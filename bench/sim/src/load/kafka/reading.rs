@@ -3,7 +3,7 @@
 
 use super::member::{GROUP, MemberAtWork};
 use super::membership::{group_id, turns_away};
-use super::{REQUEST_TIMEOUT, Seat, by_topic, text, topic_name};
+use super::{REQUEST_TIMEOUT, ResolvedPartition, by_topic, text, topic_name};
 use crate::oracle::{Credentials, Named};
 use crate::payload::open;
 use crate::transport::Dialect;
@@ -25,10 +25,14 @@ use std::time::Duration;
 const EARLIEST: i64 = -2;
 
 /// What an answer says of a partition, whichever way it names the topic.
-fn take_part(response: &mut FetchResponse, name: &Named, seat: Seat) -> Option<PartitionData> {
+fn take_part(
+    response: &mut FetchResponse,
+    name: &Named,
+    resolved: ResolvedPartition,
+) -> Option<PartitionData> {
     let is_its = |topic: &FetchableTopicResponse| match topic.topic_id.is_nil() {
         true => topic.topic.as_str() == name.0,
-        false => topic.topic_id == seat.topic.0,
+        false => topic.topic_id == resolved.topic.0,
     };
     response.responses.iter_mut().filter(|topic| is_its(topic)).find_map(|topic| {
         let place = topic.partitions.iter().position(|part| part.partition_index == name.1 as i32)?;
@@ -40,12 +44,12 @@ impl MemberAtWork {
     /// Reads on in all partitions that it owns.
     pub(super) async fn read(&mut self) {
         self.find_start_offsets().await;
-        let wanted: Vec<(Named, (Seat, u64))> = {
+        let wanted: Vec<(Named, (ResolvedPartition, u64))> = {
             let kept = self.own.lock();
             let offsets = kept.belonging.as_ref().map(|belonging| belonging.offsets()).unwrap_or_default();
             let seated = |(name, next): (Named, u64)| {
-                let seat = self.catalog.seats.get(&name).copied()?;
-                Some((name, (seat, next)))
+                let resolved = self.catalog.resolved_by_name.get(&name).copied()?;
+                Some((name, (resolved, next)))
             };
             offsets.into_iter().filter_map(seated).collect()
         };
@@ -58,7 +62,7 @@ impl MemberAtWork {
             self.bytes_max = self.rng.skewed(1, 1 << 20) as i32;
         }
         let bytes_max = self.bytes_max;
-        let part = |((_, number), (_, next)): &(Named, (Seat, u64))| {
+        let part = |((_, number), (_, next)): &(Named, (ResolvedPartition, u64))| {
             FetchPartition::default()
                 .with_partition(*number as i32)
                 .with_fetch_offset(*next as i64)
@@ -91,9 +95,9 @@ impl MemberAtWork {
             return self.shared.count("fetch sessions that began anew", 1);
         }
         let mut passed = Vec::new();
-        for (name, (seat, next)) in wanted {
+        for (name, (resolved, next)) in wanted {
             // In a session there is no word of what has nothing new.
-            let Some(part) = take_part(&mut response, &name, seat) else {
+            let Some(part) = take_part(&mut response, &name, resolved) else {
                 assert!(response.session_id != 0, "an answer without a session has everything");
                 continue;
             };
@@ -101,27 +105,34 @@ impl MemberAtWork {
             if part.error_code == Code::OffsetOutOfRange.kafka() {
                 passed.push((name.clone(), ()));
             }
-            self.take_fetched(&name, seat, next, part, requested_at);
+            self.take_fetched(&name, resolved, next, part, requested_at);
         }
         if !passed.is_empty() {
             self.fetch_log_start(&passed).await;
         }
     }
 
-    fn take_fetched(&mut self, name: &Named, seat: Seat, next: u64, part: PartitionData, requested_at: u64) {
+    fn take_fetched(
+        &mut self,
+        name: &Named,
+        resolved: ResolvedPartition,
+        next: u64,
+        part: PartitionData,
+        requested_at: u64,
+    ) {
         let now = self.backend.now().0;
         let mut sim = self.shared.lock();
         // Whoever names a topic may be answered with another life of its name.
         let is_certain = self.broker.dialect == Dialect::Java
-            || sim.oracle.topics.candidates(&name.0, name.1, requested_at, now) == [seat.key];
+            || sim.oracle.topics.candidates(&name.0, name.1, requested_at, now) == [resolved.key];
         let reached = match part.error_code {
             codes::NONE if is_certain => {
                 let reading = open(&part.records.unwrap_or_default());
                 sim.stats.count("records fetched through Kafka", reading.records.len() as u64);
-                sim.oracle.fetched(seat.key, next, part.high_watermark as u64, &reading, now);
+                sim.oracle.fetched(resolved.key, next, part.high_watermark as u64, &reading, now);
                 let reached = reading.batches.last().map_or(next, |batch| batch.1);
                 let mut progress = self.own.progress.lock().unwrap_or_else(PoisonError::into_inner);
-                progress.insert(seat.key, reached);
+                progress.insert(resolved.key, reached);
                 Some(reached)
             }
             codes::NONE => None,
@@ -131,7 +142,7 @@ impl MemberAtWork {
             }
         };
         if reached.is_none() {
-            self.catalog.seats.remove(name);
+            self.catalog.resolved_by_name.remove(name);
         }
         if let Some(belonging) = &mut self.own.lock().belonging
             && let Some(next) = belonging.owned.get_mut(name)
@@ -151,7 +162,7 @@ impl MemberAtWork {
         if unknown.is_empty() {
             return;
         }
-        if unknown.iter().any(|(name, ())| !self.catalog.seats.contains_key(name)) {
+        if unknown.iter().any(|(name, ())| !self.catalog.resolved_by_name.contains_key(name)) {
             self.look_around().await;
         }
         self.fetch_committed(&unknown).await;
@@ -196,9 +207,9 @@ impl MemberAtWork {
         for ((name, ()), (_, offset)) in
             unknown.iter().zip(found).filter(|(_, (code, _))| *code == codes::NONE)
         {
-            let Some(seat) = self.catalog.seats.get(name) else { continue };
+            let Some(resolved) = self.catalog.resolved_by_name.get(name) else { continue };
             let offset = u64::try_from(offset).ok();
-            self.shared.lock().oracle.committed_found(GROUP, seat.key, offset, window);
+            self.shared.lock().oracle.committed_found(GROUP, resolved.key, offset, window);
             self.go_to(name, offset);
         }
     }

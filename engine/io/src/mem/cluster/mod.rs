@@ -8,8 +8,8 @@ mod tests;
 mod wire;
 
 pub use machine::{ClusterMachine, MemProcess};
+pub(super) use wire::Attachment;
 pub use wire::Link;
-pub(super) use wire::Place;
 
 use super::backend::MemBackend;
 use super::event_log::EventLog;
@@ -18,7 +18,7 @@ use super::injector::{FaultCounts, FaultInjector};
 use super::machine::{REBOOT_NANOS, add_mains, verdict};
 use super::process::{Exit, Process};
 use super::rng::Rng;
-use super::trace::{Trace, What};
+use super::trace::{EventKind, Trace};
 use super::wait::Sleep;
 use super::world::{MemWorld, RunReport, SCHEDULER_SALT};
 use std::cell::{Cell, RefCell};
@@ -100,7 +100,7 @@ impl MemCluster {
         let known = (number as u64, name.to_owned());
         let injector =
             FaultInjector::of_machine(known, Rc::clone(&self.0.time), Rc::clone(&self.0.event_log));
-        let place = Place { wire: Rc::clone(&self.0.wire), machine: number };
+        let place = Attachment { wire: Rc::clone(&self.0.wire), machine: number };
         let world = MemWorld::of(Rc::new(injector), Some(place));
         self.0.wire.join(ip, Rc::downgrade(&world.0));
         self.0.machines.borrow_mut().push(world.clone());
@@ -170,7 +170,7 @@ impl MemCluster {
     pub fn set_link(&self, from: &ClusterMachine, to: &ClusterMachine, link: Link) {
         assert!(from.number != to.number, "{} reaches itself without a link", from.name());
         if let Some(run) = &*self.0.run.borrow() {
-            run.exec.trace.event(What::Wire, from.number as u64, to.number as u64);
+            run.exec.trace.event(EventKind::Wire, from.number as u64, to.number as u64);
         }
         self.0
             .event_log

@@ -59,7 +59,7 @@ impl Link {
     }
 }
 
-struct Seat {
+struct MachineEntry {
     ip: IpAddr,
     world: Weak<World>,
     is_on: Cell<bool>,
@@ -67,14 +67,14 @@ struct Seat {
 
 /// Who holds an end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Party {
+struct Endpoint {
     machine: usize,
     process: ProcessId,
 }
 
 struct Connection {
-    client: Party,
-    server: Party,
+    client: Endpoint,
+    server: Endpoint,
     /// From the client to the server.
     up: PipeHandle,
     down: PipeHandle,
@@ -102,7 +102,7 @@ impl Connection {
 
 #[derive(Default)]
 pub(super) struct Wire {
-    seats: RefCell<Vec<Seat>>,
+    machines: RefCell<Vec<MachineEntry>>,
     links: RefCell<BTreeMap<(usize, usize), Link>>,
     connections: RefCell<Vec<Connection>>,
 }
@@ -110,11 +110,11 @@ pub(super) struct Wire {
 impl Wire {
     /// Takes the next machine.
     pub(super) fn join(&self, ip: IpAddr, world: Weak<World>) {
-        self.seats.borrow_mut().push(Seat { ip, world, is_on: Cell::new(true) });
+        self.machines.borrow_mut().push(MachineEntry { ip, world, is_on: Cell::new(true) });
     }
 
     pub(super) fn ip(&self, machine: usize) -> IpAddr {
-        self.seats.borrow()[machine].ip
+        self.machines.borrow()[machine].ip
     }
 
     pub(super) fn link(&self, from: usize, to: usize) -> Link {
@@ -146,7 +146,7 @@ impl Wire {
         if ip.is_loopback() || ip.is_unspecified() {
             return Some(client);
         }
-        self.seats.borrow().iter().position(|seat| seat.ip == ip)
+        self.machines.borrow().iter().position(|entry| entry.ip == ip)
     }
 
     /// How much longer than usual a connect takes, there and back.
@@ -159,10 +159,10 @@ impl Wire {
     }
 
     /// Connects, or is refused; none when nobody answers.
-    fn connect(&self, client: Party, address: SocketAddr, exposure: Exposure) -> Option<io::Result<End>> {
+    fn connect(&self, client: Endpoint, address: SocketAddr, exposure: Exposure) -> Option<io::Result<End>> {
         let machine = self.server(client.machine, address.ip())?;
         let (there, back) = (self.link(client.machine, machine), self.link(machine, client.machine));
-        if there.cut || back.cut || !self.seats.borrow()[machine].is_on.get() {
+        if there.cut || back.cut || !self.machines.borrow()[machine].is_on.get() {
             return None;
         }
         if there.refuses {
@@ -176,13 +176,13 @@ impl Wire {
             let (up, down) = end.pipes();
             there.apply(&up);
             back.apply(&down);
-            self.remember(Connection { client, server: Party { machine, process }, up, down, lost: None });
+            self.remember(Connection { client, server: Endpoint { machine, process }, up, down, lost: None });
             end
         }))
     }
 
     fn with_net<T>(&self, machine: usize, act: impl FnOnce(&mut Net) -> T) -> Option<T> {
-        let world = self.seats.borrow()[machine].world.upgrade()?;
+        let world = self.machines.borrow()[machine].world.upgrade()?;
         let result = act(&mut world.net.borrow_mut());
         Some(result)
     }
@@ -209,7 +209,7 @@ impl Wire {
 
     /// A machine is off: its peers hear nothing more.
     pub(super) fn power_lost(&self, machine: usize) {
-        self.seats.borrow()[machine].is_on.set(false);
+        self.machines.borrow()[machine].is_on.set(false);
         for connection in &mut *self.connections.borrow_mut() {
             if (connection.client.machine == machine) != (connection.server.machine == machine) {
                 connection.lost = Some(machine);
@@ -223,7 +223,7 @@ impl Wire {
 
     /// A machine is on; true when it was off. Whoever still sends to what it was gets a reset.
     pub(super) fn power_on(&self, machine: usize) -> bool {
-        let was_off = !self.seats.borrow()[machine].is_on.replace(true);
+        let was_off = !self.machines.borrow()[machine].is_on.replace(true);
         if was_off {
             let connections = self.connections.borrow();
             for connection in connections.iter().filter(|connection| connection.lost == Some(machine)) {
@@ -242,12 +242,12 @@ impl Wire {
 }
 
 /// Where a machine stands.
-pub(in crate::mem) struct Place {
+pub(in crate::mem) struct Attachment {
     pub(super) wire: Rc<Wire>,
     pub(super) machine: usize,
 }
 
-impl Place {
+impl Attachment {
     /// Refuses an address that is another machine's.
     pub(in crate::mem) fn check_own(&self, ip: IpAddr) -> io::Result<()> {
         let is_own = ip.is_loopback() || ip.is_unspecified() || ip == self.wire.ip(self.machine);
@@ -262,7 +262,7 @@ impl Place {
         exposure: Exposure,
         limit: Duration,
     ) -> io::Result<End> {
-        let client = Party { machine: self.machine, process: process.id };
+        let client = Endpoint { machine: self.machine, process: process.id };
         let end = process.now().0.saturating_add(limit.as_nanos() as u64);
         let mut wait = RETRY_NANOS;
         loop {

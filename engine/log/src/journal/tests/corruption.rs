@@ -105,7 +105,7 @@ impl Closed {
 }
 
 /// The owners are those of the frames.
-fn owned(owners: &[Owner], frames: &[ScannedFrame], what: &str) {
+fn owned(owners: &[DirectoryEntry], frames: &[ScannedFrame], what: &str) {
     assert!(owners.is_sorted_by_key(|owner| owner.raft_group));
     for owner in owners {
         let own: Vec<_> =
@@ -352,7 +352,11 @@ proptest! {
 fn files_of_another_directory_or_twice_the_same_are_refused_by_name() {
     let closed = closed(3);
     let heads = |images: &[Bytes]| {
-        images.iter().enumerate().map(|(slot, image)| Head::read(slot, image, image.len() as u64)).collect()
+        images
+            .iter()
+            .enumerate()
+            .map(|(slot, image)| FileFront::read(slot, image, image.len() as u64))
+            .collect()
     };
     let refused = |images: &[Bytes], spec: &JournalSpec| match plan::plan(heads(images), spec) {
         Ok(_) => panic!("it was taken"),
@@ -363,9 +367,9 @@ fn files_of_another_directory_or_twice_the_same_are_refused_by_name() {
     assert!(message.contains("J0000") && message.contains("07070707"), "{message}");
     let other = JournalSpec { shard: ShardId(9), ..closed.spec.clone() };
     assert!(refused(&closed.images, &other).contains("shard 3"));
-    let mut twice = closed.images.clone();
-    twice[3] = twice[0].clone();
-    let message = refused(&twice, &closed.spec);
+    let mut duplicate_error = closed.images.clone();
+    duplicate_error[3] = duplicate_error[0].clone();
+    let message = refused(&duplicate_error, &closed.spec);
     assert!(message.contains("J0000") && message.contains("J0003"), "{message}");
 }
 
@@ -389,7 +393,7 @@ fn stays_reported(closed_journal: &Closed) {
         let (journal, writer) = opened(&backend, &main_spec, acked).await;
         journal.append([frame(1000)]);
         backend.sleep(Duration::from_millis(5)).await;
-        let again = scan(&backend, &main_spec, &mut Seen::default()).await.expect("readable");
+        let again = scan(&backend, &main_spec, &mut ScanLog::default()).await.expect("readable");
         let oldest = journal.oldest().expect("live files");
         journal.release(oldest.seq);
         while journal.oldest().expect("live files").seq == oldest.seq + 1 && journal.live_files() < 4 {
@@ -398,7 +402,7 @@ fn stays_reported(closed_journal: &Closed) {
         }
         journal.close();
         writer.await.expect("nothing failed");
-        let released = scan(&backend, &main_spec, &mut Seen::default()).await.expect("readable");
+        let released = scan(&backend, &main_spec, &mut ScanLog::default()).await.expect("readable");
         (again.corruption, released.corruption)
     };
     let (again, released) = run(MemMachine::new(world, 9), main).expect("it ends");

@@ -71,9 +71,9 @@ async fn incarnation(
     drop(backend.spawn(async move {
         writing.run_writer(move |durable| ack(Event::Acked(durable))).await.expect("nothing failed");
     }));
-    let mut dice = Dice(seed);
+    let mut rng = TestRng(seed);
     loop {
-        let frames: Vec<_> = (0..1 + dice.below(2)).map(|more| frame(next_index + more)).collect();
+        let frames: Vec<_> = (0..1 + rng.below(2)).map(|more| frame(next_index + more)).collect();
         next_index += frames.len() as u64;
         let bytes = frames.iter().map(|frame| frame_bytes(frame.payload.len())).sum();
         while !journal.admits(bytes) {
@@ -86,13 +86,13 @@ async fn incarnation(
             }
         }
         tell(Event::Appended(frames.iter().map(|frame| frame.index).collect()));
-        match dice.below(6) {
+        match rng.below(6) {
             0 => journal.append_lazy(frames),
             _ => journal.append(frames),
         };
-        match dice.below(40) {
+        match rng.below(40) {
             0 => backend.sleep(Duration::from_millis(4)).await,
-            1..26 => backend.sleep(Duration::from_micros(dice.below(900))).await,
+            1..26 => backend.sleep(Duration::from_micros(rng.below(900))).await,
             _ => {}
         }
     }
@@ -169,14 +169,14 @@ impl History {
 fn crashes(seed: u64, lives: u64) -> u64 {
     let (world, spec) = (MemWorld::new(), small());
     formatted(&world, &spec);
-    let mut dice = Dice(seed);
+    let mut rng = TestRng(seed);
     let mut history = History { next_index: 1, ..History::default() };
     for number in 0..lives {
-        world.crash(dice.below(1 << 30));
+        world.crash(rng.below(1 << 30));
         let (tx, events) = mpsc::channel();
-        let (life_spec, next_index, life_seed) = (spec.clone(), history.next_index, dice.below(1 << 30));
-        let time = Duration::from_micros(500 + dice.below(60_000) / (1 + dice.below(8)));
-        let machine = MemMachine::new(world.clone(), dice.below(1 << 30)).stop_after(time);
+        let (life_spec, next_index, life_seed) = (spec.clone(), history.next_index, rng.below(1 << 30));
+        let time = Duration::from_micros(500 + rng.below(60_000) / (1 + rng.below(8)));
+        let machine = MemMachine::new(world.clone(), rng.below(1 << 30)).stop_after(time);
         run::<(), _>(machine, move |backend| incarnation(backend, life_spec, tx, next_index, life_seed));
         for event in events.try_iter() {
             history.learn(event, &format!("seed {seed}, life {number}"));

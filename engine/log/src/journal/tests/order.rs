@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::journal::file::{DATA_START, FileHeader};
-use crate::journal::plan::{Plan, Stretch, gone_newest};
+use crate::journal::plan::{Plan, PlannedFile, missing_newest};
 use flumen_model::node::limits::BLOCK_BYTES;
 
 /// Unused bytes at the end of each file.
@@ -13,7 +13,7 @@ fn first(seq: u64) -> Lsn {
 }
 
 /// A file that follows the one with the number before.
-fn file(slot: usize, seq: u64, oldest_live_seq: u64) -> Head {
+fn file(slot: usize, seq: u64, oldest_live_seq: u64) -> FileFront {
     let header = FileHeader {
         shard: small().shard,
         directory_id: small().directory_id,
@@ -26,47 +26,48 @@ fn file(slot: usize, seq: u64, oldest_live_seq: u64) -> Head {
         created_ms: 0,
         file_bytes: small().file_bytes,
     };
-    Head { slot, header: Some(header), claim: None, cut: false }
+    FileFront { slot, header: Some(header), claimed_start: None, is_truncated: false }
 }
 
 /// A file whose header is lost, with what its first write claims.
-fn headless(slot: usize, claim: Option<u64>) -> Head {
-    Head { slot, header: None, claim: claim.map(Lsn), cut: false }
+fn headerless(slot: usize, claim: Option<u64>) -> FileFront {
+    FileFront { slot, header: None, claimed_start: claim.map(Lsn), is_truncated: false }
 }
 
-fn planned(heads: impl IntoIterator<Item = Head>) -> Plan {
+fn planned(heads: impl IntoIterator<Item = FileFront>) -> Plan {
     plan::plan(heads.into_iter().collect(), &small()).expect("they fit together")
 }
 
 /// Number, place, and whether it is there and its end is known.
-fn told(stretches: &[Stretch]) -> Vec<(u64, Option<usize>, bool, bool)> {
-    let told = |of: &Stretch| (of.span.seq, of.slot, of.header.is_some(), of.sealed);
-    stretches.iter().map(told).collect()
+fn told(planned_files: &[PlannedFile]) -> Vec<(u64, Option<usize>, bool, bool)> {
+    let told = |of: &PlannedFile| (of.span.seq, of.slot, of.header.is_some(), of.sealed);
+    planned_files.iter().map(told).collect()
 }
 
 #[test]
 fn files_count_from_the_oldest_live_one_on_and_end_where_the_next_one_says() {
     let plan = planned([file(0, 6, 4), file(1, 3, 1), file(2, 2, 1), file(3, 4, 2), file(4, 5, 3)]);
     let expected = [(4, Some(3), true, true), (5, Some(4), true, true), (6, Some(0), true, false)];
-    assert_eq!(told(&plan.stretches), expected);
+    assert_eq!(told(&plan.planned_files), expected);
     assert_eq!((plan.free, plan.missing), (vec![1, 2], vec![]));
-    let ends: Vec<_> = plan.stretches.iter().map(|of| of.span.end).collect();
+    let ends: Vec<_> = plan.planned_files.iter().map(|of| of.span.end).collect();
     assert_eq!(ends, [Lsn(first(5).0 - LEFT), Lsn(first(6).0 - LEFT), first(7)]);
 }
 
 #[test]
 fn a_number_without_a_file_is_lost_and_takes_a_place_that_nothing_else_has() {
     // One file is gone and one has no header: nobody can tell which was which, and neither may be written over.
-    let plan = planned([file(0, 6, 3), file(1, 2, 1), file(2, 3, 1), headless(4, None)]);
+    let plan = planned([file(0, 6, 3), file(1, 2, 1), file(2, 3, 1), headerless(4, None)]);
     let expected = [
         (3, Some(2), true, false),
         (4, None, false, false),
         (5, Some(4), false, true),
         (6, Some(0), true, false),
     ];
-    assert_eq!(told(&plan.stretches), expected);
+    assert_eq!(told(&plan.planned_files), expected);
     assert_eq!((plan.free, plan.missing), (vec![1], vec![]));
-    let lost: Vec<_> = plan.stretches[1..3].iter().map(|of| (of.name, of.span.first, of.span.end)).collect();
+    let lost: Vec<_> =
+        plan.planned_files[1..3].iter().map(|of| (of.name, of.span.first, of.span.end)).collect();
     assert_eq!(lost, [(3, first(4), first(5)), (4, first(5), Lsn(first(6).0 - LEFT))]);
 }
 
@@ -74,14 +75,14 @@ fn a_number_without_a_file_is_lost_and_takes_a_place_that_nothing_else_has() {
 fn the_oldest_live_files_are_lost_at_the_places_before_the_first_that_is_there() {
     let plan = planned([file(2, 5, 3), file(0, 1, 1), file(1, 2, 1)]);
     let expected = [(3, None, false, false), (4, None, false, true), (5, Some(2), true, false)];
-    assert_eq!(told(&plan.stretches), expected);
-    assert_eq!((plan.stretches[0].span.first, plan.stretches[1].span.first), (first(3), first(4)));
+    assert_eq!(told(&plan.planned_files), expected);
+    assert_eq!((plan.planned_files[0].span.first, plan.planned_files[1].span.first), (first(3), first(4)));
 }
 
 #[test]
 fn a_journal_with_more_numbers_missing_than_it_ever_had_files_is_refused() {
     let most = 2 * small().files as u64;
-    assert_eq!(planned([file(0, 1 + most, 1)]).stretches.len() as u64, 1 + most);
+    assert_eq!(planned([file(0, 1 + most, 1)]).planned_files.len() as u64, 1 + most);
     let refused =
         plan::plan(vec![file(0, 2 + most, 1)], &small()).err().expect("nobody can tell what is lost");
     assert!(refused.message.contains("number 1 to 11 are missing"), "{refused}");
@@ -93,7 +94,7 @@ fn an_old_copy_of_a_file_and_a_file_of_another_size_are_not_taken_for_the_right_
     old.header.as_mut().expect("it has one").nonce = [99; 16];
     let plan = planned([file(0, 1, 1), old, file(2, 3, 1)]);
     let expected = [(1, Some(0), true, true), (2, Some(1), false, true), (3, Some(2), true, false)];
-    assert_eq!(told(&plan.stretches), expected);
+    assert_eq!(told(&plan.planned_files), expected);
     let mut other = file(1, 2, 1);
     other.header.as_mut().expect("it has one").file_bytes += BLOCK_BYTES as u64;
     let refused = plan::plan(vec![other], &small()).err().expect("its positions mean nothing here");
@@ -102,14 +103,18 @@ fn an_old_copy_of_a_file_and_a_file_of_another_size_are_not_taken_for_the_right_
 
 #[test]
 fn a_file_without_a_header_was_the_newest_when_its_first_write_claims_to_follow() {
-    let claims = |claim: u64| planned([file(0, 1, 1), file(1, 2, 1), headless(2, Some(claim))]);
+    let claims = |claim: u64| planned([file(0, 1, 1), file(1, 2, 1), headerless(2, Some(claim))]);
     let follows = first(3).0 + DATA_START;
     let plan = claims(follows);
-    assert_eq!(told(&plan.stretches)[2..], [(3, Some(2), false, true)]);
-    assert_eq!((plan.stretches[2].span.first, plan.free), (first(3), vec![]));
+    assert_eq!(told(&plan.planned_files)[2..], [(3, Some(2), false, true)]);
+    assert_eq!((plan.planned_files[2].span.first, plan.free), (first(3), vec![]));
     for noise in [follows + BLOCK_BYTES as u64, first(2).0 + DATA_START] {
         let plan = claims(noise);
-        assert_eq!((plan.stretches.len(), plan.free), (2, vec![2]), "{noise} is no position that comes next");
+        assert_eq!(
+            (plan.planned_files.len(), plan.free),
+            (2, vec![2]),
+            "{noise} is no position that comes next"
+        );
     }
 }
 
@@ -119,14 +124,14 @@ fn a_file_that_is_gone_may_have_been_the_newest_when_the_newest_left_is_full() {
     let newest =
         |free_bytes: u64| Some(FileSpan { seq: 2, first: first(2), end: Lsn(first(3).0 - free_bytes) });
     let full = spec.append_cost_max() - BLOCK_BYTES as u64;
-    let gone = gone_newest(&[3, 4], newest(full), &spec).expect("the next append did not fit");
+    let gone = missing_newest(&[3, 4], newest(full), &spec).expect("the next append did not fit");
     assert_eq!((gone.name, gone.slot, gone.sealed), (3, None, true));
     assert_eq!(gone.span, FileSpan { seq: 3, first: first(3), end: first(4) });
     assert_eq!(
-        gone_newest(&[3, 4], newest(spec.append_cost_max()), &spec),
+        missing_newest(&[3, 4], newest(spec.append_cost_max()), &spec),
         None,
         "one more would have fitted"
     );
-    assert_eq!(gone_newest(&[], newest(full), &spec), None, "no file is gone");
-    assert_eq!(gone_newest(&[0], None, &spec).map(|gone| gone.span.seq), Some(1));
+    assert_eq!(missing_newest(&[], newest(full), &spec), None, "no file is gone");
+    assert_eq!(missing_newest(&[0], None, &spec).map(|gone| gone.span.seq), Some(1));
 }

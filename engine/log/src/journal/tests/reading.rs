@@ -38,10 +38,10 @@ fn filled(spec: &JournalSpec, appends: u64) -> MemWorld {
     world
 }
 
-fn scanned_on_disk(world: &MemWorld, spec: &JournalSpec) -> (Seen, ScanReport) {
+fn scanned_on_disk(world: &MemWorld, spec: &JournalSpec) -> (ScanLog, ScanReport) {
     let spec = spec.clone();
     let main = move |backend: MemBackend| async move {
-        let mut seen = Seen::default();
+        let mut seen = ScanLog::default();
         let report = scan(&backend, &spec, &mut seen).await.expect("readable");
         (seen, report)
     };
@@ -55,9 +55,9 @@ fn a_scan_in_several_reads_finds_every_write_and_every_damage() {
     let (seen, report) = scanned_on_disk(&world, &spec);
     assert_eq!(seen.frames(), (1..=70).map(large_frame).collect::<Vec<_>>());
     assert!(report.writes > 10 && report.bytes > 2 * spec.file_bytes, "{report:?}");
-    let mut dice = Dice(8);
+    let mut rng = TestRng(8);
     for _ in 0..6 {
-        let (slot, byte) = (dice.below(3) as usize, dice.below(spec.file_bytes));
+        let (slot, byte) = (rng.below(3) as usize, rng.below(spec.file_bytes));
         world.corrupt(spec.file_path(slot), byte, 1).expect("there");
         let (on_disk, report) = scanned_on_disk(&world, &spec);
         let (in_memory, same) = scanned(&spec, &images(&world, &spec));
@@ -136,7 +136,7 @@ fn a_newest_file_without_a_header_or_gone_is_reported_and_a_directory_without_fi
     );
     assert_eq!(lost(&report), (seq, FileState::Lost, None));
     remove(world.files().into_iter().map(|(path, _)| path).collect());
-    let main = |backend: MemBackend| async move { scan(&backend, &spec, &mut Seen::default()).await };
+    let main = |backend: MemBackend| async move { scan(&backend, &spec, &mut ScanLog::default()).await };
     let refused = run(MemMachine::new(world.clone(), 1), main).expect("it ends").expect_err("it is empty");
     assert!(refused.message.contains("holds no journal files"), "{refused}");
 }
@@ -152,9 +152,9 @@ fn what_cannot_be_read_and_what_was_cut_off_reads_as_zeros() {
     };
     // The first read, and then both copies of the header, each tried four times; the block behind them is well.
     (0..9).for_each(|_| world.fail_next(DiskOp::Read, "J0000"));
-    let mut headless = images(&world, &spec);
-    headless[0] = [&[0; 8192], &headless[0][8192..]].concat().into();
-    compare(&headless);
+    let mut headerless = images(&world, &spec);
+    headerless[0] = [&[0; 8192], &headerless[0][8192..]].concat().into();
+    compare(&headerless);
     world.cut(spec.file_path(0), 3_000_000).expect("there");
     compare(&images(&world, &spec));
 }

@@ -25,7 +25,7 @@ fn the_ring_goes_round_many_times_and_keeps_what_is_not_released() {
         let (turns, live, free) = (journal.turns(), journal.live_files(), journal.free_files());
         journal.close();
         writer.await.expect("nothing failed");
-        let (seen, acks) = (Seen::scan(&backend, &main_spec).await, acks.try_iter().collect::<Vec<_>>());
+        let (seen, acks) = (ScanLog::scan(&backend, &main_spec).await, acks.try_iter().collect::<Vec<_>>());
         (turns, live, free, seen.frames(), acks)
     };
     let (turns, live, free, frames, acks) = run(MemMachine::new(world, 4), main).expect("it ends");
@@ -41,9 +41,9 @@ fn the_ring_goes_round_many_times_and_keeps_what_is_not_released() {
     );
 }
 
-impl Seen {
-    async fn scan(backend: &MemBackend, spec: &JournalSpec) -> Seen {
-        let mut seen = Seen::default();
+impl ScanLog {
+    async fn scan(backend: &MemBackend, spec: &JournalSpec) -> ScanLog {
+        let mut seen = ScanLog::default();
         let report = scan(backend, spec, &mut seen).await.expect("readable");
         assert_eq!(report.corruption, []);
         seen
@@ -58,16 +58,16 @@ fn what_is_admitted_fits_whatever_is_queued_and_the_reserve_stays() {
     let main = move |backend: MemBackend| async move {
         let (acked, _acks) = mpsc::channel();
         let (journal, writer) = opened(&backend, &main_spec, acked).await;
-        let mut dice = Dice(3);
+        let mut rng = TestRng(3);
         let mut admitted = 0;
         loop {
-            let len = dice.below(3700) as usize;
+            let len = rng.below(3700) as usize;
             if !journal.admits(frame_bytes(len)) {
                 break;
             }
             admitted += 1;
             journal.append([Frame { payload: vec![1; len].into(), ..frame(admitted) }]);
-            if dice.below(4) == 0 {
+            if rng.below(4) == 0 {
                 backend.sleep(Duration::from_micros(100)).await;
             }
         }
@@ -75,7 +75,7 @@ fn what_is_admitted_fits_whatever_is_queued_and_the_reserve_stays() {
         let free = journal.free_files();
         journal.close();
         writer.await.expect("nothing failed");
-        (admitted, free, Seen::scan(&backend, &main_spec).await.frames().len() as u64)
+        (admitted, free, ScanLog::scan(&backend, &main_spec).await.frames().len() as u64)
     };
     let (admitted, free, found) = run(MemMachine::new(world, 4), main).expect("it ends");
     assert!(admitted > 4 && free >= 2, "{admitted} appends, {free} free files");
@@ -102,7 +102,7 @@ fn a_ring_without_a_free_file_grows_by_one() {
         again.append([large(31)]);
         again.close();
         writer.await.expect("nothing failed");
-        Seen::scan(&backend, &main_spec).await.frames()
+        ScanLog::scan(&backend, &main_spec).await.frames()
     };
     let frames = run(MemMachine::new(world.clone(), 4), main).expect("it ends");
     assert_eq!(frames, (1..=31).map(large).collect::<Vec<_>>());
@@ -144,7 +144,7 @@ fn a_ring_that_grew_gets_back_to_its_size_and_loses_nothing() {
     assert_eq!(world.files().len(), spec.files);
     world.crash(1);
     let main_spec = spec.clone();
-    let main = move |backend: MemBackend| async move { Seen::scan(&backend, &main_spec).await.frames() };
+    let main = move |backend: MemBackend| async move { ScanLog::scan(&backend, &main_spec).await.frames() };
     let frames = run(MemMachine::new(world, 21), main).expect("it ends");
     let first = frames.first().expect("frames").index;
     assert_eq!(frames, (first..500).map(large).collect::<Vec<_>>());
@@ -165,7 +165,7 @@ fn starts_without_appends_use_up_no_files() {
             backend.sleep(Duration::from_millis(3)).await;
             journal.close();
             writer.await.expect("nothing failed");
-            (journal.live_files(), Seen::scan(&backend, &main_spec).await.frames())
+            (journal.live_files(), ScanLog::scan(&backend, &main_spec).await.frames())
         };
         let (live, frames) = run(MemMachine::new(world.clone(), start), main).expect("it ends");
         assert_eq!((live, frames), (if start == 0 { 1 } else { 2 }, vec![frame(1)]), "start {start}");
@@ -185,7 +185,7 @@ fn a_file_that_was_cut_short_is_made_whole_before_it_is_used_again() {
         journal.append([frame(1)]);
         journal.close();
         writer.await.expect("nothing failed");
-        Seen::scan(&backend, &main_spec).await.frames()
+        ScanLog::scan(&backend, &main_spec).await.frames()
     };
     assert_eq!(run(MemMachine::new(world.clone(), 1), main).expect("it ends"), [frame(1)]);
     assert!(world.files().iter().all(|(_, bytes)| *bytes == spec.file_bytes));
@@ -219,7 +219,7 @@ fn a_file_that_a_killed_process_has_made_has_a_durable_name_before_anything_is_a
         };
         assert_eq!(run(MemMachine::new(world.clone(), 3), main), Some(22));
         world.crash(seed);
-        let main = move |backend: MemBackend| async move { Seen::scan(&backend, &spec).await.frames() };
+        let main = move |backend: MemBackend| async move { ScanLog::scan(&backend, &spec).await.frames() };
         let frames = run(MemMachine::new(world, 4), main).expect("it ends");
         assert_eq!(frames, (1..=22).map(large).collect::<Vec<_>>(), "seed {seed}");
     }

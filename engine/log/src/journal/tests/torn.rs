@@ -35,7 +35,7 @@ fn open() -> Open {
 
 impl Open {
     /// The journal as it is when of write `last` only the chosen sectors were written, and nothing later.
-    fn torn(&self, last: usize, written: impl Fn(usize) -> bool) -> (Seen, ScanReport) {
+    fn torn(&self, last: usize, written: impl Fn(usize) -> bool) -> (ScanLog, ScanReport) {
         let (start, end) = (self.acks[last].lsn_start.0 as usize, self.acks[last].lsn_end.0 as usize);
         let mut image = self.before.to_vec();
         image[..start].copy_from_slice(&self.images[0][..start]);
@@ -82,9 +82,9 @@ fn a_write_torn_at_any_sector_is_dropped_whole() {
 #[test]
 fn a_write_with_any_of_its_sectors_is_dropped_whole() {
     let open = open();
-    let mut dice = Dice(5);
+    let mut rng = TestRng(5);
     for round in 0..400 {
-        let (last, chosen) = (dice.below(open.acks.len() as u64) as usize, dice.below(u64::MAX >> 1));
+        let (last, chosen) = (rng.below(open.acks.len() as u64) as usize, rng.below(u64::MAX >> 1));
         open.check(last, |sector| chosen >> (sector % 31) & 1 == 1, &format!("round {round}"));
     }
 }

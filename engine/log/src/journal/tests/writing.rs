@@ -169,7 +169,7 @@ fn a_failed_file_header_ends_the_journal_too() {
 #[test]
 fn a_dropped_writer_ends_the_journal() {
     let (error, _) = with_journal(|backend, journal, _acks, _writer| async move {
-        let report = scan(&backend, &small(), &mut Seen::default()).await.expect("readable");
+        let report = scan(&backend, &small(), &mut ScanLog::default()).await.expect("readable");
         let other = Journal::open(&backend, small(), &report).await.expect("a fresh file is begun");
         drop(journal);
         {
@@ -188,7 +188,7 @@ fn a_scan_that_cannot_flush_a_file_is_refused() {
     let (world, spec) = (MemWorld::new(), small());
     formatted(&world, &spec);
     world.fail_next(DiskOp::Sync, "J0002");
-    let main = move |backend: MemBackend| async move { scan(&backend, &spec, &mut Seen::default()).await };
+    let main = move |backend: MemBackend| async move { scan(&backend, &spec, &mut ScanLog::default()).await };
     let error = run(MemMachine::new(world, 1), main).expect("it ends").expect_err("what is read may vanish");
     assert!(error.message.contains("J0002"), "{error}");
 }

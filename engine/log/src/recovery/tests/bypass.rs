@@ -36,9 +36,9 @@ fn is_there(world: &MemWorld, base_offset: u64) -> bool {
 
 /// Hears which Readys are durable.
 #[derive(Default)]
-struct Ear(RefCell<Vec<(RaftGroupId, u64)>>);
+struct RecordingReplay(RefCell<Vec<(RaftGroupId, u64)>>);
 
-impl LogEvents for Ear {
+impl LogEvents for RecordingReplay {
     fn durable(&self, readys: &[(RaftGroupId, u64)]) {
         self.0.borrow_mut().extend(readys);
     }
@@ -59,7 +59,7 @@ struct Rig {
     backend: MemBackend,
     shard: Rc<ShardLog<MemBackend>>,
     log: Rc<RaftGroupLog<MemBackend>>,
-    ear: Rc<Ear>,
+    ear: Rc<RecordingReplay>,
     /// What was durable and not known to be committed at the start.
     open: Vec<Entry>,
     number: Cell<u64>,
@@ -91,7 +91,7 @@ impl Rig {
             .first()
             .and_then(|raft_group| raft_group.restored.clone())
             .map(|restored| restored.entries);
-        let (ear, failure) = (Rc::new(Ear::default()), Rc::new(Cell::new(None)));
+        let (ear, failure) = (Rc::new(RecordingReplay::default()), Rc::new(Cell::new(None)));
         let (writer, events, failed) = (shard.clone(), ear.clone(), failure.clone());
         drop(
             backend.spawn(async move {

@@ -116,9 +116,9 @@ fn what_a_freed_file_had_of_a_replaced_suffix_is_not_missed() {
 }
 
 /// An engine with a group that has no quorum.
-struct Lonely(RefCell<Vec<Entry>>);
+struct NoQuorum(RefCell<Vec<Entry>>);
 
-impl LogEvents for Lonely {
+impl LogEvents for NoQuorum {
     fn durable(&self, _: &[(RaftGroupId, u64)]) {}
 
     fn machine_snapshot(&self, raft_group: RaftGroupId) -> Option<Bytes> {
@@ -147,7 +147,7 @@ fn what_a_group_without_a_quorum_has_open_holds_no_file_and_outlives_all_that_ha
         let filler = shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
         shard.write(&log, 1, &write(0..20, 4));
         (0..3).for_each(|offset| shard.apply(&log, &entry(offset)));
-        let lonely = Rc::new(Lonely(RefCell::new(write(3..20, 4).entries)));
+        let lonely = Rc::new(NoQuorum(RefCell::new(write(3..20, 4).entries)));
         let events: Rc<dyn LogEvents> = lonely.clone();
         for round in 0..8 {
             next_file(&backend, shard, &filler).await;

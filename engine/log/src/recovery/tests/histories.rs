@@ -71,12 +71,12 @@ enum Told {
 }
 
 /// The engine's ear, which passes on what is durable.
-struct Ear {
+struct RecordingReplay {
     durable: Cell<u64>,
     tell: Sender<Told>,
 }
 
-impl LogEvents for Ear {
+impl LogEvents for RecordingReplay {
     fn durable(&self, readys: &[(RaftGroupId, u64)]) {
         let newest = readys.iter().map(|(_, number)| *number).max().unwrap_or_default();
         self.durable.set(self.durable.get().max(newest));
@@ -98,7 +98,7 @@ impl LogEvents for Ear {
 struct History {
     backend: MemBackend,
     log: Rc<ShardLog<MemBackend>>,
-    ear: Rc<Ear>,
+    ear: Rc<RecordingReplay>,
     models: Models,
     /// Committed entries and the step that made them durable here: only then are they applied.
     committed: VecDeque<(u64, RaftGroupId, Entry)>,
@@ -228,7 +228,7 @@ pub(super) fn small_files() -> ShardLogSpec {
 
 async fn live(backend: MemBackend, seed: u64, tell: Sender<Told>) {
     let log = recover(&backend, small_files(), &mut Quiet).await.expect("a sound directory").log;
-    let ear = Rc::new(Ear { durable: Cell::new(0), tell });
+    let ear = Rc::new(RecordingReplay { durable: Cell::new(0), tell });
     let events: Rc<dyn LogEvents> = ear.clone();
     let (writing, of_writer) = (log.clone(), events.clone());
     let writer = backend.spawn(async move { writing.run_writer(of_writer).await });

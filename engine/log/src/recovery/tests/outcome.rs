@@ -11,7 +11,10 @@ fn entries(term: u32, offsets: std::ops::Range<u64>) -> Vec<Entry> {
 }
 
 /// What a group writes in one life and what recovery makes of it in the next.
-fn comes_back(writes: Vec<Write>, judge: impl FnOnce(&RecoveredRaftGroup<MemBackend>) + Send + 'static) {
+fn comes_back(
+    writes: Vec<Write>,
+    assess_corruption: impl FnOnce(&RecoveredRaftGroup<MemBackend>) + Send + 'static,
+) {
     let world = MemWorld::new();
     run(&world, 1, move |backend| async move {
         formatted(&backend).await;
@@ -23,7 +26,7 @@ fn comes_back(writes: Vec<Write>, judge: impl FnOnce(&RecoveredRaftGroup<MemBack
     });
     run(&world, 2, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
-        judge(&recovered.raft_groups[0]);
+        assess_corruption(&recovered.raft_groups[0]);
         recovered.log.close();
         writer.await.expect("sound");
     });
@@ -156,7 +159,7 @@ fn after_a_blow(then: Then, hit: &[(u8, RaftGroupId, u32)]) -> ([Option<u64>; 2]
         let corrupt = [0, 1]
             .map(|at: usize| recovered.raft_groups[at].log.corrupt_range().map(|corrupt| corrupt.from.0));
         let unknown =
-            recovered.traces.lost(RaftGroupId(OTHER.0 + 1), ReplicaId(REPLICA.0 + 1), true).is_some();
+            recovered.orphans.lost(RaftGroupId(OTHER.0 + 1), ReplicaId(REPLICA.0 + 1), true).is_some();
         told.send((corrupt, unknown)).expect("the test waits");
         recovered.log.close();
         writer.await.expect("sound");
@@ -383,7 +386,7 @@ fn a_checkpoint_that_a_crash_cut_off_is_none_and_does_not_spoil_the_next() {
             let log = recovered.raft_groups[0].log.clone();
             assert_eq!(log.state().machine.len(), before);
             assert!(
-                recovered.traces.lost(RaftGroupId(RAFT_GROUP.0 - 1), REPLICA, false).is_some(),
+                recovered.orphans.lost(RaftGroupId(RAFT_GROUP.0 - 1), REPLICA, false).is_some(),
                 "older groups were born"
             );
             recovered.log.checkpoint(&log, &Large(after)).await.expect("space");

@@ -105,7 +105,7 @@ fn a_group_that_comes_back_as_another_replica_has_nothing_of_the_one_before() {
         run(&world, 2, move |backend| async move {
             let (recovered, writer) = opened(&backend).await;
             assert_eq!(recovered.raft_groups.len(), usize::from(comes_back));
-            assert_eq!(recovered.traces.lost(RAFT_GROUP, LATER, true), None, "it is not lost, it went");
+            assert_eq!(recovered.orphans.lost(RAFT_GROUP, LATER, true), None, "it is not lost, it went");
             if let Some(raft_group) = recovered.raft_groups.first() {
                 let restored = raft_group.restored.as_ref().expect("nothing is damaged");
                 assert_eq!((restored.check(), restored.last), (Ok(()), (Index(0), Term(0))));

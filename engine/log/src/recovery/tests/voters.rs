@@ -17,7 +17,7 @@ fn ready(term: u32, offsets: std::ops::Range<u64>, commit: u64) -> Write {
 fn comes_back(
     writes: Vec<Write>,
     (over_files, checkpoint): (bool, usize),
-    judge: impl Fn(&RecoveredRaftGroup<MemBackend>) + Copy + Send + 'static,
+    assess_corruption: impl Fn(&RecoveredRaftGroup<MemBackend>) + Copy + Send + 'static,
 ) {
     let world = MemWorld::new();
     run(&world, 1, move |backend| async move {
@@ -53,7 +53,7 @@ fn comes_back(
     for seed in [2, 3] {
         run(&world, seed, move |backend| async move {
             let (recovered, writer) = opened(&backend).await;
-            judge(&recovered.raft_groups[0]);
+            assess_corruption(&recovered.raft_groups[0]);
             recovered.log.close();
             writer.await.expect("sound");
         });

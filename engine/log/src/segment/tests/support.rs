@@ -1,7 +1,9 @@
 //! What the tests share: batches, runs of the simulated machine, small settings. Everything comes from a seed.
 
 use crate::RollLimits;
-use crate::segment::{BatchRef, OpenFiles, ReadBudget, SegmentCorruption, Segments, SegmentsSpec, Visitor};
+use crate::segment::{
+    BatchRef, OpenFiles, ReadBudget, SegmentCorruption, Segments, SegmentsSpec, VerifyVisitor,
+};
 use bytes::Bytes;
 use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
 use flumen_io::{IoBackend, Machine};
@@ -143,7 +145,7 @@ pub(super) struct Found {
     pub(super) read_bytes: usize,
 }
 
-impl Visitor for Found {
+impl VerifyVisitor for Found {
     fn on_corruption(&mut self, corruption: SegmentCorruption) {
         self.corruptions.push(corruption);
     }

@@ -2,14 +2,14 @@
 //! batches tell more, so those segments are read once, in the background, and from then on are as if stored today.
 
 use crate::segment::budget::ReadBudget;
-use crate::segment::cut::{Cutter, Malformed, Verdict};
+use crate::segment::cut::{BatchSplitter, Malformed, Verdict};
 use crate::segment::files::{Checked, FileKind, ReadFault};
-use crate::segment::patch::Patch;
-use crate::segment::pieces::Pieces;
+use crate::segment::patch::IndexRebuild;
+use crate::segment::pieces::SegmentReader;
 use crate::segment::sealed::SealedSegment;
 use crate::segment::seed::SegmentSeed;
 use crate::segment::segments::Segments;
-use crate::segment::view::View;
+use crate::segment::view::SegmentView;
 use flumen_io::IoBackend;
 use flumen_model::Result;
 use flumen_model::batch::{BatchView, Batches};
@@ -47,7 +47,7 @@ impl<B: IoBackend> Segments<B> {
             inner.sealed.iter().filter(|segment| segment.max_timestamp == UNTOLD).copied().collect()
         };
         for segment in untold {
-            let view = View::Sealed(segment);
+            let view = SegmentView::Sealed(segment);
             let times = match self.times(backend, budget, &view).await {
                 // It was trimmed meanwhile.
                 Err(_) if self.view_of(segment.base_offset).is_none() => continue,
@@ -83,17 +83,17 @@ impl<B: IoBackend> Segments<B> {
     }
 
     /// The largest timestamp of the batches that start in each chunk.
-    async fn times(&self, backend: &B, budget: &ReadBudget, view: &View) -> Checked<Vec<i64>> {
+    async fn times(&self, backend: &B, budget: &ReadBudget, view: &SegmentView) -> Checked<Vec<i64>> {
         let mut times = vec![i64::MIN; view.entry_count() as usize];
-        let mut pieces = Pieces::new(self, backend, budget, view, 0, view.bytes() as usize);
-        let mut cutter = Cutter::new(0);
-        let mut judge = |batch: &BatchView<'_>, position: u64| {
+        let mut reader = SegmentReader::new(self, backend, budget, view, 0, view.bytes() as usize);
+        let mut splitter = BatchSplitter::new(0);
+        let mut classify = |batch: &BatchView<'_>, position: u64| {
             let time = &mut times[(position / CHUNK_BYTES as u64) as usize];
             *time = batch.max_timestamp().0.max(*time);
             Verdict::Skip
         };
-        while let Some(piece) = pieces.next().await? {
-            cutter.feed(piece, &mut judge).map_err(|Malformed { position, what }| {
+        while let Some(piece) = reader.next().await? {
+            splitter.feed(piece, &mut classify).map_err(|Malformed { position, what }| {
                 ReadFault::new(&self.path(view.base_offset(), FileKind::Log), position, what)
             })?;
         }
@@ -108,13 +108,13 @@ impl<B: IoBackend> Segments<B> {
         let place = self.inner().sealed.iter().position(|one| *one == segment);
         let Some(place) = place.filter(|_| !self.inner().retired) else { return Ok(()) };
         let seed = SegmentSeed::new(self.spec.seed, segment.base_offset);
-        let mut patch = Patch::new(segment.base_offset);
+        let mut rebuild = IndexRebuild::new(segment.base_offset);
         for (chunk, &time) in (0..).zip(times) {
-            let entry = self.entry(backend, &View::Sealed(segment), chunk).await?;
-            patch.entries.push(Some(entry.with_max_timestamp(seed, told(time))));
+            let entry = self.entry(backend, &SegmentView::Sealed(segment), chunk).await?;
+            rebuild.entries.push(Some(entry.with_max_timestamp(seed, told(time))));
         }
         let segment = SealedSegment { max_timestamp, ..segment };
-        self.write_patched(backend, &segment, &patch).await?;
+        self.write_rebuilt_index(backend, &segment, &rebuild).await?;
         self.inner_mut().sealed[place] = segment;
         Ok(())
     }
@@ -124,7 +124,7 @@ impl<B: IoBackend> Segments<B> {
 mod tests {
     use super::*;
     use crate::RollLimits;
-    use crate::segment::{BatchRef, OpenFiles, SegmentCorruption, SegmentsSpec, Visitor};
+    use crate::segment::{BatchRef, OpenFiles, SegmentCorruption, SegmentsSpec, VerifyVisitor};
     use bytes::Bytes;
     use flumen_io::Machine;
     use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
@@ -159,7 +159,7 @@ mod tests {
 
     struct Intact;
 
-    impl Visitor for Intact {
+    impl VerifyVisitor for Intact {
         fn on_corruption(&mut self, corruption: SegmentCorruption) {
             panic!("{corruption:?}");
         }

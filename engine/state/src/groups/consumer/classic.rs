@@ -7,10 +7,10 @@ use super::kept::{CONSUMER, found, named};
 use super::member::{Member, Waiting, embedded_subscription};
 use super::wanted::Wanted;
 use super::{ConsumerGroup, next};
+use crate::groups::classic_group::{Context, inconsistent, rebalancing, unknown_member, uuid};
 use crate::groups::coordinator::Effect;
-use crate::groups::group::{Turn, inconsistent, rebalancing, unknown_member, uuid};
-use crate::groups::member::{Call, millis, owned};
-use crate::groups::requests::{Heartbeat, Join, JoinGroup, Joined, SyncGroup, Synced};
+use crate::groups::member::{CallId, millis, owned};
+use crate::groups::requests::{Heartbeat, JoinGroup, JoinResponse, Joined, SyncGroup, SyncResponse};
 use crate::offsets::Generation;
 use flumen_model::{Code, Error, Mono, Result};
 
@@ -18,8 +18,8 @@ impl ConsumerGroup {
     /// Takes in a classic member's join, whose answer is an effect.
     pub(in crate::groups) fn join_classic(
         &mut self,
-        turn: &mut Turn<'_>,
-        call: Call,
+        context: &mut Context<'_>,
+        call: CallId,
         request: JoinGroup,
         chance: u128,
     ) -> Result<()> {
@@ -39,39 +39,39 @@ impl ConsumerGroup {
             }
             id => id.into(),
         };
-        if request.member.is_empty() && request.instance.is_none() && request.member_id_first {
-            turn.out.push(Effect::Joined(call, Ok(Join::WithId(id.into()))));
+        if request.member.is_empty() && request.instance.is_none() && request.requires_member_id {
+            context.out.push(Effect::Joined(call, Ok(JoinResponse::MemberIdRequired(id.into()))));
             return Ok(());
         }
         let is_new = !self.members.contains_key(&id);
         match holder.filter(|holder| *holder != id) {
-            Some(holder) if request.member.is_empty() => self.rename(turn, &holder, &id),
+            Some(holder) if request.member.is_empty() => self.rename(context, &holder, &id),
             Some(_) => {
                 return Err(Error::new(Code::FencedInstance, "another member took over the static name"));
             }
             None => {}
         }
         if !self.members.contains_key(&id) {
-            self.check_capacity(turn)?;
-            self.add(turn, &id, request.instance.as_deref(), request.session_timeout_ms);
+            self.check_capacity(context)?;
+            self.add(context, &id, request.instance.as_deref(), request.session_timeout_ms);
         }
         let member = self.members.get_mut(&id).expect("it is there by now");
         (member.session_ms, member.rebalance_ms) = (request.session_timeout_ms, request.rebalance_timeout_ms);
         (member.client_id, member.client_host) = (request.client_id.into(), request.client_host.into());
         (member.is_away, member.assignor, member.classic) = (false, None, Some(owned(request.protocols)));
-        if self.want(turn.topics, &id, Wanted::new(subscription.topics, None)) || is_new {
+        if self.want(context.topics, &id, Wanted::new(subscription.topics, None)) || is_new {
             self.epoch = next(self.epoch);
         }
-        let owned = Some(found(&subscription.owned, turn.topics));
-        self.wait(turn, &id, Waiting { call, epoch: self.epoch, owned, sends_assignment: true });
+        let owned = Some(found(&subscription.owned, context.topics));
+        self.wait(context, &id, Waiting { call, epoch: self.epoch, owned, sends_assignment: true });
         Ok(())
     }
 
     /// What a classic member that joined is told.
-    pub(super) fn joined(&self, id: &str) -> Join {
+    pub(super) fn joined(&self, id: &str) -> JoinResponse {
         let member = &self.members[id];
         let protocol = member.classic.iter().flatten().map(|protocol| protocol.name.clone()).next();
-        Join::Joined(Joined {
+        JoinResponse::Joined(Joined {
             generation: member.epoch,
             protocol_type: CONSUMER.into(),
             protocol: protocol.unwrap_or_default(),
@@ -85,23 +85,23 @@ impl ConsumerGroup {
     /// Tells a classic member its partitions.
     pub(in crate::groups) fn sync(
         &mut self,
-        turn: &mut Turn<'_>,
-        call: Call,
+        context: &mut Context<'_>,
+        call: CallId,
         request: &SyncGroup,
     ) -> Result<()> {
-        let (epoch, now) = (self.epoch, turn.now);
+        let (epoch, now) = (self.epoch, context.now);
         let member = self.classic_member(&request.member, request.instance.as_deref(), request.generation)?;
         if member.is_guess || (member.epoch != epoch && member.revoking.is_empty()) {
             return Err(member.call_back(now));
         }
         member.renew(now);
         let member = &self.members[&*request.member];
-        let synced = Synced {
+        let synced = SyncResponse {
             protocol_type: CONSUMER.into(),
             protocol: request.protocol.as_deref().unwrap_or_default().into(),
-            assignment: EmbeddedAssignment::write(&named(member.assigned.keys(), turn.topics), &[]),
+            assignment: EmbeddedAssignment::write(&named(member.assigned.keys(), context.topics), &[]),
         };
-        turn.out.push(Effect::Synced(call, Ok(synced)));
+        context.out.push(Effect::Synced(call, Ok(synced)));
         Ok(())
     }
 
@@ -136,18 +136,18 @@ impl ConsumerGroup {
     }
 
     /// The group as one that shares its partitions itself. Whoever waits joins again.
-    pub(in crate::groups) fn left_to_classic(&mut self, turn: &mut Turn<'_>) -> Generation {
+    pub(in crate::groups) fn left_to_classic(&mut self, context: &mut Context<'_>) -> Generation {
         let protocol = self.common_protocols().into_iter().next().unwrap_or_default();
         let calls = self.members.values_mut().filter_map(|member| member.waiting.take());
-        calls.for_each(|waiting| turn.refuse(waiting.call, true, rebalancing()));
+        calls.for_each(|waiting| context.reject(waiting.call, true, rebalancing()));
         let member = |(id, member): (&str, &Member)| {
-            let assignment = EmbeddedAssignment::write(&named(member.assigned.keys(), turn.topics), &[]);
+            let assignment = EmbeddedAssignment::write(&named(member.assigned.keys(), context.topics), &[]);
             member.stored(id, assignment, member.classic.clone().unwrap_or_default())
         };
         Generation {
             // So they go on until they have joined again.
             number: self.members.values().map(|member| member.epoch).max().unwrap_or(self.epoch),
-            since: turn.wall,
+            since: context.wall,
             protocol_type: CONSUMER.into(),
             protocol,
             leader: self.members.keys().next().cloned().unwrap_or_default(),

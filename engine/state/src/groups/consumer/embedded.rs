@@ -5,24 +5,24 @@ use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::PartitionNumber;
 
 /// Partitions by the name of their topic.
-pub(super) type Named = Vec<(Box<str>, Vec<PartitionNumber>)>;
+pub(super) type NamedPartitions = Vec<(Box<str>, Vec<PartitionNumber>)>;
 
 /// What a member says.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct EmbeddedSubscription {
     pub(super) topics: Vec<Box<str>>,
     /// For its assignor.
-    pub(super) more: Bytes,
+    pub(super) user_data: Bytes,
     /// What it has; nothing before version 1, whose members give up everything before they join.
-    pub(super) owned: Named,
+    pub(super) owned: NamedPartitions,
 }
 
 /// What a member gets.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct EmbeddedAssignment {
-    pub(super) partitions: Named,
+    pub(super) partitions: NamedPartitions,
     /// From its assignor.
-    pub(super) more: Bytes,
+    pub(super) user_data: Bytes,
 }
 
 /// The first version with the partitions that a member has.
@@ -35,18 +35,18 @@ impl EmbeddedSubscription {
         let version = reader.i16()?;
         let count = reader.i32()?;
         let topics = (0..count).map(|_| reader.text()).collect::<Option<_>>()?;
-        let more = reader.blob()?;
-        let owned = if version >= WITH_OWNED { reader.named()? } else { Named::new() };
-        Some(EmbeddedSubscription { topics, more, owned })
+        let user_data = reader.blob()?;
+        let owned = if version >= WITH_OWNED { reader.named()? } else { NamedPartitions::new() };
+        Some(EmbeddedSubscription { topics, user_data, owned })
     }
 
     /// In version 0, which everybody reads.
-    pub(super) fn write<'a>(topics: impl ExactSizeIterator<Item = &'a Box<str>>, more: &[u8]) -> Bytes {
+    pub(super) fn write<'a>(topics: impl ExactSizeIterator<Item = &'a Box<str>>, user_data: &[u8]) -> Bytes {
         let mut out = BytesMut::new();
         out.put_i16(0);
         out.put_i32(topics.len() as i32);
         topics.for_each(|topic| put_text(&mut out, topic));
-        put_blob(&mut out, more);
+        put_blob(&mut out, user_data);
         out.freeze()
     }
 }
@@ -59,11 +59,11 @@ impl EmbeddedAssignment {
         }
         let mut reader = Reader(bytes);
         reader.i16()?;
-        Some(EmbeddedAssignment { partitions: reader.named()?, more: reader.blob()? })
+        Some(EmbeddedAssignment { partitions: reader.named()?, user_data: reader.blob()? })
     }
 
     /// In version 0, which everybody reads.
-    pub(super) fn write(partitions: &Named, more: &[u8]) -> Bytes {
+    pub(super) fn write(partitions: &NamedPartitions, user_data: &[u8]) -> Bytes {
         let mut out = BytesMut::new();
         out.put_i16(0);
         out.put_i32(partitions.len() as i32);
@@ -72,7 +72,7 @@ impl EmbeddedAssignment {
             out.put_i32(numbers.len() as i32);
             numbers.iter().for_each(|number| out.put_u32(number.0));
         }
-        put_blob(&mut out, more);
+        put_blob(&mut out, user_data);
         out.freeze()
     }
 }
@@ -122,9 +122,9 @@ impl<'a> Reader<'a> {
         self.bytes(usize::try_from(len.max(0)).ok()?).map(Bytes::copy_from_slice)
     }
 
-    fn named(&mut self) -> Option<Named> {
+    fn named(&mut self) -> Option<NamedPartitions> {
         let count = self.i32()?;
-        let mut named = Named::new();
+        let mut named = NamedPartitions::new();
         for _ in 0..count {
             let (topic, numbers) = (self.text()?, self.i32()?);
             let numbers = (0..numbers).map(|_| self.take().map(u32::from_be_bytes).map(PartitionNumber));
@@ -160,10 +160,10 @@ mod tests {
 
     #[test]
     fn what_is_written_comes_back() {
-        let named: Named = vec![("orders".into(), vec![PartitionNumber(3)]), ("x".into(), vec![])];
+        let named: NamedPartitions = vec![("orders".into(), vec![PartitionNumber(3)]), ("x".into(), vec![])];
         let assignment =
             EmbeddedAssignment::read(&EmbeddedAssignment::write(&named, b"more")).expect("its own bytes");
-        assert_eq!((assignment.partitions, &assignment.more[..]), (named, &b"more"[..]));
+        assert_eq!((assignment.partitions, &assignment.user_data[..]), (named, &b"more"[..]));
         let subscription =
             EmbeddedSubscription::read(&EmbeddedSubscription::write(["a".into(), "b".into()].iter(), &[]))
                 .expect("its own bytes");

@@ -5,13 +5,13 @@
 
 use super::ConsumerGroup;
 use super::assignor::Assignor;
-use super::embedded::{EmbeddedAssignment, EmbeddedSubscription, Named};
+use super::embedded::{EmbeddedAssignment, EmbeddedSubscription, NamedPartitions};
 use super::member::{Held, Member, embedded_subscription};
 use super::patterns::MatchBudget;
 use super::share::{Place, Share, by_topic};
 use super::target::Next;
 use super::wanted::Wanted;
-use crate::groups::group::Turn;
+use crate::groups::classic_group::Context;
 use crate::groups::member::millis;
 use crate::metadata::MetadataView;
 use crate::offsets::{Generation, Protocol};
@@ -29,7 +29,7 @@ pub(in crate::groups) fn is_of_consumers(generation: &Generation) -> bool {
 
 impl ConsumerGroup {
     /// The group with a new target, as it is stored.
-    pub(super) fn kept(&self, next: &Next, turn: &Turn<'_>) -> Generation {
+    pub(super) fn kept(&self, next: &Next, context: &Context<'_>) -> Generation {
         let common = self.common_protocols();
         let member = |(id, member): (&str, &Member)| {
             let target = &next.shares[id];
@@ -38,15 +38,15 @@ impl ConsumerGroup {
             let beyond: Share = before.filter(|place| !target.contains(*place)).copied().collect();
             let beyond = match beyond.is_empty() {
                 true => Bytes::new(),
-                false => EmbeddedAssignment::write(&named(beyond.iter(), turn.topics), &[]),
+                false => EmbeddedAssignment::write(&named(beyond.iter(), context.topics), &[]),
             };
-            let assignment = EmbeddedAssignment::write(&named(target.iter(), turn.topics), &beyond);
+            let assignment = EmbeddedAssignment::write(&named(target.iter(), context.topics), &beyond);
             let subscription = member.classic.clone().unwrap_or_else(|| protocols(member, &common));
             member.stored(id, assignment, subscription)
         };
         Generation {
             number: next.epoch,
-            since: turn.wall,
+            since: context.wall,
             protocol_type: CONSUMER.into(),
             protocol: next.assignor.name().into(),
             leader: Box::default(),
@@ -77,14 +77,14 @@ impl ConsumerGroup {
             let (subscription, assignment) =
                 (embedded_subscription(&kept.protocols)?, EmbeddedAssignment::read(&kept.assignment)?);
             // An assignor of the clients' own has something to say that nobody here understands.
-            if !(assignment.more.is_empty() || is_of_consumers(generation)) {
+            if !(assignment.user_data.is_empty() || is_of_consumers(generation)) {
                 return None;
             }
             let is_own = is_of_consumers(generation) && &*kept.protocols[0].name == CONSUMER;
-            let (assignor, pattern) = if is_own { wish(&subscription.more) } else { (None, None) };
+            let (assignor, pattern) = if is_own { wish(&subscription.user_data) } else { (None, None) };
             let target = found(&assignment.partitions, topics);
             let beyond = if is_of_consumers(generation) {
-                EmbeddedAssignment::read(&assignment.more)?.partitions
+                EmbeddedAssignment::read(&assignment.user_data)?.partitions
             } else {
                 subscription.owned
             };
@@ -152,7 +152,7 @@ fn wish(bytes: &[u8]) -> (Option<Assignor>, Option<String>) {
 }
 
 /// Partitions by the names of their topics, without those that are deleted.
-pub(super) fn named<'a>(places: impl Iterator<Item = &'a Place>, topics: &MetadataView) -> Named {
+pub(super) fn named<'a>(places: impl Iterator<Item = &'a Place>, topics: &MetadataView) -> NamedPartitions {
     let known = by_topic(places).into_iter();
     let known =
         known.filter_map(|(topic, numbers)| Some((topics.topic_by_id(topic)?.name.as_str().into(), numbers)));
@@ -160,7 +160,7 @@ pub(super) fn named<'a>(places: impl Iterator<Item = &'a Place>, topics: &Metada
 }
 
 /// The partitions that there are of those that are named.
-pub(super) fn found(named: &Named, topics: &MetadataView) -> Share {
+pub(super) fn found(named: &NamedPartitions, topics: &MetadataView) -> Share {
     let known = named.iter().filter_map(|(name, numbers)| Some((topics.topic(name)?, numbers)));
     let each = known.flat_map(|(topic, numbers)| numbers.iter().map(move |number| (topic, *number)));
     each.filter(|(topic, number)| topic.partition(*number).is_some())

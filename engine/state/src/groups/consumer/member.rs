@@ -5,7 +5,7 @@ use super::assignor::Assignor;
 use super::embedded::EmbeddedSubscription;
 use super::share::{Place, Share};
 use super::wanted::Wanted;
-use crate::groups::member::{Call, millis};
+use crate::groups::member::{CallId, millis};
 use crate::offsets::{GroupMember, Protocol};
 use bytes::Bytes;
 use flumen_model::Mono;
@@ -53,7 +53,7 @@ pub(super) struct Member {
 /// A call that waits for its answer.
 #[derive(Clone, Debug)]
 pub(super) struct Waiting {
-    pub(super) call: Call,
+    pub(super) call: CallId,
     /// The epoch whose target it needs.
     pub(super) epoch: i32,
     /// What the member says it has.

@@ -4,33 +4,33 @@
 use super::ConsumerGroup;
 use super::member::{Held, Member};
 use super::share::{Place, Share, by_topic};
+use crate::groups::classic_group::Context;
 use crate::groups::coordinator::Effect;
-use crate::groups::group::Turn;
 use crate::groups::member::millis;
 use crate::groups::requests::HeartbeatResponse;
 use flumen_model::Mono;
 
 impl ConsumerGroup {
     /// Answers a member's call, if the target that it needs is durable.
-    pub(super) fn respond(&mut self, turn: &mut Turn<'_>, id: &str) {
+    pub(super) fn respond(&mut self, context: &mut Context<'_>, id: &str) {
         let target = self.assignment_epoch;
         let Some(member) = self.members.get_mut(id) else { return };
         let Some(waiting) = member.waiting.take_if(|waiting| waiting.epoch <= target) else { return };
-        let is_changed = self.reconcile(id, waiting.owned.as_ref(), turn.now);
+        let is_changed = self.reconcile(id, waiting.owned.as_ref(), context.now);
         let member = self.members.get_mut(id).expect("it is still there");
-        member.renew(turn.now);
+        member.renew(context.now);
         if member.classic.is_some() {
             let joined = self.joined(id);
-            turn.out.push(Effect::Joined(waiting.call, Ok(joined)));
+            context.out.push(Effect::Joined(waiting.call, Ok(joined)));
             return;
         }
         let response = HeartbeatResponse {
             member: id.into(),
             epoch: member.epoch,
-            heartbeat_interval_ms: if member.is_complete() { turn.heartbeat_ms } else { turn.wait_ms },
+            heartbeat_interval_ms: if member.is_complete() { context.heartbeat_ms } else { context.wait_ms },
             assigned: (waiting.sends_assignment || is_changed).then(|| by_topic(member.assigned.keys())),
         };
-        turn.out.push(Effect::HeartbeatResponse(waiting.call, Ok(response)));
+        context.out.push(Effect::HeartbeatResponse(waiting.call, Ok(response)));
     }
 
     /// Takes a member one step towards its target, by what it says it has, and tells whether its partitions changed.

@@ -6,8 +6,8 @@ use super::assignor::{Assignor, Wish};
 use super::patterns::MatchBudget;
 use super::share::{Partitions, Place, Share, Topics};
 use super::wanted::Wanted;
-use crate::groups::coordinator::{Effect, Why};
-use crate::groups::group::Turn;
+use crate::groups::classic_group::Context;
+use crate::groups::coordinator::{Effect, StoreReason};
 use crate::metadata::MetadataView;
 use flumen_model::node::limits::{GROUP_LOOK_AGAIN, GROUP_SHARE_PAUSE};
 use flumen_model::{Code, Error, Mono, Result};
@@ -63,17 +63,17 @@ impl ConsumerGroup {
     }
 
     /// Looks for the wanted topics again when there may be others, and tells whether there are.
-    pub(super) fn look(&mut self, turn: &mut Turn<'_>) -> bool {
-        if turn.topics.version() == self.seen || turn.now < self.look_from {
-            self.match_patterns(turn.topics, turn.matching, turn.now);
+    pub(super) fn look(&mut self, context: &mut Context<'_>) -> bool {
+        if context.topics.version() == self.seen || context.now < self.look_from {
+            self.match_patterns(context.topics, context.matching, context.now);
             return false;
         }
-        self.look_from = turn.now.plus(GROUP_LOOK_AGAIN);
-        self.seen = turn.topics.version();
+        self.look_from = context.now.plus(GROUP_LOOK_AGAIN);
+        self.seen = context.topics.version();
         self.drop_unused();
         self.patterns.invalidate(self.seen);
-        self.patterns.advance(turn.topics, turn.matching, turn.now);
-        self.refresh(turn.topics)
+        self.patterns.advance(context.topics, context.matching, context.now);
+        self.refresh(context.topics)
     }
 
     /// Does a slice of the pattern matching that is outstanding.
@@ -112,8 +112,8 @@ impl ConsumerGroup {
     }
 
     /// Shares the partitions anew if that is needed and can be now, and has it stored.
-    pub(super) fn share(&mut self, turn: &mut Turn<'_>) {
-        if self.next.is_some() || !self.wants_target() || turn.now < self.share_from {
+    pub(super) fn share(&mut self, context: &mut Context<'_>) {
+        if self.next.is_some() || !self.wants_target() || context.now < self.share_from {
             return;
         }
         let members = self.members.iter().map(|(id, member)| Wish {
@@ -128,29 +128,29 @@ impl ConsumerGroup {
         let shares = self.members.keys().cloned().zip(shares).collect();
         let (left, was_stored) = (std::mem::take(&mut self.left), self.is_stored);
         let next = Next { epoch: self.epoch, assignor, shares, left, was_stored };
-        let generation = self.kept(&next, turn);
+        let generation = self.kept(&next, context);
         // A large group takes in many members at once.
-        self.share_from = turn.now.plus(GROUP_SHARE_PAUSE * self.members.len() as u32);
+        self.share_from = context.now.plus(GROUP_SHARE_PAUSE * self.members.len() as u32);
         (self.next, self.is_stored) = (Some(next), true);
-        let why = Why::Shared { epoch: self.epoch };
-        turn.out.push(Effect::Store { group: turn.name.clone(), generation, why });
+        let why = StoreReason::TargetComputed { epoch: self.epoch };
+        context.out.push(Effect::Store { group: context.name.clone(), generation, reason: why });
     }
 
     /// A target is durable, or cannot be.
-    pub(in crate::groups) fn stored(&mut self, turn: &mut Turn<'_>, epoch: i32, result: Result<()>) {
+    pub(in crate::groups) fn stored(&mut self, context: &mut Context<'_>, epoch: i32, result: Result<()>) {
         let Some(next) = self.next.take_if(|next| next.epoch == epoch) else { return };
         match result {
-            Ok(()) => self.hold_to(turn, next),
+            Ok(()) => self.hold_to(context, next),
             Err(error) => {
                 self.left.extend(next.left);
                 self.is_stored = next.was_stored;
-                self.fail(turn, &error);
+                self.fail(context, &error);
             }
         }
-        self.share(turn);
+        self.share(context);
     }
 
-    fn hold_to(&mut self, turn: &mut Turn<'_>, mut next: Next) {
+    fn hold_to(&mut self, context: &mut Context<'_>, mut next: Next) {
         (self.assignment_epoch, self.assignor) = (next.epoch, next.assignor);
         self.release(next.left.iter());
         for (id, member) in &mut self.members {
@@ -159,13 +159,13 @@ impl ConsumerGroup {
         }
         let waiting = self.members.iter().filter(|(_, member)| member.waiting.is_some());
         let waiting: Vec<Box<str>> = waiting.map(|(id, _)| id.clone()).collect();
-        waiting.iter().for_each(|id| self.respond(turn, id));
+        waiting.iter().for_each(|id| self.respond(context, id));
     }
 
     /// The old target holds. Whoever waits for the new one is told why there is none; a new member is none yet. Where only room
     /// lacks, which ends a client, members go on with what they have.
-    fn fail(&mut self, turn: &mut Turn<'_>, error: &Error) {
-        self.share_from = turn.now.plus(AGAIN);
+    fn fail(&mut self, context: &mut Context<'_>, error: &Error) {
+        self.share_from = context.now.plus(AGAIN);
         let (mut refused, mut go_on) = (Vec::new(), Vec::new());
         for (id, member) in &mut self.members {
             if let Some(waiting) = &mut member.waiting
@@ -175,13 +175,13 @@ impl ConsumerGroup {
                 waiting.epoch = self.assignment_epoch;
                 go_on.push(id.clone());
             } else if let Some(waiting) = member.waiting.take() {
-                turn.refuse(waiting.call, member.classic.is_some(), error.clone());
-                member.renew(turn.now);
+                context.reject(waiting.call, member.classic.is_some(), error.clone());
+                member.renew(context.now);
                 refused.extend((member.epoch == 0 && member.assigned.is_empty()).then(|| id.clone()));
             }
         }
-        refused.iter().for_each(|id| self.remove(turn, id));
-        go_on.iter().for_each(|id| self.respond(turn, id));
+        refused.iter().for_each(|id| self.remove(context, id));
+        go_on.iter().for_each(|id| self.respond(context, id));
     }
 }
 

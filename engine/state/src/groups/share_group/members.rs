@@ -2,7 +2,7 @@
 //! durable: another coordinator knows nobody, and has all back with their next heartbeats.
 
 use super::{ShareGroup, ShareHeartbeat};
-use crate::groups::group::unknown_member;
+use crate::groups::classic_group::unknown_member;
 use crate::groups::member::millis;
 use crate::groups::{
     Assigned, ConsumerDescription, ConsumerGroupDescription, ConsumerStatus, HeartbeatResponse, Settings,

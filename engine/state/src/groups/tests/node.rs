@@ -17,7 +17,7 @@ pub(super) const FIRST_MS: u64 = 3_000;
 pub(super) struct Write {
     group: SubscriptionName,
     generation: Generation,
-    why: Why,
+    why: StoreReason,
 }
 
 pub(super) struct Node {
@@ -26,9 +26,9 @@ pub(super) struct Node {
     index: u64,
     pub(super) now: Now,
     calls: u64,
-    pub(super) joins: BTreeMap<Call, Result<Join>>,
-    pub(super) syncs: BTreeMap<Call, Result<Synced>>,
-    pub(super) response: BTreeMap<Call, Result<HeartbeatResponse>>,
+    pub(super) joins: BTreeMap<CallId, Result<JoinResponse>>,
+    pub(super) syncs: BTreeMap<CallId, Result<SyncResponse>>,
+    pub(super) response: BTreeMap<CallId, Result<HeartbeatResponse>>,
     topics: MetadataView,
     /// Writes wait in `writes` until they are let go.
     pub(super) is_slow: bool,
@@ -66,7 +66,7 @@ pub(super) fn consumer(member: &str) -> JoinGroup {
         rebalance_timeout_ms: REBALANCE_MS as i32,
         protocol_type: "consumer".into(),
         protocols: protocols(&["range"]),
-        member_id_first: false,
+        requires_member_id: false,
         may_skip_assignment: true,
     }
 }
@@ -99,7 +99,7 @@ impl Node {
     /// The same node after a crash: what is not durable is gone, and so are all calls.
     pub(super) fn restart(&mut self, settings: Settings) {
         self.coordinator = Coordinator::new(settings);
-        self.coordinator.know(self.topics.clone());
+        self.coordinator.set_metadata(self.topics.clone());
         self.offsets = Offsets::restore(&self.offsets.snapshot()).expect("its own bytes");
         (self.joins, self.syncs, self.response, self.writes) = Default::default();
         for (name, subscription) in self.offsets.subscriptions().filter(|(_, of)| of.has_members()) {
@@ -107,12 +107,12 @@ impl Node {
         }
     }
 
-    fn call(&mut self) -> Call {
+    fn call(&mut self) -> CallId {
         self.calls += 1;
-        Call(self.calls)
+        CallId(self.calls)
     }
 
-    pub(super) fn join(&mut self, request: JoinGroup) -> Call {
+    pub(super) fn join(&mut self, request: JoinGroup) -> CallId {
         let call = self.call();
         let chance = 0x1234_5678 * u128::from(call.0);
         let stored = self.offsets.subscription(&request.group).and_then(Subscription::generation);
@@ -121,7 +121,7 @@ impl Node {
         call
     }
 
-    pub(super) fn sync(&mut self, request: SyncGroup) -> Call {
+    pub(super) fn sync(&mut self, request: SyncGroup) -> CallId {
         let call = self.call();
         self.coordinator.sync(self.now, call, request);
         self.work();
@@ -130,11 +130,11 @@ impl Node {
 
     /// There are these topics from now on.
     pub(super) fn know(&mut self, topics: MetadataView) {
-        self.coordinator.know(topics.clone());
+        self.coordinator.set_metadata(topics.clone());
         self.topics = topics;
     }
 
-    pub(super) fn beat(&mut self, request: ConsumerHeartbeat) -> Call {
+    pub(super) fn beat(&mut self, request: ConsumerHeartbeat) -> CallId {
         let call = self.call();
         let stored = self.offsets.subscription(&request.group).and_then(Subscription::generation);
         self.coordinator.consumer_heartbeat(self.now, call, request, u128::from(call.0), stored);
@@ -148,7 +148,7 @@ impl Node {
     }
 
     pub(super) fn leave(&mut self, member: &str, instance: Option<&str>) -> Result<()> {
-        let members = vec![Leave { member: member.into(), instance: instance.map(Into::into) }];
+        let members = vec![LeavingMember { member: member.into(), instance: instance.map(Into::into) }];
         let responses = self.coordinator.leave(self.now, LeaveGroup { group: "g".into(), members });
         self.work();
         responses.and_then(|mut responses| responses.remove(0))
@@ -164,7 +164,7 @@ impl Node {
                     Effect::HeartbeatResponse(call, response) => {
                         self.response.insert(call, response).map(|_| ())
                     }
-                    Effect::Store { group, generation, why } => {
+                    Effect::Store { group, generation, reason: why } => {
                         self.writes.push(Write { group, generation, why });
                         None
                     }
@@ -212,25 +212,25 @@ impl Node {
     }
 
     /// The generation that a join came to.
-    pub(super) fn joined(&self, call: Call) -> Joined {
+    pub(super) fn joined(&self, call: CallId) -> Joined {
         match &self.joins[&call] {
-            Ok(Join::Joined(joined)) => joined.clone(),
+            Ok(JoinResponse::Joined(joined)) => joined.clone(),
             other => panic!("the member did not join: {other:?}"),
         }
     }
 
-    pub(super) fn refused_join(&self, call: Call) -> Code {
+    pub(super) fn refused_join(&self, call: CallId) -> Code {
         self.joins[&call].as_ref().expect_err("it must be refused").code
     }
 
     /// What a member was assigned, or the code of the refusal.
-    pub(super) fn synced(&self, call: Call) -> std::result::Result<&str, Code> {
+    pub(super) fn synced(&self, call: CallId) -> std::result::Result<&str, Code> {
         let response = self.syncs[&call].as_ref().map_err(|error| error.code)?;
         Ok(std::str::from_utf8(&response.assignment).expect("tests assign text"))
     }
 
     /// Syncs all members of a generation, the leader with an assignment for each: its own id.
-    pub(super) fn sync_all(&mut self, calls: &[Call]) -> Vec<Call> {
+    pub(super) fn sync_all(&mut self, calls: &[CallId]) -> Vec<CallId> {
         let joined: Vec<_> = calls.iter().map(|call| self.joined(*call)).collect();
         joined.iter().map(|joined| self.sync(sync(joined))).collect()
     }

@@ -17,8 +17,8 @@ enum State {
     /// Not of the group, or told to join again.
     #[default]
     Out,
-    Joining(Call),
-    Syncing(Call, i32),
+    Joining(CallId),
+    Syncing(CallId, i32),
     Reading(i32),
 }
 
@@ -33,7 +33,7 @@ struct Client {
 
 /// Rounds begin at once, so that a history has many.
 fn quick() -> Settings {
-    Settings { first_delay: Duration::from_millis(200), ..settings() }
+    Settings { initial_rebalance_delay: Duration::from_millis(200), ..settings() }
 }
 
 struct Ring {
@@ -42,7 +42,7 @@ struct Ring {
     /// By generation: who was told which partitions. A static member is known by its name.
     durable: BTreeMap<i32, BTreeMap<String, Vec<u8>>>,
     /// Makes every assignment another one.
-    turn: u8,
+    context: u8,
 }
 
 impl Ring {
@@ -56,7 +56,7 @@ impl Ring {
             node: Node::with(quick()),
             clients: (0..5).map(client).collect(),
             durable: BTreeMap::new(),
-            turn: 0,
+            context: 0,
         }
     }
 
@@ -67,11 +67,11 @@ impl Ring {
             State::Out => self.join(number, chance),
             State::Joining(call) => match self.node.joins.get(&call).cloned() {
                 None => State::Joining(call),
-                Some(Ok(Join::WithId(id))) => {
+                Some(Ok(JoinResponse::MemberIdRequired(id))) => {
                     self.clients[number].id = id;
                     self.join(number, chance)
                 }
-                Some(Ok(Join::Joined(joined))) => {
+                Some(Ok(JoinResponse::Joined(joined))) => {
                     self.clients[number].id = joined.member.to_string();
                     self.sync(number, &joined)
                 }
@@ -104,7 +104,7 @@ impl Ring {
         let request = JoinGroup {
             instance: client.instance.clone(),
             protocols: protocols(&client.protocols),
-            member_id_first: chance.is_multiple_of(2),
+            requires_member_id: chance.is_multiple_of(2),
             may_skip_assignment: chance.is_multiple_of(3),
             // Shorter than a session: a static member may miss a round and still belong to the group.
             rebalance_timeout_ms: 4_000,
@@ -114,11 +114,11 @@ impl Ring {
     }
 
     fn sync(&mut self, number: usize, joined: &Joined) -> State {
-        self.turn = self.turn.wrapping_add(1);
+        self.context = self.context.wrapping_add(1);
         let mut shares: BTreeMap<String, Vec<u8>> = BTreeMap::new();
         if !joined.skip_assignment && !joined.members.is_empty() {
             for partition in 0..PARTITIONS {
-                let of = usize::from(partition.wrapping_add(self.turn)) % joined.members.len();
+                let of = usize::from(partition.wrapping_add(self.context)) % joined.members.len();
                 shares.entry(joined.members[of].member.to_string()).or_default().push(partition);
             }
         }

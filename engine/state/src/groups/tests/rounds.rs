@@ -8,11 +8,13 @@ use flumen_model::Code;
 #[test]
 fn a_new_member_is_told_its_id_first_and_joins_with_it() {
     let mut node = Node::new();
-    let first = node.join(JoinGroup { member_id_first: true, ..consumer("") });
-    let Ok(Join::WithId(id)) = node.joins[&first].clone() else { panic!("an id comes first") };
+    let first = node.join(JoinGroup { requires_member_id: true, ..consumer("") });
+    let Ok(JoinResponse::MemberIdRequired(id)) = node.joins[&first].clone() else {
+        panic!("an id comes first")
+    };
     assert!(id.starts_with("client-") && id.len() == "client-".len() + 36, "{id}");
     assert_eq!(node.status(), GroupStatus::Empty, "an id is no membership");
-    let second = node.join(JoinGroup { member_id_first: true, ..consumer(&id) });
+    let second = node.join(JoinGroup { requires_member_id: true, ..consumer(&id) });
     node.pass(FIRST_MS);
     assert_eq!((&*node.joined(second).member, node.joined(second).generation), (&*id, 1));
 }
@@ -20,8 +22,10 @@ fn a_new_member_is_told_its_id_first_and_joins_with_it() {
 #[test]
 fn a_promised_id_is_forgotten_when_it_is_not_used_in_time() {
     let mut node = Node::new();
-    let first = node.join(JoinGroup { member_id_first: true, ..consumer("") });
-    let Ok(Join::WithId(id)) = node.joins[&first].clone() else { panic!("an id comes first") };
+    let first = node.join(JoinGroup { requires_member_id: true, ..consumer("") });
+    let Ok(JoinResponse::MemberIdRequired(id)) = node.joins[&first].clone() else {
+        panic!("an id comes first")
+    };
     node.pass(SESSION_MS);
     let late = node.join(consumer(&id));
     assert_eq!(node.refused_join(late), Code::UnknownMember);
@@ -32,8 +36,10 @@ fn a_promised_id_is_forgotten_when_it_is_not_used_in_time() {
 fn a_promised_id_holds_the_round_up_until_it_is_used() {
     let mut node = Node::new();
     let (_, ids) = node.form(1);
-    let promised = node.join(JoinGroup { member_id_first: true, ..consumer("") });
-    let Ok(Join::WithId(id)) = node.joins[&promised].clone() else { panic!("an id comes first") };
+    let promised = node.join(JoinGroup { requires_member_id: true, ..consumer("") });
+    let Ok(JoinResponse::MemberIdRequired(id)) = node.joins[&promised].clone() else {
+        panic!("an id comes first")
+    };
     let leader = node.join(consumer(&ids[0]));
     assert!(!node.joins.contains_key(&leader), "somebody is about to join");
     node.join(consumer(&id));

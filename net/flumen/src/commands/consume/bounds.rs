@@ -1,6 +1,6 @@
 //! Where a reading that ends does so in each partition, and which records are its last ones.
 
-use super::wanted;
+use super::selected_partitions;
 use crate::cli::records::ConsumeArgs;
 use crate::cli::values::OffsetSpec;
 use crate::commands::committer::Offsets;
@@ -34,7 +34,7 @@ impl Bounds {
         committed: &Offsets,
     ) -> Result<()> {
         let states = node_client.describe(&topic.partitions)?;
-        for (number, partition) in wanted(topic, args) {
+        for (number, partition) in selected_partitions(topic, args) {
             let wrong =
                 |code, what: &str| Error::new(code, format!("partition {number} of {} {what}", topic.name));
             let state = states.get(&partition.group).filter(|state| state.error.is_none());

@@ -1,7 +1,7 @@
 //! A broker's settings under Kafka's names, as far as its tools read them: what the node's configuration says, and what is
 //! always so here. All are read-only, since they change with the configuration.
 
-use super::Shown;
+use super::ConfigEntry;
 use crate::setup::Setup;
 use flumen_engine::metadata::ReplicationFactor;
 use flumen_model::node::limits::{KAFKA_FRAME_BYTES_MAX, Limits};
@@ -44,7 +44,7 @@ pub(super) fn settings(
     nodes: usize,
     defaults: &TopicSettings,
     limits: &Limits,
-) -> Result<Vec<Shown>> {
+) -> Result<Vec<ConfigEntry>> {
     if broker.is_empty() {
         return Ok(Vec::new());
     }
@@ -62,7 +62,7 @@ pub(super) fn settings(
     let topic_defaults =
         TopicSettings::default().effective_over(defaults, limits).into_iter().filter_map(|setting| {
             let name = name_of(setting.key)?;
-            Some(Shown { name, read_only: true, ..Shown::of_topic(setting) })
+            Some(ConfigEntry { name, read_only: true, ..ConfigEntry::of_topic(setting) })
         });
     let replicas = ReplicationFactor::default().replicas(nodes).min(limits.default_replicas);
     Ok(topic_defaults.chain(broker_settings(id, setup, replicas, defaults, limits)).collect())
@@ -75,7 +75,7 @@ fn broker_settings(
     replicas: usize,
     defaults: &TopicSettings,
     limits: &Limits,
-) -> Vec<Shown> {
+) -> Vec<ConfigEntry> {
     let built_in = Limits::production();
     let parts = [
         identity_settings(id, setup, replicas),
@@ -86,7 +86,7 @@ fn broker_settings(
     parts.into_iter().flatten().collect()
 }
 
-fn identity_settings(id: i32, setup: &Setup, replicas: usize) -> Vec<Shown> {
+fn identity_settings(id: i32, setup: &Setup, replicas: usize) -> Vec<ConfigEntry> {
     use SettingType::{Boolean, Int, String};
     let config = &setup.config;
     vec![
@@ -133,7 +133,7 @@ fn identity_settings(id: i32, setup: &Setup, replicas: usize) -> Vec<Shown> {
 }
 
 /// Kafka has these a second time, in hours.
-fn hour_settings(defaults: &TopicSettings) -> Vec<Shown> {
+fn hour_settings(defaults: &TopicSettings) -> Vec<ConfigEntry> {
     use SettingType::Int;
     let unset = TopicSettings::default();
     let retention = |of: &TopicSettings| of.retention_ms().map_or(-1, |ms| whole_units(ms, HOUR_MS));
@@ -150,7 +150,7 @@ fn hour_settings(defaults: &TopicSettings) -> Vec<Shown> {
     ]
 }
 
-fn group_settings(limits: &Limits, built_in: &Limits) -> Vec<Shown> {
+fn group_settings(limits: &Limits, built_in: &Limits) -> Vec<ConfigEntry> {
     use SettingType::Int;
     let kept = |of: &Limits| whole_units(of.group_retention_ms, MINUTE_MS);
     vec![
@@ -192,7 +192,7 @@ fn group_settings(limits: &Limits, built_in: &Limits) -> Vec<Shown> {
     ]
 }
 
-fn connection_settings(limits: &Limits, built_in: &Limits) -> Vec<Shown> {
+fn connection_settings(limits: &Limits, built_in: &Limits) -> Vec<ConfigEntry> {
     use SettingType::{Int, Long};
     vec![
         entry(
@@ -230,12 +230,12 @@ fn entry(
     value: impl ToString,
     built_in: impl ToString,
     about: &'static str,
-) -> Shown {
+) -> ConfigEntry {
     let (value, built_in) = (value.to_string(), built_in.to_string());
     let is_default = value == built_in;
     let mut values = vec![(name.to_owned(), Source::Default, built_in)];
     if !is_default {
         values.insert(0, (name.to_owned(), Source::Node, value));
     }
-    Shown { name: name.to_owned(), setting_type, values, about, read_only: true }
+    ConfigEntry { name: name.to_owned(), setting_type, values, about, read_only: true }
 }

@@ -1,7 +1,7 @@
 //! Settings of consumer groups (`consumer.*`) and share groups (`share.*`). Both may be set before the group has had a member; a
 //! share setting creates the share group.
 
-use super::Shown;
+use super::ConfigEntry;
 use crate::connection::Connection;
 use flumen_cores::ChangeMetadata;
 use flumen_engine::Feature;
@@ -15,23 +15,33 @@ use flumen_io::IoBackend;
 use flumen_model::node::topic::{Change, SettingType, Source};
 use flumen_model::{Code, Result};
 
-fn shown(key: &str, own: Option<String>, default: (String, SettingType), about: &'static str) -> Shown {
+fn config_entry(
+    key: &str,
+    own: Option<String>,
+    default: (String, SettingType),
+    about: &'static str,
+) -> ConfigEntry {
     let own = own.map(|value| (key.to_owned(), Source::Topic, value));
     let values = own.into_iter().chain([(key.to_owned(), Source::Default, default.0)]).collect();
-    Shown { name: key.to_owned(), setting_type: default.1, values, about, read_only: false }
+    ConfigEntry { name: key.to_owned(), setting_type: default.1, values, about, read_only: false }
 }
 
 impl<B: IoBackend> Connection<B> {
     /// All settings, as they are for a group.
-    pub(super) async fn group_settings(&self, name: &str) -> Result<Vec<Shown>> {
+    pub(super) async fn group_settings(&self, name: &str) -> Result<Vec<ConfigEntry>> {
         let (consumer, share) =
             (self.consumer_settings_of(name).await?, self.stored_share_group(name).await?);
         let of_consumers = CONSUMER_SETTINGS.iter().map(|setting| {
             let own = consumer.get(setting.key).map(|value| value.to_string());
-            shown(setting.key, own, (setting.default.to_string(), SettingType::Int), setting.about)
+            config_entry(setting.key, own, (setting.default.to_string(), SettingType::Int), setting.about)
         });
         let of_share_group = SHARE_SETTINGS.iter().map(|setting| {
-            shown(setting.key, share.setting(setting.key).map(str::to_owned), setting.preset(), setting.about)
+            config_entry(
+                setting.key,
+                share.setting(setting.key).map(str::to_owned),
+                setting.preset(),
+                setting.about,
+            )
         });
         Ok(of_consumers.chain(of_share_group).collect())
     }

@@ -1,9 +1,9 @@
 //! ListConfigResources: the topics, brokers and groups whose settings DescribeConfigs shows.
 
 use super::{BROKER, GROUP, TOPIC};
-use crate::code_on;
 use crate::connection::Connection;
 use crate::handlers::text;
+use crate::kafka_code;
 use flumen_engine::groups::ListGroups;
 use flumen_io::IoBackend;
 use flumen_kafka::messages::list_config_resources_response::ConfigResource;
@@ -35,7 +35,7 @@ impl<B: IoBackend> Connection<B> {
         if is_wanted(GROUP) {
             match self.configurable_groups().await {
                 Ok(groups) => resources.extend(groups.iter().map(|group| resource(GROUP, group))),
-                Err(error) => return response.with_error_code(code_on(Api::ListGroups, &error)),
+                Err(error) => return response.with_error_code(kafka_code(Api::ListGroups, &error)),
             }
         }
         if is_wanted(BROKER) {

@@ -1,7 +1,7 @@
 //! The only settings of a broker that change while it runs: the throttles that Kafka's tools set around a reassignment. They hold
 //! for all partitions that move, whatever the topics' lists of throttled replicas say.
 
-use super::{Alteration, Shown};
+use super::{ConfigChange, ConfigEntry};
 use crate::connection::Connection;
 use flumen_cores::ChangeMetadata;
 use flumen_engine::metadata::{Node, Reshape, Side};
@@ -17,9 +17,9 @@ const RATES: [(&str, Side); 2] = [
 const BETWEEN_DIRECTORIES: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
 /// Those that are set.
-pub(super) fn settings(node: &Node) -> impl Iterator<Item = Shown> {
+pub(super) fn settings(node: &Node) -> impl Iterator<Item = ConfigEntry> {
     let rates = RATES.map(|(name, side)| (name, node.throttles[side as usize]));
-    rates.into_iter().filter(|(_, rate)| *rate > 0).map(|(name, rate)| Shown {
+    rates.into_iter().filter(|(_, rate)| *rate > 0).map(|(name, rate)| ConfigEntry {
         name: name.to_owned(),
         setting_type: SettingType::Long,
         values: vec![(name.to_owned(), Source::Topic, rate.to_string())],
@@ -29,7 +29,7 @@ pub(super) fn settings(node: &Node) -> impl Iterator<Item = Shown> {
 }
 
 impl<B: IoBackend> Connection<B> {
-    pub(super) async fn alter_broker(&self, requested: Alteration) -> Result<()> {
+    pub(super) async fn alter_broker(&self, requested: ConfigChange) -> Result<()> {
         let read_only = || {
             Error::new(
                 Code::InvalidRequest,

@@ -44,7 +44,7 @@ struct Node {
 
 impl Node {
     /// The judge of a single ack: it looks at the disk at this very moment.
-    fn judge(&self, byte: u8) {
+    fn check_ack(&self, byte: u8) {
         let (disk, at) = (self.machine.world(), u64::from(byte) * BLOCK);
         let name = self.machine.name();
         assert!(
@@ -66,7 +66,7 @@ async fn client(backend: MemBackend, node: Rc<Node>) {
             if !matches!(timeout(&backend, ms(300), ask(&stream, byte)).await, Ok(Ok(true))) {
                 break;
             }
-            node.judge(byte);
+            node.check_ack(byte);
             node.acked.set(byte);
             backend.sleep(ms(10)).await;
         }
@@ -79,7 +79,7 @@ async fn ask(stream: &MemStream, byte: u8) -> io::Result<bool> {
 }
 
 /// One trouble, drawn from the seed.
-fn trouble(backend: &MemBackend, cluster: &MemCluster, nodes: &[Rc<Node>]) {
+fn inject_fault(backend: &MemBackend, cluster: &MemCluster, nodes: &[Rc<Node>]) {
     let draw = |end: usize| (backend.entropy() % end as u64) as usize;
     let place = draw(nodes.len());
     let (node, other) = (&nodes[place], &nodes[(place + 1) % nodes.len()]);
@@ -141,7 +141,7 @@ async fn script(backend: MemBackend, cluster: MemCluster, machines: [ClusterMach
     }
     for _ in 0..10 {
         backend.sleep(ms(backend.entropy() % 200)).await;
-        trouble(&backend, &cluster, &nodes);
+        inject_fault(&backend, &cluster, &nodes);
     }
 
     heal(&cluster, &nodes);
@@ -150,17 +150,17 @@ async fn script(backend: MemBackend, cluster: MemCluster, machines: [ClusterMach
         || nodes.iter().zip(before).all(|(node, before)| node.acked.get() > before.min(u8::MAX - 1));
     assert!(cluster.until(HEALING_MOST, is_well).await, "somebody is not well after {HEALING_MOST:?}");
     for node in &nodes {
-        (1..=node.acked.get()).for_each(|byte| node.judge(byte));
+        (1..=node.acked.get()).for_each(|byte| node.check_ack(byte));
     }
 }
 
 /// When a judge panics: which seed it was, and what happened last.
-struct Last {
+struct PrintLogOnPanic {
     seed: u64,
     cluster: MemCluster,
 }
 
-impl Drop for Last {
+impl Drop for PrintLogOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("seed {}, at its end:\n{}", self.seed, self.cluster.take_event_log().join("\n"));
@@ -174,7 +174,7 @@ fn three_machines_keep_what_they_acked_and_heal() {
         let cluster = MemCluster::new();
         cluster.set_event_log(true);
         let (machines, shared) = (three(&cluster), cluster.clone());
-        let _last = Last { seed, cluster: cluster.clone() };
+        let _last = PrintLogOnPanic { seed, cluster: cluster.clone() };
         cluster
             .run(seed, move |backend| script(backend, shared, machines))
             .unwrap_or_else(|e| panic!("seed {seed}: {e}"));

@@ -23,7 +23,7 @@ struct Client {
     /// Told, and not done yet: it commits first, and takes its time.
     durable: Option<Places>,
     /// Its heartbeat, and whether the answer will come.
-    waits: Option<Call>,
+    waits: Option<CallId>,
     /// Its next heartbeat says everything.
     sends_assignment: bool,
     /// Its next heartbeat says what it has.

@@ -6,14 +6,18 @@ use Event::*;
 const AT_END: [Reader; 4] = [Reader::Fresh, Reader::Disk(1), Reader::Disk(2), Reader::Disk(3)];
 
 /// What a partition holds at the end: two writers' records in turns, and what a third one had not heard of when it died.
-fn log() -> Vec<Mark> {
-    let of = |writer: u32, numbers: Range<u32>| numbers.map(move |number| Mark { writer, number });
+fn log() -> Vec<RecordId> {
+    let of = |writer: u32, numbers: Range<u32>| numbers.map(move |number| RecordId { writer, number });
     [of(0, 0..5), of(1, 0..5), of(0, 5..10), of(1, 5..10), of(2, 0..3)].into_iter().flatten().collect()
 }
 
-fn read(by: Reader, log: &[Mark]) -> Vec<Event> {
-    let read =
-        |(offset, mark): (usize, &Mark)| Read { by, partition: 0, offset: offset as u64, mark: Some(*mark) };
+fn read(by: Reader, log: &[RecordId]) -> Vec<Event> {
+    let read = |(offset, mark): (usize, &RecordId)| Read {
+        by,
+        partition: 0,
+        offset: offset as u64,
+        mark: Some(*mark),
+    };
     log.iter().enumerate().map(read).collect()
 }
 
@@ -37,14 +41,14 @@ fn history() -> Vec<Event> {
 }
 
 fn judge(history: Vec<Event>) -> Vec<Kind> {
-    let mut ledger = Ledger::new(["load/0".to_owned()]);
-    history.into_iter().enumerate().for_each(|(at, event)| ledger.record(at as u32, event));
-    assert_eq!(ledger.findings().count(), ledger.findings().kept().len() as u64);
-    ledger.findings().kept().iter().map(|anomaly| anomaly.kind).collect()
+    let mut checker = Checker::new(["load/0".to_owned()]);
+    history.into_iter().enumerate().for_each(|(at, event)| checker.record(at as u32, event));
+    assert_eq!(checker.findings().count(), checker.findings().kept().len() as u64);
+    checker.findings().kept().iter().map(|anomaly| anomaly.kind).collect()
 }
 
 /// The history with another log in the end, for everybody or for one.
-fn with_log(who: &[Reader], change: impl Fn(&mut Vec<Mark>)) -> Vec<Event> {
+fn with_log(who: &[Reader], change: impl Fn(&mut Vec<RecordId>)) -> Vec<Event> {
     let is_theirs = |event: &Event| matches!(event, Read { by, .. } | AtEnd { by, .. } if who.contains(by));
     let mut changed = log();
     change(&mut changed);
@@ -57,7 +61,7 @@ fn with_log(who: &[Reader], change: impl Fn(&mut Vec<Mark>)) -> Vec<Event> {
 }
 
 /// Without what acks and the reader beside the load knew: only the log itself can show the fault.
-fn with_log_alone(change: impl Fn(&mut Vec<Mark>)) -> Vec<Event> {
+fn with_log_alone(change: impl Fn(&mut Vec<RecordId>)) -> Vec<Event> {
     let nowhere = |event| match event {
         Acked { writer, numbers, .. } => Some(Acked { writer, numbers, offset: None }),
         Read { by: Reader::Tail, .. } => None,
@@ -78,7 +82,7 @@ fn a_history_as_it_should_be_has_no_anomaly() {
 fn an_acked_record_that_is_gone_is_lost() {
     assert_eq!(judge(with_log_alone(|log| drop(log.drain(15..)))), [Kind::Lost]);
     assert_eq!(
-        judge(with_log_alone(|log| log.retain(|mark| *mark != Mark { writer: 1, number: 2 }))),
+        judge(with_log_alone(|log| log.retain(|mark| *mark != RecordId { writer: 1, number: 2 }))),
         [Kind::Lost]
     );
     // On one disk alone, too.
@@ -98,7 +102,7 @@ fn records_that_changed_places_are_reordered() {
 #[test]
 fn what_nobody_sent_is_a_phantom() {
     for (writer, number) in [(0, 10), (3, 0)] {
-        assert_eq!(judge(with_log_alone(|log| log.push(Mark { writer, number }))), [Kind::Phantom]);
+        assert_eq!(judge(with_log_alone(|log| log.push(RecordId { writer, number }))), [Kind::Phantom]);
     }
     let mut strange = history();
     strange.push(Read { by: Reader::Tail, partition: 0, offset: 12, mark: None });
@@ -107,12 +111,12 @@ fn what_nobody_sent_is_a_phantom() {
 
 #[test]
 fn a_record_of_another_partition_is_a_phantom() {
-    let mut ledger = Ledger::new(["a".to_owned(), "b".to_owned()]);
-    ledger.record(0, Began { writer: 0, partition: 0 });
-    ledger.record(0, Sent { writer: 0, below: 1 });
-    let mark = Some(Mark { writer: 0, number: 0 });
-    ledger.record(0, Read { by: Reader::Tail, partition: 1, offset: 0, mark });
-    assert_eq!(ledger.findings().kept()[0].kind, Kind::Phantom);
+    let mut checker = Checker::new(["a".to_owned(), "b".to_owned()]);
+    checker.record(0, Began { writer: 0, partition: 0 });
+    checker.record(0, Sent { writer: 0, below: 1 });
+    let mark = Some(RecordId { writer: 0, number: 0 });
+    checker.record(0, Read { by: Reader::Tail, partition: 1, offset: 0, mark });
+    assert_eq!(checker.findings().kept()[0].kind, Kind::Phantom);
 }
 
 #[test]
@@ -126,7 +130,7 @@ fn replicas_with_other_records_at_an_offset_differ() {
 fn what_a_reader_saw_before_it_was_cut_off_the_log_differs() {
     let mut seen = history();
     // The reader beside the load goes on, and sees a record at the end that gives way to others there.
-    let more = log().into_iter().take(20).skip(12).chain([Mark { writer: 2, number: 5 }]);
+    let more = log().into_iter().take(20).skip(12).chain([RecordId { writer: 2, number: 5 }]);
     let more = (12..).zip(more).map(|(offset, mark)| Read {
         by: Reader::Tail,
         partition: 0,
@@ -140,9 +144,9 @@ fn what_a_reader_saw_before_it_was_cut_off_the_log_differs() {
 
 #[test]
 fn a_refused_first_batch_whose_second_was_taken_is_skipped() {
-    let found = judge(with_log_alone(|log| log.retain(|mark| *mark != Mark { writer: 2, number: 0 })));
+    let found = judge(with_log_alone(|log| log.retain(|mark| *mark != RecordId { writer: 2, number: 0 })));
     assert_eq!(found, [Kind::Skipped]);
-    let mut told = with_log_alone(|log| log.retain(|mark| *mark != Mark { writer: 2, number: 0 }));
+    let mut told = with_log_alone(|log| log.retain(|mark| *mark != RecordId { writer: 2, number: 0 }));
     told.insert(6, Refused { writer: 2, number: 0 });
     assert_eq!(judge(told), [], "its writer knows");
 }
@@ -168,10 +172,10 @@ fn an_offset_without_a_record_is_a_hole() {
 
 #[test]
 fn evidence_names_record_offset_and_time() {
-    let mut ledger = Ledger::new(["load/0".to_owned()]);
+    let mut checker = Checker::new(["load/0".to_owned()]);
     let lost = with_log(&[Reader::Fresh], |log| log.truncate(19));
-    lost.into_iter().enumerate().for_each(|(at, event)| ledger.record(at as u32 * 1000, event));
-    let anomaly = &ledger.findings().kept()[0];
+    lost.into_iter().enumerate().for_each(|(at, event)| checker.record(at as u32 * 1000, event));
+    let anomaly = &checker.findings().kept()[0];
     let ack = history().iter().position(|event| matches!(event, Acked { offset: Some(15), .. })).unwrap();
     assert_eq!((anomaly.place.as_str(), anomaly.at_ms), ("load/0", ack as u32 * 1000));
     assert!(

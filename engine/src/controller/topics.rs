@@ -32,7 +32,7 @@ impl<B: IoBackend> Shard<B> {
         pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Arc<Topic>> {
         self.check_new(name)?;
-        match self.change(&self.creation(name, partitions, replicas, pairs)?).await? {
+        match self.commit_and_wait(&self.creation(name, partitions, replicas, pairs)?).await? {
             Outcome::Topic(topic) => Ok(topic),
             other => unreachable!("a creation is answered with the topic, not {other:?}"),
         }
@@ -51,7 +51,7 @@ impl<B: IoBackend> Shard<B> {
     ) -> Result<()> {
         self.check_new(name)?;
         let command = self.creation(name, partitions, replicas, pairs)?;
-        self.control_or_refuse()?.metadata.with(|metadata| metadata.rehearse(&command)).map(|_| ())
+        self.require_controller()?.metadata.with(|metadata| metadata.rehearse(&command)).map(|_| ())
     }
 
     /// Looks at the name before anything else that a creation says, as Kafka does: whoever creates a topic that is there
@@ -82,7 +82,7 @@ impl<B: IoBackend> Shard<B> {
             partitions_per_shard_max: self.partitions_per_shard_max(),
             settings,
             replication: self
-                .control_or_refuse()?
+                .require_controller()?
                 .metadata
                 .with(Metadata::view)
                 .replication_factor(replicas)?,
@@ -102,9 +102,9 @@ impl<B: IoBackend> Shard<B> {
         };
         match rehearse {
             true => {
-                self.control_or_refuse()?.metadata.with(|metadata| metadata.rehearse(&command)).map(|_| ())
+                self.require_controller()?.metadata.with(|metadata| metadata.rehearse(&command)).map(|_| ())
             }
-            false => self.change(&command).await.map(|_| ()),
+            false => self.commit_and_wait(&command).await.map(|_| ()),
         }
     }
 
@@ -117,7 +117,7 @@ impl<B: IoBackend> Shard<B> {
     /// # Errors
     /// [`Code::UnknownTopic`].
     pub fn topic(&self, name: &str) -> Result<Arc<Topic>> {
-        let view = self.control_or_refuse()?.metadata.with(|metadata| metadata.view());
+        let view = self.require_controller()?.metadata.with(|metadata| metadata.view());
         view.topic(name).cloned().ok_or_else(|| {
             Error::new(
                 Code::UnknownTopic,
@@ -129,7 +129,7 @@ impl<B: IoBackend> Shard<B> {
     /// As [`Shard::topic`], for a change. Only the leader may say that a topic is there or is not: another node may not have
     /// heard yet of what was acked.
     fn current_topic(&self, name: &str) -> Result<Arc<Topic>> {
-        self.control_or_refuse()?.metadata.check_serving()?;
+        self.require_controller()?.metadata.check_serving()?;
         self.topic(name)
     }
 
@@ -145,7 +145,7 @@ impl<B: IoBackend> Shard<B> {
         let topic = self.current_topic(name)?;
         let new = whole(&topic.name, topic.settings.altered(pairs)?)?;
         let command = Command::AlterTopic(AlterTopic::between(topic.id, &topic.settings, &new));
-        match self.change(&command).await? {
+        match self.commit_and_wait(&command).await? {
             Outcome::Topic(topic) => Ok(topic),
             _ => Ok(topic),
         }
@@ -168,7 +168,7 @@ impl<B: IoBackend> Shard<B> {
         let new = whole(&topic.name, old.changed(&self.topic_defaults, changes)?)?;
         if !rehearse {
             let alter = AlterTopic::between(topic.id, &topic.settings, &new);
-            self.change(&Command::AlterTopic(alter)).await?;
+            self.commit_and_wait(&Command::AlterTopic(alter)).await?;
         }
         Ok(())
     }
@@ -186,10 +186,10 @@ impl<B: IoBackend> Shard<B> {
     /// # Errors
     /// An unknown topic.
     pub async fn delete_topic_by_id(&self, topic: TopicId) -> Result<()> {
-        self.change(&Command::DeleteTopic { topic }).await?;
+        self.commit_and_wait(&Command::DeleteTopic { topic }).await?;
         // Positions that are damaged are told to nobody; what they say of a topic that is gone harms nothing. Where several nodes
         // are, the one that coordinates the groups sees by itself what is deleted.
-        let positions = &self.control_or_refuse()?.offsets;
+        let positions = &self.require_controller()?.offsets;
         if is_alone(&positions.log) && !positions.is_corrupt() {
             self.commit_offsets_command(&offsets::Command::DeleteTopic { topic }).await?;
         }

@@ -47,7 +47,7 @@ impl Site<'_> {
 
 /// One step of a work at one size.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Found {
+pub(super) struct Measurement {
     pub(super) step: Step,
     pub(super) size: u64,
     pub(super) seconds: f64,
@@ -64,17 +64,17 @@ pub(super) struct Found {
 pub(super) struct Step(pub(super) &'static str, pub(super) &'static str);
 
 /// Something to do at any size.
-pub(super) struct Work {
+pub(super) struct Workload {
     pub(super) name: &'static str,
     pub(super) largest: u64,
-    pub(super) run: fn(&Site<'_>, u64) -> Result<Vec<Found>>,
+    pub(super) run: fn(&Site<'_>, u64) -> Result<Vec<Measurement>>,
 }
 
-pub(super) fn all(stored_bytes: u64) -> Vec<Work> {
+pub(super) fn all(stored_bytes: u64) -> Vec<Workload> {
     vec![
-        Work { name: "partitions", largest: 10_000, run: partitions },
-        Work { name: "connections", largest: 1_000, run: connections },
-        Work { name: "stored", largest: stored_bytes, run: stored },
+        Workload { name: "partitions", largest: 10_000, run: partitions },
+        Workload { name: "connections", largest: 1_000, run: connections },
+        Workload { name: "stored", largest: stored_bytes, run: stored },
     ]
 }
 
@@ -86,10 +86,10 @@ fn begin(node: &dyn Node) -> Result<Began> {
     Ok((Instant::now(), cpu))
 }
 
-fn found(step: Step, size: u64, (began, cpu): Began, node: &dyn Node) -> Result<Found> {
+fn found(step: Step, size: u64, (began, cpu): Began, node: &dyn Node) -> Result<Measurement> {
     let (seconds, counters) = (began.elapsed().as_secs_f64(), node.counters()?);
     let cpu_seconds = counters.cpu.saturating_sub(cpu).as_secs_f64();
-    Ok(Found {
+    Ok(Measurement {
         step,
         size,
         seconds,
@@ -123,7 +123,7 @@ fn restart(
     node: &dyn Node,
     load: &Load,
     (step, size): (Step, u64),
-) -> Result<(Box<dyn Node>, Found)> {
+) -> Result<(Box<dyn Node>, Measurement)> {
     node.kill()?;
     let began = (Instant::now(), Duration::ZERO);
     let node = site.nodes.open(&site.start)?;
@@ -132,7 +132,7 @@ fn restart(
     Ok((node, restarted))
 }
 
-fn partitions(site: &Site<'_>, count: u64) -> Result<Vec<Found>> {
+fn partitions(site: &Site<'_>, count: u64) -> Result<Vec<Measurement>> {
     let (node, load) = (site.nodes.open(&site.start)?, Load { partitions: count as u32, ..WIDE });
     let began = begin(&*node)?;
     write(&*node, &load, count * BATCHES_EACH)?;
@@ -142,7 +142,7 @@ fn partitions(site: &Site<'_>, count: u64) -> Result<Vec<Found>> {
     Ok(vec![written, restarted])
 }
 
-fn connections(site: &Site<'_>, count: u64) -> Result<Vec<Found>> {
+fn connections(site: &Site<'_>, count: u64) -> Result<Vec<Measurement>> {
     let node = site.nodes.open(&site.start)?;
     write(&*node, &CROWDED, 1)?;
     // All are open before the first writes, and until the node's memory is looked at.
@@ -173,7 +173,7 @@ fn connections(site: &Site<'_>, count: u64) -> Result<Vec<Found>> {
     })
 }
 
-fn stored(site: &Site<'_>, bytes: u64) -> Result<Vec<Found>> {
+fn stored(site: &Site<'_>, bytes: u64) -> Result<Vec<Measurement>> {
     let node = site.nodes.open(&site.start)?;
     let began = begin(&*node)?;
     write(&*node, &DEEP, bytes.div_ceil(u64::from(DEEP.records * DEEP.record_bytes)))?;
@@ -190,8 +190,8 @@ fn stored(site: &Site<'_>, bytes: u64) -> Result<Vec<Found>> {
     site.clear()?;
     let disk = disk::write_and_read(&site.start.dir, bytes)?;
     Ok(vec![
-        Found { disk_seconds: Some(disk.write_seconds), ..written },
+        Measurement { disk_seconds: Some(disk.write_seconds), ..written },
         restarted,
-        Found { disk_seconds: Some(disk.read_seconds), ..read },
+        Measurement { disk_seconds: Some(disk.read_seconds), ..read },
     ])
 }

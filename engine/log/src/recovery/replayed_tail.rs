@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 const BYTES_MAX: usize = 1 << 20;
 
 /// Applied entries behind a checkpoint.
-pub(super) struct Trail {
+pub(super) struct ReplayedTail {
     /// Where they begin.
     start: SnapshotPoint,
     /// The first index of each term behind it.
@@ -18,14 +18,14 @@ pub(super) struct Trail {
     bytes: usize,
 }
 
-impl Trail {
-    pub(super) fn new(start: SnapshotPoint) -> Trail {
-        Trail { start, terms: Vec::new(), entries: VecDeque::new(), bytes: 0 }
+impl ReplayedTail {
+    pub(super) fn new(start: SnapshotPoint) -> ReplayedTail {
+        ReplayedTail { start, terms: Vec::new(), entries: VecDeque::new(), bytes: 0 }
     }
 
     /// An entry is applied. None of them changes the configuration. Where nobody follows nothing is kept.
-    pub(super) fn add(&mut self, entry: &Entry, is_alone: bool) {
-        if is_alone {
+    pub(super) fn add(&mut self, entry: &Entry, is_sole_voter: bool) {
+        if is_sole_voter {
             (self.start.index, self.start.term) = (entry.index, entry.term);
             return;
         }

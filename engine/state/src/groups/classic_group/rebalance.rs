@@ -1,10 +1,10 @@
 //! How a group goes from one generation to the next: who is waited for, who is dropped, who assigns, and what is
 //! durable before anybody is told.
 
-use super::{First, Group, NEW_MEMBER_MS, Phase, Turn, rebalancing, unknown_member};
-use crate::groups::coordinator::{Effect, Why};
-use crate::groups::member::{Call, Member, millis};
-use crate::groups::requests::{Join, JoinGroup};
+use super::{ClassicGroup, Context, InitialDelay, NEW_MEMBER_TIMEOUT, Phase, rebalancing, unknown_member};
+use crate::groups::coordinator::{Effect, StoreReason};
+use crate::groups::member::{CallId, Member, millis};
+use crate::groups::requests::{JoinGroup, JoinResponse};
 use crate::offsets::Generation;
 use bytes::Bytes;
 use flumen_model::node::limits::GROUP_STORED_WHOLE_BYTES_MAX;
@@ -13,20 +13,20 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A group whose members are all away is looked at again after this long at least.
-const AGAIN_MIN: Duration = Duration::from_secs(1);
+const RETRY_MIN: Duration = Duration::from_secs(1);
 
-impl Group {
+impl ClassicGroup {
     /// Something changed: begins a rebalance, or ends the one that this was waited for.
-    pub(super) fn rebalance(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn rebalance(&mut self, context: &mut Context<'_>) {
         match self.phase {
-            Phase::Preparing { .. } => self.complete_if_all_joined(turn),
-            _ => self.prepare(turn),
+            Phase::Preparing { .. } => self.complete_if_all_joined(context),
+            _ => self.prepare(context),
         }
     }
 
     /// Takes in a new member, whose join then waits.
-    pub(super) fn add(&mut self, turn: &mut Turn<'_>, call: Call, id: Box<str>, request: JoinGroup) {
-        if let Phase::Preparing { first: Some(first), .. } = &mut self.phase {
+    pub(super) fn add(&mut self, context: &mut Context<'_>, call: CallId, id: Box<str>, request: JoinGroup) {
+        if let Phase::Preparing { initial_delay: Some(first), .. } = &mut self.phase {
             first.grew = true;
         }
         if self.members.is_empty() {
@@ -35,20 +35,20 @@ impl Group {
         if self.leader.is_empty() {
             self.leader = id.clone();
         }
-        let member = Member::new(id.clone(), request, call, turn.now.plus(NEW_MEMBER_MS));
+        let member = Member::new(id.clone(), request, call, context.now.plus(NEW_MEMBER_TIMEOUT));
         if let Some(instance) = &member.durable.instance {
-            self.statics.insert(instance.clone(), id.clone());
+            self.static_members.insert(instance.clone(), id.clone());
         }
         self.members.insert(id, member);
-        self.rebalance(turn);
+        self.rebalance(context);
     }
 
     /// A static member came back without its id: it gets a new one, and whoever still uses the old one is fenced. As
     /// long as nothing changes for the others, it also gets its old assignment.
     pub(super) fn replace(
         &mut self,
-        turn: &mut Turn<'_>,
-        call: Call,
+        context: &mut Context<'_>,
+        call: CallId,
         old: &str,
         id: Box<str>,
         request: JoinGroup,
@@ -56,10 +56,10 @@ impl Group {
         let mut member = self.members.remove(old).expect("a static name belongs to a member");
         let fenced = || Error::new(Code::FencedInstance, "another member took over the static name");
         if let Some(call) = member.joining.replace(call) {
-            turn.joined(call, Err(fenced()));
+            context.joined(call, Err(fenced()));
         }
         if let Some(call) = member.syncing.take() {
-            turn.synced(call, Err(fenced()));
+            context.synced(call, Err(fenced()));
         }
         let leader = self.leader.clone();
         if *leader == *old {
@@ -67,29 +67,29 @@ impl Group {
         }
         let may_skip = request.may_skip_assignment;
         member.update(request);
-        member.renew(turn.now);
+        member.renew(context.now);
         member.durable.id = id.clone();
         let instance = member.durable.instance.clone().expect("only static members are replaced");
-        self.statics.insert(instance, id.clone());
+        self.static_members.insert(instance, id.clone());
         self.members.insert(id.clone(), member);
         if self.phase == Phase::Stable && self.choose_protocol() == self.protocol {
-            self.store(turn, Why::Replaced { member: id, leader, may_skip });
+            self.store(context, StoreReason::Replaced { member: id, leader, may_skip });
         } else {
-            self.rebalance(turn);
+            self.rebalance(context);
         }
     }
 
     /// Drops a member; its calls are answered.
-    pub(super) fn remove(&mut self, turn: &mut Turn<'_>, id: &str) {
+    pub(super) fn remove(&mut self, context: &mut Context<'_>, id: &str) {
         let Some(member) = self.members.remove(id) else { return };
         if let Some(call) = member.joining {
-            turn.joined(call, Err(unknown_member()));
+            context.joined(call, Err(unknown_member()));
         }
         if let Some(call) = member.syncing {
-            turn.synced(call, Err(unknown_member()));
+            context.synced(call, Err(unknown_member()));
         }
         if let Some(instance) = &member.durable.instance {
-            self.statics.remove(instance);
+            self.static_members.remove(instance);
         }
         if *self.leader == *id {
             self.leader = self.members.keys().next().cloned().unwrap_or_default();
@@ -97,45 +97,47 @@ impl Group {
     }
 
     /// Begins a rebalance: everybody must join again.
-    fn prepare(&mut self, turn: &mut Turn<'_>) {
+    fn prepare(&mut self, context: &mut Context<'_>) {
         if matches!(self.phase, Phase::Completing { .. }) {
-            self.respond_to_syncs(turn, Err(rebalancing()));
+            self.respond_to_syncs(context, Err(rebalancing()));
         }
         self.sync_until = None;
         self.members.values_mut().for_each(|member| member.owes_sync = false);
         if self.is_empty() {
-            let delay = turn.settings.first_delay;
+            let delay = context.settings.initial_rebalance_delay;
             let left = self.rebalance_timeout().saturating_sub(delay);
-            let first = Some(First { delay, left, grew: false });
-            self.phase = Phase::Preparing { until: turn.now.plus(delay), first };
+            let first = Some(InitialDelay { delay, left, grew: false });
+            self.phase = Phase::Preparing { until: context.now.plus(delay), initial_delay: first };
             return;
         }
-        self.phase = Phase::Preparing { until: turn.now.plus(self.rebalance_timeout()), first: None };
-        self.complete_if_all_joined(turn);
+        self.phase =
+            Phase::Preparing { until: context.now.plus(self.rebalance_timeout()), initial_delay: None };
+        self.complete_if_all_joined(context);
     }
 
-    pub(super) fn complete_if_all_joined(&mut self, turn: &mut Turn<'_>) {
-        let is_all = self.promised.is_empty() && self.members.values().all(|member| member.joining.is_some());
-        if is_all && matches!(self.phase, Phase::Preparing { first: None, .. }) {
-            self.complete(turn);
+    pub(super) fn complete_if_all_joined(&mut self, context: &mut Context<'_>) {
+        let is_all =
+            self.pending_members.is_empty() && self.members.values().all(|member| member.joining.is_some());
+        if is_all && matches!(self.phase, Phase::Preparing { initial_delay: None, .. }) {
+            self.complete(context);
         }
     }
 
     /// Begins the next generation with those who joined. Static members stay in it while their sessions last.
-    fn complete(&mut self, turn: &mut Turn<'_>) {
+    fn complete(&mut self, context: &mut Context<'_>) {
         let is_late = |member: &&Member| member.joining.is_none() && !member.is_static();
         let late: Vec<_> =
             self.members.values().filter(is_late).map(|member| member.durable.id.clone()).collect();
-        late.iter().for_each(|id| self.remove(turn, id));
+        late.iter().for_each(|id| self.remove(context, id));
         if self.members.is_empty() {
-            self.end(turn);
+            self.become_empty(context);
             return;
         }
         let has_joined = |member: &Member| member.joining.is_some();
         if !self.members.get(&self.leader).is_some_and(has_joined) {
             let Some(leader) = self.members.values().find(|member| has_joined(member)) else {
-                let until = turn.now.plus(self.rebalance_timeout().max(AGAIN_MIN));
-                self.phase = Phase::Preparing { until, first: None };
+                let until = context.now.plus(self.rebalance_timeout().max(RETRY_MIN));
+                self.phase = Phase::Preparing { until, initial_delay: None };
                 return;
             };
             self.leader = leader.durable.id.clone();
@@ -143,51 +145,51 @@ impl Group {
         self.generation = next(self.generation);
         self.protocol = self.choose_protocol();
         self.phase = Phase::Completing { assigned: false };
-        self.sync_until = Some(turn.now.plus(self.rebalance_timeout()));
+        self.sync_until = Some(context.now.plus(self.rebalance_timeout()));
         let mut calls = Vec::new();
         for member in self.members.values_mut() {
             (member.is_new, member.owes_sync, member.durable.assignment) = (false, true, Bytes::new());
-            member.renew(turn.now);
+            member.renew(context.now);
             calls.extend(member.joining.take().map(|call| (call, member.durable.id.clone())));
         }
         for (call, id) in calls {
-            turn.joined(call, Ok(Join::Joined(self.joined(&id, &self.leader, false))));
+            context.joined(call, Ok(JoinResponse::Joined(self.joined(&id, &self.leader, false))));
         }
     }
 
     /// The last member is gone.
-    fn end(&mut self, turn: &mut Turn<'_>) {
+    fn become_empty(&mut self, context: &mut Context<'_>) {
         self.generation = next(self.generation);
         self.phase = Phase::Empty;
         (self.protocol, self.leader) = (Box::default(), Box::default());
         // A group that never came as far as an assignment leaves no trace.
         if self.is_stored {
-            self.store(turn, Why::Emptied);
+            self.store(context, StoreReason::Emptied);
         }
     }
 
     /// The leader's assignment: durable first, then told.
-    pub(super) fn assign(&mut self, turn: &mut Turn<'_>, assignments: Vec<(String, Bytes)>) {
+    pub(super) fn assign(&mut self, context: &mut Context<'_>, assignments: Vec<(String, Bytes)>) {
         let mut assignments: BTreeMap<String, Bytes> = assignments.into_iter().collect();
         for member in self.members.values_mut() {
             let assignment = assignments.remove(&*member.durable.id).unwrap_or_default();
             member.durable.assignment = Bytes::copy_from_slice(&assignment);
         }
         self.phase = Phase::Completing { assigned: true };
-        let (bytes, max) = (self.bytes(), turn.settings.group_bytes_max);
+        let (bytes, max) = (self.bytes(), context.settings.group_bytes_max);
         if bytes > max {
             let message =
                 format!("the group's members and assignments take {bytes} bytes, the limit is {max}");
-            self.fail(turn, &Error::new(Code::GroupFull, message));
+            self.fail(context, &Error::new(Code::GroupFull, message));
             return;
         }
-        self.store(turn, Why::Assigned { generation: self.generation });
+        self.store(context, StoreReason::Assigned { generation: self.generation });
     }
 
-    fn store(&mut self, turn: &mut Turn<'_>, why: Why) {
+    fn store(&mut self, context: &mut Context<'_>, reason: StoreReason) {
         (self.is_stored, self.storing) = (true, self.storing + 1);
-        let generation = self.to_store(turn.wall);
-        turn.out.push(Effect::Store { group: turn.name.clone(), generation, why });
+        let generation = self.to_store(context.wall);
+        context.out.push(Effect::Store { group: context.name.clone(), generation, reason });
     }
 
     fn to_store(&self, since: UnixMillis) -> Generation {
@@ -209,56 +211,58 @@ impl Group {
     }
 
     /// The newest generation, without those who joined since: they do that again, and may not know their ids yet.
-    pub(crate) fn settled(&self, since: UnixMillis) -> Generation {
+    pub(crate) fn last_generation(&self, since: UnixMillis) -> Generation {
         let mut generation = self.to_store(since);
         generation.members.retain(|durable| !self.members[&durable.id].is_new);
         generation
     }
 
     /// The coordinator shares the partitions from now on: whoever waits joins again.
-    pub(crate) fn send_back(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn reject_waiting(&mut self, context: &mut Context<'_>) {
         for member in self.members.values_mut() {
-            member.joining.take().into_iter().for_each(|call| turn.joined(call, Err(rebalancing())));
-            member.syncing.take().into_iter().for_each(|call| turn.synced(call, Err(rebalancing())));
+            member.joining.take().into_iter().for_each(|call| context.joined(call, Err(rebalancing())));
+            member.syncing.take().into_iter().for_each(|call| context.synced(call, Err(rebalancing())));
         }
     }
 
     /// A group whose partitions the coordinator has shared until now, and whose members shall do that again.
-    pub(crate) fn given_back(turn: &mut Turn<'_>, generation: &Generation) -> Group {
-        let mut group = Group::restored(generation, turn.now);
-        group.prepare(turn);
+    pub(crate) fn downgraded(context: &mut Context<'_>, generation: &Generation) -> ClassicGroup {
+        let mut group = ClassicGroup::restored(generation, context.now);
+        group.prepare(context);
         group
     }
 
     /// What was to be stored is durable, or cannot be.
-    pub(crate) fn stored(&mut self, turn: &mut Turn<'_>, why: Why, result: Result<()>) {
+    pub(crate) fn stored(&mut self, context: &mut Context<'_>, reason: StoreReason, result: Result<()>) {
         // One that was given back does not know what went before.
         self.storing = self.storing.saturating_sub(1);
-        match (why, self.phase) {
-            (Why::Assigned { generation }, Phase::Completing { .. }) if generation == self.generation => {
+        match (reason, self.phase) {
+            (StoreReason::Assigned { generation }, Phase::Completing { .. })
+                if generation == self.generation =>
+            {
                 match result {
                     Ok(()) => {
                         self.phase = Phase::Stable;
-                        self.respond_to_syncs(turn, Ok(()));
+                        self.respond_to_syncs(context, Ok(()));
                     }
-                    Err(error) => self.fail(turn, &error),
+                    Err(error) => self.fail(context, &error),
                 }
             }
-            (Why::Replaced { member, leader, may_skip }, Phase::Stable) => {
-                let Some(of) = self.members.get_mut(&member) else { return };
-                let Some(call) = of.joining.take() else { return };
-                of.renew(turn.now);
+            (StoreReason::Replaced { member, leader, may_skip }, Phase::Stable) => {
+                let Some(replaced) = self.members.get_mut(&member) else { return };
+                let Some(call) = replaced.joining.take() else { return };
+                replaced.renew(context.now);
                 let response = result.map(|()| {
                     // Older clients are told the old leader: so nobody takes itself for one and assigns anew.
                     let leader = if may_skip { &self.leader } else { &leader };
                     let skip = may_skip && *self.leader == *member;
-                    Join::Joined(self.joined(&member, leader, skip))
+                    JoinResponse::Joined(self.joined(&member, leader, skip))
                 });
-                turn.joined(call, response);
+                context.joined(call, response);
             }
             // Else its members would be there again after a restart.
-            (Why::Emptied, Phase::Empty) if result.is_err() => {
-                self.empty_again = Some(turn.now.plus(AGAIN_MIN));
+            (StoreReason::Emptied, Phase::Empty) if result.is_err() => {
+                self.retry_store_empty_at = Some(context.now.plus(RETRY_MIN));
             }
             // The rebalance that came between answers everybody.
             _ => {}
@@ -266,59 +270,60 @@ impl Group {
     }
 
     /// The generation's assignment cannot be kept: nobody gets one, and everybody must join again.
-    fn fail(&mut self, turn: &mut Turn<'_>, error: &Error) {
-        self.respond_to_syncs(turn, Err(error.clone()));
-        self.prepare(turn);
+    fn fail(&mut self, context: &mut Context<'_>, error: &Error) {
+        self.respond_to_syncs(context, Err(error.clone()));
+        self.prepare(context);
     }
 
-    fn respond_to_syncs(&mut self, turn: &mut Turn<'_>, result: Result<()>) {
+    fn respond_to_syncs(&mut self, context: &mut Context<'_>, result: Result<()>) {
         let mut calls = Vec::new();
         for member in self.members.values_mut() {
             if result.is_err() {
                 member.durable.assignment = Bytes::new();
             }
             if let Some(call) = member.syncing.take() {
-                member.renew(turn.now);
+                member.renew(context.now);
                 calls.push((call, member.durable.assignment.clone()));
             }
         }
         for (call, assignment) in calls {
-            turn.synced(call, result.clone().map(|()| self.synced(assignment)));
+            context.synced(call, result.clone().map(|()| self.synced(assignment)));
         }
     }
 
     /// Does what time demands.
-    pub(crate) fn tick(&mut self, turn: &mut Turn<'_>) {
-        let now = turn.now;
-        let promised = self.promised.len();
-        self.promised.retain(|_, until| *until > now);
+    pub(crate) fn tick(&mut self, context: &mut Context<'_>) {
+        let now = context.now;
+        let pending_count = self.pending_members.len();
+        self.pending_members.retain(|_, until| *until > now);
         let late = self.members.iter_mut().filter_map(|(id, member)| member.expires(now).then(|| id.clone()));
         let late: Vec<_> = late.collect();
-        late.iter().for_each(|id| self.remove(turn, id));
+        late.iter().for_each(|id| self.remove(context, id));
         if !late.is_empty() {
-            self.rebalance(turn);
-        } else if promised > self.promised.len() {
-            self.complete_if_all_joined(turn);
+            self.rebalance(context);
+        } else if pending_count > self.pending_members.len() {
+            self.complete_if_all_joined(context);
         }
         if self.sync_until.is_some_and(|until| until <= now) {
             let owing = self.members.values().filter(|member| member.owes_sync);
             let owing: Vec<_> = owing.map(|member| member.durable.id.clone()).collect();
-            owing.iter().for_each(|id| self.remove(turn, id));
-            self.prepare(turn);
+            owing.iter().for_each(|id| self.remove(context, id));
+            self.prepare(context);
         }
-        if self.empty_again.take_if(|at| *at <= now).is_some() && self.is_empty() {
-            self.store(turn, Why::Emptied);
+        if self.retry_store_empty_at.take_if(|at| *at <= now).is_some() && self.is_empty() {
+            self.store(context, StoreReason::Emptied);
         }
-        if let Phase::Preparing { until, first } = self.phase
+        if let Phase::Preparing { until, initial_delay: first } = self.phase
             && until <= now
         {
             match first {
-                Some(First { delay, left, grew: true }) if !left.is_zero() => {
-                    let next = turn.settings.first_delay.min(left);
-                    let first = Some(First { delay: next, left: left.saturating_sub(delay), grew: false });
-                    self.phase = Phase::Preparing { until: now.plus(next), first };
+                Some(InitialDelay { delay, left, grew: true }) if !left.is_zero() => {
+                    let next = context.settings.initial_rebalance_delay.min(left);
+                    let first =
+                        Some(InitialDelay { delay: next, left: left.saturating_sub(delay), grew: false });
+                    self.phase = Phase::Preparing { until: now.plus(next), initial_delay: first };
                 }
-                _ => self.complete(turn),
+                _ => self.complete(context),
             }
         }
     }
@@ -331,10 +336,10 @@ impl Group {
         };
         let members = self.members.values().filter_map(|member| member.alive_until);
         members
-            .chain(self.promised.values().copied())
+            .chain(self.pending_members.values().copied())
             .chain(round)
             .chain(self.sync_until)
-            .chain(self.empty_again)
+            .chain(self.retry_store_empty_at)
             .min()
     }
 

@@ -1,14 +1,14 @@
 //! One consumer group: the questions of its members and how they are answered, by the rules of Kafka's classic
 //! protocol. Pure: time and chance are arguments, answers and commits are effects. The rounds are in `rounds`.
 
-mod rounds;
+mod rebalance;
 
 use super::consumer::MatchBudget;
 use super::coordinator::{Effect, Settings};
-use super::member::{Call, Member, millis};
+use super::member::{CallId, Member, millis};
 use super::requests::{
-    GroupDescription, GroupStatus, Heartbeat, Join, JoinGroup, Joined, JoinedMember, Leave,
-    MemberDescription, SyncGroup, Synced,
+    GroupDescription, GroupStatus, Heartbeat, JoinGroup, JoinResponse, Joined, JoinedMember, LeavingMember,
+    MemberDescription, SyncGroup, SyncResponse,
 };
 use super::subscribed::subscribes;
 use crate::metadata::MetadataView;
@@ -19,10 +19,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A member that joins for the first time is dropped after this long: its client may have gone while it waited.
-const NEW_MEMBER_MS: Duration = Duration::from_secs(300);
+const NEW_MEMBER_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// One step of a group: when, by which settings, and where its effects go.
-pub(super) struct Turn<'a> {
+pub(super) struct Context<'a> {
     pub(super) now: Mono,
     pub(super) wall: UnixMillis,
     pub(super) settings: &'a Settings,
@@ -37,17 +37,17 @@ pub(super) struct Turn<'a> {
     pub(super) out: &'a mut Vec<Effect>,
 }
 
-impl Turn<'_> {
-    fn joined(&mut self, call: Call, response: Result<Join>) {
+impl Context<'_> {
+    fn joined(&mut self, call: CallId, response: Result<JoinResponse>) {
         self.out.push(Effect::Joined(call, response));
     }
 
-    fn synced(&mut self, call: Call, response: Result<Synced>) {
+    fn synced(&mut self, call: CallId, response: Result<SyncResponse>) {
         self.out.push(Effect::Synced(call, response));
     }
 
     /// Refuses a join, or what a member of the other protocol has said.
-    pub(super) fn refuse(&mut self, call: Call, is_classic: bool, error: Error) {
+    pub(super) fn reject(&mut self, call: CallId, is_classic: bool, error: Error) {
         match is_classic {
             true => self.joined(call, Err(error)),
             false => self.out.push(Effect::HeartbeatResponse(call, Err(error))),
@@ -62,7 +62,7 @@ enum Phase {
     /// Waits for its members to join, at most until then.
     Preparing {
         until: Mono,
-        first: Option<First>,
+        initial_delay: Option<InitialDelay>,
     },
     /// Waits for the leader's assignment, or for that to be durable.
     Completing {
@@ -73,7 +73,7 @@ enum Phase {
 
 /// The first rebalance of an empty group waits a little for more members, again and again while they come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct First {
+struct InitialDelay {
     /// What this wait takes.
     delay: Duration,
     /// What may be waited in all from its beginning on, beyond the first wait.
@@ -84,7 +84,7 @@ struct First {
 
 /// A group that has members, or is about to.
 #[derive(Debug)]
-pub(super) struct Group {
+pub(super) struct ClassicGroup {
     phase: Phase,
     generation: i32,
     protocol_type: Box<str>,
@@ -93,33 +93,33 @@ pub(super) struct Group {
     leader: Box<str>,
     members: BTreeMap<Box<str>, Member>,
     /// Static names and the members that hold them.
-    statics: BTreeMap<Box<str>, Box<str>>,
+    static_members: BTreeMap<Box<str>, Box<str>>,
     /// Ids that were given and not used yet, and until when they may be.
-    promised: BTreeMap<Box<str>, Mono>,
+    pending_members: BTreeMap<Box<str>, Mono>,
     /// Members that joined must ask for their assignment until then.
     sync_until: Option<Mono>,
     /// That the last member is gone could not be stored: it is tried again then.
-    empty_again: Option<Mono>,
+    retry_store_empty_at: Option<Mono>,
     /// Something of it is durable, or is about to be.
     pub(super) is_stored: bool,
     /// Commits under way.
     pub(super) storing: u32,
 }
 
-impl Group {
+impl ClassicGroup {
     /// A group as it begins, or begins again behind an empty generation.
-    pub(super) fn new(stored: Option<&Generation>) -> Group {
-        Group {
+    pub(super) fn new(stored: Option<&Generation>) -> ClassicGroup {
+        ClassicGroup {
             phase: Phase::Empty,
             generation: stored.map_or(0, |stored| stored.number),
             protocol_type: stored.map(|stored| stored.protocol_type.clone()).unwrap_or_default(),
             protocol: Box::default(),
             leader: Box::default(),
             members: BTreeMap::new(),
-            statics: BTreeMap::new(),
-            promised: BTreeMap::new(),
+            static_members: BTreeMap::new(),
+            pending_members: BTreeMap::new(),
             sync_until: None,
-            empty_again: None,
+            retry_store_empty_at: None,
             is_stored: stored.is_some(),
             storing: 0,
         }
@@ -127,11 +127,11 @@ impl Group {
 
     /// A group with the members of its durable generation. Their sessions begin now, so that nobody is dropped for
     /// the time in which the node was down.
-    pub(super) fn restored(stored: &Generation, now: Mono) -> Group {
-        let mut group = Group::new(Some(stored));
+    pub(super) fn restored(stored: &Generation, now: Mono) -> ClassicGroup {
+        let mut group = ClassicGroup::new(Some(stored));
         for durable in &stored.members {
             if let Some(instance) = &durable.instance {
-                group.statics.insert(instance.clone(), durable.id.clone());
+                group.static_members.insert(instance.clone(), durable.id.clone());
             }
             let member = Member::restored(durable.clone(), now.plus(millis(durable.session_timeout_ms)));
             group.members.insert(durable.id.clone(), member);
@@ -145,7 +145,10 @@ impl Group {
 
     /// Whether nothing is known of it that is not durable.
     pub(super) fn is_idle(&self) -> bool {
-        self.is_empty() && self.promised.is_empty() && self.storing == 0 && self.empty_again.is_none()
+        self.is_empty()
+            && self.pending_members.is_empty()
+            && self.storing == 0
+            && self.retry_store_empty_at.is_none()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -157,25 +160,25 @@ impl Group {
         let members: u64 = self.members.values().map(|member| member.durable.bytes()).sum();
         members
             + self.protocol_type.len() as u64
-            + self.promised.keys().map(|id| id.len() as u64).sum::<u64>()
+            + self.pending_members.keys().map(|id| id.len() as u64).sum::<u64>()
     }
 
     pub(super) fn join(
         &mut self,
-        turn: &mut Turn<'_>,
-        call: Call,
+        context: &mut Context<'_>,
+        call: CallId,
         request: JoinGroup,
         chance: u128,
     ) -> Result<()> {
-        self.check_capacity(turn.settings, &request)?;
+        self.check_capacity(context.settings, &request)?;
         self.check_protocols(&request)?;
         if request.member.is_empty() {
-            self.join_new(turn, call, request, chance);
+            self.join_new(context, call, request, chance);
             return Ok(());
         }
-        if request.instance.is_none() && self.promised.remove(&*request.member).is_some() {
+        if request.instance.is_none() && self.pending_members.remove(&*request.member).is_some() {
             let id = request.member.clone().into();
-            self.add(turn, call, id, request);
+            self.add(context, call, id, request);
             return Ok(());
         }
         self.check_member(&request.member, request.instance.as_deref())?;
@@ -191,33 +194,34 @@ impl Group {
         };
         if is_retry {
             let joined = self.joined(&request.member, &self.leader, false);
-            turn.joined(call, Ok(Join::Joined(joined)));
+            context.joined(call, Ok(JoinResponse::Joined(joined)));
             return Ok(());
         }
         let member = self.members.get_mut(&*request.member).expect("it was looked at");
         member.update(request);
         if let Some(older) = member.joining.replace(call) {
-            turn.joined(older, Err(rebalancing()));
+            context.joined(older, Err(rebalancing()));
         }
-        self.rebalance(turn);
+        self.rebalance(context);
         Ok(())
     }
 
-    fn join_new(&mut self, turn: &mut Turn<'_>, call: Call, request: JoinGroup, chance: u128) {
+    fn join_new(&mut self, context: &mut Context<'_>, call: CallId, request: JoinGroup, chance: u128) {
         let id = format!("{}-{}", request.instance.as_ref().unwrap_or(&request.client_id), uuid(chance));
-        let holder = request.instance.as_deref().and_then(|instance| self.statics.get(instance)).cloned();
+        let holder =
+            request.instance.as_deref().and_then(|instance| self.static_members.get(instance)).cloned();
         if let Some(old) = holder {
-            self.replace(turn, call, &old, id.into(), request);
-        } else if request.instance.is_none() && request.member_id_first {
-            let until = turn.now.plus(millis(request.session_timeout_ms));
-            self.promised.insert(id.clone().into(), until);
-            turn.joined(call, Ok(Join::WithId(id)));
+            self.replace(context, call, &old, id.into(), request);
+        } else if request.instance.is_none() && request.requires_member_id {
+            let until = context.now.plus(millis(request.session_timeout_ms));
+            self.pending_members.insert(id.clone().into(), until);
+            context.joined(call, Ok(JoinResponse::MemberIdRequired(id)));
         } else {
-            self.add(turn, call, id.into(), request);
+            self.add(context, call, id.into(), request);
         }
     }
 
-    pub(super) fn sync(&mut self, turn: &mut Turn<'_>, call: Call, request: SyncGroup) -> Result<()> {
+    pub(super) fn sync(&mut self, context: &mut Context<'_>, call: CallId, request: SyncGroup) -> Result<()> {
         self.check_member(&request.member, request.instance.as_deref())?;
         self.check_generation(request.generation)?;
         let differs = |sent: &Option<String>, is: &str| sent.as_ref().is_some_and(|sent| sent != is);
@@ -232,15 +236,15 @@ impl Group {
         member.owes_sync = false;
         if self.phase == Phase::Stable {
             let assignment = member.durable.assignment.clone();
-            turn.synced(call, Ok(self.synced(assignment)));
+            context.synced(call, Ok(self.synced(assignment)));
         } else if let Some(older) = member.syncing.replace(call) {
-            turn.synced(older, Err(rebalancing()));
+            context.synced(older, Err(rebalancing()));
         }
         if self.members.values().all(|member| !member.owes_sync) {
             self.sync_until = None;
         }
         if self.phase == (Phase::Completing { assigned: false }) && *self.leader == *request.member {
-            self.assign(turn, request.assignments);
+            self.assign(context, request.assignments);
         }
         Ok(())
     }
@@ -252,28 +256,32 @@ impl Group {
         if matches!(self.phase, Phase::Preparing { .. }) { Err(rebalancing()) } else { Ok(()) }
     }
 
-    pub(super) fn leave(&mut self, turn: &mut Turn<'_>, leaving: Vec<Leave>) -> Vec<Result<()>> {
+    pub(super) fn leave(
+        &mut self,
+        context: &mut Context<'_>,
+        leaving: Vec<LeavingMember>,
+    ) -> Vec<Result<()>> {
         let members = self.members.len();
-        let responses: Vec<_> = leaving.into_iter().map(|one| self.leave_one(turn, &one)).collect();
+        let responses: Vec<_> = leaving.into_iter().map(|one| self.leave_one(context, &one)).collect();
         if self.members.len() < members {
-            self.rebalance(turn);
+            self.rebalance(context);
         } else {
-            self.complete_if_all_joined(turn);
+            self.complete_if_all_joined(context);
         }
         responses
     }
 
-    fn leave_one(&mut self, turn: &mut Turn<'_>, one: &Leave) -> Result<()> {
+    fn leave_one(&mut self, context: &mut Context<'_>, one: &LeavingMember) -> Result<()> {
         let instance = one.instance.as_deref();
-        let id: Box<str> = match instance.and_then(|instance| self.statics.get(instance)) {
+        let id: Box<str> = match instance.and_then(|instance| self.static_members.get(instance)) {
             Some(holder) if one.member.is_empty() => holder.clone(),
             _ => one.member.as_str().into(),
         };
-        if self.promised.remove(&id).is_some() {
+        if self.pending_members.remove(&id).is_some() {
             return Ok(());
         }
         self.check_member(&id, instance)?;
-        self.remove(turn, &id);
+        self.remove(context, &id);
         Ok(())
     }
 
@@ -368,13 +376,17 @@ impl Group {
         }
     }
 
-    fn synced(&self, assignment: Bytes) -> Synced {
-        Synced { protocol_type: self.protocol_type.clone(), protocol: self.protocol.clone(), assignment }
+    fn synced(&self, assignment: Bytes) -> SyncResponse {
+        SyncResponse {
+            protocol_type: self.protocol_type.clone(),
+            protocol: self.protocol.clone(),
+            assignment,
+        }
     }
 
     /// The member that joins again, by its id or its static name.
-    fn known(&self, request: &JoinGroup) -> Option<&Member> {
-        let holder = request.instance.as_deref().and_then(|instance| self.statics.get(instance));
+    fn rejoining_member(&self, request: &JoinGroup) -> Option<&Member> {
+        let holder = request.instance.as_deref().and_then(|instance| self.static_members.get(instance));
         let id =
             holder.filter(|_| request.member.is_empty()).map_or(request.member.as_str(), |holder| holder);
         self.members.get(id)
@@ -387,9 +399,9 @@ impl Group {
             + 2 * request.instance.as_ref().map_or(0, String::len);
         let sent: u64 = request.protocols.iter().map(Protocol::bytes).sum();
         let old: u64 = self
-            .known(request)
+            .rejoining_member(request)
             .map_or(0, |member| member.durable.protocols.iter().map(Protocol::bytes).sum());
-        match self.known(request) {
+        match self.rejoining_member(request) {
             Some(_) => sent.saturating_sub(old),
             None => {
                 sent + (names + request.protocol_type.len().saturating_sub(self.protocol_type.len())) as u64
@@ -399,7 +411,7 @@ impl Group {
 
     fn check_capacity(&self, settings: &Settings, request: &JoinGroup) -> Result<()> {
         let waiting = || self.members.values().filter(|member| member.joining.is_some()).count();
-        let known = self.known(request);
+        let known = self.rejoining_member(request);
         let is_full = match self.phase {
             Phase::Empty => false,
             Phase::Preparing { .. } => {
@@ -407,7 +419,7 @@ impl Group {
             }
             _ => known.is_none() && self.members.len() >= settings.members_max,
         };
-        if is_full || (request.member.is_empty() && self.promised.len() >= settings.members_max) {
+        if is_full || (request.member.is_empty() && self.pending_members.len() >= settings.members_max) {
             let message = format!("the group has {} members, which is its limit", settings.members_max);
             return Err(Error::new(Code::GroupFull, message));
         }
@@ -435,13 +447,13 @@ impl Group {
 
     fn check_member(&self, id: &str, instance: Option<&str>) -> Result<()> {
         if let Some(instance) = instance
-            && let Some(holder) = self.statics.get(instance)
+            && let Some(holder) = self.static_members.get(instance)
             && **holder != *id
         {
             let message = format!("another member took over the static name {instance}");
             return Err(Error::new(Code::FencedInstance, message));
         }
-        let is_known = instance.is_none_or(|instance| self.statics.contains_key(instance));
+        let is_known = instance.is_none_or(|instance| self.static_members.contains_key(instance));
         if is_known && self.members.contains_key(id) { Ok(()) } else { Err(unknown_member()) }
     }
 

@@ -2,7 +2,7 @@
 //! record and a few numbers for each writer, however long a run is. Pure: no clock, no socket.
 
 use super::findings::{Anomaly, Findings, Kind};
-use super::mark::Mark;
+use super::record_id::RecordId;
 use super::spans::Spans;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -46,7 +46,7 @@ pub(super) enum Event {
     /// The writer was told that a record is not in the log, and goes on without it.
     Refused { writer: u32, number: u32 },
     /// A record was read, as far as it is one of ours.
-    Read { by: Reader, partition: usize, offset: u64, mark: Option<Mark> },
+    Read { by: Reader, partition: usize, offset: u64, mark: Option<RecordId> },
     /// A reader has come to the end.
     AtEnd { by: Reader, partition: usize },
     /// A reader was told that there is no such offset as the one it has come to.
@@ -72,7 +72,7 @@ struct Writer {
 struct Partition {
     name: String,
     /// What an ack or a reader said stands at each offset.
-    known: Vec<Option<Mark>>,
+    known: Vec<Option<RecordId>>,
     /// Some offsets with the time when they became known.
     times: Vec<(u64, u32)>,
     committing: u64,
@@ -87,7 +87,7 @@ struct Reading {
 }
 
 /// See the head of this file.
-pub(super) struct Ledger {
+pub(super) struct Checker {
     partitions: Vec<Partition>,
     writers: Vec<Writer>,
     readings: BTreeMap<(Reader, usize), Reading>,
@@ -96,11 +96,11 @@ pub(super) struct Ledger {
     commits: u64,
 }
 
-impl Ledger {
+impl Checker {
     /// Over these partitions.
-    pub(super) fn new(names: impl IntoIterator<Item = String>) -> Ledger {
+    pub(super) fn new(names: impl IntoIterator<Item = String>) -> Checker {
         let partition = |name| Partition { name, ..Partition::default() };
-        Ledger {
+        Checker {
             partitions: names.into_iter().map(partition).collect(),
             writers: Vec::new(),
             readings: BTreeMap::new(),
@@ -195,12 +195,12 @@ impl Ledger {
         known.acked.add(numbers.clone());
         let partition = known.partition;
         for (offset, number) in offset.into_iter().flat_map(|first| first..).zip(numbers) {
-            self.learn(at_ms, partition, offset, Mark { writer, number }, "an ack");
+            self.learn(at_ms, partition, offset, RecordId { writer, number }, "an ack");
         }
     }
 
     /// An offset that was acked or read once holds the same record for ever.
-    fn learn(&mut self, at_ms: u32, partition: usize, offset: u64, mark: Mark, from: &str) {
+    fn learn(&mut self, at_ms: u32, partition: usize, offset: u64, mark: RecordId, from: &str) {
         let part = &mut self.partitions[partition];
         let at = offset as usize;
         if part.known.len() <= at {
@@ -219,7 +219,7 @@ impl Ledger {
         }
     }
 
-    fn read(&mut self, at_ms: u32, by: Reader, partition: usize, offset: u64, mark: Option<Mark>) {
+    fn read(&mut self, at_ms: u32, by: Reader, partition: usize, offset: u64, mark: Option<RecordId>) {
         let reading = self.readings.entry((by, partition)).or_default();
         let expected = std::mem::replace(&mut reading.next_offset, offset + 1);
         if offset != expected {
@@ -227,7 +227,7 @@ impl Ledger {
             let what = format!("{} got offset {offset} where {expected} comes next", by.name());
             self.add_anomaly(at_ms, kind, partition, expected, what);
         }
-        let is_sent = |mark: &Mark| {
+        let is_sent = |mark: &RecordId| {
             let writer = self.writers.get(mark.writer as usize);
             writer.is_some_and(|writer| writer.partition == partition && mark.number < writer.sent)
         };
@@ -268,7 +268,7 @@ impl Ledger {
             }
         }
         for (kind, writer, numbers) in missing {
-            let first = Mark { writer, number: numbers.start };
+            let first = RecordId { writer, number: numbers.start };
             let offset = self.partitions[partition].offset_of(first);
             let known_at = offset.and_then(|offset| self.partitions[partition].known_at(offset));
             let what = match numbers.end - numbers.start {
@@ -307,15 +307,15 @@ impl Partition {
         at.checked_sub(1).map(|at| self.times[at].1)
     }
 
-    fn offset_of(&self, mark: Mark) -> Option<u64> {
+    fn offset_of(&self, mark: RecordId) -> Option<u64> {
         self.known.iter().position(|known| *known == Some(mark)).map(|at| at as u64)
     }
 }
 
-fn name(mark: Mark) -> String {
+fn name(mark: RecordId) -> String {
     format!("record {} of writer {}", mark.number, mark.writer)
 }
 
 #[cfg(test)]
-#[path = "ledger_tests.rs"]
+#[path = "checker_tests.rs"]
 mod tests;

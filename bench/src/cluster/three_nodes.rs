@@ -4,15 +4,15 @@
 use super::fleet::Fleet;
 use super::link::Links;
 use super::node_status::NodeStatus;
-use super::proxy::Ways;
-use super::{Members, NODES, form, growth, routes};
+use super::proxy::PeerProxies;
+use super::{Members, NODES, growth, layout, routes};
 use crate::baseline::Pins;
 use crate::drive::{Target, run_count};
 use crate::fault::failed;
 use crate::measure::accounts::resident_bytes;
 use crate::measure::{Part, RunAs, Sample, ServerCounters};
 use crate::subject::native::NativeNode;
-use crate::subject::{Crowd, Load, Node, Reader};
+use crate::subject::{IdleConnections, Load, Node, Reader};
 use crate::sys;
 use flumen_model::NodeId;
 use flumen_model::cluster::Order;
@@ -36,42 +36,42 @@ const DELETED_WITHIN: Duration = Duration::from_secs(1);
 pub(crate) enum Setup {
     Plain,
     /// Ways between them that can be slowed.
-    WithWays,
+    WithProxies,
     /// A node that has joined.
     WithFourth,
 }
 
 /// See the head of this file.
-pub(crate) struct Trio {
+pub(crate) struct ThreeNodes {
     nodes: Vec<NativeNode>,
     kafka: Vec<SocketAddr>,
     pids: Vec<u32>,
     pins: Pins,
     /// Where the nodes reach each other over ways that can be slowed.
-    ways: Option<Ways>,
+    proxies: Option<PeerProxies>,
     fleet: Mutex<Fleet>,
 }
 
-impl Trio {
+impl ThreeNodes {
     /// Starts three nodes with directories in `dir`, and waits until they serve.
     pub(crate) fn start(
         dir: &Path,
         members: &Arc<dyn Members>,
         pins: Pins,
         setup: Setup,
-    ) -> Result<Arc<Trio>> {
+    ) -> Result<Arc<ThreeNodes>> {
         let count = NODES + usize::from(setup == Setup::WithFourth);
-        let mut all = form::members(dir, 1, count)?;
+        let mut all = layout::members(dir, 1, count)?;
         // A load stays with the leader that it has found.
         all.iter_mut().for_each(|member| member.settings = &["auto_balance=false"]);
-        let ways = if setup == Setup::WithWays { Some(form::connect(&mut all)?) } else { None };
+        let proxies = if setup == Setup::WithProxies { Some(layout::connect(&mut all)?) } else { None };
         let (kafka, native): (Vec<_>, Vec<_>) = all.iter().map(|one| (one.kafka, one.native)).unzip();
         let mut fleet = Fleet::new(members.clone(), all, None);
         (0..count).try_for_each(|node| fleet.start(node))?;
         (0..count).try_for_each(|node| fleet.wait_ready(node))?;
         let pids = (0..count).filter_map(|node| fleet.pid(node)).collect();
         let nodes = native.iter().map(|at| NativeNode::connect(&at.to_string())).collect::<Result<_>>()?;
-        Ok(Arc::new(Trio { nodes, kafka, pids, pins, ways, fleet: Mutex::new(fleet) }))
+        Ok(Arc::new(ThreeNodes { nodes, kafka, pids, pins, proxies, fleet: Mutex::new(fleet) }))
     }
 
     /// The node that leads the load's topic, which is created when missing.
@@ -96,8 +96,8 @@ impl Trio {
     /// Lets a follower of the load's topic take so much longer for each durable write; none lets all be as they are.
     fn slow_down(&self, load: &Load, late: Option<Duration>) -> Result<()> {
         let follower = (self.leader(load)? + 1) % NODES;
-        let ways = self.ways.as_ref().expect("only nodes with ways between them are slowed");
-        ways.slow_down(late.map(|late| (follower, late)));
+        let proxies = self.proxies.as_ref().expect("only nodes with ways between them are slowed");
+        proxies.slow_down(late.map(|late| (follower, late)));
         Ok(())
     }
 
@@ -134,9 +134,9 @@ impl Trio {
                 self.fleet.lock().unwrap_or_else(PoisonError::into_inner),
                 bytes / producer.bytes_per_request(),
             );
-            fleet.hold(follower, true)?;
+            fleet.set_paused(follower, true)?;
             let missed = run_count(producer.as_mut(), load.in_flight.into(), requests);
-            fleet.hold(follower, false).and(missed)?;
+            fleet.set_paused(follower, false).and(missed)?;
             let is_catching_up = || Ok(NodeStatus::fetch(&fleet.natives(), follower)?.is_catching_up);
             wait_until("the follower begins to fetch what it has missed", is_catching_up)?;
             let sample = part.run(length)?;
@@ -247,7 +247,7 @@ fn wait_until(what: &str, is_so: impl Fn() -> Result<bool>) -> Result<()> {
     Ok(())
 }
 
-impl Node for Trio {
+impl Node for ThreeNodes {
     fn pids(&self) -> Vec<u32> {
         self.pids.clone()
     }
@@ -278,12 +278,12 @@ impl Node for Trio {
         Ok(all)
     }
 
-    fn crowd(&self, connections: usize) -> Result<Crowd> {
-        self.nodes[0].crowd(connections)
+    fn idle_connections(&self, connections: usize) -> Result<IdleConnections> {
+        self.nodes[0].idle_connections(connections)
     }
 
     /// They go on: after a while without each other they would choose other leaders.
-    fn stand_still(&self, _: bool) -> Result<()> {
+    fn set_paused(&self, _: bool) -> Result<()> {
         Ok(())
     }
 

@@ -16,15 +16,15 @@ fn entry(index: u64, term: u32) -> Entry {
 }
 
 /// Born behind 5.1, with 6..=12 in the terms 1 1 2 2 4 4 4, and nothing applied.
-fn view() -> View {
+fn view() -> LogView {
     let point = SnapshotPoint { index: Index(5), term: Term(1), conf: Conf::of_voters([ReplicaId(1)]) };
-    let mut view = View::new(Restored::bootstrap(point));
+    let mut view = LogView::new(Restored::bootstrap(point));
     let terms = [1, 1, 2, 2, 4, 4, 4];
     view.append(&terms.iter().zip(6..).map(|(term, index)| entry(index, *term)).collect::<Vec<_>>());
     view
 }
 
-fn terms(view: &View) -> Vec<Option<u32>> {
+fn terms(view: &LogView) -> Vec<Option<u32>> {
     (4..=13).map(|index| view.term_of(Index(index)).map(|term| term.0)).collect()
 }
 
@@ -35,7 +35,7 @@ fn store_error<T: std::fmt::Debug>(result: raft::Result<T>) -> StorageError {
     }
 }
 
-fn asks(view: &View, low: u64, high: u64) -> Vec<u64> {
+fn asks(view: &LogView, low: u64, high: u64) -> Vec<u64> {
     let found = view.entries(low, high, None, GetEntriesContext::empty(false)).expect("in memory");
     found.iter().map(|entry| entry.index).collect()
 }
@@ -45,7 +45,7 @@ fn terms_are_answered_for_the_whole_log_whatever_is_in_memory() {
     let mut view = view();
     let all = [None, Some(1), Some(1), Some(1), Some(2), Some(2), Some(4), Some(4), Some(4), None];
     assert_eq!(terms(&view), all);
-    view.forget(Index(12), 0);
+    view.evict(Index(12), 0);
     assert_eq!(terms(&view), all);
     assert_eq!(store_error(view.term(4)), StorageError::Compacted);
     assert_eq!(store_error(view.term(13)), StorageError::Unavailable);
@@ -62,7 +62,7 @@ fn a_new_leaders_entries_replace_the_tail() {
 #[test]
 fn a_cut_moves_the_start_and_keeps_its_term() {
     let mut view = view();
-    let point = view.cut(Index(9));
+    let point = view.compact(Index(9));
     assert_eq!((point.index, point.term), (Index(9), Term(2)));
     assert_eq!(terms(&view)[4..], [None, Some(2), Some(4), Some(4), Some(4), None]);
     assert_eq!(view.first_index().expect("known"), 10);
@@ -86,17 +86,17 @@ fn a_snapshot_throws_everything_away() {
 #[test]
 fn entries_below_memory_are_asked_for_once_and_served_from_the_answer() {
     let mut view = view();
-    view.forget(Index(10), 0);
-    let ask = |view: &View| store_error(view.entries(7, 13, Some(1000), GetEntriesContext::empty(true)));
+    view.evict(Index(10), 0);
+    let ask = |view: &LogView| store_error(view.entries(7, 13, Some(1000), GetEntriesContext::empty(true)));
     assert_eq!(ask(&view), StorageError::LogTemporarilyUnavailable);
     assert_eq!(ask(&view), StorageError::LogTemporarilyUnavailable);
     let wanted = view.take_wanted();
     assert_eq!(wanted.len(), 1, "the second asks for the same");
     assert_eq!((wanted[0].first, wanted[0].last, wanted[0].bytes_max), (Index(7), Index(12), 1000));
 
-    view.answer(Index(7), vec![entry(7, 1), entry(8, 2)]);
+    view.set_fetched(Index(7), vec![entry(7, 1), entry(8, 2)]);
     assert_eq!(asks(&view, 7, 13), [7, 8], "fewer will do");
-    view.drop_answer();
+    view.clear_fetched();
     assert_eq!(ask(&view), StorageError::LogTemporarilyUnavailable);
     assert_eq!(view.take_wanted().len(), 1);
 }
@@ -104,11 +104,11 @@ fn entries_below_memory_are_asked_for_once_and_served_from_the_answer() {
 #[test]
 fn an_answer_that_is_not_this_log_is_not_sent() {
     let mut view = view();
-    view.forget(Index(10), 0);
+    view.evict(Index(10), 0);
     for wrong in
         [vec![entry(7, 3)], vec![entry(8, 2)], vec![entry(7, 1), entry(9, 2)], vec![entry(7, 1), entry(8, 1)]]
     {
-        view.answer(Index(7), wrong);
+        view.set_fetched(Index(7), wrong);
         let refused = view.entries(7, 13, None, GetEntriesContext::empty(true));
         assert_eq!(store_error(refused), StorageError::LogTemporarilyUnavailable);
     }
@@ -116,15 +116,15 @@ fn an_answer_that_is_not_this_log_is_not_sent() {
 
 #[test]
 fn an_answer_is_forgotten_when_its_tail_is_replaced_or_the_log_begins_anew() {
-    let begin_anew = |view: &mut View| {
+    let begin_anew = |view: &mut LogView| {
         view.install(SnapshotPoint { index: Index(6), term: Term(1), conf: Conf::of_voters([ReplicaId(1)]) });
         view.append(&[entry(7, 5), entry(8, 5)]);
-        view.forget(Index(8), 0);
+        view.evict(Index(8), 0);
     };
-    for change in [|view: &mut View| view.append(&[entry(8, 5)]), begin_anew] {
+    for change in [|view: &mut LogView| view.append(&[entry(8, 5)]), begin_anew] {
         let mut view = view();
-        view.forget(Index(12), 0);
-        assert!(view.answer(Index(7), vec![entry(7, 1), entry(8, 2)]));
+        view.evict(Index(12), 0);
+        assert!(view.set_fetched(Index(7), vec![entry(7, 1), entry(8, 2)]));
         change(&mut view);
         let refused = view.entries(7, 9, None, GetEntriesContext::empty(true));
         assert_eq!(store_error(refused), StorageError::LogTemporarilyUnavailable);
@@ -142,10 +142,10 @@ fn configurations_are_those_in_force_at_an_index() {
     let mut view = view();
     let two = Conf::of_voters([ReplicaId(1), ReplicaId(2)]);
     view.note_conf(Index(8), two.clone());
-    let at = |view: &View, index| view.point_at(Index(index)).map(|point| point.conf);
+    let at = |view: &LogView, index| view.point_at(Index(index)).map(|point| point.conf);
     assert_eq!(at(&view, 7), Some(Conf::of_voters([ReplicaId(1)])));
     assert_eq!((at(&view, 8), at(&view, 12), at(&view, 13)), (Some(two.clone()), Some(two.clone()), None));
-    view.cut(Index(10));
+    view.compact(Index(10));
     assert_eq!((view.conf(), view.confs().len()), ((Index(10), &two), 0));
 }
 
@@ -153,10 +153,10 @@ fn configurations_are_those_in_force_at_an_index() {
 fn a_burst_gives_its_memory_back() {
     let mut view = view();
     view.append(&(13..2000).map(|index| entry(index, 4)).collect::<Vec<_>>());
-    view.forget(Index(1999), 0);
+    view.evict(Index(1999), 0);
     assert_eq!((view.bytes, view.entries.capacity()), (0, 0));
     view.append(&(2000..2010).map(|index| entry(index, 4)).collect::<Vec<_>>());
-    view.forget(Index(2009), 200);
+    view.evict(Index(2009), 200);
     assert!(view.bytes <= 200 && view.bytes > 0, "{}", view.bytes);
 }
 
@@ -202,13 +202,13 @@ proptest! {
                 }
                 Act::Cut(up) => {
                     let to = (start + up).min(last);
-                    view.cut(Index(to));
+                    view.compact(Index(to));
                     plain.drain(..(to - start) as usize);
                     (start, gone) = (to, gone.max(to));
                 }
                 Act::Forget(up) => {
                     gone = gone.max((gone + up).min(last));
-                    view.forget(Index(gone), 0);
+                    view.evict(Index(gone), 0);
                 }
             }
             let last = start + plain.len() as u64;

@@ -15,18 +15,18 @@ const OFFLINE_TIMEOUT: Duration = Duration::from_secs(2);
 impl<B: IoBackend> Shard<B> {
     /// Keeps the metadata's word on who is away, whenever this node leads them.
     pub(super) async fn monitor_nodes(&self) {
-        let Some(control) = self.control() else { return };
+        let Some(controller) = self.controller() else { return };
         let mut last_response = BTreeMap::new();
         while !self.closing.get() {
             let before = self.backend.now();
             self.backend.sleep(CHECK_INTERVAL).await;
             let was_paused = self.backend.now().since(before) > OFFLINE_TIMEOUT / 2;
-            if was_paused || !control.metadata.is_serving() {
+            if was_paused || !controller.metadata.is_serving() {
                 last_response.clear();
                 continue;
             }
-            let (now, view) = (self.backend.now(), control.metadata.with(Metadata::view));
-            for (id, is_responding) in control.metadata.answering() {
+            let (now, view) = (self.backend.now(), controller.metadata.with(Metadata::view));
+            for (id, is_responding) in controller.metadata.answering() {
                 let last = last_response.entry(id).or_insert(now);
                 if is_responding {
                     *last = now;
@@ -36,7 +36,7 @@ impl<B: IoBackend> Shard<B> {
                 if offline == known.offline {
                     continue;
                 }
-                match self.command(&Command::SetOffline { node: id, offline }).await {
+                match self.commit(&Command::SetOffline { node: id, offline }).await {
                     Ok(_) if offline => tracing::warn!(node = id.0, "a node does not answer: it is away"),
                     Ok(_) => tracing::info!(node = id.0, "a node answers again"),
                     // Whoever leads now looks by himself.

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 /// One Ready that must be durable before others may know of it.
 #[derive(Debug)]
-struct Written {
+struct PendingWrite {
     number: u64,
     /// Has a new term or vote.
     ballot: bool,
@@ -18,16 +18,16 @@ struct Written {
 /// The Readys that are not durable yet, in order; only those that must be. A Ready with nothing but a commit
 /// index is not among them.
 #[derive(Debug, Default)]
-pub(crate) struct Flight {
-    written: VecDeque<Written>,
+pub(crate) struct InFlightWrites {
+    written: VecDeque<PendingWrite>,
     /// Free to leave with the next Ready.
     released: Vec<Message>,
 }
 
-impl Flight {
+impl InFlightWrites {
     /// A Ready that must be durable leaves for the disk.
-    pub(crate) fn launch(&mut self, number: u64, ballot: bool, point: Option<u64>) {
-        self.written.push_back(Written { number, ballot, point, held: Vec::new() });
+    pub(crate) fn begin(&mut self, number: u64, ballot: bool, point: Option<u64>) {
+        self.written.push_back(PendingWrite { number, ballot, point, held: Vec::new() });
     }
 
     /// Nothing is on its way.
@@ -64,7 +64,7 @@ impl Flight {
     }
 
     /// Everything up to `number` is durable. Gives the newest point among it.
-    pub(crate) fn land(&mut self, number: u64) -> Option<u64> {
+    pub(crate) fn complete(&mut self, number: u64) -> Option<u64> {
         let mut point = None;
         while self.oldest().is_some_and(|oldest| oldest <= number) {
             let mut written = self.written.pop_front().expect("just seen");
@@ -96,39 +96,39 @@ mod tests {
         Message(raft::eraftpb::Message { to, ..Default::default() })
     }
 
-    fn out(flight: &mut Flight) -> Vec<u64> {
-        flight.take_released().iter().map(|m| m.to().0).collect()
+    fn out(in_flight: &mut InFlightWrites) -> Vec<u64> {
+        in_flight.take_released().iter().map(|m| m.to().0).collect()
     }
 
     #[test]
     fn a_followers_message_waits_for_every_write_before_it() {
-        let mut flight = Flight::default();
-        flight.launch(1, false, None);
-        flight.launch(2, false, None);
-        flight.send(vec![message(7)], false);
-        flight.land(1);
-        assert!(!flight.has_released());
-        flight.land(2);
-        assert_eq!(out(&mut flight), [7]);
+        let mut in_flight = InFlightWrites::default();
+        in_flight.begin(1, false, None);
+        in_flight.begin(2, false, None);
+        in_flight.send(vec![message(7)], false);
+        in_flight.complete(1);
+        assert!(!in_flight.has_released());
+        in_flight.complete(2);
+        assert_eq!(out(&mut in_flight), [7]);
     }
 
     #[test]
     fn a_leaders_message_waits_for_terms_and_votes_only() {
-        let mut flight = Flight::default();
-        flight.launch(1, true, None);
-        flight.launch(2, false, None);
-        flight.send(vec![message(7)], true);
-        assert!(!flight.has_released());
-        flight.land(1);
-        assert_eq!(out(&mut flight), [7]);
-        flight.send(vec![message(8)], true);
-        assert_eq!(out(&mut flight), [8], "entries in flight hold no leader's message");
+        let mut in_flight = InFlightWrites::default();
+        in_flight.begin(1, true, None);
+        in_flight.begin(2, false, None);
+        in_flight.send(vec![message(7)], true);
+        assert!(!in_flight.has_released());
+        in_flight.complete(1);
+        assert_eq!(out(&mut in_flight), [7]);
+        in_flight.send(vec![message(8)], true);
+        assert_eq!(out(&mut in_flight), [8], "entries in flight hold no leader's message");
     }
 
     #[test]
     fn with_nothing_in_flight_messages_leave_at_once() {
-        let mut flight = Flight::default();
-        flight.send(vec![message(7)], false);
-        assert_eq!(out(&mut flight), [7]);
+        let mut in_flight = InFlightWrites::default();
+        in_flight.send(vec![message(7)], false);
+        assert_eq!(out(&mut in_flight), [7]);
     }
 }

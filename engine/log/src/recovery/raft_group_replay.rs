@@ -1,7 +1,7 @@
 //! One group while its frames go by: its log so far, what is not known to be committed, and how far it is proven.
 
-use super::references::Unread;
-use super::trail::Trail;
+use super::references::UnreadableBatch;
+use super::replayed_tail::ReplayedTail;
 use super::{RecoveredRaftGroup, Replay};
 use crate::raft_group_log::RaftGroupLog;
 use crate::raft_group_state::{CorruptRange, RaftGroupState};
@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 /// One group in the second pass.
-pub(super) struct Replaying<B: IoBackend> {
+pub(super) struct RaftGroupReplay<B: IoBackend> {
     pub(super) log: Rc<RaftGroupLog<B>>,
     pub(super) base: Lsn,
     /// The journal file where its checkpoint begins.
@@ -27,20 +27,20 @@ pub(super) struct Replaying<B: IoBackend> {
     pub(super) proven: Lsn,
     pub(super) hard_state_proven: Lsn,
     /// Nobody else votes, so that entries are never replaced and what is durable here is committed.
-    pub(super) is_alone: bool,
+    pub(super) is_sole_voter: bool,
     /// The first reference whose batch is not there, and that nothing has replaced.
-    pub(super) unread: Option<Unread>,
-    trail: Trail,
+    pub(super) unread: Option<UnreadableBatch>,
+    replayed_tail: ReplayedTail,
 }
 
-impl<B: IoBackend> Replaying<B> {
+impl<B: IoBackend> RaftGroupReplay<B> {
     /// A group as its checkpoint at `base` left it.
-    pub(super) fn new(log: Rc<RaftGroupLog<B>>, base: Lsn, base_file_seq: u64) -> Replaying<B> {
+    pub(super) fn new(log: Rc<RaftGroupLog<B>>, base: Lsn, base_file_seq: u64) -> RaftGroupReplay<B> {
         let commit = log.state().start.index.0;
-        let is_alone = log.state().start.conf.is_sole_voter(log.state().replica);
-        let trail = Trail::new(log.state().start.clone());
-        Replaying {
-            trail,
+        let is_sole_voter = log.state().start.conf.is_sole_voter(log.state().replica);
+        let replayed_tail = ReplayedTail::new(log.state().start.clone());
+        RaftGroupReplay {
+            replayed_tail,
             log,
             base,
             base_file_seq,
@@ -48,7 +48,7 @@ impl<B: IoBackend> Replaying<B> {
             commit,
             proven: base,
             hard_state_proven: base,
-            is_alone,
+            is_sole_voter,
             unread: None,
         }
     }
@@ -59,13 +59,13 @@ impl<B: IoBackend> Replaying<B> {
         if lsn > self.base {
             self.log.set_point(point);
             self.commit = self.commit.max(point.index.0);
-            self.trail = Trail::new(point.clone());
+            self.replayed_tail = ReplayedTail::new(point.clone());
         }
     }
 
     /// Applies a committed entry. Returns the bytes that the cache gained.
     pub(super) fn apply(&mut self, entry: &Entry) -> usize {
-        self.trail.add(entry, self.is_alone);
+        self.replayed_tail.add(entry, self.is_sole_voter);
         self.log.apply(entry)
     }
 
@@ -82,7 +82,7 @@ impl<B: IoBackend> Replaying<B> {
     /// others vote, entries may be missing in front of one that is not committed: both were replaced, and the older went
     /// with its file.
     pub(super) fn follows_on(&self, entry: &Entry) -> bool {
-        if self.is_alone {
+        if self.is_sole_voter {
             return true;
         }
         let (mut point, end) = (self.log.state().start.clone(), self.log.high_watermark());
@@ -114,9 +114,9 @@ impl<B: IoBackend> Replaying<B> {
 
     /// A damaged replica beside others is replaced: nobody asks any more for what it has and nobody committed, and no journal
     /// file is kept for it.
-    pub(super) fn give_up_open(&mut self) {
+    pub(super) fn discard_uncommitted(&mut self) {
         let is_left_to_driver = self.pending.iter().any(|entry| entry.kind == EntryKind::Conf);
-        if !self.is_alone && !is_left_to_driver {
+        if !self.is_sole_voter && !is_left_to_driver {
             self.pending.clear();
             self.log.replaced_from(self.log.state().start.index.0 + 1);
         }
@@ -136,7 +136,7 @@ impl<B: IoBackend> Replaying<B> {
     }
 
     /// A disk that loses writes and says nothing leaves a log that contradicts itself: it is damaged, and never guessed.
-    pub(super) fn cross_examine(&self, id: RaftGroupId) {
+    pub(super) fn check_consistency(&self, id: RaftGroupId) {
         if self.log.corrupt_range().is_none()
             && let Err(what) = self.check()
         {
@@ -151,7 +151,7 @@ impl<B: IoBackend> Replaying<B> {
         let RaftGroupState { hard_state, start: applied, .. } = self.log.state().clone();
         let hard_state = HardState { commit: hard_state.commit.max(applied.index), ..hard_state };
         let (mut last, applied) = ((applied.index, applied.term), applied.index);
-        let (start, mut terms) = self.trail.start();
+        let (start, mut terms) = self.replayed_tail.start();
         for entry in &self.pending {
             if entry.term != last.1 {
                 terms.push((entry.index, entry.term));
@@ -164,7 +164,7 @@ impl<B: IoBackend> Replaying<B> {
 
     pub(super) fn finish(self) -> RecoveredRaftGroup<B> {
         let restored = self.log.corrupt_range().is_none().then(|| self.restored());
-        self.log.set_replayed(self.trail.into_entries());
+        self.log.set_replayed(self.replayed_tail.into_entries());
         RecoveredRaftGroup { log: self.log, restored }
     }
 }

@@ -37,7 +37,7 @@ pub struct Pins {
 }
 
 /// Where all parts of a run play.
-pub struct Stage {
+pub struct Testbed {
     /// The CPUs.
     pub pins: Pins,
     /// What is counted beside the times.
@@ -65,14 +65,14 @@ impl Pins {
     }
 }
 
-impl Stage {
+impl Testbed {
     /// Builds the stage in a directory of its own under `dir`.
-    pub fn build(dir: &Path, pins: Pins, device: Option<String>, sizes: FileSizes) -> Result<Stage> {
+    pub fn build(dir: &Path, pins: Pins, device: Option<String>, sizes: FileSizes) -> Result<Testbed> {
         let scratch = ScratchDir::create(dir)?;
         let small = scratch.written("small", sizes.small)?;
         let large = scratch.written("large", sizes.large)?;
         let watch = Watch { device };
-        Ok(Stage { pins, watch, sizes, small, large, scratch })
+        Ok(Testbed { pins, watch, sizes, small, large, scratch })
     }
 
     /// A written file for small durable writes.

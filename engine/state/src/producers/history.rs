@@ -1,7 +1,7 @@
 //! What is committed of one producer: its epoch and its last batches. It only ever takes in what was committed;
 //! what is in flight stands in the table's queue.
 
-use super::sequence::{BatchSequence, KeptBatch, behind};
+use super::sequence::{BatchMetadata, BatchSequence, behind};
 use flumen_model::node::limits::PRODUCER_BATCHES_KEPT;
 
 /// The run is counted up to here. Beyond it a sequence that lies behind could as well lie ahead.
@@ -12,22 +12,22 @@ const NO_EPOCH: i16 = -1;
 
 /// One producer's committed epoch and batches.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Memory {
+pub(super) struct ProducerHistory {
     epoch: i16,
     kept: u8,
     /// Records of this epoch that were committed one after another, up to the newest. It tells a repeat that is
     /// merely too old from a batch that never came: only the first may be called a duplicate.
     run: u32,
-    batches: [KeptBatch; PRODUCER_BATCHES_KEPT],
+    batches: [BatchMetadata; PRODUCER_BATCHES_KEPT],
 }
 
-impl Memory {
+impl ProducerHistory {
     /// Nothing is committed of this producer.
-    pub(super) const NONE: Memory = Memory {
+    pub(super) const NONE: ProducerHistory = ProducerHistory {
         epoch: NO_EPOCH,
         kept: 0,
         run: 0,
-        batches: [KeptBatch {
+        batches: [BatchMetadata {
             first_sequence: 0,
             last_offset_delta: 0,
             base_offset: flumen_model::Offset(0),
@@ -36,7 +36,7 @@ impl Memory {
     };
 
     /// The memory that a snapshot describes; `None` when no history leads to it.
-    pub(super) fn restored(epoch: i16, run: u32, batches: &[KeptBatch]) -> Option<Memory> {
+    pub(super) fn restored(epoch: i16, run: u32, batches: &[BatchMetadata]) -> Option<ProducerHistory> {
         let newest = batches.last()?;
         let whole = batches.len() <= PRODUCER_BATCHES_KEPT
             && epoch >= 0
@@ -45,10 +45,10 @@ impl Memory {
             && batches.iter().all(|b| b.first_sequence >= 0 && b.last_offset_delta < i32::MAX as u32)
             && batches.iter().all(|b| b.base_offset.0.checked_add(u64::from(b.last_offset_delta)).is_some())
             && batches.is_sorted_by(|a, b| a.last_offset() < b.base_offset);
-        let mut memory = Memory { epoch, kept: batches.len() as u8, run, ..Memory::NONE };
+        let mut history = ProducerHistory { epoch, kept: batches.len() as u8, run, ..ProducerHistory::NONE };
         whole.then(|| {
-            memory.batches[..batches.len()].copy_from_slice(batches);
-            memory
+            history.batches[..batches.len()].copy_from_slice(batches);
+            history
         })
     }
 
@@ -68,23 +68,23 @@ impl Memory {
     }
 
     /// The remembered batches of the newest epoch, oldest first.
-    pub(super) fn batches(&self) -> &[KeptBatch] {
+    pub(super) fn batches(&self) -> &[BatchMetadata] {
         &self.batches[..usize::from(self.kept)]
     }
 
     /// The newest remembered batch.
-    pub(super) fn newest(&self) -> Option<&KeptBatch> {
+    pub(super) fn newest(&self) -> Option<&BatchMetadata> {
         self.batches().last()
     }
 
     /// Takes in a committed batch. The leader has judged it: here it is only remembered. An old epoch can come no
     /// more, and would change nothing (Kafka only logs it on replicas).
-    pub(super) fn remember(&mut self, epoch: i16, batch: KeptBatch) {
+    pub(super) fn remember(&mut self, epoch: i16, batch: BatchMetadata) {
         if epoch < self.epoch {
             return;
         }
         if epoch > self.epoch {
-            *self = Memory { epoch, ..Memory::NONE };
+            *self = ProducerHistory { epoch, ..ProducerHistory::NONE };
         }
         let follows = self.newest().is_some_and(|newest| newest.next_sequence() == batch.first_sequence);
         let before = if follows { self.run } else { 0 };
@@ -92,7 +92,7 @@ impl Memory {
         self.push(batch);
     }
 
-    fn push(&mut self, batch: KeptBatch) {
+    fn push(&mut self, batch: BatchMetadata) {
         let kept = usize::from(self.kept);
         if kept == PRODUCER_BATCHES_KEPT {
             self.batches.rotate_left(1);

@@ -1,7 +1,7 @@
 //! What everybody in a run shares: its clock, who leads which partition, what is known, and what happened when.
 
+use super::checker::{Checker, Event};
 use super::findings::Kind;
-use super::ledger::{Event, Ledger};
 use super::pauses::Pauses;
 use super::routes::Routes;
 use std::io;
@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 /// What is written, and how often.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Script {
+pub(super) struct Workload {
     /// Topics with their partitions.
     pub(super) topics: &'static [(&'static str, i32)],
     /// Writers of each partition at a time.
@@ -38,43 +38,43 @@ pub(super) enum Phase {
 
 /// One partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct TopicPartition {
     pub(super) topic: &'static str,
     pub(super) number: i32,
 }
 
 /// See the head of this file.
-pub(super) struct Scene {
+pub(super) struct RunContext {
     began: Instant,
-    pub(super) script: Script,
+    pub(super) workload: Workload,
     /// Where each node's Kafka clients are served.
     pub(super) nodes: Vec<SocketAddr>,
     /// Where each serves native ones.
     pub(super) natives: Vec<SocketAddr>,
     /// All partitions; everybody names them by their places here.
-    pub(super) places: Vec<Place>,
+    pub(super) partitions: Vec<TopicPartition>,
     pub(super) phase: watch::Sender<Phase>,
     pub(super) routes: watch::Sender<Routes>,
-    ledger: Mutex<Ledger>,
+    checker: Mutex<Checker>,
     pauses: Mutex<Pauses>,
     actions: Mutex<Vec<(u32, String)>>,
 }
 
-impl Scene {
-    pub(super) fn new(nodes: Vec<SocketAddr>, natives: Vec<SocketAddr>, script: Script) -> Scene {
-        let all = |&(topic, partitions)| (0..partitions).map(move |number| Place { topic, number });
-        let places: Vec<Place> = script.topics.iter().flat_map(all).collect();
-        Scene {
+impl RunContext {
+    pub(super) fn new(nodes: Vec<SocketAddr>, natives: Vec<SocketAddr>, workload: Workload) -> RunContext {
+        let all = |&(topic, partitions)| (0..partitions).map(move |number| TopicPartition { topic, number });
+        let places: Vec<TopicPartition> = workload.topics.iter().flat_map(all).collect();
+        RunContext {
             began: Instant::now(),
-            script,
+            workload,
             phase: watch::Sender::new(Phase::Load),
             routes: watch::Sender::new(Routes::new(places.len(), nodes.len())),
             nodes,
             natives,
-            ledger: Mutex::new(Ledger::new(places.iter().map(|place| place.name()))),
+            checker: Mutex::new(Checker::new(places.iter().map(|place| place.name()))),
             pauses: Mutex::new(Pauses::new(places.len())),
             actions: Mutex::default(),
-            places,
+            partitions: places,
         }
     }
 
@@ -92,8 +92,8 @@ impl Scene {
         self.routes.borrow().leader(partition)
     }
 
-    pub(super) fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().expect("whoever held it has not failed")
+    pub(super) fn checker(&self) -> MutexGuard<'_, Checker> {
+        self.checker.lock().expect("whoever held it has not failed")
     }
 
     pub(super) fn pauses(&self) -> MutexGuard<'_, Pauses> {
@@ -102,12 +102,12 @@ impl Scene {
 
     /// Tells the checker what happened.
     pub(super) fn record(&self, event: Event) {
-        self.ledger().record(self.now(), event);
+        self.checker().record(self.now(), event);
     }
 
     /// Tells the checker what else went wrong.
     pub(super) fn report_anomaly(&self, kind: Kind, place: &str, what: String) {
-        self.ledger().report_anomaly(self.now(), kind, place, what);
+        self.checker().report_anomaly(self.now(), kind, place, what);
     }
 
     /// A connection that breaks is no anomaly; an answer that cannot be read is one.
@@ -128,7 +128,7 @@ impl Scene {
     }
 }
 
-impl Place {
+impl TopicPartition {
     pub(super) fn name(self) -> String {
         format!("{}/{}", self.topic, self.number)
     }

@@ -15,7 +15,7 @@ use std::time::Duration;
 #[derive(
     rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord,
 )]
-pub struct Ticket {
+pub struct FetchId {
     /// The core's node.
     pub node: NodeId,
     /// The core.
@@ -38,7 +38,7 @@ pub struct FetchBounds {
 }
 
 /// A fetch under way on more than one shard.
-pub(crate) struct Shared {
+pub(crate) struct MultiShardFetch {
     shards: Vec<ShardId>,
     bytes_min: usize,
     /// What they have found so far. It may sink: records are deleted meanwhile.
@@ -54,15 +54,15 @@ impl<B: IoBackend> Router<B> {
     ) -> Vec<Vec<Result<FetchedPart>>> {
         let FetchBounds { bytes_max, bytes_min, wait, was_refused } = bounds;
         let shards: Vec<ShardId> = wanted.iter().map(|(shard, _)| *shard).collect();
-        let (ticket, count) = (self.next_ticket(), shards.len());
+        let (fetch_id, count) = (self.next_fetch_id(), shards.len());
         if count > 1 {
-            let shared = Shared { shards, bytes_min, found: Cell::new(0) };
-            self.shared_fetches.borrow_mut().insert(ticket.number, shared);
+            let shared = MultiShardFetch { shards, bytes_min, found: Cell::new(0) };
+            self.multi_shard_fetches.borrow_mut().insert(fetch_id.number, shared);
         }
         let reads = wanted.into_iter().map(|(shard, parts)| {
             let parts_count = parts.len();
-            let (bytes_max, is_shared) = (bytes_max / count, count > 1);
-            let request = Fetch { ticket, parts, bytes_max, bytes_min, is_shared, wait, was_refused };
+            let (bytes_max, is_multi_shard) = (bytes_max / count, count > 1);
+            let request = Fetch { fetch_id, parts, bytes_max, bytes_min, is_multi_shard, wait, was_refused };
             (parts_count, self.read(shard, request))
         });
         let reads: Vec<_> = reads.collect();
@@ -84,9 +84,9 @@ impl<B: IoBackend> Router<B> {
         part: FetchPart,
     ) -> Result<FetchedPart> {
         let FetchBounds { bytes_max, bytes_min, wait, was_refused } = bounds;
-        let (ticket, parts, is_shared) = (self.next_ticket(), vec![part], false);
-        let request = Fetch { ticket, parts, bytes_max, bytes_min, is_shared, wait, was_refused };
-        only(self.call_node(node, shard, request).await?)
+        let (fetch_id, parts, is_multi_shard) = (self.next_fetch_id(), vec![part], false);
+        let request = Fetch { fetch_id, parts, bytes_max, bytes_min, is_multi_shard, wait, was_refused };
+        single_result(self.call_node(node, shard, request).await?)
     }
 
     fn read(
@@ -94,37 +94,37 @@ impl<B: IoBackend> Router<B> {
         shard: ShardId,
         request: Fetch,
     ) -> impl Future<Output = Result<Vec<Result<FetchedPart>>>> {
-        let (ticket, read, this) = (request.ticket, self.call(shard, request), self.clone());
+        let (fetch_id, read, this) = (request.fetch_id, self.call(shard, request), self.clone());
         self.backend().spawn(async move {
             let read = read.await;
             // Whoever is done first has what the client waits for, or the time is over.
-            this.complete_fetch(ticket, Some(shard));
+            this.complete_fetch(fetch_id, Some(shard));
             read
         })
     }
 
     /// Ends the wait of all shards of a fetch, once, but for the one that is done.
-    fn complete_fetch(self: &Rc<Self>, ticket: Ticket, done: Option<ShardId>) {
-        let shared = self.shared_fetches.borrow_mut().remove(&ticket.number);
+    fn complete_fetch(self: &Rc<Self>, fetch_id: FetchId, done: Option<ShardId>) {
+        let shared = self.multi_shard_fetches.borrow_mut().remove(&fetch_id.number);
         let shards = shared.into_iter().flat_map(|shared| shared.shards);
         for shard in shards.filter(|shard| Some(*shard) != done) {
-            drop(self.call(shard, CompleteFetch(ticket)));
+            drop(self.call(shard, CompleteFetch(fetch_id)));
         }
     }
 
     /// A shard of a fetch that was asked for here has found so many bytes more.
-    pub(crate) fn add_found(self: &Rc<Self>, ticket: Ticket, bytes: i64) {
-        let is_enough = self.shared_fetches.borrow().get(&ticket.number).is_some_and(|shared| {
+    pub(crate) fn add_fetched_bytes(self: &Rc<Self>, fetch_id: FetchId, bytes: i64) {
+        let is_enough = self.multi_shard_fetches.borrow().get(&fetch_id.number).is_some_and(|shared| {
             shared.found.set(shared.found.get() + bytes);
             shared.found.get() >= shared.bytes_min as i64
         });
         if is_enough {
-            self.complete_fetch(ticket, None);
+            self.complete_fetch(fetch_id, None);
         }
     }
 }
 
 /// The one answer to one question. Another node may have sent none.
-pub fn only<T>(mut responses: Vec<Result<T>>) -> Result<T> {
+pub fn single_result<T>(mut responses: Vec<Result<T>>) -> Result<T> {
     responses.pop().unwrap_or_else(|| Err(malformed()))
 }

@@ -1,7 +1,7 @@
 //! What older releases cannot read: a cluster takes it on only when something is asked for that needs it, and only when all of its
 //! nodes can read it. There is no way back: older releases are refused from then on, by the other nodes and by the directories.
 
-use super::{Control, closing};
+use super::{Controller, closing};
 use crate::metadata::{Command, Metadata, MetadataView, Node, NodeState};
 use crate::shard::Shard;
 use flumen_io::IoBackend;
@@ -23,16 +23,16 @@ type FeaturesOf = Box<dyn Fn(NodeId) -> Option<u64>>;
 #[derive(Default)]
 pub(super) struct Readers(OnceCell<FeaturesOf>);
 
-impl<B: IoBackend> Control<B> {
+impl<B: IoBackend> Controller<B> {
     /// Lets it know what the other nodes can read. `features_of` gives what a node said when it last connected, a bit each, or none
     /// while it has not been heard of.
     pub fn connect_readers(&self, features_of: impl Fn(NodeId) -> Option<u64> + 'static) {
         // Whoever comes second knows the same.
-        let _ = self.readers.0.set(Box::new(features_of));
+        let _ = self.peer_features.0.set(Box::new(features_of));
     }
 
     fn features_of(&self, node: NodeId) -> Option<u64> {
-        self.readers.0.get().and_then(|features_of| features_of(node))
+        self.peer_features.0.get().and_then(|features_of| features_of(node))
     }
 
     /// Refuses features that some node cannot read, or may not.
@@ -74,8 +74,8 @@ impl<B: IoBackend> Shard<B> {
     /// # Errors
     /// [`Code::Unsupported`] names the nodes that could not read it. Else the disk, or as [`Shard::command`].
     pub async fn take_on_everywhere(&self, feature: Feature) -> Result<()> {
-        let control = self.control_or_refuse()?;
-        match control.metadata.with(Metadata::view).is_cluster() {
+        let controller = self.require_controller()?;
+        match controller.metadata.with(Metadata::view).is_cluster() {
             true => self.finalize(feature as u64).await,
             false => self.log.enable_feature(feature).await,
         }
@@ -87,19 +87,19 @@ impl<B: IoBackend> Shard<B> {
     /// As [`Shard::take_on_everywhere`].
     pub async fn finalize(&self, features: u64) -> Result<()> {
         check_known(features)?;
-        let control = self.control_or_refuse()?;
-        let view = control.metadata.read(Metadata::view)?;
+        let controller = self.require_controller()?;
+        let view = controller.metadata.read(Metadata::view)?;
         let features = features & !view.features();
         if features != 0 {
             // Nothing depends on one that is away with nothing: it may be a disk that is long gone.
             let matters = |node: &&Node| {
                 !node.offline || node.votes || view.partitions().any(|one| one.on(node.id).is_some())
             };
-            control.check_readers(view.nodes().iter().filter(matters), features)?;
-            self.command(&Command::FinalizeFeatures { features }).await?;
+            controller.check_readers(view.nodes().iter().filter(matters), features)?;
+            self.commit(&Command::FinalizeFeatures { features }).await?;
         }
-        let version = control.metadata.with(|metadata| metadata.view().version());
-        control.all_follow(version, &self.closing).await
+        let version = controller.metadata.with(|metadata| metadata.view().version());
+        controller.wait_until_applied(version, &self.closing).await
     }
 
     /// Turns on all that this release can do.
@@ -121,8 +121,8 @@ impl<B: IoBackend> Shard<B> {
     /// # Errors
     /// As [`Shard::finalize`].
     pub async fn take_on_moves(&self, replaces: bool) -> Result<()> {
-        let (control, features) = (self.control_or_refuse()?, Feature::Reassignments as u64);
-        let view = control.metadata.read(Metadata::view)?;
+        let (controller, features) = (self.require_controller()?, Feature::Reassignments as u64);
+        let view = controller.metadata.read(Metadata::view)?;
         if !view.is_cluster() {
             return Err(Error::new(
                 Code::InvalidRequest,
@@ -131,13 +131,13 @@ impl<B: IoBackend> Shard<B> {
         }
         if !view.has_reassignments() {
             let is_passed = |node: &Node| {
-                replaces || control.features_of(node.id).is_some_and(|known| known & features != 0)
+                replaces || controller.features_of(node.id).is_some_and(|known| known & features != 0)
             };
-            control.check_readers(
+            controller.check_readers(
                 view.nodes().iter().filter(|node| !(node.offline && is_passed(node))),
                 features,
             )?;
-            self.command(&Command::FinalizeFeatures { features }).await?;
+            self.commit(&Command::FinalizeFeatures { features }).await?;
             if view.nodes().iter().any(|node| node.offline) {
                 self.backend.sleep(SHUT_OUT_WITHIN).await;
             }

@@ -1,9 +1,9 @@
 //! Holds damage in the journal against what was put back: which groups may have lost something that was acked.
 
 use super::Replay;
+use super::raft_group_replay::RaftGroupReplay;
 use super::replayer::Replayer;
-use super::replaying::Replaying;
-use crate::journal::{AffectedRaftGroups, FrameKind, JournalCorruption, Owner};
+use crate::journal::{AffectedRaftGroups, DirectoryEntry, FrameKind, JournalCorruption};
 use crate::raft_group_state::CorruptRange;
 use crate::ways;
 use flumen_io::IoBackend;
@@ -14,22 +14,24 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
     /// Holds the scan's damage against what was put back: a group is whole when its checkpoint lies behind the
     /// damage, or entries and hard state behind it follow on without a gap. Where others vote, entries prove nothing of what
     /// was before them: the damage may have replaced what is there.
-    pub(super) fn judge(&mut self, corruption: &[JournalCorruption]) {
+    pub(super) fn assess_corruption(&mut self, corruption: &[JournalCorruption]) {
         let mut lost_tails = BTreeSet::new();
         for one in corruption {
             match &one.owners {
                 AffectedRaftGroups::Known(owners) => {
                     ways::take(ways::OWNERS_KNOWN);
                     for owner in owners {
-                        self.judge_known(one, owner, &mut lost_tails);
+                        self.assess_known(one, owner, &mut lost_tails);
                     }
                 }
                 AffectedRaftGroups::Unknown => {
                     ways::take(ways::OWNERS_UNKNOWN);
-                    self.traces.lost_unknown();
+                    self.orphans.lost_unknown();
                     for (id, raft_group) in &self.raft_groups {
-                        if raft_group.base < one.to && (raft_group.proven < one.to || !raft_group.is_alone) {
-                            Self::suspect(*id, raft_group, one);
+                        if raft_group.base < one.to
+                            && (raft_group.proven < one.to || !raft_group.is_sole_voter)
+                        {
+                            Self::mark_corrupt(*id, raft_group, one);
                             lost_tails.insert(*id);
                         }
                     }
@@ -38,27 +40,27 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
         }
         let partitions = lost_tails.iter().filter(|id| !id.is_state()).map(|id| &self.raft_groups[id]);
         partitions
-            .filter(|raft_group| raft_group.is_alone)
+            .filter(|raft_group| raft_group.is_sole_voter)
             .for_each(|raft_group| raft_group.log.note_lost_tail());
     }
 
-    fn judge_known(
+    fn assess_known(
         &mut self,
         corruption: &JournalCorruption,
-        owner: &Owner,
+        owner: &DirectoryEntry,
         lost_tails: &mut BTreeSet<RaftGroupId>,
     ) {
         let (id, had) = (owner.raft_group, |kind: FrameKind| owner.kinds & kind.bit() != 0);
         let Some(raft_group) = self.raft_groups.get(&id) else {
             ways::take(ways::STATE_LOST);
             tracing::error!(group = id.0, what = corruption.what, "the whole state of a group is lost");
-            self.traces.note_corruption(id);
+            self.orphans.note_corruption(id);
             return;
         };
         let vote_lost = had(FrameKind::HardState)
             && raft_group.hard_state_proven < corruption.from
             && raft_group.base < corruption.from;
-        let entries_lost = match raft_group.is_alone {
+        let entries_lost = match raft_group.is_sole_voter {
             true => raft_group.last_index() < owner.last_index,
             false => owner.last_index > 0,
         };
@@ -66,14 +68,14 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
             if vote_lost {
                 ways::take(ways::VOTE_LOST);
             }
-            Self::suspect(id, raft_group, corruption);
+            Self::mark_corrupt(id, raft_group, corruption);
             lost_tails.extend(entries_lost.then_some(id));
         } else {
             ways::take(ways::CORRUPTION_SUPERSEDED);
         }
     }
 
-    fn suspect(id: RaftGroupId, raft_group: &Replaying<B>, corruption: &JournalCorruption) {
+    fn mark_corrupt(id: RaftGroupId, raft_group: &RaftGroupReplay<B>, corruption: &JournalCorruption) {
         if raft_group.log.corrupt_range().is_none() {
             let from = raft_group.log.high_watermark();
             raft_group.log.set_corrupt_range(Some(CorruptRange { from, to: from }));

@@ -1,6 +1,6 @@
 //! What people and tools may do with groups, and what they see of them.
 
-use super::{Coordinator, Kind, unknown_group};
+use super::{Coordinator, GroupKind, unknown_group};
 use crate::groups::consumer::{describe_empty, is_of_consumers};
 use crate::groups::requests::{ConsumerGroupDescription, ConsumerStatus, GroupDescription, GroupListing};
 use crate::offsets::Generation;
@@ -13,7 +13,7 @@ impl Coordinator {
     /// [`Code::GroupNotEmpty`].
     pub fn check_delete(&self, group: &str) -> Result<()> {
         match self.groups.get(group) {
-            Some(seat) if !seat.is_empty() => Err(Error::new(
+            Some(entry) if !entry.is_empty() => Err(Error::new(
                 Code::GroupNotEmpty,
                 format!("the group {group} has members: stop them first"),
             )),
@@ -30,25 +30,25 @@ impl Coordinator {
         group: &str,
         topics: impl Iterator<Item = &'a str>,
     ) -> Result<Vec<Result<()>>> {
-        match self.groups.get(group).map(|seat| &seat.group) {
+        match self.groups.get(group).map(|entry| &entry.group) {
             None => Ok(topics.map(|_| Ok(())).collect()),
-            Some(Kind::Consumer(of)) => {
-                Ok(topics.map(|topic| of.check_forget(topic, &self.topics)).collect())
+            Some(GroupKind::Consumer(entry_group)) => {
+                Ok(topics.map(|topic| entry_group.check_forget(topic, &self.topics)).collect())
             }
-            Some(Kind::Classic(of)) => {
-                if !of.is_empty() && of.protocol_type() != "consumer" {
+            Some(GroupKind::Classic(entry_group)) => {
+                if !entry_group.is_empty() && entry_group.protocol_type() != "consumer" {
                     self.check_delete(group)?;
                 }
-                Ok(topics.map(|topic| of.check_forget(topic)).collect())
+                Ok(topics.map(|topic| entry_group.check_forget(topic)).collect())
             }
         }
     }
 
     /// Whether the group's members are consumers that read a topic no more, in which it has positions.
     pub fn has_left(&self, group: &str, topic: &str) -> bool {
-        self.groups.get(group).is_some_and(|seat| match &seat.group {
-            Kind::Classic(group) => group.has_left(topic),
-            Kind::Consumer(group) => group.has_left(topic, &self.topics),
+        self.groups.get(group).is_some_and(|entry| match &entry.group {
+            GroupKind::Classic(group) => group.has_left(topic),
+            GroupKind::Consumer(group) => group.has_left(topic, &self.topics),
         })
     }
 
@@ -59,9 +59,9 @@ impl Coordinator {
 
     /// A group with members, as it stands.
     pub fn describe(&self, group: &str) -> Option<GroupDescription> {
-        self.groups.get(group).map(|seat| match &seat.group {
-            Kind::Classic(group) => group.describe(),
-            Kind::Consumer(group) => group.describe_as_classic(&self.topics),
+        self.groups.get(group).map(|entry| match &entry.group {
+            GroupKind::Classic(group) => group.describe(),
+            GroupKind::Consumer(group) => group.describe_as_classic(&self.topics),
         })
     }
 
@@ -74,8 +74,8 @@ impl Coordinator {
         group: &str,
         last: Option<&Generation>,
     ) -> Result<ConsumerGroupDescription> {
-        match self.groups.get(group).map(|seat| &seat.group) {
-            Some(Kind::Consumer(group)) => Ok(group.describe()),
+        match self.groups.get(group).map(|entry| &entry.group) {
+            Some(GroupKind::Consumer(group)) => Ok(group.describe()),
             None if last.is_some_and(is_of_consumers) => Ok(last.map(describe_empty).expect("it is there")),
             _ => Err(unknown_group(group)),
         }
@@ -83,19 +83,19 @@ impl Coordinator {
 
     /// Where a group stands whose partitions the coordinator shares; `None` for any other.
     pub fn consumer_status(&self, group: &str, last: Option<&Generation>) -> Option<ConsumerStatus> {
-        match self.groups.get(group).map(|seat| &seat.group) {
-            Some(Kind::Consumer(group)) => Some(group.status()),
-            Some(Kind::Classic(_)) => None,
+        match self.groups.get(group).map(|entry| &entry.group) {
+            Some(GroupKind::Consumer(group)) => Some(group.status()),
+            Some(GroupKind::Classic(_)) => None,
             None => last.filter(|last| is_of_consumers(last)).map(|_| ConsumerStatus::Empty),
         }
     }
 
     /// All groups with members, by name.
     pub fn list(&self) -> impl Iterator<Item = GroupListing> {
-        self.groups.iter().map(|(name, seat)| {
-            let (protocol_type, status) = match &seat.group {
-                Kind::Classic(group) => (group.protocol_type(), group.status()),
-                Kind::Consumer(group) => ("consumer", group.status().as_classic()),
+        self.groups.iter().map(|(name, entry)| {
+            let (protocol_type, status) = match &entry.group {
+                GroupKind::Classic(group) => (group.protocol_type(), group.status()),
+                GroupKind::Consumer(group) => ("consumer", group.status().as_classic()),
             };
             GroupListing { group: name.as_str().into(), protocol_type: protocol_type.into(), status }
         })

@@ -28,13 +28,13 @@ use std::time::Duration;
 use uuid::Uuid;
 
 /// A purge that failed (no space, say) is tried again after this long.
-const PURGE_AGAIN: Duration = Duration::from_secs(1);
+const PURGE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Producer ids are taken from group 0 in blocks of this many, so that most are given without a commit.
-const PRODUCER_BLOCK: u32 = 1000;
+const PRODUCER_ID_BLOCK: u32 = 1000;
 
 /// What a shard is told when the metadata change.
 #[derive(Clone, Debug)]
-pub struct Follow {
+pub struct MetadataUpdate {
     /// The metadata.
     pub view: MetadataView,
     /// Deleted topics whose groups are not purged from this shard yet.
@@ -43,23 +43,23 @@ pub struct Follow {
 
 /// What a shard says back.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Report {
+pub enum ShardReport {
     /// It follows a view: new groups are led, gone ones closed.
-    Followed {
+    Applied {
         /// The shard.
         shard: ShardId,
         /// The view's version.
         version: u64,
     },
     /// It does not follow, because the metadata cannot be right.
-    Refused(Error),
+    Rejected(Error),
     /// It has everything that its node lost with its disk.
-    Refilled {
+    Rebuilt {
         /// The shard.
         shard: ShardId,
     },
     /// It wants something committed.
-    Wishes(Box<Command>),
+    Proposal(Box<Command>),
     /// A deleted topic's files are gone from it.
     Purged {
         /// The shard.
@@ -109,7 +109,7 @@ impl StateMachine for Offsets {
 pub(crate) type OffsetsOutcome = Taker<Result<Result<offsets::Outcome>>>;
 
 /// The control groups, and what shard 0 knows of its followers.
-pub struct Control<B: IoBackend> {
+pub struct Controller<B: IoBackend> {
     /// Group 0.
     pub metadata: ReplicatedStateMachine<B, Metadata>,
     /// Subscriptions' positions.
@@ -118,58 +118,58 @@ pub struct Control<B: IoBackend> {
     pub(crate) desk: GroupCoordinator,
     node: NodeId,
     /// Where each shard, by number, takes its news from.
-    inboxes: RefCell<Vec<LocalQueue<Follow>>>,
-    followed: RefCell<Vec<u64>>,
+    inboxes: RefCell<Vec<LocalQueue<MetadataUpdate>>>,
+    applied_versions: RefCell<Vec<u64>>,
     /// The shards that have everything again which the node lost with its disk.
-    refilled: RefCell<BTreeSet<ShardId>>,
+    rebuilt_shards: RefCell<BTreeSet<ShardId>>,
     /// Why a shard follows no more.
-    refused: RefCell<Option<Error>>,
+    rejection: RefCell<Option<Error>>,
     changed: Notify,
     /// What this node wants committed by itself, wherever the controller is.
-    wishes: LocalQueue<Command>,
+    proposals: LocalQueue<Command>,
     /// The producer ids that are ours to give: next and end. Nobody else gets them, whoever leads.
-    producers: Cell<(i64, i64)>,
-    readers: features::Readers,
+    producer_ids: Cell<(i64, i64)>,
+    peer_features: features::Readers,
     retention: RefCell<Option<RetentionCoordinator>>,
     /// Notified when another node announces new defaults.
     pub defaults_changed: Notify,
 }
 
-impl<B: IoBackend> Control<B> {
+impl<B: IoBackend> Controller<B> {
     pub(crate) fn new(
         metadata: ReplicatedStateMachine<B, Metadata>,
         positions: ReplicatedStateMachine<B, Offsets>,
         node: NodeId,
         limits: &Limits,
-    ) -> Control<B> {
-        Control {
+    ) -> Controller<B> {
+        Controller {
             node,
             metadata,
             offsets: positions,
             desk: GroupCoordinator::new(limits),
             inboxes: RefCell::default(),
-            followed: RefCell::default(),
-            refilled: RefCell::default(),
-            refused: RefCell::default(),
+            applied_versions: RefCell::default(),
+            rebuilt_shards: RefCell::default(),
+            rejection: RefCell::default(),
             changed: Notify::new(),
-            wishes: LocalQueue::unbounded(),
-            producers: Cell::new((0, 0)),
-            readers: features::Readers::default(),
+            proposals: LocalQueue::unbounded(),
+            producer_ids: Cell::new((0, 0)),
+            peer_features: features::Readers::default(),
             retention: RefCell::default(),
             defaults_changed: Notify::new(),
         }
     }
 
     /// Connects the shards, by number. Queues of other cores are emptied by whoever carries news there.
-    pub fn connect(&self, inboxes: Vec<LocalQueue<Follow>>) {
-        *self.followed.borrow_mut() = vec![0; inboxes.len()];
+    pub fn connect(&self, inboxes: Vec<LocalQueue<MetadataUpdate>>) {
+        *self.applied_versions.borrow_mut() = vec![0; inboxes.len()];
         *self.inboxes.borrow_mut() = inboxes;
     }
 
     /// What this node wants committed by itself. Whoever has a way to the controller takes it there, until it is done: all of it
     /// may be repeated.
-    pub fn wishes(&self) -> &LocalQueue<Command> {
-        &self.wishes
+    pub fn proposals(&self) -> &LocalQueue<Command> {
+        &self.proposals
     }
 
     /// The metadata as far as they are applied here.
@@ -193,18 +193,18 @@ impl<B: IoBackend> Control<B> {
     /// Ends all waits, with the node.
     pub(crate) fn close(&self) {
         self.desk.close(&closing());
-        self.wishes.close();
+        self.proposals.close();
     }
 
     /// Whether there is something to tell the shards. Metadata that are older than what they had before the last start would look
     /// as if groups were gone.
-    fn is_told(&self) -> bool {
+    fn is_publishable(&self) -> bool {
         self.metadata.has_caught_up() && self.metadata.with(|metadata| metadata.view().identity().is_some())
     }
 
     /// Tells every shard the newest metadata. Cheap: a view is one pointer.
     pub fn publish(&self) {
-        if !self.is_told() {
+        if !self.is_publishable() {
             return;
         }
         self.desk.wake();
@@ -214,17 +214,17 @@ impl<B: IoBackend> Control<B> {
             let mut purge: Vec<TopicId> = unpurged.map(|(topic, _)| topic).collect();
             purge.dedup();
             // A closed inbox is a node that ends: nobody is left to tell.
-            let _ = inbox.try_push(Follow { view: view.clone(), purge });
+            let _ = inbox.try_push(MetadataUpdate { view: view.clone(), purge });
         }
     }
 
-    async fn all_follow(&self, version: u64, closing: &Cell<bool>) -> Result<()> {
-        while self.followed.borrow().iter().any(|&followed| followed < version) {
+    async fn wait_until_applied(&self, version: u64, closing: &Cell<bool>) -> Result<()> {
+        while self.applied_versions.borrow().iter().any(|&applied_versions| applied_versions < version) {
             if closing.get() {
                 return Err(Error::new(Code::Closed, "the node is closing"));
             }
-            if let Some(refused) = &*self.refused.borrow() {
-                return Err(refused.clone());
+            if let Some(rejection) = &*self.rejection.borrow() {
+                return Err(rejection.clone());
             }
             self.changed.notified().await;
         }
@@ -237,8 +237,8 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// [`Code::WrongShard`] on every other shard.
-    pub fn control_or_refuse(&self) -> Result<&Control<B>> {
-        self.control().ok_or_else(|| {
+    pub fn require_controller(&self) -> Result<&Controller<B>> {
+        self.controller().ok_or_else(|| {
             Error::new(
                 Code::WrongShard,
                 "topics, settings and positions are answered by shard 0: connect with shard 0 wanted",
@@ -250,14 +250,14 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// What the machine refuses with, or that the node is not ready or closing.
-    pub async fn command(&self, command: &Command) -> Result<Outcome> {
-        let control = self.control_or_refuse()?;
+    pub async fn commit(&self, command: &Command) -> Result<Outcome> {
+        let controller = self.require_controller()?;
         // Only its leader knows what is there now.
-        control.metadata.check_serving()?;
+        controller.metadata.check_serving()?;
         // Most refusals are known before anything is written.
-        control.metadata.with(|metadata| metadata.rehearse(command))?;
-        let taker = control.metadata.propose(command.encode())?;
-        self.mark_dirty(&control.metadata);
+        controller.metadata.with(|metadata| metadata.rehearse(command))?;
+        let taker = controller.metadata.propose(command.encode())?;
+        self.mark_dirty(&controller.metadata);
         self.flush();
         taker.take().await.ok_or_else(closing)??
     }
@@ -266,10 +266,10 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// As [`Shard::command`].
-    pub async fn newest_version(&self) -> Result<u64> {
+    pub async fn latest_metadata_version(&self) -> Result<u64> {
         // It changes nothing, and a controller that was deposed cannot commit it.
-        self.command(&Command::FinalizeFeatures { features: 0 }).await?;
-        Ok(self.control_or_refuse()?.view().version())
+        self.commit(&Command::FinalizeFeatures { features: 0 }).await?;
+        Ok(self.require_controller()?.view().version())
     }
 
     /// Commits a positions command.
@@ -282,15 +282,15 @@ impl<B: IoBackend> Shard<B> {
 
     /// Puts a positions command into the log behind all that were proposed before; its outcome comes later.
     pub(crate) fn propose_offsets_command(&self, command: &offsets::Command) -> Result<OffsetsOutcome> {
-        let control = self.control_or_refuse()?;
-        let taker = control.offsets.propose(command.encode())?;
-        self.mark_dirty(&control.offsets);
+        let controller = self.require_controller()?;
+        let taker = controller.offsets.propose(command.encode())?;
+        self.mark_dirty(&controller.offsets);
         self.flush();
         Ok(taker)
     }
 
     /// Commits a metadata change and waits until every shard follows it.
-    async fn change(&self, command: &Command) -> Result<Outcome> {
+    async fn commit_and_wait(&self, command: &Command) -> Result<Outcome> {
         if command.settings().is_some_and(TopicSettings::has_texts) {
             self.log.enable_feature(Feature::SettingsAsText).await?;
         }
@@ -306,10 +306,10 @@ impl<B: IoBackend> Shard<B> {
         if command.settings().is_some_and(TopicSettings::names_compression_validation) {
             self.take_on_everywhere(Feature::CompressionValidation).await?;
         }
-        let outcome = self.command(command).await?;
-        let control = self.control_or_refuse()?;
-        let version = control.metadata.with(|metadata| metadata.view().version());
-        control.all_follow(version, &self.closing).await?;
+        let outcome = self.commit(command).await?;
+        let controller = self.require_controller()?;
+        let version = controller.metadata.with(|metadata| metadata.view().version());
+        controller.wait_until_applied(version, &self.closing).await?;
         Ok(outcome)
     }
 
@@ -319,19 +319,19 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// A directory whose metadata belong to another node or number of shards, or are damaged.
-    pub async fn start_control(self: &Rc<Self>, node: Uuid, directory: Uuid, shards: u16) -> Result<()> {
+    pub async fn start_standalone(self: &Rc<Self>, node: Uuid, directory: Uuid, shards: u16) -> Result<()> {
         let now = UnixMillis(self.backend.wall_ms());
-        let control = self.control_or_refuse()?;
-        if control.offsets.is_corrupt() {
+        let controller = self.require_controller()?;
+        if controller.offsets.is_corrupt() {
             tracing::error!("the positions of subscriptions are damaged and refused: see `flumen check`");
         }
-        if control.metadata.is_corrupt() {
+        if controller.metadata.is_corrupt() {
             let message = "the node's own metadata are damaged: see `flumen check`, then restore the directory from a copy (docs/operate.md)";
             return Err(Error::new(Code::Corrupt, message));
         }
         let is_ready = || {
-            let positions = &control.offsets;
-            control.metadata.is_serving() && (positions.is_serving() || positions.is_corrupt())
+            let positions = &controller.offsets;
+            controller.metadata.is_serving() && (positions.is_serving() || positions.is_corrupt())
         };
         while !is_ready() {
             if self.closing.get() {
@@ -339,7 +339,7 @@ impl<B: IoBackend> Shard<B> {
             }
             self.progress.notified().await;
         }
-        self.change(&Command::Init(Init::fresh(node, directory, shards, 0, now))).await?;
+        self.commit_and_wait(&Command::Init(Init::fresh(node, directory, shards, 0, now))).await?;
         self.begin_groups();
         Ok(())
     }
@@ -349,23 +349,23 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// Its metadata are damaged, or the node ends meanwhile.
-    pub async fn follow_control(self: &Rc<Self>) -> Result<()> {
-        let control = self.control_or_refuse()?;
-        if control.metadata.is_corrupt() {
+    pub async fn start_in_cluster(self: &Rc<Self>) -> Result<()> {
+        let controller = self.require_controller()?;
+        if controller.metadata.is_corrupt() {
             let message = "this node's copy of the metadata is damaged: see `flumen check`, move the directory away and start the \
                            node again with an empty one; it gets everything from the others but what had one replica alone";
             return Err(Error::new(Code::Corrupt, message));
         }
-        while !(control.is_told() && control.view().is_cluster()) {
+        while !(controller.is_publishable() && controller.view().is_cluster()) {
             if self.closing.get() {
                 return Err(closing());
             }
             self.progress.notified().await;
         }
-        control.publish();
+        controller.publish();
         // Whoever asked a shard before would hear that there are no topics.
-        let version = control.metadata.with(|metadata| metadata.view().version());
-        control.all_follow(version, &self.closing).await?;
+        let version = controller.metadata.with(|metadata| metadata.view().version());
+        controller.wait_until_applied(version, &self.closing).await?;
         self.begin_groups();
         let this = self.clone();
         drop(self.backend.spawn(async move { this.monitor_nodes().await }));
@@ -373,73 +373,75 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Takes in what a shard says.
-    pub fn take_report(self: &Rc<Self>, report: Report) {
-        let Some(control) = self.control() else { return };
+    pub fn handle_report(self: &Rc<Self>, report: ShardReport) {
+        let Some(controller) = self.controller() else { return };
         match report {
-            Report::Followed { shard, version } => {
-                let mut followed = control.followed.borrow_mut();
-                let known = &mut followed[usize::from(shard.0)];
+            ShardReport::Applied { shard, version } => {
+                let mut applied_versions = controller.applied_versions.borrow_mut();
+                let known = &mut applied_versions[usize::from(shard.0)];
                 *known = version.max(*known);
-                drop(followed);
-                control.changed.notify_all();
+                drop(applied_versions);
+                controller.changed.notify_all();
             }
-            Report::Refused(error) => {
-                *control.refused.borrow_mut() = Some(error);
-                control.changed.notify_all();
+            ShardReport::Rejected(error) => {
+                *controller.rejection.borrow_mut() = Some(error);
+                controller.changed.notify_all();
             }
-            Report::Wishes(command) => drop(control.wishes.try_push(*command)),
-            Report::Purged { shard, topic } => {
+            ShardReport::Proposal(command) => drop(controller.proposals.try_push(*command)),
+            ShardReport::Purged { shard, topic } => {
                 // If the node ends before, the tombstone stays: the shard is asked again after the next start.
-                let _ = control.wishes.try_push(Command::PurgeDone { topic, node: self.node, shard });
+                let _ = controller.proposals.try_push(Command::PurgeDone { topic, node: self.node, shard });
             }
-            Report::Refilled { shard } => {
+            ShardReport::Rebuilt { shard } => {
                 let is_last = {
-                    let mut refilled = control.refilled.borrow_mut();
-                    refilled.insert(shard) && refilled.len() == control.inboxes.borrow().len()
+                    let mut rebuilt_shards = controller.rebuilt_shards.borrow_mut();
+                    rebuilt_shards.insert(shard) && rebuilt_shards.len() == controller.inboxes.borrow().len()
                 };
-                let view = control.metadata.with(Metadata::view);
+                let view = controller.metadata.with(Metadata::view);
                 if let Some(node) = view.node(self.node).filter(|_| is_last) {
                     let (node, directory) = (node.id, node.directory);
-                    let _ = control.wishes.try_push(Command::NodeRebuilt { node, directory });
+                    let _ = controller.proposals.try_push(Command::NodeRebuilt { node, directory });
                 }
             }
         }
     }
 
     /// Follows the metadata as they come, until the inbox closes.
-    pub async fn run_follower(
+    pub async fn run_metadata_follower(
         self: Rc<Self>,
-        inbox: LocalQueue<Follow>,
-        report: impl Fn(Report) + Clone + 'static,
+        inbox: LocalQueue<MetadataUpdate>,
+        report: impl Fn(ShardReport) + Clone + 'static,
     ) {
         let shard = self.id();
         *self.inbox.borrow_mut() = Some(inbox.clone());
         let mut cleaned = false;
-        while let Some(mut news) = inbox.pop().await {
+        while let Some(mut update) = inbox.pop().await {
             while let Some(newer) = inbox.try_pop() {
-                news = newer;
+                update = newer;
             }
-            let version = news.view.version();
-            if let Err(error) = self.apply_metadata(news.view).await {
+            let version = update.view.version();
+            if let Err(error) = self.apply_metadata(update.view).await {
                 tracing::warn!(%error, version, "the shard does not follow the metadata");
                 if error.code == Code::Corrupt {
-                    report(Report::Refused(error));
+                    report(ShardReport::Rejected(error));
                 }
                 continue;
             }
-            report(Report::Followed { shard, version });
-            self.take_discarded().into_iter().for_each(|told| report(Report::Wishes(Box::new(told))));
+            report(ShardReport::Applied { shard, version });
+            self.take_discarded()
+                .into_iter()
+                .for_each(|discarded| report(ShardReport::Proposal(Box::new(discarded))));
             if !std::mem::replace(&mut cleaned, true) {
                 let this = self.clone();
                 drop(self.backend.spawn(async move { this.clean_up().await }));
-                let say = report.clone();
-                let wish = move |command| say(Report::Wishes(Box::new(command)));
-                drop(self.backend.spawn(self.clone().replace_corrupt_replicas(wish)));
+                let send_report = report.clone();
+                let propose = move |command| send_report(ShardReport::Proposal(Box::new(command)));
+                drop(self.backend.spawn(self.clone().replace_corrupt_replicas(propose)));
                 let (this, report) = (self.clone(), report.clone());
-                let tell = move || report(Report::Refilled { shard });
-                drop(self.backend.spawn(async move { this.tell_when_refilled(tell).await }));
+                let notify = move || report(ShardReport::Rebuilt { shard });
+                drop(self.backend.spawn(async move { this.tell_when_refilled(notify).await }));
             }
-            for topic in news.purge {
+            for topic in update.purge {
                 self.purge_in_background(topic, report.clone());
             }
         }
@@ -447,7 +449,7 @@ impl<B: IoBackend> Shard<B> {
 
     /// Purges a topic, again and again until it is done: nobody else would come back to it. Asked for every topic
     /// that is not purged with every news, so one that is under way is left alone.
-    fn purge_in_background(self: &Rc<Self>, topic: TopicId, report: impl Fn(Report) + 'static) {
+    fn purge_in_background(self: &Rc<Self>, topic: TopicId, report: impl Fn(ShardReport) + 'static) {
         if !self.purging.borrow_mut().insert(topic) {
             return;
         }
@@ -455,12 +457,12 @@ impl<B: IoBackend> Shard<B> {
         drop(self.backend.spawn(async move {
             while let Err(error) = this.purge(topic).await {
                 tracing::error!(%topic, %error, "a deleted topic's files cannot be purged yet");
-                this.backend.sleep(PURGE_AGAIN).await;
+                this.backend.sleep(PURGE_RETRY_INTERVAL).await;
                 if this.closing.get() {
                     return;
                 }
             }
-            report(Report::Purged { shard: this.id(), topic });
+            report(ShardReport::Purged { shard: this.id(), topic });
         }));
     }
 
@@ -468,21 +470,21 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// As [`Shard::command`].
-    pub async fn new_producer(&self) -> Result<ProducerId> {
-        let control = self.control_or_refuse()?;
+    pub async fn allocate_producer_id(&self) -> Result<ProducerId> {
+        let controller = self.require_controller()?;
         loop {
-            let (next, end) = control.producers.get();
+            let (next, end) = controller.producer_ids.get();
             if next < end {
-                control.producers.set((next + 1, end));
+                controller.producer_ids.set((next + 1, end));
                 return Ok(ProducerId(next));
             }
-            let outcome = self.command(&Command::AllocateProducers { count: PRODUCER_BLOCK }).await?;
+            let outcome = self.commit(&Command::AllocateProducers { count: PRODUCER_ID_BLOCK }).await?;
             let Outcome::Producers { first, count } = outcome else {
                 unreachable!("an allocation is answered with a block")
             };
-            let (next, end) = control.producers.get();
+            let (next, end) = controller.producer_ids.get();
             if next >= end {
-                control.producers.set((first.0, first.0 + i64::from(count)));
+                controller.producer_ids.set((first.0, first.0 + i64::from(count)));
             }
         }
     }

@@ -33,7 +33,7 @@ pub struct Fetch {
 
 /// See the head of this file.
 #[derive(Debug)]
-pub(crate) struct View {
+pub(crate) struct LogView {
     hard_state: HardState,
     start: SnapshotPoint,
     /// Configurations after the start, oldest first.
@@ -48,15 +48,15 @@ pub(crate) struct View {
     fetched: Vec<Entry>,
     /// Asked for by Raft, not yet taken; and the first indexes of all that are not answered.
     wanted: RefCell<Vec<Fetch>>,
-    asked: RefCell<Vec<Index>>,
+    requested: RefCell<Vec<Index>>,
 }
 
-impl View {
+impl LogView {
     /// The state of a checked [`Restored`].
-    pub(crate) fn new(restored: Restored) -> View {
+    pub(crate) fn new(restored: Restored) -> LogView {
         let Restored { hard_state, start, mut confs, entries, applied, terms, last } = restored;
         confs.retain(|(at, _)| *at <= applied);
-        let mut view = View {
+        let mut view = LogView {
             hard_state,
             confs,
             terms: vec![(start.index, start.term)],
@@ -66,7 +66,7 @@ impl View {
             last: last.0,
             fetched: Vec::new(),
             wanted: RefCell::default(),
-            asked: RefCell::default(),
+            requested: RefCell::default(),
         };
         terms.into_iter().for_each(|(at, term)| view.note_term(at, term));
         view.entries = entries.into_iter().filter(|entry| entry.index > applied).collect();
@@ -155,19 +155,19 @@ impl View {
     }
 
     /// Moves the start to `index`, which is applied.
-    pub(crate) fn cut(&mut self, index: Index) -> SnapshotPoint {
+    pub(crate) fn compact(&mut self, index: Index) -> SnapshotPoint {
         let point = self.point_at(index).expect("the cut lies within the log");
         self.confs.retain(|(at, _)| *at > index);
         let runs = self.terms.partition_point(|run| run.0 <= index);
         self.terms.drain(..runs - 1);
         self.terms[0].0 = index;
-        self.forget(index, 0);
+        self.evict(index, 0);
         self.start = point.clone();
         point
     }
 
     /// Drops entries up to `index` from memory, as long as they hold more than `bytes_kept`.
-    pub(crate) fn forget(&mut self, index: Index, bytes_kept: usize) {
+    pub(crate) fn evict(&mut self, index: Index, bytes_kept: usize) {
         while self.bytes > bytes_kept && self.entries.front().is_some_and(|entry| entry.index <= index) {
             let gone = self.entries.pop_front().expect("just seen");
             self.bytes -= cost(&gone);
@@ -178,7 +178,7 @@ impl View {
     }
 
     /// Entries in memory behind an index.
-    pub(crate) fn behind(&self, index: Index) -> impl Iterator<Item = &Entry> {
+    pub(crate) fn entries_after(&self, index: Index) -> impl Iterator<Item = &Entry> {
         let first = self.entries.partition_point(|entry| entry.index <= index);
         self.entries.range(first..)
     }
@@ -189,8 +189,8 @@ impl View {
     }
 
     /// The answer to the fetch that began at `first`; may be empty. False when it is not this log any more.
-    pub(crate) fn answer(&mut self, first: Index, entries: Vec<Entry>) -> bool {
-        self.asked.get_mut().retain(|asked| *asked != first);
+    pub(crate) fn set_fetched(&mut self, first: Index, entries: Vec<Entry>) -> bool {
+        self.requested.get_mut().retain(|requested| *requested != first);
         let dense = entries.iter().zip(first.0..).all(|(entry, index)| {
             entry.index == Index(index) && self.term_of(entry.index) == Some(entry.term)
         });
@@ -199,7 +199,7 @@ impl View {
     }
 
     /// Raft has sent what it could of the answer.
-    pub(crate) fn drop_answer(&mut self) {
+    pub(crate) fn clear_fetched(&mut self) {
         self.fetched = Vec::new();
     }
 
@@ -210,12 +210,12 @@ impl View {
         Some(found.iter().take((high - low) as usize).map(Entry::to_raft).collect())
     }
 
-    fn ask(&self, low: u64, high: u64, max: Option<u64>, context: GetEntriesContext) {
-        let mut asked = self.asked.borrow_mut();
-        if asked.len() >= FETCHES_MAX || asked.contains(&Index(low)) {
+    fn request_fetch(&self, low: u64, high: u64, max: Option<u64>, context: GetEntriesContext) {
+        let mut requested = self.requested.borrow_mut();
+        if requested.len() >= FETCHES_MAX || requested.contains(&Index(low)) {
             return; // The next heartbeat's answer tries again.
         }
-        asked.push(Index(low));
+        requested.push(Index(low));
         let bytes_max = max.map_or(usize::MAX, |max| usize::try_from(max).unwrap_or(usize::MAX));
         let fetch = Fetch { first: Index(low), last: Index(high - 1), bytes_max, context };
         self.wanted.borrow_mut().push(fetch);
@@ -226,7 +226,7 @@ fn cost(entry: &Entry) -> usize {
     ENTRY_BYTES + entry.data.len()
 }
 
-impl Storage for View {
+impl Storage for LogView {
     fn initial_state(&self) -> raft::Result<RaftState> {
         Ok(RaftState { hard_state: self.hard_state.to_raft(), conf_state: self.conf().1.to_raft() })
     }
@@ -251,7 +251,7 @@ impl Storage for View {
             found
         } else {
             assert!(context.can_async(), "everything that is not applied is in memory");
-            self.ask(low, high, max, context);
+            self.request_fetch(low, high, max, context);
             return Err(Error::Store(StorageError::LogTemporarilyUnavailable));
         };
         limit_size(&mut found, max);

@@ -1,6 +1,6 @@
 //! Where the nodes of a cluster live: directories and addresses of their own, and the ways between them.
 
-use super::proxy::Ways;
+use super::proxy::PeerProxies;
 use super::{Member, NODES};
 use crate::address;
 use crate::fault::failed;
@@ -31,11 +31,11 @@ pub(super) fn members(dir: &Path, shards: u16, count: usize) -> Result<Vec<Membe
 }
 
 /// Lets them reach each other over ways that can be cut and slowed.
-pub(super) fn connect(all: &mut [Member]) -> Result<Ways> {
+pub(super) fn connect(all: &mut [Member]) -> Result<PeerProxies> {
     let listeners = all.iter().map(|_| address::listen()).collect::<Result<Vec<_>>>()?;
     let reached = listeners.iter().map(|listener| listener.local_addr()).collect::<std::io::Result<Vec<_>>>();
     let reached = reached.map_err(|error| failed("cannot ask for a listener's port", error))?;
     let form: Vec<(u32, SocketAddr)> = (1..).zip(reached).collect();
     all.iter_mut().for_each(|member| member.form = form.clone());
-    Ways::open(listeners.into_iter().zip(all.iter().map(|member| member.peer)).collect())
+    PeerProxies::open(listeners.into_iter().zip(all.iter().map(|member| member.peer)).collect())
 }

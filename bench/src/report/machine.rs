@@ -7,7 +7,7 @@ use std::path::Path;
 
 /// The machine under a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Facts {
+pub struct MachineInfo {
     /// `Linux 6.18.44`.
     pub kernel: String,
     /// The processor's name.
@@ -24,14 +24,14 @@ pub struct Facts {
     pub filesystem: String,
 }
 
-impl Facts {
+impl MachineInfo {
     /// Reads the facts; `dir` says which disk and filesystem are meant.
-    pub fn read(dir: &Path, cpus: usize) -> Facts {
+    pub fn read(dir: &Path, cpus: usize) -> MachineInfo {
         let mounts = text("/proc/self/mountinfo");
         let dir = fs::canonicalize(dir).unwrap_or_else(|_| dir.to_owned());
         let mount = Mount::under(&mounts, &dir);
         let device = mount.as_ref().map_or(String::new(), |mount| mount.device.to_owned());
-        Facts {
+        MachineInfo {
             kernel: format!("Linux {}", or_unknown(text("/proc/sys/kernel/osrelease").trim())),
             cpu: or_unknown(field(&text("/proc/cpuinfo"), "model name")),
             cpus,
