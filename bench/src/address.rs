@@ -2,7 +2,7 @@
 //! connection before its process listens there, or while it is started again; so each run has a loopback address of its
 //! own, where no connection begins.
 
-use crate::fault::failed;
+use crate::error::failed;
 use flumen_model::error::Result;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 

@@ -8,7 +8,7 @@ pub mod args;
 pub mod baseline;
 pub mod cluster;
 pub mod drive;
-mod fault;
+mod error;
 mod growth;
 pub mod limit;
 pub mod measure;

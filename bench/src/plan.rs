@@ -4,7 +4,7 @@
 use crate::args::Common;
 use crate::baseline::scratch::ScratchDir;
 use crate::baseline::{BackendEntry, FileSizes, Pins, Testbed};
-use crate::fault::failed;
+use crate::error::failed;
 use crate::limit::Limit;
 use crate::measure::claim::ROUNDS_MIN;
 use crate::measure::journal::TURNS_MIN;

@@ -3,7 +3,7 @@
 use crate::args::{BenchArgs, BenchCommand, Common};
 use crate::baseline::BackendEntry;
 use crate::cluster::{self, Members};
-use crate::fault::failed;
+use crate::error::failed;
 use crate::growth;
 use crate::plan::{Environment, execute};
 use crate::report::progress::Progress;

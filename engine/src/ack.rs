@@ -43,7 +43,7 @@ pub struct Ack {
 
 impl Ack {
     /// Keeps the promise.
-    pub fn done(self, result: Result<Appended>) {
+    pub fn complete(self, result: Result<Appended>) {
         self.sink.appended(self.slot, result);
     }
 }
@@ -51,5 +51,5 @@ impl Ack {
 /// Takes news of a partition's readable end.
 pub trait Watcher {
     /// There may be more to read, or the partition is gone. The key is the watcher's own.
-    fn moved(&self, key: u64);
+    fn on_progress(&self, key: u64);
 }

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// Where a backup comes from.
-pub trait Original {
+pub trait BackupSource {
     /// The state of a group, as [`crate::Shard::image`] gives it.
     fn snapshot(&mut self, raft_group: RaftGroupId) -> impl Future<Output = Result<Bytes>>;
     /// Some records, as [`crate::Shard::records`] gives them.
@@ -28,25 +28,25 @@ pub trait Original {
         range: (Offset, Offset),
     ) -> impl Future<Output = Result<Records>>;
     /// So many records are to be copied.
-    fn expect(&mut self, records: u64);
+    fn expect_records(&mut self, records: u64);
 }
 
 /// The state machines, which nobody reads here.
 #[derive(Default)]
-struct Machines(RefCell<BTreeMap<RaftGroupId, Bytes>>);
+struct StoredSnapshots(RefCell<BTreeMap<RaftGroupId, Bytes>>);
 
-fn was_started() -> Error {
+fn already_started() -> Error {
     Error::new(Code::InvalidRequest, "a node has run on this backup since: back up into an empty directory")
 }
 
-impl Replay for Machines {
+impl Replay for StoredSnapshots {
     fn restore(&mut self, raft_group: RaftGroupId, state: &RaftGroupState) -> Result<()> {
         self.0.get_mut().insert(raft_group, state.machine.clone());
         Ok(())
     }
 
     fn apply(&mut self, _: RaftGroupId, _: &Entry) -> Result<Option<Offset>> {
-        Err(was_started())
+        Err(already_started())
     }
 
     fn log_start(&self, _: RaftGroupId, _: &Entry) -> Option<Offset> {
@@ -54,7 +54,7 @@ impl Replay for Machines {
     }
 }
 
-impl LogEvents for Machines {
+impl LogEvents for StoredSnapshots {
     fn durable(&self, _: &[(RaftGroupId, u64)]) {}
 
     fn machine_snapshot(&self, raft_group: RaftGroupId) -> Option<Bytes> {
@@ -81,7 +81,7 @@ pub struct BackupShard<B: IoBackend> {
     backend: B,
     id: ShardId,
     log: Rc<ShardLog<B>>,
-    machines: Rc<Machines>,
+    machines: Rc<StoredSnapshots>,
 }
 
 impl<B: IoBackend> BackupShard<B> {
@@ -90,10 +90,10 @@ impl<B: IoBackend> BackupShard<B> {
     /// # Errors
     /// It cannot be read, or a node has run on it.
     pub async fn open(backend: &B, spec: ShardLogSpec) -> Result<BackupShard<B>> {
-        let (id, mut machines) = (spec.shard, Machines::default());
+        let (id, mut machines) = (spec.shard, StoredSnapshots::default());
         let log = recovery::recover(backend, spec, &mut machines).await?.log;
         if log.raft_groups().iter().any(|raft_group| raft_group.state().hard_state.vote != ReplicaId::NONE) {
-            return Err(was_started());
+            return Err(already_started());
         }
         Ok(BackupShard { backend: backend.clone(), id, log, machines: Rc::new(machines) })
     }
@@ -126,9 +126,13 @@ impl<B: IoBackend> BackupShard<B> {
     ///
     /// # Errors
     /// What the disk says.
-    pub async fn keep_state(&self, raft_group: RaftGroupId, snapshot: &RaftGroupState) -> Result<()> {
+    pub async fn store_state_machine(
+        &self,
+        raft_group: RaftGroupId,
+        snapshot: &RaftGroupState,
+    ) -> Result<()> {
         for id in [RaftGroupId::METADATA, RaftGroupId::POSITIONS] {
-            self.make(
+            self.create_replica(
                 id,
                 (TopicId::INTERNAL, PartitionNumber(id.0 as u32)),
                 state_replica(NodeId::FIRST, None),
@@ -142,7 +146,7 @@ impl<B: IoBackend> BackupShard<B> {
     ///
     /// # Errors
     /// What the disk says.
-    pub async fn follow(&self, view: &MetadataView) -> Result<()> {
+    pub async fn apply_metadata(&self, view: &MetadataView) -> Result<()> {
         let raft_groups = self.log.raft_groups().into_iter().map(|log| log.raft_group());
         raft_groups
             .filter(|raft_group| !raft_group.is_state() && view.partition(*raft_group).is_none())
@@ -156,7 +160,8 @@ impl<B: IoBackend> BackupShard<B> {
         let mut here: Vec<_> = view.partitions_of(NodeId::FIRST, self.id).collect();
         here.sort_unstable_by_key(|(_, placed, _)| placed.raft_group);
         for (topic, placed, _) in here {
-            self.make(placed.raft_group, (topic.id, placed.number), placed.initial_replicas.lowest).await;
+            self.create_replica(placed.raft_group, (topic.id, placed.number), placed.initial_replicas.lowest)
+                .await;
         }
         Ok(())
     }
@@ -169,31 +174,31 @@ impl<B: IoBackend> BackupShard<B> {
         &self,
         raft_group: RaftGroupId,
         mut snapshot: RaftGroupState,
-        original: &mut impl Original,
+        source: &mut impl BackupSource,
     ) -> Result<()> {
         let log = self.log.raft_group(raft_group).expect("the metadata were followed");
         check_history(&log.state(), &snapshot)?;
         self.log.follow_snapshot(&log, &snapshot, log.high_watermark());
-        let mut unkept_bytes = 0;
+        let mut uncheckpointed_bytes = 0;
         while log.high_watermark() < snapshot.next_offset {
             let from = log.high_watermark();
-            match original.records(raft_group, (from, snapshot.next_offset)).await {
+            match source.records(raft_group, (from, snapshot.next_offset)).await {
                 Ok(Records { runs, end }) => {
                     self.log.copy(&log, &snapshot, (&runs, end), &*self.machines).await?;
-                    unkept_bytes += runs.iter().map(|run| run.len() as u64).sum::<u64>();
+                    uncheckpointed_bytes += runs.iter().map(|run| run.len() as u64).sum::<u64>();
                 }
                 // Retention may have been faster.
                 Err(error) if error.code == Code::OffsetOutOfRange => {
                     let start =
-                        RaftGroupState::decode(original.snapshot(raft_group).await?, raft_group)?.log_start;
+                        RaftGroupState::decode(source.snapshot(raft_group).await?, raft_group)?.log_start;
                     snapshot.log_start =
                         Some(start.min(snapshot.next_offset)).filter(|start| *start > from).ok_or(error)?;
                     self.log.follow_snapshot(&log, &snapshot, from);
                 }
                 Err(error) => return Err(error),
             }
-            if unkept_bytes >= BACKFILL_SEGMENT_BYTES {
-                unkept_bytes = 0;
+            if uncheckpointed_bytes >= BACKFILL_SEGMENT_BYTES {
+                uncheckpointed_bytes = 0;
                 self.checkpoint(&log).await?;
             }
         }
@@ -205,12 +210,12 @@ impl<B: IoBackend> BackupShard<B> {
     ///
     /// # Errors
     /// What the disk says.
-    pub async fn keep_part(&self, raft_group: RaftGroupId) -> Result<Offset> {
+    pub async fn checkpoint_partial(&self, raft_group: RaftGroupId) -> Result<Offset> {
         let log = self.log.raft_group(raft_group).expect("the metadata were followed");
         self.checkpoint(&log).await.map(|()| log.high_watermark())
     }
 
-    async fn make(
+    async fn create_replica(
         &self,
         raft_group: RaftGroupId,
         (topic, number): (TopicId, PartitionNumber),
@@ -218,8 +223,8 @@ impl<B: IoBackend> BackupShard<B> {
     ) {
         if self.log.raft_group(raft_group).is_none() {
             self.wait_for_capacity().await;
-            let birth = SnapshotPoint { index: Index(1), term: Term(1), conf: Conf::of_voters([replica]) };
-            self.log.create_raft_group(raft_group, topic, number, replica, birth);
+            let start = SnapshotPoint { index: Index(1), term: Term(1), conf: Conf::of_voters([replica]) };
+            self.log.create_raft_group(raft_group, topic, number, replica, start);
         }
     }
 

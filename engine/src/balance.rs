@@ -8,7 +8,7 @@
 
 mod even;
 mod layout;
-mod mend;
+mod repair;
 #[cfg(test)]
 mod tests;
 
@@ -61,7 +61,7 @@ pub struct Reassignment {
 /// What is to be done, the most urgent first: partitions with few replicas that answer. Others have their turn in each `pause`.
 pub async fn plan(view: &MetadataView, input: &PlanInput, pause: &impl AsyncFn()) -> Vec<Reassignment> {
     let mut layout = Layout::new(view, input, pause).await;
-    layout.mend(pause).await;
+    layout.repair(pause).await;
     if input.balances {
         layout.spread_over_racks(pause).await;
         let cores =
@@ -87,7 +87,7 @@ async fn for_each_partition(parts: usize, pause: &impl AsyncFn(), mut work: impl
 impl PlanInput {
     /// Whether a node can take a replica now.
     fn accepts_replicas(&self, node: &Node) -> bool {
-        node.counts() && !node.offline && !self.full.contains(&node.id)
+        node.is_eligible() && !node.offline && !self.full.contains(&node.id)
     }
 
     /// Whether it shall have its share of replicas and leaderships too.
@@ -118,7 +118,7 @@ fn objection(node: &Node, dead: &BTreeSet<NodeId>) -> Objection {
 /// Who shall vote in the state groups, by number: three from three nodes on, in different racks where there are such; else one.
 pub fn voters(view: &MetadataView, dead: &BTreeSet<NodeId>) -> Vec<NodeId> {
     let mut able: Vec<&Node> =
-        view.nodes().iter().filter(|node| node.votes || (node.counts() && !node.offline)).collect();
+        view.nodes().iter().filter(|node| node.votes || (node.is_eligible() && !node.offline)).collect();
     let count = if view.size().min(able.len()) >= REPLICAS_MAX { REPLICAS_MAX } else { 1 };
     let mut chosen: Vec<&Node> = Vec::new();
     while chosen.len() < count {

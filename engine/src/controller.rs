@@ -9,7 +9,7 @@ mod topics;
 use crate::groups::GroupCoordinator;
 use crate::metadata::{Command, Init, Metadata, MetadataView, Outcome};
 use crate::offsets::{self, Offsets};
-use crate::oneshot::Taker;
+use crate::oneshot::Receiver;
 use crate::retention::RetentionCoordinator;
 use crate::shard::Shard;
 use crate::state_machine::{ReplicatedStateMachine, StateMachine};
@@ -100,13 +100,13 @@ impl StateMachine for Offsets {
         Offsets::restore(snapshot)
     }
 
-    fn large(&self) -> Option<Pieces> {
+    fn snapshot_in_pieces(&self) -> Option<Pieces> {
         Offsets::large(self)
     }
 }
 
 /// Brings what became of a positions command.
-pub(crate) type OffsetsOutcome = Taker<Result<Result<offsets::Outcome>>>;
+pub(crate) type OffsetsOutcome = Receiver<Result<Result<offsets::Outcome>>>;
 
 /// The control groups, and what shard 0 knows of its followers.
 pub struct Controller<B: IoBackend> {
@@ -129,7 +129,7 @@ pub struct Controller<B: IoBackend> {
     proposals: LocalQueue<Command>,
     /// The producer ids that are ours to give: next and end. Nobody else gets them, whoever leads.
     producer_ids: Cell<(i64, i64)>,
-    peer_features: features::Readers,
+    peer_features: features::PeerFeatures,
     retention: RefCell<Option<RetentionCoordinator>>,
     /// Notified when another node announces new defaults.
     pub defaults_changed: Notify,
@@ -154,7 +154,7 @@ impl<B: IoBackend> Controller<B> {
             changed: Notify::new(),
             proposals: LocalQueue::unbounded(),
             producer_ids: Cell::new((0, 0)),
-            peer_features: features::Readers::default(),
+            peer_features: features::PeerFeatures::default(),
             retention: RefCell::default(),
             defaults_changed: Notify::new(),
         }
@@ -255,11 +255,11 @@ impl<B: IoBackend> Shard<B> {
         // Only its leader knows what is there now.
         controller.metadata.check_serving()?;
         // Most refusals are known before anything is written.
-        controller.metadata.with(|metadata| metadata.rehearse(command))?;
-        let taker = controller.metadata.propose(command.encode())?;
+        controller.metadata.with(|metadata| metadata.validate(command))?;
+        let receiver = controller.metadata.propose(command.encode())?;
         self.mark_dirty(&controller.metadata);
         self.flush();
-        taker.take().await.ok_or_else(closing)??
+        receiver.receive().await.ok_or_else(closing)??
     }
 
     /// The version of the metadata, no older than anything that was committed anywhere when this was called.
@@ -277,16 +277,16 @@ impl<B: IoBackend> Shard<B> {
     /// # Errors
     /// What the machine refuses with, or that the node is not ready or closing.
     pub async fn commit_offsets_command(&self, command: &offsets::Command) -> Result<offsets::Outcome> {
-        self.propose_offsets_command(command)?.take().await.ok_or_else(closing)??
+        self.propose_offsets_command(command)?.receive().await.ok_or_else(closing)??
     }
 
     /// Puts a positions command into the log behind all that were proposed before; its outcome comes later.
     pub(crate) fn propose_offsets_command(&self, command: &offsets::Command) -> Result<OffsetsOutcome> {
         let controller = self.require_controller()?;
-        let taker = controller.offsets.propose(command.encode())?;
+        let receiver = controller.offsets.propose(command.encode())?;
         self.mark_dirty(&controller.offsets);
         self.flush();
-        Ok(taker)
+        Ok(receiver)
     }
 
     /// Commits a metadata change and waits until every shard follows it.
@@ -298,13 +298,13 @@ impl<B: IoBackend> Shard<B> {
             self.log.enable_feature(Feature::LargeBatches).await?;
         }
         if command.settings().is_some_and(TopicSettings::names_delay) {
-            self.take_on_everywhere(Feature::Delays).await?;
+            self.enable_feature(Feature::Delays).await?;
         }
         if command.settings().is_some_and(TopicSettings::is_of_queues) {
-            self.take_on_everywhere(Feature::Queues).await?;
+            self.enable_feature(Feature::Queues).await?;
         }
         if command.settings().is_some_and(TopicSettings::names_compression_validation) {
-            self.take_on_everywhere(Feature::CompressionValidation).await?;
+            self.enable_feature(Feature::CompressionValidation).await?;
         }
         let outcome = self.commit(command).await?;
         let controller = self.require_controller()?;
@@ -340,7 +340,7 @@ impl<B: IoBackend> Shard<B> {
             self.progress.notified().await;
         }
         self.commit_and_wait(&Command::Init(Init::fresh(node, directory, shards, 0, now))).await?;
-        self.begin_groups();
+        self.start_coordinator();
         Ok(())
     }
 
@@ -366,7 +366,7 @@ impl<B: IoBackend> Shard<B> {
         // Whoever asked a shard before would hear that there are no topics.
         let version = controller.metadata.with(|metadata| metadata.view().version());
         controller.wait_until_applied(version, &self.closing).await?;
-        self.begin_groups();
+        self.start_coordinator();
         let this = self.clone();
         drop(self.backend.spawn(async move { this.monitor_nodes().await }));
         Ok(())
@@ -413,7 +413,7 @@ impl<B: IoBackend> Shard<B> {
         report: impl Fn(ShardReport) + Clone + 'static,
     ) {
         let shard = self.id();
-        *self.inbox.borrow_mut() = Some(inbox.clone());
+        *self.metadata_inbox.borrow_mut() = Some(inbox.clone());
         let mut cleaned = false;
         while let Some(mut update) = inbox.pop().await {
             while let Some(newer) = inbox.try_pop() {
@@ -439,7 +439,7 @@ impl<B: IoBackend> Shard<B> {
                 drop(self.backend.spawn(self.clone().replace_corrupt_replicas(propose)));
                 let (this, report) = (self.clone(), report.clone());
                 let notify = move || report(ShardReport::Rebuilt { shard });
-                drop(self.backend.spawn(async move { this.tell_when_refilled(notify).await }));
+                drop(self.backend.spawn(async move { this.report_when_rebuilt(notify).await }));
             }
             for topic in update.purge {
                 self.purge_in_background(topic, report.clone());

@@ -3,7 +3,7 @@
 
 mod consumers;
 mod coordinator;
-mod leading;
+mod leadership;
 mod queues;
 mod settings;
 mod share_groups;

@@ -10,28 +10,28 @@ struct Inner<T> {
 }
 
 /// Gives the value.
-pub struct Giver<T>(Rc<Inner<T>>);
+pub struct Sender<T>(Rc<Inner<T>>);
 
 /// Takes the value.
-pub struct Taker<T>(Rc<Inner<T>>);
+pub struct Receiver<T>(Rc<Inner<T>>);
 
 /// A connected pair.
-pub fn oneshot<T>() -> (Giver<T>, Taker<T>) {
+pub fn oneshot<T>() -> (Sender<T>, Receiver<T>) {
     let inner = Rc::new(Inner { value: RefCell::new(None), ready: Notify::new() });
-    (Giver(inner.clone()), Taker(inner))
+    (Sender(inner.clone()), Receiver(inner))
 }
 
-impl<T> Giver<T> {
+impl<T> Sender<T> {
     /// Hands the value over.
-    pub fn give(self, value: T) {
+    pub fn send(self, value: T) {
         *self.0.value.borrow_mut() = Some(value);
         self.0.ready.notify_one();
     }
 }
 
-impl<T> Taker<T> {
+impl<T> Receiver<T> {
     /// Waits for the value; `None` when the giver went away without one.
-    pub async fn take(self) -> Option<T> {
+    pub async fn receive(self) -> Option<T> {
         loop {
             if let Some(value) = self.0.value.borrow_mut().take() {
                 return Some(value);
@@ -44,7 +44,7 @@ impl<T> Taker<T> {
     }
 }
 
-impl<T> Drop for Giver<T> {
+impl<T> Drop for Sender<T> {
     fn drop(&mut self) {
         // The taker counts references, so it must look again after this one is gone: wake it, it runs later.
         self.0.ready.notify_one();

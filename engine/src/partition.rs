@@ -6,8 +6,8 @@ mod offset_gap;
 mod reading;
 mod replica;
 mod share_groups;
-mod times;
-mod waiting;
+mod timestamps;
+mod waiters;
 
 pub use reading::TailRead;
 pub(crate) use share_groups::{PartitionState, unknown_share_group};
@@ -15,8 +15,8 @@ pub(crate) use share_groups::{PartitionState, unknown_share_group};
 use crate::ack::{Ack, Acks, Appended, Watcher};
 use crate::metadata::Replicas;
 use crate::producers::{BatchSequence, Check, ProducerState, Producers};
-use crate::raft_replica::{Role, is_alone};
-use crate::recent::Recent;
+use crate::raft_replica::{Role, is_sole_replica};
+use crate::recent::RecentEntries;
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_io::IoBackend;
 use flumen_log::{CorruptRange, RaftGroupLog};
@@ -28,12 +28,12 @@ use flumen_model::{
     UnixMillis,
 };
 use flumen_replication::{Driver, Entry, EntryKind, Index, ProposeError, ReplicaId, Term};
-use load::Load;
+use load::WriteRate;
 use share_groups::ShareState;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use waiting::{Waiting, lost_leadership, not_leader};
+use waiters::{Waiters, lost_leadership, not_leader};
 
 /// Kind and version of a partition's own command that moves the log start. See `engine/state/FORMAT.md`.
 const MOVE_LOG_START: [u8; 4] = [1, 0, 1, 0];
@@ -60,7 +60,7 @@ pub(crate) fn log_start_of(raft_group: RaftGroupId, entry: &Entry) -> Option<Off
 pub struct Watch(usize);
 
 /// A watcher, and the key under which it knows the partition.
-type Watching = (Rc<dyn Watcher>, u64);
+type WatchEntry = (Rc<dyn Watcher>, u64);
 
 /// One partition.
 pub struct Partition<B: IoBackend> {
@@ -78,19 +78,19 @@ pub struct Partition<B: IoBackend> {
     next_offset: Cell<Offset>,
     in_flight_bytes: Cell<usize>,
     /// Nothing was committed for long: whoever comes is refused, so that others need not wait behind him.
-    stuck: Cell<bool>,
-    waiting: Waiting,
+    stalled: Cell<bool>,
+    waiters: Waiters,
     /// What it is to clients, as of the last look.
     role: Cell<Role>,
     /// The last entry that the producers' table knows, and the last that was proposed here.
-    noted: Cell<Index>,
+    producers_index: Cell<Index>,
     proposed: Cell<(Index, Term)>,
     /// Committed entries that are no batches.
-    recent: RefCell<Recent>,
+    recent: RefCell<RecentEntries>,
     /// The group's replicas, and where they live.
     replicas: RefCell<Replicas>,
     /// Oldest first: of workers that compete for a record, the one that has waited longest gets it.
-    watchers: RefCell<BTreeMap<usize, Watching>>,
+    watchers: RefCell<BTreeMap<usize, WatchEntry>>,
     pub(crate) dirty: Cell<bool>,
     pub(crate) quiesced: Cell<bool>,
     announced: Cell<(ReplicaId, Term)>,
@@ -99,7 +99,7 @@ pub struct Partition<B: IoBackend> {
     pub(crate) closed: Cell<bool>,
     /// It is closed here, and lives on elsewhere.
     pub(crate) has_left: Cell<bool>,
-    pub(crate) load: Load,
+    pub(crate) load: WriteRate,
 }
 
 impl<B: IoBackend> Partition<B> {
@@ -112,7 +112,7 @@ impl<B: IoBackend> Partition<B> {
         let (topic, number) = (log.state().topic, log.state().partition);
         let next_offset = Cell::new(log.high_watermark());
         let start = driver.as_ref().map_or(log.state().start.index, |driver| driver.start().index);
-        let recent = Recent::new(start, log.take_replayed());
+        let recent = RecentEntries::new(start, log.take_replayed());
         Partition {
             log,
             topic,
@@ -124,10 +124,10 @@ impl<B: IoBackend> Partition<B> {
             settings: RefCell::new(settings),
             next_offset,
             in_flight_bytes: Cell::new(0),
-            stuck: Cell::new(false),
-            waiting: Waiting::default(),
+            stalled: Cell::new(false),
+            waiters: Waiters::default(),
             role: Cell::default(),
-            noted: Cell::default(),
+            producers_index: Cell::default(),
             proposed: Cell::default(),
             recent: RefCell::new(recent),
             replicas: RefCell::default(),
@@ -138,7 +138,7 @@ impl<B: IoBackend> Partition<B> {
             start_epoch: Cell::default(),
             closed: Cell::new(false),
             has_left: Cell::new(false),
-            load: Load::default(),
+            load: WriteRate::default(),
         }
     }
 
@@ -215,12 +215,12 @@ impl<B: IoBackend> Partition<B> {
 
     /// Notes the producers of entries that were not proposed here, in place of what a truncation takes away. A leader's own
     /// were noted when they were proposed.
-    pub(crate) fn note_entries(&self, entries: &[Entry]) {
+    pub(crate) fn track_producers(&self, entries: &[Entry]) {
         let (own_index, own_term) = self.proposed.get();
         let others = entries.iter().filter(|entry| entry.term != own_term || entry.index > own_index);
         for entry in others {
             let mut producers = self.producers.borrow_mut();
-            if entry.index <= self.noted.replace(entry.index) {
+            if entry.index <= self.producers_index.replace(entry.index) {
                 producers.truncate_from(entry.index.0);
                 self.proposed.take();
             }
@@ -269,19 +269,19 @@ impl<B: IoBackend> Partition<B> {
             Role::Leader(term) => Ok(term),
             // Its next offset lies behind what the leaders before it have left, and is known once that is applied.
             Role::NewLeader(_) => Err(no_leader_yet()),
-            Role::Follower if is_alone(&self.log) => Err(no_leader_yet()),
+            Role::Follower if is_sole_replica(&self.log) => Err(no_leader_yet()),
             Role::Follower => not_leader(),
         }
     }
 
     /// Whether a batch is worth no wait: so many bytes more may be in flight. One that could never be is let through, to be
     /// refused.
-    pub(crate) fn takes(&self, bytes: usize, limits: &Limits) -> bool {
+    pub(crate) fn has_capacity(&self, bytes: usize, limits: &Limits) -> bool {
         // Just made or just elected: it takes batches in a moment, and nobody else will. Some of Kafka's clients would look for
         // another leader, and come back after 5 seconds.
         let begins = match self.role.get() {
-            Role::Follower => is_alone(&self.log),
-            Role::NewLeader(_) => !self.stuck.get(),
+            Role::Follower => is_sole_replica(&self.log),
+            Role::NewLeader(_) => !self.stalled.get(),
             Role::Leader(_) => false,
         };
         if begins && self.corruption().is_none() && !self.closed.get() {
@@ -290,16 +290,16 @@ impl<B: IoBackend> Partition<B> {
         let in_flight = self.in_flight_bytes.get();
         let fits = in_flight + bytes <= limits.uncommitted_bytes_per_group_max
             && self.driver.borrow().as_ref().is_none_or(|driver| driver.has_capacity(bytes));
-        in_flight == 0 || self.stuck.get() || fits
+        in_flight == 0 || self.stalled.get() || fits
     }
 
     /// Its followers do not answer: nobody waits for it until something is committed.
-    pub(crate) fn note_stuck(&self) {
-        self.stuck.set(!is_alone(&self.log));
+    pub(crate) fn mark_stalled(&self) {
+        self.stalled.set(!is_sole_replica(&self.log));
     }
 
     /// Whether it has taken batches of an idempotent producer, and judges others by them.
-    pub fn knows(&self, producer: ProducerId) -> bool {
+    pub fn knows_producer(&self, producer: ProducerId) -> bool {
         self.producers.borrow().knows(producer)
     }
 
@@ -340,23 +340,23 @@ impl<B: IoBackend> Partition<B> {
             let append_time = stamp.map(|_| timestamp);
             let appended = Appended { base_offset, append_time, log_start: self.log_start() };
             match (ack, pending) {
-                (Some(ack), Some(index)) => self.waiting.repeat((Index(index), term), appended, ack),
+                (Some(ack), Some(index)) => self.waiters.duplicate((Index(index), term), appended, ack),
                 (Some((Acks::Quorum, ack)), None) if self.wants_more_than_majority() => {
-                    self.waiting.hold(self.log.state().start.index, appended, ack);
+                    self.waiters.hold(self.log.state().start.index, appended, ack);
                     self.release_held();
                 }
-                (Some((_, ack)), None) => ack.done(Ok(appended)),
+                (Some((_, ack)), None) => ack.complete(Ok(appended)),
                 (None, _) => {}
             }
             return Ok(false);
         }
         if stamp.is_none() {
-            times::check(times, now, &settings)?;
+            timestamps::check(times, now, &settings)?;
         }
         let mut driver = self.driver.borrow_mut();
         let driver = driver.as_mut().filter(|driver| driver.term() == term).ok_or_else(no_leader_yet)?;
         if matches!(ack, Some((Acks::Quorum, _))) {
-            self.check_answering(driver, self.min_insync())?;
+            self.check_min_insync(driver, self.min_insync())?;
         }
         let base_offset = self.next_base_offset(term);
         match stamp {
@@ -365,8 +365,8 @@ impl<B: IoBackend> Partition<B> {
         }
         batch::assign(&mut batch, base_offset, term.0);
         let bytes = batch.len();
-        let index = driver.propose(EntryKind::Batch, share(batch)).or_else(|why| self.refusal(why))?;
-        self.noted.set(index);
+        let index = driver.propose(EntryKind::Batch, share(batch)).or_else(|why| self.proposal_error(why))?;
+        self.producers_index.set(index);
         self.proposed.set((index, term));
         if let Some(sequence) = &sequence {
             self.producers.borrow_mut().prepare(index.0, sequence, base_offset, timestamp);
@@ -376,7 +376,7 @@ impl<B: IoBackend> Partition<B> {
         self.in_flight_bytes.set(self.in_flight_bytes.get() + bytes);
         if let Some(ack) = ack {
             let appended = Appended { base_offset, append_time: stamp, log_start: self.log.log_start() };
-            self.waiting.append((index, term), appended, ack);
+            self.waiters.append((index, term), appended, ack);
         }
         Ok(true)
     }
@@ -391,15 +391,15 @@ impl<B: IoBackend> Partition<B> {
                 "acked records are damaged: the partition is read-only; see `flumen check`",
             )
         })?;
-        let index = driver.propose(EntryKind::Command, command).or_else(|why| self.refusal(why))?;
+        let index = driver.propose(EntryKind::Command, command).or_else(|why| self.proposal_error(why))?;
         Ok((index, driver.term()))
     }
 
     /// The error for a proposal that Raft refused. Nothing was written.
-    fn refusal<T>(&self, why: ProposeError) -> Result<T> {
+    fn proposal_error<T>(&self, why: ProposeError) -> Result<T> {
         match why {
             ProposeError::Full => Err(backlogged()),
-            _ if is_alone(&self.log) => Err(no_leader_yet()),
+            _ if is_sole_replica(&self.log) => Err(no_leader_yet()),
             _ => not_leader(),
         }
     }
@@ -407,14 +407,14 @@ impl<B: IoBackend> Partition<B> {
     /// Acks what needs only memory: its Ready is in the journal's queue.
     pub(crate) fn ack_memory(&self) {
         // With others, a majority of memories is not known before a majority of disks is.
-        if self.settings.borrow().durability() == Durability::QuorumMemory && is_alone(&self.log) {
-            self.waiting.in_memory();
+        if self.settings.borrow().durability() == Durability::QuorumMemory && is_sole_replica(&self.log) {
+            self.waiters.in_memory();
         }
     }
 
     /// Whether somebody waits for what was appended.
     pub(crate) fn is_awaited(&self) -> bool {
-        self.waiting.is_anybody()
+        self.waiters.has_waiters()
     }
 
     /// The group's replicas, and where they live.
@@ -423,7 +423,7 @@ impl<B: IoBackend> Partition<B> {
     }
 
     /// Where the other replicas are, the leader last: it has enough to do.
-    pub(crate) fn others(&self) -> Vec<(NodeId, ShardId)> {
+    pub(crate) fn other_replicas(&self) -> Vec<(NodeId, ShardId)> {
         let own = self.log.state().replica;
         let leader = self.driver.borrow().as_ref().and_then(Driver::leader);
         let replicas = self.replicas.borrow();
@@ -434,7 +434,7 @@ impl<B: IoBackend> Partition<B> {
 
     fn wake_watchers(&self) {
         for (watcher, key) in self.watchers.borrow().values() {
-            watcher.moved(*key);
+            watcher.on_progress(*key);
         }
     }
 
@@ -442,7 +442,7 @@ impl<B: IoBackend> Partition<B> {
     pub(crate) fn close(&self, error: &Error) {
         self.closed.set(true);
         // The other replicas of a partition that moved may still commit what was proposed here.
-        self.waiting.refuse(&if error.code == Code::UnknownTopic {
+        self.waiters.fail_all(&if error.code == Code::UnknownTopic {
             error.clone()
         } else {
             lost_leadership()
@@ -452,8 +452,8 @@ impl<B: IoBackend> Partition<B> {
 
     /// Drops whoever waits or watches and tells nobody: nothing runs here any more. They hold connections, and these
     /// the shard.
-    pub(crate) fn forget_waiting(&self) {
-        self.waiting.forget();
+    pub(crate) fn drop_waiters(&self) {
+        self.waiters.clear();
         drop(self.watchers.take());
     }
 

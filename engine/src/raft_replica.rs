@@ -32,13 +32,13 @@ pub(crate) trait RaftReplica<B: IoBackend> {
     /// Committed entries from one index to another without a gap, as far as they are in memory.
     fn entries(&self, range: (Index, Index), bytes_max: usize) -> Vec<Entry>;
     /// All committed entries behind this index are in memory.
-    fn kept_behind(&self) -> Index;
+    fn cached_after(&self) -> Index;
     /// Reads the state machine of another replica, to be taken over.
     fn prepare(&self, machine: &Bytes, limits: &Limits) -> Result<()>;
     /// The log began anew: what was prepared is the state machine now.
     fn install_prepared(&self);
     /// Where another replica of the group lives.
-    fn place_of(&self, replica: ReplicaId) -> Option<(NodeId, ShardId)>;
+    fn location_of(&self, replica: ReplicaId) -> Option<(NodeId, ShardId)>;
 }
 
 /// What a replica is to clients.
@@ -73,7 +73,7 @@ impl Role {
 }
 
 /// Whether a group has no other replica: nobody else can lead it, and no time is needed for it.
-pub(crate) fn is_alone<B: IoBackend>(log: &RaftGroupLog<B>) -> bool {
+pub(crate) fn is_sole_replica<B: IoBackend>(log: &RaftGroupLog<B>) -> bool {
     let state = log.state();
     state.start.conf.is_sole_voter(state.replica) && state.start.conf.learners.is_empty()
 }

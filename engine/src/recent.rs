@@ -11,29 +11,29 @@ const ENTRY_BYTES: usize = 64;
 /// The newest entries of a group that are kept nowhere else in memory, oldest first. A partition's batches are not among
 /// them: those are in its segments' cache.
 #[derive(Default)]
-pub(crate) struct Recent {
+pub(crate) struct RecentEntries {
     entries: VecDeque<Entry>,
     bytes: usize,
     /// All of them behind this index are here.
-    behind: Index,
+    after: Index,
 }
 
-impl Recent {
+impl RecentEntries {
     /// Those behind an index.
-    pub(crate) fn new(behind: Index, entries: Vec<Entry>) -> Recent {
-        let mut recent = Recent { behind, ..Recent::default() };
+    pub(crate) fn new(after: Index, entries: Vec<Entry>) -> RecentEntries {
+        let mut recent = RecentEntries { after, ..RecentEntries::default() };
         entries.iter().for_each(|entry| recent.push(entry));
         recent
     }
 
     /// All of them behind this index are here.
-    pub(crate) fn behind(&self) -> Index {
-        self.behind
+    pub(crate) fn after(&self) -> Index {
+        self.after
     }
 
     /// A committed entry is not kept, nor are those before it: nobody follows.
-    pub(crate) fn pass(&mut self, entry: &Entry) {
-        *self = Recent { behind: entry.index, ..Recent::default() };
+    pub(crate) fn skip(&mut self, entry: &Entry) {
+        *self = RecentEntries { after: entry.index, ..RecentEntries::default() };
     }
 
     /// Takes a committed entry.
@@ -43,13 +43,13 @@ impl Recent {
         while self.bytes > BYTES_MAX {
             let gone = self.entries.pop_front().expect("what has bytes has entries");
             self.bytes -= cost(&gone);
-            self.behind = gone.index;
+            self.after = gone.index;
         }
     }
 
     /// Entries from `first` to `last` without a gap, some of them from elsewhere; one at least if there is one, then as many as
     /// stay within `bytes_max`.
-    pub(crate) fn run(
+    pub(crate) fn range(
         &self,
         (first, last): (Index, Index),
         bytes_max: usize,
@@ -87,15 +87,15 @@ mod tests {
         Entry { index: Index(index), term: Term(1), kind: EntryKind::Command, data }
     }
 
-    fn run(recent: &Recent, first: u64, last: u64, bytes_max: usize, elsewhere: &[u64]) -> Vec<u64> {
+    fn run(recent: &RecentEntries, first: u64, last: u64, bytes_max: usize, elsewhere: &[u64]) -> Vec<u64> {
         let elsewhere = elsewhere.iter().map(|index| entry(*index, 10));
-        let found = recent.run((Index(first), Index(last)), bytes_max, elsewhere);
+        let found = recent.range((Index(first), Index(last)), bytes_max, elsewhere);
         found.iter().map(|entry| entry.index.0).collect()
     }
 
     #[test]
     fn entries_from_both_places_make_one_run_that_ends_at_the_first_gap() {
-        let mut recent = Recent::default();
+        let mut recent = RecentEntries::default();
         [3, 6, 9].iter().for_each(|index| recent.push(&entry(*index, 10)));
         assert_eq!(run(&recent, 4, 20, 1000, &[4, 5, 7, 10]), [4, 5, 6, 7]);
         assert_eq!(run(&recent, 6, 7, 1000, &[7, 8]), [6, 7]);
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn a_run_has_one_entry_at_least_and_then_stays_within_its_bytes() {
-        let mut recent = Recent::default();
+        let mut recent = RecentEntries::default();
         (1..9).for_each(|index| recent.push(&entry(index, 10)));
         assert_eq!(run(&recent, 2, 8, 25, &[]), [2, 3]);
         assert_eq!(run(&recent, 2, 8, 1, &[]), [2]);
@@ -112,10 +112,10 @@ mod tests {
 
     #[test]
     fn what_is_kept_is_bounded() {
-        let mut recent = Recent::default();
+        let mut recent = RecentEntries::default();
         (0..100).for_each(|index| recent.push(&entry(index, 100_000)));
         assert_eq!(recent.entries.len(), BYTES_MAX / (100_000 + ENTRY_BYTES));
         assert_eq!(recent.bytes, recent.entries.iter().map(cost).sum());
-        assert_eq!(recent.entries[0].index, recent.behind().next());
+        assert_eq!(recent.entries[0].index, recent.after().next());
     }
 }

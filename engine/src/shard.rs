@@ -6,16 +6,16 @@ mod apply_metadata;
 mod backfill;
 mod boot;
 mod clock;
+mod compressed;
 mod disk_health;
 mod epoch;
 mod future_timestamps;
 mod housekeeping;
-mod large;
+mod large_batches;
 mod leadership_transfer;
 mod liveness;
-mod members;
+mod membership;
 mod min_insync;
-mod packed;
 mod preferred_leader;
 mod read;
 mod replace;
@@ -30,10 +30,10 @@ mod status;
 
 pub use acquire::{AcquireLimits, AcquireResult};
 pub use boot::{Inspected, ShardConfig, batch_bytes_max, inspect};
-use clock::Timed;
+use clock::RaftTimer;
 use disk_health::DiskHealth;
 use liveness::PeerLiveness;
-use members::Way;
+use membership::Reconfiguration;
 use retention::RetentionState;
 pub use retention::{HoldReason, RetentionStatus};
 pub use share_maintenance::DeadLetterRange;
@@ -43,11 +43,11 @@ pub use status::{ReplicaLag, ShardStatus};
 
 use crate::ack::{Ack, Acks};
 use crate::controller::{Controller, MetadataUpdate};
-use crate::figures::Figures;
 use crate::leadership::LeadershipUpdates;
 use crate::metadata::{self, MetadataView};
+use crate::metrics::ConnectionMetrics;
 use crate::partition::{Partition, move_log_start_command};
-use crate::raft_replica::{Peers, is_alone};
+use crate::raft_replica::{Peers, is_sole_replica};
 use crate::table::{RaftGroupTable, sorted_keys};
 use bytes::{Bytes, BytesMut};
 use flumen_io::IoBackend;
@@ -70,7 +70,7 @@ const SHARE_BYTES_MIN: usize = 16 * 1024;
 /// Small batches are packed into slabs of this size.
 const SLAB_BYTES: usize = 64 * 1024;
 /// Followers that answer nothing hold up the appends of other partitions for no longer than this.
-const FOLLOWERS_WAIT: Duration = Duration::from_secs(1);
+const FOLLOWER_STALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// What one flush hands over at most, beside one batch: a Ready is one atomic append, and those have a limit. Counted with
 /// the journal's frames, which are as large as the smallest batches.
 pub(crate) const UNFLUSHED_BYTES_MAX: usize = 256 * 1024;
@@ -86,7 +86,7 @@ pub struct Shard<B: IoBackend> {
     /// What recovery saw of groups that it could not put back.
     traces: OrphanFrames,
     /// Batches that its journal refers to and that were not there, until a view says whose topics still live.
-    unread: RefCell<BTreeMap<RaftGroupId, SegmentCorruption>>,
+    missing_batches: RefCell<BTreeMap<RaftGroupId, SegmentCorruption>>,
     /// The groups of a first view are made: whatever comes now is new.
     has_view: Cell<bool>,
     /// Groups that the metadata did not know when they were first read. Nobody ordered them to go, so they stay as they are.
@@ -96,28 +96,28 @@ pub struct Shard<B: IoBackend> {
     pub(crate) controller: Option<Controller<B>>,
     pub(crate) view: RefCell<MetadataView>,
     /// Where newer ones come in.
-    pub(crate) inbox: RefCell<Option<LocalQueue<MetadataUpdate>>>,
+    pub(crate) metadata_inbox: RefCell<Option<LocalQueue<MetadataUpdate>>>,
     /// Where messages for other replicas go.
     peers: RefCell<Option<Rc<dyn Peers>>>,
     /// What replicas here take from others beside messages.
-    copies: CatchUpState,
+    catch_up: CatchUpState,
     /// Who leads what, to be told.
     leadership_updates: LeadershipUpdates,
     /// The groups that need time, and that there are more.
-    timed: RefCell<Vec<Timed>>,
-    timed_more: Notify,
+    timers: RefCell<Vec<RaftTimer>>,
+    timers_changed: Notify,
     /// All that are given time, resting or not.
-    clocked: RefCell<BTreeSet<RaftGroupId>>,
+    ticking: RefCell<BTreeSet<RaftGroupId>>,
     /// Groups that are led here and shall have other replicas.
-    ways: RefCell<BTreeMap<RaftGroupId, Way>>,
+    reconfigurations: RefCell<BTreeMap<RaftGroupId, Reconfiguration>>,
     /// The last tick, while there are any.
     awake_at: Cell<Option<u64>>,
     /// Those of them in which nothing happens.
-    quiesced: RefCell<BTreeMap<RaftGroupId, Timed>>,
+    quiesced: RefCell<BTreeMap<RaftGroupId, RaftTimer>>,
     /// Signs of life that have left.
     heartbeats: Cell<u64>,
     /// Which shards of other nodes are there.
-    watch: PeerLiveness,
+    liveness: PeerLiveness,
     /// Groups with something for the journal, gathered until [`Shard::flush`].
     dirty: RefCell<Vec<RaftGroupId>>,
     committed: RefCell<Vec<Entry>>,
@@ -133,9 +133,9 @@ pub struct Shard<B: IoBackend> {
     pub(crate) progress: Notify,
     pub(crate) closing: Cell<bool>,
     ended: Cell<bool>,
-    figures: Figures,
+    metrics: ConnectionMetrics,
     /// Partitions that are queues at work.
-    tended: ShareMaintenance,
+    share_maintenance: ShareMaintenance,
     disk_health: DiskHealth,
     retention: RetentionState,
     /// The largest batch that this directory's journal takes.
@@ -169,8 +169,8 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// What its connections count.
-    pub fn figures(&self) -> &Figures {
-        &self.figures
+    pub fn metrics(&self) -> &ConnectionMetrics {
+        &self.metrics
     }
 
     /// The control groups, on shard 0.
@@ -238,23 +238,25 @@ impl<B: IoBackend> Shard<B> {
             return;
         }
         if bytes > ORDINARY_BATCH_BYTES_MAX {
-            self.take_on_large(raft_group, bytes).await;
+            self.enable_large_batches(raft_group, bytes).await;
         }
-        let until = self.backend.now().plus(FOLLOWERS_WAIT);
+        let until = self.backend.now().plus(FOLLOWER_STALL_TIMEOUT);
         loop {
-            let crowded = !self.admits(bytes);
+            let is_journal_full = !self.admits(bytes);
             let partition = self.partitions.borrow().get(&raft_group).cloned();
             if self.closing.get()
-                || !(crowded
-                    || partition.as_ref().is_some_and(|partition| !partition.takes(bytes, &self.limits)))
+                || !(is_journal_full
+                    || partition
+                        .as_ref()
+                        .is_some_and(|partition| !partition.has_capacity(bytes, &self.limits)))
             {
                 return;
             }
-            if !crowded && self.backend.now() > until {
-                partition.iter().for_each(|partition| partition.note_stuck());
+            if !is_journal_full && self.backend.now() > until {
+                partition.iter().for_each(|partition| partition.mark_stalled());
             }
             self.flush();
-            match crowded {
+            match is_journal_full {
                 true => self.wait_for_capacity().await,
                 false => self.progress.notified().await,
             }
@@ -283,7 +285,7 @@ impl<B: IoBackend> Shard<B> {
         let bytes = batch.len();
         let now = self.timestamp();
         let full = self.prepare_append(&partition);
-        if partition.produce(batch, now, &self.limits, full, |batch| self.share(batch), ack)? {
+        if partition.produce(batch, now, &self.limits, full, |batch| self.freeze_batch(batch), ack)? {
             self.mark_dirty(&*partition);
             self.unflushed_bytes.set(self.unflushed_bytes.get() + frame_bytes(bytes));
             if self.unflushed_bytes.get() > UNFLUSHED_BYTES_MAX {
@@ -294,7 +296,7 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Freezes a received batch: large ones as they are, small ones packed into a slab of their own kind.
-    fn share(&self, batch: BytesMut) -> Bytes {
+    fn freeze_batch(&self, batch: BytesMut) -> Bytes {
         if batch.len() >= SHARE_BYTES_MIN {
             return batch.freeze();
         }
@@ -314,7 +316,7 @@ impl<B: IoBackend> Shard<B> {
             let is_replicated = self.with_replica(raft_group, |replica| {
                 replica.dirty().set(false);
                 self.write_ready(replica);
-                !is_alone(replica.log())
+                !is_sole_replica(replica.log())
             });
             // Of a state group somebody always waits, and a replica's answer is waited for elsewhere.
             if raft_group.is_state() || is_replicated == Some(true) {
@@ -367,8 +369,8 @@ impl<B: IoBackend> Shard<B> {
 
     /// Lets go of whoever still waits here, when all tasks are gone with the core. Else what points at each other would
     /// keep its memory in a process that goes on.
-    pub fn forget_waiting(&self) {
-        self.partitions().iter().for_each(|partition| partition.forget_waiting());
+    pub fn drop_waiters(&self) {
+        self.partitions().iter().for_each(|partition| partition.drop_waiters());
     }
 
     /// Ends the shard's tasks once what is queued is durable.
@@ -378,9 +380,9 @@ impl<B: IoBackend> Shard<B> {
             controller.close();
         }
         self.log.close();
-        self.timed_more.notify_one();
+        self.timers_changed.notify_one();
         self.leadership_updates.end();
-        self.tended.close();
+        self.share_maintenance.close();
         self.progress.notify_all();
     }
 }
@@ -394,7 +396,7 @@ impl<B: IoBackend> LogEvents for Shard<B> {
     }
 
     fn machine_snapshot(&self, raft_group: RaftGroupId) -> Option<Bytes> {
-        if let Some(coming) = self.copies.pending_state_machine(raft_group) {
+        if let Some(coming) = self.catch_up.pending_state_machine(raft_group) {
             return Some(coming);
         }
         match (raft_group, &self.controller) {
@@ -406,18 +408,18 @@ impl<B: IoBackend> LogEvents for Shard<B> {
 
     fn large_machine(&self, raft_group: RaftGroupId) -> Option<Pieces> {
         let controller = self.controller.as_ref().filter(|_| raft_group == RaftGroupId::POSITIONS)?;
-        if self.copies.pending_state_machine(raft_group).is_some() {
+        if self.catch_up.pending_state_machine(raft_group).is_some() {
             None
         } else {
-            controller.offsets.large()
+            controller.offsets.snapshot_in_pieces()
         }
     }
 
-    fn open_entries(&self, raft_group: RaftGroupId) -> Option<Vec<Entry>> {
-        let is_settled = !self.copies.is_writing(raft_group);
+    fn unapplied_entries(&self, raft_group: RaftGroupId) -> Option<Vec<Entry>> {
+        let is_stable = !self.catch_up.is_writing(raft_group);
         self.with_replica(raft_group, |replica| {
             let mut driver = replica.driver().borrow_mut();
-            let driver = driver.as_mut().filter(|_| is_settled)?;
+            let driver = driver.as_mut().filter(|_| is_stable)?;
             self.take_readys(replica, driver);
             Some(driver.open_entries())
         })?
@@ -426,7 +428,9 @@ impl<B: IoBackend> LogEvents for Shard<B> {
     fn checkpointed(&self, raft_group: RaftGroupId, point: SnapshotPoint) {
         self.with_replica(raft_group, |replica| {
             // Where others follow, they may still need what lies before it.
-            if let Some(driver) = replica.driver().borrow_mut().as_mut().filter(|_| is_alone(replica.log())) {
+            if let Some(driver) =
+                replica.driver().borrow_mut().as_mut().filter(|_| is_sole_replica(replica.log()))
+            {
                 driver.compact(point);
             }
         });

@@ -2,9 +2,9 @@
 //! the same log as a partition; its checkpoints hold the whole state. It decides nothing that the machine decides.
 
 use crate::metadata::node_of_state_replica;
-use crate::oneshot::{Giver, Taker, oneshot};
-use crate::raft_replica::{RaftReplica, Role, is_alone};
-use crate::recent::Recent;
+use crate::oneshot::{Receiver, Sender, oneshot};
+use crate::raft_replica::{RaftReplica, Role, is_sole_replica};
+use crate::recent::RecentEntries;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_io::local::Notify;
@@ -33,7 +33,7 @@ pub trait StateMachine {
         Self: Sized;
 
     /// The same bytes of a large state, made while it goes on; `None` of a small one.
-    fn large(&self) -> Option<Pieces> {
+    fn snapshot_in_pieces(&self) -> Option<Pieces> {
         None
     }
 }
@@ -48,7 +48,7 @@ fn corrupt_error() -> Error {
 struct Waiter<T> {
     index: Index,
     term: Term,
-    giver: Giver<Result<T>>,
+    sender: Sender<Result<T>>,
 }
 
 /// One internal group.
@@ -61,10 +61,10 @@ pub struct ReplicatedStateMachine<B: IoBackend, M: StateMachine> {
     waiters: RefCell<VecDeque<Waiter<M::Outcome>>>,
     role: Cell<Role>,
     /// Woken whenever the role changes.
-    pub(crate) turned: Notify,
+    pub(crate) role_changed: Notify,
     /// The last entry that its log had when it was opened; none of a damaged one.
     opened: Option<(Index, Term)>,
-    recent: RefCell<Recent>,
+    recent: RefCell<RecentEntries>,
     pub(crate) dirty: Cell<bool>,
     pub(crate) quiesced: Cell<bool>,
     announced: Cell<(ReplicaId, Term)>,
@@ -77,7 +77,7 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
         machine: M,
     ) -> ReplicatedStateMachine<B, M> {
         let start = driver.as_ref().map_or(log.state().start.index, |driver| driver.start().index);
-        let recent = Recent::new(start, log.take_replayed());
+        let recent = RecentEntries::new(start, log.take_replayed());
         let last = |driver: &Driver| Some((driver.last_index(), driver.term_at(driver.last_index())?));
         ReplicatedStateMachine {
             opened: driver.as_ref().and_then(last),
@@ -87,7 +87,7 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
             prepared: RefCell::new(None),
             waiters: RefCell::default(),
             role: Cell::default(),
-            turned: Notify::new(),
+            role_changed: Notify::new(),
             recent: RefCell::new(recent),
             dirty: Cell::new(false),
             quiesced: Cell::new(false),
@@ -104,13 +104,13 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
     ///
     /// # Errors
     /// [`Code::Corrupt`] when the group is damaged, [`Code::NotLeader`] or [`Code::NotReady`] when this node does not lead it.
-    pub fn read<T>(&self, look: impl FnOnce(&M) -> T) -> Result<T> {
-        self.check_serving().map(|_| self.with(look))
+    pub fn read<T>(&self, access: impl FnOnce(&M) -> T) -> Result<T> {
+        self.check_serving().map(|_| self.with(access))
     }
 
     /// Looks at the committed state.
-    pub fn with<T>(&self, look: impl FnOnce(&M) -> T) -> T {
-        look(&self.machine.borrow())
+    pub fn with<T>(&self, access: impl FnOnce(&M) -> T) -> T {
+        access(&self.machine.borrow())
     }
 
     /// Whether this node leads the group and has applied everything before its term: then the state is current.
@@ -141,29 +141,29 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
     }
 
     /// The members of the group, and whether they answer this node, which must lead it.
-    pub(crate) fn answering(&self) -> Vec<(NodeId, bool)> {
+    pub(crate) fn responsive(&self) -> Vec<(NodeId, bool)> {
         let driver = self.driver.borrow();
         let Some(driver) = driver.as_ref() else { return Vec::new() };
-        let answering: Vec<_> = driver.responsive().collect();
+        let responsive: Vec<_> = driver.responsive().collect();
         let mut nodes = BTreeMap::new();
         for id in driver.conf().members() {
             // A lost replica may still be a member beside the one that takes its place.
-            *nodes.entry(node_of_state_replica(id)).or_default() |= answering.contains(&id);
+            *nodes.entry(node_of_state_replica(id)).or_default() |= responsive.contains(&id);
         }
         nodes.into_iter().collect()
     }
 
     /// What an entry must lie behind to be proposed from now on, and what is applied.
-    pub(crate) fn reach(&self) -> (Index, Index) {
+    pub(crate) fn last_and_applied(&self) -> (Index, Index) {
         let driver = self.driver.borrow();
         driver.as_ref().map(|driver| (driver.last_index(), driver.applied_index())).unwrap_or_default()
     }
 
     /// Proposes an entry that changes nothing.
-    pub(crate) fn propose_nothing(&self) -> Result<()> {
+    pub(crate) fn propose_noop(&self) -> Result<()> {
         let mut driver = self.driver.borrow_mut();
         let driver = driver.as_mut().ok_or_else(corrupt_error)?;
-        let proposed = driver.propose_nothing().map(|_| ());
+        let proposed = driver.propose_noop().map(|_| ());
         proposed.map_err(|_| not_serving(driver))
     }
 
@@ -171,15 +171,15 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
         self.machine.borrow().snapshot()
     }
 
-    pub(crate) fn large(&self) -> Option<Pieces> {
-        self.machine.borrow().large()
+    pub(crate) fn snapshot_in_pieces(&self) -> Option<Pieces> {
+        self.machine.borrow().snapshot_in_pieces()
     }
 
     /// Proposes a command; the outcome comes when it is committed and applied.
     ///
     /// # Errors
     /// [`Code::LimitReached`] of one that the log cannot take.
-    pub(crate) fn propose(&self, command: Bytes) -> Result<Taker<Result<M::Outcome>>> {
+    pub(crate) fn propose(&self, command: Bytes) -> Result<Receiver<Result<M::Outcome>>> {
         if command.len() > STATE_COMMAND_BYTES_MAX {
             let bytes = command.len();
             let message = format!(
@@ -190,9 +190,9 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
         let mut driver = self.driver.borrow_mut();
         let driver = driver.as_mut().ok_or_else(corrupt_error)?;
         let index = driver.propose(EntryKind::Command, command).map_err(|_| not_serving(driver))?;
-        let (term, (giver, taker)) = (driver.term(), oneshot());
-        self.waiters.borrow_mut().push_back(Waiter { index, term, giver });
-        Ok(taker)
+        let (term, (sender, receiver)) = (driver.term(), oneshot());
+        self.waiters.borrow_mut().push_back(Waiter { index, term, sender });
+        Ok(receiver)
     }
 }
 
@@ -222,14 +222,14 @@ impl<B: IoBackend, M: StateMachine> RaftReplica<B> for ReplicatedStateMachine<B,
             EntryKind::Command => Some(self.machine.borrow_mut().apply(entry.index.0, &entry.data)),
             _ => None,
         };
-        match is_alone(&self.log) {
-            true => self.recent.borrow_mut().pass(entry),
+        match is_sole_replica(&self.log) {
+            true => self.recent.borrow_mut().skip(entry),
             false => self.recent.borrow_mut().push(entry),
         }
         let waiter = self.waiters.borrow_mut().pop_front_if(|waiter| waiter.index <= entry.index);
         if let Some(waiter) = waiter {
             let is_own = (waiter.index, waiter.term) == (entry.index, entry.term);
-            waiter.giver.give(outcome.filter(|_| is_own).ok_or_else(lost_leadership));
+            waiter.sender.send(outcome.filter(|_| is_own).ok_or_else(lost_leadership));
         }
     }
 
@@ -237,19 +237,19 @@ impl<B: IoBackend, M: StateMachine> RaftReplica<B> for ReplicatedStateMachine<B,
         let old = self.role.replace(role);
         if old.term() != role.term() {
             let waiters = self.waiters.take();
-            waiters.into_iter().for_each(|waiter| waiter.giver.give(Err(lost_leadership())));
+            waiters.into_iter().for_each(|waiter| waiter.sender.send(Err(lost_leadership())));
         }
         if old != role {
-            self.turned.notify_all();
+            self.role_changed.notify_all();
         }
     }
 
     fn entries(&self, range: (Index, Index), bytes_max: usize) -> Vec<Entry> {
-        self.recent.borrow().run(range, bytes_max, [])
+        self.recent.borrow().range(range, bytes_max, [])
     }
 
-    fn kept_behind(&self) -> Index {
-        self.recent.borrow().behind()
+    fn cached_after(&self) -> Index {
+        self.recent.borrow().after()
     }
 
     fn prepare(&self, machine: &Bytes, _: &Limits) -> Result<()> {
@@ -260,11 +260,11 @@ impl<B: IoBackend, M: StateMachine> RaftReplica<B> for ReplicatedStateMachine<B,
     fn install_prepared(&self) {
         let prepared = self.prepared.take().expect("it was read before the log began anew");
         *self.machine.borrow_mut() = prepared;
-        *self.recent.borrow_mut() = Recent::new(self.log.state().start.index, Vec::new());
+        *self.recent.borrow_mut() = RecentEntries::new(self.log.state().start.index, Vec::new());
     }
 
     /// Shard 0 has them all.
-    fn place_of(&self, replica: ReplicaId) -> Option<(NodeId, ShardId)> {
+    fn location_of(&self, replica: ReplicaId) -> Option<(NodeId, ShardId)> {
         Some((node_of_state_replica(replica), ShardId(0)))
     }
 }

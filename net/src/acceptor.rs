@@ -118,7 +118,7 @@ impl<B: IoBackend> Acceptor<B> {
     /// There is no room for it.
     fn refuse(self: &Rc<Self>, stream: B::Stream) {
         if self.refused.get() >= REFUSED_AT_ONCE_MAX {
-            return self.shard.figures().native.turned_away();
+            return self.shard.metrics().native.connection_refused();
         }
         self.refused.set(self.refused.get() + 1);
         let this = self.clone();
@@ -159,7 +159,7 @@ impl<B: IoBackend> Acceptor<B> {
 
     /// Says why, as far as the peer listens.
     async fn turn_away(&self, stream: &B::Stream, error: &Error) {
-        self.shard.figures().native.turned_away();
+        self.shard.metrics().native.connection_refused();
         let mut out = BytesMut::new();
         encode_error(FrameKind::Hello, 0, error, &mut out);
         let limit = Duration::from_millis(self.shard.limits().handshake_ms_max);

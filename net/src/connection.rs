@@ -48,7 +48,7 @@ pub(crate) struct Connection<B: IoBackend> {
     /// Whether it has said that it reads under a name.
     pub(crate) is_reader: Cell<bool>,
     /// What a backup is fetching, and where its records end.
-    pub(crate) copied: Cell<Option<(Bytes, flumen_model::Offset)>>,
+    pub(crate) backup_copy: Cell<Option<(Bytes, flumen_model::Offset)>>,
     /// Wakes the writer.
     writable: Notify,
     /// Wakes whoever waits for the queue to shrink: the reader and the pusher.
@@ -65,7 +65,7 @@ pub(crate) struct Connection<B: IoBackend> {
     /// The memory charged to requests that run in tasks of their own; see [`Connection::memory_charge`].
     pub(crate) running_bytes: Cell<usize>,
     /// Of batches on their way to other nodes.
-    pub(crate) passing_bytes: Cell<usize>,
+    pub(crate) forwarded_bytes: Cell<usize>,
     /// When the last byte came, and since when the present write is stuck.
     last_read: Cell<Mono>,
     writing_since: Cell<Option<Mono>>,
@@ -93,7 +93,7 @@ impl<B: IoBackend> Connection<B> {
             acquired_from: RefCell::default(),
             id,
             is_reader: Cell::new(false),
-            copied: Cell::new(Some(Default::default())),
+            backup_copy: Cell::new(Some(Default::default())),
             writable: Notify::new(),
             drained: Notify::new(),
             pushable: Notify::new(),
@@ -103,7 +103,7 @@ impl<B: IoBackend> Connection<B> {
             fetching_bytes: Cell::new(0),
             pushing_bytes: Cell::new(0),
             running_bytes: Cell::new(0),
-            passing_bytes: Cell::new(0),
+            forwarded_bytes: Cell::new(0),
             last_read: Cell::new(now),
             writing_since: Cell::new(None),
         })
@@ -119,7 +119,12 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// Promises a reply to a request that the last read has brought, of a group if it names one.
-    pub(crate) fn promise(&self, kind: FrameKind, correlation: u32, raft_group: Option<RaftGroupId>) -> u64 {
+    pub(crate) fn reserve_response(
+        &self,
+        kind: FrameKind,
+        correlation: u32,
+        raft_group: Option<RaftGroupId>,
+    ) -> u64 {
         self.out(|out| out.promise(kind, correlation, raft_group, self.last_read.get()))
     }
 
@@ -139,7 +144,7 @@ impl<B: IoBackend> Connection<B> {
 
     /// Runs `read` once there is room for the records that it may return, and passes it the milliseconds that took. The
     /// request that is answered next always has its turn once the queue has room; those behind it only while they fit.
-    pub(crate) async fn read_in_turn<T>(
+    pub(crate) async fn read_with_capacity<T>(
         &self,
         slot: u64,
         bytes_max: usize,
@@ -197,13 +202,13 @@ impl<B: IoBackend> Connection<B> {
         self.writing_since.set(None);
         self.drained.notify_all();
         result.map(|()| {
-            self.shard.figures().native.sent(bytes);
+            self.shard.metrics().native.sent(bytes);
             emptied
         })
     }
 
     pub(crate) fn note_read(&self, bytes: usize) {
-        self.shard.figures().native.received(bytes);
+        self.shard.metrics().native.received(bytes);
         self.last_read.set(self.shard.backend().now());
     }
 
@@ -268,13 +273,13 @@ impl<B: IoBackend> Connection<B> {
     pub(crate) fn respond(&self, slot: u64, reply: Result<Vec<Bytes>>) {
         match reply {
             Ok(frames) => self.out(|out| out.keep(slot, crate::outgoing::Reply::Frames(frames))),
-            Err(error) => self.refuse(slot, &error),
+            Err(error) => self.respond_error(slot, &error),
         }
     }
 
     /// Refuses a request.
-    pub(crate) fn refuse(&self, slot: u64, error: &Error) {
-        self.shard.figures().native.refused(error);
+    pub(crate) fn respond_error(&self, slot: u64, error: &Error) {
+        self.shard.metrics().native.error_sent(error);
         let raft_group = self.outgoing.borrow().raft_group(slot);
         let leader = self.leader_hint(error, raft_group);
         self.out(|out| out.refuse(slot, error, leader.as_ref()));
@@ -287,16 +292,16 @@ impl<B: IoBackend> AckSink for Connection<B> {
             _ if self.is_closed() => {}
             Ok(appended) => {
                 let since = self.outgoing.borrow().since(slot);
-                self.shard.figures().native.appended(self.shard.backend().now().since(since));
+                self.shard.metrics().native.appended(self.shard.backend().now().since(since));
                 self.out(|out| out.appended(slot, appended));
             }
-            Err(error) => self.refuse(slot, &error),
+            Err(error) => self.respond_error(slot, &error),
         }
     }
 }
 
 impl<B: IoBackend> Watcher for Connection<B> {
-    fn moved(&self, key: u64) {
+    fn on_progress(&self, key: u64) {
         if self.subscriptions.borrow_mut().wake(key as u32) {
             self.pushable.notify_one();
         }

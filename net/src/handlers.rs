@@ -1,9 +1,9 @@
 //! The requests beside produce, one function each: a frame's body in, the reply's frames out. What needs a wait
 //! runs in a task of its own and keeps its place among the replies.
 
+use crate::backup::CHUNK_BYTES_MAX;
 use crate::connection::Connection;
-use crate::copy::PIECE_BYTES_MAX;
-use crate::elsewhere::ShardAddress;
+use crate::forward::ShardAddress;
 use crate::reader::unexpected;
 use bytes::{Bytes, BytesMut};
 use flumen_cores::{
@@ -51,12 +51,12 @@ impl<B: IoBackend> Connection<B> {
             }
             Ok(request) => request,
             Err(error) => {
-                let slot = self.promise(kind, correlation, None);
-                self.refuse(slot, &error);
+                let slot = self.reserve_response(kind, correlation, None);
+                self.respond_error(slot, &error);
                 return Ok(());
             }
         };
-        let slot = self.promise(kind, correlation, raft_group_of(&request));
+        let slot = self.reserve_response(kind, correlation, raft_group_of(&request));
         match self.handle_immediate(correlation, &request) {
             Some(response) => self.respond(slot, response),
             None => {
@@ -138,7 +138,7 @@ impl<B: IoBackend> Connection<B> {
                     request.wait_ms = request.wait_ms.saturating_sub(waited_ms);
                     self.fetch(correlation, &request, bytes_max).await
                 };
-                self.read_in_turn(slot, bytes_max, fetch).await
+                self.read_with_capacity(slot, bytes_max, fetch).await
             }
             AnyRequest::Take(mut request) => {
                 let bytes_max = (request.bytes_max as usize).min(ORDINARY_BATCH_BYTES_MAX);
@@ -146,7 +146,7 @@ impl<B: IoBackend> Connection<B> {
                     request.wait_ms = request.wait_ms.saturating_sub(waited_ms);
                     self.acquire(correlation, request).await
                 };
-                self.read_in_turn(slot, bytes_max, acquire).await
+                self.read_with_capacity(slot, bytes_max, acquire).await
             }
             // Boxed, so that the thousands of reads that may wait for their turn are small.
             other => Box::pin(self.handle_without_records(slot, correlation, other)).await,
@@ -182,11 +182,11 @@ impl<B: IoBackend> Connection<B> {
             AnyRequest::AlterTopic(request) => {
                 let changes = changes(request.settings)?;
                 let alter = AlterTopic { name: request.name, changes, replace: false, validate_only: false };
-                self.change(alter).await?;
+                self.change_metadata(alter).await?;
                 Ok(reply::<AlterTopicRequest>(correlation, &self.version_body()))
             }
             AnyRequest::DeleteTopic(request) => {
-                self.change(DeleteTopic(request.name)).await?;
+                self.change_metadata(DeleteTopic(request.name)).await?;
                 Ok(reply::<DeleteTopicRequest>(correlation, &self.version_body()))
             }
             AnyRequest::Describe(request) => {
@@ -242,8 +242,9 @@ impl<B: IoBackend> Connection<B> {
                 Ok(reply::<ReadersRequest>(correlation, &self.readers(request).await?))
             }
             AnyRequest::Copy(request) => {
-                let piece =
-                    self.read_in_turn(slot, PIECE_BYTES_MAX, async |_| self.copy(request).await).await?;
+                let piece = self
+                    .read_with_capacity(slot, CHUNK_BYTES_MAX, async |_| self.copy(request).await)
+                    .await?;
                 Ok(reply::<CopyRequest>(correlation, &piece))
             }
             AnyRequest::Order(request) => {
@@ -259,7 +260,7 @@ impl<B: IoBackend> Connection<B> {
                 Ok(reply::<RecoverRequest>(correlation, &RecoverReply { losses }))
             }
             AnyRequest::GrowTopic(GrowTopicRequest { name, partitions }) => {
-                self.change(GrowTopic { name, partitions, validate_only: false }).await?;
+                self.change_metadata(GrowTopic { name, partitions, validate_only: false }).await?;
                 Ok(reply::<GrowTopicRequest>(correlation, &self.version_body()))
             }
             other => Err(unexpected(other.kind())),
@@ -274,7 +275,7 @@ impl<B: IoBackend> Connection<B> {
             requested => requested,
         };
         let create = CreateTopic { name: name.clone(), partitions, replicas, settings, validate_only: false };
-        self.change(create).await?;
+        self.change_metadata(create).await?;
         let gone = || Error::new(Code::UnknownTopic, "the topic was deleted again meanwhile");
         let id = self.shard.view().topic(&name).ok_or_else(gone)?.id;
         Ok(CreateTopicReply { id, metadata_version: self.metadata_version() })
@@ -330,15 +331,15 @@ impl<B: IoBackend> Connection<B> {
             return Err(Error::new(Code::InvalidRequest, message));
         }
         // Each leader is asked once, for all that it leads.
-        let mut by_place: BTreeMap<ShardAddress, Vec<RaftGroupId>> = BTreeMap::new();
+        let mut by_leader: BTreeMap<ShardAddress, Vec<RaftGroupId>> = BTreeMap::new();
         let mut described = BTreeMap::new();
         for &raft_group in distinct(&request.groups) {
-            match self.elsewhere(raft_group).unwrap_or(Ok((self.shard.node(), self.shard.id()))) {
-                Ok(place) => by_place.entry(place).or_default().push(raft_group),
+            match self.remote_leader(raft_group).unwrap_or(Ok((self.shard.node(), self.shard.id()))) {
+                Ok(place) => by_leader.entry(place).or_default().push(raft_group),
                 Err(error) => drop(described.insert(raft_group, Err(error))),
             }
         }
-        for ((node, shard), raft_groups) in by_place {
+        for ((node, shard), raft_groups) in by_leader {
             match self.router.call_node(node, shard, DescribePartitions(raft_groups.clone())).await {
                 Ok(responses) => described.extend(raft_groups.into_iter().zip(responses)),
                 Err(error) => described
@@ -375,7 +376,7 @@ impl<B: IoBackend> Connection<B> {
         bytes_max: usize,
     ) -> Result<Vec<Bytes>> {
         let wait = Duration::from_millis(u64::from(request.wait_ms.min(FETCH_WAIT_MS_MAX)));
-        if let Some(place) = self.records_elsewhere(request.group) {
+        if let Some(place) = self.remote_leader_or_redirect(request.group) {
             let bytes = (bytes_max, (request.bytes_min as usize).min(bytes_max));
             let fetched = self.fetch_from(place?, (request.group, request.offset), bytes, wait).await;
             let gone = || Err(Error::new(Code::Closed, "the client is gone"));
@@ -450,7 +451,7 @@ fn fetch_reply(correlation: u32, head: FetchReplyHead, batches: Vec<Bytes>) -> V
 struct AppendWaker(Notify);
 
 impl flumen_engine::Watcher for AppendWaker {
-    fn moved(&self, _: u64) {
+    fn on_progress(&self, _: u64) {
         self.0.notify_all();
     }
 }

@@ -4,9 +4,9 @@
 #![forbid(unsafe_code)]
 
 mod acceptor;
+mod backup;
 mod connection;
-mod copy;
-mod elsewhere;
+mod forward;
 mod groups;
 mod handlers;
 mod health;

@@ -3,7 +3,7 @@
 //! subscription follows the leader. One never holds up another, nor a slow client anybody else.
 
 use crate::connection::Connection;
-use crate::elsewhere::ShardAddress;
+use crate::forward::ShardAddress;
 use bytes::Bytes;
 use flumen_engine::{Partition, TailRead, Watch};
 use flumen_io::IoBackend;
@@ -22,21 +22,21 @@ use std::time::Duration;
 /// always fits.
 const PUSH_BYTES_MAX: usize = 1024 * 1024;
 /// What a subscription that is passed on asks for at least.
-const SHARE_BYTES_MIN: usize = 64 * 1024;
+const REMOTE_FETCH_BYTES_MIN: usize = 64 * 1024;
 /// What one read from disk pushes at most, in many pushes: long, since the device is idle between two.
 const DISK_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// How long a fetch from another node waits for records; then it is looked who leads now.
-const LEADER_WAIT: Duration = Duration::from_secs(5);
+const REMOTE_FETCH_WAIT: Duration = Duration::from_secs(5);
 /// A leader that cannot answer is asked again after this long, or when there is another one.
-const LEADER_AGAIN: Duration = Duration::from_millis(100);
+const LEADER_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 struct Subscription<B: IoBackend> {
     /// Tells it from one that had the handle before.
     serial: u64,
     raft_group: RaftGroupId,
     /// This shard's replica, if it has one.
-    own: Option<(Rc<Partition<B>>, Watch)>,
+    local: Option<(Rc<Partition<B>>, Watch)>,
     next: Offset,
     /// Bytes that may still be pushed. One batch may overdraw it.
     credit: i64,
@@ -77,17 +77,17 @@ impl<B: IoBackend> Subscriptions<B> {
     }
 
     /// The subscription that a turn is of; none when it has ended meanwhile.
-    fn of(&mut self, turn: &Turn<B>) -> Option<&mut Subscription<B>> {
-        self.by_handle.get_mut(&turn.handle).filter(|one| one.serial == turn.serial)
+    fn get_mut(&mut self, round: &PushRound<B>) -> Option<&mut Subscription<B>> {
+        self.by_handle.get_mut(&round.handle).filter(|one| one.serial == round.serial)
     }
 }
 
 /// What the next push needs.
-struct Turn<B: IoBackend> {
+struct PushRound<B: IoBackend> {
     handle: u32,
     serial: u64,
     raft_group: RaftGroupId,
-    own: Option<Rc<Partition<B>>>,
+    local: Option<Rc<Partition<B>>>,
     from: Offset,
     bytes_max: usize,
 }
@@ -96,18 +96,18 @@ impl<B: IoBackend> Connection<B> {
     /// Begins a subscription.
     pub(crate) fn subscribe(self: &Rc<Self>, request: &SubscribeRequest) -> Result<SubscribeReply> {
         let limits = self.shard.limits();
-        let elsewhere = self.records_elsewhere(request.group);
-        let is_elsewhere = elsewhere.is_some();
+        let remote_leader = self.remote_leader_or_redirect(request.group);
+        let is_remote = remote_leader.is_some();
         if self.follows_leaders() {
-            elsewhere.transpose()?;
+            remote_leader.transpose()?;
         }
-        let own = match self.shard.partition(request.group) {
+        let local = match self.shard.partition(request.group) {
             Ok(partition) => Some(partition),
-            Err(_) if is_elsewhere => None,
+            Err(_) if is_remote => None,
             Err(error) => return Err(error),
         };
         // Who leads elsewhere says in the first turn whether there is such an offset.
-        if let Some(partition) = own.as_ref().filter(|_| !is_elsewhere) {
+        if let Some(partition) = local.as_ref().filter(|_| !is_remote) {
             partition.check_readable(request.offset)?;
         }
         let credit = request.credit_bytes.min(limits.credit_bytes_max);
@@ -126,10 +126,10 @@ impl<B: IoBackend> Connection<B> {
         }
         let reply = SubscribeReply {
             offset: request.offset,
-            high_watermark: own.as_ref().map_or(request.offset, |own| own.high_watermark()),
-            log_start: own.as_ref().map_or(request.offset, |own| own.log_start()),
+            high_watermark: local.as_ref().map_or(request.offset, |local| local.high_watermark()),
+            log_start: local.as_ref().map_or(request.offset, |local| local.log_start()),
         };
-        let own = own.map(|partition| {
+        let local = local.map(|partition| {
             let watch = partition.watch(self.clone(), u64::from(request.handle));
             (partition, watch)
         });
@@ -140,7 +140,7 @@ impl<B: IoBackend> Connection<B> {
         let one = Subscription {
             serial: subscriptions.count,
             raft_group: request.group,
-            own,
+            local,
             next: request.offset,
             credit: i64::from(credit),
             queued: false,
@@ -167,7 +167,7 @@ impl<B: IoBackend> Connection<B> {
     /// Ends a subscription; nothing of it is pushed any more.
     pub(crate) fn unsubscribe(self: &Rc<Self>, handle: u32) {
         let ended = self.subscriptions.borrow_mut().by_handle.remove(&handle);
-        if let Some((partition, watch)) = ended.and_then(|one| one.own) {
+        if let Some((partition, watch)) = ended.and_then(|one| one.local) {
             partition.unwatch(watch);
         }
     }
@@ -185,8 +185,8 @@ impl<B: IoBackend> Connection<B> {
                 self.drained.notified().await;
                 continue;
             }
-            match self.next_turn() {
-                Some(turn) => self.take_turn(turn, &mut slices),
+            match self.next_round() {
+                Some(round) => self.run_round(round, &mut slices),
                 None => self.pushable.notified().await,
             }
         }
@@ -200,18 +200,18 @@ impl<B: IoBackend> Connection<B> {
         self.shard.limits().reply_bytes_per_connection_max
     }
 
-    fn next_turn(&self) -> Option<Turn<B>> {
+    fn next_round(&self) -> Option<PushRound<B>> {
         let subscriptions = &mut *self.subscriptions.borrow_mut();
         loop {
             let handle = subscriptions.ready.pop_front()?;
             let Some(one) = subscriptions.by_handle.get_mut(&handle) else { continue };
             one.queued = false;
             if one.credit > 0 && !one.reading {
-                return Some(Turn {
+                return Some(PushRound {
                     handle,
                     serial: one.serial,
                     raft_group: one.raft_group,
-                    own: one.own.as_ref().map(|(partition, _)| partition.clone()),
+                    local: one.local.as_ref().map(|(partition, _)| partition.clone()),
                     from: one.next,
                     bytes_max: usize::try_from(one.credit).unwrap_or(0).min(DISK_BYTES_MAX),
                 });
@@ -219,37 +219,37 @@ impl<B: IoBackend> Connection<B> {
         }
     }
 
-    fn take_turn(self: &Rc<Self>, turn: Turn<B>, slices: &mut Vec<Bytes>) {
+    fn run_round(self: &Rc<Self>, round: PushRound<B>, slices: &mut Vec<Bytes>) {
         slices.clear();
-        match self.records_elsewhere(turn.raft_group) {
+        match self.remote_leader_or_redirect(round.raft_group) {
             None => {}
-            Some(Err(error)) if error.code == Code::NotLeader => return self.end(&turn, &error),
-            Some(leader) => return self.push_from_leader(turn, leader),
+            Some(Err(error)) if error.code == Code::NotLeader => return self.end(&round, &error),
+            Some(leader) => return self.push_from_leader(round, leader),
         }
-        let Some(partition) = turn.own.clone() else {
+        let Some(partition) = round.local.clone() else {
             // Its topic is gone, or it has moved here: whoever subscribes again is told which.
             let moved = || Error::new(Code::NotReady, "the partition has moved: subscribe again");
-            return self.end(&turn, &self.shard.partition(turn.raft_group).err().unwrap_or_else(moved));
+            return self.end(&round, &self.shard.partition(round.raft_group).err().unwrap_or_else(moved));
         };
-        match partition.read_tail(turn.from, turn.bytes_max.min(PUSH_BYTES_MAX), slices) {
+        match partition.read_tail(round.from, round.bytes_max.min(PUSH_BYTES_MAX), slices) {
             Ok(TailRead::Hit) => {
-                self.push(&turn, (partition.high_watermark(), partition.log_start()), slices);
-                self.again(turn.handle);
+                self.push(&round, (partition.high_watermark(), partition.log_start()), slices);
+                self.requeue(round.handle);
             }
-            Ok(TailRead::AtEnd) => self.skip(&turn, partition.high_watermark()),
-            Ok(TailRead::OnDisk) => self.push_from_disk(turn, partition),
+            Ok(TailRead::AtEnd) => self.skip(&round, partition.high_watermark()),
+            Ok(TailRead::OnDisk) => self.push_from_disk(round, partition),
             // It has just lost its leadership, or won it.
-            Err(error) if is_passing(&error) && !self.router.is_alone() => {
-                self.push_from_leader(turn, Err(error));
+            Err(error) if is_retriable(&error) && !self.router.is_alone() => {
+                self.push_from_leader(round, Err(error));
             }
-            Err(error) => self.end(&turn, &error),
+            Err(error) => self.end(&round, &error),
         }
     }
 
     /// Pushes what the leader elsewhere has, or soon gets, in a task of its own. While nobody is known to lead, another turn
     /// looks again after a moment.
-    fn push_from_leader(self: &Rc<Self>, turn: Turn<B>, leader: Result<ShardAddress>) {
-        if let Some(one) = self.subscriptions.borrow_mut().of(&turn) {
+    fn push_from_leader(self: &Rc<Self>, round: PushRound<B>, leader: Result<ShardAddress>) {
+        if let Some(one) = self.subscriptions.borrow_mut().get_mut(&round) {
             one.reading = true;
         }
         let this = self.clone();
@@ -258,44 +258,44 @@ impl<B: IoBackend> Connection<B> {
                 Ok(place) => {
                     // All that a slow client has asked for may come at once.
                     let count = this.subscriptions.borrow().by_handle.len().max(1);
-                    let share = (this.push_bytes_max() / count).clamp(SHARE_BYTES_MIN, PUSH_BYTES_MAX);
-                    let bytes = (turn.bytes_max.min(share), 1);
-                    this.fetch_from(place, (turn.raft_group, turn.from), bytes, LEADER_WAIT).await
+                    let share = (this.push_bytes_max() / count).clamp(REMOTE_FETCH_BYTES_MIN, PUSH_BYTES_MAX);
+                    let bytes = (round.bytes_max.min(share), 1);
+                    this.fetch_from(place, (round.raft_group, round.from), bytes, REMOTE_FETCH_WAIT).await
                 }
                 Err(error) => Some(Err(error)),
             };
             let Some(fetched) = fetched else { return };
             let failed = match fetched {
                 Ok(found) if found.records.is_empty() => {
-                    this.skip(&turn, found.log_start);
+                    this.skip(&round, found.log_start);
                     None
                 }
                 // Dropped and fetched again later: thousands of subscriptions could each hold a batch here.
                 Ok(_) if this.is_congested() => None,
                 Ok(mut found) => {
-                    this.push(&turn, (found.high_watermark, found.log_start), &mut found.records);
+                    this.push(&round, (found.high_watermark, found.log_start), &mut found.records);
                     None
                 }
                 Err(error) => Some(error),
             };
             match failed {
-                Some(error) if !is_passing(&error) => return this.end(&turn, &error),
+                Some(error) if !is_retriable(&error) => return this.end(&round, &error),
                 Some(_) => {
-                    let news = select2(this.router.leaders().changed(), this.ended.notified());
-                    let _ = timeout(this.shard.backend(), LEADER_AGAIN, news).await;
+                    let wakeup = select2(this.router.leaders().changed(), this.ended.notified());
+                    let _ = timeout(this.shard.backend(), LEADER_RETRY_DELAY, wakeup).await;
                 }
                 None => {}
             }
-            if let Some(one) = this.subscriptions.borrow_mut().of(&turn) {
+            if let Some(one) = this.subscriptions.borrow_mut().get_mut(&round) {
                 one.reading = false;
             }
-            this.again(turn.handle);
+            this.requeue(round.handle);
         }));
     }
 
     /// Pushes what is on disk, in a task of its own, as it comes from the device and while the client takes it.
-    fn push_from_disk(self: &Rc<Self>, turn: Turn<B>, partition: Rc<Partition<B>>) {
-        if let Some(one) = self.subscriptions.borrow_mut().of(&turn) {
+    fn push_from_disk(self: &Rc<Self>, round: PushRound<B>, partition: Rc<Partition<B>>) {
+        if let Some(one) = self.subscriptions.borrow_mut().get_mut(&round) {
             one.reading = true;
         }
         // What is in flight for this read and what waits for that, done before the client has room for it. The credit is no
@@ -304,31 +304,31 @@ impl<B: IoBackend> Connection<B> {
         self.pushing_bytes.set(self.pushing_bytes.get() + ahead);
         let this = self.clone();
         drop(self.shard.backend().spawn(async move {
-            let (end, mut has_come) = (partition.high_watermark(), false);
+            let (end, mut has_records) = (partition.high_watermark(), false);
             let mut sink = async |runs: &mut Vec<Bytes>| {
-                has_come |= !runs.is_empty();
+                has_records |= !runs.is_empty();
                 while this.out(|out| out.bytes()) >= this.push_bytes_max() && !this.is_closed() {
                     this.drained.notified().await;
                 }
                 let ends = (partition.high_watermark(), partition.log_start());
-                !this.is_closed() && this.push(&turn, ends, runs)
+                !this.is_closed() && this.push(&round, ends, runs)
             };
-            let read = this.shard.read_stored(&partition, turn.from, turn.bytes_max, &mut sink).await;
+            let read = this.shard.read_stored(&partition, round.from, round.bytes_max, &mut sink).await;
             this.pushing_bytes.set(this.pushing_bytes.get() - ahead);
             this.drained.notify_all();
-            if let Some(one) = this.subscriptions.borrow_mut().of(&turn) {
+            if let Some(one) = this.subscriptions.borrow_mut().get_mut(&round) {
                 one.reading = false;
             }
             match read {
                 // Nothing is left up to where the end was: only what is new is worth another turn.
-                Ok(()) if !has_come && partition.high_watermark() == end => this.skip(&turn, end),
-                Ok(()) => this.again(turn.handle),
+                Ok(()) if !has_records && partition.high_watermark() == end => this.skip(&round, end),
+                Ok(()) => this.requeue(round.handle),
                 // The log start has passed where the read began; the subscription may be beyond that by now. Its next
                 // turn says.
                 Err(error) if error.code == Code::OffsetOutOfRange || error.code == Code::NotLeader => {
-                    this.again(turn.handle);
+                    this.requeue(round.handle);
                 }
-                Err(error) => this.end(&turn, &error),
+                Err(error) => this.end(&round, &error),
             }
         }));
     }
@@ -337,7 +337,7 @@ impl<B: IoBackend> Connection<B> {
     /// read: then nothing of it may leave any more; and when not all were sent, for the next turn to go on.
     fn push(
         self: &Rc<Self>,
-        turn: &Turn<B>,
+        round: &PushRound<B>,
         (high_watermark, log_start): (Offset, Offset),
         slices: &mut Vec<Bytes>,
     ) -> bool {
@@ -345,7 +345,7 @@ impl<B: IoBackend> Connection<B> {
         match frame::carried(slices) {
             Ok(carried) => slices.truncate(carried),
             Err(error) => {
-                self.end(turn, &error);
+                self.end(round, &error);
                 return false;
             }
         }
@@ -354,49 +354,49 @@ impl<B: IoBackend> Connection<B> {
         let next = slices.last().and_then(end_of);
         {
             let mut subscriptions = self.subscriptions.borrow_mut();
-            let Some(one) = subscriptions.of(turn) else { return false };
+            let Some(one) = subscriptions.get_mut(round) else { return false };
             let Some(next) = next else { return is_all };
             one.next = next;
             one.credit -= bytes as i64;
         }
-        let head = PushHead::new(turn.raft_group, high_watermark, log_start);
+        let head = PushHead::new(round.raft_group, high_watermark, log_start);
         self.out(|out| {
-            out.pack(|pack| encode_push_header(turn.handle, head, bytes, pack));
+            out.pack(|pack| encode_push_header(round.handle, head, bytes, pack));
             slices.drain(..).for_each(|slice| out.slice(slice));
         });
         is_all
     }
 
     /// Tells the client that no record is left between its position and `offset`. Older clients see the gap in the next push.
-    fn skip(self: &Rc<Self>, turn: &Turn<B>, offset: Offset) {
-        if self.features.get() & FEATURE_SKIP == 0 || offset <= turn.from {
+    fn skip(self: &Rc<Self>, round: &PushRound<B>, offset: Offset) {
+        if self.features.get() & FEATURE_SKIP == 0 || offset <= round.from {
             return;
         }
-        match self.subscriptions.borrow_mut().of(turn) {
+        match self.subscriptions.borrow_mut().get_mut(round) {
             Some(one) => one.next = offset,
             None => return,
         }
-        self.out(|out| out.pack(|pack| encode_skip(turn.handle, offset, pack)));
+        self.out(|out| out.pack(|pack| encode_skip(round.handle, offset, pack)));
     }
 
     /// Queues a subscription again: there may be more.
-    fn again(&self, handle: u32) {
+    fn requeue(&self, handle: u32) {
         if self.subscriptions.borrow_mut().wake(handle) {
             self.pushable.notify_one();
         }
     }
 
-    fn end(self: &Rc<Self>, turn: &Turn<B>, error: &Error) {
-        if self.subscriptions.borrow_mut().of(turn).is_some() {
-            self.unsubscribe(turn.handle);
-            let leader = self.leader_hint(error, Some(turn.raft_group));
-            self.out(|out| out.pack(|pack| encode_push_end_led(turn.handle, error, leader.as_ref(), pack)));
+    fn end(self: &Rc<Self>, round: &PushRound<B>, error: &Error) {
+        if self.subscriptions.borrow_mut().get_mut(round).is_some() {
+            self.unsubscribe(round.handle);
+            let leader = self.leader_hint(error, Some(round.raft_group));
+            self.out(|out| out.pack(|pack| encode_push_end_led(round.handle, error, leader.as_ref(), pack)));
         }
     }
 }
 
 /// Whether another moment, or another leader, will do.
-fn is_passing(error: &Error) -> bool {
+fn is_retriable(error: &Error) -> bool {
     matches!(error.kind(), Kind::Retry | Kind::NotLeader | Kind::Closed)
 }
 

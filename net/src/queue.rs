@@ -1,7 +1,7 @@
 //! Workers at queues: what they take is theirs until they settle it, their connection ends, or their time is over.
 
 use crate::connection::Connection;
-use crate::elsewhere::ShardAddress;
+use crate::forward::ShardAddress;
 use bytes::{Bytes, BytesMut};
 use flumen_cores::{Acknowledge, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
 use flumen_engine::shares::{AcknowledgeType as Meant, Holder, Member};
@@ -36,26 +36,27 @@ impl<B: IoBackend> Connection<B> {
             .first()
             .ok_or_else(|| Error::new(Code::InvalidRequest, "a worker must name a partition to take from"))?;
         let here = (self.shard.node(), self.shard.id());
-        let place = self.records_elsewhere(first).unwrap_or(Ok(here))?;
+        let place = self.remote_leader_or_redirect(first).unwrap_or(Ok(here))?;
         let mut named = BTreeSet::new();
         raft_groups.retain(|raft_group| named.insert(*raft_group));
-        let asked = raft_groups.len();
-        raft_groups.retain(|raft_group| self.elsewhere(*raft_group).unwrap_or(Ok(here)) == Ok(place));
+        let requested = raft_groups.len();
+        raft_groups.retain(|raft_group| self.remote_leader(*raft_group).unwrap_or(Ok(here)) == Ok(place));
         let mut wait = Duration::from_millis(u64::from(request.wait_ms.min(ACQUIRE_WAIT_MS_MAX)));
-        if raft_groups.len() < asked {
+        if raft_groups.len() < requested {
             wait = wait.min(SHARED_WAIT_MAX);
         }
         let holder = Holder { member: Member(request.worker), connection: self.id };
         let bounds = (request.records_max, (request.bytes_max as usize).min(ORDINARY_BATCH_BYTES_MAX));
         let result =
             self.router.acquire_at(place, raft_groups, holder, bounds, wait, self.ended.notified()).await;
-        let AcquiredRecords { raft_group, acquired, records } = result.unwrap_or_else(|| Err(gone()))?;
+        let AcquiredRecords { raft_group, acquired, records } =
+            result.unwrap_or_else(|| Err(disconnected()))?;
         if !acquired.is_empty() {
             self.acquired_from.borrow_mut().insert(raft_group);
         }
         if self.is_closed() {
             self.release_workers();
-            return Err(gone());
+            return Err(disconnected());
         }
         // More than one batch comes only while all of them fit.
         if let Err(error) = frame::carried(&records) {
@@ -117,20 +118,20 @@ impl<B: IoBackend> Connection<B> {
     ) -> Result<DescribeQueuesReply> {
         check_count(request.groups.len())?;
         let here = (self.shard.node(), self.shard.id());
-        let mut by_place: BTreeMap<ShardAddress, Vec<RaftGroupId>> = BTreeMap::new();
+        let mut by_leader: BTreeMap<ShardAddress, Vec<RaftGroupId>> = BTreeMap::new();
         let mut found: BTreeMap<RaftGroupId, Result<QueueStatus>> = BTreeMap::new();
         let view = self.shard.view();
         for raft_group in request.groups.iter().copied().collect::<BTreeSet<_>>() {
             // On a single node the partition may be on another shard.
             match self
-                .elsewhere(raft_group)
-                .unwrap_or_else(|| Ok(self.router.place_of(&view, raft_group).unwrap_or(here)))
+                .remote_leader(raft_group)
+                .unwrap_or_else(|| Ok(self.router.leader_of(&view, raft_group).unwrap_or(here)))
             {
-                Ok(place) => by_place.entry(place).or_default().push(raft_group),
+                Ok(place) => by_leader.entry(place).or_default().push(raft_group),
                 Err(error) => drop(found.insert(raft_group, Err(error))),
             }
         }
-        for ((node, shard), raft_groups) in by_place {
+        for ((node, shard), raft_groups) in by_leader {
             match self.router.call_node(node, shard, CountQueues(raft_groups.clone())).await {
                 Ok(statuses) => found.extend(raft_groups.into_iter().zip(statuses)),
                 Err(error) => {
@@ -143,7 +144,7 @@ impl<B: IoBackend> Connection<B> {
     }
 }
 
-fn gone() -> Error {
+fn disconnected() -> Error {
     Error::new(Code::Closed, "the client is gone")
 }
 

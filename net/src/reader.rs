@@ -27,7 +27,7 @@ impl<B: IoBackend> Connection<B> {
     pub(crate) async fn run_reader(self: Rc<Self>, mut received: BytesMut) {
         if let Err(error) = self.read_all(&mut received).await {
             tracing::debug!(peer = %self.stream.peer_addr(), %error, "connection refused");
-            self.shard.figures().native.closed(SOFTWARE, error.code);
+            self.shard.metrics().native.closed(SOFTWARE, error.code);
             // Frames cannot be found any more: say why, outside of any request, and end.
             self.end_subscriptions();
             // Boxed, so that those who behave have no room for it.
@@ -43,7 +43,7 @@ impl<B: IoBackend> Connection<B> {
         // Bytes of the last whole frame: the next one may have that much room at once.
         let mut whole = 0;
         loop {
-            self.shard.notice_pause();
+            self.shard.detect_pause();
             let missing = self.take_frames(received, &sink, &mut whole).await?;
             self.shard.flush();
             reserve(received, missing, whole);
@@ -98,7 +98,7 @@ impl<B: IoBackend> Connection<B> {
             self.shard.flush();
             self.shard.wait_for_capacity().await;
         }
-        self.wait_to_pass().await;
+        self.wait_for_forwarding_capacity().await;
     }
 
     async fn handle_produce(
@@ -126,10 +126,10 @@ impl<B: IoBackend> Connection<B> {
             (Ok((_, flumen_wire::Acks::None)), Err(_)) => {}
             (Ok((raft_group, flumen_wire::Acks::None)), Ok(())) => {
                 let batch = body.split_off(PRODUCE_HEAD_BYTES);
-                match self.elsewhere(raft_group) {
+                match self.remote_leader(raft_group) {
                     None => drop(self.shard.produce(raft_group, batch, Acks::None, None)),
                     Some(place) => {
-                        drop(place.map(|at| self.pass_on(at, raft_group, batch, (Acks::None, None))))
+                        drop(place.map(|at| self.forward_produce(at, raft_group, batch, (Acks::None, None))))
                     }
                 }
             }
@@ -137,8 +137,8 @@ impl<B: IoBackend> Connection<B> {
                 self.produce(header, raft_group, acks, body.split_off(PRODUCE_HEAD_BYTES), sink);
             }
             (Err(error), _) | (_, Err(error)) => {
-                let slot = self.promise(FrameKind::Produce, header.correlation(), None);
-                self.refuse(slot, &error);
+                let slot = self.reserve_response(FrameKind::Produce, header.correlation(), None);
+                self.respond_error(slot, &error);
             }
         }
     }
@@ -166,13 +166,13 @@ impl<B: IoBackend> Connection<B> {
             flumen_wire::Acks::None | flumen_wire::Acks::Leader => Acks::Leader,
             flumen_wire::Acks::Quorum => Acks::Quorum,
         };
-        let slot = self.promise(FrameKind::Produce, header.correlation(), Some(raft_group));
-        let done = match self.records_elsewhere(raft_group) {
+        let slot = self.reserve_response(FrameKind::Produce, header.correlation(), Some(raft_group));
+        let done = match self.remote_leader_or_redirect(raft_group) {
             None => self.shard.produce(raft_group, batch, acks, Some(Ack { sink: sink.clone(), slot })),
-            Some(place) => place.map(|at| self.pass_on(at, raft_group, batch, (acks, Some(slot)))),
+            Some(place) => place.map(|at| self.forward_produce(at, raft_group, batch, (acks, Some(slot)))),
         };
         if let Err(error) = done {
-            self.refuse(slot, &error);
+            self.respond_error(slot, &error);
         }
     }
 }

@@ -122,7 +122,7 @@ impl<B: IoBackend> Server<B> {
             self.connections.borrow_mut().retain(|connection| match connection.upgrade() {
                 Some(connection) if connection.is_stale(now) => {
                     tracing::info!(peer = %connection.stream.peer_addr(), "a silent connection is closed");
-                    self.shard.figures().native.closed(SOFTWARE, Code::Timeout);
+                    self.shard.metrics().native.closed(SOFTWARE, Code::Timeout);
                     connection.abort();
                     false
                 }
@@ -153,11 +153,11 @@ pub(crate) fn status_json<B: IoBackend>(shard: &Shard<B>) -> String {
     let journal = log.journal();
     let stats = log.stats();
     let written = journal.stats();
-    let native = shard.figures().native.counts();
+    let native = shard.metrics().native.counts();
     let mut status = serde_json::json!({
         "shard": shard.id().0,
         "core": shard.backend().core().0,
-        "core_enters": shard.backend().enters(),
+        "core_enters": shard.backend().io_uring_enters(),
         "appends": native.appends.buckets.iter().sum::<u64>(),
         "partitions": shard.partitions().len(),
         "journal": {

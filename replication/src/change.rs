@@ -166,7 +166,7 @@ pub(crate) fn decode(entry: &Entry) -> ConfChangeV2 {
 
 /// Whether these are the bytes that a leader writes for some change; none at all end a joint configuration. Looks
 /// without protobuf: they may come over a network.
-pub(crate) fn is_written(data: &[u8]) -> bool {
+pub(crate) fn is_canonical(data: &[u8]) -> bool {
     data.is_empty() || read(data).is_some_and(|change| !change.roles.is_empty() && change.encode() == data)
 }
 

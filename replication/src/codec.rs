@@ -174,7 +174,7 @@ fn entries(
         let data = payloads.split_to(bytes);
         rule(kind != EntryKind::Noop || data.is_empty(), "an empty entry has a payload")?;
         rule(
-            kind != EntryKind::Conf || change::is_written(&data),
+            kind != EntryKind::Conf || change::is_canonical(&data),
             "a change of configuration is none that a leader writes",
         )?;
         entries.push(eraftpb::Entry { index, term, ..proposal(kind, data) });

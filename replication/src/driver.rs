@@ -2,9 +2,9 @@
 //! the rooms below. It must never be driven by anything but its own calls.
 
 mod conf;
-mod drain;
-mod feed;
+mod input;
 mod members;
+mod output;
 mod propose;
 mod quiesce;
 
@@ -45,7 +45,7 @@ pub struct Config {
     pub uncommitted_entries_max: u64,
     /// A leader tells at once how far the log is committed, and not with whatever it says next. It costs each entry two messages
     /// for each follower: for state machines that others read there.
-    pub tells_commits: bool,
+    pub broadcasts_commit: bool,
     /// What a leader with followers keeps in memory of entries that are applied and that a live follower may
     /// still lack.
     pub kept_bytes_max: usize,
@@ -64,7 +64,7 @@ impl Config {
             messages_in_flight_max: 64,
             uncommitted_bytes_max: 16 << 20,
             uncommitted_entries_max: 16 << 10,
-            tells_commits: true,
+            broadcasts_commit: true,
             kept_bytes_max: 1 << 20,
         }
     }
@@ -80,7 +80,7 @@ impl Config {
             check_quorum: true,
             pre_vote: true,
             batch_append: true,
-            skip_bcast_commit: !self.tells_commits,
+            skip_bcast_commit: !self.broadcasts_commit,
             max_uncommitted_size: self.uncommitted_bytes_max,
             ..raft::Config::default()
         }
@@ -266,7 +266,7 @@ impl Driver {
 
     /// A sole voter that does not lead and has something to write. If it stood for election now it would lead at
     /// once, over a log whose end is not durable.
-    fn must_settle(&self) -> bool {
+    fn must_flush_first(&self) -> bool {
         let log = &self.raw.raft.raft_log;
         let settled = self.in_flight.is_empty() && log.persisted == log.last_index();
         self.is_sole_voter() && !self.is_leader() && !settled

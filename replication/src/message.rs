@@ -98,25 +98,25 @@ impl Message {
 
     /// The term that its sender speaks in, and that must be durable there. `None` for questions and answers about
     /// a term to come (pre-votes).
-    pub fn speaks_in(&self) -> Option<Term> {
+    pub fn durable_term(&self) -> Option<Term> {
         let to_come =
             matches!(self.kind(), MessageType::MsgRequestPreVote | MessageType::MsgRequestPreVoteResponse);
         u32::try_from(self.0.term).ok().filter(|_| !to_come).map(Term)
     }
 
     /// The term in which its sender leads, where it says so.
-    pub fn leads_in(&self) -> Option<Term> {
+    pub fn leader_term(&self) -> Option<Term> {
         let leads = matches!(
             self.kind(),
             MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
         );
-        self.speaks_in().filter(|_| leads)
+        self.durable_term().filter(|_| leads)
     }
 
     /// The term in which its sender gives its vote to the receiver, if it does: that vote must be durable there.
-    pub fn votes_in(&self) -> Option<Term> {
+    pub fn vote_term(&self) -> Option<Term> {
         let grants = self.kind() == MessageType::MsgRequestVoteResponse && !self.0.reject;
-        self.speaks_in().filter(|_| grants)
+        self.durable_term().filter(|_| grants)
     }
 
     /// The places and terms of the entries that it carries.
@@ -138,7 +138,7 @@ impl Message {
 
     /// Gives payloads below so many bytes memory of their own. One that is a small piece of a received buffer, and is kept,
     /// would keep all of that buffer.
-    pub fn with_own(mut self, small: usize) -> Message {
+    pub fn copy_small_payloads(mut self, small: usize) -> Message {
         for entry in self.0.entries.iter_mut().filter(|entry| entry.data.len() < small) {
             entry.data = Bytes::copy_from_slice(&entry.data);
         }
@@ -147,7 +147,7 @@ impl Message {
 
     /// Cuts a message into several that say the same, each with at most so many payload bytes or one entry. Raft puts
     /// whatever a follower lacks into one message until somebody takes it: a whole window, 64 MiB.
-    pub(crate) fn cut(mut self, bytes_max: u64, parts: &mut Vec<Message>) {
+    pub(crate) fn split(mut self, bytes_max: u64, parts: &mut Vec<Message>) {
         loop {
             let fitting = self.fitting(bytes_max);
             if fitting == self.0.entries.len() {

@@ -50,7 +50,7 @@ impl LiveFacts {
         }
         LiveFacts {
             space: Space::of(&root.nearest_existing(data)).ok(),
-            io_uring: Some(flumen_io::io_uring_refusal().map_or(Ok(()), Err)),
+            io_uring: Some(flumen_io::io_uring_unavailable_reason().map_or(Ok(()), Err)),
         }
     }
 }

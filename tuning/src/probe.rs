@@ -3,7 +3,7 @@
 
 mod buffer;
 mod disk;
-pub(crate) mod judge;
+pub(crate) mod evaluate;
 mod net;
 pub(crate) mod stats;
 mod target;
@@ -72,7 +72,7 @@ fn write_cases() -> Vec<WriteCase> {
 pub fn probe(directory: &Path, effort: Effort, step: &mut dyn FnMut(&str)) -> io::Result<Profile> {
     refuse_in_use(directory)?;
     refuse_full(directory, effort.file_bytes)?;
-    let before = judge::Pressure {
+    let before = evaluate::Pressure {
         cpu: pressure::some_avg10(&Root::system(), "cpu"),
         io: pressure::some_avg10(&Root::system(), "io"),
     };
@@ -85,7 +85,7 @@ pub fn probe(directory: &Path, effort: Effort, step: &mut dyn FnMut(&str)) -> io
     let mut profile = assemble(Fingerprint::of_directory(directory), &rounds);
     profile.measured_unix_ms =
         SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
-    judge::conclude(&mut profile, before);
+    evaluate::conclude(&mut profile, before);
     Ok(profile)
 }
 

@@ -9,10 +9,10 @@
 #![forbid(unsafe_code)]
 
 pub mod chance;
+pub mod checksums;
 pub mod corpus;
-pub mod mend;
+pub mod monitor;
 pub mod mutate;
 pub mod run;
 pub mod seeds;
 pub mod targets;
-pub mod witness;

@@ -5,7 +5,7 @@
 
 use clap::Parser;
 use flumen_fuzz::run::{Until, fuzz, replay};
-use flumen_fuzz::targets::{TARGETS, Target, of_name};
+use flumen_fuzz::targets::{TARGETS, Target, by_name};
 use flumen_fuzz::{corpus, seeds};
 use std::io;
 use std::process::ExitCode;
@@ -68,7 +68,7 @@ fn chosen(names: &[String]) -> io::Result<Vec<&'static Target>> {
     }
     let known = || TARGETS.iter().map(|target| target.name).collect::<Vec<_>>().join(", ");
     let target = |name: &String| {
-        of_name(name)
+        by_name(name)
             .ok_or_else(|| io::Error::other(format!("there is no target {name}; there are: {}", known())))
     };
     names.iter().map(target).collect()

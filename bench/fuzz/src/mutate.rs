@@ -58,14 +58,14 @@ fn overwrite(input: &mut [u8], rng: &mut Chance) {
         let shift = if big { width - 1 - place } else { place };
         old | u64::from(*byte) << (8 * shift)
     });
-    let new = stumbling_stone(old, total, rng);
+    let new = boundary_value(old, total, rng);
     for (place, byte) in field.iter_mut().enumerate() {
         let shift = if big { width - 1 - place } else { place };
         *byte = (new >> (8 * shift)) as u8;
     }
 }
 
-fn stumbling_stone(old: u64, total: u64, rng: &mut Chance) -> u64 {
+fn boundary_value(old: u64, total: u64, rng: &mut Chance) -> u64 {
     match rng.below(8) {
         0 => 0,
         1 => u64::MAX,

@@ -2,9 +2,9 @@
 
 use crate::chance::Chance;
 use crate::corpus;
+use crate::monitor::watch;
 use crate::mutate::mutated;
 use crate::targets::Target;
-use crate::witness::watch;
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -38,15 +38,15 @@ pub fn fuzz(target: &'static Target, seed: u64, until: Until) -> io::Result<u64>
     let mut rng = Chance::new(seed, target.name);
     let start = Instant::now();
     let mut inputs = 0;
-    let goes_on = |inputs: u64| match until {
+    let continues = |inputs: u64| match until {
         Until::Inputs(max) => inputs < max,
         Until::Time(max) => start.elapsed() < max,
     };
-    while goes_on(inputs) {
+    while continues(inputs) {
         let mut input = mutated(&corpus, &mut rng);
         // Now and then a checksum stays wrong.
         if !rng.once_in(8) {
-            (target.mend)(&mut input);
+            (target.fix_checksums)(&mut input);
         }
         watch(target, &input);
         inputs += 1;

@@ -15,7 +15,6 @@
 pub mod chance;
 pub mod cluster;
 pub mod injected_bugs;
-pub mod load;
 pub mod mutants;
 pub mod oracle;
 pub mod payload;
@@ -25,3 +24,4 @@ pub mod run;
 pub mod scenario;
 pub mod sim;
 pub mod transport;
+pub mod workload;

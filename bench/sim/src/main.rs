@@ -4,7 +4,7 @@
 #![allow(clippy::print_stdout, clippy::disallowed_methods)]
 
 use clap::Parser;
-use flumen_log::ways::ALL as WAYS;
+use flumen_log::recovery_paths::ALL as WAYS;
 use flumen_sim::cluster::campaign::Campaign as ClusterCampaign;
 use flumen_sim::cluster::plan::{OUTAGE_MAX, scenarios as cluster_scenarios};
 use flumen_sim::oracle::Invariant;

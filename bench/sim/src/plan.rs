@@ -27,11 +27,11 @@ pub enum Client {
     /// Reads by push and keeps positions under its name.
     Subscriber(u8),
     /// Reads by push, seeks, keeps nothing.
-    Wanderer,
+    Seeker,
     /// Fetches here and there, and by time.
     Fetcher,
     /// Sends with idempotence and no client library: repeats, leaves gaps.
-    ByHand,
+    RawProducer,
     /// Sends through Kafka's protocol, with idempotence and several batches in flight.
     KafkaIdempotent,
     /// Sends through Kafka's protocol, once and whatever comes of it.
@@ -49,9 +49,9 @@ pub const CLIENTS: [Client; 15] = [
     Client::Free,
     Client::Subscriber(0),
     Client::Subscriber(1),
-    Client::Wanderer,
+    Client::Seeker,
     Client::Fetcher,
-    Client::ByHand,
+    Client::RawProducer,
     Client::KafkaIdempotent,
     Client::KafkaPlain,
     Client::Member(0),

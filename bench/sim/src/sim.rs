@@ -25,7 +25,7 @@ pub struct Sim {
     /// The node is to be killed soon after a question of the operator.
     pub killed_during_request: bool,
     /// Such a question was asked.
-    pub doomed: bool,
+    pub kill_scheduled: bool,
 }
 
 /// A seed's state, held by everybody.
@@ -45,7 +45,7 @@ impl Shared {
             steps_left: 0,
             over: false,
             killed_during_request: false,
-            doomed: false,
+            kill_scheduled: false,
         })))
     }
 
@@ -57,7 +57,7 @@ impl Shared {
     /// A life begins, with so many steps.
     pub fn begin_incarnation(&self, steps: u64, killed_during_request: bool) {
         let mut sim = self.lock();
-        (sim.killed_during_request, sim.doomed) = (killed_during_request, false);
+        (sim.killed_during_request, sim.kill_scheduled) = (killed_during_request, false);
         sim.steps_left = steps;
         sim.over = false;
     }

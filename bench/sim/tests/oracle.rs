@@ -3,8 +3,8 @@
 #![forbid(unsafe_code)]
 
 use flumen_sim::oracle::{
-    Health, Invariant, KnownBounds, ListedTopic, Memory, Oracle, PartKey, ProducerKind, Recovery, SentRecord,
-    TopicKey, Whole, Wish,
+    FullRead, Health, Invariant, KnownBounds, ListedTopic, Memory, Oracle, PartitionKey, ProducerKind,
+    Recovery, SentRecord, TopicConfig, TopicKey,
 };
 use flumen_sim::payload::{FetchedBatches, RecordId, SeenRecord};
 use std::time::Duration;
@@ -17,20 +17,20 @@ const PRODUCER: u32 = 1;
 /// A history with one topic of one partition, and its oracle.
 struct History {
     oracle: Oracle,
-    key: PartKey,
+    key: PartitionKey,
     now: u64,
 }
 
-fn wish() -> Wish {
-    Wish { partitions: 1, ..Wish::default() }
+fn config() -> TopicConfig {
+    TopicConfig { partitions: 1, ..TopicConfig::default() }
 }
 
 impl History {
-    fn of(wish: Wish) -> History {
+    fn of(config: TopicConfig) -> History {
         let mut oracle = Oracle::default();
-        let topic = oracle.topics.requested("t", wish, 1);
+        let topic = oracle.topics.requested("t", config, 1);
         oracle.listed(&[listed("t", 16)], false, 2);
-        History { oracle, key: PartKey { topic, number: 0 }, now: 10 }
+        History { oracle, key: PartitionKey { topic, number: 0 }, now: 10 }
     }
 
     fn send(&mut self, kind: ProducerKind) -> RecordId {
@@ -70,13 +70,13 @@ impl History {
     }
 
     fn verify(&mut self, from: u64, ids: &[RecordId]) {
-        self.verify_with(from, ids, Health::Whole);
+        self.verify_with(from, ids, Health::Intact);
     }
 
     fn verify_with(&mut self, from: u64, ids: &[RecordId], health: Health) {
         let end = from + ids.len() as u64;
         self.read(from, ids);
-        let whole = Whole {
+        let whole = FullRead {
             log_start: from,
             high_watermark: end,
             reading: reading(from, ids),
@@ -117,7 +117,7 @@ fn reading(from: u64, ids: &[RecordId]) -> FetchedBatches {
 
 #[test]
 fn a_history_that_keeps_every_promise_is_left_alone() {
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     let ids = [history.acked(0), history.acked(1), history.acked(2)];
     history.verify(0, &ids);
     history.oracle.process_gone(true, history.now, None);
@@ -129,7 +129,7 @@ fn a_history_that_keeps_every_promise_is_left_alone() {
 
 #[test]
 fn a_lost_ack_is_found() {
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     let first = history.acked(0);
     history.acked(1);
     history.oracle.process_gone(true, history.now, None);
@@ -140,10 +140,10 @@ fn a_lost_ack_is_found() {
 
 #[test]
 fn a_lost_ack_in_the_middle_is_found_as_what_it_is() {
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     let (first, second) = (history.acked(0), history.acked(1));
     let other = history.sent();
-    let whole = Whole {
+    let whole = FullRead {
         log_start: 0,
         high_watermark: 2,
         reading: FetchedBatches {
@@ -152,7 +152,7 @@ fn a_lost_ack_in_the_middle_is_found_as_what_it_is() {
             broken: None,
         },
         read_to: 2,
-        health: Health::Whole,
+        health: Health::Intact,
         known: history.known(),
     };
     history.oracle.verified(history.key, &whole);
@@ -161,7 +161,7 @@ fn a_lost_ack_in_the_middle_is_found_as_what_it_is() {
 
 #[test]
 fn an_ack_without_an_offset_must_be_somewhere() {
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     let first = history.acked(0);
     let id = history.sent();
     history.oracle.acked(id, "t", 0, None, history.now);
@@ -171,11 +171,11 @@ fn an_ack_without_an_offset_must_be_somewhere() {
 
 #[test]
 fn a_record_of_an_idempotent_producer_that_is_there_twice_is_found() {
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     let ids = [history.acked(0), history.acked(1)];
     history.read(0, &[ids[0], ids[1], ids[1]]);
     assert!(matches!(history.found(), Some(Invariant::NoDuplicates | Invariant::ProducerOrder)));
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     let id = history.acked(0);
     history.ack(id, 1);
     assert_eq!(history.found(), Some(Invariant::NoDuplicates));
@@ -183,11 +183,11 @@ fn a_record_of_an_idempotent_producer_that_is_there_twice_is_found() {
 
 #[test]
 fn a_repeat_of_a_plain_producer_is_no_finding_and_its_disorder_is() {
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     let ids: Vec<_> = (0..3).map(|_| history.send(ProducerKind::InOrder)).collect();
     history.read(0, &[ids[0], ids[1], ids[0], ids[1], ids[2]]);
     assert_eq!(history.found(), None);
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     let ids: Vec<_> = (0..3).map(|_| history.send(ProducerKind::InOrder)).collect();
     history.read(0, &[ids[0], ids[2], ids[1]]);
     assert_eq!(history.found(), Some(Invariant::ProducerOrder));
@@ -196,7 +196,7 @@ fn a_repeat_of_a_plain_producer_is_no_finding_and_its_disorder_is() {
 #[test]
 fn a_gap_between_batches_and_one_within_are_found() {
     for broken in [vec![(0, 1), (2, 3)], vec![(1, 3)]] {
-        let mut history = History::of(wish());
+        let mut history = History::of(config());
         let ids = [history.acked(0), history.acked(1)];
         let mut reading = reading(0, &ids);
         reading.batches = broken;
@@ -207,7 +207,7 @@ fn a_gap_between_batches_and_one_within_are_found() {
 
 #[test]
 fn reordering_is_found() {
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     let (first, second) = (history.sent(), history.sent());
     history.read(0, &[second, first]);
     assert_eq!(history.found(), Some(Invariant::ProducerOrder));
@@ -215,7 +215,7 @@ fn reordering_is_found() {
 
 #[test]
 fn an_offset_that_holds_something_else_later_is_found() {
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     let (first, second) = (history.sent(), history.sent());
     history.read(0, &[first]);
     history.read(0, &[second]);
@@ -224,10 +224,10 @@ fn an_offset_that_holds_something_else_later_is_found() {
 
 #[test]
 fn what_nobody_sent_and_what_is_nobodys_bytes_are_found() {
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     history.read(0, &[RecordId(99)]);
     assert_eq!(history.found(), Some(Invariant::NoPhantomRecords));
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     let mut reading = reading(0, &[RecordId(1)]);
     reading.records[0].id = None;
     history.oracle.fetched(history.key, 0, 1, &reading, 20);
@@ -236,7 +236,7 @@ fn what_nobody_sent_and_what_is_nobodys_bytes_are_found() {
 
 #[test]
 fn a_read_beyond_the_commit_index_is_found() {
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     let ids = [history.sent(), history.sent()];
     history.oracle.fetched(history.key, 0, 1, &reading(0, &ids), history.now);
     assert_eq!(history.found(), Some(Invariant::CommitIndex));
@@ -244,11 +244,11 @@ fn a_read_beyond_the_commit_index_is_found() {
 
 #[test]
 fn a_log_start_without_a_cause_is_found_and_so_is_one_that_runs_back() {
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     let ids = [history.acked(0), history.acked(1)];
     history.verify(1, &ids[1..]);
     assert_eq!(history.found(), Some(Invariant::LogStart));
-    let mut history = History::of(Wish { bounded: true, ..wish() });
+    let mut history = History::of(TopicConfig { bounded: true, ..config() });
     let ids = [history.acked(0), history.acked(1)];
     history.verify(1, &ids[1..]);
     assert_eq!(history.found(), None, "retention may");
@@ -258,7 +258,7 @@ fn a_log_start_without_a_cause_is_found_and_so_is_one_that_runs_back() {
 
 #[test]
 fn only_acks_from_memory_may_be_taken_back_and_only_by_a_crash() {
-    let memory = Wish { memory: true, ..wish() };
+    let memory = TopicConfig { memory: true, ..config() };
     let mut history = History::of(memory);
     history.acked(0);
     history.oracle.process_gone(true, history.now, None);
@@ -284,7 +284,7 @@ fn only_acks_from_memory_may_be_taken_back_and_only_by_a_crash() {
 
 #[test]
 fn a_deleted_topic_that_comes_back_is_found() {
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     history.oracle.topics.delete_requested(history.key.topic);
     history.oracle.topics.deleted(history.key.topic, 50);
     history.oracle.listed(&[listed("t", 16)], false, 60);
@@ -293,23 +293,23 @@ fn a_deleted_topic_that_comes_back_is_found() {
 
 #[test]
 fn a_topic_that_is_gone_without_being_deleted_is_found() {
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     history.oracle.listed(&[], true, 60);
     assert_eq!(history.found(), Some(Invariant::TopicExistence));
 }
 
 #[test]
 fn a_new_topic_with_an_old_group_is_found() {
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     history.oracle.topics.deleted(history.key.topic, 50);
-    history.oracle.topics.requested("t", wish(), 60);
+    history.oracle.topics.requested("t", config(), 60);
     history.oracle.listed(&[listed("t", 16)], false, 70);
     assert_eq!(history.found(), Some(Invariant::TopicExistence));
 }
 
 fn recreate_topic(history: &mut History) -> TopicKey {
     history.oracle.topics.deleted(history.key.topic, 50);
-    let topic = history.oracle.topics.requested("t", wish(), 60);
+    let topic = history.oracle.topics.requested("t", config(), 60);
     history.oracle.listed(&[listed("t", 17)], false, 70);
     assert_eq!(history.found(), None);
     topic
@@ -317,12 +317,12 @@ fn recreate_topic(history: &mut History) -> TopicKey {
 
 #[test]
 fn old_data_under_a_new_topic_of_the_same_name_is_found_by_fetch_and_by_push() {
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     let id = history.acked(0);
     let topic = recreate_topic(&mut history);
-    history.oracle.fetched(PartKey { topic, number: 0 }, 0, 1, &reading(0, &[id]), 80);
+    history.oracle.fetched(PartitionKey { topic, number: 0 }, 0, 1, &reading(0, &[id]), 80);
     assert_eq!(history.found(), Some(Invariant::NoDataFromDeletedTopic));
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     let id = history.acked(0);
     recreate_topic(&mut history);
     let reader = history.oracle.reader_begins(None, 75);
@@ -332,7 +332,7 @@ fn old_data_under_a_new_topic_of_the_same_name_is_found_by_fetch_and_by_push() {
 
 #[test]
 fn a_subscriber_that_gets_a_record_twice_or_misses_one_is_found() {
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     let ids = [history.acked(0), history.acked(1), history.acked(2)];
     let reader = history.oracle.reader_begins(None, 5);
     history.oracle.delivered(reader, ("t", 0), 0, Some(ids[0]), 80);
@@ -340,7 +340,7 @@ fn a_subscriber_that_gets_a_record_twice_or_misses_one_is_found() {
     assert_eq!(history.found(), None, "the log start decides");
     history.verify(0, &ids);
     assert_eq!(history.found(), Some(Invariant::OffsetsAreDense));
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     let id = history.acked(0);
     let reader = history.oracle.reader_begins(None, 5);
     history.oracle.delivered(reader, ("t", 0), 0, Some(id), 80);
@@ -350,7 +350,7 @@ fn a_subscriber_that_gets_a_record_twice_or_misses_one_is_found() {
 
 /// A subscriber that got the first of two records and asked to keep `asked`; the node keeps `kept`.
 fn positions(requested: u64, acked: bool, kept: Option<u64>) -> Option<Invariant> {
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     let ids = [history.acked(0), history.acked(1)];
     let reader = history.oracle.reader_begins(Some("s"), 5);
     history.oracle.delivered(reader, ("t", 0), 0, Some(ids[0]), 80);
@@ -378,13 +378,13 @@ fn positions_are_what_was_asked_and_never_ahead_of_what_was_delivered() {
 
 #[test]
 fn damage_must_be_reported_and_then_excuses_what_lies_behind_it() {
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     let ids = [history.acked(0), history.acked(1)];
     history.verify_with(0, &ids[..1], Health::Corrupt("from 1 on".to_string()));
     assert_eq!(history.found(), None, "it was said");
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     let ids = [history.acked(0), history.acked(1)];
-    let mut whole = Whole {
+    let mut whole = FullRead {
         log_start: 0,
         high_watermark: 2,
         reading: reading(0, &ids[..1]),
@@ -394,7 +394,7 @@ fn damage_must_be_reported_and_then_excuses_what_lies_behind_it() {
     };
     history.oracle.verified(history.key, &whole);
     assert_eq!(history.found(), Some(Invariant::CorruptionReported));
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     let ids = [history.acked(0), history.acked(1)];
     whole.health = Health::Corrupt("everything".to_string());
     whole.reading = reading(1, &ids[1..]);
@@ -409,7 +409,7 @@ fn damage_must_be_reported_and_then_excuses_what_lies_behind_it() {
 
 #[test]
 fn a_partition_that_takes_nothing_when_all_is_over_is_found() {
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     history.oracle.final_produce_result(history.key, None);
     assert_eq!(history.found(), None);
     history.oracle.final_produce_result(history.key, Some("no answer".to_string()));
@@ -435,7 +435,7 @@ fn memory_and_recovery_beyond_their_bounds_are_found() {
     }
     for (cached_bytes, expected) in [(10, None), (11, Some(Invariant::BoundedResources))] {
         let mut oracle = Oracle::default();
-        oracle.remembers(&Memory { cached_bytes, allowed_bytes: 10 });
+        oracle.memory_reported(&Memory { cached_bytes, allowed_bytes: 10 });
         assert_eq!(found(oracle), expected, "{cached_bytes}");
     }
 }

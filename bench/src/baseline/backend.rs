@@ -7,7 +7,7 @@ use super::cross::relay;
 use super::testbed::{Testbed, on_cpu, warm_up};
 use super::{REQUEST_BYTES, WINDOW};
 use crate::drive::{ClosedLoop, run_closed};
-use crate::fault::failed;
+use crate::error::failed;
 use crate::measure::{Histogram, Part, Sample};
 use flumen_io::Machine;
 use flumen_model::error::{Code, Error, Result};

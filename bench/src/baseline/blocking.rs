@@ -6,7 +6,7 @@ use super::client::ping;
 use super::scratch::{Ring, open_durable};
 use super::testbed::{Testbed, both, loopback_pair};
 use super::{REQUEST_BYTES, RESPONSE_BYTES};
-use crate::fault::failed;
+use crate::error::failed;
 use crate::measure::{Part, Sample, ServerUse};
 use crate::sys;
 use flumen_model::error::Result;

@@ -4,7 +4,7 @@
 use super::testbed::warm_up;
 use super::{REQUEST_BYTES, RESPONSE_BYTES};
 use crate::drive::{SendOutcome, Target};
-use crate::fault::failed;
+use crate::error::failed;
 use crate::measure::Sample;
 use crate::sys;
 use flumen_model::error::{Code, Error, Result};

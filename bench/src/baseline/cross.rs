@@ -3,7 +3,7 @@
 
 use super::backend::{BackendEntry, Placement};
 use super::testbed::{Testbed, warm_up};
-use crate::fault::failed;
+use crate::error::failed;
 use crate::measure::{Histogram, Part, Sample};
 use flumen_io::local::join2;
 use flumen_io::{IoBackend, Machine, Receiver, Sender};

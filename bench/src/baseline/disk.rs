@@ -4,7 +4,7 @@
 use super::aligned::Aligned;
 use super::scratch::{Ring, open_durable, open_read};
 use super::testbed::{Testbed, on_cpu, warm_up};
-use crate::fault::failed;
+use crate::error::failed;
 use crate::measure::{Part, Sample};
 use flumen_model::error::Result;
 use flumen_model::node::limits::{BLOCK_BYTES, WRITE_GROUP_BYTES_MAX};

@@ -2,7 +2,7 @@
 //! can move bytes from a client faster; it must never look at them.
 
 use super::testbed::{Testbed, both, loopback_pair, warm_up};
-use crate::fault::failed;
+use crate::error::failed;
 use crate::measure::{Part, Sample};
 use flumen_model::error::Result;
 use std::io::{self, Read, Write};

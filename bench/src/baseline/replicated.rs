@@ -5,7 +5,7 @@ use super::blocking::serve_durably;
 use super::client::ping;
 use super::testbed::{Testbed, loopback_pair, on_cpu};
 use super::{REQUEST_BYTES, RESPONSE_BYTES};
-use crate::fault::failed;
+use crate::error::failed;
 use crate::measure::{Part, Sample, ServerUse};
 use crate::sys;
 use flumen_model::error::Result;

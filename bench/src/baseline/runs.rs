@@ -4,7 +4,7 @@
 use super::aligned::Aligned;
 use super::scratch::{Ring, create_direct, open_durable};
 use super::testbed::{Testbed, on_cpu};
-use crate::fault::failed;
+use crate::error::failed;
 use crate::measure::{Part, Sample};
 use crate::sys;
 use flumen_model::error::Result;

@@ -3,7 +3,7 @@
 //! did not create.
 
 use super::aligned::Aligned;
-use crate::fault::failed;
+use crate::error::failed;
 use flumen_model::error::Result;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;

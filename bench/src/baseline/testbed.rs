@@ -2,7 +2,7 @@
 //! the same stage, so that no part is pinned otherwise than another; nothing here may differ between parts.
 
 use super::scratch::ScratchDir;
-use crate::fault::failed;
+use crate::error::failed;
 use crate::measure::{Account, Sample, Watch};
 use crate::sys;
 use flumen_model::error::{Code, Error, Result};

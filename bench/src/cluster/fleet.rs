@@ -3,7 +3,7 @@
 
 use super::releases::{Release, with_program};
 use super::{Member, Members};
-use crate::fault::failed;
+use crate::error::failed;
 use crate::subject::child::log_tail;
 use crate::sys;
 use flumen_model::error::{Code, Error, Result};

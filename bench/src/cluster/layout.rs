@@ -3,7 +3,7 @@
 use super::proxy::PeerProxies;
 use super::{Member, NODES};
 use crate::address;
-use crate::fault::failed;
+use crate::error::failed;
 use flumen_model::error::Result;
 use std::net::SocketAddr;
 use std::path::Path;

@@ -7,7 +7,7 @@ use super::context::{Phase, RunContext};
 use super::findings::Kind;
 use super::link::Links;
 use super::{native, offsets, reader, routes, writer};
-use crate::fault::failed;
+use crate::error::failed;
 use flumen_kafka::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use flumen_kafka::messages::{CreateTopicsRequest, CreateTopicsResponse, TopicName};
 use flumen_kafka::{Api, StrBytes};

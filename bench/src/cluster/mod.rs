@@ -42,7 +42,7 @@ pub(crate) use three_nodes::{Setup, ThreeNodes};
 
 use crate::args::Common;
 use crate::baseline::scratch::ScratchDir;
-use crate::fault::failed;
+use crate::error::failed;
 use crate::report::progress::Progress;
 use chance::Chance;
 use checker::{Event, Reader};

@@ -2,7 +2,7 @@
 //! the greeting who calls (`net/peers/FORMAT.md`). What is on a cut way waits and arrives later, as over a network that
 //! loses packets. On a thread of its own, so that nothing else slows the nodes down.
 
-use crate::fault::failed;
+use crate::error::failed;
 use flumen_model::error::Result;
 use std::io;
 use std::net::SocketAddr;

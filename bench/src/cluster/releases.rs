@@ -3,7 +3,7 @@
 
 use super::NODES;
 use super::faults::FaultInjector;
-use crate::fault::failed;
+use crate::error::failed;
 use flumen_model::cluster::Order;
 use flumen_model::error::{Code, Error, Result};
 use std::fs;

@@ -1,7 +1,7 @@
 //! A disk for one node that can be filled: a filesystem in a file, mounted where nobody but this program and its nodes sees
 //! it. With the last of them the mount is gone, however they end. Needs root and mkfs.ext4.
 
-use crate::fault::failed;
+use crate::error::failed;
 use crate::sys;
 use flumen_model::error::{Code, Error, Result};
 use std::ffi::OsStr;

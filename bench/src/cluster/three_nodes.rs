@@ -8,7 +8,7 @@ use super::proxy::PeerProxies;
 use super::{Members, NODES, growth, layout, routes};
 use crate::baseline::Pins;
 use crate::drive::{Target, run_count};
-use crate::fault::failed;
+use crate::error::failed;
 use crate::measure::accounts::resident_bytes;
 use crate::measure::{Part, RunAs, Sample, ServerCounters};
 use crate::subject::native::NativeNode;

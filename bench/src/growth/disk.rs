@@ -3,7 +3,7 @@
 
 use crate::baseline::aligned::Aligned;
 use crate::baseline::scratch::{create_direct, open_read};
-use crate::fault::failed;
+use crate::error::failed;
 use flumen_model::error::Result;
 use std::os::unix::fs::FileExt;
 use std::path::Path;

@@ -8,7 +8,7 @@ mod workloads;
 use report::Report;
 
 use crate::args::Common;
-use crate::fault::failed;
+use crate::error::failed;
 use crate::plan::Environment;
 use crate::report::progress::Progress;
 use crate::subject::{Nodes, Start};

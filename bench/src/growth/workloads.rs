@@ -2,7 +2,7 @@
 
 use super::disk;
 use crate::drive::run_count;
-use crate::fault::failed;
+use crate::error::failed;
 use crate::subcommands::node::SINGLE;
 use crate::subject::parts::read_to_end;
 use crate::subject::{Load, Node, Nodes, Start};

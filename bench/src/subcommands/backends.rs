@@ -10,7 +10,7 @@ use crate::baseline::BackendEntry;
 use crate::baseline::backend::BackendBaseline;
 use crate::baseline::blocking::Blocking;
 use crate::baseline::cross::CrossCore;
-use crate::fault::failed;
+use crate::error::failed;
 use crate::limit::{Base, Limit};
 use crate::measure::Part;
 use crate::measure::figures::Figure;

@@ -5,7 +5,7 @@ use super::native::NativeNode;
 use super::{IdleConnections, Load, Node, Nodes, Reader, Start};
 use crate::address;
 use crate::drive::Target;
-use crate::fault::failed;
+use crate::error::failed;
 use crate::measure::ServerCounters;
 use crate::measure::accounts::resident_bytes;
 use crate::sys;

@@ -3,7 +3,7 @@
 
 use super::native::PartitionLocation;
 use super::{ReadCount, Reader};
-use crate::fault::failed;
+use crate::error::failed;
 use crate::sys;
 use bytes::Bytes;
 use flumen_client::blocking::RawConnection;

@@ -5,7 +5,7 @@ use super::native::PartitionLocation;
 use super::progress::InOrder;
 use super::{Load, Until};
 use crate::drive::{SendOutcome, Target};
-use crate::fault::failed;
+use crate::error::failed;
 use crate::sys;
 use bytes::Bytes;
 use flumen_client::blocking::RawConnection;

@@ -19,7 +19,7 @@ pub mod traits;
 pub use traits::*;
 
 /// Why neither host on io_uring can run here, and what to allow, in a sentence for the operator; none when one can.
-pub fn io_uring_refusal() -> Option<String> {
-    let refusal = ring_backend::preflight().err()?;
-    glommio_backend::preflight().is_err().then_some(refusal)
+pub fn io_uring_unavailable_reason() -> Option<String> {
+    let reason = ring_backend::preflight().err()?;
+    glommio_backend::preflight().is_err().then_some(reason)
 }

@@ -145,7 +145,7 @@ pub trait IoBackend: Clone + 'static {
     fn dedicated(&self) -> bool;
 
     /// How often this core has entered the kernel for its ring; none where the host does not count.
-    fn enters(&self) -> Option<u64> {
+    fn io_uring_enters(&self) -> Option<u64> {
         None
     }
 
@@ -167,7 +167,7 @@ pub trait IoBackend: Clone + 'static {
 
     /// Like [`Host::buf`], with any bytes in it, so for whoever fills all of it: else what was in that memory
     /// before reaches the disk.
-    fn buf_to_fill(&self, len: usize) -> Self::Buf;
+    fn buf_unzeroed(&self, len: usize) -> Self::Buf;
 
     /// Opens a direct file.
     fn open(&self, path: &Path, access: Access) -> impl Future<Output = io::Result<Self::File>> + 'static;
@@ -239,7 +239,11 @@ pub trait File: Clone + 'static {
     fn read_at(&self, position: u64, len: usize) -> impl Future<Output = io::Result<Bytes>> + 'static;
 
     /// The same behind all other work of the disk, where the host and the disk's scheduler know an idle class.
-    fn read_idly_at(&self, position: u64, len: usize) -> impl Future<Output = io::Result<Bytes>> + 'static {
+    fn read_at_idle_priority(
+        &self,
+        position: u64,
+        len: usize,
+    ) -> impl Future<Output = io::Result<Bytes>> + 'static {
         self.read_at(position, len)
     }
 
@@ -326,7 +330,7 @@ pub enum TrySend<T> {
     /// No room now.
     Full(T),
     /// The receiver is gone.
-    Gone(T),
+    Closed(T),
 }
 
 /// The receiving end of a channel between cores.

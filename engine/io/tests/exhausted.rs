@@ -91,7 +91,7 @@ fn survives<M: Machine>(machine: M, dir: PathBuf) {
 fn what_finds_exhausted_open_says_so_and_works_once_there_is_one() {
     let cpus = vec![cpus_allowed().unwrap()[0]];
     let (spin, dsync) = (Duration::ZERO, DsyncMethod::ODsync);
-    let config = CoreConfig { cpus: cpus.clone(), spin, dsync, reads_only: false };
+    let config = CoreConfig { cpus: cpus.clone(), spin, dsync, read_only: false };
     let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let [ring, glommio, plain] = [0, 1, 2].map(|at| dirs[at].path().to_owned());
     survives(RingMachine::new(config.clone()), ring);

@@ -58,12 +58,12 @@ fn child_on_glommio() {
 #[ignore = "panics on purpose; the test above runs it"]
 fn child_on_the_ring() {
     let (spin, dsync) = (Duration::ZERO, DsyncMethod::ODsync);
-    panics(|cpus| RingMachine::new(CoreConfig { cpus, spin, dsync, reads_only: false }));
+    panics(|cpus| RingMachine::new(CoreConfig { cpus, spin, dsync, read_only: false }));
 }
 
 #[test]
 #[ignore = "panics on purpose; the test above runs it"]
 fn child_on_the_plain_host() {
     let (spin, dsync) = (Duration::ZERO, DsyncMethod::ODsync);
-    panics(|cpus| PlainMachine::new(CoreConfig { cpus, spin, dsync, reads_only: false }));
+    panics(|cpus| PlainMachine::new(CoreConfig { cpus, spin, dsync, read_only: false }));
 }

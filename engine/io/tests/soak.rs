@@ -217,7 +217,7 @@ fn soak<M: Machine + Send>(make: impl Fn(Vec<usize>, Duration, PathBuf) -> M) {
 }
 
 fn config(cpus: Vec<usize>, spin: Duration) -> CoreConfig {
-    CoreConfig { cpus, spin, dsync: DsyncMethod::ODsync, reads_only: false }
+    CoreConfig { cpus, spin, dsync: DsyncMethod::ODsync, read_only: false }
 }
 
 #[test]

@@ -8,14 +8,14 @@ mod frames;
 pub mod journal;
 pub mod raft_group_log;
 pub mod raft_group_state;
+mod read_retry;
 pub mod recovery;
+pub mod recovery_paths;
 mod reference;
 pub mod segment;
 pub mod shard_log;
 mod shortage;
-mod stubborn;
 pub mod superblock;
-pub mod ways;
 
 pub use raft_group_log::RaftGroupLog;
 pub use raft_group_state::{CorruptRange, RaftGroupState};

@@ -9,8 +9,8 @@ mod bypass;
 mod checkpointer;
 mod copy;
 mod install;
-mod large;
-mod open;
+mod large_checkpoint;
+mod no_quorum;
 mod removal;
 mod segment_flusher;
 mod space;
@@ -32,7 +32,7 @@ use std::path::PathBuf;
 use std::rc::{Rc, Weak};
 use uuid::Uuid;
 
-use appends::InFlight;
+use appends::AppendPurpose;
 pub use backfill::Backfill;
 use bypass::Bypass;
 pub(crate) use checkpointer::join_parts;
@@ -91,7 +91,7 @@ pub trait LogEvents {
     }
     /// All entries of a group behind its applied one that were given to [`ShardLog::write`], in order; `None` when that cannot
     /// be said now.
-    fn open_entries(&self, _: RaftGroupId) -> Option<Vec<Entry>> {
+    fn unapplied_entries(&self, _: RaftGroupId) -> Option<Vec<Entry>> {
         None
     }
     /// A checkpoint is durable: Raft's own log may forget what it covers.
@@ -135,7 +135,7 @@ pub struct ShardLog<B: IoBackend> {
     pub(crate) spec: ShardLogSpec,
     journal: Rc<Journal<B>>,
     raft_groups: RefCell<BTreeMap<RaftGroupId, Rc<RaftGroupLog<B>>>>,
-    in_flight: RefCell<VecDeque<(Ticket, InFlight)>>,
+    in_flight: RefCell<VecDeque<(Ticket, AppendPurpose)>>,
     /// Groups by the journal file that their frames are in.
     by_file: RefCell<BTreeMap<u64, Vec<RaftGroupId>>>,
     flush_queue: RefCell<VecDeque<Rc<RaftGroupLog<B>>>>,

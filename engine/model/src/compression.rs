@@ -48,24 +48,24 @@ pub(crate) fn compress(codec: Compression, plain: &[u8], out: &mut BytesMut) {
 /// Writes `packed` uncompressed behind `out`, at most `bytes_max` bytes. The codec must not be none.
 pub(crate) fn decompress(
     codec: Compression,
-    packed: &[u8],
+    compressed: &[u8],
     out: &mut Vec<u8>,
     bytes_max: usize,
 ) -> Result<()> {
-    codecs::decompress(codec, packed, out, bytes_max)
+    codecs::decompress(codec, compressed, out, bytes_max)
 }
 
 /// Reads `packed` uncompressed, as it is asked for. Snappy's blocks come whole, and none may be over `block_bytes_max`.
 pub(crate) fn reader(
     codec: Compression,
-    packed: &[u8],
+    compressed: &[u8],
     block_bytes_max: usize,
 ) -> Result<Box<dyn Read + '_>> {
-    codecs::reader(codec, packed, block_bytes_max)
+    codecs::reader(codec, compressed, block_bytes_max)
 }
 
 /// The error of data that a codec cannot read.
 #[cold]
-pub(crate) fn broken(codec: Compression, why: impl std::fmt::Display) -> Error {
+pub(crate) fn decompression_failed(codec: Compression, why: impl std::fmt::Display) -> Error {
     Error::new(Code::InvalidBatch, format!("the batch's {} data cannot be read: {why}", codec.name()))
 }

@@ -71,8 +71,12 @@ impl Cluster {
 
     fn let_join(&mut self, node: u32, shards: u16) {
         self.run(
-            Reshape::Join(Join { member: member(node, shards), peers: address(node), takes_share: true })
-                .into(),
+            TopologyChange::Join(JoinNode {
+                member: member(node, shards),
+                peers: address(node),
+                rebalances: true,
+            })
+            .into(),
         );
         self.run(Command::SetOffline { node: NodeId(node), offline: false });
         self.put_in_rack(node, "");
@@ -99,10 +103,10 @@ impl Cluster {
     }
 
     fn begin(&mut self, input: &PlanInput) -> Vec<Reassignment> {
-        self.run(Reshape::SetVoters(voters(&self.machine.view(), &input.dead)).into());
+        self.run(TopologyChange::SetVoters(voters(&self.machine.view(), &input.dead)).into());
         let steps = futures_lite::future::block_on(plan(&self.machine.view(), input, &async || ()));
         self.run(
-            Reshape::Assign(
+            TopologyChange::Assign(
                 steps
                     .iter()
                     .map(|step| (step.raft_group, Assignment { places: step.to.clone(), is_single: None }))
@@ -119,7 +123,7 @@ impl Cluster {
         let view = self.machine.view();
         let moves =
             view.partitions().filter_map(|one| Some((one.raft_group, one.reassignment.as_ref()?.ticket)));
-        self.run(Reshape::FinishReassignments(moves.collect()).into());
+        self.run(TopologyChange::FinishReassignments(moves.collect()).into());
         steps.iter().map(|step| step.bytes).sum()
     }
 

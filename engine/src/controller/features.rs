@@ -11,22 +11,22 @@ use std::cell::OnceCell;
 use std::time::Duration;
 
 /// A disk that did not take a feature on is tried again after this long.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Within so long after a feature was finalized, no node speaks any more with one that lacks it.
-const SHUT_OUT_WITHIN: Duration = Duration::from_secs(2);
+const DISCONNECT_DELAY: Duration = Duration::from_secs(2);
 
 /// What another node can read, a feature bit each; none of one that was not heard of.
 type FeaturesOf = Box<dyn Fn(NodeId) -> Option<u64>>;
 
 /// What the other nodes can read, as whoever speaks with them knows.
 #[derive(Default)]
-pub(super) struct Readers(OnceCell<FeaturesOf>);
+pub(super) struct PeerFeatures(OnceCell<FeaturesOf>);
 
 impl<B: IoBackend> Controller<B> {
     /// Lets it know what the other nodes can read. `features_of` gives what a node said when it last connected, a bit each, or none
     /// while it has not been heard of.
-    pub fn connect_readers(&self, features_of: impl Fn(NodeId) -> Option<u64> + 'static) {
+    pub fn connect_peer_features(&self, features_of: impl Fn(NodeId) -> Option<u64> + 'static) {
         // Whoever comes second knows the same.
         let _ = self.peer_features.0.set(Box::new(features_of));
     }
@@ -36,18 +36,18 @@ impl<B: IoBackend> Controller<B> {
     }
 
     /// Refuses features that some node cannot read, or may not.
-    fn check_readers<'a>(&self, nodes: impl Iterator<Item = &'a Node>, features: u64) -> Result<()> {
-        let (mut older, mut silent) = (Vec::new(), Vec::new());
+    fn check_nodes_support<'a>(&self, nodes: impl Iterator<Item = &'a Node>, features: u64) -> Result<()> {
+        let (mut older, mut unreachable) = (Vec::new(), Vec::new());
         for node in nodes.filter(|node| node.id != self.node && node.state != NodeState::Lost) {
             match self.features_of(node.id).filter(|_| !node.offline) {
                 Some(known) if features & !known == 0 => {}
                 Some(_) => older.push(node.id),
-                None => silent.push(node.id),
+                None => unreachable.push(node.id),
             }
         }
         let what: Vec<_> = Feature::finalized(features).map(Feature::description).collect();
         let what = what.join(" and ");
-        let message = match (&older[..], &silent[..]) {
+        let message = match (&older[..], &unreachable[..]) {
             ([], []) => return Ok(()),
             ([], [node]) => {
                 format!("node {node} does not answer, and must be able to read {what}: start it first")
@@ -73,7 +73,7 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// [`Code::Unsupported`] names the nodes that could not read it. Else the disk, or as [`Shard::command`].
-    pub async fn take_on_everywhere(&self, feature: Feature) -> Result<()> {
+    pub async fn enable_feature(&self, feature: Feature) -> Result<()> {
         let controller = self.require_controller()?;
         match controller.metadata.with(Metadata::view).is_cluster() {
             true => self.finalize(feature as u64).await,
@@ -92,10 +92,10 @@ impl<B: IoBackend> Shard<B> {
         let features = features & !view.features();
         if features != 0 {
             // Nothing depends on one that is away with nothing: it may be a disk that is long gone.
-            let matters = |node: &&Node| {
+            let is_required = |node: &&Node| {
                 !node.offline || node.votes || view.partitions().any(|one| one.on(node.id).is_some())
             };
-            controller.check_readers(view.nodes().iter().filter(matters), features)?;
+            controller.check_nodes_support(view.nodes().iter().filter(is_required), features)?;
             self.commit(&Command::FinalizeFeatures { features }).await?;
         }
         let version = controller.metadata.with(|metadata| metadata.view().version());
@@ -120,7 +120,7 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// As [`Shard::finalize`].
-    pub async fn take_on_moves(&self, replaces: bool) -> Result<()> {
+    pub async fn enable_reassignments(&self, replaces: bool) -> Result<()> {
         let (controller, features) = (self.require_controller()?, Feature::Reassignments as u64);
         let view = controller.metadata.read(Metadata::view)?;
         if !view.is_cluster() {
@@ -130,16 +130,16 @@ impl<B: IoBackend> Shard<B> {
             ));
         }
         if !view.has_reassignments() {
-            let is_passed = |node: &Node| {
+            let is_exempt = |node: &Node| {
                 replaces || controller.features_of(node.id).is_some_and(|known| known & features != 0)
             };
-            controller.check_readers(
-                view.nodes().iter().filter(|node| !(node.offline && is_passed(node))),
+            controller.check_nodes_support(
+                view.nodes().iter().filter(|node| !(node.offline && is_exempt(node))),
                 features,
             )?;
             self.commit(&Command::FinalizeFeatures { features }).await?;
             if view.nodes().iter().any(|node| node.offline) {
-                self.backend.sleep(SHUT_OUT_WITHIN).await;
+                self.backend.sleep(DISCONNECT_DELAY).await;
             }
         }
         Ok(())
@@ -149,14 +149,14 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// This release cannot read it, or the node ends meanwhile.
-    pub(crate) async fn take_on_finalized(&self, view: &MetadataView) -> Result<()> {
+    pub(crate) async fn enable_finalized_features(&self, view: &MetadataView) -> Result<()> {
         let new = view.features() & !self.view.borrow().features() & !FEATURES_OF_MEMBERS;
         check_known(new)?;
         let is_final = new != 0 && FEATURES_BEFORE_JOURNAL_BYPASS & !view.features() == 0;
         for feature in Feature::finalized(new).chain(is_final.then_some(Feature::JournalBypass)) {
             while let Err(error) = self.log.enable_feature(feature).await {
                 tracing::error!(%error, feature = feature.description(), "the directory cannot take on yet what the cluster uses");
-                self.backend.sleep(AGAIN).await;
+                self.backend.sleep(RETRY_INTERVAL).await;
                 if self.closing.get() {
                     return Err(closing());
                 }

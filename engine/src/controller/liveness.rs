@@ -26,7 +26,7 @@ impl<B: IoBackend> Shard<B> {
                 continue;
             }
             let (now, view) = (self.backend.now(), controller.metadata.with(Metadata::view));
-            for (id, is_responding) in controller.metadata.answering() {
+            for (id, is_responding) in controller.metadata.responsive() {
                 let last = last_response.entry(id).or_insert(now);
                 if is_responding {
                     *last = now;

@@ -2,7 +2,7 @@
 
 use crate::metadata::{AlterTopic, Command, CreateTopic, Metadata, Outcome, Topic, topic_exists};
 use crate::offsets;
-use crate::raft_replica::is_alone;
+use crate::raft_replica::is_sole_replica;
 use crate::shard::Shard;
 use flumen_io::IoBackend;
 use flumen_model::node::topic::{Change, DEAD_LETTERS_BEFORE, TopicName, TopicSettings, check_not_reserved};
@@ -32,7 +32,7 @@ impl<B: IoBackend> Shard<B> {
         pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Arc<Topic>> {
         self.check_new(name)?;
-        match self.commit_and_wait(&self.creation(name, partitions, replicas, pairs)?).await? {
+        match self.commit_and_wait(&self.create_command(name, partitions, replicas, pairs)?).await? {
             Outcome::Topic(topic) => Ok(topic),
             other => unreachable!("a creation is answered with the topic, not {other:?}"),
         }
@@ -42,7 +42,7 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// As [`Shard::create_topic`].
-    pub fn rehearse_topic<'a>(
+    pub fn validate_new_topic<'a>(
         &self,
         name: &str,
         partitions: u32,
@@ -50,8 +50,8 @@ impl<B: IoBackend> Shard<B> {
         pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<()> {
         self.check_new(name)?;
-        let command = self.creation(name, partitions, replicas, pairs)?;
-        self.require_controller()?.metadata.with(|metadata| metadata.rehearse(&command)).map(|_| ())
+        let command = self.create_command(name, partitions, replicas, pairs)?;
+        self.require_controller()?.metadata.with(|metadata| metadata.validate(&command)).map(|_| ())
     }
 
     /// Looks at the name before anything else that a creation says, as Kafka does: whoever creates a topic that is there
@@ -64,7 +64,7 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    fn creation<'a>(
+    fn create_command<'a>(
         &self,
         name: &str,
         partitions: u32,
@@ -73,7 +73,7 @@ impl<B: IoBackend> Shard<B> {
     ) -> Result<Command> {
         let name = TopicName::new(name)?;
         let replicas = if (replicas, self.limits.default_replicas) == (-1, 1) { 1 } else { replicas };
-        let settings = whole(&name, TopicSettings::default().altered(pairs)?)?;
+        let settings = normalize(&name, TopicSettings::default().altered(pairs)?)?;
         Ok(Command::CreateTopic(CreateTopic {
             name,
             id_bits: (u128::from(self.backend.entropy()) << 64) | u128::from(self.backend.entropy()),
@@ -94,15 +94,15 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// An unknown topic, a number that is not above what it has, or a limit reached.
-    pub async fn grow_topic(&self, name: &str, partitions: u32, rehearse: bool) -> Result<()> {
+    pub async fn add_partitions(&self, name: &str, partitions: u32, validate_only: bool) -> Result<()> {
         let command = Command::AddPartitions {
             topic: self.current_topic(name)?.id,
             partitions,
             partitions_per_shard_max: self.partitions_per_shard_max(),
         };
-        match rehearse {
+        match validate_only {
             true => {
-                self.require_controller()?.metadata.with(|metadata| metadata.rehearse(&command)).map(|_| ())
+                self.require_controller()?.metadata.with(|metadata| metadata.validate(&command)).map(|_| ())
             }
             false => self.commit_and_wait(&command).await.map(|_| ()),
         }
@@ -143,7 +143,7 @@ impl<B: IoBackend> Shard<B> {
         pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Arc<Topic>> {
         let topic = self.current_topic(name)?;
-        let new = whole(&topic.name, topic.settings.altered(pairs)?)?;
+        let new = normalize(&topic.name, topic.settings.altered(pairs)?)?;
         let command = Command::AlterTopic(AlterTopic::between(topic.id, &topic.settings, &new));
         match self.commit_and_wait(&command).await? {
             Outcome::Topic(topic) => Ok(topic),
@@ -161,12 +161,12 @@ impl<B: IoBackend> Shard<B> {
         name: &str,
         changes: &[(String, Change)],
         replace: bool,
-        rehearse: bool,
+        validate_only: bool,
     ) -> Result<()> {
         let topic = self.current_topic(name)?;
         let old = if replace { &TopicSettings::default() } else { &topic.settings };
-        let new = whole(&topic.name, old.changed(&self.topic_defaults, changes)?)?;
-        if !rehearse {
+        let new = normalize(&topic.name, old.changed(&self.topic_defaults, changes)?)?;
+        if !validate_only {
             let alter = AlterTopic::between(topic.id, &topic.settings, &new);
             self.commit_and_wait(&Command::AlterTopic(alter)).await?;
         }
@@ -190,7 +190,7 @@ impl<B: IoBackend> Shard<B> {
         // Positions that are damaged are told to nobody; what they say of a topic that is gone harms nothing. Where several nodes
         // are, the one that coordinates the groups sees by itself what is deleted.
         let positions = &self.require_controller()?.offsets;
-        if is_alone(&positions.log) && !positions.is_corrupt() {
+        if is_sole_replica(&positions.log) && !positions.is_corrupt() {
             self.commit_offsets_command(&offsets::Command::DeleteTopic { topic }).await?;
         }
         Ok(())
@@ -198,7 +198,7 @@ impl<B: IoBackend> Shard<B> {
 }
 
 /// A topic's settings as they are kept. A queue's name leaves room for that of its dead letters.
-fn whole(name: &TopicName, settings: TopicSettings) -> Result<TopicSettings> {
+fn normalize(name: &TopicName, settings: TopicSettings) -> Result<TopicSettings> {
     let settings = settings.with_queue_presets();
     if settings.is_queue() {
         TopicName::new(&format!("{DEAD_LETTERS_BEFORE}{}", name.as_str()))?;

@@ -19,7 +19,7 @@ impl<B: IoBackend> Shard<B> {
         now: Now,
         request: ConsumerHeartbeat,
     ) -> Result<Answer> {
-        let (call, taker) = controller.desk.register_call();
+        let (call, receiver) = controller.desk.register_call();
         let chance = (u128::from(self.backend.entropy()) << 64) | u128::from(self.backend.entropy());
         controller.offsets.with(|offsets| {
             let stored = offsets.subscription(&request.group).and_then(Subscription::generation);
@@ -28,7 +28,7 @@ impl<B: IoBackend> Shard<B> {
             coordinator.consumer_heartbeat(now, call, request, chance, stored);
         });
         self.apply_effects(controller);
-        taker.take().await.ok_or_else(closing)?
+        receiver.receive().await.ok_or_else(closing)?
     }
 }
 

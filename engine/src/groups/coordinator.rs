@@ -12,7 +12,7 @@ use crate::controller::Controller;
 use crate::offsets::{
     Bounds, Command, Commit, Entry, Generation, Offsets, SetGeneration, Subscription, SubscriptionName,
 };
-use crate::oneshot::{Giver, Taker, oneshot};
+use crate::oneshot::{Receiver, Sender, oneshot};
 use crate::shard::Shard;
 use flumen_io::local::Notify;
 use flumen_io::{IoBackend, Mono};
@@ -27,7 +27,7 @@ use std::rc::Rc;
 pub(crate) struct GroupCoordinator {
     pub(super) coordinator: RefCell<Coordinator>,
     pub(super) shares: ShareGroups,
-    pending_calls: RefCell<BTreeMap<CallId, Giver<Result<Answer>>>>,
+    pending_calls: RefCell<BTreeMap<CallId, Sender<Result<Answer>>>>,
     next_call: Cell<u64>,
     /// Groups with commits under way, and how many: the state does not show yet that they are used.
     committing: RefCell<BTreeMap<SubscriptionName, usize>>,
@@ -63,7 +63,7 @@ impl GroupCoordinator {
         self.term.set(None);
         self.shares.members.take();
         let waiting = self.pending_calls.take();
-        waiting.into_values().for_each(|giver| giver.give(Err(why.clone())));
+        waiting.into_values().for_each(|sender| sender.send(Err(why.clone())));
         self.wakeup.notify_one();
     }
 
@@ -74,18 +74,18 @@ impl GroupCoordinator {
         }
     }
 
-    pub(super) fn register_call(&self) -> (CallId, Taker<Result<Answer>>) {
+    pub(super) fn register_call(&self) -> (CallId, Receiver<Result<Answer>>) {
         let call = CallId(self.next_call.get());
         self.next_call.set(call.0 + 1);
-        let (giver, taker) = oneshot();
-        self.pending_calls.borrow_mut().insert(call, giver);
-        (call, taker)
+        let (sender, receiver) = oneshot();
+        self.pending_calls.borrow_mut().insert(call, sender);
+        (call, receiver)
     }
 
     fn respond(&self, call: CallId, response: Result<Answer>) {
-        let giver = self.pending_calls.borrow_mut().remove(&call);
-        if let Some(giver) = giver {
-            giver.give(response);
+        let sender = self.pending_calls.borrow_mut().remove(&call);
+        if let Some(sender) = sender {
+            sender.send(response);
         }
     }
 
@@ -141,27 +141,27 @@ impl<B: IoBackend> Shard<B> {
             let message = "the node is taking over the groups, or is ending: try again after a moment";
             return Err(Error::new(Code::NotReady, message));
         }
-        self.expel_owners(controller);
+        self.evict_stale_queue_owners(controller);
         let now = self.now();
         desk.coordinator.borrow_mut().set_metadata(self.view());
         desk.shares.members.borrow_mut().sweep(now.mono);
         controller.check_kind(&request)?;
         Ok(match request {
             Ask::JoinGroup(request) => {
-                let (call, taker) = desk.register_call();
+                let (call, receiver) = desk.register_call();
                 let chance = (u128::from(self.backend.entropy()) << 64) | u128::from(self.backend.entropy());
                 controller.offsets.with(|offsets| {
                     let stored = offsets.subscription(&request.group).and_then(Subscription::generation);
                     desk.coordinator.borrow_mut().join(now, call, request, chance, stored);
                 });
                 self.apply_effects(controller);
-                taker.take().await.ok_or_else(closing)??
+                receiver.receive().await.ok_or_else(closing)??
             }
             Ask::SyncGroup(request) => {
-                let (call, taker) = desk.register_call();
+                let (call, receiver) = desk.register_call();
                 desk.coordinator.borrow_mut().sync(now, call, request);
                 self.apply_effects(controller);
-                taker.take().await.ok_or_else(closing)??
+                receiver.receive().await.ok_or_else(closing)??
             }
             Ask::Heartbeat(request) => {
                 Answer::Heartbeat(desk.coordinator.borrow_mut().heartbeat(now, &request)?)
@@ -175,10 +175,10 @@ impl<B: IoBackend> Shard<B> {
                 Answer::CommitOffsets(self.commit_offsets(controller, request).await?)
             }
             Ask::FetchOffsets(request) => {
-                controller.check_known(&request)?;
-                self.confirm_leading(&controller.offsets).await?;
+                controller.check_topics_known(&request)?;
+                self.confirm_leadership(&controller.offsets).await?;
                 let mut found = controller.offsets.with(|offsets| committed(offsets, &request));
-                controller.begin_queues(&request, &mut found);
+                controller.add_queue_start_offsets(&request, &mut found);
                 Answer::FetchOffsets(found)
             }
             Ask::ListGroups(_) => Answer::ListGroups(controller.list_groups()),
@@ -243,7 +243,7 @@ impl<B: IoBackend> Shard<B> {
             });
         }
         controller.check_kind(&Ask::CommitOffsets(commit.clone()))?;
-        controller.check_queues(&commit)?;
+        controller.check_queue_commit(&commit)?;
         controller.desk.coordinator.borrow_mut().check_commit(self.now(), &commit, is_known)?;
         commit.offsets.truncate(committed);
         for (topic, partitions) in by_topic {
@@ -257,7 +257,7 @@ impl<B: IoBackend> Shard<B> {
     async fn commit_offsets(&self, controller: &Controller<B>, request: CommitOffsets) -> Result<()> {
         let now = self.now();
         let is_known = controller.offsets.with(|offsets| offsets.subscription(&request.group).is_some());
-        controller.check_queues(&request)?;
+        controller.check_queue_commit(&request)?;
         // Whatever there is can be moved, but no new native subscription gets such a name.
         let subscription = match request.is_native && !is_known {
             true => SubscriptionName::new(&request.group)?,
@@ -268,7 +268,7 @@ impl<B: IoBackend> Shard<B> {
         // Proposed before anything else can happen to the group: so the log has all in the order of this check.
         if !(is_known || request.is_native || controller.desk.coordinator.borrow().has(&request.group)) {
             // Consumers that belong to no group: a native subscription would stay for ever.
-            let (group, generation) = (subscription.clone(), Generation::of_nobody(now.wall));
+            let (group, generation) = (subscription.clone(), Generation::without_members(now.wall));
             let set = SetGeneration { group, bounds: self.bounds(), generation };
             drop(self.propose_offsets_command(&Command::SetGeneration(set)));
         }
@@ -293,14 +293,14 @@ impl<B: IoBackend> Shard<B> {
         if !is_known && !controller.desk.coordinator.borrow().has(&request.group) {
             return Err(unknown_group(&request.group));
         }
-        controller.desk.coordinator.borrow().check_forget(&request.group, std::iter::empty())?;
+        controller.desk.coordinator.borrow().check_delete_offsets(&request.group, std::iter::empty())?;
         let mut responses = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
             // Each check reads the subscriptions of all members.
             self.backend.yield_now().await;
             let names = std::iter::once(topic.name.as_str());
             let mut response =
-                controller.desk.coordinator.borrow().check_forget(&request.group, names)?.remove(0);
+                controller.desk.coordinator.borrow().check_delete_offsets(&request.group, names)?.remove(0);
             // To the command, no partitions mean all of them.
             if response.is_ok() && is_known && !topic.partitions.is_empty() {
                 let (subscription, partitions) = (name.clone(), topic.partitions);
@@ -342,7 +342,9 @@ impl<B: IoBackend> Shard<B> {
         let this = self.clone();
         drop(self.backend.spawn(async move {
             let result = match proposed {
-                Ok(taker) => taker.take().await.unwrap_or_else(|| Err(closing())).flatten().map(|_| ()),
+                Ok(receiver) => {
+                    receiver.receive().await.unwrap_or_else(|| Err(closing())).flatten().map(|_| ())
+                }
                 Err(error) => Err(error),
             };
             // Whoever has taken over since knows by himself what is durable.

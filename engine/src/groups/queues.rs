@@ -22,15 +22,15 @@ pub(super) struct KnownQueues {
 impl<B: IoBackend> Shard<B> {
     /// Throws the members out of a group when another queue takes the name that theirs had: they would go on behind offsets of
     /// the old one, and what they commit there would delete what nobody has read.
-    pub(super) fn expel_owners(self: &Rc<Self>, controller: &Controller<B>) {
+    pub(super) fn evict_stale_queue_owners(self: &Rc<Self>, controller: &Controller<B>) {
         let view = controller.metadata.with(Metadata::view);
         let mut known = controller.desk.queues.borrow_mut();
         if known.view.version() == view.version() {
             return;
         }
         let before = std::mem::replace(&mut known.view, view.clone());
-        let mut expelled = false;
-        for queue in view.topics_unlike(&before).filter(|topic| topic.settings.is_queue()) {
+        let mut evicted = false;
+        for queue in view.topics_changed_from(&before).filter(|topic| topic.settings.is_queue()) {
             let name = queue.name.as_str();
             let since = controller.offsets.with(|offsets| {
                 let generation = offsets.subscription(name).and_then(Subscription::generation);
@@ -48,16 +48,16 @@ impl<B: IoBackend> Shard<B> {
             };
             let members = group.members.iter().map(leave).collect();
             let left = coordinator.leave(self.now(), LeaveGroup { group: name.to_owned(), members });
-            expelled |= left.is_ok();
+            evicted |= left.is_ok();
         }
         drop(known);
-        if expelled {
+        if evicted {
             self.apply_effects(controller);
         }
     }
 
     /// While this stays the same, so does [`Shard::taken`].
-    pub fn taken_version(&self) -> Option<(u64, u64)> {
+    pub fn consumed_offsets_version(&self) -> Option<(u64, u64)> {
         let controller = self.controller().filter(|controller| controller.offsets.is_serving())?;
         Some((
             controller.offsets.log.state().start.index.0,
@@ -66,21 +66,21 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// How far the records of queues are taken, as far as this node coordinates the groups: they may go.
-    pub fn taken(&self) -> Vec<(RaftGroupId, Offset)> {
+    pub fn consumed_offsets(&self) -> Vec<(RaftGroupId, Offset)> {
         let Some(controller) = self.controller().filter(|controller| controller.offsets.is_serving()) else {
             return Vec::new();
         };
         let view = controller.metadata.with(Metadata::view);
-        let mut taken = Vec::new();
+        let mut consumed_offsets = Vec::new();
         controller.offsets.with(|offsets| {
             for topic in view.topics().filter(|topic| topic.settings.is_queue()) {
                 let Some(owner) = offsets.subscription(topic.name.as_str()) else { continue };
-                taken.extend(topic.partitions.iter().filter_map(|partition| {
+                consumed_offsets.extend(topic.partitions.iter().filter_map(|partition| {
                     Some((partition.raft_group, owner.committed_offset(topic.id, partition.number)?.offset))
                 }));
             }
         });
-        taken
+        consumed_offsets
     }
 }
 
@@ -93,7 +93,7 @@ impl<B: IoBackend> Controller<B> {
 
     /// Another node may have made a topic that this one has not heard of yet. To say that nothing is committed there would send a
     /// queue's owner to the end.
-    pub(super) fn check_known(&self, request: &FetchOffsets) -> Result<()> {
+    pub(super) fn check_topics_known(&self, request: &FetchOffsets) -> Result<()> {
         let view = self.metadata.with(Metadata::view);
         let is_known = |topic| view.topic_by_id(topic).is_some() || view.tombstone(topic).is_some();
         match request.partitions.iter().flatten().all(|(topic, _)| is_known(*topic)) {
@@ -107,7 +107,7 @@ impl<B: IoBackend> Controller<B> {
 
     /// An owner that has committed nothing begins with the first record that there is. Told that it has no offset, a client may
     /// begin at the end, and its first commit would delete what nobody has read.
-    pub(super) fn begin_queues(&self, request: &FetchOffsets, found: &mut Vec<CommittedOffset>) {
+    pub(super) fn add_queue_start_offsets(&self, request: &FetchOffsets, found: &mut Vec<CommittedOffset>) {
         let Some(queue) = self.queue_of(&request.group) else { return };
         let all = || queue.partitions.iter().map(|partition| (queue.id, partition.number)).collect();
         let wanted = request.partitions.clone().unwrap_or_else(all);
@@ -123,7 +123,7 @@ impl<B: IoBackend> Controller<B> {
     }
 
     /// Kafka's tools move a group that nobody is in, and cannot ask whether all that is passed by shall be deleted.
-    pub(super) fn check_queues(&self, request: &CommitOffsets) -> Result<()> {
+    pub(super) fn check_queue_commit(&self, request: &CommitOffsets) -> Result<()> {
         let is_member = !request.member.is_empty() || request.is_native;
         let Some(queue) = self.queue_of(&request.group).filter(|_| !is_member) else { return Ok(()) };
         let known = |(topic, partition): (TopicId, _)| {
@@ -132,12 +132,12 @@ impl<B: IoBackend> Controller<B> {
                 Some(owner.committed_offset(topic, partition)?.offset)
             })
         };
-        let passes_by = request
+        let skips_records = request
             .offsets
             .iter()
             .filter(|entry| entry.topic == queue.id)
             .any(|entry| entry.offset > known((entry.topic, entry.partition)).unwrap_or(Offset(0)));
-        if !passes_by {
+        if !skips_records {
             return Ok(());
         }
         let message = format!(

@@ -18,7 +18,7 @@ impl<B: IoBackend> Shard<B> {
         let group = SubscriptionName::of_group(&request.group)?;
         let view = self.view();
         if !view.is_cluster() {
-            Box::pin(self.take_on_everywhere(Feature::GroupSettings)).await?;
+            Box::pin(self.enable_feature(Feature::GroupSettings)).await?;
         } else if view.features() & Feature::GroupSettings as u64 == 0 {
             let message = "the coordinator has not seen yet that group settings are enabled: retry";
             return Err(Error::new(Code::NotReady, message));

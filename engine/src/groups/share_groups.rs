@@ -31,25 +31,25 @@ pub(super) struct ShareGroups {
 }
 
 /// A change under way, until this is dropped.
-struct Changing<'a>(&'a ShareGroups, &'a str);
+struct ChangeGuard<'a>(&'a ShareGroups, &'a str);
 
 impl ShareGroups {
     pub(super) fn take_over(&self, offsets: &Offsets, now: Mono) {
         let mut generations = offsets.subscriptions().filter_map(|(_, group)| group.generation());
-        if generations.any(Generation::is_of_share_group) {
+        if generations.any(Generation::is_share_group) {
             self.partial_until.set(now.plus(REJOIN_WITHIN));
         }
     }
 
-    async fn turn_of<'a>(&'a self, group: &'a str) -> Changing<'a> {
+    async fn lock_group<'a>(&'a self, group: &'a str) -> ChangeGuard<'a> {
         while !self.changing.borrow_mut().insert(group.to_owned()) {
             self.changed.notified().await;
         }
-        Changing(self, group)
+        ChangeGuard(self, group)
     }
 }
 
-impl Drop for Changing<'_> {
+impl Drop for ChangeGuard<'_> {
     fn drop(&mut self) {
         self.0.changing.borrow_mut().remove(self.1);
         self.0.changed.notify_all();
@@ -63,9 +63,11 @@ impl<B: IoBackend> Shard<B> {
         request: ShareHeartbeat,
     ) -> Result<HeartbeatResponse> {
         let stored = match controller.share_group(&request.group) {
-            None if request.joins()? => {
-                let make =
-                    AlterShareGroup { group: request.group.clone(), change: ShareChange::Read(Vec::new()) };
+            None if request.is_join()? => {
+                let make = AlterShareGroup {
+                    group: request.group.clone(),
+                    change: ShareChange::AddTopics(Vec::new()),
+                };
                 self.alter_share_group(controller, make).await?
             }
             stored => stored.unwrap_or_default(),
@@ -81,7 +83,7 @@ impl<B: IoBackend> Shard<B> {
     ) -> Result<ShareGroup> {
         check_named(&request.group)?;
         let group = SubscriptionName::of_group(&request.group)?;
-        let _turn = controller.desk.shares.turn_of(&request.group).await;
+        let _turn = controller.desk.shares.lock_group(&request.group).await;
         controller.offsets.check_serving()?;
         let before = controller.share_group(&request.group);
         if before.is_none() && controller.is_consumer_group(&group) {
@@ -93,7 +95,7 @@ impl<B: IoBackend> Shard<B> {
         let mut after = before.clone().unwrap_or_default().altered(&request.change)?;
         after.update_partition_counts(&self.view(), self.now().wall);
         if before.as_ref() == Some(&after) {
-            return self.confirm_leading(&controller.offsets).await.map(|()| after);
+            return self.confirm_leadership(&controller.offsets).await.map(|()| after);
         }
         // Deleted topics go with the next change. Of one that this node has not heard of yet, whoever reads it tells again.
         let (view, old) = (self.view(), before.map(|group| group.topics).unwrap_or_default());
@@ -115,7 +117,7 @@ impl<B: IoBackend> Controller<B> {
             offsets
                 .subscription(group)
                 .and_then(Subscription::generation)
-                .is_some_and(Generation::is_of_share_group)
+                .is_some_and(Generation::is_share_group)
         })
     }
 

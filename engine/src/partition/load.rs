@@ -3,29 +3,29 @@
 use flumen_io::Mono;
 use std::cell::Cell;
 
-const REMEMBERED_MS: u64 = 60_000;
+const WINDOW_MS: u64 = 60_000;
 
 /// See the head of this file.
 #[derive(Default)]
-pub(crate) struct Load {
+pub(crate) struct WriteRate {
     bytes: Cell<u64>,
     /// In so long,
     ms: Cell<u64>,
     /// until then.
-    looked_at: Cell<Option<Mono>>,
+    sampled_at: Cell<Option<Mono>>,
 }
 
-impl Load {
+impl WriteRate {
     pub(super) fn add(&self, bytes: usize) {
         self.bytes.set(self.bytes.get().wrapping_add(bytes as u64));
     }
 
     /// Lets what is old fade. To be called every few seconds.
-    pub(crate) fn look(&self, now: Mono) {
+    pub(crate) fn sample(&self, now: Mono) {
         let passed =
-            self.looked_at.replace(Some(now)).map_or(0, |before| now.since(before).as_millis() as u64);
+            self.sampled_at.replace(Some(now)).map_or(0, |before| now.since(before).as_millis() as u64);
         let ms = self.ms.get() + passed;
-        self.ms.set(ms.min(REMEMBERED_MS));
+        self.ms.set(ms.min(WINDOW_MS));
         self.bytes.set(self.bytes.get().saturating_mul(self.ms.get()).checked_div(ms).unwrap_or(0));
     }
 
@@ -40,10 +40,10 @@ mod tests {
 
     #[test]
     fn a_steady_load_is_known_at_once_and_forgotten_within_minutes() {
-        let load = Load::default();
+        let load = WriteRate::default();
         for second in 0..400 {
             load.add(if second < 100 { 50_000 } else { 0 });
-            load.look(Mono(second * 1_000_000_000));
+            load.sample(Mono(second * 1_000_000_000));
             assert!(!(1..100).contains(&second) || load.bytes_per_second() == 50_000, "second {second}");
         }
         assert!(load.bytes_per_second() < 500);

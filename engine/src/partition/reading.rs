@@ -1,8 +1,8 @@
 //! What of a partition can be read now, and from memory without waiting.
 
 use super::Partition;
-use super::waiting::not_leader;
-use crate::raft_replica::{Role, is_alone};
+use super::waiters::not_leader;
+use crate::raft_replica::{Role, is_sole_replica};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Offset, Result};
@@ -36,7 +36,7 @@ impl<B: IoBackend> Partition<B> {
                 format!("records from offset {} on are damaged; see `flumen check`", corruption.from),
             ));
         }
-        if self.follows() {
+        if self.is_follower() {
             return not_leader();
         }
         if self.log.has_holes() {
@@ -48,11 +48,11 @@ impl<B: IoBackend> Partition<B> {
         // A new leader does not know yet how far the one before it had come: its consumers wait, and are not sent away.
         let is_beyond =
             from > end && !matches!(self.role.get(), Role::NewLeader(_)) && !self.is_in_pending_gap(from);
-        if is_beyond && !is_alone(&self.log) && !self.has_lease() {
+        if is_beyond && !is_sole_replica(&self.log) && !self.has_lease() {
             // Another one may lead by now, and have more.
             return not_leader();
         }
-        if self.begins(from) < start || is_beyond {
+        if self.effective_start(from) < start || is_beyond {
             return Err(Error::new(
                 Code::OffsetOutOfRange,
                 format!("offset {from} is outside of {start} to {end}: read from the start or the end"),
@@ -68,7 +68,7 @@ impl<B: IoBackend> Partition<B> {
     }
 
     /// Where a read begins that asks for this offset.
-    pub(crate) fn begins(&self, from: Offset) -> Offset {
+    pub(crate) fn effective_start(&self, from: Offset) -> Offset {
         if self.is_queue() || self.starts_after_gap() { from.max(self.log_start()) } else { from }
     }
 
@@ -78,12 +78,12 @@ impl<B: IoBackend> Partition<B> {
     /// [`Code::NotLeader`], and [`Code::NotReady`] while a new leader does not know it yet.
     pub fn readable_end(&self) -> Result<Offset> {
         match self.role.get() {
-            Role::NewLeader(_) if !is_alone(&self.log) => Err(Error::new(
+            Role::NewLeader(_) if !is_sole_replica(&self.log) => Err(Error::new(
                 Code::NotReady,
                 "the partition has a new leader, which does not know its end yet: ask again after a moment",
             )),
             // Cut off from the others, it does not know how far a new leader has come: an end never falls.
-            _ if self.follows() || !(is_alone(&self.log) || self.has_lease()) => not_leader(),
+            _ if self.is_follower() || !(is_sole_replica(&self.log) || self.has_lease()) => not_leader(),
             _ => Ok(self.high_watermark()),
         }
     }
@@ -93,8 +93,8 @@ impl<B: IoBackend> Partition<B> {
     }
 
     /// Whether somebody else may lead. What a node has of a damaged partition is read where nobody else has it.
-    fn follows(&self) -> bool {
-        self.role.get() == Role::Follower && !is_alone(&self.log)
+    fn is_follower(&self) -> bool {
+        self.role.get() == Role::Follower && !is_sole_replica(&self.log)
     }
 
     /// Reads from memory without waiting: clones of whole batches, at most `bytes_max` but at least one.
@@ -103,7 +103,7 @@ impl<B: IoBackend> Partition<B> {
     /// As [`Partition::check_readable`].
     pub fn read_tail(&self, from: Offset, bytes_max: usize, out: &mut Vec<Bytes>) -> Result<TailRead> {
         self.check_readable(from)?;
-        let (from, end) = (self.begins(from), self.high_watermark());
+        let (from, end) = (self.effective_start(from), self.high_watermark());
         if from >= end {
             return Ok(TailRead::AtEnd);
         }

@@ -1,9 +1,9 @@
 //! A partition as one replica of its group: what committed entries and changes of leadership mean for it, and for who waits there.
 
-use super::waiting::lost_leadership;
+use super::waiters::lost_leadership;
 use super::{Partition, PartitionState};
-use crate::raft_replica::{RaftReplica, Role, is_alone};
-use crate::recent::Recent;
+use crate::raft_replica::{RaftReplica, Role, is_sole_replica};
+use crate::recent::RecentEntries;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_log::RaftGroupLog;
@@ -32,7 +32,7 @@ impl<B: IoBackend> Partition<B> {
     /// On how many nodes some replicas are: one that moves between two cores is there twice.
     pub(super) fn nodes_among(&self, ids: impl Iterator<Item = ReplicaId>) -> usize {
         let mut nodes = SmallVec::<[_; REASSIGNMENT_REPLICAS_MAX]>::new();
-        for node in ids.map(|id| self.place_of(id).map(|(node, _)| node)) {
+        for node in ids.map(|id| self.location_of(id).map(|(node, _)| node)) {
             if node.is_none() || !nodes.contains(&node) {
                 nodes.push(node);
             }
@@ -41,7 +41,7 @@ impl<B: IoBackend> Partition<B> {
     }
 
     /// Refuses an append while fewer replicas than its topic wants answer and keep up.
-    pub(super) fn check_answering(&self, driver: &Driver, replicas_min: usize) -> Result<()> {
+    pub(super) fn check_min_insync(&self, driver: &Driver, replicas_min: usize) -> Result<()> {
         // One is here.
         if replicas_min <= 1 {
             return Ok(());
@@ -59,7 +59,7 @@ impl<B: IoBackend> Partition<B> {
 
     /// Answers those who wait for so many disks, when these have their batches or have fallen out.
     pub(super) fn release_held(&self) {
-        self.waiting.release(|index| {
+        self.waiters.release(|index| {
             let (driver, wanted) = (self.driver.borrow(), self.min_insync());
             let driver = driver.as_ref()?;
             if self.nodes_among(driver.holding(index)) >= wanted {
@@ -94,34 +94,34 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
     }
 
     fn appending(&self, entries: &[Entry]) {
-        self.note_entries(entries);
+        self.track_producers(entries);
     }
 
     fn committed(&self, entry: &Entry) {
         self.producers.borrow_mut().commit(entry.index.0);
         if entry.kind == EntryKind::Batch {
-            self.stuck.set(false);
+            self.stalled.set(false);
             self.load.add(entry.data.len());
             self.in_flight_bytes.set(self.in_flight_bytes.get().saturating_sub(entry.data.len()));
-        } else if is_alone(&self.log) {
-            self.recent.borrow_mut().pass(entry);
+        } else if is_sole_replica(&self.log) {
+            self.recent.borrow_mut().skip(entry);
         } else {
             self.recent.borrow_mut().push(entry);
         }
         if entry.kind == EntryKind::Command {
             self.apply_share_command(entry);
         }
-        self.waiting.committed(entry, || self.wants_more_than_majority());
+        self.waiters.committed(entry, || self.wants_more_than_majority());
     }
 
     fn update_role(&self, role: Role, has_committed: bool) {
         let before = self.role.replace(role);
         // What was proposed in an older term may be cut off, or commit without anybody here knowing.
         if before.term() != role.term() {
-            self.stuck.set(false);
+            self.stalled.set(false);
             self.in_flight_bytes.set(0);
             self.sharing.drop_acquisitions();
-            self.waiting.refuse(&lost_leadership());
+            self.waiters.fail_all(&lost_leadership());
         }
         // A leader that begins to serve goes on behind what those before it have left; from then on the log follows it.
         if before != role || role == Role::Follower {
@@ -141,12 +141,12 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
             kind: EntryKind::Batch,
             data: batch.bytes,
         });
-        self.recent.borrow().run(range, bytes_max, batches)
+        self.recent.borrow().range(range, bytes_max, batches)
     }
 
-    fn kept_behind(&self) -> Index {
-        let cached = self.log.segments().map_or(0, |segments| segments.cached_behind());
-        self.recent.borrow().behind().max(Index(cached))
+    fn cached_after(&self) -> Index {
+        let cached = self.log.segments().map_or(0, |segments| segments.cached_after());
+        self.recent.borrow().after().max(Index(cached))
     }
 
     fn prepare(&self, machine: &Bytes, limits: &Limits) -> Result<()> {
@@ -160,12 +160,12 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
         *self.producers.borrow_mut() = prepared.producers;
         self.sharing.install_prepared(prepared.shares);
         let start = self.log.state().start.index;
-        self.noted.set(start);
+        self.producers_index.set(start);
         self.proposed.take();
-        *self.recent.borrow_mut() = Recent::new(start, Vec::new());
+        *self.recent.borrow_mut() = RecentEntries::new(start, Vec::new());
     }
 
-    fn place_of(&self, replica: ReplicaId) -> Option<(NodeId, ShardId)> {
+    fn location_of(&self, replica: ReplicaId) -> Option<(NodeId, ShardId)> {
         let replicas = self.replicas.borrow();
         let found = replicas.iter().find(|known| known.id == replica)?;
         Some((found.node, found.shard))

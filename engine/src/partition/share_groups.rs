@@ -2,10 +2,10 @@
 //! which records now.
 
 use super::Partition;
-use super::waiting::not_leader;
+use super::waiters::not_leader;
 use crate::ack::{Ack, AckSink, Acks, Appended};
 use crate::groups::Now;
-use crate::oneshot::{Giver, Taker, oneshot};
+use crate::oneshot::{Receiver, Sender, oneshot};
 use crate::producers::Producers;
 use crate::raft_replica::Role;
 use crate::shares::{
@@ -87,12 +87,12 @@ impl ShareState {
 }
 
 /// Tells one who waits for a command.
-struct CommitNotifier(RefCell<Option<Giver<Result<()>>>>);
+struct CommitNotifier(RefCell<Option<Sender<Result<()>>>>);
 
 impl AckSink for CommitNotifier {
     fn appended(&self, _: u64, result: Result<Appended>) {
-        if let Some(giver) = self.0.take() {
-            giver.give(result.map(|_| ()));
+        if let Some(sender) = self.0.take() {
+            sender.send(result.map(|_| ()));
         }
     }
 }
@@ -142,7 +142,7 @@ impl<B: IoBackend> Partition<B> {
     ///
     /// # Errors
     /// [`Code::LimitReached`] of one too many, and what a produce would answer.
-    pub(crate) fn propose_share(&self, name: &str, command: &Command) -> Result<Taker<Result<()>>> {
+    pub(crate) fn propose_share(&self, name: &str, command: &Command) -> Result<Receiver<Result<()>>> {
         let (shares, mut changing) = (self.sharing.shares.borrow(), self.sharing.changing.borrow_mut());
         let readers =
             shares.iter().filter(|(_, ledger)| !ledger.deletes_acknowledged()).map(|(name, _)| name);
@@ -260,7 +260,7 @@ impl<B: IoBackend> Partition<B> {
         &self,
         share: &str,
         states: Vec<(Range<Offset>, RecordState)>,
-    ) -> Result<Taker<Result<()>>> {
+    ) -> Result<Receiver<Result<()>>> {
         // They were decided for the group as it is, and would be applied to the one that takes its place.
         if self.sharing.changing.borrow().contains(share) {
             return Err(Error::new(
@@ -273,21 +273,21 @@ impl<B: IoBackend> Partition<B> {
         let (lent_to, log_start) = (acquisitions.acquired_to(), self.log_start());
         let settle = Acknowledge { name: share.into(), acquired_to: lent_to, log_start, states };
         let command = Command::Acknowledge(settle);
-        let taker = self.propose_awaited(command.encode())?;
+        let receiver = self.propose_awaited(command.encode())?;
         if let Command::Acknowledge(settle) = &command {
             acquisitions.mark_committing(&settle.states);
         }
-        Ok(taker)
+        Ok(receiver)
     }
 
     /// Proposes one of the partition's own commands, and gives what will tell that it is committed.
-    fn propose_awaited(&self, command: Bytes) -> Result<Taker<Result<()>>> {
+    fn propose_awaited(&self, command: Bytes) -> Result<Receiver<Result<()>>> {
         let place = self.propose_command(command)?;
-        let (giver, taker) = oneshot();
-        let ack = Ack { sink: Rc::new(CommitNotifier(RefCell::new(Some(giver)))), slot: 0 };
+        let (sender, receiver) = oneshot();
+        let ack = Ack { sink: Rc::new(CommitNotifier(RefCell::new(Some(sender)))), slot: 0 };
         let nothing = Appended { base_offset: Offset(0), append_time: None, log_start: Offset(0) };
-        self.waiting.append(place, nothing, (Acks::Leader, ack));
-        Ok(taker)
+        self.waiters.append(place, nothing, (Acks::Leader, ack));
+        Ok(receiver)
     }
 }
 

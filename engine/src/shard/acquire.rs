@@ -215,7 +215,7 @@ impl<B: IoBackend> Shard<B> {
             let acquired = acquired.flatten().unwrap_or_default();
             if let (Some(first), Some(last)) = (acquired.first(), acquired.last()) {
                 let records = batches_with(records, first.first..last.end);
-                self.tended.add(partition.raft_group());
+                self.share_maintenance.add(partition.raft_group());
                 return Ok(AcquireResult::Records(acquired, records));
             }
             self.backend.yield_now().await;
@@ -234,7 +234,7 @@ impl<B: IoBackend> Shard<B> {
             partition.with_acquisitions(share, self.delivery_time(), |acquisitions, bounds, _| {
                 acquisitions.skip_gap(gap, bounds)
             })?;
-        self.tended.add(partition.raft_group());
+        self.share_maintenance.add(partition.raft_group());
         self.await_commit(partition, partition.propose_states(share, states.unwrap_or_default())?).await
     }
 
@@ -277,7 +277,7 @@ impl<B: IoBackend> Shard<B> {
             return Ok(());
         }
         // Without a fate it waits for what was said before.
-        self.tended.add(partition.raft_group());
+        self.share_maintenance.add(partition.raft_group());
         self.await_commit(partition, partition.propose_states(share, states)?).await
     }
 
@@ -287,8 +287,8 @@ impl<B: IoBackend> Shard<B> {
     /// As [`Shard::settle_lent`].
     pub async fn leave_queue(&self, partition: &Rc<Partition<B>>, connection: u64) -> Result<()> {
         for share in partition.share_names() {
-            if let Some(taker) = self.release_expired(partition, &share, Some(connection))? {
-                self.await_commit(partition, taker).await?;
+            if let Some(receiver) = self.release_expired(partition, &share, Some(connection))? {
+                self.await_commit(partition, receiver).await?;
             }
         }
         Ok(())

@@ -5,7 +5,7 @@ use super::{Shard, UNFLUSHED_BYTES_MAX};
 use crate::leadership::Leadership;
 use crate::metadata::{MetadataView, Replicas, Topic};
 use crate::partition::{Partition, PartitionState};
-use crate::raft_replica::is_alone;
+use crate::raft_replica::is_sole_replica;
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
 use flumen_log::RaftGroupLog;
@@ -69,13 +69,13 @@ impl<B: IoBackend> Shard<B> {
     /// [`Code::Closed`] when the shard ends meanwhile. [`Code::Corrupt`], and nothing is let go of, when a node that is alone has
     /// a group that its metadata have yet to make: their newest part is lost, and ids would be given twice.
     pub async fn apply_metadata(self: &Rc<Self>, view: MetadataView) -> Result<()> {
-        self.take_on_finalized(&view).await?;
+        self.enable_finalized_features(&view).await?;
         // Only what has changed is looked at: else many topics would take the square of their number to make.
         let (before, mut wanted, mut fresh) = (self.view(), BTreeSet::new(), Vec::new());
-        view.topics_unlike(&before).for_each(|topic| self.apply_topic(topic, &mut wanted, &mut fresh));
+        view.topics_changed_from(&before).for_each(|topic| self.apply_topic(topic, &mut wanted, &mut fresh));
         let mut gone = match self.has_view.get() {
             true => {
-                let placed = before.topics_unlike(&view).flat_map(|topic| &topic.partitions);
+                let placed = before.topics_changed_from(&view).flat_map(|topic| &topic.partitions);
                 placed.filter_map(|one| self.partitions.borrow().get(&one.raft_group).cloned()).collect()
             }
             false => self.partitions(),
@@ -96,7 +96,7 @@ impl<B: IoBackend> Shard<B> {
         self.retire(&retired).await?;
         // What comes after a loss is told by the ids of the replicas that were born before.
         fresh.sort_unstable_by_key(|new_replica| new_replica.replica);
-        self.make_way(&fresh).await?;
+        self.remove_replaced(&fresh).await?;
         self.create_all(fresh).await?;
         if self.has_view.replace(true) {
             return Ok(());
@@ -202,13 +202,14 @@ impl<B: IoBackend> Shard<B> {
                 if self.closing.get() {
                     return Err(Error::new(Code::Closed, "the node is closing"));
                 }
-                if is_alone(&partition.log) {
+                if is_sole_replica(&partition.log) {
                     self.progress.notified().await;
                     continue;
                 }
                 let (led, left) = (is_led_elsewhere(partition), until.since(self.backend.now()));
                 // In a newer view it may be deleted: then nobody will ever lead it.
-                let has_newer_view = self.inbox.borrow().as_ref().is_some_and(|inbox| !inbox.is_empty());
+                let has_newer_view =
+                    self.metadata_inbox.borrow().as_ref().is_some_and(|inbox| !inbox.is_empty());
                 if led || left.is_zero() || has_newer_view {
                     break;
                 }
@@ -273,7 +274,7 @@ impl<B: IoBackend> Shard<B> {
             messages_in_flight_max: MESSAGES_IN_FLIGHT_MAX,
             kept_bytes_max: KEPT_BYTES_MAX,
             // Nobody reads a partition where it is not led.
-            tells_commits: raft_group.is_state(),
+            broadcasts_commit: raft_group.is_state(),
             ..Config::new(replica, self.seed ^ raft_group.0)
         };
         let mut driver = Driver::new(config, restored);
@@ -281,7 +282,7 @@ impl<B: IoBackend> Shard<B> {
             driver.campaign(0);
         }
         if !driver.conf().is_of(&[replica], &[]) {
-            self.keep_time(raft_group, leads_first);
+            self.start_timer(raft_group, leads_first);
         }
         driver
     }
@@ -291,7 +292,7 @@ impl<B: IoBackend> Shard<B> {
         let mut untimed = self.partitions();
         untimed.retain(|partition| {
             partition.corruption().is_none()
-                && partition.log.segments().is_some_and(|segments| segments.has_untold_times())
+                && partition.log.segments().is_some_and(|segments| segments.has_unknown_timestamps())
         });
         if untimed.is_empty() {
             return;
@@ -308,15 +309,15 @@ impl<B: IoBackend> Shard<B> {
 
     async fn backfill_timestamps_of(&self, partition: &Rc<Partition<B>>) -> Result<()> {
         let Some(segments) = partition.log.segments().filter(|_| !self.closing.get()) else { return Ok(()) };
-        segments.learn_times(&self.backend, self.log.budget()).await?;
+        segments.index_timestamps(&self.backend, self.log.budget()).await?;
         self.log.checkpoint(&partition.log, self).await
     }
 
     pub(super) fn remove_partition(&self, partition: &Partition<B>, why: &Error) {
         self.partitions.borrow_mut().remove(&partition.raft_group());
         self.log.remove_raft_group(partition.raft_group());
-        self.copies.forget(partition.raft_group());
-        self.forget_time(partition.raft_group());
+        self.catch_up.forget(partition.raft_group());
+        self.stop_timer(partition.raft_group());
         self.leadership_updates.add(Leadership {
             raft_group: partition.raft_group(),
             leader: None,

@@ -3,7 +3,7 @@
 
 use super::Shard;
 use super::snapshot::REQUEST_TIMEOUT;
-use crate::metadata::{MetadataView, Move, Side};
+use crate::metadata::{MetadataView, Move, ThrottleSide};
 use crate::partition::Partition;
 use crate::raft_replica::{RaftReplica, Records};
 use flumen_io::local::timeout;
@@ -35,7 +35,7 @@ pub(super) enum BackfillLane {
 impl<B: IoBackend> Shard<B> {
     /// Offsets of committed records that replicas here lack.
     pub fn records_missing(&self) -> u64 {
-        let lacking = self.copies.incomplete.borrow();
+        let lacking = self.catch_up.incomplete.borrow();
         let logs = lacking.iter().filter_map(|raft_group| self.log.raft_group(*raft_group));
         logs.flat_map(|log| log.missing()).map(|(from, to)| to.0 - from.0).sum()
     }
@@ -70,7 +70,7 @@ impl<B: IoBackend> Shard<B> {
 
     /// Goes on with what is missing, unless that is under way.
     pub(super) fn start_backfills(self: &Rc<Self>) {
-        if !self.copies.incomplete.borrow().is_empty() && self.copies.sources.borrow().is_some() {
+        if !self.catch_up.incomplete.borrow().is_empty() && self.catch_up.sources.borrow().is_some() {
             [BackfillLane::Urgent, BackfillLane::Repair, BackfillLane::Reassignment]
                 .into_iter()
                 .for_each(|lane| self.start_next_backfill(lane));
@@ -85,12 +85,12 @@ impl<B: IoBackend> Shard<B> {
     }
 
     fn start_next_backfill(self: &Rc<Self>, lane: BackfillLane) {
-        let (last, is_busy) = self.copies.lanes[lane as usize].get();
+        let (last, is_busy) = self.catch_up.lanes[lane as usize].get();
         if is_busy {
             return;
         }
         let next = {
-            let (lacking, view) = (self.copies.incomplete.borrow(), self.view.borrow());
+            let (lacking, view) = (self.catch_up.incomplete.borrow(), self.view.borrow());
             let round_robin =
                 lacking.range((Bound::Excluded(last), Bound::Unbounded)).chain(lacking.range(..=last));
             let fits = |raft_group: RaftGroupId| match lane {
@@ -102,12 +102,12 @@ impl<B: IoBackend> Shard<B> {
             };
             round_robin
                 .copied()
-                .find(|raft_group| fits(*raft_group) && !self.copies.is_backfilling(*raft_group))
+                .find(|raft_group| fits(*raft_group) && !self.catch_up.is_backfilling(*raft_group))
         };
         let Some(next) = next else { return };
-        self.copies.incomplete.borrow_mut().remove(&next);
+        self.catch_up.incomplete.borrow_mut().remove(&next);
         let Ok(partition) = self.partition(next) else { return };
-        self.copies.lanes[lane as usize].set((next, true));
+        self.catch_up.lanes[lane as usize].set((next, true));
         let this = self.clone();
         drop(self.backend.spawn(async move {
             if let Err(error) = this.backfill(&partition).await {
@@ -117,9 +117,9 @@ impl<B: IoBackend> Shard<B> {
                 let segments = partition.log.segments().expect("a partition has segments");
                 drop(segments.remove_orphans(&this.backend).await);
                 // Nobody else looks at a group that rests.
-                this.copies.mark_incomplete(next);
+                this.catch_up.mark_incomplete(next);
             }
-            this.copies.lanes[lane as usize].set((next, false));
+            this.catch_up.lanes[lane as usize].set((next, false));
         }));
     }
 
@@ -194,7 +194,7 @@ impl<B: IoBackend> Shard<B> {
         if self.log.is_full() {
             return Err(Error::new(Code::DiskFull, "the disk is full"));
         }
-        let (end, is_given_up) = self.copies.next_chunk(partition.raft_group(), range);
+        let (end, is_given_up) = self.catch_up.next_chunk(partition.raft_group(), range);
         let Records { runs, end } = match is_given_up {
             true => Records { runs: Vec::new(), end },
             false => self.fetch_from_replica(partition, (range.0, end), turn).await?,
@@ -212,7 +212,7 @@ impl<B: IoBackend> Shard<B> {
     ) -> Result<Records> {
         let unavailable = || Error::new(Code::NotReady, "no other replica answers");
         let (mut others, sources, view) =
-            (partition.others(), self.copies.sources.borrow().clone(), self.view());
+            (partition.other_replicas(), self.catch_up.sources.borrow().clone(), self.view());
         let moving =
             view.partition(partition.raft_group()).and_then(|(_, placed)| placed.reassignment.as_ref());
         others.sort_by_key(|place| {
@@ -233,8 +233,8 @@ impl<B: IoBackend> Shard<B> {
         }
         let time_at = |rate: u64| Duration::from_micros(bytes as u64 * 1_000_000 / rate.max(1));
         let paced =
-            self.copies.paced_until.get().max(began).plus(time_at(self.limits.catch_up_bytes_per_second));
-        self.copies.paced_until.set(paced);
+            self.catch_up.paced_until.get().max(began).plus(time_at(self.limits.catch_up_bytes_per_second));
+        self.catch_up.paced_until.set(paced);
         while !partition.closed.get() && !self.closing.get() && !blocks_partition(partition) {
             let until = self
                 .reassignment_rate(partition.raft_group())
@@ -252,8 +252,8 @@ impl<B: IoBackend> Shard<B> {
         let (moving, own) = (self.planned_reassignment(&view, raft_group)?, view.node(self.node)?);
         let sources = moving.original.iter().filter_map(|(node, _)| view.node(*node));
         let rates = sources
-            .map(|node| node.throttles[Side::Leader as usize])
-            .chain([own.throttles[Side::Follower as usize]]);
+            .map(|node| node.throttles[ThrottleSide::Leader as usize])
+            .chain([own.throttles[ThrottleSide::Follower as usize]]);
         rates.filter(|rate| *rate > 0).min().map(|rate| rate / u64::from(own.shards))
     }
 }

@@ -8,9 +8,9 @@ use super::share_maintenance::ShareMaintenance;
 use super::snapshot::CatchUpState;
 use super::{Shard, UNFLUSHED_BYTES_MAX};
 use crate::controller::Controller;
-use crate::figures::Figures;
 use crate::leadership::LeadershipUpdates;
 use crate::metadata::{Metadata, MetadataView, state_replica};
+use crate::metrics::ConnectionMetrics;
 use crate::offsets::Offsets;
 use crate::partition::{Partition, PartitionState, log_start_of, sequence_of};
 use crate::state_machine::ReplicatedStateMachine;
@@ -52,17 +52,17 @@ pub fn batch_bytes_max(journal_file_bytes: u64) -> usize {
 }
 
 /// The state machines as they are rebuilt.
-pub(crate) struct Machines {
+pub(crate) struct StateMachines {
     pub(crate) metadata: Metadata,
     pub(crate) offsets: Offsets,
     pub(crate) partitions: BTreeMap<RaftGroupId, PartitionState>,
     producers_max: usize,
 }
 
-impl Machines {
+impl StateMachines {
     /// Empty machines.
-    pub(crate) fn new(limits: &flumen_model::node::limits::Limits) -> Machines {
-        Machines {
+    pub(crate) fn new(limits: &flumen_model::node::limits::Limits) -> StateMachines {
+        StateMachines {
             metadata: Metadata::new(),
             offsets: Offsets::new(),
             partitions: BTreeMap::new(),
@@ -73,14 +73,14 @@ impl Machines {
 
 /// An ordinary refusal was its proposer's; a command that this build does not know would make this replica differ
 /// from the others, so it must not go on.
-fn refuse_unknown<T>(applied: Result<T>) -> Result<()> {
+fn reject_unsupported<T>(applied: Result<T>) -> Result<()> {
     match applied {
         Err(error) if error.code == Code::Unsupported => Err(error),
         _ => Ok(()),
     }
 }
 
-impl Replay for Machines {
+impl Replay for StateMachines {
     fn restore(&mut self, raft_group: RaftGroupId, state: &RaftGroupState) -> Result<()> {
         match raft_group {
             RaftGroupId::METADATA if !state.machine.is_empty() => {
@@ -101,10 +101,10 @@ impl Replay for Machines {
     fn apply(&mut self, raft_group: RaftGroupId, entry: &Entry) -> Result<Option<Offset>> {
         match (raft_group, entry.kind) {
             (RaftGroupId::METADATA, EntryKind::Command) => {
-                refuse_unknown(self.metadata.apply(entry.index.0, &entry.data))?;
+                reject_unsupported(self.metadata.apply(entry.index.0, &entry.data))?;
             }
             (RaftGroupId::POSITIONS, EntryKind::Command) => {
-                refuse_unknown(self.offsets.apply(entry.index.0, &entry.data))?;
+                reject_unsupported(self.offsets.apply(entry.index.0, &entry.data))?;
             }
             (_, EntryKind::Batch) => {
                 let view = BatchView::parse(&entry.data)?;
@@ -146,7 +146,7 @@ pub struct Inspected<B: IoBackend> {
 /// # Errors
 /// What makes the whole shard unreadable.
 pub async fn inspect<B: IoBackend>(backend: &B, spec: ShardLogSpec) -> Result<Inspected<B>> {
-    let mut machines = Machines::new(&spec.limits);
+    let mut machines = StateMachines::new(&spec.limits);
     let found = recovery::inspect(backend, spec, &mut machines).await?;
     let recovery::Inspected { raft_groups, unread, orphans: traces, report } = found;
     Ok(Inspected { view: machines.metadata.view(), raft_groups, unread, report, traces })
@@ -162,14 +162,14 @@ impl<B: IoBackend> Shard<B> {
         let limits = config.log.limits.clone();
         let batch_bytes_max = batch_bytes_max(config.log.journal_file_bytes);
         let id = config.log.shard;
-        let is_later = config.members.is_empty();
-        let own = state_replica(config.node, is_later.then_some(config.log.directory_id));
-        let mut machines = Machines::new(&limits);
+        let joined_later = config.members.is_empty();
+        let own = state_replica(config.node, joined_later.then_some(config.log.directory_id));
+        let mut machines = StateMachines::new(&limits);
         let recovered = recovery::recover(&backend, config.log, &mut machines).await?;
         let is_shard_zero = id.0 == 0;
         if config.members != [config.node] || recovered.log.is_member() {
             // A follower takes what its leader has taken. Versions that know no such batches refuse the directory anyway.
-            recovered.log.journal().take_large();
+            recovered.log.journal().allow_large_appends();
         }
         let mut shard = Shard {
             backend,
@@ -179,25 +179,25 @@ impl<B: IoBackend> Shard<B> {
             topic_defaults: config.topic_defaults,
             log: recovered.log,
             traces: recovered.orphans,
-            unread: RefCell::new(recovered.unread),
+            missing_batches: RefCell::new(recovered.unread),
             has_view: Cell::new(false),
             unknown_partitions: RefCell::default(),
             seed: config.seed,
             partitions: RefCell::new(RaftGroupTable::default()),
             controller: None,
             view: RefCell::new(MetadataView::default()),
-            inbox: RefCell::default(),
+            metadata_inbox: RefCell::default(),
             peers: RefCell::default(),
-            copies: CatchUpState::default(),
+            catch_up: CatchUpState::default(),
             leadership_updates: LeadershipUpdates::default(),
-            timed: RefCell::default(),
-            clocked: RefCell::default(),
-            ways: RefCell::default(),
+            timers: RefCell::default(),
+            ticking: RefCell::default(),
+            reconfigurations: RefCell::default(),
             awake_at: Cell::new(None),
-            timed_more: Notify::new(),
+            timers_changed: Notify::new(),
             quiesced: RefCell::default(),
             heartbeats: Cell::new(0),
-            watch: PeerLiveness::default(),
+            liveness: PeerLiveness::default(),
             dirty: RefCell::default(),
             committed: RefCell::default(),
             slab: RefCell::new(BytesMut::new()),
@@ -208,8 +208,8 @@ impl<B: IoBackend> Shard<B> {
             progress: Notify::new(),
             closing: Cell::new(false),
             ended: Cell::new(false),
-            figures: Figures::default(),
-            tended: ShareMaintenance::default(),
+            metrics: ConnectionMetrics::default(),
+            share_maintenance: ShareMaintenance::default(),
             retention: RetentionState::default(),
             disk_health: DiskHealth::default(),
             batch_bytes_max,
@@ -240,7 +240,7 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// A recovered partition. Its settings come with the first view.
-    fn adopt(&self, raft_group: RecoveredRaftGroup<B>, machines: &mut Machines) {
+    fn adopt(&self, raft_group: RecoveredRaftGroup<B>, machines: &mut StateMachines) {
         let id = raft_group.log.raft_group();
         let machine = machines.partitions.remove(&id);
         let machine = machine.unwrap_or_else(|| PartitionState::new(self.limits.producers_per_partition_max));
@@ -249,14 +249,14 @@ impl<B: IoBackend> Shard<B> {
             raft_group.restored.as_ref().map(|restored| restored.entries.clone()).unwrap_or_default();
         let driver = raft_group.restored.map(|restored| self.new_driver(id, replica, restored));
         let partition = Partition::new(raft_group.log, driver, machine, Rc::new(TopicSettings::default()));
-        partition.note_entries(&entries);
+        partition.track_producers(&entries);
         self.partitions.borrow_mut().insert(id, Rc::new(partition));
     }
 
     fn control_of(
         &self,
         mut found: BTreeMap<RaftGroupId, RecoveredRaftGroup<B>>,
-        machines: Machines,
+        machines: StateMachines,
         own: ReplicaId,
         members: &[NodeId],
     ) -> Controller<B> {

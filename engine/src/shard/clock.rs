@@ -16,27 +16,27 @@ use std::time::Duration;
 /// A driver's tick.
 const TICK: Duration = Duration::from_millis(10);
 /// A group with a leader is calm when its log has not changed for so long. Then it is given several ticks at a time, and may rest.
-const CALM_AFTER_TICKS: u64 = 50;
+const IDLE_AFTER_TICKS: u64 = 50;
 /// How many at a time.
-const CALM_TICKS: u64 = 5;
+const IDLE_TICKS: u64 = 5;
 /// So long it says that it rests before it is put aside: a heartbeat may be lost.
-const ASIDE_AFTER_TICKS: u64 = CALM_AFTER_TICKS + 35;
+const PARK_AFTER_TICKS: u64 = IDLE_AFTER_TICKS + 35;
 
 /// So long without a tick, the process has stood still.
 const PAUSE_TICKS: u64 = 30;
 /// A new group's first replica asks for votes again after so many ticks: the others may still be making theirs. Then after
 /// twice as many, and so on: votes that are under way when it asks anew are void.
-const ASK_AGAIN_TICKS: u64 = 5;
+const CAMPAIGN_RETRY_TICKS: u64 = 5;
 /// When a leader's process has ended, the others ask for votes one after the other, so many ticks apart.
-const TURN_TICKS: u64 = 10;
+const CAMPAIGN_STAGGER_TICKS: u64 = 10;
 /// A replica that lacks records stands for election only when nobody else could for so long.
-const LACKING_PATIENCE_TICKS: u64 = 400;
+const INCOMPLETE_CAMPAIGN_DELAY_TICKS: u64 = 400;
 /// One that had better not lead and does looks so often whether another one can take over.
-const OFFER_EVERY_TICKS: u64 = 100;
+const TRANSFER_INTERVAL_TICKS: u64 = 100;
 
 /// A group that needs time.
 #[derive(Clone, Copy)]
-pub(super) struct Timed {
+pub(super) struct RaftTimer {
     pub(super) raft_group: RaftGroupId,
     /// When it is looked at next, and was last.
     next_at: u64,
@@ -47,69 +47,77 @@ pub(super) struct Timed {
     /// When it last had a leader, or began.
     led_at: u64,
     /// When a leadership that it had better not have is offered next.
-    offers_at: u64,
+    transfer_at: u64,
     /// Nobody leads, and this replica need not wait until it has heard of no leader for long.
-    asks: Option<Asks>,
+    campaign: Option<CampaignSchedule>,
 }
 
 /// When a replica asks for votes, and after how many ticks again.
 #[derive(Clone, Copy)]
-struct Asks {
+struct CampaignSchedule {
     at: u64,
-    again: u64,
+    backoff: u64,
 }
 
 impl<B: IoBackend> Shard<B> {
     /// Gives a group the time that it needs. `asks`: it shall lead first.
-    pub(super) fn keep_time(&self, raft_group: RaftGroupId, asks: bool) {
-        if !self.clocked.borrow_mut().insert(raft_group) {
+    pub(super) fn start_timer(&self, raft_group: RaftGroupId, campaign: bool) {
+        if !self.ticking.borrow_mut().insert(raft_group) {
             return;
         }
         let now = self.now_ticks();
-        let asks = asks.then_some(Asks { at: now + ASK_AGAIN_TICKS, again: ASK_AGAIN_TICKS });
-        self.timed.borrow_mut().push(Timed {
+        let campaign = campaign
+            .then_some(CampaignSchedule { at: now + CAMPAIGN_RETRY_TICKS, backoff: CAMPAIGN_RETRY_TICKS });
+        self.timers.borrow_mut().push(RaftTimer {
             raft_group,
             next_at: now,
             ticked_at: now,
             ends: (Index(0), Index(0)),
             ends_since: now,
             led_at: now,
-            offers_at: 0,
-            asks,
+            transfer_at: 0,
+            campaign,
         });
-        self.timed_more.notify_one();
+        self.timers_changed.notify_one();
     }
 
     /// The process of a node has ended. What it led gets another leader now, and not when its silence has lasted long enough.
-    pub fn node_ended(&self, node: NodeId) {
+    pub fn on_node_down(&self, node: NodeId) {
         self.wake_all();
         let now = self.now_ticks();
-        let mut timed = self.timed.take();
-        for one in &mut timed {
+        let mut timer = self.timers.take();
+        for one in &mut timer {
             if let Some(turn) =
-                self.with_replica(one.raft_group, |replica| lose_leader(replica, node)).flatten()
+                self.with_replica(one.raft_group, |replica| forget_leader_on(replica, node)).flatten()
             {
-                one.asks = Some(Asks { at: now + turn * TURN_TICKS, again: TURN_TICKS });
+                one.campaign = Some(CampaignSchedule {
+                    at: now + turn * CAMPAIGN_STAGGER_TICKS,
+                    backoff: CAMPAIGN_STAGGER_TICKS,
+                });
                 one.next_at = now;
             }
         }
-        self.timed.borrow_mut().append(&mut timed);
-        self.timed_more.notify_one();
+        self.timers.borrow_mut().append(&mut timer);
+        self.timers_changed.notify_one();
     }
 
     /// A group is gone, and may come back as another replica.
-    pub(super) fn forget_time(&self, raft_group: RaftGroupId) {
-        self.clocked.borrow_mut().remove(&raft_group);
+    pub(super) fn stop_timer(&self, raft_group: RaftGroupId) {
+        self.ticking.borrow_mut().remove(&raft_group);
         self.quiesced.borrow_mut().remove(&raft_group);
-        self.timed.borrow_mut().retain(|timed| timed.raft_group != raft_group);
+        self.timers.borrow_mut().retain(|timer| timer.raft_group != raft_group);
     }
 
     /// Something has happened in a group that rests.
     pub(super) fn wake(&self, replica: &dyn RaftReplica<B>) {
         replica.quiesced().set(false);
-        let timed = self.quiesced.borrow_mut().remove(&replica.log().raft_group());
+        let timer = self.quiesced.borrow_mut().remove(&replica.log().raft_group());
         let now = self.now_ticks();
-        self.timed.borrow_mut().extend(timed.map(|timed| Timed { led_at: now, ticked_at: now, ..timed }));
+        self.timers.borrow_mut().extend(timer.map(|timer| RaftTimer {
+            led_at: now,
+            ticked_at: now,
+            ..timer
+        }));
     }
 
     /// Has all groups that rest be looked at: what they rely on may have changed.
@@ -119,9 +127,9 @@ impl<B: IoBackend> Shard<B> {
 
     fn wake_all_as_of(&self, ticked_at: u64) {
         let led_at = self.now_ticks();
-        for (raft_group, timed) in self.quiesced.take() {
+        for (raft_group, timer) in self.quiesced.take() {
             self.with_replica(raft_group, |replica| replica.quiesced().set(false));
-            self.timed.borrow_mut().push(Timed { led_at, ticked_at, ..timed });
+            self.timers.borrow_mut().push(RaftTimer { led_at, ticked_at, ..timer });
         }
     }
 
@@ -132,16 +140,16 @@ impl<B: IoBackend> Shard<B> {
     /// Ticks for groups with replicas elsewhere. A shard without such sleeps.
     pub(super) async fn run_clock(self: &Rc<Self>) {
         while !self.closing.get() {
-            if self.timed.borrow().is_empty() && self.quiesced.borrow().is_empty() {
+            if self.timers.borrow().is_empty() && self.quiesced.borrow().is_empty() {
                 self.awake_at.set(None);
-                self.timed_more.notified().await;
+                self.timers_changed.notified().await;
                 continue;
             }
             let (now, next_at) =
-                (self.now_ticks(), self.timed.borrow().iter().map(|timed| timed.next_at).min());
+                (self.now_ticks(), self.timers.borrow().iter().map(|timer| timer.next_at).min());
             let pause =
-                TICK * next_at.map_or(CALM_TICKS, |at| at.saturating_sub(now).clamp(1, CALM_TICKS)) as u32;
-            let _ = timeout(&self.backend, pause, self.timed_more.notified()).await;
+                TICK * next_at.map_or(IDLE_TICKS, |at| at.saturating_sub(now).clamp(1, IDLE_TICKS)) as u32;
+            let _ = timeout(&self.backend, pause, self.timers_changed.notified()).await;
             self.tick();
             self.start_backfills();
         }
@@ -149,10 +157,10 @@ impl<B: IoBackend> Shard<B> {
 
     /// Looks whether the process has stood still. For whoever has just got a client's request, which may come before the next tick:
     /// a leader must not answer it on the strength of what its followers said long ago.
-    pub fn notice_pause(&self) {
+    pub fn detect_pause(&self) {
         let now_ticks = self.now_ticks();
         let missed = self.awake_at.get().map_or(0, |at| now_ticks - at);
-        if missed <= CALM_TICKS + 1 {
+        if missed <= IDLE_TICKS + 1 {
             return;
         }
         self.awake_at.set(Some(now_ticks));
@@ -160,28 +168,28 @@ impl<B: IoBackend> Shard<B> {
             // The pause counts for quiesced Raft groups too.
             self.wake_all_as_of(now_ticks - missed);
         }
-        for timed in self.timed.borrow_mut().iter_mut() {
-            self.with_replica(timed.raft_group, |replica| timed.count_missed_ticks(replica, now_ticks));
+        for timer in self.timers.borrow_mut().iter_mut() {
+            self.with_replica(timer.raft_group, |replica| timer.count_missed_ticks(replica, now_ticks));
         }
     }
 
     fn tick(&self) {
-        self.notice_pause();
+        self.detect_pause();
         self.check_disk();
         let now_ticks = self.now_ticks();
         self.awake_at.set(Some(now_ticks));
-        if self.has_disk_changed() | self.watch.expire(now_ticks) {
+        if self.has_disk_changed() | self.liveness.expire(now_ticks) {
             self.wake_all();
         }
-        let mut timed = self.timed.take();
-        timed.retain_mut(|timed| {
-            timed.next_at > now_ticks
-                || self.with_replica(timed.raft_group, |one| self.tick_one(one, timed, now_ticks))
+        let mut timer = self.timers.take();
+        timer.retain_mut(|timer| {
+            timer.next_at > now_ticks
+                || self.with_replica(timer.raft_group, |one| self.tick_one(one, timer, now_ticks))
                     == Some(true)
         });
-        let mut more = self.timed.borrow_mut();
-        timed.append(&mut more);
-        *more = timed;
+        let mut more = self.timers.borrow_mut();
+        timer.append(&mut more);
+        *more = timer;
         drop(more);
         self.progress.notify_all();
     }
@@ -195,47 +203,47 @@ impl<B: IoBackend> Shard<B> {
         let has_begun = log.state().start.index > Index(0);
         match (self.disk(), log.is_complete() && has_begun) {
             (DiskState::Hung, _) => Candidacy::Never,
-            (_, false) if leaderless_ticks < LACKING_PATIENCE_TICKS => Candidacy::Never,
+            (_, false) if leaderless_ticks < INCOMPLETE_CAMPAIGN_DELAY_TICKS => Candidacy::Never,
             (DiskState::Healthy, true) if has_free_space => Candidacy::Willing,
             _ => Candidacy::IfNeeded,
         }
     }
 
     /// Gives a group its ticks. Says whether it needs more, and else has put it aside.
-    fn tick_one(&self, replica: &dyn RaftReplica<B>, timed: &mut Timed, now_ticks: u64) -> bool {
+    fn tick_one(&self, replica: &dyn RaftReplica<B>, timer: &mut RaftTimer, now_ticks: u64) -> bool {
         let is_whole = replica.log().is_complete();
         if !is_whole {
-            self.copies.mark_incomplete(replica.log().raft_group());
+            self.catch_up.mark_incomplete(replica.log().raft_group());
         }
-        let candidacy = self.candidacy(replica.log(), now_ticks - timed.led_at);
+        let candidacy = self.candidacy(replica.log(), now_ticks - timer.led_at);
         let may_quiesce = is_whole && candidacy == Candidacy::Willing;
-        timed.count_missed_ticks(replica, now_ticks);
-        let ticks = (now_ticks - timed.ticked_at).clamp(1, CALM_TICKS);
-        (timed.next_at, timed.ticked_at) = (now_ticks + CALM_TICKS, now_ticks);
+        timer.count_missed_ticks(replica, now_ticks);
+        let ticks = (now_ticks - timer.ticked_at).clamp(1, IDLE_TICKS);
+        (timer.next_at, timer.ticked_at) = (now_ticks + IDLE_TICKS, now_ticks);
         let mut leads = false;
         if let Some(driver) = replica.driver().borrow_mut().as_mut() {
             driver.set_candidacy(candidacy);
-            if driver.is_quiesced() && self.stays_quiesced(replica, driver, may_quiesce, timed, now_ticks) {
+            if driver.is_quiesced() && self.stays_quiesced(replica, driver, may_quiesce, timer, now_ticks) {
                 replica.quiesced().set(true);
-                self.quiesced.borrow_mut().insert(timed.raft_group, *timed);
+                self.quiesced.borrow_mut().insert(timer.raft_group, *timer);
                 return false;
             }
             (0..ticks).for_each(|_| driver.tick(now_ticks));
             leads = driver.is_leader();
             if driver.leader().is_some() {
-                timed.led_at = now_ticks;
+                timer.led_at = now_ticks;
             }
-            timed.ask(driver, now_ticks);
-            let is_watched = leads && self.is_watched(replica, driver, now_ticks);
-            if !timed.is_calm(driver, now_ticks) || !is_whole {
-                timed.next_at = now_ticks + 1;
-            } else if is_watched && may_quiesce {
+            timer.campaign_if_due(driver, now_ticks);
+            let is_monitored = leads && self.is_monitored(replica, driver, now_ticks);
+            if !timer.is_idle(driver, now_ticks) || !is_whole {
+                timer.next_at = now_ticks + 1;
+            } else if is_monitored && may_quiesce {
                 driver.quiesce();
             }
             self.take_readys(replica, driver);
         }
-        if leads && candidacy != Candidacy::Willing && timed.offers_at <= now_ticks {
-            timed.offers_at = now_ticks + OFFER_EVERY_TICKS;
+        if leads && candidacy != Candidacy::Willing && timer.transfer_at <= now_ticks {
+            timer.transfer_at = now_ticks + TRANSFER_INTERVAL_TICKS;
             self.transfer_leadership(replica, false);
         }
         self.refresh_role(replica, false);
@@ -249,34 +257,34 @@ impl<B: IoBackend> Shard<B> {
         replica: &dyn RaftReplica<B>,
         driver: &mut Driver,
         may_quiesce: bool,
-        timed: &mut Timed,
+        timer: &mut RaftTimer,
         now_ticks: u64,
     ) -> bool {
         if driver.is_leader() {
-            if may_quiesce && self.is_watched(replica, driver, now_ticks) {
-                return now_ticks - timed.ends_since >= ASIDE_AFTER_TICKS;
+            if may_quiesce && self.is_monitored(replica, driver, now_ticks) {
+                return now_ticks - timer.ends_since >= PARK_AFTER_TICKS;
             }
-            timed.ends_since = now_ticks;
+            timer.ends_since = now_ticks;
             let others: Vec<_> = driver.conf().members().filter(|id| *id != driver.id()).collect();
             let is_silent = |id: &ReplicaId| {
-                !replica.place_of(*id).is_some_and(|place| self.watch.is_alive(place, now_ticks))
+                !replica.location_of(*id).is_some_and(|place| self.liveness.is_alive(place, now_ticks))
             };
             // What they have said before the rest proves nothing any more.
-            others.into_iter().filter(is_silent).for_each(|id| driver.report_cut(id));
+            others.into_iter().filter(is_silent).for_each(|id| driver.report_disconnected(id));
             driver.wake();
             return false;
         }
-        let place = driver.leader().and_then(|leader| replica.place_of(leader));
-        let is_there = place.is_some_and(|place| self.watch.is_alive(place, now_ticks));
-        if is_there {
-            driver.vouch_for_leader();
+        let place = driver.leader().and_then(|leader| replica.location_of(leader));
+        let is_alive = place.is_some_and(|place| self.liveness.is_alive(place, now_ticks));
+        if is_alive {
+            driver.reset_election_timer();
         }
-        is_there
+        is_alive
     }
 
     /// Whether all other members of a group that is led here are there, and this group need not be the one that looks.
-    fn is_watched(&self, replica: &dyn RaftReplica<B>, driver: &Driver, now_ticks: u64) -> bool {
-        let (raft_group, watch): (_, &PeerLiveness) = (replica.log().raft_group(), &self.watch);
+    fn is_monitored(&self, replica: &dyn RaftReplica<B>, driver: &Driver, now_ticks: u64) -> bool {
+        let (raft_group, watch): (_, &PeerLiveness) = (replica.log().raft_group(), &self.liveness);
         let look = |id: ReplicaId, place: Place| {
             if driver.responsive().any(|answering| answering == id) {
                 watch.claim_sentinel(place, raft_group, now_ticks);
@@ -285,15 +293,15 @@ impl<B: IoBackend> Shard<B> {
         };
         let others = driver.conf().members().filter(|id| *id != driver.id());
         // Each is looked at, whatever is found at the first.
-        others.filter(|id| !replica.place_of(*id).is_some_and(|place| look(*id, place))).count() == 0
+        others.filter(|id| !replica.location_of(*id).is_some_and(|place| look(*id, place))).count() == 0
     }
 }
 
-impl Timed {
+impl RaftTimer {
     /// A late timer gives the driver at most [`CALM_TICKS`], so that a slow node starts no election. The rest of the elapsed time
     /// still counts against a leader's lease.
     fn count_missed_ticks<B: IoBackend>(&mut self, replica: &dyn RaftReplica<B>, now_ticks: u64) {
-        let missed = (now_ticks - self.ticked_at).saturating_sub(CALM_TICKS);
+        let missed = (now_ticks - self.ticked_at).saturating_sub(IDLE_TICKS);
         self.ticked_at += missed;
         if let Some(driver) = replica.driver().borrow_mut().as_mut().filter(|_| missed > 0) {
             driver.miss_ticks(missed);
@@ -301,30 +309,30 @@ impl Timed {
     }
 
     /// Stands for election when it is its turn.
-    fn ask(&mut self, driver: &mut Driver, now_ticks: u64) {
-        self.asks = self.asks.filter(|_| driver.leader().is_none());
-        if let Some(asks) = self.asks.as_mut().filter(|asks| asks.at <= now_ticks) {
+    fn campaign_if_due(&mut self, driver: &mut Driver, now_ticks: u64) {
+        self.campaign = self.campaign.filter(|_| driver.leader().is_none());
+        if let Some(campaign) = self.campaign.as_mut().filter(|campaign| campaign.at <= now_ticks) {
             driver.campaign(now_ticks);
-            asks.again *= 2;
-            asks.at = now_ticks + asks.again;
+            campaign.backoff *= 2;
+            campaign.at = now_ticks + campaign.backoff;
         }
     }
 
-    fn is_calm(&mut self, driver: &Driver, now_ticks: u64) -> bool {
+    fn is_idle(&mut self, driver: &Driver, now_ticks: u64) -> bool {
         let ends = (driver.last_index(), driver.commit());
         if std::mem::replace(&mut self.ends, ends) != ends || driver.leader().is_none() {
             self.ends_since = now_ticks;
         }
-        now_ticks - self.ends_since >= CALM_AFTER_TICKS
+        now_ticks - self.ends_since >= IDLE_AFTER_TICKS
     }
 }
 
 /// Forgets the leader of a group if it is on that node, and says whose turn it is to stand for election: the first one's is 0.
-fn lose_leader<B: IoBackend>(replica: &dyn RaftReplica<B>, node: NodeId) -> Option<u64> {
+fn forget_leader_on<B: IoBackend>(replica: &dyn RaftReplica<B>, node: NodeId) -> Option<u64> {
     let mut driver = replica.driver().borrow_mut();
     let driver = driver.as_mut().filter(|driver| !driver.is_leader())?;
     let leader: ReplicaId = driver.leader()?;
-    replica.place_of(leader).filter(|(at, _)| *at == node)?;
+    replica.location_of(leader).filter(|(at, _)| *at == node)?;
     let others = driver.conf().voters.iter().filter(|voter| **voter != leader);
     let turn = others.take_while(|voter| **voter != driver.id()).count();
     driver.forget_leader();

@@ -2,7 +2,7 @@
 //! small and yields; none is on the way of an ack.
 
 use super::Shard;
-use crate::raft_replica::is_alone;
+use crate::raft_replica::is_sole_replica;
 use flumen_io::IoBackend;
 use flumen_log::segment::RepairReport;
 use flumen_log::{LogEvents, RaftGroupLog};
@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// How often the free space is looked at.
-const SPACE_EVERY: Duration = Duration::from_secs(1);
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl<B: IoBackend> Shard<B> {
     /// Starts the shard's tasks. A failed write or flush goes to `failed`, once: nothing more is acked by this
@@ -57,19 +57,19 @@ impl<B: IoBackend> Shard<B> {
 
     /// A look that fails has lost nothing: the next one may see again.
     async fn watch_space(&self) {
-        let mut is_blind = false;
+        let mut is_failing = false;
         while !self.closing.get() {
             let seen = self.log.check_disk_space().await;
             self.update_free_space();
-            let was_blind = std::mem::replace(&mut is_blind, seen.is_err());
+            let was_failing = std::mem::replace(&mut is_failing, seen.is_err());
             match seen {
-                Err(error) if !was_blind => {
+                Err(error) if !was_failing => {
                     tracing::error!(%error, "the free space cannot be watched for now")
                 }
-                Ok(free) if was_blind => tracing::info!(free, "the free space is watched again"),
+                Ok(free) if was_failing => tracing::info!(free, "the free space is watched again"),
                 _ => {}
             }
-            self.backend.sleep(SPACE_EVERY).await;
+            self.backend.sleep(SPACE_CHECK_INTERVAL).await;
         }
     }
 
@@ -77,7 +77,7 @@ impl<B: IoBackend> Shard<B> {
     /// knows. Called once the shard follows the metadata.
     pub async fn clean_up(&self) {
         for (raft_group, corruption) in
-            self.unread.take().iter().filter(|(raft_group, _)| self.partition(**raft_group).is_ok())
+            self.missing_batches.take().iter().filter(|(raft_group, _)| self.partition(**raft_group).is_ok())
         {
             tracing::error!(group = raft_group.0, file = %corruption.file.display(), position = corruption.position, what = corruption.what,
                 "acked data may be lost: the partition is read-only up to it");
@@ -95,7 +95,7 @@ impl<B: IoBackend> Shard<B> {
         gone.retain(|topic| self.view().topic_by_id(*topic).is_none());
         if self.view().is_cluster() {
             // Other nodes may know better than these metadata: only what was ordered goes, and that is told by groups.
-            self.name_unknown(&gone);
+            self.warn_of_unknown_topics(&gone);
             gone.clear();
         }
         // The journal may have brought back groups whose purge was noted long ago. What they spread until they were let
@@ -110,7 +110,7 @@ impl<B: IoBackend> Shard<B> {
                 segments.trim(&self.backend, partition.log_start()).await?;
                 segments.remove_orphans(&self.backend).await?;
                 if let Some(index) = segments.last_referenced() {
-                    self.clean_up_behind(&partition.log, index);
+                    self.clean_up_after_checkpoint(&partition.log, index);
                 }
             }
             self.backend.yield_now().await;
@@ -119,7 +119,7 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// The same once more for a partition whose files the journal refers to, when a checkpoint of this index has ended that.
-    fn clean_up_behind(&self, raft_group: &Rc<RaftGroupLog<B>>, index: u64) {
+    fn clean_up_after_checkpoint(&self, raft_group: &Rc<RaftGroupLog<B>>, index: u64) {
         let (backend, log, raft_group) = (self.backend.clone(), self.log.clone(), raft_group.clone());
         drop(self.backend.spawn(async move {
             let segments = raft_group.segments().expect("only records are referred to");
@@ -135,7 +135,7 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Says which topics' files lie here that the metadata neither have nor had deleted.
-    fn name_unknown(&self, topics: &BTreeSet<TopicId>) {
+    fn warn_of_unknown_topics(&self, topics: &BTreeSet<TopicId>) {
         let view = self.view();
         let ordered: BTreeSet<_> = view.unpurged_of(self.node, self.id()).map(|(topic, _)| topic).collect();
         let retiring = self.retiring.borrow();
@@ -154,7 +154,7 @@ impl<B: IoBackend> Shard<B> {
         let log = self.log.raft_group(raft_group).ok_or_else(|| {
             Error::new(Code::UnknownTopic, format!("shard {} has no group {raft_group}", self.id()))
         })?;
-        if !is_alone(&log) {
+        if !is_sole_replica(&log) {
             let message = "other replicas have what is lost here, and this one may have voted: keep the directory as it is";
             return Err(Error::new(Code::InvalidRequest, message));
         }

@@ -44,7 +44,7 @@ impl<B: IoBackend> Shard<B> {
         tracing::error!(group = raft_group.0, from = found.from.0, file = %corruption.file.display(), position = corruption.position,
             what = corruption.what, "stored records are damaged: other replicas serve them, and they are fetched from there");
         partition.log.segments().expect("records lie in segments").mark_for_rewrite(found);
-        self.copies.mark_incomplete(raft_group);
+        self.catch_up.mark_incomplete(raft_group);
         self.wake(partition);
         self.transfer_leadership(partition, false);
         self.flush();

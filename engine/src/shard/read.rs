@@ -4,7 +4,7 @@
 
 use super::Shard;
 use crate::partition::{Partition, TailRead};
-use crate::raft_replica::is_alone;
+use crate::raft_replica::is_sole_replica;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::batch::{Batches, Compression};
@@ -69,17 +69,17 @@ impl<B: IoBackend> Shard<B> {
         sink: &mut impl AsyncFnMut(&mut Vec<Bytes>) -> bool,
     ) -> Result<()> {
         let segments = partition.log.segments().expect("records lie in segments");
-        let mut first = partition.begins(from);
+        let mut first = partition.effective_start(from);
         let read = loop {
             let end = partition.high_watermark();
             let read =
                 segments.read_each(&self.backend, self.log.budget(), first, end, bytes_max, sink).await;
             let is_gone = matches!(&read, Err(error) if error.code == Code::OffsetOutOfRange);
             // A queue's records were taken meanwhile: what is left comes next.
-            if !is_gone || partition.begins(from) <= first {
+            if !is_gone || partition.effective_start(from) <= first {
                 break read;
             }
-            first = partition.begins(from);
+            first = partition.effective_start(from);
         };
         // While it was read, retention may have taken it away: say that rather than what the disk said.
         partition.check_readable(from)?;
@@ -118,7 +118,7 @@ impl<B: IoBackend> Shard<B> {
             let Some(segments) = partition.log.segments() else { return };
             let found = segments.find_corruption(&shard.backend, shard.log.budget(), partition.log_start()).await;
             let Some(found) = found.filter(|_| !partition.closed.get()) else { return };
-            if !is_alone(&partition.log) {
+            if !is_sole_replica(&partition.log) {
                 return shard.fail_over_corrupt_replica(&partition, &found);
             }
             let corruption = &found.corruption;
@@ -221,7 +221,7 @@ impl<B: IoBackend> Shard<B> {
             return found(offset, view.max_timestamp());
         }
         if view.compression() != Compression::None {
-            let first = self.time_in_packed(view, offset, time).await;
+            let first = self.find_time_in_compressed(view, offset, time).await;
             return first.map_or(behind, |(offset, timestamp)| found(offset, timestamp));
         }
         let mut records = Records::new(&view, view.payload()).filter_map(Result::ok);

@@ -16,7 +16,7 @@ impl<B: IoBackend> Shard<B> {
     /// Wishes for a new replica in the place of each that the start has found damaged, as soon as the others have a leader.
     pub(crate) async fn replace_corrupt_replicas(self: Rc<Self>, propose: impl Fn(Command)) {
         let mut corrupt = self.partitions();
-        corrupt.retain(|one| one.driver.borrow().is_none() && !one.others().is_empty());
+        corrupt.retain(|one| one.driver.borrow().is_none() && !one.other_replicas().is_empty());
         if corrupt.is_empty() {
             return;
         }
@@ -24,9 +24,10 @@ impl<B: IoBackend> Shard<B> {
         let features = Feature::ReplicaReplacement as u64;
         propose(Command::FinalizeFeatures { features });
         while !corrupt.is_empty() && !self.closing.get() {
-            self.copies.led_elsewhere.take();
+            self.catch_up.led_elsewhere.take();
             self.backend.sleep(CHECK_INTERVAL).await;
-            let (led, is_known) = (self.copies.led_elsewhere.take(), self.view().features() & features != 0);
+            let (led, is_known) =
+                (self.catch_up.led_elsewhere.take(), self.view().features() & features != 0);
             corrupt.retain(|one| !one.closed.get());
             for partition in corrupt.extract_if(.., |one| is_known && led.contains(&one.raft_group())) {
                 propose(Command::RenewReplica {

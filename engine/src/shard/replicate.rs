@@ -5,7 +5,7 @@ use super::Shard;
 use crate::controller::Controller;
 use crate::leadership::Leadership;
 use crate::partition::log_start_of;
-use crate::raft_replica::{Peers, RaftReplica, Role, is_alone};
+use crate::raft_replica::{Peers, RaftReplica, Role, is_sole_replica};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_log::RaftGroupLog;
@@ -32,10 +32,10 @@ impl<B: IoBackend> Shard<B> {
             return;
         }
         self.with_replica(raft_group, |replica| {
-            if let Some(place) = replica.place_of(message.from()) {
-                self.watch.record_message(place, self.now_ticks());
+            if let Some(place) = replica.location_of(message.from()) {
+                self.liveness.record_message(place, self.now_ticks());
             }
-            let (from, leads_in) = (message.from(), message.leads_in());
+            let (from, leads_in) = (message.from(), message.leader_term());
             if let Some(driver) = replica.driver().borrow_mut().as_mut() {
                 driver.step(message);
                 // One Ready is one append, and appends have a limit.
@@ -44,7 +44,7 @@ impl<B: IoBackend> Shard<B> {
                 }
             } else if let Some(term) = leads_in {
                 // A damaged replica takes nothing, and still knows who leads.
-                self.copies.led_elsewhere.borrow_mut().insert(raft_group);
+                self.catch_up.led_elsewhere.borrow_mut().insert(raft_group);
                 if (from, term) != replica.announced().get() {
                     self.announce_leader(replica, (from, term));
                 }
@@ -86,15 +86,15 @@ impl<B: IoBackend> Shard<B> {
     pub fn on_link_down(&self, node: NodeId, shard: ShardId) {
         self.wake_all();
         let raft_groups: Vec<RaftGroupId> =
-            self.timed.borrow().iter().map(|timed| timed.raft_group).collect();
+            self.timers.borrow().iter().map(|timed| timed.raft_group).collect();
         for raft_group in raft_groups {
             self.with_replica(raft_group, |replica| {
                 if let Some(driver) = replica.driver().borrow_mut().as_mut() {
                     let all: Vec<_> = driver.conf().members().collect();
-                    let there = all.into_iter().filter(|id| replica.place_of(*id) == Some((node, shard)));
+                    let there = all.into_iter().filter(|id| replica.location_of(*id) == Some((node, shard)));
                     for id in there {
                         if driver.is_leader() {
-                            driver.report_cut(id);
+                            driver.report_disconnected(id);
                             driver.wake();
                         } else if driver.leader() == Some(id) {
                             // It may come back without knowing that it has led.
@@ -137,7 +137,7 @@ impl<B: IoBackend> Shard<B> {
 
     pub(super) fn write_ready(&self, replica: &dyn RaftReplica<B>) {
         // With others, an answer of theirs may have committed something that is durable here already.
-        if !is_alone(replica.log()) {
+        if !is_sole_replica(replica.log()) {
             self.advance(replica, None);
             self.progress.notify_all();
         } else if let Some(driver) = replica.driver().borrow_mut().as_mut() {
@@ -170,7 +170,7 @@ impl<B: IoBackend> Shard<B> {
             }
             for fetch in fetches {
                 let entries = replica.entries((fetch.first, fetch.last), fetch.bytes_max);
-                let kept = replica.kept_behind();
+                let kept = replica.cached_after();
                 if entries.is_empty() && fetch.first <= kept {
                     driver.point_at(kept).into_iter().for_each(|point| driver.compact(point));
                 }
@@ -183,7 +183,7 @@ impl<B: IoBackend> Shard<B> {
         let peers = self.peers.borrow();
         let Some(peers) = &*peers else { return };
         for message in messages {
-            if let Some(place) = replica.place_of(message.to()) {
+            if let Some(place) = replica.location_of(message.to()) {
                 self.heartbeats.set(self.heartbeats.get() + u64::from(message.is_heartbeat()));
                 peers.send(place, replica.log().raft_group(), message);
             }
@@ -216,10 +216,10 @@ impl<B: IoBackend> Shard<B> {
         if let (Some(driver), Some(last)) = (driver.as_mut(), entries.last()) {
             log.set_conf(driver.conf().clone());
             driver.applied(last.index);
-            if !is_alone(log) {
+            if !is_sole_replica(log) {
                 if entries.iter().any(|entry| entry.kind == EntryKind::Conf) {
                     // It may have been alone until now.
-                    self.keep_time(log.raft_group(), false);
+                    self.start_timer(log.raft_group(), false);
                 }
                 self.take_readys(replica, driver);
             }
@@ -244,7 +244,7 @@ impl<B: IoBackend> Shard<B> {
             let driver = replica.driver().borrow();
             let state = replica.log().state();
             // What is damaged is still read where it lies, unless others have it.
-            let here = match is_alone(replica.log()) {
+            let here = match is_sole_replica(replica.log()) {
                 true => (state.replica, state.hard_state.term),
                 false => replica.announced().get(),
             };
@@ -264,7 +264,7 @@ impl<B: IoBackend> Shard<B> {
         let place = match leader {
             ReplicaId::NONE => None,
             leader if leader == own => Some((self.node, self.id)),
-            leader => match replica.place_of(leader) {
+            leader => match replica.location_of(leader) {
                 // The metadata that name it are still to come.
                 None => return,
                 place => place,

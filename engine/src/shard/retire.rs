@@ -3,7 +3,7 @@
 
 use super::Shard;
 use super::apply_metadata::NewReplica;
-use crate::metadata::{Command, MetadataView, Reshape};
+use crate::metadata::{Command, MetadataView, TopologyChange};
 use crate::partition::Partition;
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, PartitionNumber, RaftGroupId, Result, TopicId};
@@ -13,18 +13,18 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Files that cannot be removed are tried again after this long.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A partition by its group, and by the name of its files.
-type Stored = (RaftGroupId, TopicId, PartitionNumber);
+type PartitionKey = (RaftGroupId, TopicId, PartitionNumber);
 
 /// The order to delete a replica here, and whatever was here before it.
-pub(super) struct Retired {
-    stored: Stored,
+pub(super) struct RetiredReplica {
+    stored: PartitionKey,
     replica: ReplicaId,
 }
 
-impl Retired {
+impl RetiredReplica {
     pub(super) fn is<B: IoBackend>(&self, partition: &Partition<B>) -> bool {
         partition.raft_group() == self.stored.0 && partition.log.state().replica <= self.replica
     }
@@ -32,64 +32,66 @@ impl Retired {
 
 impl<B: IoBackend> Shard<B> {
     /// What a view orders to be deleted here, and is not yet.
-    pub(super) fn retired_in(&self, view: &MetadataView, before: &MetadataView) -> Vec<Retired> {
+    pub(super) fn retired_in(&self, view: &MetadataView, before: &MetadataView) -> Vec<RetiredReplica> {
         let (mut discarded, partitions) = (self.discarded.borrow_mut(), self.partitions.borrow());
         discarded.retain(|(raft_group, id), _| {
             view.partition(*raft_group)
                 .is_some_and(|(_, placed)| placed.retired.iter().any(|one| one.id == *id))
         });
-        let mut orders = Vec::new();
-        for topic in view.topics_unlike(before) {
+        let mut retired = Vec::new();
+        for topic in view.topics_changed_from(before) {
             for placed in &topic.partitions {
                 let here = placed.retired.iter().filter(|replica| replica.place() == (self.node, self.id));
-                orders.extend(here.map(|replica| Retired {
+                retired.extend(here.map(|replica| RetiredReplica {
                     stored: (placed.raft_group, topic.id, placed.number),
                     replica: replica.id,
                 }));
             }
         }
-        orders.retain(|order| {
-            let raft_group = order.stored.0;
-            !discarded.contains_key(&(raft_group, order.replica))
-                && partitions.get(&raft_group).is_none_or(|one| order.is(one))
+        retired.retain(|one_retired| {
+            let raft_group = one_retired.stored.0;
+            !discarded.contains_key(&(raft_group, one_retired.replica))
+                && partitions.get(&raft_group).is_none_or(|one| one_retired.is(one))
         });
-        orders
+        retired
     }
 
-    pub(super) async fn retire(self: &Rc<Self>, orders: &[Retired]) -> Result<()> {
-        self.remove_all(&orders.iter().map(|order| order.stored).collect::<Vec<_>>()).await?;
-        for topic in orders.iter().map(|order| order.stored.1).collect::<BTreeSet<_>>() {
+    pub(super) async fn retire(self: &Rc<Self>, retired: &[RetiredReplica]) -> Result<()> {
+        self.remove_all(&retired.iter().map(|one_retired| one_retired.stored).collect::<Vec<_>>()).await?;
+        for topic in retired.iter().map(|one_retired| one_retired.stored.1).collect::<BTreeSet<_>>() {
             if self.partitions.borrow().values().all(|one| one.topic() != topic) {
-                self.log.tidy_topic(topic).await;
+                self.log.remove_empty_topic_dir(topic).await;
             }
         }
         self.discarded
             .borrow_mut()
-            .extend(orders.iter().map(|order| ((order.stored.0, order.replica), false)));
+            .extend(retired.iter().map(|one_retired| ((one_retired.stored.0, one_retired.replica), false)));
         Ok(())
     }
 
     /// What the controller has yet to be told of that.
     pub(crate) fn take_discarded(&self) -> Option<Command> {
         let mut discarded = self.discarded.borrow_mut();
-        let untold = discarded
+        let unreported = discarded
             .iter_mut()
-            .filter_map(|(replica, is_told)| (!std::mem::replace(is_told, true)).then_some(*replica));
-        Some(untold.collect::<Vec<_>>())
-            .filter(|untold| !untold.is_empty())
-            .map(|untold| Reshape::Discarded(untold).into())
+            .filter_map(|(replica, is_reported)| (!std::mem::replace(is_reported, true)).then_some(*replica));
+        Some(unreported.collect::<Vec<_>>())
+            .filter(|unreported| !unreported.is_empty())
+            .map(|unreported| TopologyChange::Discarded(unreported).into())
     }
 
     /// Removes the replicas whose places new ones take, and their files: a crash may have left those alone.
-    pub(super) async fn make_way(self: &Rc<Self>, births: &[NewReplica]) -> Result<()> {
-        let joining = births.iter().filter(|birth| birth.joins());
+    pub(super) async fn remove_replaced(self: &Rc<Self>, new_replicas: &[NewReplica]) -> Result<()> {
+        let joining = new_replicas.iter().filter(|new_replica| new_replica.joins());
         self.remove_all(
-            &joining.map(|birth| (birth.raft_group, birth.topic, birth.number)).collect::<Vec<_>>(),
+            &joining
+                .map(|new_replica| (new_replica.raft_group, new_replica.topic, new_replica.number))
+                .collect::<Vec<_>>(),
         )
         .await
     }
 
-    async fn remove_all(self: &Rc<Self>, stored: &[Stored]) -> Result<()> {
+    async fn remove_all(self: &Rc<Self>, stored: &[PartitionKey]) -> Result<()> {
         for (raft_group, ..) in stored {
             let Some(old) = self.partitions.borrow().get(raft_group).cloned() else { continue };
             match old.corruption() {
@@ -105,8 +107,8 @@ impl<B: IoBackend> Shard<B> {
                 &Error::new(Code::NotLeader, "the replica has left this shard: refresh the metadata"),
             );
             // A fill has files of its own there.
-            while self.copies.is_backfilling(*raft_group) {
-                self.backend.sleep(AGAIN / 100).await;
+            while self.catch_up.is_backfilling(*raft_group) {
+                self.backend.sleep(RETRY_INTERVAL / 100).await;
             }
             if let Some(segments) = old.log.segments() {
                 segments.retire().await;
@@ -133,7 +135,7 @@ impl<B: IoBackend> Shard<B> {
                 Ok(had_files) => return Ok(had_files),
                 Err(error) => tracing::error!(%error, "a replica's files cannot be removed yet"),
             }
-            self.backend.sleep(AGAIN).await;
+            self.backend.sleep(RETRY_INTERVAL).await;
         }
         Err(Error::new(Code::Closed, "the node is closing"))
     }

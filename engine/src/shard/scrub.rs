@@ -2,7 +2,7 @@
 //! their rot would be found when that copy is the last. What it finds is fetched back as when a reader meets it.
 
 use super::Shard;
-use crate::raft_replica::is_alone;
+use crate::raft_replica::is_sole_replica;
 use flumen_io::IoBackend;
 use flumen_log::segment::ReadBudget;
 use flumen_model::node::limits::{BACKFILL_CHUNK_BYTES, SCRUB_BYTES_PER_SECOND};
@@ -11,26 +11,26 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// The first pass begins after this part of the time between two: a node that is often started again is scrubbed too.
-const FIRST_AFTER_PART: u32 = 1_000;
+const FIRST_PASS_DIVISOR: u32 = 1_000;
 /// The least pause behind a piece, however small.
-const PAUSE_LEAST: Duration = Duration::from_millis(10);
+const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// A replica that is being mended or filled is looked at again so often, and so many times in a row; then it waits for the next pass.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const TRIES_MAX: u32 = 10;
 
 impl<B: IoBackend> Shard<B> {
     /// Does what the head of this file says, until the shard ends. For nodes of a cluster.
     pub async fn run_scrubber(self: Rc<Self>) {
         let every = Duration::from_millis(self.limits.scrub_interval_ms);
-        let (mut pause, mut since) = (every / FIRST_AFTER_PART, self.backend.now());
+        let (mut pause, mut since) = (every / FIRST_PASS_DIVISOR, self.backend.now());
         while !every.is_zero() && !self.closing.get() {
-            self.backend.sleep(AGAIN).await;
+            self.backend.sleep(RETRY_INTERVAL).await;
             if self.backend.now().since(since) < pause {
                 continue;
             }
             (pause, since) = (every, self.backend.now());
             // Damage in the only copy would make it read-only, and nothing could be done about it.
-            let replicated = self.partitions().into_iter().filter(|one| !is_alone(&one.log));
+            let replicated = self.partitions().into_iter().filter(|one| !is_sole_replica(&one.log));
             let mut ends: Vec<_> = replicated.map(|one| (one.raft_group(), one.high_watermark())).collect();
             // Passes that are cut short leave out others each time.
             let first = self.backend.entropy() as usize % ends.len().max(1);
@@ -60,10 +60,10 @@ impl<B: IoBackend> Shard<B> {
                 }
                 Err(_) => {
                     tries += 1;
-                    AGAIN
+                    RETRY_INTERVAL
                 }
             };
-            self.backend.sleep(pause.max(PAUSE_LEAST)).await;
+            self.backend.sleep(pause.max(PAUSE_MIN)).await;
         }
         bytes
     }

@@ -3,7 +3,7 @@
 
 use super::Shard;
 use crate::groups::Now;
-use crate::oneshot::Taker;
+use crate::oneshot::Receiver;
 use crate::partition::{Partition, move_log_start_command};
 use crate::shares::{DeadLetterReason, RecordState};
 use flumen_io::IoBackend;
@@ -65,12 +65,12 @@ impl<B: IoBackend> Shard<B> {
     pub(super) async fn await_commit(
         &self,
         partition: &Rc<Partition<B>>,
-        taker: Taker<Result<()>>,
+        receiver: Receiver<Result<()>>,
     ) -> Result<()> {
         self.mark_dirty(&**partition);
         self.flush();
         let closing = || Err(Error::new(Code::Closed, "the node is closing"));
-        taker.take().await.unwrap_or_else(closing)
+        receiver.receive().await.unwrap_or_else(closing)
     }
 
     pub(super) fn release_expired(
@@ -78,7 +78,7 @@ impl<B: IoBackend> Shard<B> {
         partition: &Partition<B>,
         share: &str,
         ended: Option<u64>,
-    ) -> Result<Option<Taker<Result<()>>>> {
+    ) -> Result<Option<Receiver<Result<()>>>> {
         let now = self.delivery_time();
         let states = partition.with_acquisitions(share, now, |acquisitions, _, rules| {
             acquisitions.expired(ended, rules, now)
@@ -92,12 +92,12 @@ impl<B: IoBackend> Shard<B> {
     /// Looks after partitions of which somebody has records, until the shard ends.
     pub(super) async fn run_share_maintenance(&self) {
         while !self.closing.get() {
-            if self.tended.raft_groups.borrow().is_empty() {
-                self.tended.more.notified().await;
+            if self.share_maintenance.raft_groups.borrow().is_empty() {
+                self.share_maintenance.more.notified().await;
                 continue;
             }
             self.backend.sleep(MAINTENANCE_INTERVAL).await;
-            let raft_groups = self.tended.raft_groups.borrow().clone();
+            let raft_groups = self.share_maintenance.raft_groups.borrow().clone();
             for raft_group in raft_groups {
                 let partition = self.partitions.borrow().get(&raft_group).cloned();
                 let mut is_used = false;
@@ -106,7 +106,7 @@ impl<B: IoBackend> Shard<B> {
                     is_used = self.maintain(&partition) || partition.needs_measuring();
                 }
                 if !is_used {
-                    self.tended.raft_groups.borrow_mut().remove(&raft_group);
+                    self.share_maintenance.raft_groups.borrow_mut().remove(&raft_group);
                 }
             }
             self.flush();
@@ -116,14 +116,14 @@ impl<B: IoBackend> Shard<B> {
     /// Whoever begins to lead looks after what the one before it has left.
     pub(super) fn schedule_share_maintenance(&self, partition: &Partition<B>) {
         if partition.is_serving() && (!partition.share_names().is_empty() || partition.needs_measuring()) {
-            self.tended.add(partition.raft_group());
+            self.share_maintenance.add(partition.raft_group());
         }
     }
 
     /// Called before an append; returns whether to refuse it for lack of disk space.
     pub(super) fn prepare_append(&self, partition: &Partition<B>) -> bool {
         if partition.needs_measuring() {
-            self.tended.add(partition.raft_group());
+            self.share_maintenance.add(partition.raft_group());
         }
         self.is_full_for(partition.raft_group())
     }
@@ -158,7 +158,7 @@ impl<B: IoBackend> Shard<B> {
                 return false;
             }
             if has_dead {
-                self.tended.dead_letters_pending.notify_one();
+                self.share_maintenance.dead_letters_pending.notify_one();
             }
         }
         let to = partition.acknowledged_to();
@@ -177,7 +177,7 @@ impl<B: IoBackend> Shard<B> {
         from: impl Fn(RaftGroupId) -> Offset,
     ) -> Option<DeadLetterRange<B>> {
         while !self.closing.get() {
-            let raft_groups = self.tended.raft_groups.borrow().clone();
+            let raft_groups = self.share_maintenance.raft_groups.borrow().clone();
             let mut partitions =
                 raft_groups.iter().filter_map(|raft_group| self.partitions.borrow().get(raft_group).cloned());
             if let Some(dead) = partitions
@@ -185,7 +185,7 @@ impl<B: IoBackend> Shard<B> {
             {
                 return Some(dead);
             }
-            self.tended.dead_letters_pending.notified().await;
+            self.share_maintenance.dead_letters_pending.notified().await;
         }
         None
     }

@@ -94,12 +94,12 @@ impl CatchUpState {
 impl<B: IoBackend> Shard<B> {
     /// Where replicas here ask for what they lack; before, one that lacks much stays behind.
     pub fn connect_sources(&self, sources: Rc<dyn CatchUpSource>) {
-        *self.copies.sources.borrow_mut() = Some(sources);
+        *self.catch_up.sources.borrow_mut() = Some(sources);
     }
 
     /// How often a replica here began anew with another one's point since the start.
     pub fn snapshots_installed(&self) -> u64 {
-        self.copies.installed.get()
+        self.catch_up.installed.get()
     }
 
     /// The applied state of a group, for another replica of it: the bytes of a checkpoint without records, as in
@@ -109,7 +109,7 @@ impl<B: IoBackend> Shard<B> {
     /// [`Code::NotReady`] of a replica that has none to give, or is not here.
     pub async fn snapshot(&self, raft_group: RaftGroupId) -> Result<Bytes> {
         let log = self.with_replica(raft_group, |replica| {
-            let is_available = replica.driver().borrow().is_some() && !self.copies.is_writing(raft_group);
+            let is_available = replica.driver().borrow().is_some() && !self.catch_up.is_writing(raft_group);
             is_available.then(|| replica.log().clone())
         });
         let log = log.flatten().ok_or_else(|| {
@@ -142,20 +142,20 @@ impl<B: IoBackend> Shard<B> {
     /// A leader has nothing more in memory of what a replica here lacks, and says so with the point where its log begins. A
     /// newer one is asked for, and takes that one's place.
     pub(super) fn install_snapshot(self: &Rc<Self>, raft_group: RaftGroupId, message: Message) {
-        let place = self.with_replica(raft_group, |replica| replica.place_of(message.from())).flatten();
-        let sources = self.copies.sources.borrow().clone();
+        let place = self.with_replica(raft_group, |replica| replica.location_of(message.from())).flatten();
+        let sources = self.catch_up.sources.borrow().clone();
         let (Some(place), Some(sources)) = (place, sources) else { return };
-        if self.copies.installs.borrow().contains_key(&raft_group) {
+        if self.catch_up.installs.borrow().contains_key(&raft_group) {
             return;
         }
-        self.copies.installs.borrow_mut().insert(raft_group, SnapshotInstall::Requested);
+        self.catch_up.installs.borrow_mut().insert(raft_group, SnapshotInstall::Requested);
         let this = self.clone();
         drop(self.backend.spawn(async move {
             if let Err(error) = this.install_from(place, &*sources, raft_group, message).await {
                 // The leader says so again.
                 tracing::warn!(group = raft_group.0, %error, "a replica stays behind for now");
             }
-            let mut installs = this.copies.installs.borrow_mut();
+            let mut installs = this.catch_up.installs.borrow_mut();
             if !matches!(installs.get(&raft_group), Some(SnapshotInstall::Queued(..))) {
                 installs.remove(&raft_group);
             }
@@ -206,7 +206,7 @@ impl<B: IoBackend> Shard<B> {
         while let Some(mut ready) = driver.take_ready() {
             if ready.write.point.is_some() {
                 driver.set_candidacy(Candidacy::Never);
-                self.copies.installs.borrow_mut().insert(log.raft_group(), SnapshotInstall::Writing);
+                self.catch_up.installs.borrow_mut().insert(log.raft_group(), SnapshotInstall::Writing);
                 self.send(replica, std::mem::take(&mut ready.send));
                 return Ok(Some((log.clone(), ready)));
             }
@@ -236,7 +236,7 @@ impl<B: IoBackend> Shard<B> {
         }
         if self.log.raft_group(raft_group).is_some_and(|known| Rc::ptr_eq(&known, log)) {
             let written = SnapshotInstall::Queued(ready.number, snapshot.machine);
-            self.copies.installs.borrow_mut().insert(raft_group, written);
+            self.catch_up.installs.borrow_mut().insert(raft_group, written);
             self.log.expedite();
         }
         Ok(())
@@ -245,17 +245,17 @@ impl<B: IoBackend> Shard<B> {
     /// Whether what is durable of a group may be applied; not while its log begins anew. When that is durable its state machine
     /// begins anew too.
     pub(super) fn may_apply(&self, replica: &dyn RaftReplica<B>, number: Option<u64>) -> bool {
-        if self.copies.installs.borrow().is_empty() {
+        if self.catch_up.installs.borrow().is_empty() {
             return true;
         }
         let log = replica.log();
-        match self.copies.installs.borrow().get(&log.raft_group()) {
+        match self.catch_up.installs.borrow().get(&log.raft_group()) {
             None | Some(SnapshotInstall::Requested) => return true,
             Some(SnapshotInstall::Queued(own, _)) if number.is_some_and(|number| number >= *own) => {}
             _ => return false,
         }
-        self.copies.installs.borrow_mut().remove(&log.raft_group());
-        self.copies.installed.set(self.copies.installed.get() + 1);
+        self.catch_up.installs.borrow_mut().remove(&log.raft_group());
+        self.catch_up.installed.set(self.catch_up.installed.get() + 1);
         replica.install_prepared();
         let (raft_group, next) = (log.raft_group().0, log.high_watermark().0);
         tracing::info!(group = raft_group, next, "a replica that was away has begun anew");

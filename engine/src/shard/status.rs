@@ -78,7 +78,7 @@ impl<B: IoBackend> Shard<B> {
             for partition in some {
                 let driver = partition.driver().borrow();
                 let Some(driver) = driver.as_ref().filter(|driver| driver.is_leader()) else { continue };
-                let node_of = |id| partition.place_of(id).map(|(node, _)| node);
+                let node_of = |id| partition.location_of(id).map(|(node, _)| node);
                 // A replica that moves between two shards of one node is there twice.
                 let is_out = |node: &NodeId| !driver.caught_up().any(|id| node_of(id) == Some(*node));
                 let nodes = followers(driver).filter_map(node_of).filter(is_out);
@@ -107,7 +107,7 @@ impl<B: IoBackend> Shard<B> {
             let (driver, leader) = driver.as_ref().and_then(|driver| Some((driver, driver.leader()?)))?;
             match leader == driver.id() {
                 true => Some(self.node),
-                false => replica.place_of(leader).map(|(node, _)| node),
+                false => replica.location_of(leader).map(|(node, _)| node),
             }
         })?
     }
@@ -133,7 +133,7 @@ impl ShardStatus {
             let lacks = driver.commit().0.saturating_sub(matched);
             // A replica that installed a snapshot has every entry, and still lacks the older records.
             let is_out = !driver.caught_up().any(|member| member == id);
-            if let Some((node, _)) = replica.place_of(id).filter(|_| lacks > 0 || is_out) {
+            if let Some((node, _)) = replica.location_of(id).filter(|_| lacks > 0 || is_out) {
                 let behind = self.behind.entry(node).or_default();
                 behind.replicas += 1;
                 behind.out_of_sync += usize::from(is_out);

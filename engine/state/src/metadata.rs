@@ -5,7 +5,6 @@
 //! Other cores follow through a [`MetadataView`], which costs one pointer to share: what shall be there and what shall go
 //! is read from it.
 
-mod alone;
 mod apply;
 mod availability;
 mod command;
@@ -14,25 +13,26 @@ pub(crate) mod flat;
 mod node;
 mod paged;
 mod placement;
-mod reshape;
 mod snapshot;
+mod standalone;
 mod state_replica;
 #[cfg(test)]
 mod tests;
 mod topic;
+mod topology;
 mod view;
 
 pub use apply::topic_exists;
 pub use availability::Availability;
 pub use command::{AlterTopic, Command, CreateTopic, FIRST_DATA_REPLICA, Init};
 pub use factor::ReplicationFactor;
-pub use node::{Address, Addresses, Announcement, Member, Node, NodeState, Side};
-pub use reshape::{Assignment, Join, Reshape};
+pub use node::{Address, Addresses, Announcement, Member, Node, NodeState, ThrottleSide};
 pub use state_replica::{node_of_state_replica, state_replica};
 pub use topic::{
     InitialReplicas, Move, Partition, PartitionRef, Place, Places, Replica, Replicas, Tombstone, Topic,
     Unpurged,
 };
+pub use topology::{Assignment, JoinNode, TopologyChange};
 pub use view::{ClusterIdentity, MetadataView};
 
 use flumen_model::{NodeId, ProducerId, RaftGroupId, Result, ShardId};
@@ -69,7 +69,7 @@ pub enum Outcome {
     /// A node has other addresses or another state.
     Node,
     /// The cluster, or where its partitions lie, is to be otherwise.
-    Reshaped,
+    TopologyChanged,
     /// Everything was as asked already: a repeat.
     Unchanged,
 }
@@ -114,7 +114,7 @@ impl Metadata {
     /// # Errors
     /// `NotReady` before birth; `UnknownTopic`, `TopicExists`, `InvalidSetting`, `InvalidPartitions`; `LimitReached`
     /// with the number and the limit; `Busy` when random bits collide; `InvalidRequest` for a second, other birth.
-    pub fn rehearse(&self, command: &Command) -> Result<Outcome> {
+    pub fn validate(&self, command: &Command) -> Result<Outcome> {
         self.clone().change(command)
     }
 

@@ -5,12 +5,12 @@
 //! A subscription's name is Kafka's group id, and what a group's members share is kept here too, under the same name
 //! and in the same order as the positions: a commit stands before or behind a generation, never beside it.
 
-mod alone;
 mod command;
 mod generation;
 mod settings;
-mod shared;
+mod shared_map;
 mod snapshot;
+mod standalone;
 mod subscription;
 #[cfg(test)]
 mod tests;
@@ -21,7 +21,7 @@ pub use settings::{AllSettings, UpdateSettings};
 pub use subscription::{OffsetAndMetadata, Subscription, SubscriptionName};
 
 use flumen_model::{Code, Error, PartitionNumber, Result, TopicId, UnixMillis};
-use shared::SharedMap;
+use shared_map::SharedMap;
 use subscription::bytes_of_generation;
 
 /// What a command did.
@@ -163,7 +163,7 @@ impl Offsets {
 
     fn forget_topic(&mut self, topic: TopicId) -> Outcome {
         let (mut count, mut bytes) = (0, 0);
-        let reading = self.subscriptions.iter().filter(|(_, subscription)| subscription.knows(topic));
+        let reading = self.subscriptions.iter().filter(|(_, subscription)| subscription.has_topic(topic));
         let reading: Vec<SubscriptionName> = reading.map(|(name, _)| name.clone()).collect();
         for subscription in reading {
             let subscription = self.subscriptions.get_mut(&subscription).expect("it was just seen");
@@ -192,7 +192,7 @@ impl Offsets {
 
     fn expire(&mut self, now: UnixMillis, unused_ms: u64) -> Outcome {
         let since = now.0.saturating_sub_unsigned(unused_ms);
-        let is_old = |of: &Subscription| of.used().0 < since && !of.has_members();
+        let is_old = |of: &Subscription| of.last_commit_time().0 < since && !of.has_members();
         let old = self.subscriptions.iter().filter(|(_, subscription)| is_old(subscription));
         let old: Vec<SubscriptionName> = old.map(|(name, _)| name.clone()).collect();
         for name in &old {

@@ -1,11 +1,11 @@
 //! Consumer groups on whole shards of a simulated machine: what members were told holds after a crash at any moment.
 #![allow(unreachable_pub, clippy::unwrap_used, clippy::disallowed_types)]
 
+mod apply_metadata;
+mod before_metadata;
 mod common;
-mod follow;
 mod large;
 mod retention;
-mod unled;
 
 use common::*;
 use flumen_engine::groups::*;

@@ -10,20 +10,20 @@ fn a_node_that_was_away_for_long_begins_anew_and_then_gets_every_record() {
         let topic = cluster.create_topic("orders", 1).await;
         let producers = cluster.produce_large(&topic, 3, 5_000);
         cluster.sleep(1, 1000).await;
-        let offline = cluster.luck.draw(|luck| luck as usize % NODES);
-        cluster.wire.cut(offline, true, true);
+        let offline = cluster.rng.draw(|rng| rng as usize % NODES);
+        cluster.network.cut(offline, true, true);
         // The others write more than they have memory for.
         cluster.sleep(4000, 6000).await;
-        cluster.wire.hold_records(true);
-        cluster.wire.heal();
+        cluster.network.hold_records(true);
+        cluster.network.heal();
         // Meanwhile it takes what is new.
         cluster.sleep(0, 3000).await;
-        cluster.wire.hold_records(false);
+        cluster.network.hold_records(false);
         cluster.sleep(0, 1000).await;
         let written = producers.finish().await;
-        cluster.judge(&topic, &written).await;
+        cluster.verify(&topic, &written).await;
         assert!(
-            cluster.wire.shard(offline).unwrap().snapshots_installed() > 0,
+            cluster.network.shard(offline).unwrap().snapshots_installed() > 0,
             "it was not away for long enough"
         );
     });
@@ -36,20 +36,20 @@ fn a_node_that_dies_again_and_again_on_its_way_back_is_whole_in_the_end() {
         let producers = cluster.produce_large(&topic, 2, 5_000);
         cluster.sleep(1, 1000).await;
         for _ in 0..2 {
-            let offline = cluster.luck.draw(|luck| luck as usize % NODES);
+            let offline = cluster.rng.draw(|rng| rng as usize % NODES);
             cluster.kill(offline, true);
             cluster.sleep(2000, 5000).await;
             for _ in 0..3 {
                 cluster.boot(offline);
-                cluster.until_there(offline).await;
+                cluster.wait_started(offline).await;
                 cluster.sleep(0, 500).await;
-                cluster.kill(offline, cluster.luck.draw(|luck| luck % 2 == 0));
+                cluster.kill(offline, cluster.rng.draw(|rng| rng % 2 == 0));
             }
             cluster.boot(offline);
-            cluster.until_there(offline).await;
+            cluster.wait_started(offline).await;
         }
         let written = producers.finish().await;
-        cluster.judge(&topic, &written).await;
+        cluster.verify(&topic, &written).await;
     });
 }
 
@@ -59,25 +59,25 @@ fn while_records_are_missing_a_replica_never_serves_and_what_others_have_is_enou
         let topic = cluster.create_topic("orders", 1).await;
         let producers = cluster.produce_large(&topic, 3, 5_000);
         let raft_group = topic.partitions[0].raft_group;
-        let offline = cluster.luck.draw(|luck| luck as usize % NODES);
-        cluster.wire.cut(offline, true, true);
+        let offline = cluster.rng.draw(|rng| rng as usize % NODES);
+        cluster.network.cut(offline, true, true);
         cluster.sleep(4000, 6000).await;
-        cluster.wire.hold_records(true);
-        cluster.wire.heal();
-        let back = cluster.wire.shard(offline).unwrap();
+        cluster.network.hold_records(true);
+        cluster.network.heal();
+        let back = cluster.network.shard(offline).unwrap();
         while back.snapshots_installed() == 0 {
             cluster.sleep(0, 2).await;
         }
         // Nobody but this one and another is left, which may have the shorter log.
         let leader = cluster.leader_but(&topic, 0, offline).await;
-        cluster.wire.cut(leader, true, true);
-        let back = match cluster.luck.draw(|luck| luck % 2 == 0) {
+        cluster.network.cut(leader, true, true);
+        let back = match cluster.rng.draw(|rng| rng % 2 == 0) {
             true => back,
             false => {
                 cluster.kill(offline, true);
                 cluster.boot(offline);
-                cluster.until_there(offline).await;
-                cluster.wire.shard(offline).unwrap()
+                cluster.wait_started(offline).await;
+                cluster.network.shard(offline).unwrap()
             }
         };
         let log = back.log().raft_group(raft_group).unwrap();
@@ -86,11 +86,11 @@ fn while_records_are_missing_a_replica_never_serves_and_what_others_have_is_enou
             assert!(!leads || log.is_complete(), "it leads without {:?}", log.missing());
             cluster.sleep(2, 4).await;
         }
-        cluster.wire.hold_records(false);
+        cluster.network.hold_records(false);
         cluster.leader_but(&topic, 0, leader).await;
-        cluster.wire.heal();
+        cluster.network.heal();
         let written = producers.finish().await;
-        cluster.judge(&topic, &written).await;
+        cluster.verify(&topic, &written).await;
     });
 }
 
@@ -100,17 +100,17 @@ fn a_restarted_leader_needs_no_install_for_a_follower_that_is_a_little_behind() 
         let topic = cluster.create_topic("orders", 1).await;
         let producers = cluster.produce(&topic, 2);
         cluster.sleep(500, 1000).await;
-        let behind = cluster.luck.draw(|luck| luck as usize % NODES);
-        cluster.wire.cut(behind, true, true);
+        let behind = cluster.rng.draw(|rng| rng as usize % NODES);
+        cluster.network.cut(behind, true, true);
         cluster.sleep(500, 3000).await;
         for node in (0..NODES).filter(|node| *node != behind) {
             cluster.kill(node, false);
             cluster.boot(node);
         }
-        cluster.wire.heal();
+        cluster.network.heal();
         let written = producers.finish().await;
-        cluster.judge(&topic, &written).await;
-        assert_eq!(cluster.wire.shard(behind).unwrap().snapshots_installed(), 0);
+        cluster.verify(&topic, &written).await;
+        assert_eq!(cluster.network.shard(behind).unwrap().snapshots_installed(), 0);
     });
 }
 
@@ -118,26 +118,26 @@ fn a_restarted_leader_needs_no_install_for_a_follower_that_is_a_little_behind() 
 fn what_is_deleted_meanwhile_need_not_come_and_a_log_may_start_within_a_batch() {
     some(10, |cluster| async move {
         let topic = cluster.create_topic("orders", 1).await;
-        let (offline, records) = cluster.luck.draw(|luck| (luck as usize % NODES, 2 + luck / 8 % 6));
+        let (offline, records) = cluster.rng.draw(|rng| (rng as usize % NODES, 2 + rng / 8 % 6));
         for _ in 0..20 {
             cluster.append_many(&topic, records as usize, 1000).await;
         }
-        cluster.wire.cut(offline, true, true);
+        cluster.network.cut(offline, true, true);
         cluster.leader_but(&topic, 0, offline).await;
         for _ in 0..100 {
             cluster.append_many(&topic, records as usize, 5000).await;
         }
         // From within what it has to within what it lacks.
-        let first = cluster.luck.draw(|luck| luck % (60 * records));
+        let first = cluster.rng.draw(|rng| rng % (60 * records));
         cluster.trim(&topic, Offset(first)).await;
-        cluster.wire.heal();
+        cluster.network.heal();
         cluster.sleep(0, 400).await;
-        let then = first + cluster.luck.draw(|luck| luck % (50 * records));
+        let then = first + cluster.rng.draw(|rng| rng % (50 * records));
         cluster.trim(&topic, Offset(then)).await;
         let raft_group = topic.partitions[0].raft_group;
         let log = cluster.equal_log(raft_group).await;
         assert!(!log.is_empty());
-        for shard in cluster.wire.shards() {
+        for shard in cluster.network.shards() {
             assert_eq!(shard.log().raft_group(raft_group).unwrap().log_start(), Offset(then));
         }
     });

@@ -1,9 +1,9 @@
 //! Three nodes with one shard each, formed at once, and what a test asks of them.
 
-use crate::judge;
+use crate::network::{Network, Rng};
 use crate::node::{Node, directory, id};
 use crate::producer::{Producer, Written};
-use crate::wire::{Luck, Wire};
+use crate::verify;
 use bytes::BytesMut;
 use flumen_engine::Shard;
 use flumen_engine::metadata::{Command, CreateTopic, Init, Member, Outcome, ReplicationFactor, Topic};
@@ -22,8 +22,8 @@ pub const NODES: usize = 3;
 const HEALED_WITHIN: Duration = Duration::from_secs(30);
 
 pub struct Cluster {
-    pub luck: Luck,
-    pub wire: Rc<Wire>,
+    pub rng: Rng,
+    pub network: Rc<Network>,
     pub nodes: Vec<Node>,
     /// Records of [`Cluster::append`].
     appended: Cell<usize>,
@@ -32,13 +32,13 @@ pub struct Cluster {
 impl Cluster {
     /// Forms the cluster: all state groups are born with three voters, and the first leader brings the metadata into the world.
     pub async fn start(machines: &MemCluster, backend: MemBackend) -> Cluster {
-        let luck = Luck(backend);
-        let wire = Wire::new(luck.clone(), NODES);
+        let rng = Rng(backend);
+        let network = Network::new(rng.clone(), NODES);
         let nodes = (0..NODES).map(|number| Node::new(machines, number)).collect();
-        let cluster = Cluster { luck, wire, nodes, appended: Cell::new(0) };
+        let cluster = Cluster { rng, network, nodes, appended: Cell::new(0) };
         (0..NODES).for_each(|node| cluster.boot(node));
         for node in 0..NODES {
-            cluster.until_there(node).await;
+            cluster.wait_started(node).await;
         }
         cluster.command(|now| Command::Init(init_command(now))).await;
         cluster
@@ -46,22 +46,22 @@ impl Cluster {
 
     /// Starts a node.
     pub fn boot(&self, node: usize) {
-        self.nodes[node].start(&self.wire, self.luck.draw(|luck| luck));
+        self.nodes[node].start(&self.network, self.rng.draw(|rng| rng));
     }
 
-    pub async fn until_there(&self, node: usize) {
-        while self.wire.shard(node).is_none() {
+    pub async fn wait_started(&self, node: usize) {
+        while self.network.shard(node).is_none() {
             self.backend().sleep(Duration::from_millis(1)).await;
         }
     }
 
     /// Kills a node's process, or takes its power.
     pub fn kill(&self, node: usize, with_power: bool) {
-        self.nodes[node].kill(&self.wire, with_power);
+        self.nodes[node].kill(&self.network, with_power);
     }
 
     fn backend(&self) -> &MemBackend {
-        &self.luck.0
+        &self.rng.0
     }
 
     pub fn now(&self) -> Mono {
@@ -70,14 +70,14 @@ impl Cluster {
 
     /// Waits from `least` to `most` milliseconds.
     pub async fn sleep(&self, least: u64, most: u64) {
-        let millis = least + self.luck.draw(|luck| luck % (most - least));
+        let millis = least + self.rng.draw(|rng| rng % (most - least));
         self.backend().sleep(Duration::from_millis(millis)).await;
     }
 
     /// Has whoever leads the metadata commit a command; a lost answer is asked for again.
     pub async fn command(&self, of: impl Fn(UnixMillis) -> Command) -> Outcome {
         loop {
-            for shard in self.wire.shards() {
+            for shard in self.network.shards() {
                 let leads = shard.controller().unwrap().metadata.is_serving();
                 if leads && let Ok(outcome) = shard.commit(&of(UnixMillis(1))).await {
                     return outcome;
@@ -99,7 +99,7 @@ impl Cluster {
     ) -> Arc<Topic> {
         let forever = [("retention.ms", "-1")];
         let settings = TopicSettings::default().altered(forever.iter().chain(settings).copied()).unwrap();
-        let id_bits = self.luck.draw(u128::from);
+        let id_bits = self.rng.draw(u128::from);
         let create = |time| {
             Command::CreateTopic(CreateTopic {
                 name: TopicName::new(name).unwrap(),
@@ -128,7 +128,7 @@ impl Cluster {
         loop {
             let serves =
                 |shard: &Rc<Shard<MemBackend>>| shard.partition(raft_group).is_ok_and(|one| one.is_serving());
-            let there = |number: &usize| self.wire.shard(*number).is_some_and(|shard| serves(&shard));
+            let there = |number: &usize| self.network.shard(*number).is_some_and(|shard| serves(&shard));
             if let Some(number) = (0..NODES).find(|number| *number != other && there(number)) {
                 return number;
             }
@@ -137,15 +137,15 @@ impl Cluster {
     }
 
     /// Cuts off whoever else leads a topic's first partition until a node does.
-    pub async fn have_lead(&self, topic: &Topic, node: usize) {
+    pub async fn force_leader(&self, topic: &Topic, node: usize) {
         loop {
             let leader = self.leader(topic, 0).await;
             if leader == node {
                 return;
             }
-            self.wire.cut(leader, true, true);
+            self.network.cut(leader, true, true);
             self.leader_but(topic, 0, leader).await;
-            self.wire.heal();
+            self.network.heal();
             self.sleep(1, 200).await;
         }
     }
@@ -179,7 +179,7 @@ impl Cluster {
     /// Has whoever leads delete the records below an offset.
     pub async fn trim(&self, topic: &Topic, before: Offset) {
         loop {
-            let shard = self.wire.shard(self.leader(topic, 0).await).unwrap();
+            let shard = self.network.shard(self.leader(topic, 0).await).unwrap();
             if shard.trim(topic.partitions[0].raft_group, before).await.is_ok() {
                 return;
             }
@@ -189,14 +189,15 @@ impl Cluster {
 
     /// Reads a topic's first partition on any node that lets it, and shows how far it is.
     pub fn read_at_the_end(&self, topic: &Topic) -> Rc<Cell<Offset>> {
-        let (raft_group, wire, luck) = (topic.partitions[0].raft_group, self.wire.clone(), self.luck.clone());
+        let (raft_group, network, rng) =
+            (topic.partitions[0].raft_group, self.network.clone(), self.rng.clone());
         let next = Rc::new(Cell::new(Offset(0)));
         let reached = next.clone();
         drop(self.backend().spawn(async move {
             // Until the test has ended, and nobody else looks any more.
             while Rc::strong_count(&reached) > 1 {
-                let node = luck.draw(|luck| luck as usize % NODES);
-                let Some(shard) = wire.shard(node) else { continue };
+                let node = rng.draw(|rng| rng as usize % NODES);
+                let Some(shard) = network.shard(node) else { continue };
                 let read = match shard.partition(raft_group) {
                     Ok(partition) => shard.read(&partition, reached.get(), 1 << 20).await,
                     Err(error) => Err(error),
@@ -210,15 +211,22 @@ impl Cluster {
                     }
                     Err(error) => assert_ne!(error.code, Code::OffsetOutOfRange, "{error}"),
                 }
-                luck.0.sleep(Duration::from_millis(1)).await;
+                rng.0.sleep(Duration::from_millis(1)).await;
             }
         }));
         next
     }
 
     pub fn producer(&self, raft_group: RaftGroupId, number: i64, key_bytes: usize) -> Producer {
-        let (luck, wire) = (self.luck.clone(), self.wire.clone());
-        Producer { raft_group, producer: ProducerId(number), luck, wire, shall_end: Rc::default(), key_bytes }
+        let (rng, network) = (self.rng.clone(), self.network.clone());
+        Producer {
+            raft_group,
+            producer: ProducerId(number),
+            rng,
+            network,
+            should_stop: Rc::default(),
+            key_bytes,
+        }
     }
 
     /// Lets producers write to each partition until they shall finish.
@@ -228,12 +236,12 @@ impl Cluster {
 
     /// The same with keys of so many bytes.
     pub fn produce_large(&self, topic: &Topic, producers: i64, key_bytes: usize) -> Producers {
-        let shall_end = Rc::new(Cell::new(false));
+        let should_stop = Rc::new(Cell::new(false));
         let mut running = Vec::new();
         for partition in &topic.partitions {
             for number in 0..producers {
                 let producer = self.producer(partition.raft_group, number, key_bytes);
-                let producer = Producer { shall_end: shall_end.clone(), ..producer };
+                let producer = Producer { should_stop: should_stop.clone(), ..producer };
                 let done = Rc::new(RefCell::new(None));
                 let slot = done.clone();
                 drop(self.backend().spawn(async move {
@@ -243,30 +251,30 @@ impl Cluster {
                 running.push(done);
             }
         }
-        Producers { backend: self.backend().clone(), shall_end, running }
+        Producers { backend: self.backend().clone(), should_stop, running }
     }
 
     /// Once all is well the logs are equal, and hold what was acked.
-    pub async fn judge(&self, topic: &Topic, written: &[Written]) {
+    pub async fn verify(&self, topic: &Topic, written: &[Written]) {
         for partition in &topic.partitions {
             let raft_group = partition.raft_group;
             let log = self.equal_log(raft_group).await;
             let of_partition: Vec<&Written> =
                 written.iter().filter(|one| one.raft_group == raft_group).collect();
-            judge::check(&log, &of_partition);
+            verify::check(&log, &of_partition);
         }
     }
 
     /// The log of a group, once it is the same everywhere.
     pub async fn equal_log(&self, raft_group: RaftGroupId) -> Vec<u8> {
-        self.wire.calm();
-        self.wire.heal();
+        self.network.stop_dropping();
+        self.network.heal();
         self.wait_equal(raft_group).await;
-        let shards = self.wire.shards();
+        let shards = self.network.shards();
         assert_eq!(shards.len(), NODES, "all nodes are there");
-        let log = judge::log_of(&shards[0], raft_group).await;
+        let log = verify::log_of(&shards[0], raft_group).await;
         for shard in &shards[1..] {
-            assert!(judge::log_of(shard, raft_group).await == log, "the logs of group {raft_group} differ");
+            assert!(verify::log_of(shard, raft_group).await == log, "the logs of group {raft_group} differ");
         }
         log
     }
@@ -274,7 +282,7 @@ impl Cluster {
     async fn wait_equal(&self, raft_group: RaftGroupId) {
         let until = self.now().plus(HEALED_WITHIN);
         loop {
-            let shards = self.wire.shards();
+            let shards = self.network.shards();
             let logs = shards.iter().filter_map(|shard| shard.log().raft_group(raft_group));
             let ends: Vec<_> =
                 logs.map(|log| ((log.log_start(), log.high_watermark()), log.missing())).collect();
@@ -297,7 +305,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        (0..NODES).for_each(|node| self.wire.leave(node));
+        (0..NODES).for_each(|node| self.network.leave(node));
     }
 }
 
@@ -310,14 +318,14 @@ fn init_command(time: UnixMillis) -> Init {
 /// Producers at work.
 pub struct Producers {
     backend: MemBackend,
-    shall_end: Rc<Cell<bool>>,
+    should_stop: Rc<Cell<bool>>,
     running: Vec<Rc<RefCell<Option<Written>>>>,
 }
 
 impl Producers {
     /// Lets them finish what they have begun.
     pub async fn finish(self) -> Vec<Written> {
-        self.shall_end.set(true);
+        self.should_stop.set(true);
         let mut all = Vec::new();
         for one in self.running {
             while one.borrow().is_none() {

@@ -29,20 +29,20 @@ async fn stored(cluster: &Cluster) -> Arc<Topic> {
 }
 
 fn log_on(cluster: &Cluster, topic: &Topic, node: usize) -> Rc<RaftGroupLog<MemBackend>> {
-    cluster.wire.shard(node).unwrap().log().raft_group(topic.partitions[0].raft_group).unwrap()
+    cluster.network.shard(node).unwrap().log().raft_group(topic.partitions[0].raft_group).unwrap()
 }
 
 /// Flips bits of what a node has stored, and has it forget what is in memory.
 async fn corrupt(cluster: &Cluster, topic: &Topic, node: usize) {
-    let (log, shard) = (log_on(cluster, topic, node), cluster.wire.shard(node).unwrap());
+    let (log, shard) = (log_on(cluster, topic, node), cluster.network.shard(node).unwrap());
     shard.log().checkpoint(&log, &*shard).await.unwrap();
     let disk = cluster.nodes[node].machine.world();
     let files: Vec<_> =
         disk.files().into_iter().filter(|(path, _)| path.to_string_lossy().ends_with(".log")).collect();
     assert!(files.len() > 1, "{files:?}");
     for _ in 0..3 {
-        let (path, bytes) = &files[cluster.luck.draw(|luck| luck as usize % files.len())];
-        disk.corrupt(path, cluster.luck.draw(|luck| luck % bytes), 1).unwrap();
+        let (path, bytes) = &files[cluster.rng.draw(|rng| rng as usize % files.len())];
+        disk.corrupt(path, cluster.rng.draw(|rng| rng % bytes), 1).unwrap();
     }
     log.segments().unwrap().evict(usize::MAX);
 }
@@ -51,7 +51,7 @@ async fn corrupt(cluster: &Cluster, topic: &Topic, node: usize) {
 async fn read_all(cluster: &Cluster, topic: &Topic, end: Offset) {
     let (raft_group, mut next) = (topic.partitions[0].raft_group, Offset(0));
     while next < end {
-        for shard in cluster.wire.shards() {
+        for shard in cluster.network.shards() {
             let Ok(partition) = shard.partition(raft_group) else { continue };
             let runs = shard.read(&partition, next, 100_000).await.unwrap_or_default();
             let last = runs.last().and_then(|run| Batches::new(run).last().map(|batch| batch.next_offset()));
@@ -68,7 +68,7 @@ async fn await_repair(cluster: &Cluster, topic: &Topic, node: usize) {
             cluster.sleep(1, 10).await;
         }
     };
-    assert!(timeout(&cluster.luck.0, REPAIRED_WITHIN, repaired).await.is_ok(), "it is still damaged");
+    assert!(timeout(&cluster.rng.0, REPAIRED_WITHIN, repaired).await.is_ok(), "it is still damaged");
 }
 
 #[test]
@@ -79,12 +79,12 @@ fn a_leader_whose_records_rot_hands_over_and_gets_them_back() {
         let end = log_on(&cluster, &topic, leader).high_watermark();
         corrupt(&cluster, &topic, leader).await;
         let all = read_all(&cluster, &topic, end);
-        let read = timeout(&cluster.luck.0, SERVED_WITHIN, all).await;
+        let read = timeout(&cluster.rng.0, SERVED_WITHIN, all).await;
         assert!(read.is_ok(), "nobody gives records that two disks have");
         await_repair(&cluster, &topic, leader).await;
         // Whoever meets damage leads no more, and does not learn of that in other segments.
         for _ in 0..3 {
-            cluster.have_lead(&topic, leader).await;
+            cluster.force_leader(&topic, leader).await;
             read_all(&cluster, &topic, end).await;
             await_repair(&cluster, &topic, leader).await;
         }
@@ -99,7 +99,7 @@ fn a_replica_with_damaged_records_does_not_lead_while_another_can() {
         let topic = stored(&cluster).await;
         let (raft_group, corrupt_node) = (topic.partitions[0].raft_group, cluster.leader(&topic, 0).await);
         let end = log_on(&cluster, &topic, corrupt_node).high_watermark();
-        cluster.wire.hold_records(true);
+        cluster.network.hold_records(true);
         corrupt(&cluster, &topic, corrupt_node).await;
         read_all(&cluster, &topic, end).await;
         if log_on(&cluster, &topic, corrupt_node).is_complete() {
@@ -108,10 +108,10 @@ fn a_replica_with_damaged_records_does_not_lead_while_another_can() {
         }
         // The next leader goes, too: of the two that are left one is damaged.
         let next = cluster.leader_but(&topic, 0, corrupt_node).await;
-        cluster.wire.cut(next, true, true);
-        let shard = cluster.wire.shard(corrupt_node).unwrap();
+        cluster.network.cut(next, true, true);
+        let shard = cluster.network.shard(corrupt_node).unwrap();
         let third = (0..NODES).find(|node| ![next, corrupt_node].contains(node)).unwrap();
-        let third = cluster.wire.shard(third).unwrap();
+        let third = cluster.network.shard(third).unwrap();
         let began = cluster.now();
         while !third.partition(raft_group).unwrap().is_serving() {
             assert!(
@@ -121,8 +121,8 @@ fn a_replica_with_damaged_records_does_not_lead_while_another_can() {
             assert!(cluster.now().since(began) < Duration::from_secs(4), "nobody leads");
             cluster.sleep(1, 2).await;
         }
-        cluster.wire.heal();
-        cluster.wire.hold_records(false);
+        cluster.network.heal();
+        cluster.network.hold_records(false);
         await_repair(&cluster, &topic, corrupt_node).await;
     });
 }
@@ -136,7 +136,7 @@ fn replicas_that_are_all_damaged_in_other_places_mend_each_other() {
             corrupt(&cluster, &topic, node).await;
         }
         let all = read_all(&cluster, &topic, end);
-        assert!(timeout(&cluster.luck.0, Duration::from_secs(20), all).await.is_ok(), "some record is lost");
+        assert!(timeout(&cluster.rng.0, Duration::from_secs(20), all).await.is_ok(), "some record is lost");
         for node in 0..NODES {
             await_repair(&cluster, &topic, node).await;
         }
@@ -147,9 +147,9 @@ fn replicas_that_are_all_damaged_in_other_places_mend_each_other() {
 fn rot_that_nobody_reads_is_found_and_mended_on_leaders_and_followers() {
     some(5, |cluster| async move {
         let topic = stored(&cluster).await;
-        let node = cluster.luck.draw(|luck| luck as usize % NODES);
+        let node = cluster.rng.draw(|rng| rng as usize % NODES);
         corrupt(&cluster, &topic, node).await;
-        let shard = cluster.wire.shard(node).unwrap();
+        let shard = cluster.network.shard(node).unwrap();
         drop(shard.backend().spawn(shard.clone().run_scrubber()));
         cluster.sleep(8_000, 8_001).await;
         assert_eq!(Batches::new(&cluster.equal_log(topic.partitions[0].raft_group).await).count(), 40);

@@ -13,7 +13,7 @@ fn a_follower_with_a_full_disk_neither_grows_nor_counts_and_catches_up_when_it_h
         let wants_all = [("min.insync.replicas", "3")];
         let strict = cluster.create_topic_with("strict", 1, &wants_all).await;
         let topic = cluster.create_topic("orders", 1).await;
-        cluster.wire.calm();
+        cluster.network.stop_dropping();
         let (leader, other) = (cluster.leader(&strict, 0).await, cluster.leader(&topic, 0).await);
         let full = (0..NODES).find(|node| *node != leader && *node != other).unwrap();
         cluster.sleep(2000, 2001).await;
@@ -21,7 +21,7 @@ fn a_follower_with_a_full_disk_neither_grows_nor_counts_and_catches_up_when_it_h
         let disk = cluster.nodes[full].machine.world().clone();
         disk.set_free_space(Some(1 << 20));
         cluster.sleep(2000, 2001).await;
-        let shard = cluster.wire.shard(full).unwrap();
+        let shard = cluster.network.shard(full).unwrap();
         let log = shard.log().raft_group(topic.partitions[0].raft_group).unwrap();
         let (end, files) = (log.high_watermark(), shard.log().journal().live_files());
         let producers = cluster.produce_large(&topic, 3, 5_000);
@@ -37,7 +37,7 @@ fn a_follower_with_a_full_disk_neither_grows_nor_counts_and_catches_up_when_it_h
         disk.set_free_space(None);
         cluster.sleep(3000, 3001).await;
         let written = producers.finish().await;
-        cluster.judge(&topic, &written).await;
+        cluster.verify(&topic, &written).await;
         assert_eq!(cluster.append(&strict, leader).await, Ok(()));
     });
 }
@@ -51,27 +51,27 @@ fn a_group_without_a_quorum_does_not_hold_the_journal_of_the_others() {
             cluster.append_many(&quiet, 1, 100).await;
         }
         // The last is acked, and the followers do not know that yet.
-        cluster.wire.silence(Some(quiet.partitions[0].raft_group));
+        cluster.network.silence(Some(quiet.partitions[0].raft_group));
         let flood = cluster.produce_large(&busy, 3, 100_000);
-        let freed = |node: usize| cluster.wire.shard(node).unwrap().log().stats().files_freed;
+        let freed = |node: usize| cluster.network.shard(node).unwrap().log().stats().files_freed;
         let began = cluster.now();
         while (0..NODES).any(|node| freed(node) < 16) {
-            cluster.luck.0.sleep(Duration::from_millis(100)).await;
+            cluster.rng.0.sleep(Duration::from_millis(100)).await;
             assert!(cluster.now().since(began) < Duration::from_secs(120), "the journals are not free again");
         }
         // What was open outlives everybody's end.
         for node in 0..NODES {
             cluster.kill(node, true);
         }
-        cluster.wire.silence(None);
+        cluster.network.silence(None);
         for node in 0..NODES {
             cluster.boot(node);
-            cluster.until_there(node).await;
+            cluster.wait_started(node).await;
         }
         let log = cluster.equal_log(quiet.partitions[0].raft_group).await;
         assert!(Batches::new(&log).count() >= 3, "what was acked is lost");
         let written = flood.finish().await;
-        cluster.judge(&busy, &written).await;
+        cluster.verify(&busy, &written).await;
     });
 }
 
@@ -82,12 +82,12 @@ fn whoever_has_no_quorum_still_comes_back_from_its_own_disk() {
         let producers = cluster.produce(&topic, 2);
         for _ in 0..3 {
             cluster.sleep(0, 1000).await;
-            let (node, with_power) = cluster.luck.draw(|luck| (luck as usize % NODES, luck / 8 % 2 == 0));
+            let (node, with_power) = cluster.rng.draw(|rng| (rng as usize % NODES, rng / 8 % 2 == 0));
             cluster.kill(node, with_power);
             cluster.boot(node);
         }
         let written = producers.finish().await;
-        cluster.judge(&topic, &written).await;
+        cluster.verify(&topic, &written).await;
     });
 }
 
@@ -97,7 +97,7 @@ fn a_leader_whose_every_write_is_slow_hands_over_and_one_that_stumbles_once_does
         let topic = cluster.create_topic("orders", 1).await;
         let producers = cluster.produce(&topic, 2);
         let leader = cluster.leader(&topic, 0).await;
-        let (disk, shard) = (cluster.nodes[leader].machine.world(), cluster.wire.shard(leader).unwrap());
+        let (disk, shard) = (cluster.nodes[leader].machine.world(), cluster.network.shard(leader).unwrap());
         let partition = shard.partition(topic.partitions[0].raft_group).unwrap();
         disk.hang_disk(Duration::from_secs(1));
         cluster.sleep(6_000, 6_001).await;
@@ -108,6 +108,6 @@ fn a_leader_whose_every_write_is_slow_hands_over_and_one_that_stumbles_once_does
         }
         assert!(!partition.is_serving(), "its producers still wait half a second for each ack");
         let written = producers.finish().await;
-        cluster.judge(&topic, &written).await;
+        cluster.verify(&topic, &written).await;
     });
 }

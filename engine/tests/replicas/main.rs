@@ -6,13 +6,13 @@ mod catch_up;
 mod cluster;
 mod corruption;
 mod free_space;
-mod judge;
+mod network;
 mod node;
 mod producer;
 mod quiesce;
 mod state;
+mod verify;
 mod watchers;
-mod wire;
 
 use cluster::{Cluster, NODES};
 use flumen_io::mem::MemCluster;
@@ -49,7 +49,7 @@ fn run<F: Future<Output = ()> + 'static>(
         machines
             .run(seed, move |backend| async move { main(Cluster::start(&all, backend).await).await })
             .unwrap();
-        machines.scrap();
+        machines.release_memory();
         std::mem::forget(guard);
     }
 }
@@ -69,14 +69,14 @@ fn whoever_is_cut_off_what_was_acked_stays_and_all_logs_become_equal() {
         let topic = cluster.create_topic("orders", 2).await;
         let producers = cluster.produce(&topic, 3);
         for _ in 0..3 {
-            let (node, ways) = cluster.luck.draw(|luck| (luck % NODES as u64, luck / 8 % 3));
-            cluster.wire.cut(node as usize, ways != 1, ways != 2);
+            let (node, ways) = cluster.rng.draw(|rng| (rng % NODES as u64, rng / 8 % 3));
+            cluster.network.cut(node as usize, ways != 1, ways != 2);
             cluster.sleep(20, 4000).await;
-            cluster.wire.heal();
+            cluster.network.heal();
             cluster.sleep(0, 2000).await;
         }
         let written = producers.finish().await;
-        cluster.judge(&topic, &written).await;
+        cluster.verify(&topic, &written).await;
     });
 }
 
@@ -88,13 +88,13 @@ fn a_leader_that_is_cut_off_under_load_acks_nothing_that_is_lost() {
         for _ in 0..2 {
             cluster.sleep(1, 300).await;
             let leader = cluster.leader(&topic, 0).await;
-            cluster.wire.cut(leader, true, true);
+            cluster.network.cut(leader, true, true);
             cluster.leader_but(&topic, 0, leader).await;
             cluster.sleep(0, 500).await;
-            cluster.wire.heal();
+            cluster.network.heal();
         }
         let written = producers.finish().await;
-        cluster.judge(&topic, &written).await;
+        cluster.verify(&topic, &written).await;
     });
 }
 
@@ -107,10 +107,10 @@ fn a_consumer_at_the_end_is_never_sent_away_whoever_leads_and_whomever_it_asks()
         for _ in 0..2 {
             cluster.sleep(1, 300).await;
             let leader = cluster.leader(&topic, 0).await;
-            cluster.wire.cut(leader, true, true);
+            cluster.network.cut(leader, true, true);
             cluster.leader_but(&topic, 0, leader).await;
             cluster.sleep(0, 1500).await;
-            cluster.wire.heal();
+            cluster.network.heal();
         }
         let written = producers.finish().await;
         let acked = written[0].acked.iter().flatten().max().unwrap();
@@ -125,14 +125,14 @@ fn fewer_replicas_than_the_topic_wants_take_no_append_that_asks_for_all() {
     each(|cluster| async move {
         let topic = cluster.create_topic_with("orders", 1, &[("min.insync.replicas", "3")]).await;
         let leader = cluster.leader(&topic, 0).await;
-        cluster.wire.calm();
+        cluster.network.stop_dropping();
         // A new leader has yet to hear from the others.
         cluster.sleep(1000, 1001).await;
         assert_eq!(cluster.append(&topic, leader).await, Ok(()));
-        cluster.wire.cut((leader + 1) % NODES, true, true);
+        cluster.network.cut((leader + 1) % NODES, true, true);
         cluster.sleep(3000, 3001).await;
         assert_eq!(cluster.append(&topic, leader).await, Err(Code::NotEnoughReplicas));
-        cluster.wire.heal();
+        cluster.network.heal();
         cluster.sleep(1000, 1001).await;
         assert_eq!(cluster.append(&topic, leader).await, Ok(()));
     });
@@ -143,10 +143,10 @@ fn a_new_leader_sends_no_producer_away() {
     some(5, |cluster| async move {
         let topic = cluster.create_topic("orders", 1).await;
         let leader = cluster.leader(&topic, 0).await;
-        cluster.wire.calm();
-        cluster.wire.cut(leader, true, true);
+        cluster.network.stop_dropping();
+        cluster.network.cut(leader, true, true);
         for next in (0..NODES).cycle().filter(|next| *next != leader) {
-            let shard = cluster.wire.shard(next).unwrap();
+            let shard = cluster.network.shard(next).unwrap();
             shard.wait_to_produce(topic.partitions[0].raft_group, 100).await;
             match cluster.append(&topic, next).await {
                 Ok(()) => break,
@@ -162,8 +162,8 @@ fn writes_go_on_within_three_seconds_of_a_lost_leader() {
     each(|cluster| async move {
         let topic = cluster.create_topic("orders", 1).await;
         let leader = cluster.leader(&topic, 0).await;
-        cluster.wire.calm();
-        cluster.wire.cut(leader, true, true);
+        cluster.network.stop_dropping();
+        cluster.network.cut(leader, true, true);
         let began = cluster.now();
         let next = cluster.leader_but(&topic, 0, leader).await;
         assert_eq!(cluster.append(&topic, next).await, Ok(()));
@@ -176,15 +176,15 @@ fn writes_go_on_within_three_seconds_of_a_lost_leader() {
 fn a_leader_that_comes_back_takes_anew_what_was_cut_off() {
     some(5, |cluster| async move {
         let topic = cluster.create_topic("orders", 1).await;
-        cluster.wire.calm();
+        cluster.network.stop_dropping();
         let first = cluster.leader(&topic, 0).await;
         assert_eq!(cluster.append(&topic, first).await, Ok(()));
-        cluster.wire.cut(first, true, true);
+        cluster.network.cut(first, true, true);
         assert_eq!(cluster.append(&topic, first).await, Err(Code::Timeout), "the outcome is unknown");
         cluster.leader_but(&topic, 0, first).await;
-        cluster.wire.heal();
+        cluster.network.heal();
         cluster.equal_log(topic.partitions[0].raft_group).await;
-        cluster.have_lead(&topic, first).await;
+        cluster.force_leader(&topic, first).await;
         // Its producer sends the same batch again.
         assert_eq!(cluster.append(&topic, first).await, Ok(()));
         let log = cluster.equal_log(topic.partitions[0].raft_group).await;

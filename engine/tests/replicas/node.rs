@@ -1,7 +1,7 @@
 //! One node: a machine with a disk of its own, a process that may be killed, and the shard in it.
 
 use crate::cluster::NODES;
-use crate::wire::Wire;
+use crate::network::Network;
 use flumen_engine::{Shard, ShardConfig};
 use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
@@ -41,15 +41,15 @@ impl Node {
     }
 
     /// Starts its process, which joins the wire when its shard is open.
-    pub fn start(&self, wire: &Rc<Wire>, seed: u64) {
-        let (number, wire) = (self.number, wire.clone());
-        let main = move |backend| run(backend, number, wire, seed);
+    pub fn start(&self, network: &Rc<Network>, seed: u64) {
+        let (number, network) = (self.number, network.clone());
+        let main = move |backend| run(backend, number, network, seed);
         *self.process.borrow_mut() = Some(self.machine.start(|_| vec![main]));
     }
 
     /// Kills the process, or takes the machine's power.
-    pub fn kill(&self, wire: &Wire, with_power: bool) {
-        wire.leave(self.number);
+    pub fn kill(&self, network: &Network, with_power: bool) {
+        network.leave(self.number);
         match with_power {
             true => self.machine.cut_power(),
             false => self.process.borrow().iter().for_each(MemProcess::kill),
@@ -57,7 +57,7 @@ impl Node {
     }
 }
 
-async fn run(backend: MemBackend, number: usize, wire: Rc<Wire>, seed: u64) {
+async fn run(backend: MemBackend, number: usize, network: Rc<Network>, seed: u64) {
     let spec = spec(number);
     if Superblock::load(&backend, Path::new(DATA)).await.unwrap().is_none() {
         format(&backend, &spec).await;
@@ -75,7 +75,7 @@ async fn run(backend: MemBackend, number: usize, wire: Rc<Wire>, seed: u64) {
     shard.controller().unwrap().connect(vec![inbox.clone()]);
     drop(backend.spawn(shard.clone().run_metadata_follower(inbox, move |report| this.handle_report(report))));
     shard.controller().unwrap().publish();
-    wire.join(number, &shard);
+    network.join(number, &shard);
     std::future::pending::<()>().await;
 }
 

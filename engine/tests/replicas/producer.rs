@@ -1,7 +1,7 @@
 //! Idempotent producers with five batches in flight, which follow the leader and send again what they do not know.
 
 use crate::cluster::NODES;
-use crate::wire::{Luck, Wire};
+use crate::network::{Network, Rng};
 use bytes::BytesMut;
 use flumen_engine::{Ack, AckSink, Acks, Appended};
 use flumen_io::IoBackend;
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 const IN_FLIGHT: usize = 5;
 /// A leader that is cut off notices that after two seconds.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
@@ -28,12 +28,12 @@ pub struct Written {
 
 /// The answers of one round.
 #[derive(Default)]
-struct Answers {
+struct Responses {
     results: RefCell<Vec<Option<Result<Appended>>>>,
     changed: Notify,
 }
 
-impl AckSink for Answers {
+impl AckSink for Responses {
     fn appended(&self, slot: u64, result: Result<Appended>) {
         self.results.borrow_mut()[slot as usize] = Some(result);
         self.changed.notify_one();
@@ -43,9 +43,9 @@ impl AckSink for Answers {
 pub struct Producer {
     pub raft_group: RaftGroupId,
     pub producer: ProducerId,
-    pub luck: Luck,
-    pub wire: Rc<Wire>,
-    pub shall_end: Rc<Cell<bool>>,
+    pub rng: Rng,
+    pub network: Rc<Network>,
+    pub should_stop: Rc<Cell<bool>>,
     /// Each record has a key of this size.
     pub key_bytes: usize,
 }
@@ -53,55 +53,55 @@ pub struct Producer {
 impl Producer {
     /// Writes records one by one until it shall end and all are acked.
     pub async fn run(self) -> Written {
-        let backend = self.luck.0.clone();
+        let backend = self.rng.0.clone();
         let (mut acked, mut target) = (Vec::new(), 0);
-        while !self.shall_end.get() {
+        while !self.should_stop.get() {
             let all = acked.len() + IN_FLIGHT;
             while acked.len() < all {
-                let answers = self.send(target, acked.len()..all).await;
-                let known = answers.iter().take_while(|answer| answer.is_some());
+                let responses = self.send(target, acked.len()..all).await;
+                let known = responses.iter().take_while(|answer| answer.is_some());
                 acked.extend(known.flatten().copied());
                 if acked.len() < all {
-                    target = self.luck.draw(|luck| luck as usize % NODES);
+                    target = self.rng.draw(|rng| rng as usize % NODES);
                     backend.sleep(Duration::from_millis(5)).await;
                 }
             }
-            backend.sleep(Duration::from_micros(self.luck.draw(|luck| luck % 400_000))).await;
+            backend.sleep(Duration::from_micros(self.rng.draw(|rng| rng % 400_000))).await;
         }
         Written { raft_group: self.raft_group, producer: self.producer, acked }
     }
 
     /// Sends some records to one node, each in a batch of its own. What is not acked is `None`.
     async fn send(&self, target: usize, records: std::ops::Range<usize>) -> Vec<Option<Option<Offset>>> {
-        let Some(shard) = self.wire.shard(target) else { return vec![None] };
-        let (incarnation, answers) = (self.wire.incarnation(target), Rc::new(Answers::default()));
-        let began = self.luck.0.now();
-        *answers.results.borrow_mut() = vec![None; records.len()];
+        let Some(shard) = self.network.shard(target) else { return vec![None] };
+        let (incarnation, responses) = (self.network.incarnation(target), Rc::new(Responses::default()));
+        let began = self.rng.0.now();
+        *responses.results.borrow_mut() = vec![None; records.len()];
         for (slot, number) in records.enumerate() {
-            let ack = Ack { sink: answers.clone(), slot: slot as u64 };
+            let ack = Ack { sink: responses.clone(), slot: slot as u64 };
             if let Err(error) = shard.produce(self.raft_group, self.batch(number), Acks::Quorum, Some(ack)) {
                 let passing =
                     [Code::NotLeader, Code::NotReady, Code::Busy, Code::UnknownTopic, Code::DiskFull];
                 assert!(passing.contains(&error.code) || error.code == Code::DuplicateSequence, "{error:?}");
-                answers.results.borrow_mut()[slot..].fill(Some(Err(error)));
+                responses.results.borrow_mut()[slot..].fill(Some(Err(error)));
                 break;
             }
         }
         shard.flush();
-        while answers.results.borrow().iter().any(Option::is_none) {
+        while responses.results.borrow().iter().any(Option::is_none) {
             // Either will do.
-            let _ = timeout(&self.luck.0, LOOK_EVERY, answers.changed.notified()).await;
-            if self.wire.incarnation(target) != incarnation {
+            let _ = timeout(&self.rng.0, LOOK_EVERY, responses.changed.notified()).await;
+            if self.network.incarnation(target) != incarnation {
                 // Nobody is there any more who could answer the rest.
                 break;
             }
-            let waited = self.luck.0.now().since(began);
+            let waited = self.rng.0.now().since(began);
             assert!(
-                waited < ANSWERED_WITHIN,
+                waited < RESPONSE_TIMEOUT,
                 "an append has no answer, though its node knows that it leads no more"
             );
         }
-        let known = answers.results.take().into_iter().map(|result| match result {
+        let known = responses.results.take().into_iter().map(|result| match result {
             Some(Ok(appended)) => Some(Some(appended.base_offset)),
             Some(Err(error)) if error.code == Code::DuplicateSequence => Some(None),
             _ => None,
@@ -116,17 +116,17 @@ impl Producer {
 
     /// The same with any batch.
     pub async fn put(&self, node: usize, batch: BytesMut) -> std::result::Result<(), Code> {
-        let answers = Rc::new(Answers::default());
-        *answers.results.borrow_mut() = vec![None];
-        let ack = Ack { sink: answers.clone(), slot: 0 };
-        let shard = self.wire.shard(node).unwrap();
+        let responses = Rc::new(Responses::default());
+        *responses.results.borrow_mut() = vec![None];
+        let ack = Ack { sink: responses.clone(), slot: 0 };
+        let shard = self.network.shard(node).unwrap();
         shard.produce(self.raft_group, batch, Acks::Quorum, Some(ack)).map_err(|error| error.code)?;
         shard.flush();
         loop {
-            if let Some(result) = answers.results.borrow_mut()[0].take() {
+            if let Some(result) = responses.results.borrow_mut()[0].take() {
                 return result.map(|_| ()).map_err(|error| error.code);
             }
-            answers.changed.notified().await;
+            responses.changed.notified().await;
         }
     }
 

@@ -14,7 +14,7 @@ async fn quiesced_topic(cluster: &Cluster) -> std::sync::Arc<Topic> {
     for partition in 0..PARTITIONS as usize {
         cluster.leader(&topic, partition).await;
     }
-    cluster.wire.calm();
+    cluster.network.stop_dropping();
     cluster.sleep(4000, 5000).await;
     topic
 }
@@ -23,9 +23,9 @@ async fn quiesced_topic(cluster: &Cluster) -> std::sync::Arc<Topic> {
 fn many_idle_partitions_say_no_more_than_a_few() {
     some(4, |cluster| async move {
         quiesced_topic(&cluster).await;
-        let before = cluster.wire.sent();
+        let before = cluster.network.sent();
         cluster.sleep(10_000, 10_001).await;
-        let sent = cluster.wire.sent() - before;
+        let sent = cluster.network.sent() - before;
         // Ten heartbeats a second and their answers, of one group for each pair of shards and way.
         assert!(sent <= 10 * 10 * 2 * 2 * NODES as u64, "{sent} messages in ten seconds");
         assert!(sent >= 10 * 10, "somebody keeps the watch: {sent}");
@@ -41,10 +41,10 @@ fn partitions_at_rest_take_records_at_once_and_miss_a_leader_that_is_gone() {
         assert_eq!(cluster.append(&topic, leader).await, Ok(()));
         assert!(cluster.now().since(began) < Duration::from_millis(100));
         cluster.sleep(0, 3000).await;
-        let fate = cluster.luck.draw(|luck| luck % 3);
+        let fate = cluster.rng.draw(|rng| rng % 3);
         match fate {
             0 => cluster.kill(leader, true),
-            1 => cluster.wire.cut(leader, true, true),
+            1 => cluster.network.cut(leader, true, true),
             // It is back before anybody has missed it, and may lead again.
             _ => {
                 cluster.kill(leader, false);
@@ -58,8 +58,8 @@ fn partitions_at_rest_take_records_at_once_and_miss_a_leader_that_is_gone() {
                 cluster.leader_but(&topic, partition, gone).await;
             }
         };
-        let led = timeout(&cluster.luck.0, Duration::from_secs(6), all_led).await;
+        let led = timeout(&cluster.rng.0, Duration::from_secs(6), all_led).await;
         assert!(led.is_ok(), "nobody misses a leader that is gone");
-        cluster.wire.heal();
+        cluster.network.heal();
     });
 }

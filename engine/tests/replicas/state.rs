@@ -28,13 +28,13 @@ async fn commit_positions(cluster: &Cluster, number: u32) {
         entries: (0..50).map(entry).collect(),
     });
     loop {
-        for shard in cluster.wire.shards() {
+        for shard in cluster.network.shards() {
             let leads = shard.controller().unwrap().offsets.is_serving();
             if leads && shard.commit_offsets_command(&commit).await.is_ok() {
                 return;
             }
         }
-        cluster.luck.0.sleep(Duration::from_millis(5)).await;
+        cluster.rng.0.sleep(Duration::from_millis(5)).await;
     }
 }
 
@@ -45,15 +45,15 @@ fn states(cluster: &Cluster) -> Vec<(bytes::Bytes, bytes::Bytes)> {
         let control = shard.controller().unwrap();
         (control.metadata.with(|state| state.snapshot()), control.offsets.with(|state| state.snapshot()))
     };
-    cluster.wire.shards().iter().map(of).collect()
+    cluster.network.shards().iter().map(of).collect()
 }
 
 #[test]
 fn metadata_and_positions_come_whole_to_a_node_that_missed_them() {
     some(50, |cluster| async move {
         let topic = cluster.create_topic("orders", 1).await;
-        let away = cluster.luck.draw(|luck| luck as usize % NODES);
-        cluster.wire.cut(away, true, true);
+        let away = cluster.rng.draw(|rng| rng as usize % NODES);
+        cluster.network.cut(away, true, true);
         let text = format!("0:1{}", ",0:1".repeat(240));
         for number in 0..KEPT_BYTES / text.len() + 50 {
             let value = format!("{text},0:{number}");
@@ -68,15 +68,15 @@ fn metadata_and_positions_come_whole_to_a_node_that_missed_them() {
         }
         let late = cluster.create_topic("late", 3).await;
         // It may die in the middle, and must come back with one state or the other.
-        cluster.wire.heal();
+        cluster.network.heal();
         cluster.sleep(0, 300).await;
         cluster.kill(away, true);
         cluster.boot(away);
-        cluster.until_there(away).await;
+        cluster.wait_started(away).await;
         let producers = cluster.produce(&late, 1);
         cluster.sleep(1000, 2000).await;
         let written = producers.finish().await;
-        cluster.judge(&late, &written).await;
+        cluster.verify(&late, &written).await;
         for _ in 0..1000 {
             let states = states(&cluster);
             if states.iter().all(|state| *state == states[0]) {
@@ -93,14 +93,14 @@ fn a_topic_that_is_deleted_before_it_has_a_leader_holds_up_no_newer_news() {
     some(10, |cluster| async move {
         let first = cluster.create_topic("first", 1).await;
         let next = RaftGroupId(first.partitions[0].raft_group.0 + 1);
-        cluster.wire.silence(Some(next));
+        cluster.network.silence(Some(next));
         let doomed = cluster.create_topic("doomed", 1).await;
         assert_eq!(doomed.partitions[0].raft_group, next);
         cluster.sleep(50, 200).await;
         cluster.command(|_| Command::DeleteTopic { topic: doomed.id }).await;
         cluster.create_topic("last", 1).await;
         let began = cluster.now();
-        while !cluster.wire.shards().iter().all(|shard| shard.view().topic("last").is_some()) {
+        while !cluster.network.shards().iter().all(|shard| shard.view().topic("last").is_some()) {
             cluster.sleep(5, 6).await;
         }
         let took = cluster.now().since(began);

@@ -9,7 +9,7 @@ use std::rc::Rc;
 struct Recorder(RefCell<Vec<u64>>);
 
 impl Watcher for Recorder {
-    fn moved(&self, key: u64) {
+    fn on_progress(&self, key: u64) {
         self.0.borrow_mut().push(key);
     }
 }
@@ -18,7 +18,7 @@ impl Watcher for Recorder {
 fn whoever_has_waited_longest_is_told_first() {
     some(1, |cluster| async move {
         let topic = cluster.create_topic("jobs", 1).await;
-        let leader = cluster.wire.shard(cluster.leader(&topic, 0).await).unwrap();
+        let leader = cluster.network.shard(cluster.leader(&topic, 0).await).unwrap();
         let (partition, recorder) =
             (leader.partition(topic.partitions[0].raft_group).unwrap(), Rc::<Recorder>::default());
         let [served, _second, _third] = [1, 2, 3].map(|key| partition.watch(recorder.clone(), key));

@@ -146,7 +146,7 @@ impl<W: Send + 'static> CoreChannels<W> {
         }
         // Nobody would hear what is said to that core, nor answer.
         self.outbound[core].close();
-        router.lose(core);
+        router.fail_calls_to_core(core);
         self.open_receivers.set(self.open_receivers.get() - 1);
         self.ended.notify_all();
     }

@@ -6,14 +6,14 @@ mod sample;
 use crate::request::{AnyRequest, AnyResponse};
 use bytes::Bytes;
 use flumen_io::Mono;
-use sample::{Chance, Sample};
+use sample::{Rng, Sample};
 
 /// When answers come here.
 pub const NOW: Mono = Mono(1 << 60);
 
 /// A request and an answer of each kind, by rng; of the questions to consumer groups one.
 pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyResponse)> {
-    let mut rng = Chance(seed);
+    let mut rng = Rng(seed);
     macro_rules! pairs {
         ($($name:ident)*) => {
             vec![$((AnyRequest::$name(Sample::draw(&mut rng)), AnyResponse::$name(Sample::draw(&mut rng)))),*]

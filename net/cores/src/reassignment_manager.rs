@@ -10,7 +10,7 @@ use crate::router::Router;
 use crate::service::ShardService;
 use budget::Budget;
 use flumen_engine::balance::{self, PlanInput, Reassignment, Weight};
-use flumen_engine::metadata::{Assignment, MetadataView, Move, Node, NodeState, Partition, Reshape};
+use flumen_engine::metadata::{Assignment, MetadataView, Move, Node, NodeState, Partition, TopologyChange};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::cluster::{Progress, Survey};
 use flumen_model::{NodeId, RaftGroupId, Result};
@@ -37,7 +37,7 @@ impl ClusterShape {
     /// A node that is away for now: a balance without it would have to be made again.
     fn awaited(&self) -> Option<&Node> {
         self.nodes.iter().find(|node| {
-            (node.offline || node.is_arriving())
+            (node.offline || node.is_joining())
                 && node.state == NodeState::Active
                 && !self.dead.contains(&node.id)
         })
@@ -92,7 +92,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
         }
     }
 
-    async fn commit(&self, reshape: Reshape) -> Result<()> {
+    async fn commit(&self, reshape: TopologyChange) -> Result<()> {
         self.service.shard().commit(&reshape.into()).await.map(drop)
     }
 
@@ -120,12 +120,12 @@ impl<B: IoBackend> ReassignmentManager<B> {
         let voters = balance::voters(view, &self.state.shape.dead);
         if view.nodes().iter().any(|node| node.votes != voters.contains(&node.id)) {
             tracing::info!(?voters, "other nodes shall vote on the metadata");
-            return self.commit(Reshape::SetVoters(voters)).await;
+            return self.commit(TopologyChange::SetVoters(voters)).await;
         }
         self.plan(view).await;
         let reassigning: Vec<&Partition> =
             view.partitions().filter(|one| one.reassignment.is_some()).collect();
-        let is_idle = reassigning.is_empty() && !view.has_leavers();
+        let is_idle = reassigning.is_empty() && !view.has_leaving_nodes();
         let reports = if is_idle {
             ReplicaReports::default()
         } else {
@@ -135,7 +135,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
         let PlanState { steps, shape, has_balance, leaderless, full, .. } = &self.state;
         match shape.balance {
             _ if !steps.is_empty() => {}
-            Some(ticket) if *has_balance => self.commit(Reshape::EndBalance(ticket)).await?,
+            Some(ticket) if *has_balance => self.commit(TopologyChange::EndBalance(ticket)).await?,
             None if is_idle && *leaderless == 0 && full.is_empty() => {
                 self.state.idle_at = Some(view.version())
             }
@@ -144,7 +144,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
         let completed =
             reassigning.iter().filter_map(|one| Some((one.raft_group, is_complete(view, one, &reports)?)));
         for some in completed.collect::<Vec<_>>().chunks(PARTITIONS_PER_COMMAND) {
-            self.commit(Reshape::FinishReassignments(some.to_vec())).await?;
+            self.commit(TopologyChange::FinishReassignments(some.to_vec())).await?;
         }
         self.start_reassignments(view, &reassigning, &reports).await?;
         self.remove_nodes(view, &reports).await
@@ -167,7 +167,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
                 && view
                     .nodes()
                     .iter()
-                    .any(|other| !other.offline && other.counts() && other.peer_address() == address)
+                    .any(|other| !other.offline && other.is_eligible() && other.peer_address() == address)
         };
         let dead =
             state.offline_since.iter().filter(|(node, since)| is_timed_out(**since) || is_replaced(**node));
@@ -188,7 +188,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
         let is_back = old
             .nodes
             .iter()
-            .any(|was| was.offline && was.counts() && is_online(was.id) && was_emptied(was.id));
+            .any(|was| was.offline && was.is_eligible() && is_online(was.id) && was_emptied(was.id));
         let shape = ClusterShape { nodes: view.nodes().to_vec(), dead, balance: view.balance_ticket() };
         *state = PlanState {
             offline_since: std::mem::take(&mut state.offline_since),
@@ -196,7 +196,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
             since: now,
             ..PlanState::default()
         };
-        if is_back && limits.auto_balance { self.commit(Reshape::Balance).await } else { Ok(()) }
+        if is_back && limits.auto_balance { self.commit(TopologyChange::Balance).await } else { Ok(()) }
     }
 
     /// Makes a plan, unless there is one or nothing has changed.
@@ -273,7 +273,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
             }
         }
         waiting.into_iter().rev().for_each(|step| steps.push_front(step));
-        if started.is_empty() { Ok(()) } else { self.commit(Reshape::Assign(started)).await }
+        if started.is_empty() { Ok(()) } else { self.commit(TopologyChange::Assign(started)).await }
     }
 
     async fn remove_nodes(&self, view: &MetadataView, reports: &ReplicaReports) -> Result<()> {
@@ -282,7 +282,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
             .all(|raft_group| reports.fence(*raft_group, view.voters_ticket()).is_some());
         for node in view.nodes().iter().filter(|node| are_voters_settled && !node.stays() && !node.votes) {
             if view.partitions().all(|partition| partition.on(node.id).is_none()) {
-                self.commit(Reshape::RemoveNode(node.id)).await?;
+                self.commit(TopologyChange::RemoveNode(node.id)).await?;
                 tracing::warn!(node = node.id.0, "a node has left the cluster");
             }
         }

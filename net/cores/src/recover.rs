@@ -6,7 +6,7 @@ use crate::reassignment::{ForceReconfigure, ReplicaReports};
 use crate::reassignment_manager::PARTITIONS_PER_COMMAND;
 use crate::request::{ChangeMetadata, MetadataVersion};
 use crate::router::{CONTROLLER, Router};
-use flumen_engine::metadata::{Command, MetadataView, Node, NodeState, Place, Reshape};
+use flumen_engine::metadata::{Command, MetadataView, Node, NodeState, Place, TopologyChange};
 use flumen_io::IoBackend;
 use flumen_model::cluster::{Holding, Loss, Survey};
 use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
@@ -16,12 +16,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Those who are lost may have given out producer ids that nobody here knows of; so many are passed over.
-const PRODUCERS_PASSED: u32 = 1 << 24;
+const PRODUCER_IDS_SKIPPED: u32 = 1 << 24;
 /// Within so long all nodes know who is lost, and speak with them no more.
-const SHUT_OUT_WITHIN: Duration = Duration::from_secs(2);
+const FENCING_DELAY: Duration = Duration::from_secs(2);
 
 /// A loss, the shard of its keeper, and the older records that nobody has.
-type Found = (Loss, Option<Place>, Vec<(Offset, Offset)>);
+type LossPlan = (Loss, Option<Place>, Vec<(Offset, Offset)>);
 
 impl<B: IoBackend> Router<B> {
     /// Says what it costs to go on without some nodes, and does it when that `is_confirmed`. On the first core.
@@ -35,10 +35,10 @@ impl<B: IoBackend> Router<B> {
         if is_confirmed {
             tracing::warn!(?lost, "nodes are given up by order, with all that only they had");
             found.retain(|(loss, ..)| loss.group.is_state());
-            self.go_on(&control.view(), &found).await?;
-            self.give_up(&control.view(), lost).await?;
+            self.force_reconfigurations(&control.view(), &found).await?;
+            self.mark_lost(&control.view(), lost).await?;
             let version = self.call_controller(MetadataVersion).await?;
-            self.backend().sleep(SHUT_OUT_WITHIN).await;
+            self.backend().sleep(FENCING_DELAY).await;
             let view = control.view();
             if view.version() < version {
                 return Err(Error::new(
@@ -47,13 +47,13 @@ impl<B: IoBackend> Router<B> {
                 ));
             }
             let partitions = self.losses(&view, lost).await?;
-            self.go_on(&view, &partitions).await?;
+            self.force_reconfigurations(&view, &partitions).await?;
             found.extend(partitions);
         }
         Ok(found.into_iter().map(|(loss, ..)| loss).collect())
     }
 
-    async fn losses(&self, view: &MetadataView, lost: &[NodeId]) -> Result<Vec<Found>> {
+    async fn losses(&self, view: &MetadataView, lost: &[NodeId]) -> Result<Vec<LossPlan>> {
         let refused = |message: String| Err(Error::new(Code::InvalidRequest, message));
         if let Some(node) = lost.iter().find(|node| view.node(**node).is_none() && !view.is_removed(**node)) {
             return refused(format!("there is no node {node} in this cluster: see `flumen cluster status`"));
@@ -82,11 +82,11 @@ impl<B: IoBackend> Router<B> {
                 || view.node(node).is_some_and(|node| node.state == NodeState::Lost || node.is_rebuilding)
         };
         // One that was leaving a disk when that was lost names it no more.
-        let met = view.partitions().filter(|one| {
+        let affected = view.partitions().filter(|one| {
             one.reassignment.is_some() || one.replicas.iter().any(|replica| is_lost(replica.node))
         });
         Ok(state
-            .chain(met.map(|partition| partition.raft_group))
+            .chain(affected.map(|partition| partition.raft_group))
             .filter_map(|raft_group| loss_of(view, raft_group, &found))
             .collect())
     }
@@ -95,27 +95,29 @@ impl<B: IoBackend> Router<B> {
         self.call_controller(ChangeMetadata(Box::new(command))).await
     }
 
-    async fn give_up(self: &Rc<Self>, view: &MetadataView, lost: &[NodeId]) -> Result<()> {
-        self.commit(Command::AllocateProducers { count: PRODUCERS_PASSED }).await?;
+    async fn mark_lost(self: &Rc<Self>, view: &MetadataView, lost: &[NodeId]) -> Result<()> {
+        self.commit(Command::AllocateProducers { count: PRODUCER_IDS_SKIPPED }).await?;
         let lost = || lost.iter().copied().filter(|node| !view.is_removed(*node));
         // All are away before any is lost: the feature for that waits for whoever is not.
-        let away = lost().map(|node| Command::SetOffline { node, offline: true });
-        for command in away.chain(lost().map(|node| Command::SetNodeState { node, state: NodeState::Lost })) {
+        let offline = lost().map(|node| Command::SetOffline { node, offline: true });
+        for command in
+            offline.chain(lost().map(|node| Command::SetNodeState { node, state: NodeState::Lost }))
+        {
             self.commit(command).await?;
         }
         Ok(())
     }
 
-    async fn go_on(self: &Rc<Self>, view: &MetadataView, losses: &[Found]) -> Result<()> {
+    async fn force_reconfigurations(self: &Rc<Self>, view: &MetadataView, losses: &[LossPlan]) -> Result<()> {
         let shards = |node: &Node| {
             let id = node.id;
             (0..node.shards).map(move |shard| (id, ShardId(shard)))
         };
-        let mut homes = view.nodes().iter().filter(|node| node.counts()).flat_map(shards).cycle();
+        let mut homes = view.nodes().iter().filter(|node| node.is_eligible()).flat_map(shards).cycle();
         let (mut kept, mut empty) = (BTreeMap::<Place, Vec<_>>::new(), Vec::new());
-        for (loss, keeper, gone) in losses {
+        for (loss, survivor, gone) in losses {
             tracing::warn!(?loss, "a group goes on without most of its voters");
-            match keeper {
+            match survivor {
                 Some(place) => kept.entry(*place).or_default().push((loss.group, gone.clone())),
                 None => empty.extend(homes.next().map(|place| (loss.group, place))),
             }
@@ -124,7 +126,7 @@ impl<B: IoBackend> Router<B> {
             self.call_node(node, shard, ForceReconfigure(raft_groups)).await?;
         }
         for some in empty.chunks(PARTITIONS_PER_COMMAND) {
-            self.commit(Reshape::BeginAgain(some.to_vec()).into()).await?;
+            self.commit(TopologyChange::RecreateEmpty(some.to_vec()).into()).await?;
         }
         Ok(())
     }
@@ -132,46 +134,48 @@ impl<B: IoBackend> Router<B> {
 
 /// What a group loses; nothing when those that have answered can choose a leader, and have all records. One of which only a damaged replica is left stays
 /// as it is: a person may want its files.
-fn loss_of(view: &MetadataView, raft_group: RaftGroupId, found: &ReplicaReports) -> Option<Found> {
+fn loss_of(view: &MetadataView, raft_group: RaftGroupId, found: &ReplicaReports) -> Option<LossPlan> {
     let placed = view.partition(raft_group);
     let counts = |one: &Holding| {
         placed.is_none_or(|(_, placed)| placed.replicas.iter().any(|replica| replica.id.0 == one.replica))
     };
     let left = || found.of(raft_group).iter().filter(|(_, one)| counts(one) && one.last.1 > 0);
     let best = left().max_by_key(|(_, one)| (one.last, one.is_whole, one.applied));
-    let has_most = |voters: &Vec<u64>| {
+    let has_majority = |voters: &Vec<u64>| {
         2 * left().filter(|(_, one)| voters.contains(&one.replica)).count() > voters.len()
     };
     let gone = best.map(|(_, best)| missing_everywhere(best, left().map(|(_, one)| one))).unwrap_or_default();
-    let is_left_alone = match best {
-        Some((_, best)) => best.voters.iter().all(has_most) && gone.is_empty(),
+    let needs_no_action = match best {
+        Some((_, best)) => best.voters.iter().all(has_majority) && gone.is_empty(),
         None => found.of(raft_group).iter().any(|(_, one)| one.is_damaged),
     };
-    if is_left_alone || found.leader(raft_group).is_some_and(|leader| leader.voters.iter().all(has_most)) {
+    if needs_no_action
+        || found.leader(raft_group).is_some_and(|leader| leader.voters.iter().all(has_majority))
+    {
         return None;
     }
     let (topic, partition) =
         placed.map(|(topic, placed)| (topic.name.to_string(), placed.number)).unwrap_or_default();
     let end = best.map(|(_, best)| best.end).unwrap_or_default();
     let records_missing = gone.iter().map(|(from, to)| to.0 - from.0).sum();
-    let keeper = best.map(|(place, _)| *place);
+    let survivor = best.map(|(place, _)| *place);
     Some((
         Loss {
             group: raft_group,
             topic,
             partition,
-            keeper: keeper.map(|(node, _)| node),
+            keeper: survivor.map(|(node, _)| node),
             end,
             records_missing,
         },
-        keeper,
+        survivor,
         gone,
     ))
 }
 
 /// What a replica has yet to fetch, and none of the others can give.
 fn missing_everywhere<'a>(
-    keeper: &Holding,
+    survivor: &Holding,
     left: impl Iterator<Item = &'a Holding>,
 ) -> Vec<(Offset, Offset)> {
     let missing = |one: &Holding| {
@@ -181,7 +185,7 @@ fn missing_everywhere<'a>(
             .map(|(from, to)| *from..*to)
             .collect::<RangeSet<_>>()
     };
-    let mut gone = missing(keeper);
+    let mut gone = missing(survivor);
     // One that is not whole although it misses nothing has rotted somewhere.
     for one in left.filter(|one| one.is_whole || !one.missing.is_empty()) {
         missing(one).gaps(&(Offset(0)..one.end)).for_each(|had| gone.remove(had));

@@ -273,7 +273,7 @@ macro_rules! requests {
 
                 fn serve<B: IoBackend>(self, service: Rc<ShardService<B>>) -> impl Future<Output = Result<$response>> + 'static {
                     // Reads that rely on a leader's lease must see it aged.
-                    service.shard().notice_pause();
+                    service.shard().detect_pause();
                     service.$serve(self)
                 }
 

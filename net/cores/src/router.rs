@@ -7,12 +7,12 @@ mod validation;
 use crate::fetch::{FetchId, MultiShardFetch};
 use crate::isr::{IsrReports, Replicas};
 use crate::leaders::{Leaders, UpdateSource};
-use crate::nodes::Nodes;
 use crate::reassignment_manager::ReassignmentManager;
+use crate::remote::RemoteCalls;
 use crate::request::{AnyRequest, AnyResponse, Request};
 use crate::service::ShardService;
 use flumen_engine::metadata::MetadataView;
-use flumen_engine::oneshot::{Giver, Taker, oneshot};
+use flumen_engine::oneshot::{Receiver, Sender, oneshot};
 use flumen_engine::{Leadership, Shard};
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, NodeId, RaftGroupId, Result, ShardId};
@@ -47,7 +47,7 @@ pub enum Message {
         response: Box<Result<AnyResponse>>,
     },
     /// A shard of a fetch that the hearer has asked for has found more, or less; it goes on waiting.
-    Found {
+    FetchProgress {
         /// The fetch.
         fetch_id: FetchId,
         /// So much more.
@@ -62,7 +62,7 @@ pub enum Message {
 /// Somebody who waits for an answer of another core.
 struct PendingCall {
     core: usize,
-    giver: Giver<Result<AnyResponse>>,
+    sender: Sender<Result<AnyResponse>>,
 }
 
 /// One core's way to all shards.
@@ -78,7 +78,7 @@ pub struct Router<B: IoBackend> {
     pub(crate) isr: IsrReports,
     pending: RefCell<Slab<PendingCall>>,
     /// The way to other nodes, if there are any.
-    pub(crate) nodes: OnceCell<Nodes>,
+    pub(crate) remote: OnceCell<RemoteCalls>,
     /// Fetches of this core that several shards work at, by number.
     pub(crate) multi_shard_fetches: RefCell<BTreeMap<u64, MultiShardFetch>>,
     fetches: Cell<u64>,
@@ -104,7 +104,7 @@ impl<B: IoBackend> Router<B> {
             leaders: Leaders::default(),
             isr: IsrReports::default(),
             pending: RefCell::default(),
-            nodes: OnceCell::new(),
+            remote: OnceCell::new(),
             multi_shard_fetches: RefCell::default(),
             fetches: Cell::new(0),
             validation: Validation::default(),
@@ -177,7 +177,7 @@ impl<B: IoBackend> Router<B> {
     }
 
     /// Who leads a group; of one that this node has not heard of, whoever shall lead it, who knows more.
-    pub fn place_of(&self, view: &MetadataView, raft_group: RaftGroupId) -> Option<(NodeId, ShardId)> {
+    pub fn leader_of(&self, view: &MetadataView, raft_group: RaftGroupId) -> Option<(NodeId, ShardId)> {
         match self.leaders.of(raft_group) {
             Some(known) => known.leader,
             None => view.first_place(raft_group).flatten(),
@@ -186,7 +186,7 @@ impl<B: IoBackend> Router<B> {
 
     pub(crate) fn service(&self, shard: ShardId) -> Result<Rc<ShardService<B>>> {
         self.services.borrow().get(&shard).cloned().ok_or_else(|| match self.closed.get() {
-            true => closing(),
+            true => shutting_down(),
             false => {
                 Error::new(Code::NotReady, format!("shard {shard} is being opened: try again after a moment"))
             }
@@ -211,35 +211,35 @@ impl<B: IoBackend> Router<B> {
         async move {
             match call {
                 Call::Local(response) => response?.await,
-                Call::OtherCore(taker) => {
-                    taker.take().await.unwrap_or_else(|| Err(closing())).map(R::from_any)
+                Call::OtherCore(receiver) => {
+                    receiver.receive().await.unwrap_or_else(|| Err(shutting_down())).map(R::from_any)
                 }
             }
         }
     }
 
     /// As [`Router::ask`], for requests of any kind.
-    pub(crate) fn call_any(&self, shard: ShardId, request: AnyRequest) -> Taker<Result<AnyResponse>> {
+    pub(crate) fn call_any(&self, shard: ShardId, request: AnyRequest) -> Receiver<Result<AnyResponse>> {
         let core = self.core_of(shard);
         if core != self.core {
             return self.send(core, shard, request);
         }
-        let (giver, taker) = oneshot();
+        let (sender, receiver) = oneshot();
         match self.service(shard) {
-            Ok(service) => request.serve_in_background(service, |response| giver.give(response)),
-            Err(error) => giver.give(Err(error)),
+            Ok(service) => request.serve_in_background(service, |response| sender.send(response)),
+            Err(error) => sender.send(Err(error)),
         }
-        taker
+        receiver
     }
 
-    fn send(&self, core: usize, shard: ShardId, request: AnyRequest) -> Taker<Result<AnyResponse>> {
-        let (giver, taker) = oneshot();
-        let id = self.pending.borrow_mut().insert(PendingCall { core, giver });
+    fn send(&self, core: usize, shard: ShardId, request: AnyRequest) -> Receiver<Result<AnyResponse>> {
+        let (sender, receiver) = oneshot();
+        let id = self.pending.borrow_mut().insert(PendingCall { core, sender });
         let message = Message::Request { id, shard, request: Box::new(request) };
         if self.closed.get() || !(self.send)(core, message) {
             drop(self.pending.borrow_mut().try_remove(id));
         }
-        taker
+        receiver
     }
 
     /// Tells whoever asked for a fetch how much more a shard has found.
@@ -249,7 +249,7 @@ impl<B: IoBackend> Router<B> {
             _ if fetch_id.node != self.node() => {}
             true => self.add_fetched_bytes(fetch_id, bytes),
             // A core that is gone waits for nothing.
-            false => drop((self.send)(fetch_id.core, Message::Found { fetch_id, bytes })),
+            false => drop((self.send)(fetch_id.core, Message::FetchProgress { fetch_id, bytes })),
         }
     }
 
@@ -269,18 +269,18 @@ impl<B: IoBackend> Router<B> {
             }
             Message::Response { id, response } => {
                 let pending = self.pending.borrow_mut().try_remove(id);
-                if let Some(PendingCall { giver, .. }) = pending {
-                    giver.give(*response);
+                if let Some(PendingCall { sender, .. }) = pending {
+                    sender.send(*response);
                 }
             }
-            Message::Found { fetch_id, bytes } => self.add_fetched_bytes(fetch_id, bytes),
+            Message::FetchProgress { fetch_id, bytes } => self.add_fetched_bytes(fetch_id, bytes),
             Message::Leaderships(source, updates) => self.leaders.update(self.node(), source, &updates),
             Message::OutOfSync(replicas) => self.leaders.set_out_of_sync(replicas),
         }
     }
 
     /// Another core is gone: whoever waits for it is told so.
-    pub fn lose(&self, core: usize) {
+    pub fn fail_calls_to_core(&self, core: usize) {
         let mut lost = Vec::new();
         let mut pending = self.pending.borrow_mut();
         let ids: Vec<usize> = pending.iter().filter(|(_, one)| one.core == core).map(|(id, _)| id).collect();
@@ -300,20 +300,20 @@ impl<B: IoBackend> Router<B> {
     }
 
     /// Ends everything, when the shards have ended: who still waits for an answer is told that the node is closing.
-    pub fn end(&self) {
+    pub fn shut_down(&self) {
         self.closed.set(true);
         self.services.take();
         self.multi_shard_fetches.take();
         drop(self.pending.take());
-        self.leave_nodes();
+        self.drop_remote_calls();
     }
 }
 
 enum Call<F> {
     Local(Result<F>),
-    OtherCore(Taker<Result<AnyResponse>>),
+    OtherCore(Receiver<Result<AnyResponse>>),
 }
 
-pub(crate) fn closing() -> Error {
+pub(crate) fn shutting_down() -> Error {
     Error::new(Code::Closed, "the node is closing")
 }

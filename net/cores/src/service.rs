@@ -3,22 +3,21 @@
 //! anybody. It decides nothing that the shard decides.
 
 mod admin_operations;
-mod ahead;
 mod append;
 mod dead_letters;
 mod defaults;
 mod fetch;
-mod gaps;
-mod inquiries;
+mod partition_requests;
 mod queue;
+mod read_ahead;
 pub(crate) mod readers;
+mod sequence_gaps;
 mod share;
 
 pub use fetch::REFUSED_WAIT;
 
 use crate::fetch::FetchId;
-use crate::router::{Router, closing};
-use ahead::Ahead;
+use crate::router::{Router, shutting_down};
 use append::Proposal;
 use fetch::FetchWaiter;
 use flumen_engine::{Partition, Shard};
@@ -26,13 +25,14 @@ use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
 use flumen_model::cluster::Progress;
 use flumen_model::{Code, Error, RaftGroupId, Result};
-use gaps::Gaps;
+use read_ahead::ReadAhead;
+use sequence_gaps::SequenceGaps;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
 /// So much is proposed before others have a turn on this core: checking it takes some 100 µs.
-const TURN_BYTES_MAX: usize = 256 * 1024;
+const YIELD_EVERY_BYTES: usize = 256 * 1024;
 
 /// The desk of one shard.
 pub struct ShardService<B: IoBackend> {
@@ -42,7 +42,7 @@ pub struct ShardService<B: IoBackend> {
     appends: LocalQueue<Proposal>,
     /// Fetches that wait for records.
     fetches: RefCell<BTreeMap<FetchId, Rc<FetchWaiter>>>,
-    ahead: Ahead,
+    read_ahead: ReadAhead,
     readers: RefCell<readers::Readers>,
     /// Of the controller: how far its moves are, and in which version of the metadata.
     pub(crate) progress: RefCell<Option<(u64, Progress)>>,
@@ -56,7 +56,7 @@ impl<B: IoBackend> ShardService<B> {
             router,
             appends: LocalQueue::unbounded(),
             fetches: RefCell::default(),
-            ahead: Ahead::default(),
+            read_ahead: ReadAhead::default(),
             readers: RefCell::default(),
             progress: RefCell::default(),
         })
@@ -68,23 +68,23 @@ impl<B: IoBackend> ShardService<B> {
     }
 
     pub(crate) fn router(&self) -> Result<Rc<Router<B>>> {
-        self.router.upgrade().ok_or_else(closing)
+        self.router.upgrade().ok_or_else(shutting_down)
     }
 
     /// Proposes appends as they come, until the desk closes. What has gathered goes to the journal together.
     pub(crate) async fn run(self: Rc<Self>) {
-        let mut gaps = Gaps::default();
+        let mut sequence_gaps = SequenceGaps::default();
         while let Some(first) = self.appends.pop().await {
-            self.shard.notice_pause();
+            self.shard.detect_pause();
             let (mut next, mut bytes) = (Some(first), 0);
             while let Some(append) = next {
                 bytes += append.bytes();
                 self.shard.wait_to_produce(append.raft_group(), append.bytes()).await;
-                append.propose(&self.shard, &mut gaps);
-                next = if bytes < TURN_BYTES_MAX { self.appends.try_pop() } else { None };
+                append.propose(&self.shard, &mut sequence_gaps);
+                next = if bytes < YIELD_EVERY_BYTES { self.appends.try_pop() } else { None };
             }
             self.shard.flush();
-            if bytes >= TURN_BYTES_MAX {
+            if bytes >= YIELD_EVERY_BYTES {
                 self.shard.backend().yield_now().await;
             }
         }
@@ -93,13 +93,13 @@ impl<B: IoBackend> ShardService<B> {
     /// Takes nothing more, and ends every wait.
     pub(crate) fn close(&self) {
         self.appends.close();
-        self.ahead.clear();
+        self.read_ahead.clear();
         self.fetches.borrow().values().for_each(|fetch| fetch.complete());
     }
 
     /// A partition whose leader's epoch is the one that the asker knows, if it knows one (KIP-320).
     fn partition(&self, raft_group: RaftGroupId, leader_epoch: Option<u32>) -> Result<Rc<Partition<B>>> {
-        self.shard.notice_pause();
+        self.shard.detect_pause();
         let partition = self.shard.partition(raft_group)?;
         let ours = partition.leader_epoch().0;
         match leader_epoch {

@@ -1,7 +1,7 @@
 //! What is asked of partitions in the name of a share group: as in `queue.rs`, where the group is always the queue's own.
 
-use crate::nodes::is_passing;
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, QueueStatus};
+use crate::remote::is_retriable;
 use crate::request::{CompleteFetch, Request};
 use crate::router::Router;
 use flumen_engine::metadata::MetadataView;
@@ -193,7 +193,7 @@ impl<B: IoBackend> Router<B> {
             raft_groups.map(|raft_group| (raft_group, unled())).collect();
         for rank in 0.. {
             let mut by_place: BTreeMap<_, Vec<RaftGroupId>> = BTreeMap::new();
-            let open = responses.iter().filter(|(_, response)| response.as_ref().is_err_and(is_passing));
+            let open = responses.iter().filter(|(_, response)| response.as_ref().is_err_and(is_retriable));
             for raft_group in open.map(|(raft_group, _)| *raft_group) {
                 let replica =
                     view.partition(raft_group).and_then(|(_, partition)| partition.replicas.get(rank));

@@ -128,7 +128,7 @@ pub(crate) fn parse(
 ) -> Result<Cli, clap::Error> {
     Cli::try_parse_from(rewrite_bench_json_flag(args.into_iter().map(Into::into).collect()))
         .map_err(hints::add)
-        .and_then(hints::refuse_idle_server)
+        .and_then(hints::reject_server_without_listener)
 }
 
 /// The flag of `bench` for its report as JSON.

@@ -10,8 +10,8 @@ pub(crate) mod units;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use file::bare;
-pub(crate) use keys::plain;
+pub(crate) use file::unquoted;
+pub(crate) use keys::to_plain_number;
 pub(crate) use show::{differences, effective_json, effective_text, sample};
 
 use flumen_model::node::limits::{
@@ -244,7 +244,7 @@ impl LoadedConfig {
             };
             return Err(wrong(format!("there is no key {shown:?}; {hint}")));
         };
-        key.set(&mut self.config, &bare(text)).map_err(|message| wrong(format!("{path} {message}")))?;
+        key.set(&mut self.config, &unquoted(text)).map_err(|message| wrong(format!("{path} {message}")))?;
         self.config.sources.insert(path.to_owned(), source);
         Ok(())
     }

@@ -3,8 +3,8 @@
 //! docs/metrics.md describes the answers.
 
 mod lag;
+mod late_cores;
 mod metrics;
-mod pulse;
 mod scraper;
 
 use crate::health::{self, Check, Verdict};
@@ -139,7 +139,7 @@ impl HttpState {
             "/metrics" => {
                 let mut scraper = self.scraper.lock().await;
                 if let Some(node) = self.node.get() {
-                    scraper.look(node).await;
+                    scraper.scrape(node).await;
                 }
                 response(StatusCode::OK, metrics::CONTENT_TYPE, scraper.metrics())
             }
@@ -179,7 +179,7 @@ impl HttpState {
         match self.node.get() {
             None => unready("the node is starting"),
             Some(node) if node.handle.is_stopped() => unready("the node is stopping"),
-            Some(node) => self.scraper.lock().await.look(node).await,
+            Some(node) => self.scraper.lock().await.scrape(node).await,
         }
     }
 }

@@ -29,7 +29,7 @@ pub(crate) fn start(level: &str, format: LogFormat) -> Result<()> {
     let log = Log { is_journal: is_journal() };
     if log.is_journal {
         let of_panic = log.line(&Level::ERROR);
-        std::panic::set_hook(Box::new(move |panic| of_panic.say(&format!("{panic}\n"))));
+        std::panic::set_hook(Box::new(move |panic| of_panic.write_lines(&format!("{panic}\n"))));
     }
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(log);
     let started = match format {
@@ -59,8 +59,10 @@ pub(crate) fn start_default() -> Result<()> {
 }
 
 /// Says what is wrong with a node.
-pub(crate) fn complain(message: &str) {
-    Log { is_journal: is_journal() }.line(&Level::ERROR).say(&format!("error: {}\n", escape::lines(message)));
+pub(crate) fn report_error(message: &str) {
+    Log { is_journal: is_journal() }
+        .line(&Level::ERROR)
+        .write_lines(&format!("error: {}\n", escape::lines(message)));
 }
 
 /// Whether standard error is the stream that systemd connects with its journal, and not one that was put in its place.
@@ -108,7 +110,7 @@ struct Line {
 impl Line {
     /// Says it in one piece. That nobody listens any more (a closed terminal, a pipe without a reader) is no error: a node
     /// outlives them.
-    fn say(&self, text: &str) {
+    fn write_lines(&self, text: &str) {
         let lines: String = text.split_inclusive('\n').flat_map(|line| [self.priority, line]).collect();
         let _ = io::stderr().write_all(lines.as_bytes());
     }
@@ -116,7 +118,7 @@ impl Line {
 
 impl Write for Line {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        self.say(&String::from_utf8_lossy(event));
+        self.write_lines(&String::from_utf8_lossy(event));
         Ok(event.len())
     }
 

@@ -94,16 +94,16 @@ pub(crate) enum Machine {
 }
 
 /// A machine for a node, on these CPUs.
-pub(crate) fn of_node(backend: Backend, config: &Config, cpus: &[usize], durable: DurableWrite) -> Machine {
+pub(crate) fn for_node(backend: Backend, config: &Config, cpus: &[usize], durable: DurableWrite) -> Machine {
     let dsync = match durable {
         DurableWrite::Dsync => DsyncMethod::ODsync,
         DurableWrite::Flush => DsyncMethod::WriteFlush,
     };
     let (cpus, spin) = (cpus.to_vec(), Duration::from_micros(config.spin_us));
     match backend {
-        Backend::Ring => Machine::Ring(RingMachine::new(CoreConfig { cpus, spin, dsync, reads_only: false })),
+        Backend::Ring => Machine::Ring(RingMachine::new(CoreConfig { cpus, spin, dsync, read_only: false })),
         Backend::Plain => {
-            Machine::Plain(PlainMachine::new(CoreConfig { cpus, spin, dsync, reads_only: false }))
+            Machine::Plain(PlainMachine::new(CoreConfig { cpus, spin, dsync, read_only: false }))
         }
         Backend::Glommio => {
             let probe_dir = config.data.clone();
@@ -114,11 +114,11 @@ pub(crate) fn of_node(backend: Backend, config: &Config, cpus: &[usize], durable
 
 /// A machine of one core for a tool that works in a directory, and may change it or not. Always the host that runs
 /// everywhere: a tool gains nothing by another one.
-pub(crate) fn of_tool(reads_only: bool) -> Result<PlainMachine> {
+pub(crate) fn for_tool(reads_only: bool) -> Result<PlainMachine> {
     let cpu =
         *allowed()?.first().ok_or_else(|| Error::new(Code::Unsupported, "this process may use no CPU"))?;
     let (spin, dsync) = (Duration::ZERO, DsyncMethod::ODsync);
-    Ok(PlainMachine::new(CoreConfig { cpus: vec![cpu], spin, dsync, reads_only }))
+    Ok(PlainMachine::new(CoreConfig { cpus: vec![cpu], spin, dsync, read_only: reads_only }))
 }
 
 /// The hosts that can run here, the default first, each with machines for the floors.
@@ -144,7 +144,7 @@ fn spin(place: &Placement) -> Duration {
 /// For each of our own hosts.
 fn core_config(place: &Placement) -> CoreConfig {
     let (cpus, spin) = (place.cpus.clone(), spin(place));
-    CoreConfig { cpus, spin, dsync: DsyncMethod::ODsync, reads_only: false }
+    CoreConfig { cpus, spin, dsync: DsyncMethod::ODsync, read_only: false }
 }
 
 fn glommio(place: &Placement) -> GlommioMachine {

@@ -5,13 +5,13 @@ mod cli;
 mod commands;
 mod config;
 mod exit;
-mod fit;
 mod health;
 mod http;
 mod logging;
 mod machine;
 mod print;
 mod quickstart;
+mod sizing;
 mod start;
 
 use cli::Command;
@@ -64,7 +64,7 @@ fn start_node(args: &ConfigArgs) -> Exit {
     match loaded {
         Ok(loaded) => start::start(&loaded),
         Err(error) => {
-            logging::complain(&error.message);
+            logging::report_error(&error.message);
             Exit::Config
         }
     }

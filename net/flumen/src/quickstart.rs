@@ -6,7 +6,7 @@ mod publish;
 mod readers;
 mod report;
 mod source;
-mod witness;
+mod verifier;
 
 use crate::cli::node::QuickstartArgs;
 use crate::commands::node_client::NodeClient;
@@ -18,8 +18,8 @@ use crate::start::stop_on_signals;
 use flumen_model::{Result, ShardId};
 use indicatif::ProgressBar;
 use node::{Node, Topic};
-use publish::{Enough, Published, Publisher};
-use readers::{Board, Reader, Reading, Testimony};
+use publish::{PublishResult, Publisher, Target};
+use readers::{ReadJob, ReadResult, Reader, SharedProgress};
 use report::{Latency, Rate, Report, Subscriber};
 use source::Source;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,13 +28,13 @@ use std::time::Duration;
 /// So many lines at least, so that the figures mean something.
 const LINES_MIN: u64 = 200_000;
 /// Journals go round so often, so that the figures have their whole life in them.
-const JOURNAL_TURNS: u64 = 2;
+const JOURNAL_WRAPS: u64 = 2;
 /// Subscribers that are there from the start.
 const EARLY: usize = 2;
 /// The late one comes at this share of the work.
 const LATE_AT: f64 = 0.5;
 /// How often the subscribers are looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// `flumen quickstart`
 pub(crate) fn run(args: &QuickstartArgs, output: OutputFormat) -> Exit {
@@ -43,25 +43,28 @@ pub(crate) fn run(args: &QuickstartArgs, output: OutputFormat) -> Exit {
 
 fn quickstart(args: &QuickstartArgs, output: OutputFormat) -> Result<Exit> {
     logging::start_default()?;
-    let say = |line: String| {
+    let print_line = |line: String| {
         if output == OutputFormat::Text {
             print::out(&(line + "\n"))
         }
     };
     let source = Source::choose(args.file.as_deref())?;
-    let cut = if source.cut { ", of which this much is used" } else { "" };
+    let cut = if source.truncated { ", of which this much is used" } else { "" };
     let (lines, bytes) = (units::counted(source.len(), "line"), units::bytes(source.bytes()));
-    say(format!("{:<12}{}{cut}: {lines}, {bytes}, again and again, each with a number", "log", source.name));
+    print_line(format!(
+        "{:<12}{}{cut}: {lines}, {bytes}, again and again, each with a number",
+        "log", source.name
+    ));
     let node = Node::start(node::directory(args.data.as_deref())?, args.native)?;
     let topic = node.topic()?;
-    say(format!(
+    print_line(format!(
         "{:<12}{} on {}, {}",
         "node",
         node.address,
         node.data.display(),
         units::counted(node.shards.into(), "shard")
     ));
-    say(format!("{:<12}{} with {} partitions\n", "topic", topic.name, topic.partitions));
+    print_line(format!("{:<12}{} with {} partitions\n", "topic", topic.name, topic.partitions));
     let outcome = work(args, &source, &node, &topic);
     let report = match outcome {
         Ok(report) => report,
@@ -80,81 +83,81 @@ fn quickstart(args: &QuickstartArgs, output: OutputFormat) -> Result<Exit> {
     Ok(if report.whole { end } else { Exit::Corrupt })
 }
 
-fn enough(args: &QuickstartArgs, node: &Node) -> Enough {
+fn target(args: &QuickstartArgs, node: &Node) -> Target {
     match args.lines {
-        Some(lines) => Enough { lines, bytes: 0 },
+        Some(lines) => Target { lines, bytes: 0 },
         None => {
-            Enough { lines: LINES_MIN, bytes: JOURNAL_TURNS * node.journal_bytes * u64::from(node.shards) }
+            Target { lines: LINES_MIN, bytes: JOURNAL_WRAPS * node.journal_bytes * u64::from(node.shards) }
         }
     }
 }
 
 fn work(args: &QuickstartArgs, source: &Source, node: &Node, topic: &Topic) -> Result<Report> {
-    let enough = enough(args, node);
+    let target = target(args, node);
     let mut publisher = Publisher::open(source, node.address, &topic.name, topic.partitions)?;
-    let bar = progress::share("one by one");
-    let alone = publisher.alone(enough, &node.data, |share, lines| show(&bar, share, lines));
+    let bar = progress::fraction("one by one");
+    let one_by_one = publisher.one_by_one(target, &node.data, |fraction, lines| show(&bar, fraction, lines));
     bar.finish_and_clear();
-    let (acks, baseline) = alone?;
-    let board = Board::new();
-    let reading = Reading {
+    let (acks, baseline) = one_by_one?;
+    let shared = SharedProgress::new();
+    let reading = ReadJob {
         source,
         server: node.address,
         topic: &topic.name,
         partitions: topic.partitions,
-        board: &board,
+        shared: &shared,
     };
-    let (bytes, took, testimonies) = publish_and_read(&mut publisher, enough, node, reading)?;
+    let (bytes, took, results) = publish_and_read(&mut publisher, target, node, reading)?;
     let lines = publisher.lines();
-    let published = Published { lines, bytes, fast_lines: lines - acks.count(), took, acks, baseline };
-    report(source, node, topic, published, testimonies)
+    let published = PublishResult { lines, bytes, fast_lines: lines - acks.count(), took, acks, baseline };
+    report(source, node, topic, published, results)
 }
 
 /// Publishes as fast as it goes while subscribers read; one of them joins late.
 fn publish_and_read(
     publisher: &mut Publisher<'_>,
-    enough: Enough,
+    target: Target,
     node: &Node,
-    reading: Reading<'_>,
-) -> Result<(u64, Duration, Vec<Testimony>)> {
+    reading: ReadJob<'_>,
+) -> Result<(u64, Duration, Vec<ReadResult>)> {
     let read: [AtomicU64; EARLY + 1] = Default::default();
     let (early, late) = read.split_at(EARLY);
-    let board = reading.board;
+    let shared = reading.shared;
     std::thread::scope(|scope| {
         let mut readers: Vec<Reader<'_>> =
             early.iter().map(|lines| Reader::start(scope, reading, lines)).collect();
-        let bar = progress::share("publishing");
-        let fast = publisher.fast(enough, &node.running, &board.acked, |share| {
-            if share >= LATE_AT && readers.len() == EARLY {
+        let bar = progress::fraction("publishing");
+        let fast = publisher.fast(target, &node.running, &shared.acked, |fraction| {
+            if fraction >= LATE_AT && readers.len() == EARLY {
                 readers.push(Reader::start(scope, reading, &late[0]));
             }
-            show(&bar, share, board.acked.load(Ordering::Relaxed));
+            show(&bar, fraction, shared.acked.load(Ordering::Relaxed));
         });
         bar.finish_and_clear();
         match &fast {
-            Ok(_) => board.end(publisher.lines()),
-            Err(_) => board.give_up(),
+            Ok(_) => shared.end(publisher.lines()),
+            Err(_) => shared.abort(),
         }
-        let testimonies = read_back(readers, &read, publisher.lines());
-        fast.map(|(bytes, took)| (bytes, took, testimonies))
+        let results = read_back(readers, &read, publisher.lines());
+        fast.map(|(bytes, took)| (bytes, took, results))
     })
 }
 
 /// Waits until every subscriber has said what it has to say.
-fn read_back(readers: Vec<Reader<'_>>, read: &[AtomicU64], total: u64) -> Vec<Testimony> {
-    let bar = progress::share("reading back");
+fn read_back(readers: Vec<Reader<'_>>, read: &[AtomicU64], total: u64) -> Vec<ReadResult> {
+    let bar = progress::fraction("reading back");
     while readers.iter().any(|reader| !reader.has_ended()) {
         let slowest = read.iter().map(|lines| lines.load(Ordering::Relaxed)).min().unwrap_or(0);
         show(&bar, slowest as f64 / total.max(1) as f64, slowest);
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
     bar.finish_and_clear();
-    readers.into_iter().map(Reader::testimony).collect()
+    readers.into_iter().map(Reader::join).collect()
 }
 
-fn show(bar: &ProgressBar, share: f64, lines: u64) {
+fn show(bar: &ProgressBar, fraction: f64, lines: u64) {
     if !bar.is_hidden() {
-        bar.set_position((share * progress::SHARE_MAX as f64) as u64);
+        bar.set_position((fraction * progress::FRACTION_STEPS as f64) as u64);
         bar.set_message(units::counted(lines, "line"));
     }
 }
@@ -163,8 +166,8 @@ fn report(
     source: &Source,
     node: &Node,
     topic: &Topic,
-    published: Published,
-    testimonies: Vec<Testimony>,
+    published: PublishResult,
+    results: Vec<ReadResult>,
 ) -> Result<Report> {
     let mut node_client = NodeClient::connect(&node.address.into())?;
     let partitions = node_client.topic(&topic.name)?.partitions;
@@ -174,10 +177,10 @@ fn report(
         status::of_shard(&mut node_client, ShardId(shard)).map(|status| status["journal"]["turns"].as_u64())
     };
     let turns = (0..node.shards).map(turns).collect::<Result<Vec<_>>>()?;
-    let subscribers: Vec<Subscriber> = testimonies
+    let subscribers: Vec<Subscriber> = results
         .into_iter()
         .enumerate()
-        .map(|(place, testimony)| Subscriber::of(testimony, place >= EARLY))
+        .map(|(place, result)| Subscriber::of(result, place >= EARLY))
         .collect();
     let all_there = subscribers.len() == EARLY + 1 && subscribers.iter().all(Subscriber::is_whole);
     Ok(Report {

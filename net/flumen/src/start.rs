@@ -1,32 +1,32 @@
 //! `flumen start`: runs a node, tells systemd and the terminal, watches the cores. It must never decide anything
 //! about records.
 
-mod heartbeats;
-mod names;
-mod place;
+mod dns;
+mod preflight;
 mod progress;
 mod signals;
+mod watchdog;
 
 pub(crate) use signals::stop_on_signals;
 
 use crate::config::{Config, LoadedConfig};
 use crate::exit::Exit;
-use crate::fit;
 use crate::http::HttpServer;
 use crate::logging;
 use crate::machine::{self, Machine};
 use crate::print;
+use crate::sizing;
 use flumen_model::{Code, Error, NodeId, Result};
 use flumen_node::{
     Address, ClusterConfig, Handle, KafkaConfig, Listening, NodeConfig, Observer, Secret, code_of,
 };
-use heartbeats::{Cores, Pulse};
 use progress::{Progress, StartupWork};
 use sd_notify::NotifyState;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
+use watchdog::{Liveness, Watchdog};
 
 /// How often the cores are looked at.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -84,20 +84,20 @@ impl Observer for EventSender {
 
 /// Starts a node on threads of its own.
 pub(crate) fn launch(config: &Config) -> Result<RunningNode> {
-    let config = &fit::to_this_machine(config)?;
+    let config = &sizing::for_this_machine(config)?;
     // What this machine does not offer has to be allowed; another version of the program would not help.
     let host = machine::pick(config.host).map_err(|error| Error::new(Code::LimitReached, error.message))?;
     let mut cpus = machine::cpus(config)?;
     let shards = config.shards.unwrap_or(u16::try_from(cpus.len()).unwrap_or(u16::MAX));
     // A core without a shard would only spin.
     cpus.truncate(usize::from(shards).max(1));
-    place::check_addresses(config, cpus.len())?;
-    place::prepare(config)?;
+    preflight::check_addresses(config, cpus.len())?;
+    preflight::prepare_data_directory(config)?;
     let (durable, warning) = config.durable_write();
     if let Some(warning) = warning {
         tracing::warn!("{warning}");
     }
-    let machine = machine::of_node(host, config, &cpus, durable);
+    let machine = machine::for_node(host, config, &cpus, durable);
     let node = NodeConfig {
         data: config.data.clone(),
         require_existing: config.require_existing,
@@ -157,7 +157,7 @@ fn cluster_of(config: &Config) -> Result<Option<ClusterConfig>> {
         .form
         .iter()
         .map(|(number, (host, port))| (NodeId(*number), Address { host: host.clone(), port: *port }));
-    let names = names::Resolver::start().map_err(|error| machine_failed(&error))?;
+    let names = dns::Resolver::start().map_err(|error| machine_failed(&error))?;
     Ok(Some(ClusterConfig {
         node: config.number(),
         join: config.join.clone(),
@@ -167,7 +167,7 @@ fn cluster_of(config: &Config) -> Result<Option<ClusterConfig>> {
         peer_advertised: config.peer_advertised.clone(),
         native_advertised: config.native_advertised.clone(),
         secret: secret.transpose()?,
-        names,
+        resolver: names,
     }))
 }
 
@@ -215,7 +215,7 @@ impl RunningNode {
 
     /// Looks after the node until `stop` says so, or it fails, or a core stands still.
     pub(crate) fn watch(self, stop: &AtomicBool) -> Exit {
-        let mut cores = Cores::new(self.handle.heartbeats());
+        let mut cores = Watchdog::new(self.handle.heartbeats());
         loop {
             match self.events.recv_timeout(WATCH_INTERVAL) {
                 // A node that failed may have tasks that never end: its log is poisoned, so leave at once.
@@ -225,11 +225,11 @@ impl RunningNode {
                 Err(_) if self.thread.is_finished() => break,
                 Err(_) => {}
             }
-            signals::explain_habits();
-            match cores.look(self.handle.heartbeats()) {
-                Pulse::AllBeat => notify(&[NotifyState::Watchdog]),
-                Pulse::Late => {}
-                Pulse::Still(core) => {
+            signals::log_ignored_signal();
+            match cores.check(self.handle.heartbeats()) {
+                Liveness::Alive => notify(&[NotifyState::Watchdog]),
+                Liveness::Late => {}
+                Liveness::Stalled(core) => {
                     tracing::error!(
                         core,
                         "a core stands still: the process ends so that it can be started again"
@@ -261,14 +261,14 @@ fn machine_failed(error: &std::io::Error) -> Error {
 /// `flumen start`
 pub(crate) fn start(loaded: &LoadedConfig) -> Exit {
     run(&loaded.config).unwrap_or_else(|error| {
-        logging::complain(&error.message);
+        logging::report_error(&error.message);
         Exit::of_start(&error)
     })
 }
 
 fn run(config: &Config) -> Result<Exit> {
     let stop = stop_on_signals()?;
-    signals::outlive_habits()?;
+    signals::ignore_routine_signals()?;
     // Before the node: whoever asks meanwhile is told that it is starting.
     let http = config.http.map(HttpServer::open).transpose()?;
     let running = launch(config)?;

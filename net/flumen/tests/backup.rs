@@ -3,7 +3,7 @@
 
 mod common;
 
-use common::{Ended, Node, assert_checks, assert_output, flumen, node, numbers, start_command, until};
+use common::{ChildGuard, Node, assert_checks, assert_output, flumen, node, numbers, start_command, until};
 use flumen_kafka::messages::IncrementalAlterConfigsRequest;
 use flumen_kafka::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use flumen_kafka::{Api, Header, client};
@@ -81,7 +81,7 @@ fn a_backup_that_is_killed_leaves_the_one_before_and_one_under_load_has_all_that
     ["t", "short"].iter().for_each(|topic| node.produce(&[topic], &wide(1, 4000)));
     let slowly = ["backup", copy.to_str().unwrap(), "--rate", "2MB"];
     for ms in [100, 400, 900] {
-        let killed = Ended(node.command(&slowly).spawn().unwrap());
+        let killed = ChildGuard(node.command(&slowly).spawn().unwrap());
         std::thread::sleep(std::time::Duration::from_millis(ms));
         drop(killed);
         assert_checks(&copy, "of a backup that was cut off");
@@ -162,7 +162,7 @@ fn a_first_backup_that_was_cut_off_passes_no_check_and_starts_no_node_until_it_i
     let path = copy.to_str().unwrap();
     node.ok(&["topic", "create", "t"]);
     node.produce(&["t"], &wide(1, 9000));
-    let cut = Ended(node.command(&["backup", path, "--rate", "1KB"]).spawn().unwrap());
+    let cut = ChildGuard(node.command(&["backup", path, "--rate", "1KB"]).spawn().unwrap());
     until("it copies", || copy.join("shard-00/t").exists() || copy.join("shard-01/t").exists());
     drop(cut);
     assert_output(&flumen(&["check", path]), 65, "UNFINISHED");
@@ -181,7 +181,7 @@ fn a_restored_group_has_its_positions_and_no_members() {
     node.ok(&["topic", "create", "t"]);
     node.produce(&["t"], "1\n");
     let args = ["consume", "t", "-g", "live", "-o", "start"];
-    let _member = Ended(node.command(&args).stdout(Stdio::null()).spawn().unwrap());
+    let _member = ChildGuard(node.command(&args).stdout(Stdio::null()).spawn().unwrap());
     until("it has read", || {
         let group = &node.json(&["group", "list"])["details"][0];
         group["topics"][0] == "t" && group["lag_records"] == 0

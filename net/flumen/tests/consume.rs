@@ -3,7 +3,7 @@
 
 mod common;
 
-use common::{Ended, Node, assert_output, collect, node, numbers, send_signal, sorted, until};
+use common::{ChildGuard, Node, assert_output, collect, node, numbers, send_signal, sorted, until};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::process::Stdio;
@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 const COMMIT_FLAGS: [&str; 2] = ["--group", "--subscription"];
 
-fn spawn(node: &Node, args: &[&str]) -> Ended {
-    Ended(node.command(args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap())
+fn spawn(node: &Node, args: &[&str]) -> ChildGuard {
+    ChildGuard(node.command(args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap())
 }
 
 /// Of the first partition; 0 while there is none.
@@ -26,7 +26,7 @@ fn lines(from: u64, to: u64) -> String {
 }
 
 /// What it has said when it ends, which it does soon.
-fn terminate(reading: &mut Ended) -> String {
+fn terminate(reading: &mut ChildGuard) -> String {
     let (began, notes) = (Instant::now(), collect(reading.0.stderr.take().unwrap()));
     send_signal(reading.0.id(), "TERM");
     while reading.0.try_wait().unwrap().is_none() {

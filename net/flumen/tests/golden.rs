@@ -221,7 +221,7 @@ fn while_writing<T: Send>(kafka: &str, topic: &str, work: impl FnOnce() -> T + S
             std::thread::sleep(Duration::from_millis(2));
             count += 1;
         }
-        producer.flush(face::PATIENCE).unwrap();
+        producer.flush(face::TIMEOUT).unwrap();
         let done = work.join().unwrap();
         common::until("the group has read everything", || read() == count);
         (done, count)

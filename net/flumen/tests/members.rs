@@ -3,7 +3,7 @@
 
 mod common;
 
-use common::{Ended, Node, assert_output, collect, node, numbers, send_signal, sorted, until};
+use common::{ChildGuard, Node, assert_output, collect, node, numbers, send_signal, sorted, until};
 use flumen_client::blocking::{Client, Subscriber};
 use flumen_client::{GroupSettings, Settings, SubscriberSettings};
 use futures_lite::StreamExt;
@@ -114,7 +114,7 @@ fn kafkas_consumers_and_the_command_line_share_one_group() {
             })
         };
         has(4);
-        let mut own = Ended(
+        let mut own = ChildGuard(
             node.command(&["consume", "t", "-g", "g", "-o", "start"]).stdout(Stdio::piped()).spawn().unwrap(),
         );
         let printed = collect(own.0.stdout.take().unwrap());
@@ -139,8 +139,9 @@ fn kafkas_consumers_and_the_command_line_share_one_group() {
 fn a_second_reader_of_a_subscription_is_told_and_nothing_is_moved_under_the_first() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "t"]);
-    let first =
-        Ended(node.command(&["consume", "t", "--subscription", "s"]).stdout(Stdio::null()).spawn().unwrap());
+    let first = ChildGuard(
+        node.command(&["consume", "t", "--subscription", "s"]).stdout(Stdio::null()).spawn().unwrap(),
+    );
     until("it reads", || node.json(&["group", "list"])["details"][0]["readers"] == 1);
     produce(&node, 1, 1);
     assert_output(&node.run(&["consume", "t", "--subscription", "s", "-e"]), 0, "another reader");

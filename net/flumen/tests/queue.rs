@@ -4,7 +4,7 @@
 mod common;
 
 use common::small_disk::on_small_disk;
-use common::{Ended, Node, node, numbers, output_text, sorted, until};
+use common::{ChildGuard, Node, node, numbers, output_text, sorted, until};
 use flumen_client::{Client, NewRecord, ProducerSettings, Settings, WorkerSettings};
 use flumen_model::Code;
 use flumen_wire::{FrameKind, Next, frame};
@@ -126,9 +126,9 @@ fn count(node: &Node, state: &str) -> u64 {
 }
 
 /// Starts a worker that appends what it prints to `output`.
-fn worker(node: &Node, args: &[&str], output: &Path) -> Ended {
+fn worker(node: &Node, args: &[&str], output: &Path) -> ChildGuard {
     let mut command = node.command(&[&["queue", "take", "jobs"], args].concat());
-    Ended(command.stdout(std::fs::File::create(output).unwrap()).stderr(Stdio::null()).spawn().unwrap())
+    ChildGuard(command.stdout(std::fs::File::create(output).unwrap()).stderr(Stdio::null()).spawn().unwrap())
 }
 
 fn wait_for_lines(output: &Path, lines: usize) {

@@ -4,7 +4,7 @@
 mod common;
 
 use common::cluster::Cluster;
-use common::{Ended, Node, collect, start_command, until};
+use common::{ChildGuard, Node, collect, start_command, until};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::Stdio;
@@ -19,7 +19,7 @@ fn consume_says_when_it_lost_its_node_and_when_it_is_back_and_misses_nothing() {
     node.ok(&["topic", "create", "t"]);
     node.produce(&["t"], "one\n");
     let mut command = node.command(&["consume", "t", "--from", "start", "--count", "2"]);
-    let mut reading = Ended(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
+    let mut reading = ChildGuard(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
     let mut out = BufReader::new(reading.0.stdout.take().unwrap());
     let mut notes = BufReader::new(reading.0.stderr.take().unwrap());
     let mut line = String::new();
@@ -53,7 +53,7 @@ fn without_a_majority_produce_and_consume_name_the_cause_and_continue_when_it_is
             let notes = cluster.data(1).with_file_name(args[0]);
             let mut command = cluster.node(1).command(args);
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(File::create(&notes).unwrap());
-            (Ended(command.spawn().unwrap()), notes)
+            (ChildGuard(command.spawn().unwrap()), notes)
         });
     waiting[0].0.0.stdin.take().unwrap().write_all(b"two\n").unwrap();
     let causes =

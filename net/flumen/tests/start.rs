@@ -3,7 +3,9 @@
 
 mod common;
 
-use common::{BACKENDS, Ended, FLUMEN, Node, output_text, send_signal, start_command, start_command_with};
+use common::{
+    BACKENDS, ChildGuard, FLUMEN, Node, output_text, send_signal, start_command, start_command_with,
+};
 use std::fs;
 use std::net::TcpListener;
 use std::os::unix::net::UnixDatagram;
@@ -187,7 +189,7 @@ fn a_first_start_tells_how_far_it_is_ends_when_told_to_and_goes_on_later() {
     // On a fast disk it may have come to the end before the signal.
     let is_told_in_time = (0..10).any(|_| {
         let _ = fs::remove_dir_all(&data);
-        let mut first = Ended(command().spawn().unwrap());
+        let mut first = ChildGuard(command().spawn().unwrap());
         let status = told("STATUS=formatting");
         assert!(status.contains(" of 1.0 GiB\nEXTEND_TIMEOUT_USEC="), "{status}");
         send_signal(first.0.id(), "TERM");

@@ -6,7 +6,7 @@
 mod common;
 
 use common::chance::Chance;
-use common::{Ended, Node, output_text, send_signal, start_command};
+use common::{ChildGuard, Node, output_text, send_signal, start_command};
 use flumen_client::blocking::{Client, Producer, RawConnection, Subscriber};
 use flumen_client::wire::PingRequest;
 use flumen_client::{NewRecord, ProducerSettings, Settings, SubscriberSettings};
@@ -32,12 +32,12 @@ struct Load {
     /// So many were read.
     read: AtomicU64,
     /// The reader gave its connection up.
-    gave_up: AtomicBool,
+    disconnected: AtomicBool,
     stop: AtomicBool,
 }
 
 impl Load {
-    fn goes_on(&self) -> bool {
+    fn is_running(&self) -> bool {
         !self.stop.load(Ordering::Acquire)
     }
 
@@ -45,7 +45,7 @@ impl Load {
     fn wait_for_more(&self, count: &AtomicU64, more: u64) {
         let wanted = count.load(Ordering::Acquire) + more;
         while count.load(Ordering::Acquire) < wanted {
-            assert!(self.goes_on(), "somebody failed");
+            assert!(self.is_running(), "somebody failed");
             std::thread::sleep(Duration::from_millis(2));
         }
     }
@@ -64,7 +64,7 @@ impl Drop for StopAtEnd<'_> {
 fn write(mut producer: Producer, load: &Load) -> u64 {
     let _at_end = StopAtEnd(load);
     let mut next = 0;
-    while load.goes_on() {
+    while load.is_running() {
         for number in next..next + BURST {
             let record = NewRecord::to("t").partition((number % PARTITIONS) as u32).value(number.to_string());
             producer.send(&record).unwrap();
@@ -83,9 +83,9 @@ fn write(mut producer: Producer, load: &Load) -> u64 {
 fn read(mut subscriber: Subscriber, load: &Load) {
     let _at_end = StopAtEnd(load);
     let mut next: Vec<u64> = (0..PARTITIONS).collect();
-    while load.goes_on() || load.read.load(Ordering::Relaxed) < load.acked.load(Ordering::Acquire) {
+    while load.is_running() || load.read.load(Ordering::Relaxed) < load.acked.load(Ordering::Acquire) {
         let record = subscriber.next(Some(Duration::from_millis(50))).unwrap();
-        load.gave_up.fetch_or(subscriber.trouble().is_some(), Ordering::Relaxed);
+        load.disconnected.fetch_or(subscriber.trouble().is_some(), Ordering::Relaxed);
         let Some(record) = record else { continue };
         let next = &mut next[record.partition.0 as usize];
         assert_eq!(
@@ -146,7 +146,7 @@ fn stop_the_node(settings: &Settings, mut rng: Chance) {
     });
     let impatient = settings.request_timeout < LONG_STOP;
     assert_eq!(
-        load.gave_up.into_inner(),
+        load.disconnected.into_inner(),
         impatient,
         "who waits keeps its connection, who does not gives it up"
     );
@@ -178,7 +178,7 @@ fn a_producer_that_was_stopped_goes_on_and_writes_every_line_once() {
     let node = Node::start(&directory.path().join("data"));
     node.ok(&["topic", "create", "t"]);
     let mut command = node.command(&["produce", "t"]);
-    let mut producing = Ended(command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
+    let mut producing = ChildGuard(command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
     let mut input = producing.0.stdin.take().unwrap();
     let (lines, stop) = (AtomicU64::new(0), AtomicBool::new(false));
     let total = std::thread::scope(|scope| {
@@ -225,7 +225,7 @@ fn a_reader_that_was_stopped_keeps_nobody_waiting_and_then_reads_on_without_a_ga
     let lines: String = (0..24_000).map(|number| line(number) + "\n").collect();
     std::fs::write(&file, &lines).unwrap();
     let mut command = node.command(&["consume", "t", "--from", "start", "--count", "24001"]);
-    let mut reading = Ended(command.stdout(Stdio::piped()).spawn().unwrap());
+    let mut reading = ChildGuard(command.stdout(Stdio::piped()).spawn().unwrap());
     let mut out = BufReader::new(reading.0.stdout.take().unwrap()).lines();
     node.produce(&["t"], "first\n");
     assert_eq!(out.next().unwrap().unwrap(), "first");
@@ -264,7 +264,7 @@ fn signals_that_people_and_tools_send_by_habit_end_no_node() {
 fn a_node_outlives_whoever_reads_its_log() {
     let directory = tempfile::tempdir().unwrap();
     let mut command = start_command(&directory.path().join("data"), "127.0.0.1:0");
-    let mut node = Ended(command.args(["--log-level", "trace"]).spawn().unwrap());
+    let mut node = ChildGuard(command.args(["--log-level", "trace"]).spawn().unwrap());
     drop(node.0.stderr.take());
     let mut ready = String::new();
     BufReader::new(node.0.stdout.take().unwrap()).read_line(&mut ready).unwrap();
@@ -296,7 +296,7 @@ fn a_core_that_stands_still_ends_the_process() {
     let node = Node::start(&directory.path().join("data"));
     let mut command = Command::new(&tool);
     command.arg(thread_of(&node, "core-1")).stdout(Stdio::piped());
-    let mut stopping = Ended(command.spawn().unwrap());
+    let mut stopping = ChildGuard(command.spawn().unwrap());
     if BufReader::new(stopping.0.stdout.take().unwrap()).lines().next().is_none() {
         eprintln!("left out: this machine lets nobody stop a thread of another process");
         return;

@@ -1,7 +1,7 @@
 //! The door for Kafka's clients: accepts on the first core and passes each connection on to the core that shall serve
 //! it. Nothing is read here: a client speaks first, and its core listens.
 
-use crate::session::FetchSession;
+use crate::fetch_session::FetchSession;
 use crate::setup::Setup;
 use crate::share_session::ShareSessions;
 use bytes::BytesMut;
@@ -71,7 +71,7 @@ pub async fn accept<B: IoBackend>(
                     let peer = stream.peer_addr();
                     tracing::warn!(%peer, connections_max, "too many connections: new ones are refused");
                 }
-                shard.figures().kafka.turned_away();
+                shard.metrics().kafka.connection_refused();
             }
             Ok(stream) => {
                 (is_crowded, is_failing) = (false, false);

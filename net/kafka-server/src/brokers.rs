@@ -147,7 +147,7 @@ impl<'a> Brokers<'a> {
     /// factor that they asked for: it shows the first two, with the leader in second place if that is the third.
     pub(crate) fn listed(&self, topic: &Topic, partition: &Partition) -> PartitionPlacement {
         let mut placement = self.placement(partition);
-        if topic.replication == ReplicationFactor::Asked(2) {
+        if topic.replication == ReplicationFactor::Fixed(2) {
             if let Some(at) = placement.replicas.iter().skip(2).position(|broker| *broker == placement.leader)
             {
                 placement.replicas.swap(1, 2 + at);

@@ -3,19 +3,19 @@
 //! writes. It never outlives its server, but may leave it for the core that owns what it asks for.
 
 use crate::acceptor::Luggage;
+use crate::affinity::CoreAffinity;
 use crate::brokers::Brokers;
 use crate::budget::{Budget, Reservation};
+use crate::fetch_session::FetchSession;
 use crate::outgoing::Outgoing;
-use crate::pull::Pull;
 use crate::server::Server;
-use crate::session::FetchSession;
 use crate::setup::Setup;
 use crate::share_session::ShareSessions;
 use bytes::{Bytes, BytesMut};
 use flumen_cores::Router;
 use flumen_engine::Shard;
-use flumen_engine::figures::{Counters, Stage};
 use flumen_engine::metadata::MetadataView;
+use flumen_engine::metrics::{Counters, Stage};
 use flumen_io::local::Notify;
 use flumen_io::{IoBackend, Mono, Stream};
 use flumen_model::{Code, ShardId};
@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a client may be silent in the middle of a large request while others wait for that request's memory.
-const STALL_MOST: Duration = Duration::from_secs(1);
+const STALL_MAX: Duration = Duration::from_secs(1);
 
 /// One connection.
 pub(crate) struct Connection<B: IoBackend> {
@@ -45,16 +45,16 @@ pub(crate) struct Connection<B: IoBackend> {
     /// Wakes the reader when answers have left.
     pub(crate) drained: Notify,
     closed: Cell<bool>,
-    pull: RefCell<Pull>,
+    affinity: RefCell<CoreAffinity>,
     /// Its fetch session, with the memory that is counted for it.
     pub(crate) session: RefCell<Option<(FetchSession, Reservation)>>,
     /// Its share sessions, and the memory that is counted for them.
     pub(crate) share_sessions: RefCell<ShareSessions>,
     pub(crate) share_session_memory: RefCell<Reservation>,
     /// Its last fetch brought nothing but refusals.
-    pub(crate) was_refused: Cell<bool>,
+    pub(crate) last_fetch_failed: Cell<bool>,
     /// Appends under way that have no answer.
-    pub(crate) silent: Cell<usize>,
+    pub(crate) unacked_produces: Cell<usize>,
     /// The core that it goes to once nobody here needs it any more, and what it takes along.
     pub(crate) leaving: RefCell<Option<(usize, Luggage)>>,
     /// When it last had something to do with its peer, and since when the present write is stuck.
@@ -92,10 +92,10 @@ impl<B: IoBackend> Connection<B> {
             writable: Notify::new(),
             drained: Notify::new(),
             closed: Cell::new(false),
-            pull: RefCell::new(Pull::after(migrations)),
+            affinity: RefCell::new(CoreAffinity::after_migrations(migrations)),
             session: RefCell::default(),
-            was_refused: Cell::new(false),
-            silent: Cell::new(0),
+            last_fetch_failed: Cell::new(false),
+            unacked_produces: Cell::new(0),
             leaving: RefCell::default(),
             active: Cell::new(opened),
             writing_since: Cell::new(None),
@@ -116,7 +116,7 @@ impl<B: IoBackend> Connection<B> {
     }
 
     pub(crate) fn figures(&self) -> &Counters {
-        &self.shard().figures().kafka
+        &self.shard().metrics().kafka
     }
 
     /// Counts that the node ends the connection because of its client.
@@ -135,7 +135,7 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// Promises the answer to the next request.
-    pub(crate) fn promise(&self) -> u64 {
+    pub(crate) fn reserve_response(&self) -> u64 {
         self.outgoing.borrow_mut().promise()
     }
 
@@ -166,7 +166,7 @@ impl<B: IoBackend> Connection<B> {
         let limits = self.shard().limits();
         let has_room = || {
             let outgoing = self.outgoing.borrow();
-            outgoing.open() + self.silent.get() < limits.requests_in_flight_per_connection_max
+            outgoing.open() + self.unacked_produces.get() < limits.requests_in_flight_per_connection_max
                 && outgoing.bytes() < limits.reply_bytes_per_connection_max
                 && (self.unsent_bytes() == 0 || !self.server.budgets().unsent.is_exceeded())
         };
@@ -176,14 +176,14 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// Notes whose partitions a request was for, and how large it or its answer is.
-    pub(crate) fn note_owners(&self, shards: impl IntoIterator<Item = ShardId>, bytes: usize) {
+    pub(crate) fn record_owners(&self, shards: impl IntoIterator<Item = ShardId>, bytes: usize) {
         let cores = shards.into_iter().map(|shard| self.router().core_of(shard));
-        self.pull.borrow_mut().note(cores, bytes);
+        self.affinity.borrow_mut().record(cores, bytes);
     }
 
     /// The core where the connection would be better off.
-    pub(crate) fn better_core(&self) -> Option<usize> {
-        self.pull.borrow().away_from(self.router().core())
+    pub(crate) fn preferred_core(&self) -> Option<usize> {
+        self.affinity.borrow().preferred_core(self.router().core())
     }
 
     /// Leaves for another core with what was read and not answered, once all answers have left; stays when it is
@@ -192,14 +192,14 @@ impl<B: IoBackend> Connection<B> {
         let is_quiet = || {
             let outgoing = self.outgoing.borrow();
             let has_left = outgoing.bytes() == 0 && self.writing_since.get().is_none();
-            outgoing.open() == 0 && has_left && self.silent.get() == 0
+            outgoing.open() == 0 && has_left && self.unacked_produces.get() == 0
         };
         while !is_quiet() && !self.is_closed() {
             self.drained.notified().await;
         }
         if !self.is_closed() {
             let (software, client) = (self.software.take(), self.client.take());
-            let migrations = self.pull.borrow().migrations() + 1;
+            let migrations = self.affinity.borrow().migrations() + 1;
             let session = self.session.take().map(|(session, _)| session);
             let share_sessions = self.share_sessions.take();
             let luggage = Luggage { received, software, client, migrations, session, share_sessions };
@@ -248,7 +248,7 @@ impl<B: IoBackend> Connection<B> {
         result.map(|()| {
             let (figures, now) = (self.figures(), self.server.backend().now());
             figures.sent(bytes);
-            appends.iter().for_each(|durable| figures.staged(Stage::Answer, now.since(*durable)));
+            appends.iter().for_each(|durable| figures.stage_completed(Stage::Respond, now.since(*durable)));
             self.outgoing.borrow_mut().give_back(appends);
             emptied
         })
@@ -266,16 +266,14 @@ impl<B: IoBackend> Connection<B> {
             since.get().is_some_and(|since| ms_since(since) > limits.write_stall_ms_max)
         };
         let waits_for_us = self.answering.get() || self.outgoing.borrow().open() > 0;
-        let silent = ms_since(self.active.get()) > limits.idle_ms_max && !waits_for_us;
-        silent || is_long(&self.writing_since) || is_long(&self.receiving_since)
+        let unacked_produces = ms_since(self.active.get()) > limits.idle_ms_max && !waits_for_us;
+        unacked_produces || is_long(&self.writing_since) || is_long(&self.receiving_since)
     }
 
     /// Whether the client has gone silent in the middle of a request whose memory other requests wait for.
     pub(crate) fn blocks_others(&self, now: Mono) -> bool {
         let awaited = self.awaited.borrow();
-        awaited
-            .as_ref()
-            .is_some_and(|(since, budget)| budget.is_contended() && now.since(*since) > STALL_MOST)
+        awaited.as_ref().is_some_and(|(since, budget)| budget.is_contended() && now.since(*since) > STALL_MAX)
     }
 
     pub(crate) fn is_closed(&self) -> bool {

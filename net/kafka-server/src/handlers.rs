@@ -7,11 +7,11 @@ mod configs;
 mod consumers;
 mod fetch;
 mod groups;
+mod list_offsets;
 mod metadata;
 mod not_enabled;
 mod offset_commit;
 mod offset_fetch;
-mod offsets;
 mod placement;
 mod produce;
 mod quorum;
@@ -59,7 +59,7 @@ impl<B: IoBackend> Connection<B> {
         }
         if is_group_member_api(header.api) {
             // The coordinator of all groups is there.
-            self.note_owners([ShardId(0)], body.len());
+            self.record_owners([ShardId(0)], body.len());
         }
         let response = match header.api {
             Api::Produce => unreachable!("appends are handed in by the reader"),

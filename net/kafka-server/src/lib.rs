@@ -4,16 +4,16 @@
 #![forbid(unsafe_code)]
 
 mod acceptor;
+mod affinity;
 mod brokers;
 mod budget;
 mod connection;
+mod fetch_session;
 mod handlers;
 mod isolation;
 mod outgoing;
-mod pull;
 mod reader;
 mod server;
-mod session;
 mod setup;
 mod share_session;
 

@@ -5,7 +5,7 @@ use crate::budget::Reservation;
 use crate::connection::Connection;
 use bytes::{Buf, Bytes, BytesMut};
 use flumen_io::{IoBackend, Read, Stream};
-use flumen_kafka::request::{Frame, LENGTH_BYTES, ParsedHeader, open};
+use flumen_kafka::request::{Frame, LENGTH_BYTES, ParsedHeader, parse_header};
 use flumen_kafka::{Api, Header};
 use flumen_model::{Code, Result};
 use std::rc::Rc;
@@ -58,7 +58,7 @@ impl<B: IoBackend> Connection<B> {
                     self.answering.set(false);
                     self.note_active();
                     handled?;
-                    if let Some(core) = self.better_core() {
+                    if let Some(core) = self.preferred_core() {
                         self.leave(core, received).await;
                         return Ok(());
                     }
@@ -99,7 +99,7 @@ impl<B: IoBackend> Connection<B> {
 
     /// Answers one request. Appends are only handed in here; their memory is theirs until they are answered.
     async fn handle(self: &Rc<Self>, frame: BytesMut, share: Option<Reservation>) -> Result<()> {
-        let (header, body_at) = match open(&frame)? {
+        let (header, body_at) = match parse_header(&frame)? {
             ParsedHeader::Request { header, client, body_at } => {
                 if *self.client.borrow() != client {
                     client.clone_into(&mut self.client.borrow_mut());
@@ -107,7 +107,7 @@ impl<B: IoBackend> Connection<B> {
                 (header, body_at)
             }
             ParsedHeader::VersionsOnly { correlation } => {
-                let slot = self.promise();
+                let slot = self.reserve_response();
                 let header = Header { api: Api::ApiVersions, version: 0, correlation };
                 self.respond(slot, vec![self.versions_unsupported(header)?]);
                 return Ok(());
@@ -120,7 +120,7 @@ impl<B: IoBackend> Connection<B> {
         }
         // The members of a large group wait for each other, and the coordinator limits what it keeps of them.
         let _until_answered = share.filter(|_| header.api != Api::JoinGroup);
-        let slot = self.promise();
+        let slot = self.reserve_response();
         let response: Vec<Bytes> = self.dispatch(header, body.freeze()).await?;
         self.respond(slot, response);
         self.close_if_isolated(header.api);

@@ -3,7 +3,7 @@
 use crate::acceptor::{Arrival, Luggage};
 use crate::budget::{Budgets, Reservation};
 use crate::connection::Connection;
-use crate::session::FetchSession;
+use crate::fetch_session::FetchSession;
 use flumen_cores::Router;
 use flumen_engine::Shard;
 use flumen_io::local::LocalQueue;

@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 /// Epochs with a meaning of their own.
-const BEGINS: i32 = 0;
-pub(crate) const ENDS: i32 = -1;
+const INITIAL_EPOCH: i32 = 0;
+pub(crate) const FINAL_EPOCH: i32 = -1;
 /// What a session takes in memory with its names and settings, and each partition or topic in it.
 const SESSION_BYTES: usize = 2048;
 const PARTITION_BYTES: usize = 40;
@@ -35,7 +35,7 @@ pub(crate) struct ShareSession {
     /// Partitions whose start offset is decided: by the group's settings, or because they were opened as added partitions.
     pub(crate) started: BTreeSet<SharePartition>,
     /// Counts its fetches: each begins with another partition, so that a full one starves no other.
-    pub(crate) turn: usize,
+    pub(crate) rotation: usize,
     pub(crate) acquired_from: BTreeSet<(ShardId, RaftGroupId)>,
     /// The group as its coordinator told it, and when to ask again.
     pub(crate) group: ShareGroup,
@@ -46,7 +46,7 @@ pub(crate) struct ShareSession {
 
 impl ShareSessions {
     /// Takes out the session that a request begins or goes on with. `line` draws a number for a new one.
-    pub(crate) fn enter(
+    pub(crate) fn check_out(
         &mut self,
         request: &ShareRequest,
         is_fetch: bool,
@@ -58,13 +58,13 @@ impl ShareSessions {
         }
         let key = (request.group.clone(), request.member.clone());
         match (request.epoch, self.all.get(&key)) {
-            (BEGINS, _) if !is_fetch => return Err(codes::INVALID_SHARE_SESSION_EPOCH),
-            (BEGINS, _)
+            (INITIAL_EPOCH, _) if !is_fetch => return Err(codes::INVALID_SHARE_SESSION_EPOCH),
+            (INITIAL_EPOCH, _)
                 if request.partitions.values().any(|acknowledgements| !acknowledgements.is_empty()) =>
             {
                 return Err(codes::INVALID_REQUEST);
             }
-            (BEGINS, _) | (ENDS, Some(_)) => {}
+            (INITIAL_EPOCH, _) | (FINAL_EPOCH, Some(_)) => {}
             (_, None) => return Err(codes::SHARE_SESSION_NOT_FOUND),
             (epoch, Some(session)) if epoch != session.next_epoch => {
                 return Err(codes::INVALID_SHARE_SESSION_EPOCH);
@@ -74,7 +74,7 @@ impl ShareSessions {
         let known = self.all.remove(&key).inspect(|session| self.bytes -= session.bytes());
         let mut session = known.unwrap_or_else(|| ShareSession::new(&request.member, connection_id()));
         session.next_epoch = request.epoch.checked_add(1).unwrap_or(1);
-        if request.epoch == BEGINS {
+        if request.epoch == INITIAL_EPOCH {
             session.partitions.clear();
         }
         session.partitions.extend(request.partitions.keys().filter(|_| is_fetch));
@@ -85,7 +85,7 @@ impl ShareSessions {
     }
 
     /// Puts it back.
-    pub(crate) fn keep(&mut self, request: ShareRequest, session: ShareSession) {
+    pub(crate) fn check_in(&mut self, request: ShareRequest, session: ShareSession) {
         self.bytes += session.bytes();
         self.all.insert((request.group, request.member), session);
     }
@@ -106,10 +106,10 @@ impl ShareSession {
         let member = Member(BuildHasherDefault::<DefaultHasher>::new().hash_one(member));
         ShareSession {
             holder: Holder { member, connection: connection_id },
-            next_epoch: BEGINS,
+            next_epoch: INITIAL_EPOCH,
             partitions: BTreeSet::new(),
             started: BTreeSet::new(),
-            turn: 0,
+            rotation: 0,
             acquired_from: BTreeSet::new(),
             group: ShareGroup::default(),
             refresh_at: Mono::default(),
@@ -139,15 +139,15 @@ impl ShareSession {
         &self,
         acknowledgements: &[Acknowledgement],
     ) -> Result<Vec<(Offset, Offset, AcknowledgeType)>> {
-        let wrong = |what| Err(Error::new(Code::InvalidRequest, what));
+        let invalid = |what| Err(Error::new(Code::InvalidRequest, what));
         let mut runs: Vec<(Offset, Offset, AcknowledgeType)> = Vec::new();
         for Acknowledgement { first, last, types } in acknowledgements {
             if !(0..=*last).contains(first) {
-                return wrong("an acknowledgement names its first offset, then its last");
+                return invalid("an acknowledgement names its first offset, then its last");
             }
             let (mut from, count) = (Offset(*first as u64), last.abs_diff(*first) + 1);
             if ![1, count].contains(&(types.len() as u64)) {
-                return wrong("an acknowledgement has one type, or one for each record");
+                return invalid("an acknowledgement has one type, or one for each record");
             }
             for kind in types {
                 let verdict = match kind {
@@ -162,7 +162,7 @@ impl ShareSession {
                             "the group's share.renew.acknowledge.enable is false",
                         ));
                     }
-                    _ => return wrong("an acknowledgement's type is 0 to 4"),
+                    _ => return invalid("an acknowledgement's type is 0 to 4"),
                 };
                 let end = from.plus(count / types.len() as u64);
                 match runs.last_mut().filter(|last| (last.1, last.2) == (from, verdict)) {

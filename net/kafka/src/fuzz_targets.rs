@@ -5,7 +5,7 @@ use crate::api::{APIS, Api};
 use crate::fetch::FetchRequest;
 use crate::messages::*;
 use crate::produce::ProduceRequest;
-use crate::request::{Frame, Header, ParsedHeader, decode, open};
+use crate::request::{Frame, Header, ParsedHeader, decode, parse_header};
 use crate::share::ShareRequest;
 use crate::share_offsets;
 use bytes::{Bytes, BytesMut};
@@ -16,7 +16,7 @@ pub fn kafka_frame(data: &[u8]) {
     match Frame::next(data) {
         Ok(Frame::Whole { bytes }) => {
             assert!(bytes <= data.len(), "the request is in what came");
-            if let Ok(ParsedHeader::Request { header, body_at, .. }) = open(&data[4..bytes]) {
+            if let Ok(ParsedHeader::Request { header, body_at, .. }) = parse_header(&data[4..bytes]) {
                 let _ = read_any(header, &data[4 + body_at..bytes]);
             }
         }

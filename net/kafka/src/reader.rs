@@ -18,14 +18,14 @@ pub(crate) struct Reader<'a> {
     /// Lengths are varints and structures end in tagged fields (KIP-482).
     flexible: bool,
     /// Memory that what is decoded may still take.
-    room: usize,
+    memory_left: usize,
 }
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(bytes: &'a [u8], flexible: bool) -> Reader<'a> {
-        let room =
+        let memory_left =
             (KAFKA_DECODED_BYTES_MIN + bytes.len() * KAFKA_DECODED_FACTOR).min(KAFKA_DECODED_BYTES_MAX);
-        Reader { bytes, at: 0, flexible, room }
+        Reader { bytes, at: 0, flexible, memory_left }
     }
 
     /// Bytes read so far.
@@ -34,7 +34,7 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn take(&mut self, bytes: usize) -> Result<&'a [u8]> {
-        let taken = self.bytes.get(self.at..).and_then(|rest| rest.get(..bytes)).ok_or_else(cut)?;
+        let taken = self.bytes.get(self.at..).and_then(|rest| rest.get(..bytes)).ok_or_else(truncated)?;
         self.at += bytes;
         Ok(taken)
     }
@@ -84,7 +84,7 @@ impl<'a> Reader<'a> {
             (false, false) => i64::from(self.i16()?),
         };
         match usize::try_from(length) {
-            Ok(length) if length > self.left() => Err(cut()),
+            Ok(length) if length > self.left() => Err(truncated()),
             Ok(length) => Ok(Some(length)),
             Err(_) if length == -1 => Ok(None),
             Err(_) => Err(malformed("a length is negative")),
@@ -119,16 +119,16 @@ impl<'a> Reader<'a> {
             false => i64::from(self.i32()?),
         };
         match usize::try_from(count) {
-            Ok(count) if count > self.left() / element_bytes_min.max(1) => Err(cut()),
-            Ok(count) => self.spend(count, decoded).map(Some),
+            Ok(count) if count > self.left() / element_bytes_min.max(1) => Err(truncated()),
+            Ok(count) => self.charge(count, decoded).map(Some),
             Err(_) if count == -1 => Ok(None),
             Err(_) => Err(malformed("the length of an array is negative")),
         }
     }
 
-    fn spend(&mut self, elements: usize, decoded: usize) -> Result<usize> {
-        let left = elements.checked_mul(decoded).and_then(|bytes| self.room.checked_sub(bytes));
-        self.room = left.ok_or_else(too_many)?;
+    fn charge(&mut self, elements: usize, decoded: usize) -> Result<usize> {
+        let left = elements.checked_mul(decoded).and_then(|bytes| self.memory_left.checked_sub(bytes));
+        self.memory_left = left.ok_or_else(too_many)?;
         Ok(elements)
     }
 
@@ -140,7 +140,7 @@ impl<'a> Reader<'a> {
     /// Passes over the tagged fields at the end of a structure.
     pub(crate) fn skip_tags(&mut self) -> Result<()> {
         let count = if self.flexible { self.varint()? as usize } else { 0 };
-        for _ in 0..self.spend(count, TAG_BYTES)? {
+        for _ in 0..self.charge(count, TAG_BYTES)? {
             let (_tag, length) = (self.varint()?, self.varint()?);
             self.take(length as usize)?;
         }
@@ -149,7 +149,7 @@ impl<'a> Reader<'a> {
 }
 
 #[cold]
-pub(crate) fn cut() -> Error {
+pub(crate) fn truncated() -> Error {
     malformed("the request ends before what it promises")
 }
 

@@ -91,7 +91,7 @@ pub enum ParsedHeader<'a> {
 /// # Errors
 /// [`Code::Unsupported`] for an API or a version that is not in the table, [`Code::InvalidRequest`] for a header that
 /// is none. Kafka ends the connection for either, since there is no way to answer.
-pub fn open(frame: &[u8]) -> Result<ParsedHeader<'_>> {
+pub fn parse_header(frame: &[u8]) -> Result<ParsedHeader<'_>> {
     let mut reader = Reader::new(frame, false);
     let (key, version, correlation) = (reader.i16()?, reader.i16()?, reader.i32()?);
     let Some(api) = Api::of_key(key) else {

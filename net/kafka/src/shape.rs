@@ -13,11 +13,11 @@ pub(crate) enum Shape {
     /// Bytes behind a wide length, or null.
     Blob,
     /// An array of plain values.
-    Many(&'static Shape),
+    Array(&'static Shape),
     /// An array of structures.
-    Each(&'static [Field]),
+    StructArray(&'static [Field]),
     /// A structure behind a byte that says whether it is there.
-    Perhaps(&'static [Field]),
+    OptionalStruct(&'static [Field]),
 }
 
 /// A field, and the versions that have it.
@@ -64,8 +64,12 @@ impl Shape {
         match self {
             Shape::Fixed(bytes) => *bytes,
             Shape::Text if !flexible => 2,
-            Shape::Blob | Shape::Many(_) | Shape::Each(_) if !flexible => 4,
-            Shape::Text | Shape::Blob | Shape::Many(_) | Shape::Each(_) | Shape::Perhaps(_) => 1,
+            Shape::Blob | Shape::Array(_) | Shape::StructArray(_) if !flexible => 4,
+            Shape::Text
+            | Shape::Blob
+            | Shape::Array(_)
+            | Shape::StructArray(_)
+            | Shape::OptionalStruct(_) => 1,
         }
     }
 
@@ -73,8 +77,8 @@ impl Shape {
     fn decoded(&self) -> usize {
         match self {
             Shape::Fixed(bytes) => *bytes,
-            Shape::Text | Shape::Blob | Shape::Many(_) | Shape::Each(_) => HANDLE_BYTES,
-            Shape::Perhaps(fields) => decoded(fields),
+            Shape::Text | Shape::Blob | Shape::Array(_) | Shape::StructArray(_) => HANDLE_BYTES,
+            Shape::OptionalStruct(fields) => decoded(fields),
         }
     }
 }
@@ -106,19 +110,19 @@ fn value(reader: &mut Reader<'_>, shape: &Shape, version: i16) -> Result<()> {
         Shape::Fixed(bytes) => drop(reader.take(*bytes)?),
         Shape::Text => drop(reader.text()?),
         Shape::Blob => drop(reader.blob()?),
-        Shape::Many(element) => {
+        Shape::Array(element) => {
             let least = element.bytes_min(reader.is_flexible());
             for _ in 0..reader.count_of(least, element.decoded())?.unwrap_or(0) {
                 value(reader, element, version)?;
             }
         }
-        Shape::Each(fields) => {
+        Shape::StructArray(fields) => {
             let least = bytes_min(fields, version, reader.is_flexible());
             for _ in 0..reader.count_of(least, decoded(fields))?.unwrap_or(0) {
                 structure(reader, fields, version)?;
             }
         }
-        Shape::Perhaps(fields) => {
+        Shape::OptionalStruct(fields) => {
             if reader.i8()? == 1 {
                 structure(reader, fields, version)?;
             }

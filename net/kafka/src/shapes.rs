@@ -2,7 +2,7 @@
 //! holds each against what the crate itself writes, in every version.
 
 use crate::shape::Field;
-use crate::shape::Shape::{self, Blob, Each, Fixed, Many, Perhaps, Text};
+use crate::shape::Shape::{self, Array, Blob, Fixed, OptionalStruct, StructArray, Text};
 
 const BOOL: Shape = Fixed(1);
 const I8: Shape = Fixed(1);
@@ -28,56 +28,65 @@ pub(crate) const BY_HAND: &[Field] = &[];
 pub(crate) const LIST_OFFSETS: &[Field] = &[
     of(I32),
     from(2, I8),
-    of(Each(&[of(Text), of(Each(&[of(I32), from(4, I32), of(I64), until(0, I32)]))])),
+    of(StructArray(&[of(Text), of(StructArray(&[of(I32), from(4, I32), of(I64), until(0, I32)]))])),
     from(10, I32),
 ];
 pub(crate) const METADATA: &[Field] =
-    &[of(Each(&[from(10, UUID), of(Text)])), from(4, BOOL), Field::within(8, 10, BOOL), from(8, BOOL)];
-pub(crate) const FIND_COORDINATOR: &[Field] = &[until(3, Text), from(1, I8), from(4, Many(&Text))];
+    &[of(StructArray(&[from(10, UUID), of(Text)])), from(4, BOOL), Field::within(8, 10, BOOL), from(8, BOOL)];
+pub(crate) const FIND_COORDINATOR: &[Field] = &[until(3, Text), from(1, I8), from(4, Array(&Text))];
 pub(crate) const API_VERSIONS: &[Field] = &[from(3, Text), from(3, Text)];
 pub(crate) const CREATE_TOPICS: &[Field] = &[
-    of(Each(&[
+    of(StructArray(&[
         of(Text),
         of(I32),
         of(I16),
-        of(Each(&[of(I32), of(Many(&I32))])),
-        of(Each(&[of(Text), of(Text)])),
+        of(StructArray(&[of(I32), of(Array(&I32))])),
+        of(StructArray(&[of(Text), of(Text)])),
     ])),
     of(I32),
     from(1, BOOL),
 ];
 pub(crate) const DELETE_TOPICS: &[Field] =
-    &[from(6, Each(&[of(Text), of(UUID)])), until(5, Many(&Text)), of(I32)];
-pub(crate) const DELETE_RECORDS: &[Field] = &[of(Each(&[of(Text), of(Each(&[of(I32), of(I64)]))])), of(I32)];
+    &[from(6, StructArray(&[of(Text), of(UUID)])), until(5, Array(&Text)), of(I32)];
+pub(crate) const DELETE_RECORDS: &[Field] =
+    &[of(StructArray(&[of(Text), of(StructArray(&[of(I32), of(I64)]))])), of(I32)];
 pub(crate) const INIT_PRODUCER_ID: &[Field] = &[of(Text), of(I32), from(3, I64), from(3, I16)];
 pub(crate) const OFFSET_FOR_LEADER_EPOCH: &[Field] =
-    &[from(3, I32), of(Each(&[of(Text), of(Each(&[of(I32), from(2, I32), of(I32)]))]))];
+    &[from(3, I32), of(StructArray(&[of(Text), of(StructArray(&[of(I32), from(2, I32), of(I32)]))]))];
 pub(crate) const DESCRIBE_CONFIGS: &[Field] =
-    &[of(Each(&[of(I8), of(Text), of(Many(&Text))])), from(1, BOOL), from(3, BOOL)];
+    &[of(StructArray(&[of(I8), of(Text), of(Array(&Text))])), from(1, BOOL), from(3, BOOL)];
 pub(crate) const ALTER_CONFIGS: &[Field] =
-    &[of(Each(&[of(I8), of(Text), of(Each(&[of(Text), of(Text)]))])), of(BOOL)];
+    &[of(StructArray(&[of(I8), of(Text), of(StructArray(&[of(Text), of(Text)]))])), of(BOOL)];
 pub(crate) const INCREMENTAL_ALTER_CONFIGS: &[Field] =
-    &[of(Each(&[of(I8), of(Text), of(Each(&[of(Text), of(I8), of(Text)]))])), of(BOOL)];
-pub(crate) const DESCRIBE_LOG_DIRS: &[Field] = &[of(Each(&[of(Text), of(Many(&I32))]))];
+    &[of(StructArray(&[of(I8), of(Text), of(StructArray(&[of(Text), of(I8), of(Text)]))])), of(BOOL)];
+pub(crate) const DESCRIBE_LOG_DIRS: &[Field] = &[of(StructArray(&[of(Text), of(Array(&I32))]))];
 pub(crate) const CREATE_PARTITIONS: &[Field] =
-    &[of(Each(&[of(Text), of(I32), of(Each(&[of(Many(&I32))]))])), of(I32), of(BOOL)];
-pub(crate) const ELECT_LEADERS: &[Field] = &[from(1, I8), of(Each(&[of(Text), of(Many(&I32))])), of(I32)];
+    &[of(StructArray(&[of(Text), of(I32), of(StructArray(&[of(Array(&I32))]))])), of(I32), of(BOOL)];
+pub(crate) const ELECT_LEADERS: &[Field] =
+    &[from(1, I8), of(StructArray(&[of(Text), of(Array(&I32))])), of(I32)];
 pub(crate) const ALTER_PARTITION_REASSIGNMENTS: &[Field] =
-    &[of(I32), from(1, BOOL), of(Each(&[of(Text), of(Each(&[of(I32), of(Many(&I32))]))]))];
-pub(crate) const LIST_PARTITION_REASSIGNMENTS: &[Field] = &[of(I32), of(Each(&[of(Text), of(Many(&I32))]))];
+    &[of(I32), from(1, BOOL), of(StructArray(&[of(Text), of(StructArray(&[of(I32), of(Array(&I32))]))]))];
+pub(crate) const LIST_PARTITION_REASSIGNMENTS: &[Field] =
+    &[of(I32), of(StructArray(&[of(Text), of(Array(&I32))]))];
 pub(crate) const DESCRIBE_CLUSTER: &[Field] = &[of(BOOL), from(1, I8), from(2, BOOL)];
-pub(crate) const DESCRIBE_PRODUCERS: &[Field] = &[of(Each(&[of(Text), of(Many(&I32))]))];
+pub(crate) const DESCRIBE_PRODUCERS: &[Field] = &[of(StructArray(&[of(Text), of(Array(&I32))]))];
 pub(crate) const DESCRIBE_TOPIC_PARTITIONS: &[Field] =
-    &[of(Each(&[of(Text)])), of(I32), of(Perhaps(&[of(Text), of(I32)]))];
+    &[of(StructArray(&[of(Text)])), of(I32), of(OptionalStruct(&[of(Text), of(I32)]))];
 
 /// An ACL, or a filter for ACLs.
 pub(crate) const DESCRIBE_ACLS: &[Field] = &[of(I8), of(Text), of(I8), of(Text), of(Text), of(I8), of(I8)];
-pub(crate) const LIST_OF_ACLS: &[Field] = &[of(Each(DESCRIBE_ACLS))];
-pub(crate) const DESCRIBE_CLIENT_QUOTAS: &[Field] = &[of(Each(&[of(Text), of(I8), of(Text)])), of(BOOL)];
-pub(crate) const ALTER_CLIENT_QUOTAS: &[Field] =
-    &[of(Each(&[of(Each(&[of(Text), of(Text)])), of(Each(&[of(Text), of(F64), of(BOOL)]))])), of(BOOL)];
-pub(crate) const DESCRIBE_QUORUM: &[Field] = &[of(Each(&[of(Text), of(Each(&[of(I32)]))]))];
-pub(crate) const LIST_CONFIG_RESOURCES: &[Field] = &[from(1, Many(&I8))];
+pub(crate) const LIST_OF_ACLS: &[Field] = &[of(StructArray(DESCRIBE_ACLS))];
+pub(crate) const DESCRIBE_CLIENT_QUOTAS: &[Field] =
+    &[of(StructArray(&[of(Text), of(I8), of(Text)])), of(BOOL)];
+pub(crate) const ALTER_CLIENT_QUOTAS: &[Field] = &[
+    of(StructArray(&[
+        of(StructArray(&[of(Text), of(Text)])),
+        of(StructArray(&[of(Text), of(F64), of(BOOL)])),
+    ])),
+    of(BOOL),
+];
+pub(crate) const DESCRIBE_QUORUM: &[Field] = &[of(StructArray(&[of(Text), of(StructArray(&[of(I32)]))]))];
+pub(crate) const LIST_CONFIG_RESOURCES: &[Field] = &[from(1, Array(&I8))];
 
 pub(crate) const OFFSET_COMMIT: &[Field] = &[
     of(Text),
@@ -85,12 +94,15 @@ pub(crate) const OFFSET_COMMIT: &[Field] = &[
     from(1, Text),
     from(7, Text),
     Field::within(2, 4, I64),
-    of(Each(&[of(Text), of(Each(&[of(I32), of(I64), from(6, I32), of(Text)]))])),
+    of(StructArray(&[of(Text), of(StructArray(&[of(I32), of(I64), from(6, I32), of(Text)]))])),
 ];
 pub(crate) const OFFSET_FETCH: &[Field] = &[
     until(7, Text),
-    until(7, Each(&[of(Text), of(Many(&I32))])),
-    from(8, Each(&[of(Text), from(9, Text), from(9, I32), of(Each(&[of(Text), of(Many(&I32))]))])),
+    until(7, StructArray(&[of(Text), of(Array(&I32))])),
+    from(
+        8,
+        StructArray(&[of(Text), from(9, Text), from(9, I32), of(StructArray(&[of(Text), of(Array(&I32))]))]),
+    ),
     from(7, BOOL),
 ];
 pub(crate) const JOIN_GROUP: &[Field] = &[
@@ -100,12 +112,12 @@ pub(crate) const JOIN_GROUP: &[Field] = &[
     of(Text),
     from(5, Text),
     of(Text),
-    of(Each(&[of(Text), of(Blob)])),
+    of(StructArray(&[of(Text), of(Blob)])),
     from(8, Text),
 ];
 pub(crate) const HEARTBEAT: &[Field] = &[of(Text), of(I32), of(Text), from(3, Text)];
 pub(crate) const LEAVE_GROUP: &[Field] =
-    &[of(Text), until(2, Text), from(3, Each(&[of(Text), of(Text), from(5, Text)]))];
+    &[of(Text), until(2, Text), from(3, StructArray(&[of(Text), of(Text), from(5, Text)]))];
 pub(crate) const SYNC_GROUP: &[Field] = &[
     of(Text),
     of(I32),
@@ -113,12 +125,13 @@ pub(crate) const SYNC_GROUP: &[Field] = &[
     from(3, Text),
     from(5, Text),
     from(5, Text),
-    of(Each(&[of(Text), of(Blob)])),
+    of(StructArray(&[of(Text), of(Blob)])),
 ];
-pub(crate) const DESCRIBE_GROUPS: &[Field] = &[of(Many(&Text)), from(3, BOOL)];
-pub(crate) const LIST_GROUPS: &[Field] = &[from(4, Many(&Text)), from(5, Many(&Text))];
-pub(crate) const DELETE_GROUPS: &[Field] = &[of(Many(&Text))];
-pub(crate) const OFFSET_DELETE: &[Field] = &[of(Text), of(Each(&[of(Text), of(Each(&[of(I32)]))]))];
+pub(crate) const DESCRIBE_GROUPS: &[Field] = &[of(Array(&Text)), from(3, BOOL)];
+pub(crate) const LIST_GROUPS: &[Field] = &[from(4, Array(&Text)), from(5, Array(&Text))];
+pub(crate) const DELETE_GROUPS: &[Field] = &[of(Array(&Text))];
+pub(crate) const OFFSET_DELETE: &[Field] =
+    &[of(Text), of(StructArray(&[of(Text), of(StructArray(&[of(I32)]))]))];
 pub(crate) const CONSUMER_GROUP_HEARTBEAT: &[Field] = &[
     of(Text),
     of(Text),
@@ -126,16 +139,16 @@ pub(crate) const CONSUMER_GROUP_HEARTBEAT: &[Field] = &[
     of(Text),
     of(Text),
     of(I32),
-    of(Many(&Text)),
+    of(Array(&Text)),
     from(1, Text),
     of(Text),
-    of(Each(&[of(UUID), of(Many(&I32))])),
+    of(StructArray(&[of(UUID), of(Array(&I32))])),
 ];
-pub(crate) const CONSUMER_GROUP_DESCRIBE: &[Field] = &[of(Many(&Text)), of(BOOL)];
+pub(crate) const CONSUMER_GROUP_DESCRIBE: &[Field] = &[of(Array(&Text)), of(BOOL)];
 
-pub(crate) const SHARE_GROUP_HEARTBEAT: &[Field] = &[of(Text), of(Text), of(I32), of(Text), of(Many(&Text))];
+pub(crate) const SHARE_GROUP_HEARTBEAT: &[Field] = &[of(Text), of(Text), of(I32), of(Text), of(Array(&Text))];
 pub(crate) const DESCRIBE_SHARE_GROUP_OFFSETS: &[Field] =
-    &[of(Each(&[of(Text), of(Each(&[of(Text), of(Many(&I32))]))]))];
+    &[of(StructArray(&[of(Text), of(StructArray(&[of(Text), of(Array(&I32))]))]))];
 pub(crate) const ALTER_SHARE_GROUP_OFFSETS: &[Field] =
-    &[of(Text), of(Each(&[of(Text), of(Each(&[of(I32), of(I64)]))]))];
-pub(crate) const DELETE_SHARE_GROUP_OFFSETS: &[Field] = &[of(Text), of(Each(&[of(Text)]))];
+    &[of(Text), of(StructArray(&[of(Text), of(StructArray(&[of(I32), of(I64)]))]))];
+pub(crate) const DELETE_SHARE_GROUP_OFFSETS: &[Field] = &[of(Text), of(StructArray(&[of(Text)]))];

@@ -106,7 +106,7 @@ impl ShareRequest {
 pub struct KafkaError(pub i16, pub Option<String>);
 
 impl Writer {
-    pub(crate) fn refusal(&mut self, KafkaError(code, message): &KafkaError) {
+    pub(crate) fn error(&mut self, KafkaError(code, message): &KafkaError) {
         self.out.put_i16(*code);
         self.text(message.as_deref());
     }
@@ -131,7 +131,7 @@ pub struct SharePartitionResult {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShareReply {
     /// Why nothing at all was done.
-    pub refusal: KafkaError,
+    pub error: KafkaError,
     /// So long records are lent.
     pub lock_ms: i32,
     /// By topic and number.
@@ -151,7 +151,7 @@ impl ShareReply {
         put_header(header, &mut writer.out);
         // Nobody is throttled.
         writer.out.put_i32(0);
-        writer.refusal(&self.refusal);
+        writer.error(&self.error);
         if is_fetch || header.version >= RENEWALS_FROM {
             writer.out.put_i32(self.lock_ms);
         }
@@ -162,9 +162,9 @@ impl ShareReply {
             for (number, part) in parts {
                 writer.out.put_i32(number);
                 if is_fetch {
-                    writer.refusal(&part.fetched);
+                    writer.error(&part.fetched);
                 }
-                writer.refusal(&part.acknowledged);
+                writer.error(&part.acknowledged);
                 let leader = part.leader.unwrap_or(CurrentLeader { broker: -1, epoch: -1 });
                 writer.out.put_i32(leader.broker);
                 writer.out.put_i32(leader.epoch);

@@ -22,7 +22,7 @@ pub struct GroupOffsets {
     /// Its id.
     pub group: String,
     /// Why nothing is said of it.
-    pub refusal: KafkaError,
+    pub error: KafkaError,
     /// Names and ids of topics, with their partitions.
     pub topics: Vec<(String, TopicId, Vec<PartitionOffset>)>,
 }
@@ -37,7 +37,7 @@ pub struct PartitionOffset {
     /// Records that are not settled; −1 alike.
     pub lag: i64,
     /// Why that is not known.
-    pub refusal: KafkaError,
+    pub error: KafkaError,
 }
 
 /// The answer, without its length.
@@ -62,12 +62,12 @@ pub fn reply(header: Header, groups: &[GroupOffsets]) -> Bytes {
                 if header.version >= 1 {
                     writer.out.put_i64(partition.lag);
                 }
-                writer.refusal(&partition.refusal);
+                writer.error(&partition.error);
                 writer.no_tags();
             }
             writer.no_tags();
         }
-        writer.refusal(&group.refusal);
+        writer.error(&group.error);
         writer.no_tags();
     }
     writer.no_tags();

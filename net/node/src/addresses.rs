@@ -10,11 +10,11 @@ use std::net::SocketAddr;
 /// Finds hosts by their names. Called on a node's cores: it must not block.
 pub trait Names: Debug + Send + Sync + 'static {
     /// The preferred address, as far as it is known now. A caller that gets none retries.
-    fn find(&self, host: &str, port: u16) -> Option<SocketAddr>;
+    fn resolve(&self, host: &str, port: u16) -> Option<SocketAddr>;
 
     /// All addresses, the preferred one first.
-    fn find_all(&self, host: &str, port: u16) -> Vec<SocketAddr> {
-        self.find(host, port).into_iter().collect()
+    fn resolve_all(&self, host: &str, port: u16) -> Vec<SocketAddr> {
+        self.resolve(host, port).into_iter().collect()
     }
 }
 
@@ -23,12 +23,12 @@ pub trait Names: Debug + Send + Sync + 'static {
 /// # Errors
 /// A node's refusal, if there was one: it says more than an address where nothing listens. Otherwise the last error.
 pub(crate) async fn try_each<T>(
-    names: &dyn Names,
+    resolver: &dyn Names,
     at: &Address,
     call: impl AsyncFn(SocketAddr) -> Result<T>,
 ) -> Result<T> {
     let mut failure = Error::new(Code::NotReady, format!("the host name {} is not resolved yet", at.host));
-    for address in names.find_all(&at.host, at.port) {
+    for address in resolver.resolve_all(&at.host, at.port) {
         match call(address).await {
             Ok(result) => return Ok(result),
             Err(error) if failure.kind() != Kind::Invalid => failure = error,
@@ -41,7 +41,7 @@ pub(crate) async fn try_each<T>(
 /// Addresses of peers that the metadata do not have. Without them, nodes that all moved at once could never elect the controller
 /// that records their new addresses.
 #[derive(Debug, Default)]
-pub(crate) struct Discovered(BTreeMap<NodeId, Discovery>);
+pub(crate) struct DiscoveredAddresses(BTreeMap<NodeId, Discovery>);
 
 #[derive(Debug)]
 struct Discovery {
@@ -50,14 +50,14 @@ struct Discovery {
     outdated: Option<Address>,
 }
 
-impl Discovered {
+impl DiscoveredAddresses {
     pub(crate) fn get(&self, node: NodeId) -> Option<&Address> {
         self.0.get(&node).map(|discovery| &discovery.address)
     }
 
     /// Records where a member has just proven to be.
-    pub(crate) fn note(&mut self, names: &dyn Names, node: &Node, address: Address) {
-        let resolve = |at: &Address| names.find_all(&at.host, at.port);
+    pub(crate) fn note(&mut self, resolver: &dyn Names, node: &Node, address: Address) {
+        let resolve = |at: &Address| resolver.resolve_all(&at.host, at.port);
         let is_recorded = node.peer_address().is_some_and(|recorded| {
             *recorded == address || resolve(&address).iter().any(|one| resolve(recorded).contains(one))
         });

@@ -8,9 +8,9 @@ pub(crate) mod label;
 pub use label::Label;
 
 use crate::NodeConfig;
-use crate::directory::{format, journal_specs, shard_spec, take};
+use crate::directory::{claim_directory, format, journal_specs, shard_spec};
 use flumen_engine::Feature;
-use flumen_engine::backup::{BackupShard, Original};
+use flumen_engine::backup::{BackupShard, BackupSource};
 use flumen_engine::metadata::{Metadata, MetadataView};
 use flumen_engine::offsets::Offsets;
 use flumen_io::IoBackend;
@@ -58,9 +58,9 @@ impl BackupOutcome {
 pub async fn back_up<B: IoBackend>(
     backend: &B,
     config: &NodeConfig,
-    source: &mut impl Original,
+    source: &mut impl BackupSource,
 ) -> Result<BackupOutcome> {
-    let _lock = take(backend, config).await.map_err(|error| in_use(config, error))?;
+    let _lock = claim_directory(backend, config).await.map_err(|error| in_use(config, error))?;
     let moment = UnixMillis(backend.wall_ms());
     let offsets = snapshot(source, RaftGroupId::POSITIONS).await?;
     let committed = Offsets::restore(&offsets.machine)?;
@@ -68,7 +68,7 @@ pub async fn back_up<B: IoBackend>(
     let machine = Metadata::restore(&metadata.machine)?;
     let of = machine.view().identity().map(|birth| birth.cluster).unwrap_or_default();
     let superblock = superblock(backend, config, of).await?;
-    let alone = machine.alone(superblock.directory_id, superblock.shards);
+    let alone = machine.to_standalone(superblock.directory_id, superblock.shards);
     let (view, metadata) = (alone.view(), RaftGroupState { machine: alone.snapshot(), ..metadata });
     let mut outcome =
         BackupOutcome { view: view.clone(), moment, missing: Vec::new(), deleted: BTreeSet::new() };
@@ -92,15 +92,15 @@ pub async fn back_up<B: IoBackend>(
         }
         snapshots[shard].insert(raft_group, snapshot);
     }
-    source.expect(records);
+    source.expect_records(records);
     let mut copy = async |number: usize, ends: &mut BTreeMap<_, _>| {
         let shard = &shards[number];
-        shard.follow(&view).await?;
+        shard.apply_metadata(&view).await?;
         for (raft_group, snapshot) in std::mem::take(&mut snapshots[number]) {
             if let Err(error) = async { shard.copy(raft_group, snapshot?, source).await }.await {
                 outcome.record_error(raft_group, error)?;
                 let (topic, partition) = view.partition(raft_group).expect("the view has what is copied");
-                ends.insert((topic.id, partition.number), shard.keep_part(raft_group).await?);
+                ends.insert((topic.id, partition.number), shard.checkpoint_partial(raft_group).await?);
             }
         }
         Ok(())
@@ -110,14 +110,14 @@ pub async fn back_up<B: IoBackend>(
         for feature in features(&view, &committed) {
             first.log().enable_feature(feature).await?;
         }
-        first.keep_state(RaftGroupId::METADATA, &metadata).await?;
+        first.store_state_machine(RaftGroupId::METADATA, &metadata).await?;
         let mut ends = BTreeMap::new();
         copy(0, &mut ends).await?;
         for (number, shard) in shards.iter().enumerate().skip(1) {
             shard.write(copy(number, &mut ends)).await?;
         }
-        let machine = committed.alone(moment, &ends).snapshot();
-        first.keep_state(RaftGroupId::POSITIONS, &RaftGroupState { machine, ..offsets }).await
+        let machine = committed.to_standalone(moment, &ends).snapshot();
+        first.store_state_machine(RaftGroupId::POSITIONS, &RaftGroupState { machine, ..offsets }).await
     };
     first.write(Box::pin(all)).await?;
     for journal in journal_specs(config, &superblock) {
@@ -150,7 +150,7 @@ async fn open_shards<B: IoBackend>(
     Ok(shards)
 }
 
-async fn snapshot(source: &mut impl Original, raft_group: RaftGroupId) -> Result<RaftGroupState> {
+async fn snapshot(source: &mut impl BackupSource, raft_group: RaftGroupId) -> Result<RaftGroupState> {
     RaftGroupState::decode(source.snapshot(raft_group).await?, raft_group)
 }
 

@@ -9,16 +9,16 @@ use flumen_engine::metadata::Address;
 use flumen_io::IoBackend;
 use flumen_log::superblock::{FEATURES_KNOWN, FEATURES_OF_MEMBERS, Member, Superblock};
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
-use flumen_peers::{Identity, Roster, Secret, introduce, recognize};
+use flumen_peers::{Identity, Roster, Secret, introduce, verify_membership};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// How long after one try to meet all others comes the next.
-const MEET_AGAIN: Duration = Duration::from_millis(250);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// So many tries in vain go by between two lines in the log.
-const TELL_EVERY: u32 = 40;
+const LOG_EVERY_ATTEMPTS: u32 = 40;
 
 /// A node's place in its cluster.
 #[derive(Clone, Debug)]
@@ -40,7 +40,7 @@ pub struct ClusterConfig {
     /// What all nodes know and strangers do not; none is for one machine.
     pub secret: Option<Secret>,
     /// Finds hosts by their names.
-    pub names: Arc<dyn Names>,
+    pub resolver: Arc<dyn Names>,
 }
 
 impl ClusterConfig {
@@ -48,22 +48,22 @@ impl ClusterConfig {
     pub(crate) fn own_address(&self) -> Address {
         match (&self.peer_advertised, self.node.and_then(|node| self.members.get(&node))) {
             (None, Some(known)) => known.clone(),
-            (told, _) => reached(told.as_ref(), self.listen),
+            (advertised, _) => advertised_address(advertised.as_ref(), self.listen),
         }
     }
 }
 
 /// Where others reach what listens there.
-pub(crate) fn reached(told: Option<&Advertised>, at: SocketAddr) -> Address {
-    let backend = told.map_or_else(|| at.ip().to_string(), |told| told.host.clone());
-    Address { host: backend, port: told.and_then(|told| told.port).unwrap_or(at.port()) }
+pub(crate) fn advertised_address(advertised: Option<&Advertised>, at: SocketAddr) -> Address {
+    let backend = advertised.map_or_else(|| at.ip().to_string(), |advertised| advertised.host.clone());
+    Address { host: backend, port: advertised.and_then(|advertised| advertised.port).unwrap_or(at.port()) }
 }
 
 /// What a node says of itself to others.
-pub(crate) fn identity(asked: Option<NodeId>, superblock: &Superblock) -> Identity {
+pub(crate) fn identity(configured: Option<NodeId>, superblock: &Superblock) -> Identity {
     Identity {
         cluster: superblock.member.is_some().then_some(superblock.cluster_id),
-        node: superblock.member.as_ref().map(|member| member.node).or(asked),
+        node: superblock.member.as_ref().map(|member| member.node).or(configured),
         directory: superblock.directory_id,
         shards: superblock.shards,
         batch_bytes_max: flumen_engine::batch_bytes_max(superblock.journal_file_bytes) as u32,
@@ -88,7 +88,7 @@ pub(crate) async fn join<B: IoBackend>(
     cluster: &ClusterConfig,
     peers: &PeerLinks<B>,
     superblock: Superblock,
-    is_over: impl Fn() -> bool,
+    is_stopping: impl Fn() -> bool,
 ) -> Result<Superblock> {
     let is_founder = cluster.members.is_empty() && cluster.join.is_empty();
     if superblock.member.is_none() && !is_founder {
@@ -110,11 +110,14 @@ pub(crate) async fn join<B: IoBackend>(
             superblock.directory_id,
             Member { node: NodeId::FIRST, known: vec![(NodeId::FIRST, superblock.directory_id)] },
         ),
-        None if cluster.join.is_empty() => meet(backend, cluster, peers.roster(), is_over).await?,
+        None if cluster.join.is_empty() => {
+            form_cluster(backend, cluster, peers.roster(), is_stopping).await?
+        }
         None => {
-            let (node, roll) = crate::join::apply(backend, cluster, peers.roster(), is_over).await?;
-            let id = roll.cluster;
-            peers.update_member_list(roll);
+            let (node, member_list) =
+                crate::join::request_admission(backend, cluster, peers.roster(), is_stopping).await?;
+            let id = member_list.cluster;
+            peers.update_member_list(member_list);
             (id, Member { node, known: Vec::new() })
         }
     };
@@ -138,74 +141,75 @@ async fn refuse_used<B: IoBackend>(backend: &B, config: &NodeConfig, superblock:
 }
 
 /// Waits until all nodes have said who they are, and gives the cluster that they are.
-async fn meet<B: IoBackend>(
+async fn form_cluster<B: IoBackend>(
     backend: &B,
     cluster: &ClusterConfig,
     roster: &Roster,
-    is_over: impl Fn() -> bool,
+    is_stopping: impl Fn() -> bool,
 ) -> Result<(uuid::Uuid, Member)> {
-    for tried in 0u32.. {
-        let met = match meet_all(backend, cluster, roster).await {
-            Ok(met) => settle(backend, roster, met).await,
+    for attempt in 0u32.. {
+        let identified = match identify_members(backend, cluster, roster).await {
+            Ok(identified) => agree_on_cluster(backend, roster, identified).await,
             Err(error) => Err(error),
         };
-        match met {
-            Ok(met) => return Ok(met),
-            Err(error) if tried.is_multiple_of(TELL_EVERY) => {
+        match identified {
+            Ok(identified) => return Ok(identified),
+            Err(error) if attempt.is_multiple_of(LOG_EVERY_ATTEMPTS) => {
                 tracing::info!(%error, "waiting for the other nodes: all are needed until this one is in their cluster");
             }
             Err(_) => {}
         }
-        if is_over() {
+        if is_stopping() {
             return Err(Error::new(Code::Closed, "the node was told to end"));
         }
-        backend.sleep(MEET_AGAIN).await;
+        backend.sleep(RETRY_INTERVAL).await;
     }
     unreachable!("it is tried for ever")
 }
 
 /// Asks all others who they are, one after the other.
-pub(crate) async fn meet_all<B: IoBackend>(
+pub(crate) async fn identify_members<B: IoBackend>(
     backend: &B,
     cluster: &ClusterConfig,
     roster: &Roster,
 ) -> Result<BTreeMap<NodeId, (SocketAddr, Identity)>> {
-    let mut met = BTreeMap::new();
+    let mut identified = BTreeMap::new();
     for (&node, at) in cluster.members.iter().filter(|(node, _)| Some(**node) != cluster.node) {
         let introduce_at = async |address| {
-            let who = introduce(backend, roster, address).await.map_err(|error| {
+            let identity = introduce(backend, roster, address).await.map_err(|error| {
                 Error::new(error.code, format!("node {node} at {}:{}: {}", at.host, at.port, error.message))
             })?;
-            if who.node != Some(node) || who.directory == roster.me().directory {
-                let is = who.node.map_or("a node without a number".to_owned(), |is| format!("node {is}"));
+            if identity.node != Some(node) || identity.directory == roster.me().directory {
+                let is =
+                    identity.node.map_or("a node without a number".to_owned(), |is| format!("node {is}"));
                 let message = format!("{is} answers at {}:{}, where node {node} should be", at.host, at.port);
                 return Err(Error::new(Code::InvalidRequest, message));
             }
-            Ok((address, who))
+            Ok((address, identity))
         };
-        met.insert(node, try_each(&*cluster.names, at, introduce_at).await?);
+        identified.insert(node, try_each(&*cluster.resolver, at, introduce_at).await?);
     }
-    Ok(met)
+    Ok(identified)
 }
 
 /// All are there. The cluster has the id of its first node's directory, unless some of them know it by another already: then
 /// they have to know this node too. If it has lost its disk they will, since they have heard now who it is.
-async fn settle<B: IoBackend>(
+async fn agree_on_cluster<B: IoBackend>(
     backend: &B,
     roster: &Roster,
-    met: BTreeMap<NodeId, (SocketAddr, Identity)>,
+    identified: BTreeMap<NodeId, (SocketAddr, Identity)>,
 ) -> Result<(uuid::Uuid, Member)> {
     let me = roster.me();
     let node = me.node.expect("who forms a cluster has a number");
-    let directories = met.iter().map(|(node, (_, who))| (*node, who.directory));
+    let directories = identified.iter().map(|(node, (_, identity))| (*node, identity.directory));
     let mut known: BTreeMap<_, _> = directories.chain([(node, me.directory)]).collect();
-    let born = known.values().next().copied().expect("this node is one of them");
-    let id = met.values().find_map(|(_, who)| who.cluster).unwrap_or(born);
-    let mut is_later = false;
-    for (address, _) in met.values().filter(|(_, who)| who.cluster.is_some()) {
-        is_later |= recognize(backend, roster, *address, id).await?;
+    let first_directory = known.values().next().copied().expect("this node is one of them");
+    let id = identified.values().find_map(|(_, identity)| identity.cluster).unwrap_or(first_directory);
+    let mut is_replacement = false;
+    for (address, _) in identified.values().filter(|(_, identity)| identity.cluster.is_some()) {
+        is_replacement |= verify_membership(backend, roster, *address, id).await?;
     }
-    if is_later {
+    if is_replacement {
         known.remove(&node);
     }
     Ok((id, Member { node, known: known.into_iter().collect() }))

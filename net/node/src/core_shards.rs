@@ -1,6 +1,6 @@
 //! The shards of one core at work, with what feeds them: news of the metadata, and connections.
 
-use crate::assembly::Common;
+use crate::assembly::NodeContext;
 use crate::cluster::cluster_id;
 use crate::core_message::{Channels, CoreMessage};
 use crate::directory::shard_spec;
@@ -45,19 +45,19 @@ impl<B: IoBackend> CoreShards<B> {
     /// Opens this core's shards and starts everything that serves them.
     pub(crate) async fn open(
         backend: &B,
-        common: &Common,
+        context: &NodeContext,
         superblock: &Superblock,
         router: &Rc<Router<B>>,
         channels: &Channels<B>,
         peers: Option<Rc<PeerLinks<B>>>,
     ) -> Result<CoreShards<B>> {
-        let (router, open) = (router.clone(), common.open.clone());
+        let (router, open) = (router.clone(), context.open_connections.clone());
         let mut opened = CoreShards { shards: BTreeMap::new(), router, kafka: None, peers, open };
         let here = opened.router.core();
         opened.peers.iter().for_each(|peers| peers.connect_core(backend, &opened.router));
         let mine = (0..superblock.shards).map(ShardId).filter(|id| opened.router.core_of(*id) == here);
         for id in mine.collect::<Vec<_>>() {
-            let running = open_shard(backend, common, superblock, id, &opened.router, channels).await?;
+            let running = open_shard(backend, context, superblock, id, &opened.router, channels).await?;
             if let Some(peers) = &opened.peers {
                 peers.connect(backend, &opened.router, &running.shard);
                 drop(backend.spawn(running.shard.clone().run_preferred_leader_election()));
@@ -67,7 +67,7 @@ impl<B: IoBackend> CoreShards<B> {
                         running
                             .shard
                             .clone()
-                            .run_members(move || Box::pin(router.call_controller(MetadataVersion))),
+                            .run_reconfigurations(move || Box::pin(router.call_controller(MetadataVersion))),
                     ),
                 );
                 drop(backend.spawn(running.shard.clone().run_scrubber()));
@@ -75,7 +75,7 @@ impl<B: IoBackend> CoreShards<B> {
             opened.router.open(running.shard.clone());
             opened.shards.insert(id, running);
         }
-        if common.config.kafka.is_some() {
+        if context.config.kafka.is_some() {
             let own = opened.shards.values().next().expect("a core has a shard");
             opened.kafka = Some(KafkaFrontend::start(&own.shard, &opened.router, channels));
         }
@@ -143,19 +143,19 @@ impl<B: IoBackend> CoreShards<B> {
             running.shard.ended().await;
         }
         self.peers.iter().for_each(|peers| peers.close());
-        self.router.end();
+        self.router.shut_down();
     }
 }
 
 impl<B: IoBackend> Drop for CoreShards<B> {
     fn drop(&mut self) {
-        self.shards.values().for_each(|running| running.shard.forget_waiting());
+        self.shards.values().for_each(|running| running.shard.drop_waiters());
     }
 }
 
 async fn open_shard<B: IoBackend>(
     backend: &B,
-    common: &Common,
+    context: &NodeContext,
     superblock: &Superblock,
     id: ShardId,
     router: &Rc<Router<B>>,
@@ -165,11 +165,11 @@ async fn open_shard<B: IoBackend>(
         node: superblock.member.as_ref().map_or(NodeId::FIRST, |member| member.node),
         members: match &superblock.member {
             None => vec![NodeId::FIRST],
-            Some(member) if member.is_later() => Vec::new(),
+            Some(member) if member.joined_later() => Vec::new(),
             Some(member) => member.known.iter().map(|(node, _)| *node).collect(),
         },
-        log: shard_spec(&common.config.data, superblock, id, &common.config.limits),
-        topic_defaults: common.config.topic_defaults.clone(),
+        log: shard_spec(&context.config.data, superblock, id, &context.config.limits),
+        topic_defaults: context.config.topic_defaults.clone(),
         seed: backend.entropy(),
     };
     let began = backend.now();
@@ -183,16 +183,16 @@ async fn open_shard<B: IoBackend>(
         damage = scan.corruption.len(),
         "shard recovered"
     );
-    let observer = common.observer.clone();
-    let recovered = common.recovered.fetch_add(1, Ordering::Relaxed) + 1;
+    let observer = context.observer.clone();
+    let recovered = context.recovered.fetch_add(1, Ordering::Relaxed) + 1;
     observer.recovering(recovered, superblock.shards.into());
     shard.start(move |error| observer.failed(error));
     let status = ServerStatus {
         node: cluster_id(superblock),
         shards: superblock.shards,
-        version: common.config.version,
+        version: context.config.version,
     };
-    let server = Server::new(shard.clone(), router.clone(), status, common.open.clone());
+    let server = Server::new(shard.clone(), router.clone(), status, context.open_connections.clone());
     let (incoming, inbox) = (LocalQueue::bounded(INCOMING_MAX), LocalQueue::unbounded());
     drop(backend.spawn(server.clone().run(incoming.clone())));
     drop(backend.spawn(server.clone().run_sweeper()));

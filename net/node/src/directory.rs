@@ -15,10 +15,10 @@ use std::sync::mpsc::channel;
 use uuid::Uuid;
 
 /// What may lie in a directory that was never formatted to the end.
-const OURS: [&str; 5] = ["shard-", "super.", "lock", "device-profile.", label::UNFINISHED];
+const OWN_FILE_PREFIXES: [&str; 5] = ["shard-", "super.", "lock", "device-profile.", label::UNFINISHED];
 
 /// A directory that is ours now.
-pub struct Found {
+pub struct DataDirectory {
     /// What it says about itself.
     pub superblock: Superblock,
     /// It was formatted by this start.
@@ -65,14 +65,14 @@ pub fn code_of(error: &io::Error) -> Code {
     }
 }
 
-pub(crate) fn failed(doing: &str, path: &Path, error: &io::Error) -> Error {
+pub(crate) fn failed(action: &str, path: &Path, error: &io::Error) -> Error {
     let hint = match error.kind() {
         io::ErrorKind::PermissionDenied => {
             "; the node's user must own the data directory and all that is in it"
         }
         _ => "",
     };
-    Error::new(code_of(error), format!("{doing} {}: {error}{hint}", path.display()))
+    Error::new(code_of(error), format!("{action} {}: {error}{hint}", path.display()))
 }
 
 /// Locks the directory of an existing node, or formats a new one.
@@ -83,16 +83,16 @@ pub async fn open_directory<B: IoBackend>(
     backend: &B,
     config: &NodeConfig,
     progress: impl FnMut(u64, u64),
-) -> Result<Found> {
-    let lock = take(backend, config).await?;
-    open_taken(backend, config, lock, progress).await
+) -> Result<DataDirectory> {
+    let lock = claim_directory(backend, config).await?;
+    open_claimed(backend, config, lock, progress).await
 }
 
 /// Takes the directory for this node. One that is no place for it is refused, and left as it is.
 ///
 /// # Errors
 /// Another node has it, or it holds something else, or it should hold a node and does not.
-pub(crate) async fn take<B: IoBackend>(backend: &B, config: &NodeConfig) -> Result<Lock> {
+pub(crate) async fn claim_directory<B: IoBackend>(backend: &B, config: &NodeConfig) -> Result<Lock> {
     let data = &config.data;
     let names = match backend.list_dir(data).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
@@ -113,12 +113,12 @@ pub(crate) async fn take<B: IoBackend>(backend: &B, config: &NodeConfig) -> Resu
 ///
 /// # Errors
 /// As [`open_directory`].
-pub(crate) async fn open_taken<B: IoBackend>(
+pub(crate) async fn open_claimed<B: IoBackend>(
     backend: &B,
     config: &NodeConfig,
     lock: Lock,
     mut progress: impl FnMut(u64, u64),
-) -> Result<Found> {
+) -> Result<DataDirectory> {
     let data = &config.data;
     let entries = backend.list_dir(data).await.map_err(|error| failed("cannot list", data, &error))?;
     label::refuse_unfinished(data, &names_of(entries))?;
@@ -134,14 +134,14 @@ pub(crate) async fn open_taken<B: IoBackend>(
         }
     };
     label::restore(backend, config, &mut superblock, progress).await?;
-    Ok(Found { superblock, is_new, lock })
+    Ok(DataDirectory { superblock, is_new, lock })
 }
 
 /// Why a node that must be there is not started: its mount may still come, a formatting that was cut off is not gone on
 /// with by itself.
-fn no_node(data: &Path, was_begun: bool) -> Error {
+fn no_node(data: &Path, is_partly_formatted: bool) -> Error {
     let data = data.display();
-    if was_begun {
+    if is_partly_formatted {
         let message = format!(
             "{data} was never formatted to the end, and require_existing is set: clear the setting to go on with it"
         );
@@ -186,14 +186,14 @@ where
     T: Send + 'static,
     F: Future<Output = Result<T>> + 'static,
 {
-    let (say, hear) = channel();
+    let (sender, receiver) = channel();
     let main = move |backend| async move {
-        let _ = say.send(work(backend).await);
+        let _ = sender.send(work(backend).await);
     };
     machine
         .run(vec![main])
         .map_err(|error| Error::new(Code::LogFailed, format!("the machine failed: {error}")))?;
-    hear.recv().map_err(|_| Error::new(Code::Closed, "the machine ended without an answer"))?
+    receiver.recv().map_err(|_| Error::new(Code::Closed, "the machine ended without an answer"))?
 }
 
 /// Has a stopped node's directory take on the formats that a new one has, on one core of a machine; false when it had them.
@@ -219,7 +219,9 @@ fn names_of(entries: Vec<PathBuf>) -> Vec<String> {
 /// A directory with somebody else's files in it is a mistake, not a new node.
 fn refuse_foreign(data: &Path, names: &[String]) -> Result<()> {
     let is_ours = |name: &String| {
-        OURS.iter().any(|ours| name.starts_with(ours)) || name.starts_with('.') || name == "lost+found"
+        OWN_FILE_PREFIXES.iter().any(|ours| name.starts_with(ours))
+            || name.starts_with('.')
+            || name == "lost+found"
     };
     match names.iter().find(|name| !is_ours(name)) {
         None => Ok(()),
@@ -257,17 +259,17 @@ pub(crate) async fn format<B: IoBackend>(
         member: None,
     };
     tracing::info!(data = %config.data.display(), shards = superblock.shards, journal_bytes, "formatting a new directory");
-    discard_others(backend, config, &superblock).await?;
+    discard_extra_shards(backend, config, &superblock).await?;
     create_journals(&journal_specs(config, &superblock)).await?;
     backend.sync_dir(&config.data).await.map_err(|error| failed("cannot sync", &config.data, &error))?;
-    sync_above(backend, &config.data).await?;
+    sync_ancestors(backend, &config.data).await?;
     // Last: a directory that has it is a node's.
     superblock.create(backend, &config.data).await?;
     Ok(superblock)
 }
 
 /// Removes what a formatting that was cut off left of shards that this one does not have.
-async fn discard_others<B: IoBackend>(
+async fn discard_extra_shards<B: IoBackend>(
     backend: &B,
     config: &NodeConfig,
     superblock: &Superblock,
@@ -291,14 +293,14 @@ async fn discard_others<B: IoBackend>(
 }
 
 /// Makes the directory's own name durable, and those above it.
-async fn sync_above<B: IoBackend>(backend: &B, data: &Path) -> Result<()> {
+async fn sync_ancestors<B: IoBackend>(backend: &B, data: &Path) -> Result<()> {
     for parent in data.ancestors().skip(1) {
         // A relative path begins in the working directory.
         let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
         match backend.sync_dir(parent).await {
             // What cannot be opened or flushed as a matter of principle was not written by us either: a directory
             // that we made lies on the filesystem of its parent.
-            Err(error) if is_refusal(&error) => {
+            Err(error) if is_fsync_unsupported(&error) => {
                 tracing::debug!(dir = %parent.display(), %error, "a directory above the data is not flushed");
             }
             synced => synced.map_err(|error| failed("cannot sync", parent, &error))?,
@@ -308,7 +310,7 @@ async fn sync_above<B: IoBackend>(backend: &B, data: &Path) -> Result<()> {
 }
 
 /// Whether this is the answer of a filesystem that never flushes a directory, or not for us.
-fn is_refusal(error: &io::Error) -> bool {
+fn is_fsync_unsupported(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
     matches!(error.kind(), InvalidInput | PermissionDenied | ReadOnlyFilesystem | Unsupported)
 }

@@ -1,7 +1,7 @@
 //! The Kafka side of a node: a server for each core, and the doors on the first one. There only when the node speaks
 //! Kafka.
 
-use crate::assembly::Common;
+use crate::assembly::NodeContext;
 use crate::cluster::cluster_id;
 use crate::core_message::{Channels, CoreMessage};
 use crate::ports;
@@ -111,11 +111,11 @@ impl<B: IoBackend> KafkaListeners<B> {
     pub(crate) fn accept(
         &self,
         shard: &Rc<Shard<B>>,
-        common: &Common,
+        context: &NodeContext,
         channels: &Channels<B>,
         closing: impl Fn() -> bool + Clone + 'static,
     ) {
-        let cores = common.cores;
+        let cores = context.cores;
         for BoundListener { listener, setup, core } in &self.listeners {
             let (channels, core) = (channels.clone(), *core);
             let send = move |count: usize, arrival| {
@@ -123,7 +123,14 @@ impl<B: IoBackend> KafkaListeners<B> {
             };
             let (shard, listener, setup) = (shard.clone(), listener.clone(), setup.clone());
             let backend = shard.backend().clone();
-            drop(backend.spawn(accept(shard, listener, setup, common.open.clone(), send, closing.clone())));
+            drop(backend.spawn(accept(
+                shard,
+                listener,
+                setup,
+                context.open_connections.clone(),
+                send,
+                closing.clone(),
+            )));
         }
     }
 

@@ -27,7 +27,7 @@ pub mod simulated;
 pub use addresses::Names;
 pub use assembly::{Main, mains, run};
 pub use cluster::ClusterConfig;
-pub use directory::{Found, code_of, finalize, on_one_core, open_directory, shard_dir, shard_spec};
+pub use directory::{DataDirectory, code_of, finalize, on_one_core, open_directory, shard_dir, shard_spec};
 pub use flumen_engine::ShardStatus;
 pub use flumen_engine::metadata::Address;
 pub use flumen_kafka_server::{Advertised, KafkaConfig, KafkaListener};
@@ -94,20 +94,20 @@ pub trait Observer: Send + Sync + 'static {
 pub struct Handle {
     stop: AtomicBool,
     heartbeats: Vec<AtomicU64>,
-    reports: Vec<Slot>,
+    reports: Vec<ReportSlot>,
 }
 
 /// Where a core leaves its newest report when somebody wants one.
 #[derive(Debug)]
-struct Slot {
-    wanted: AtomicBool,
+struct ReportSlot {
+    requested: AtomicBool,
     report: ArrayQueue<CoreReport>,
 }
 
 impl Handle {
     /// For a node of so many cores.
     pub fn new(cores: usize) -> Handle {
-        let slot = || Slot { wanted: AtomicBool::new(false), report: ArrayQueue::new(1) };
+        let slot = || ReportSlot { requested: AtomicBool::new(false), report: ArrayQueue::new(1) };
         Handle {
             stop: AtomicBool::new(false),
             heartbeats: (0..cores).map(|_| AtomicU64::new(0)).collect(),
@@ -135,8 +135,8 @@ impl Handle {
     }
 
     /// Wants a report from every core. This wakes none: each leaves it with its next heartbeat.
-    pub fn want_reports(&self) {
-        self.reports.iter().for_each(|slot| slot.wanted.store(true, Ordering::Relaxed));
+    pub fn request_reports(&self) {
+        self.reports.iter().for_each(|slot| slot.requested.store(true, Ordering::Relaxed));
     }
 
     /// The report that a core has left since the last call, if it has.
@@ -145,12 +145,12 @@ impl Handle {
     }
 
     /// Whether a report is wanted; that is asked once for each.
-    pub(crate) fn is_report_wanted(&self, core: usize) -> bool {
-        let wanted = &self.reports[core].wanted;
-        wanted.load(Ordering::Relaxed) && wanted.swap(false, Ordering::Relaxed)
+    pub(crate) fn is_report_requested(&self, core: usize) -> bool {
+        let requested = &self.reports[core].requested;
+        requested.load(Ordering::Relaxed) && requested.swap(false, Ordering::Relaxed)
     }
 
-    pub(crate) fn leave_report(&self, core: usize, report: CoreReport) {
+    pub(crate) fn publish_report(&self, core: usize, report: CoreReport) {
         drop(self.reports[core].report.force_push(report));
     }
 }

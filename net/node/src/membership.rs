@@ -2,12 +2,12 @@
 //! directory into the cluster, has the metadata born with it, and says where it listens.
 
 use crate::Listening;
-use crate::assembly::Common;
-use crate::cluster::{self, ClusterConfig, identity, reached};
+use crate::assembly::NodeContext;
+use crate::cluster::{self, ClusterConfig, advertised_address, identity};
 use crate::core_message::Channels;
 use crate::join::{Inquirer, InquiryHandler};
 use crate::peers::{PeerLinks, open_peer_listener, publish_members};
-use crate::replace::give_numbers;
+use crate::replace::run_disk_replacement;
 use flumen_cores::{ChangeMetadata, Router};
 use flumen_engine::Shard;
 use flumen_engine::metadata::{
@@ -27,19 +27,19 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 /// What is not possible yet is tried again after this long.
-const AGAIN: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// A cluster that cannot take note now keeps a node from its clients no longer than this.
-const KNOWN_WITHIN: Duration = Duration::from_secs(2);
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
+const ANNOUNCE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// See the head of this file.
 pub(crate) struct Membership<B: IoBackend> {
     superblock: Superblock,
     /// Of a node that is alone there is nothing else.
-    cluster: Option<Place<B>>,
+    cluster: Option<ClusterMember<B>>,
 }
 
-struct Place<B: IoBackend> {
+struct ClusterMember<B: IoBackend> {
     config: ClusterConfig,
     peers: Rc<PeerLinks<B>>,
     listener: Rc<PeerListener<B>>,
@@ -50,17 +50,17 @@ impl<B: IoBackend> Membership<B> {
     ///
     /// # Errors
     /// The directory belongs elsewhere, the peers' port cannot be had, or the node ends meanwhile.
-    pub(crate) async fn take(
+    pub(crate) async fn establish(
         backend: &B,
-        common: &Common,
+        context: &NodeContext,
         superblock: Superblock,
         channels: &Channels<B>,
     ) -> Result<Membership<B>> {
-        let Some(cluster) = &common.config.cluster else {
+        let Some(cluster) = &context.config.cluster else {
             if let Some(member) = &superblock.member {
                 let message = format!(
                     "{} belongs to node {} of a cluster: say where it listens for the others with --peer",
-                    common.config.data.display(),
+                    context.config.data.display(),
                     member.node
                 );
                 return Err(Error::new(Code::InvalidSetting, message));
@@ -70,14 +70,18 @@ impl<B: IoBackend> Membership<B> {
         let peers = Rc::new(PeerLinks::new(cluster, &superblock));
         // Those who know this node from before call at once.
         peers.set_members(&peers.members(cluster, &superblock, &MetadataView::default()), 0);
-        let listener = open_peer_listener(backend, common, cluster, peers.roster(), channels).await?;
-        common.observer.waiting_for_peers();
-        let is_over = || common.handle.is_stopped();
-        let superblock = cluster::join(backend, &common.config, cluster, &peers, superblock, is_over).await?;
+        let listener = open_peer_listener(backend, context, cluster, peers.roster(), channels).await?;
+        context.observer.waiting_for_peers();
+        let is_stopping = || context.handle.is_stopped();
+        let superblock =
+            cluster::join(backend, &context.config, cluster, &peers, superblock, is_stopping).await?;
         // Whoever hears that this node is in a cluster may ask at once whether it knows him.
         peers.set_members(&peers.members(cluster, &superblock, &MetadataView::default()), 0);
         peers.roster().set_me(identity(cluster.node, &superblock));
-        Ok(Membership { superblock, cluster: Some(Place { config: cluster.clone(), peers, listener }) })
+        Ok(Membership {
+            superblock,
+            cluster: Some(ClusterMember { config: cluster.clone(), peers, listener }),
+        })
     }
 
     /// The directory as it is now.
@@ -87,57 +91,57 @@ impl<B: IoBackend> Membership<B> {
 
     /// The first core's links to other nodes.
     pub(crate) fn peers(&self) -> Option<Rc<PeerLinks<B>>> {
-        self.cluster.as_ref().map(|place| place.peers.clone())
+        self.cluster.as_ref().map(|member| member.peers.clone())
     }
 
     /// Waits until there are metadata, here and on the other nodes.
     ///
     /// # Errors
     /// They are damaged, or the node ends meanwhile.
-    pub(crate) async fn begin(
+    pub(crate) async fn start(
         &self,
         backend: &B,
-        common: &Common,
+        context: &NodeContext,
         control: &Rc<Shard<B>>,
         router: &Rc<Router<B>>,
         channels: &Channels<B>,
     ) -> Result<()> {
         let Superblock { directory_id, shards, .. } = self.superblock;
-        let Some(place) = &self.cluster else {
+        let Some(member) = &self.cluster else {
             return control.start_standalone(directory_id, directory_id, shards).await;
         };
-        common.observer.waiting_for_peers();
-        let readers = place.peers.roster().clone();
-        control.require_controller()?.connect_readers(move |node| readers.features_of(node));
-        let (common, superblock) = (common.clone(), self.superblock.clone());
+        context.observer.waiting_for_peers();
+        let readers = member.peers.roster().clone();
+        control.require_controller()?.connect_peer_features(move |node| readers.features_of(node));
+        let (context, superblock) = (context.clone(), self.superblock.clone());
         let keep = publish_members(
             backend.clone(),
-            common.clone(),
-            (superblock.clone(), place.peers.clone()),
+            context.clone(),
+            (superblock.clone(), member.peers.clone()),
             Rc::downgrade(control),
             channels.clone(),
         );
         drop(backend.spawn(keep));
         let shard = Rc::downgrade(control);
-        drop(
-            backend.spawn(
-                Inquirer::new(backend.clone(), common.clone(), place.peers.clone(), shard.clone()).run(),
-            ),
-        );
+        drop(backend.spawn(
+            Inquirer::new(backend.clone(), context.clone(), member.peers.clone(), shard.clone()).run(),
+        ));
         let handler = Rc::new(InquiryHandler {
-            cluster: place.config.clone(),
-            peers: Rc::downgrade(&place.peers),
+            cluster: member.config.clone(),
+            peers: Rc::downgrade(&member.peers),
             shard,
             router: Rc::downgrade(router),
         });
-        place.listener.set_inquiry_handler(move |who, question| handler.clone().answer(who, question));
-        let roster = place.peers.roster().clone();
-        drop(backend.spawn(give_numbers(backend.clone(), common.clone(), router.clone(), roster)));
+        member
+            .listener
+            .set_inquiry_handler(move |identity, request| handler.clone().handle(identity, request));
+        let roster = member.peers.roster().clone();
+        drop(backend.spawn(run_disk_replacement(backend.clone(), context.clone(), router.clone(), roster)));
         drop(backend.spawn(bootstrap_metadata(
             backend.clone(),
-            common,
+            context,
             superblock,
-            place.peers.clone(),
+            member.peers.clone(),
             Rc::downgrade(control),
         )));
         control.start_in_cluster().await
@@ -148,16 +152,18 @@ impl<B: IoBackend> Membership<B> {
     pub(crate) async fn announce(
         &self,
         backend: &B,
-        common: &Common,
+        context: &NodeContext,
         control: &Shard<B>,
         listening: &Listening,
     ) {
-        let Some(cluster) = &common.config.cluster else { return };
-        let kafka = common.config.kafka.iter().flat_map(|kafka| &kafka.listeners);
-        let kafka = kafka.zip(&listening.kafka).map(|(told, at)| reached(told.advertised.as_ref(), *at));
+        let Some(cluster) = &context.config.cluster else { return };
+        let kafka = context.config.kafka.iter().flat_map(|kafka| &kafka.listeners);
+        let kafka = kafka
+            .zip(&listening.kafka)
+            .map(|(last_logged, at)| advertised_address(last_logged.advertised.as_ref(), *at));
         let peers = cluster.own_address();
-        let native = reached(cluster.native_advertised.as_ref(), listening.native);
-        let said = Announcement {
+        let native = advertised_address(cluster.native_advertised.as_ref(), listening.native);
+        let announcement = Announcement {
             node: control.node(),
             directory: self.superblock.directory_id,
             batch_bytes_max: identity(cluster.node, &self.superblock).batch_bytes_max,
@@ -167,66 +173,67 @@ impl<B: IoBackend> Membership<B> {
         let Some(control) = control.controller() else { return };
         let is_known = || {
             let view = control.metadata.with(|metadata| metadata.view());
-            view.node(said.node).is_some_and(|node| node.addresses.as_ref() == Some(&said.addresses))
+            view.node(announcement.node)
+                .is_some_and(|node| node.addresses.as_ref() == Some(&announcement.addresses))
         };
-        let _ = control.proposals().try_push(Command::Announce(said.clone()));
-        let until = backend.now().plus(KNOWN_WITHIN);
-        while !is_known() && backend.now() < until && !common.handle.is_stopped() {
-            backend.sleep(LOOK_EVERY).await;
+        let _ = control.proposals().try_push(Command::Announce(announcement.clone()));
+        let until = backend.now().plus(ANNOUNCE_TIMEOUT);
+        while !is_known() && backend.now() < until && !context.handle.is_stopped() {
+            backend.sleep(ANNOUNCE_POLL_INTERVAL).await;
         }
     }
 
     /// Lets nobody in any more.
     pub(crate) fn close(&self) {
-        self.cluster.iter().for_each(|place| place.listener.close());
+        self.cluster.iter().for_each(|member| member.listener.close());
     }
 }
 
 /// Takes what this node wants committed by itself to the controller, wherever that is, each again and again until it is done.
-pub(crate) async fn carry_wishes<B: IoBackend>(
+pub(crate) async fn forward_proposals<B: IoBackend>(
     backend: B,
     router: Rc<Router<B>>,
-    wishes: LocalQueue<Command>,
+    proposals: LocalQueue<Command>,
 ) {
-    let mut told = String::new();
-    while let Some(wish) = wishes.pop().await {
-        let Err(error) = router.call_controller(ChangeMetadata(Box::new(wish.clone()))).await else {
+    let mut last_logged = String::new();
+    while let Some(proposal) = proposals.pop().await {
+        let Err(error) = router.call_controller(ChangeMetadata(Box::new(proposal.clone()))).await else {
             continue;
         };
-        if told != error.message {
-            tracing::info!(%error, ?wish, "the cluster has not taken note of something yet");
-            told = error.message;
+        if last_logged != error.message {
+            tracing::info!(%error, wish = ?proposal, "the cluster has not taken note of something yet");
+            last_logged = error.message;
         }
         // Behind the others: what is refused for good must not keep them waiting.
-        let _ = wishes.try_push(wish);
-        backend.sleep(AGAIN).await;
+        let _ = proposals.try_push(proposal);
+        backend.sleep(RETRY_INTERVAL).await;
     }
 }
 
 /// Has the metadata of a new cluster born, if it falls to this node: all of its nodes have to say who they are once more.
 async fn bootstrap_metadata<B: IoBackend>(
     backend: B,
-    common: Common,
+    context: NodeContext,
     superblock: Superblock,
     peers: Rc<PeerLinks<B>>,
     shard: Weak<Shard<B>>,
 ) {
-    let Some(cluster) = &common.config.cluster else { return };
-    let mut told = String::new();
-    while let Some(shard) = shard.upgrade().filter(|_| !common.handle.is_stopped()) {
+    let Some(cluster) = &context.config.cluster else { return };
+    let mut last_logged = String::new();
+    while let Some(shard) = shard.upgrade().filter(|_| !context.handle.is_stopped()) {
         let Some(control) = shard.controller() else { return };
         if control.view().is_cluster() {
             return;
         }
         if control.metadata.is_serving()
             && let Err(error) = propose_bootstrap(&backend, cluster, &superblock, &peers, &shard).await
-            && told != error.message
+            && last_logged != error.message
         {
             tracing::info!(%error, "the cluster's metadata are not born yet");
-            told = error.message;
+            last_logged = error.message;
         }
         drop(shard);
-        backend.sleep(AGAIN).await;
+        backend.sleep(RETRY_INTERVAL).await;
     }
 }
 
@@ -255,27 +262,29 @@ async fn propose_bootstrap<B: IoBackend>(
         }
         return Ok(());
     }
-    let met = cluster::meet_all(backend, cluster, peers.roster()).await?;
+    let identified = cluster::identify_members(backend, cluster, peers.roster()).await?;
     // One that votes already must not be another one under the same number.
     let known = superblock.member.iter().flat_map(|member| &member.known);
     for (node, directory) in known {
-        if let Some((_, who)) = met.get(node).filter(|(_, who)| who.directory != *directory) {
+        if let Some((_, identity)) =
+            identified.get(node).filter(|(_, identity)| identity.directory != *directory)
+        {
             let message = format!(
                 "node {node} had directory {directory} when the cluster was formed, and has {} now: nothing is stored yet, so \
                  empty the directories of all nodes and start them again",
-                who.directory
+                identity.directory
             );
             return Err(Error::new(Code::InvalidRequest, message));
         }
     }
-    let others = met.into_iter().map(|(node, (_, who))| (node, who));
+    let others = identified.into_iter().map(|(node, (_, identity))| (node, identity));
     let all: BTreeMap<NodeId, _> = others.chain([(shard.node(), peers.roster().me())]).collect();
-    let is_one_release = all.values().all(|who| who.features_known == FEATURES_KNOWN);
-    let members = all.into_iter().map(|(id, who)| Member {
+    let is_one_release = all.values().all(|identity| identity.features_known == FEATURES_KNOWN);
+    let members = all.into_iter().map(|(id, identity)| Member {
         id,
-        directory: who.directory,
-        shards: who.shards,
-        batch_bytes_max: who.batch_bytes_max,
+        directory: identity.directory,
+        shards: identity.shards,
+        batch_bytes_max: identity.batch_bytes_max,
     });
     let mut init = Init::cluster(superblock.cluster_id, members.collect(), now);
     if is_one_release {
@@ -306,6 +315,6 @@ async fn finalize_when_grown<B: IoBackend>(backend: B, roster: Rc<Roster>, shard
             return;
         }
         drop(shard);
-        backend.sleep(AGAIN).await;
+        backend.sleep(RETRY_INTERVAL).await;
     }
 }

@@ -1,11 +1,11 @@
 //! The other nodes of a cluster, as one core deals with them: messages of groups leave and come over the links of its shards,
 //! requests over links of its own. Where the others are is found out on the first core, and told to all.
 
-use crate::addresses::Discovered;
-use crate::assembly::Common;
+use crate::addresses::DiscoveredAddresses;
+use crate::assembly::NodeContext;
 use crate::cluster::{ClusterConfig, identity};
 use crate::core_message::{Channels, CoreMessage};
-use crate::join::{Listed, Roll};
+use crate::join::{ListedNode, MemberList};
 use bytes::Bytes;
 use flumen_cores::{FetchSnapshot, MissingRecords, Request, Router};
 use flumen_engine::metadata::{Address, MetadataView};
@@ -13,7 +13,7 @@ use flumen_engine::{CatchUpSource, Peers, Records, ResponseFuture, Shard};
 use flumen_io::IoBackend;
 use flumen_log::superblock::{FEATURES_OF_MEMBERS, Superblock};
 use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
-use flumen_peers::{Asker, Audience, Handoff, Identity, Links, Member, PeerListener, Roster};
+use flumen_peers::{Handoff, Identity, LinkHandler, Links, Member, PeerListener, Responder, Roster};
 use flumen_replication::{Message, ReplicaId};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -31,8 +31,8 @@ pub(crate) struct PeerLinks<B: IoBackend> {
     /// For what the core asks.
     own: RefCell<Option<Rc<Links<B>>>>,
     /// The newest that another node has said of who the nodes are.
-    latest_member_list: RefCell<Roll>,
-    discovered: RefCell<Discovered>,
+    latest_member_list: RefCell<MemberList>,
+    discovered: RefCell<DiscoveredAddresses>,
 }
 
 impl<B: IoBackend> PeerLinks<B> {
@@ -53,7 +53,7 @@ impl<B: IoBackend> PeerLinks<B> {
         let links = Links::new(backend.clone(), self.roster.clone(), inbound);
         *self.own.borrow_mut() = Some(links.clone());
         let me = self.roster.me().node.unwrap_or_default();
-        router.connect_nodes(me, move |(node, shard), frame| links.ask(node, shard, frame));
+        router.connect_nodes(me, move |(node, shard), frame| links.send_request(node, shard, frame));
     }
 
     /// Connects a shard of this core with those of other nodes.
@@ -75,11 +75,11 @@ impl<B: IoBackend> PeerLinks<B> {
     /// Learns who the others are, and where; and which features the cluster has finalized, which all must be able to read.
     pub(crate) fn set_members(&self, members: &[(NodeId, Member)], finalized: u64) {
         self.roster.set_members(members.iter().cloned());
-        self.roster.need(finalized & !FEATURES_OF_MEMBERS);
+        self.roster.require_features(finalized & !FEATURES_OF_MEMBERS);
     }
 
     /// Keeps who the nodes are, until this node's own metadata have come so far.
-    pub(crate) fn update_member_list(&self, member_list: Roll) {
+    pub(crate) fn update_member_list(&self, member_list: MemberList) {
         if member_list.version > self.latest_member_list.borrow().version {
             self.latest_member_list.replace(member_list);
         }
@@ -98,13 +98,13 @@ impl<B: IoBackend> PeerLinks<B> {
         if let Some(node) =
             node.and_then(|id| view.node(id)).filter(|node| node.directory == identity.directory)
         {
-            self.discovered.borrow_mut().note(&*cluster.names, node, at);
+            self.discovered.borrow_mut().note(&*cluster.resolver, node, at);
         }
     }
 
     /// The nodes as this one knows them, with the addresses that it has discovered.
-    pub(crate) fn member_list_with_discovered(&self, view: &MetadataView) -> Roll {
-        let (mut member_list, discovered) = (Roll::of(view), self.discovered.borrow());
+    pub(crate) fn member_list_with_discovered(&self, view: &MetadataView) -> MemberList {
+        let (mut member_list, discovered) = (MemberList::of(view), self.discovered.borrow());
         for listed in &mut member_list.nodes {
             listed.address = discovered.get(listed.node).cloned().or(listed.address.take());
         }
@@ -122,21 +122,21 @@ impl<B: IoBackend> PeerLinks<B> {
         let mut nodes = if latest_member_list.version > view.version() {
             latest_member_list.nodes.clone()
         } else {
-            Roll::of(view).nodes
+            MemberList::of(view).nodes
         };
         if nodes.is_empty() {
             let first = superblock.member.iter().flat_map(|member| &member.known);
-            nodes.extend(first.map(|&(node, directory)| Listed {
+            nodes.extend(first.map(|&(node, directory)| ListedNode {
                 node,
                 directory,
-                is_later: false,
+                is_replacement: false,
                 address: None,
             }));
         }
         let mut discovered = self.discovered.borrow_mut();
         discovered.prune(view);
         let found =
-            nodes.into_iter().filter_map(|Listed { node, directory, is_later: is_replacement, address }| {
+            nodes.into_iter().filter_map(|ListedNode { node, directory, is_replacement, address }| {
                 let addresses = match (Some(node) == self.roster.me().node, cluster.listen) {
                     (true, any) if any.ip().is_unspecified() => {
                         vec![SocketAddr::new(Ipv4Addr::LOCALHOST.into(), any.port())]
@@ -147,7 +147,9 @@ impl<B: IoBackend> PeerLinks<B> {
                         let known = cluster.members.get(&node).or(address.as_ref());
                         let candidates = discovered.get(node).into_iter().chain(known);
                         let mut all = Vec::new();
-                        for address in candidates.flat_map(|at| cluster.names.find_all(&at.host, at.port)) {
+                        for address in
+                            candidates.flat_map(|at| cluster.resolver.resolve_all(&at.host, at.port))
+                        {
                             if !all.contains(&address) {
                                 all.push(address);
                             }
@@ -155,8 +157,7 @@ impl<B: IoBackend> PeerLinks<B> {
                         all
                     }
                 };
-                (!addresses.is_empty())
-                    .then_some((node, Member { directory, is_later: is_replacement, addresses }))
+                (!addresses.is_empty()).then_some((node, Member { directory, is_replacement, addresses }))
             });
         found.collect()
     }
@@ -173,33 +174,33 @@ struct ShardInbound<B: IoBackend> {
     router: Weak<Router<B>>,
 }
 
-impl<B: IoBackend> Audience for ShardInbound<B> {
-    fn hear(&self, raft_group: RaftGroupId, message: Message) {
+impl<B: IoBackend> LinkHandler for ShardInbound<B> {
+    fn on_message(&self, raft_group: RaftGroupId, message: Message) {
         if let Some(shard) = self.shard.upgrade() {
             shard.receive(raft_group, message);
         }
     }
 
-    fn heard_all(&self) {
+    fn on_batch_end(&self) {
         self.shard.upgrade().iter().for_each(|shard| shard.flush());
     }
 
-    fn lost(&self, raft_group: RaftGroupId, to: ReplicaId, was_snapshot: bool) {
+    fn on_message_dropped(&self, raft_group: RaftGroupId, to: ReplicaId, was_snapshot: bool) {
         self.shard.upgrade().iter().for_each(|shard| shard.on_send_failed(raft_group, to, was_snapshot));
     }
 
-    fn cut(&self, node: NodeId, peer_shard: ShardId, _: bool) {
+    fn on_disconnect(&self, node: NodeId, peer_shard: ShardId, _: bool) {
         self.shard.upgrade().iter().for_each(|shard| shard.on_link_down(node, peer_shard));
     }
 
-    fn ended(&self, node: NodeId) {
-        self.shard.upgrade().iter().for_each(|shard| shard.node_ended(node));
+    fn on_process_exit(&self, node: NodeId) {
+        self.shard.upgrade().iter().for_each(|shard| shard.on_node_down(node));
     }
 
-    fn asked(&self, frame: Bytes, responder: Asker) -> Result<()> {
+    fn on_request(&self, frame: Bytes, responder: Responder) -> Result<()> {
         match (self.shard.upgrade(), self.router.upgrade()) {
             (Some(shard), Some(router)) => {
-                router.serve_remote(shard.id(), frame, move |response| responder.answer(response))
+                router.serve_remote(shard.id(), frame, move |response| responder.respond(response))
             }
             _ => Err(Error::new(Code::Closed, "the node is closing")),
         }
@@ -211,16 +212,16 @@ struct RpcInbound<B: IoBackend> {
     router: Weak<Router<B>>,
 }
 
-impl<B: IoBackend> Audience for RpcInbound<B> {
-    fn hear(&self, _: RaftGroupId, _: Message) {}
+impl<B: IoBackend> LinkHandler for RpcInbound<B> {
+    fn on_message(&self, _: RaftGroupId, _: Message) {}
 
-    fn lost(&self, _: RaftGroupId, _: ReplicaId, _: bool) {}
+    fn on_message_dropped(&self, _: RaftGroupId, _: ReplicaId, _: bool) {}
 
-    fn cut(&self, node: NodeId, shard: ShardId, was_sent: bool) {
-        self.router.upgrade().iter().for_each(|router| router.lose_node((node, shard), was_sent));
+    fn on_disconnect(&self, node: NodeId, shard: ShardId, was_sent: bool) {
+        self.router.upgrade().iter().for_each(|router| router.fail_calls_to((node, shard), was_sent));
     }
 
-    fn answered(&self, node: NodeId, shard: ShardId, frame: Bytes) -> Result<()> {
+    fn on_response(&self, node: NodeId, shard: ShardId, frame: Bytes) -> Result<()> {
         self.router.upgrade().map_or(Ok(()), |router| router.receive_response((node, shard), frame))
     }
 }
@@ -268,12 +269,12 @@ impl<B: IoBackend> CatchUpSource for ReplicaSource<B> {
 /// Opens the door for other nodes, on the first core.
 pub(crate) async fn open_peer_listener<B: IoBackend>(
     backend: &B,
-    common: &Common,
+    context: &NodeContext,
     cluster: &ClusterConfig,
     roster: &Rc<Roster>,
     channels: &Channels<B>,
 ) -> Result<Rc<PeerListener<B>>> {
-    let (cores, to) = (common.cores, channels.clone());
+    let (cores, to) = (context.cores, channels.clone());
     let send = move |handoff: Handoff<B::Parts>| {
         to.send(usize::from(handoff.shard.0) % cores, CoreMessage::ServePeer(handoff));
     };
@@ -285,20 +286,20 @@ pub(crate) async fn open_peer_listener<B: IoBackend>(
 /// Tells all cores where the other nodes are and what they must be able to read, whenever that changes, until the node ends.
 pub(crate) async fn publish_members<B: IoBackend>(
     backend: B,
-    common: Common,
+    context: NodeContext,
     (superblock, peers): (Superblock, Rc<PeerLinks<B>>),
     shard: Weak<Shard<B>>,
     channels: Channels<B>,
 ) {
-    let Some(cluster) = &common.config.cluster else { return };
+    let Some(cluster) = &context.config.cluster else { return };
     let mut published = (Vec::new(), 0);
-    while let Some(shard) = shard.upgrade().filter(|_| !common.handle.is_stopped()) {
+    while let Some(shard) = shard.upgrade().filter(|_| !context.handle.is_stopped()) {
         let view = shard.controller().map(|control| control.metadata.with(|metadata| metadata.view()));
         drop(shard);
         let view = view.unwrap_or_default();
         let now = (peers.members(cluster, &superblock, &view), view.features());
         if now != published {
-            (0..common.cores)
+            (0..context.cores)
                 .for_each(|core| channels.send(core, CoreMessage::Members(now.0.clone(), now.1)));
             published = now;
         }

@@ -12,13 +12,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How often it is looked what has been taken.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Partitions, and up to where their records may go.
-type Taken = Vec<(RaftGroupId, Option<Offset>)>;
+type Deletions = Vec<(RaftGroupId, Option<Offset>)>;
 
 /// Does what the head of this file says, until the node is stopped.
-pub(crate) async fn run_queues<B: IoBackend>(
+pub(crate) async fn run_queue_trimmer<B: IoBackend>(
     backend: B,
     router: Rc<Router<B>>,
     control: Rc<Shard<B>>,
@@ -28,21 +28,21 @@ pub(crate) async fn run_queues<B: IoBackend>(
     // Of which everything is done.
     let mut finished = None;
     while !handle.is_stopped() {
-        backend.sleep(LOOK_EVERY).await;
-        let version = control.taken_version();
+        backend.sleep(POLL_INTERVAL).await;
+        let version = control.consumed_offsets_version();
         if finished == Some(version) {
             continue;
         }
-        let (mut taken, view) = (control.taken(), control.view());
+        let (mut consumed, view) = (control.consumed_offsets(), control.view());
         // Another node coordinates the groups, or nobody uses queues.
-        if taken.is_empty() {
+        if consumed.is_empty() {
             done.clear();
         }
-        taken.retain(|(raft_group, to)| done.get(raft_group) != Some(to));
-        finished = taken.is_empty().then_some(version);
-        let mut by_place: BTreeMap<(NodeId, ShardId), Taken> = BTreeMap::new();
-        for (raft_group, to) in taken {
-            if let Some(place) = router.place_of(&view, raft_group) {
+        consumed.retain(|(raft_group, to)| done.get(raft_group) != Some(to));
+        finished = consumed.is_empty().then_some(version);
+        let mut by_place: BTreeMap<(NodeId, ShardId), Deletions> = BTreeMap::new();
+        for (raft_group, to) in consumed {
+            if let Some(place) = router.leader_of(&view, raft_group) {
                 by_place.entry(place).or_default().push((raft_group, Some(to)));
             }
         }

@@ -5,7 +5,7 @@ mod groups;
 
 use crate::Handle;
 use flumen_cores::Router;
-use flumen_engine::figures::Counts;
+use flumen_engine::metrics::Counts;
 use flumen_engine::{RetentionStatus, Shard, ShardStatus};
 use flumen_io::IoBackend;
 use flumen_log::LogStats;
@@ -15,7 +15,7 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Partitions that are looked at before others have a turn on the core.
-const PARTITIONS_SLICE: usize = 512;
+const YIELD_EVERY_PARTITIONS: usize = 512;
 
 /// One core at one moment.
 #[derive(Clone, Debug, Default)]
@@ -90,7 +90,7 @@ pub struct GroupReport {
 }
 
 /// Leaves a report of this core's shards if one is wanted.
-pub(crate) async fn report_if_wanted<B: IoBackend>(
+pub(crate) async fn report_if_requested<B: IoBackend>(
     backend: &B,
     router: &Router<B>,
     handle: &Handle,
@@ -98,7 +98,7 @@ pub(crate) async fn report_if_wanted<B: IoBackend>(
     shards: impl FnOnce() -> Vec<Rc<Shard<B>>>,
 ) {
     let core = backend.core().0;
-    if !handle.is_report_wanted(core) {
+    if !handle.is_report_requested(core) {
         return;
     }
     let mut report = CoreReport { connections: open.load(Ordering::Relaxed), ..CoreReport::default() };
@@ -106,13 +106,13 @@ pub(crate) async fn report_if_wanted<B: IoBackend>(
         report.shards.push(of_shard(backend, &shard).await);
         groups::add(backend, router, &shard, &mut report).await;
     }
-    handle.leave_report(core, report);
+    handle.publish_report(core, report);
 }
 
 async fn of_shard<B: IoBackend>(backend: &B, shard: &Shard<B>) -> ShardReport {
     let all = shard.partitions();
     let (mut partitions, mut partitions_corrupt) = (Vec::with_capacity(all.len()), 0);
-    for some in all.chunks(PARTITIONS_SLICE) {
+    for some in all.chunks(YIELD_EVERY_PARTITIONS) {
         partitions.extend(some.iter().map(|partition| PartitionEnd {
             topic: partition.topic(),
             number: partition.number(),
@@ -122,7 +122,7 @@ async fn of_shard<B: IoBackend>(backend: &B, shard: &Shard<B>) -> ShardReport {
         partitions_corrupt += some.iter().filter(|partition| partition.corruption().is_some()).count();
         backend.yield_now().await;
     }
-    let (log, journal, metrics) = (shard.log(), shard.log().journal(), shard.figures());
+    let (log, journal, metrics) = (shard.log(), shard.log().journal(), shard.metrics());
     ShardReport {
         shard: shard.id(),
         partitions,

@@ -3,7 +3,7 @@
 
 mod file;
 
-use crate::assembly::Common;
+use crate::assembly::NodeContext;
 use crate::core_message::{Channels, CoreMessage};
 use flumen_cores::{CONTROLLER, Router};
 use flumen_engine::Shard;
@@ -27,7 +27,7 @@ const ROUNDS_BEFORE_WARNING: u32 = 30;
 
 /// The task's state, on the first core.
 pub(crate) struct RetentionTask<B: IoBackend> {
-    common: Common,
+    context: NodeContext,
     shard: Rc<Shard<B>>,
     router: Rc<Router<B>>,
     channels: Channels<B>,
@@ -41,7 +41,7 @@ pub(crate) struct RetentionTask<B: IoBackend> {
 impl<B: IoBackend> RetentionTask<B> {
     /// Loads the state of the last run. From then on, the node responds to the other nodes' requests.
     pub(crate) async fn load(
-        common: &Common,
+        context: &NodeContext,
         shard: &Rc<Shard<B>>,
         router: &Rc<Router<B>>,
         channels: &Channels<B>,
@@ -51,12 +51,12 @@ impl<B: IoBackend> RetentionTask<B> {
         let coordinator = match is_new_directory {
             true => RetentionCoordinator::new(own),
             false => {
-                RetentionCoordinator::restore(own, &file::read(shard.backend(), &common.config.data).await)
+                RetentionCoordinator::restore(own, &file::read(shard.backend(), &context.config.data).await)
             }
         };
         shard.controller().expect("shard 0 has the control groups").set_retention_coordinator(coordinator);
         RetentionTask {
-            common: common.clone(),
+            context: context.clone(),
             shard: shard.clone(),
             router: router.clone(),
             channels: channels.clone(),
@@ -72,7 +72,7 @@ impl<B: IoBackend> RetentionTask<B> {
         let shard = self.shard.clone();
         let (backend, control) =
             (shard.backend(), shard.controller().expect("shard 0 has the control groups"));
-        while !self.common.handle.is_stopped() {
+        while !self.context.handle.is_stopped() {
             self.exchange().await;
             let has_majority = self.publish().await != ClusterTime::Unknown;
             self.log_missing_majority(has_majority);
@@ -94,7 +94,7 @@ impl<B: IoBackend> RetentionTask<B> {
         let policy = self.with(|coordinator| {
             coordinator.update(&members, next, backend.now(), UnixMillis(backend.wall_ms()))
         });
-        for core in 0..self.common.cores {
+        for core in 0..self.context.cores {
             self.channels.send(core, CoreMessage::Retention(Box::new(policy.clone())));
         }
         self.log_differences();
@@ -144,10 +144,10 @@ impl<B: IoBackend> RetentionTask<B> {
     /// A failed write is retried in the next round. Until then a restart falls back on the previous file.
     async fn store(&mut self) {
         let bytes = self.with(|coordinator| coordinator.encode());
-        if bytes == self.stored.0 || self.common.handle.is_stopped() {
+        if bytes == self.stored.0 || self.context.handle.is_stopped() {
             return;
         }
-        match file::write(self.shard.backend(), &self.common.config.data, &bytes).await {
+        match file::write(self.shard.backend(), &self.context.config.data, &bytes).await {
             Ok(()) => self.stored = (bytes, false),
             Err(error) if !std::mem::replace(&mut self.stored.1, true) => {
                 tracing::warn!(%error, "failed to store the retention defaults in the data directory; retrying");

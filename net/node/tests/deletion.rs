@@ -314,7 +314,7 @@ fn what_recovery_brings_back_of_a_deleted_topic_leaves_no_files_however_late_it_
         assert!(topic_folders(&world).is_empty());
         // The journal has its records still, and nobody asks for its purge again.
         let slow = Rate::per_million(500_000).on(&["/t/"]);
-        let disk = DiskFaults { slow, slow_most: SECOND / 10, ..DiskFaults::default() };
+        let disk = DiskFaults { slow, slow_max: SECOND / 10, ..DiskFaults::default() };
         world.set_faults(Faults { disk, ..Faults::default() });
         run_one(&world, seed, |backend| async move { backend.sleep(10 * SECOND).await });
         assert!(topic_folders(&world).is_empty(), "seed {seed}: {:?}", topic_folders(&world));

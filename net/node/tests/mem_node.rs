@@ -253,7 +253,7 @@ fn a_failed_flush_in_the_page_cache_costs_no_record_that_is_read_or_acked_after_
             let produce = ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: batch(&[&value]) };
             client.send(raw::request(0, &produce)).await;
             backend.sleep(Duration::from_secs(1)).await;
-            assert_eq!(machine.world().fired()["write_error"], 1);
+            assert_eq!(machine.world().fault_counts()["write_error"], 1);
             process.kill();
             process.ended().await;
 
@@ -265,6 +265,6 @@ fn a_failed_flush_in_the_page_cache_costs_no_record_that_is_read_or_acked_after_
             assert!(client.read_all(raft_group, 0).await == Ok(before), "{path}, {value_bytes} bytes");
         };
         cluster.run(value_bytes as u64, script).unwrap();
-        cluster.scrap();
+        cluster.release_memory();
     }
 }

@@ -1,7 +1,7 @@
 //! A connection between two nodes, as either end has it: frames come in, and silence is noticed. What goes out is the ends' own
 //! business.
 
-use crate::frame::{self, HEADER_BYTES, Next, RECEIVE_BYTES, Received};
+use crate::frame::{self, HEADER_BYTES, Next, RECEIVE_BYTES, ReceivedFrame};
 use bytes::BytesMut;
 use flumen_io::{Read, Stream};
 use flumen_model::{Code, Error, Result};
@@ -25,8 +25,8 @@ impl<S: Stream> Connection<S> {
     }
 
     /// Ends it both ways. Of several reasons the first counts.
-    pub(crate) fn end(&self, why: Error) {
-        self.ended.borrow_mut().get_or_insert(why);
+    pub(crate) fn end(&self, reason: Error) {
+        self.ended.borrow_mut().get_or_insert(reason);
         let _ = self.stream.shutdown(Shutdown::Both);
     }
 
@@ -51,7 +51,7 @@ impl<S: Stream> Connection<S> {
         &self,
         mut received: BytesMut,
         read_bytes: usize,
-        mut on_frame: impl FnMut(Received) -> Result<()>,
+        mut on_frame: impl FnMut(ReceivedFrame) -> Result<()>,
         before_wait: impl AsyncFn(),
     ) -> Error {
         let mut had_large = false;
@@ -59,7 +59,7 @@ impl<S: Stream> Connection<S> {
             let missing = loop {
                 let taken = match frame::next(&mut received) {
                     Ok(Next::NeedMore(missing)) => break missing,
-                    Ok(Next::Whole(frame)) => on_frame(frame),
+                    Ok(Next::Complete(frame)) => on_frame(frame),
                     Err(error) => Err(error),
                 };
                 if let Err(error) = taken {
@@ -75,8 +75,8 @@ impl<S: Stream> Connection<S> {
             reserve(&mut received, missing, read_bytes);
             let (read, back) = self.stream.read(received).await;
             received = back;
-            if let Some(why) = self.ended() {
-                return why;
+            if let Some(reason) = self.ended() {
+                return reason;
             }
             match read {
                 Ok(Read::Bytes(_)) => self.has_received.set(true),
@@ -96,7 +96,7 @@ fn reserve(received: &mut BytesMut, missing: usize, read_bytes: usize) {
 }
 
 /// Nothing listens where a node should be: its process has ended.
-pub(crate) const ENDED: Code = Code::NotReady;
+pub(crate) const PROCESS_EXITED: Code = Code::NotReady;
 
 /// A connection that ended as connections do.
 pub(crate) fn closed(message: impl Into<String>) -> Error {

@@ -24,7 +24,7 @@ pub(crate) const RECEIVE_BYTES: usize = 64 * 1024;
 /// Messages between replicas.
 const MESSAGES: u16 = 1;
 /// Nothing but a sign of life.
-const SIGN: u16 = 2;
+const KEEPALIVE: u16 = 2;
 /// A request of the caller, or an answer to him.
 const RPC: u16 = 3;
 
@@ -44,7 +44,7 @@ const _: () = assert!(HEADER_BYTES == 16);
 
 /// A frame of messages in the making.
 #[derive(Debug)]
-pub(crate) struct Frame {
+pub(crate) struct FrameBuilder {
     /// The header's room, and the heads.
     front: BytesMut,
     /// The first is the front's place.
@@ -53,14 +53,14 @@ pub(crate) struct Frame {
     messages: u16,
 }
 
-impl Frame {
+impl FrameBuilder {
     /// Empty. `spare` is a vector to use again.
-    pub(crate) fn new(mut spare: Vec<Bytes>) -> Frame {
+    pub(crate) fn new(mut spare: Vec<Bytes>) -> FrameBuilder {
         spare.clear();
         spare.push(Bytes::new());
         let mut front = BytesMut::with_capacity(1024);
         front.put_bytes(0, HEADER_BYTES);
-        Frame { front, slices: spare, payload_bytes: 0, messages: 0 }
+        FrameBuilder { front, slices: spare, payload_bytes: 0, messages: 0 }
     }
 
     pub(crate) fn add(&mut self, raft_group: RaftGroupId, message: &Message) {
@@ -97,8 +97,8 @@ impl Frame {
 }
 
 /// A sign of life.
-pub(crate) fn sign() -> Bytes {
-    header_of(SIGN, &[])
+pub(crate) fn keepalive() -> Bytes {
+    header_of(KEEPALIVE, &[])
 }
 
 /// A frame of one parcel, whose bytes are its sender's business.
@@ -127,11 +127,11 @@ pub(crate) enum Next {
     /// So many more are needed.
     NeedMore(usize),
     /// A whole frame, with a true checksum.
-    Whole(Received),
+    Complete(ReceivedFrame),
 }
 
 /// A frame that came.
-pub(crate) struct Received {
+pub(crate) struct ReceivedFrame {
     header: Header,
     /// Behind the header.
     body: Bytes,
@@ -157,12 +157,12 @@ pub(crate) fn next(received: &mut BytesMut) -> Result<Next> {
         return Err(refused("a frame was damaged on its way: look for a broken network card or memory"));
     }
     frame.advance(HEADER_BYTES);
-    Ok(Next::Whole(Received { header, body: frame }))
+    Ok(Next::Complete(ReceivedFrame { header, body: frame }))
 }
 
-impl Received {
+impl ReceivedFrame {
     /// The parcel, if it is one.
-    pub(crate) fn into_rpc(self) -> std::result::Result<Bytes, Received> {
+    pub(crate) fn into_rpc(self) -> std::result::Result<Bytes, ReceivedFrame> {
         if self.header.kind.get() == RPC { Ok(self.body) } else { Err(self) }
     }
 
@@ -170,11 +170,11 @@ impl Received {
     ///
     /// # Errors
     /// What no node of this version sends.
-    pub(crate) fn read(self, mut hear: impl FnMut(RaftGroupId, Message)) -> Result<()> {
-        let Received { header, body } = self;
+    pub(crate) fn read(self, mut on_message: impl FnMut(RaftGroupId, Message)) -> Result<()> {
+        let ReceivedFrame { header, body } = self;
         match header.kind.get() {
             MESSAGES => {}
-            SIGN => return Ok(()),
+            KEEPALIVE => return Ok(()),
             kind => {
                 return Err(refused(format!(
                     "a frame of kind {kind}, which this build does not know: upgrade it"
@@ -195,7 +195,7 @@ impl Received {
             let message =
                 Message::decode(&mut heads, &mut payloads).map_err(|error| refused(error.to_string()))?;
             message.batches().try_for_each(|batch| check_batch(batch))?;
-            hear(RaftGroupId(u64::from_le_bytes(*raft_group)), message.with_own(small));
+            on_message(RaftGroupId(u64::from_le_bytes(*raft_group)), message.copy_small_payloads(small));
         }
         match heads.is_empty() && payloads.is_empty() {
             true => Ok(()),

@@ -1,7 +1,7 @@
 //! One entry per kind of outside bytes, for a fuzz runner. Each takes any bytes, and panics only when a promise of this
 //! crate is broken.
 
-use crate::frame::{self, Frame, Next};
+use crate::frame::{self, FrameBuilder, Next};
 use crate::greeting::{GREETING_BYTES, Greeting, Purpose};
 use crate::roster::Identity;
 use bytes::BytesMut;
@@ -22,7 +22,7 @@ const ME: Identity = Identity {
 
 /// One frame, for seeds.
 pub fn frame_of(messages: &[(RaftGroupId, Message)]) -> Vec<u8> {
-    let mut frame = Frame::new(Vec::new());
+    let mut frame = FrameBuilder::new(Vec::new());
     messages.iter().for_each(|(raft_group, message)| frame.add(*raft_group, message));
     frame.finish().concat()
 }
@@ -38,7 +38,7 @@ pub fn greeting_of(is_member: bool) -> Vec<u8> {
 /// What comes over a link: frames, one behind the other.
 pub fn peer_frame(data: &[u8]) {
     let mut received = BytesMut::from(data);
-    while let Ok(Next::Whole(frame)) = frame::next(&mut received) {
+    while let Ok(Next::Complete(frame)) = frame::next(&mut received) {
         let read = frame.read(|_, message| {
             for batch in message.batches() {
                 let view = BatchView::parse(batch).expect("batches were looked at");
@@ -57,5 +57,9 @@ pub fn peer_greeting(data: &[u8]) {
     assert!(Greeting::may_begin(data) && greeting.bytes() == &data[..GREETING_BYTES]);
     let Ok(purpose) = greeting.purpose() else { return };
     let mine = Greeting::new(&ME, purpose, [0; 32]);
-    assert_eq!(mine.agree(&greeting).ok(), greeting.agree(&mine).ok(), "both sides come to the same end");
+    assert_eq!(
+        mine.negotiate(&greeting).ok(),
+        greeting.negotiate(&mine).ok(),
+        "both sides come to the same end"
+    );
 }

@@ -43,14 +43,14 @@ pub(crate) struct Greeting {
     batch_bytes_max: U32,
     shards: U16,
     reserved: [u8; 6],
-    chance: [u8; 32],
+    nonce: [u8; 32],
 }
 
 const _: () = assert!(GREETING_BYTES == 112, "nodes of all releases read this");
 
 impl Greeting {
     /// `chance` must never come again.
-    pub(crate) fn new(me: &Identity, purpose: Purpose, chance: [u8; 32]) -> Greeting {
+    pub(crate) fn new(me: &Identity, purpose: Purpose, nonce: [u8; 32]) -> Greeting {
         let (purpose, shard) = match purpose {
             Purpose::Link(shard) => (1, shard.0),
             Purpose::Introduction => (2, 0),
@@ -70,7 +70,7 @@ impl Greeting {
             batch_bytes_max: me.batch_bytes_max.into(),
             shards: me.shards.into(),
             reserved: [0; 6],
-            chance,
+            nonce,
         }
     }
 
@@ -117,24 +117,24 @@ impl Greeting {
     }
 
     /// Whether `self`, here, can get on with `other`. Both sides ask, and come to the same end. Gives the version to speak.
-    pub(crate) fn agree(&self, other: &Greeting) -> Result<u16> {
+    pub(crate) fn negotiate(&self, other: &Greeting) -> Result<u16> {
         let (here, there) = (self.versions(), other.versions());
         let version = here.1.min(there.1);
         if version < here.0.max(there.0) {
-            let who = if there.1 < here.0 { "the other node" } else { "this node" };
+            let outdated = if there.1 < here.0 { "the other node" } else { "this node" };
             return Err(refused(format!(
-                "the other node speaks versions {} to {} of the peers' protocol and this one {} to {}: upgrade {who}",
+                "the other node speaks versions {} to {} of the peers' protocol and this one {} to {}: upgrade {outdated}",
                 there.0, there.1, here.0, here.1
             )));
         }
-        for (needed, known, who) in [
+        for (needed, known, outdated) in [
             (other.features_needed, self.features_known, "this node"),
             (self.features_needed, other.features_known, "the other node"),
         ] {
             let missing = needed.get() & !known.get();
             if missing != 0 {
                 return Err(refused(format!(
-                    "the cluster uses features {missing:#x}: upgrade {who}, which lacks them"
+                    "the cluster uses features {missing:#x}: upgrade {outdated}, which lacks them"
                 )));
             }
         }

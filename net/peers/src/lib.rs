@@ -18,8 +18,8 @@ mod frame;
 #[doc(hidden)]
 pub mod fuzz_targets;
 mod greeting;
-mod hello;
-mod inlet;
+mod handshake;
+mod inbound;
 mod link;
 mod links;
 mod listener;
@@ -29,9 +29,9 @@ mod secret;
 #[cfg(test)]
 mod tests;
 
-pub use hello::{inquire, introduce, recognize};
-pub use inlet::Asker;
-pub use links::{Audience, Links};
+pub use handshake::{inquire, introduce, verify_membership};
+pub use inbound::Responder;
+pub use links::{LinkHandler, Links};
 pub use listener::{Handoff, PeerListener};
 pub use roster::{Identity, Member, Roster};
 pub use secret::Secret;

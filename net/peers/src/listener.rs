@@ -2,7 +2,7 @@
 //! wants. Strangers are few, have little memory and little time.
 
 use crate::greeting::Purpose;
-use crate::hello;
+use crate::handshake;
 use crate::roster::{Identity, Roster};
 use bytes::{Bytes, BytesMut};
 use flumen_io::local::timeout;
@@ -81,14 +81,15 @@ impl<B: IoBackend> PeerListener<B> {
         &self,
         inquiry_handler: impl Fn(Identity, Bytes) -> F + 'static,
     ) {
-        let _ =
-            self.inquiry_handler.set(Box::new(move |who, question| Box::pin(inquiry_handler(who, question))));
+        let _ = self
+            .inquiry_handler
+            .set(Box::new(move |identity, question| Box::pin(inquiry_handler(identity, question))));
     }
 
-    async fn serve_inquiry(&self, stream: &B::Stream, who: Identity, unread: BytesMut) -> Result<()> {
-        let question = hello::hear(stream, unread).await?;
+    async fn serve_inquiry(&self, stream: &B::Stream, identity: Identity, unread: BytesMut) -> Result<()> {
+        let question = handshake::read_message(stream, unread).await?;
         let Some(inquiry_handler) = self.inquiry_handler.get() else { return Ok(()) };
-        hello::say(stream, &inquiry_handler(who, question).await).await
+        handshake::write_message(stream, &inquiry_handler(identity, question).await).await
     }
 
     /// Where it listens, with the real port.
@@ -126,19 +127,22 @@ impl<B: IoBackend> PeerListener<B> {
             let limit = Duration::from_millis(PEER_HELLO_MS_MAX);
             let late = |_| Err(Error::new(Code::Timeout, "no hello came in time"));
             let handshake =
-                timeout(&this.backend, limit, hello::accept(&this.backend, &this.roster, &stream)).await;
+                timeout(&this.backend, limit, handshake::accept(&this.backend, &this.roster, &stream)).await;
             match handshake.unwrap_or_else(late) {
-                Ok(hello::Caller { identity, purpose: Purpose::Link(shard), unread }) => {
+                Ok(handshake::Caller { identity, purpose: Purpose::Link(shard), unread }) => {
                     let handoff = Handoff { shard, parts: stream.detach(), caller: identity, unread };
                     (this.send)(handoff);
                 }
-                Ok(hello::Caller { identity, purpose: Purpose::Inquiry, unread }) => {
+                Ok(handshake::Caller { identity, purpose: Purpose::Inquiry, unread }) => {
                     // Whoever gets no answer asks again.
-                    let _ =
-                        hello::in_time(&this.backend, this.serve_inquiry(&stream, identity, unread)).await;
+                    let _ = handshake::with_inquiry_timeout(
+                        &this.backend,
+                        this.serve_inquiry(&stream, identity, unread),
+                    )
+                    .await;
                     drop(stream.shutdown(Shutdown::Write));
                 }
-                Ok(hello::Caller { identity, .. }) => {
+                Ok(handshake::Caller { identity, .. }) => {
                     this.roster.note_claim(identity);
                     drop(stream.shutdown(Shutdown::Write));
                 }

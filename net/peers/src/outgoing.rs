@@ -2,7 +2,7 @@
 //! would elect new leaders. Both are bounded; what does not fit is lost, and Raft sends it again. And one of requests, which
 //! takes turns with them. Pure.
 
-use crate::frame::{self, Frame};
+use crate::frame::{self, FrameBuilder};
 use bytes::Bytes;
 use flumen_model::RaftGroupId;
 use flumen_model::node::limits::{
@@ -21,7 +21,7 @@ type Queue = VecDeque<(RaftGroupId, Message)>;
 #[derive(Debug, Default)]
 pub(crate) struct Outgoing {
     /// Heartbeats, votes and answers.
-    signs: Queue,
+    control: Queue,
     /// Pieces of logs, whose order counts.
     log: Queue,
     log_bytes: usize,
@@ -40,7 +40,7 @@ impl Outgoing {
         let of_log = message.carries_log();
         let bytes = if of_log { bytes_of(&message) } else { 0 };
         let fits = !of_log || self.log.is_empty() || self.log_bytes + bytes <= PEER_QUEUE_BYTES_MAX;
-        let queue = if of_log { &mut self.log } else { &mut self.signs };
+        let queue = if of_log { &mut self.log } else { &mut self.control };
         // One that the other end refuses would break the link, again and again.
         if !fits || queue.len() >= PEER_QUEUE_MESSAGES_MAX || bytes > PEER_MESSAGE_BYTES_MAX {
             return Some(message);
@@ -74,7 +74,7 @@ impl Outgoing {
 
     /// Everything that may leave together; none when nothing waits. Messages share one frame.
     pub(crate) fn take(&mut self) -> Option<Vec<Bytes>> {
-        let has_messages = !(self.signs.is_empty() && self.log.is_empty());
+        let has_messages = !(self.control.is_empty() && self.log.is_empty());
         let is_turn_of_messages = has_messages && self.sent_requests_last;
         self.sent_requests_last = !self.requests.is_empty() && !is_turn_of_messages;
         if self.sent_requests_last {
@@ -83,9 +83,9 @@ impl Outgoing {
         if !has_messages {
             return None;
         }
-        let mut frame = Frame::new(std::mem::take(&mut self.spare));
-        let signs = self.signs.len().min(PEER_FRAME_MESSAGES_MAX);
-        self.signs.drain(..signs).for_each(|(raft_group, message)| frame.add(raft_group, &message));
+        let mut frame = FrameBuilder::new(std::mem::take(&mut self.spare));
+        let control = self.control.len().min(PEER_FRAME_MESSAGES_MAX);
+        self.control.drain(..control).for_each(|(raft_group, message)| frame.add(raft_group, &message));
         // The first piece always fits, however large it is, and however many signs there are.
         let bytes_max = frame.bytes() + PEER_FRAME_BYTES;
         for _ in 0..PEER_FRAME_MESSAGES_MAX {
@@ -109,7 +109,7 @@ impl Outgoing {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.signs.is_empty() && self.log.is_empty() && self.requests.is_empty()
+        self.control.is_empty() && self.log.is_empty() && self.requests.is_empty()
     }
 }
 

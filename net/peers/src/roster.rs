@@ -33,7 +33,7 @@ pub struct Member {
     /// The data directory that the number belongs to. A node that comes with another one has lost its disk.
     pub directory: Uuid,
     /// The cluster was there before the directory, which took the number of a lost one over.
-    pub is_later: bool,
+    pub is_replacement: bool,
     /// Where it may listen for peers, the most likely address first.
     pub addresses: Vec<SocketAddr>,
 }
@@ -78,7 +78,7 @@ impl Roster {
     }
 
     /// The cluster has taken these features on, for good. Links to and from nodes that lack them end.
-    pub fn need(&self, features: u64) {
+    pub fn require_features(&self, features: u64) {
         let me = self.me.get();
         self.me.set(Identity { features_needed: me.features_needed | features, ..me });
     }
@@ -89,14 +89,14 @@ impl Roster {
         self.features.borrow().get(&node).copied()
     }
 
-    pub(crate) fn note_features(&self, who: &Identity) {
-        if let Some(node) = who.node.filter(|_| self.check_member(who).is_ok()) {
-            self.features.borrow_mut().insert(node, who.features_known);
+    pub(crate) fn note_features(&self, identity: &Identity) {
+        if let Some(node) = identity.node.filter(|_| self.check_member(identity).is_ok()) {
+            self.features.borrow_mut().insert(node, identity.features_known);
         }
     }
 
     /// Whether a node that can read these features may go on speaking.
-    pub(crate) fn keeps_up(&self, features_known: u64) -> bool {
+    pub(crate) fn supports_required_features(&self, features_known: u64) -> bool {
         self.me.get().features_needed & !features_known == 0
     }
 
@@ -120,8 +120,8 @@ impl Roster {
     }
 
     /// Records that a node answered at an address.
-    pub(crate) fn note_reached(&self, who: &Identity, address: SocketAddr) {
-        if let Some(node) = who.node.filter(|_| self.is_member(who)) {
+    pub(crate) fn note_reached(&self, identity: &Identity, address: SocketAddr) {
+        if let Some(node) = identity.node.filter(|_| self.is_member(identity)) {
             self.routes.borrow_mut().insert(node, Route { next: Some(address), confirmed: Some(address) });
         }
     }
@@ -138,8 +138,8 @@ impl Roster {
     }
 
     /// Whether a node belongs to this cluster, with the directory that its number is known with.
-    fn is_member(&self, who: &Identity) -> bool {
-        who.cluster == self.me().cluster && self.check_member(who).is_ok()
+    fn is_member(&self, identity: &Identity) -> bool {
+        identity.cluster == self.me().cluster && self.check_member(identity).is_ok()
     }
 
     /// Who wants the number of a member whose directory he does not have, since the last call. He knows the secret, and has no
@@ -148,13 +148,15 @@ impl Roster {
         self.claims.take()
     }
 
-    pub(crate) fn note_claim(&self, who: Identity) {
-        let known =
-            who.node.filter(|_| who.node != self.me().node).and_then(|node| Some((node, self.member(node)?)));
+    pub(crate) fn note_claim(&self, identity: Identity) {
+        let known = identity
+            .node
+            .filter(|_| identity.node != self.me().node)
+            .and_then(|node| Some((node, self.member(node)?)));
         if let Some((node, _)) =
-            known.filter(|(_, member)| who.cluster.is_none() && member.directory != who.directory)
+            known.filter(|(_, member)| identity.cluster.is_none() && member.directory != identity.directory)
         {
-            self.claims.borrow_mut().insert(node, who);
+            self.claims.borrow_mut().insert(node, identity);
         }
     }
 
@@ -178,18 +180,18 @@ impl Roster {
     }
 
     /// The member that a node is which has proven to be of this cluster.
-    pub(crate) fn check_member(&self, who: &Identity) -> Result<Member> {
-        let Some(node) = who.node else {
+    pub(crate) fn check_member(&self, identity: &Identity) -> Result<Member> {
+        let Some(node) = identity.node else {
             return Err(not_a_member(
                 "a node without a number may not speak: let it join the cluster first".into(),
             ));
         };
         match self.member(node) {
-            Some(member) if member.directory == who.directory => Ok(member),
+            Some(member) if member.directory == identity.directory => Ok(member),
             Some(member) => Err(not_a_member(format!(
                 "node {node} is known with data directory {}, and this one is {}: start it with its own directory; an empty one \
                  gets the number when the node has been silent for some seconds",
-                member.directory, who.directory
+                member.directory, identity.directory
             ))),
             None => Err(not_a_member(format!("node {node} is no member of this cluster: let it join first"))),
         }

@@ -13,9 +13,9 @@ pub(crate) const PROOF_BYTES: usize = 32;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
     /// Opened the connection.
-    Caller,
+    Initiator,
     /// Accepted it.
-    Called,
+    Acceptor,
 }
 
 /// One secret for the whole cluster.
@@ -53,23 +53,23 @@ impl fmt::Debug for Secret {
 }
 
 /// Signs what both sides have said. Without a secret everybody can.
-pub(crate) fn prove(secret: Option<&Secret>, side: Side, said: [&[u8]; 2]) -> [u8; PROOF_BYTES] {
-    mac(secret, side, said).finalize().into_bytes().into()
+pub(crate) fn prove(secret: Option<&Secret>, side: Side, transcript: [&[u8]; 2]) -> [u8; PROOF_BYTES] {
+    mac(secret, side, transcript).finalize().into_bytes().into()
 }
 
 /// Whether the other side knows the secret. Takes the same time for every wrong answer.
-pub(crate) fn is_proven(secret: Option<&Secret>, side: Side, said: [&[u8]; 2], proof: &[u8]) -> bool {
-    mac(secret, side, said).verify_slice(proof).is_ok()
+pub(crate) fn is_proven(secret: Option<&Secret>, side: Side, transcript: [&[u8]; 2], proof: &[u8]) -> bool {
+    mac(secret, side, transcript).verify_slice(proof).is_ok()
 }
 
-fn mac(secret: Option<&Secret>, side: Side, said: [&[u8]; 2]) -> Hmac<Sha256> {
+fn mac(secret: Option<&Secret>, side: Side, transcript: [&[u8]; 2]) -> Hmac<Sha256> {
     let key = secret.map_or(&[][..], |secret| &secret.0);
     let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("a key may have any length");
     mac.update(match side {
-        Side::Caller => b"flumen peer caller",
-        Side::Called => b"flumen peer called",
+        Side::Initiator => b"flumen peer caller",
+        Side::Acceptor => b"flumen peer called",
     });
-    said.into_iter().for_each(|said| mac.update(said));
+    transcript.into_iter().for_each(|transcript| mac.update(transcript));
     mac
 }
 
@@ -96,13 +96,13 @@ mod tests {
     fn a_proof_is_good_for_one_side_one_secret_and_what_was_said() {
         let [mine, other] =
             [b"0123456789abcdef", b"0123456789abcdeF"].map(|it| Secret::from_file(it).expect("long"));
-        let said = [&b"one"[..], b"two"];
-        let proof = prove(Some(&mine), Side::Caller, said);
-        assert!(is_proven(Some(&mine), Side::Caller, said, &proof));
-        assert!(!is_proven(Some(&mine), Side::Called, said, &proof), "not sent back");
-        assert!(!is_proven(Some(&other), Side::Caller, said, &proof));
-        assert!(!is_proven(None, Side::Caller, said, &proof));
-        assert!(!is_proven(Some(&mine), Side::Caller, [b"two", b"one"], &proof));
-        assert!(!is_proven(Some(&mine), Side::Caller, said, &proof[..31]));
+        let transcript = [&b"one"[..], b"two"];
+        let proof = prove(Some(&mine), Side::Initiator, transcript);
+        assert!(is_proven(Some(&mine), Side::Initiator, transcript, &proof));
+        assert!(!is_proven(Some(&mine), Side::Acceptor, transcript, &proof), "not sent back");
+        assert!(!is_proven(Some(&other), Side::Initiator, transcript, &proof));
+        assert!(!is_proven(None, Side::Initiator, transcript, &proof));
+        assert!(!is_proven(Some(&mine), Side::Initiator, [b"two", b"one"], &proof));
+        assert!(!is_proven(Some(&mine), Side::Initiator, transcript, &proof[..31]));
     }
 }

@@ -10,7 +10,7 @@ mod raft_group;
 mod real;
 mod requests;
 
-use crate::{Asker, Audience, Identity, Links, Member, PeerListener, Roster, Secret};
+use crate::{Identity, LinkHandler, Links, Member, PeerListener, Responder, Roster, Secret};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
 use flumen_io::{IoBackend, Machine};
@@ -59,58 +59,62 @@ fn batch(value_bytes: usize) -> Bytes {
 
 /// Remembers what it hears, and answers a request with itself.
 #[derive(Default)]
-struct Ears {
-    asked: RefCell<Vec<Bytes>>,
-    answered: RefCell<Vec<Bytes>>,
+struct Recorder {
+    requests: RefCell<Vec<Bytes>>,
+    responses: RefCell<Vec<Bytes>>,
     /// Requests wait here once this is wanted.
-    askers: RefCell<Vec<Asker>>,
-    keeps_askers: Cell<bool>,
+    responders: RefCell<Vec<Responder>>,
+    holds_responses: Cell<bool>,
     /// Whether something had left, at each cut.
-    had_left: RefCell<Vec<bool>>,
-    heard: RefCell<Vec<(RaftGroupId, Message)>>,
+    was_sent: RefCell<Vec<bool>>,
+    messages: RefCell<Vec<(RaftGroupId, Message)>>,
     lost: RefCell<Vec<(RaftGroupId, ReplicaId, bool)>>,
-    cuts: Cell<usize>,
+    disconnects: Cell<usize>,
     ended: RefCell<Vec<NodeId>>,
 }
 
-impl Audience for Ears {
-    fn hear(&self, raft_group: RaftGroupId, message: Message) {
-        self.heard.borrow_mut().push((raft_group, message));
+impl LinkHandler for Recorder {
+    fn on_message(&self, raft_group: RaftGroupId, message: Message) {
+        self.messages.borrow_mut().push((raft_group, message));
     }
 
-    fn lost(&self, raft_group: RaftGroupId, to: ReplicaId, was_snapshot: bool) {
+    fn on_message_dropped(&self, raft_group: RaftGroupId, to: ReplicaId, was_snapshot: bool) {
         self.lost.borrow_mut().push((raft_group, to, was_snapshot));
     }
 
-    fn cut(&self, _: NodeId, _: ShardId, has_left: bool) {
-        self.cuts.set(self.cuts.get() + 1);
-        self.had_left.borrow_mut().push(has_left);
+    fn on_disconnect(&self, _: NodeId, _: ShardId, was_sent: bool) {
+        self.disconnects.set(self.disconnects.get() + 1);
+        self.was_sent.borrow_mut().push(was_sent);
     }
 
-    fn ended(&self, node: NodeId) {
+    fn on_process_exit(&self, node: NodeId) {
         self.ended.borrow_mut().push(node);
     }
 
-    fn asked(&self, rpc_frame: Bytes, asker: Asker) -> Result<()> {
-        self.asked.borrow_mut().push(rpc_frame.clone());
-        match self.keeps_askers.get() {
-            true => self.askers.borrow_mut().push(asker),
-            false => asker.answer(vec![rpc_frame]),
+    fn on_request(&self, rpc_frame: Bytes, responder: Responder) -> Result<()> {
+        self.requests.borrow_mut().push(rpc_frame.clone());
+        match self.holds_responses.get() {
+            true => self.responders.borrow_mut().push(responder),
+            false => responder.respond(vec![rpc_frame]),
         }
         Ok(())
     }
 
-    fn answered(&self, _: NodeId, _: ShardId, rpc_frame: Bytes) -> Result<()> {
-        self.answered.borrow_mut().push(rpc_frame);
+    fn on_response(&self, _: NodeId, _: ShardId, rpc_frame: Bytes) -> Result<()> {
+        self.responses.borrow_mut().push(rpc_frame);
         Ok(())
     }
 }
 
-impl Ears {
+impl Recorder {
     /// The places of the appends that came.
     fn indexes(&self) -> Vec<u64> {
-        let heard = self.heard.borrow();
-        heard.iter().filter_map(|(_, message)| message.entries().next()).map(|entry| entry.index.0).collect()
+        let received = self.messages.borrow();
+        received
+            .iter()
+            .filter_map(|(_, message)| message.entries().next())
+            .map(|entry| entry.index.0)
+            .collect()
     }
 }
 
@@ -133,30 +137,30 @@ fn identity(node: u32) -> Identity {
 struct Node<B: IoBackend> {
     id: NodeId,
     roster: Rc<Roster>,
-    ears: Rc<Ears>,
+    recorder: Rc<Recorder>,
     links: Rc<Links<B>>,
     listener: Rc<PeerListener<B>>,
 }
 
 impl<B: IoBackend> Node<B> {
     async fn start(backend: &B, me: Identity, secret: Option<Secret>) -> Node<B> {
-        let (roster, ears) = (Rc::new(Roster::new(me, secret)), Rc::new(Ears::default()));
-        let links = Links::new(backend.clone(), roster.clone(), ears.clone());
+        let (roster, recorder) = (Rc::new(Roster::new(me, secret)), Rc::new(Recorder::default()));
+        let links = Links::new(backend.clone(), roster.clone(), recorder.clone());
         let inside = links.clone();
         let listener = PeerListener::open(backend.clone(), roster.clone(), LOOPBACK, move |handoff| {
             inside.serve(handoff)
         });
         let listener = listener.await.expect("loopback needs no secret");
         drop(backend.spawn(listener.clone().run()));
-        Node { id: me.node.unwrap_or_default(), roster, ears, links, listener }
+        Node { id: me.node.unwrap_or_default(), roster, recorder, links, listener }
     }
 
     fn send(&self, to: &Node<B>, messages: impl IntoIterator<Item = Message>) {
         self.links.send(to.id, SHARD, RAFT_GROUP, messages);
     }
 
-    fn ask(&self, to: &Node<B>, rpc_frame: impl Into<Bytes>) -> Result<()> {
-        self.links.ask(to.id, SHARD, vec![rpc_frame.into()])
+    fn request(&self, to: &Node<B>, rpc_frame: impl Into<Bytes>) -> Result<()> {
+        self.links.send_request(to.id, SHARD, vec![rpc_frame.into()])
     }
 
     fn as_member(&self) -> (NodeId, Member) {
@@ -164,7 +168,7 @@ impl<B: IoBackend> Node<B> {
             self.id,
             Member {
                 directory: self.roster.me().directory,
-                is_later: false,
+                is_replacement: false,
                 addresses: vec![self.listener.address()],
             },
         )
@@ -182,11 +186,11 @@ async fn cluster<B: IoBackend>(backend: &B, nodes: u32) -> Vec<Node<B>> {
     for node in 1..=nodes {
         all.push(Node::start(backend, identity(node), secret("shared")).await);
     }
-    acquaint(&all);
+    share_members(&all);
     all
 }
 
-fn acquaint<B: IoBackend>(nodes: &[Node<B>]) {
+fn share_members<B: IoBackend>(nodes: &[Node<B>]) {
     nodes.iter().for_each(|node| node.roster.set_members(nodes.iter().map(Node::as_member)));
 }
 

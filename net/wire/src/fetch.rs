@@ -1,6 +1,6 @@
 //! Reading once: batches from an offset, and the offsets of times and ends.
 
-use crate::fields::{Reader, cut, number};
+use crate::fields::{Reader, number, truncated};
 use crate::frame::FrameHeader;
 use crate::kind::FrameKind;
 use crate::message::{Body, message};
@@ -42,7 +42,7 @@ impl FetchReplyHead {
 
     /// Views the head of an opened fetch reply, and the batches behind it, without a copy.
     pub fn split(body: &[u8]) -> Result<(&FetchReplyHead, &[u8])> {
-        FetchReplyHead::ref_from_prefix(body).map_err(|_| cut())
+        FetchReplyHead::ref_from_prefix(body).map_err(|_| truncated())
     }
 
     /// The offset behind the last committed record.

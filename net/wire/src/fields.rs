@@ -26,7 +26,7 @@ impl<'a> Reader<'a> {
 
     /// A fixed value, viewed in place.
     pub(crate) fn view<T: FromBytes + KnownLayout + Immutable + Unaligned>(&mut self) -> Result<&'a T> {
-        let (value, rest) = T::ref_from_prefix(self.rest).map_err(|_| cut())?;
+        let (value, rest) = T::ref_from_prefix(self.rest).map_err(|_| truncated())?;
         self.rest = rest;
         Ok(value)
     }
@@ -53,14 +53,14 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn counted(&mut self, item_bytes_min: usize) -> Result<usize> {
+    fn read_count(&mut self, item_bytes_min: usize) -> Result<usize> {
         let count = self.view::<U32>()?.get() as usize;
         let fits = self.rest.len() / item_bytes_min.max(1);
-        if count > fits { Err(cut()) } else { Ok(count) }
+        if count > fits { Err(truncated()) } else { Ok(count) }
     }
 
     fn bytes(&mut self) -> Result<&'a [u8]> {
-        let count = self.counted(1)?;
+        let count = self.read_count(1)?;
         let (bytes, rest) = self.rest.split_at(count);
         self.rest = rest;
         Ok(bytes)
@@ -165,7 +165,7 @@ impl<T: Field> Field for Vec<T> {
     }
 
     fn get(reader: &mut Reader<'_>) -> Result<Vec<T>> {
-        let count = reader.counted(T::BYTES_MIN)?;
+        let count = reader.read_count(T::BYTES_MIN)?;
         // Grows with what is really read: a value in memory may be larger than on the wire.
         let mut items = Vec::new();
         for _ in 0..count {
@@ -198,6 +198,6 @@ pub(crate) fn malformed(message: impl Into<String>) -> Error {
 }
 
 #[cold]
-pub(crate) fn cut() -> Error {
+pub(crate) fn truncated() -> Error {
     malformed("the message ends before what its counts and fields promise")
 }

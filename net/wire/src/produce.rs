@@ -1,6 +1,6 @@
 //! Appending: a fixed head and the record batch as it is, byte for byte. And the ids that make appends idempotent.
 
-use crate::fields::{Reader, cut, malformed};
+use crate::fields::{Reader, malformed, truncated};
 use crate::frame::FrameHeader;
 use crate::kind::FrameKind;
 use crate::message::{Body, message};
@@ -44,7 +44,7 @@ impl ProduceHead {
 
     /// Views the head of a Produce body, and the batch behind it, without a copy or an allocation.
     pub fn split(body: &[u8]) -> Result<(&ProduceHead, &[u8])> {
-        let (head, batch) = ProduceHead::ref_from_prefix(body).map_err(|_| cut())?;
+        let (head, batch) = ProduceHead::ref_from_prefix(body).map_err(|_| truncated())?;
         head.check()?;
         Ok((head, batch))
     }

@@ -103,7 +103,7 @@ pub enum Verdict {
 }
 
 /// The release that leaves the time to the queue.
-const WHEN_THE_QUEUE_SAYS: u32 = u32::MAX;
+const DEFAULT_RELEASE_DELAY: u32 = u32::MAX;
 
 impl Field for Verdict {
     const BYTES_MIN: usize = 1;
@@ -111,7 +111,7 @@ impl Field for Verdict {
     fn put(&self, out: &mut BytesMut) {
         let (number, after) = match self {
             Verdict::Accept => (1, None),
-            Verdict::Release(after) => (2, Some(after.unwrap_or(WHEN_THE_QUEUE_SAYS))),
+            Verdict::Release(after) => (2, Some(after.unwrap_or(DEFAULT_RELEASE_DELAY))),
             Verdict::Reject => (3, None),
             Verdict::Renew => (4, None),
             Verdict::Return => (5, None),
@@ -123,7 +123,9 @@ impl Field for Verdict {
     fn get(reader: &mut Reader<'_>) -> Result<Verdict> {
         Ok(match reader.read::<u8>()? {
             1 => Verdict::Accept,
-            2 => Verdict::Release(Some(reader.read::<u32>()?).filter(|after| *after != WHEN_THE_QUEUE_SAYS)),
+            2 => {
+                Verdict::Release(Some(reader.read::<u32>()?).filter(|after| *after != DEFAULT_RELEASE_DELAY))
+            }
             3 => Verdict::Reject,
             4 => Verdict::Renew,
             5 => Verdict::Return,

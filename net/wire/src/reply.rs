@@ -16,7 +16,7 @@ const OK: u16 = 0;
 
 /// What an unknown code of each kind is taken for, so that an old client still does the right thing; the number on
 /// the wire is the place, from 1.
-const STAND_INS: [(Kind, Code); 6] = [
+const FALLBACK_CODES: [(Kind, Code); 6] = [
     (Kind::Retry, Code::Busy),
     (Kind::NotLeader, Code::NotLeader),
     (Kind::Invalid, Code::InvalidRequest),
@@ -92,11 +92,11 @@ pub fn leader_told(body: &Bytes) -> Option<Leader> {
 
 /// Writes code, kind and message, and where the leader is.
 pub(crate) fn put_error(error: &Error, leader: Option<&Leader>, out: &mut BytesMut) {
-    let place =
-        STAND_INS.iter().position(|(kind, _)| *kind == error.kind()).expect("every kind has a stand-in");
+    let index =
+        FALLBACK_CODES.iter().position(|(kind, _)| *kind == error.kind()).expect("every kind has a stand-in");
     let message = &error.message[..error.message.floor_char_boundary(ERROR_MESSAGE_BYTES_MAX)];
     out.put_u16_le(error.code as u16);
-    out.put_u8(place as u8 + 1);
+    out.put_u8(index as u8 + 1);
     message.to_string().put(out);
     if let Some(leader) = leader.filter(|_| error.kind() == Kind::NotLeader) {
         Field::put(leader, out);
@@ -110,10 +110,10 @@ pub(crate) fn get_error(code: u16, reader: &mut Reader<'_>) -> Result<(Error, Op
     let names_leader = !reader.is_empty() && usize::from(kind) == NOT_LEADER;
     let leader = if names_leader { Some(reader.read()?) } else { None };
     reader.finish()?;
-    let (_, stand_in) = usize::from(kind)
+    let (_, fallback) = usize::from(kind)
         .checked_sub(1)
-        .and_then(|place| STAND_INS.get(place))
+        .and_then(|index| FALLBACK_CODES.get(index))
         .ok_or_else(|| malformed(format!("error kind {kind} is none of this protocol version")))?;
     message.truncate(message.floor_char_boundary(ERROR_MESSAGE_BYTES_MAX));
-    Ok((Error { code: Code::from_number(code).unwrap_or(*stand_in), message }, leader))
+    Ok((Error { code: Code::from_number(code).unwrap_or(*fallback), message }, leader))
 }

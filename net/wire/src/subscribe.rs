@@ -1,7 +1,7 @@
 //! Pushing: a client gives credit in bytes, and batches come as they are committed, without a poll. Batches travel
 //! as they lie in memory; only a fixed head is written before them.
 
-use crate::fields::{Field, Reader, cut};
+use crate::fields::{Field, Reader, truncated};
 use crate::frame::{self, FrameHeader};
 use crate::kind::FrameKind;
 use crate::message::{Body, message};
@@ -74,7 +74,7 @@ impl PushHead {
 
     /// Views the head of a Push body, and the batches behind it, without a copy or an allocation.
     pub fn split(body: &[u8]) -> Result<(&PushHead, &[u8])> {
-        PushHead::ref_from_prefix(body).map_err(|_| cut())
+        PushHead::ref_from_prefix(body).map_err(|_| truncated())
     }
 
     /// The group that the batches are of.

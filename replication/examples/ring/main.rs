@@ -72,7 +72,7 @@ fn bar(seeds: u64) -> ProgressBar {
 }
 
 /// All seeds of a call.
-struct Hunt {
+struct SeedSearch {
     args: Args,
     mode: Option<&'static Mode>,
     counts: Counts,
@@ -83,7 +83,7 @@ struct Hunt {
     began: Instant,
 }
 
-impl Hunt {
+impl SeedSearch {
     fn run(&mut self) -> bool {
         let (first, last) = self.args.seed.map_or(self.args.seeds, |seed| (seed, seed));
         let bar = bar(last - first + 1);
@@ -124,7 +124,7 @@ impl Hunt {
                 self.events += outcome.events;
                 self.ticks_to_heal.0 += outcome.ticks_to_heal as u64;
                 self.ticks_to_heal.1 = self.ticks_to_heal.1.max(outcome.ticks_to_heal);
-                outcome.story.iter().for_each(|line| println!("{line}"));
+                outcome.trace_lines.iter().for_each(|line| println!("{line}"));
                 if self.args.hashes || self.args.seed.is_some() {
                     println!("seed {seed:>6} {:<9} trace {:016x}", mode.name, outcome.trace);
                 }
@@ -133,7 +133,7 @@ impl Hunt {
             Err(failure) => {
                 self.counts.add(&failure.counts);
                 self.events += failure.events;
-                failure.story.iter().for_each(|line| println!("{line}"));
+                failure.trace_lines.iter().for_each(|line| println!("{line}"));
                 Some(failure)
             }
         }
@@ -178,7 +178,7 @@ fn main() -> ExitCode {
     }
     // What fails is caught and told once, at the end.
     std::panic::set_hook(Box::new(|_| {}));
-    let mut hunt = Hunt {
+    let mut search = SeedSearch {
         args,
         mode,
         counts: Counts::default(),
@@ -188,5 +188,5 @@ fn main() -> ExitCode {
         failed: Vec::new(),
         began: Instant::now(),
     };
-    if hunt.run() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if search.run() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

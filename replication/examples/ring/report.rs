@@ -6,7 +6,7 @@ use crate::ring::run::Failure;
 use crate::ring::shrink::shrink;
 
 /// Lines of a story at most: its end.
-const STORY_LINES: usize = 120;
+const TRACE_LINES: usize = 120;
 
 /// A failure: its seed, the smallest scenario that still fails so, and its last events.
 pub(crate) fn tell(seed: u64, mode: &Mode, failure: &Failure) {
@@ -23,8 +23,8 @@ pub(crate) fn tell(seed: u64, mode: &Mode, failure: &Failure) {
             let (acts, replicas) = size(&shrunk.failure);
             println!("SHRUNK  {acts} acts, {replicas} replicas (in {} runs)", shrunk.tries);
             println!("        {}\n", shrunk.failure.why);
-            let story = &shrunk.failure.story;
-            let hidden = story.len().saturating_sub(STORY_LINES);
+            let story = &shrunk.failure.trace_lines;
+            let hidden = story.len().saturating_sub(TRACE_LINES);
             if hidden > 0 {
                 println!("  ... {hidden} lines before");
             }
@@ -38,7 +38,7 @@ pub(crate) fn tell(seed: u64, mode: &Mode, failure: &Failure) {
 }
 
 fn size(failure: &Failure) -> (usize, u64) {
-    (failure.scenario.acts.len(), failure.scenario.replicas())
+    (failure.scenario.actions.len(), failure.scenario.replicas())
 }
 
 /// How often each kind of event happened.

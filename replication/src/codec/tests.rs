@@ -167,12 +167,12 @@ fn a_change_of_configuration_is_taken_only_in_the_form_that_a_leader_writes() {
         ConfChange { roles: roles(&[(5, Role::Voter)]), leave: Leave::Explicit },
     ] {
         let data = change.encode();
-        assert!(change::is_written(&data), "{change:?}");
-        assert!((1..data.len()).all(|end| !change::is_written(&data[..end])), "cut: {change:?}");
+        assert!(change::is_canonical(&data), "{change:?}");
+        assert!((1..data.len()).all(|end| !change::is_canonical(&data[..end])), "cut: {change:?}");
     }
-    assert!(change::is_written(&[]), "the end of a joint configuration");
+    assert!(change::is_canonical(&[]), "the end of a joint configuration");
     // Groups within groups, on which protobuf recurses without end; an unknown field; a number in two forms.
     for strange in [&[0x1b; 64][..], &[0x22, 0], &[0x12, 3, 0x10, 0x81, 0], &[8, 1, 0x12, 2, 0x10, 5]] {
-        assert!(!change::is_written(strange), "{strange:?}");
+        assert!(!change::is_canonical(strange), "{strange:?}");
     }
 }

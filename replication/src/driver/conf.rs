@@ -36,7 +36,7 @@ impl Driver {
     /// one change, but for the leader, which hands over first: no election is needed.
     ///
     /// The caller vouches that each id still has the disk that it always had: one that was removed may come back.
-    pub fn approach(&mut self, voters: &[ReplicaId], learners: &[ReplicaId]) -> bool {
+    pub fn reconfigure_toward(&mut self, voters: &[ReplicaId], learners: &[ReplicaId]) -> bool {
         let (conf, own) = (self.conf().clone(), self.config.id);
         if conf.is_of(voters, learners) {
             return true;

@@ -35,19 +35,19 @@ pub(super) struct Responses {
 
 impl Responses {
     /// Lets `elapsed` ticks pass. A member that was silent for `patience` ticks is forgotten.
-    pub(super) fn advance(&mut self, elapsed: u64, patience: usize, commit: Index) {
+    pub(super) fn advance(&mut self, elapsed: u64, timeout_ticks: usize, commit: Index) {
         let (before, ticks) = (self.ticks, self.ticks + elapsed);
         self.ticks = ticks;
-        if ticks / patience as u64 > before / patience as u64 {
+        if ticks / timeout_ticks as u64 > before / timeout_ticks as u64 {
             self.marks = (self.marks.1, commit);
         }
-        self.last.retain(|(_, at, _)| ticks - at <= patience as u64);
+        self.last.retain(|(_, at, _)| ticks - at <= timeout_ticks as u64);
     }
 
     /// A message came in.
-    pub(super) fn record(&mut self, message: &Message, patience: usize) {
+    pub(super) fn record(&mut self, message: &Message, timeout_ticks: usize) {
         let arrived = if self.ticks < self.stale_until { self.stale_since } else { self.ticks };
-        if !message.is_response() || self.ticks - arrived >= patience as u64 {
+        if !message.is_response() || self.ticks - arrived >= timeout_ticks as u64 {
             return;
         }
         let abstains = message.abstains();

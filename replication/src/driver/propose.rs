@@ -25,7 +25,7 @@ impl Driver {
     ///
     /// # Errors
     /// As for [`Driver::propose`].
-    pub fn propose_nothing(&mut self) -> Result<Index, ProposeError> {
+    pub fn propose_noop(&mut self) -> Result<Index, ProposeError> {
         self.append(EntryKind::Noop, Bytes::new())
     }
 

@@ -19,7 +19,7 @@ impl Driver {
     /// everything. Says whether it rests.
     pub fn quiesce(&mut self) -> bool {
         if !self.is_quiesced() && self.is_quiet() {
-            self.quiesce = Some(self.as_it_is());
+            self.quiesce = Some(self.current_state());
             self.raw.ping();
         }
         self.is_quiesced()
@@ -28,7 +28,7 @@ impl Driver {
     /// Nobody needs to count ticks for this replica, as long as those who would be missed are there: the leader for a follower,
     /// everybody for a leader.
     pub fn is_quiesced(&self) -> bool {
-        self.quiesce == Some(self.as_it_is())
+        self.quiesce == Some(self.current_state())
             && self.leader().is_some()
             && self.raw.raft.lead_transferee.is_none()
     }
@@ -41,7 +41,7 @@ impl Driver {
     }
 
     /// The leader of this resting replica is known to be there: as good as a heartbeat.
-    pub fn vouch_for_leader(&mut self) {
+    pub fn reset_election_timer(&mut self) {
         if !self.is_leader() {
             self.raw.raft.election_elapsed = 0;
         }
@@ -63,7 +63,7 @@ impl Driver {
             && self.conf().members().all(has_all)
     }
 
-    fn as_it_is(&self) -> Quiescence {
+    fn current_state(&self) -> Quiescence {
         Quiescence { term: self.term(), end: self.last_index() }
     }
 
@@ -72,7 +72,7 @@ impl Driver {
         match (kind, last_of) {
             (MessageType::MsgHeartbeatResponse, _) => {}
             (_, Some(from)) if !self.is_leader() && self.leader() == Some(from) => {
-                self.quiesce = (self.commit() == self.last_index()).then(|| self.as_it_is());
+                self.quiesce = (self.commit() == self.last_index()).then(|| self.current_state());
             }
             _ => self.quiesce = None,
         }

@@ -13,9 +13,9 @@ use flumen_replication::{
     Conf, ConfChange, Config, Driver, EntryKind, Index, Leave, Message, ProposeError, ReplicaId, Restored,
     Role, SnapshotPoint, Term,
 };
-use notes::{Kind, Notes};
+use notes::{Kind, Recorder};
 use oracle::Oracle;
-use replica::{Habits, Replica, Scene};
+use replica::{Behavior, Environment, Replica};
 use std::collections::BTreeMap;
 
 /// SplitMix64: a whole generator in one number.
@@ -74,7 +74,7 @@ pub(crate) fn config(id: ReplicaId) -> Config {
 
 /// What a caller takes from a driver after each call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Haste {
+pub(crate) enum DrainMode {
     /// Everything.
     All,
     /// What is committed; Readys wait.
@@ -83,68 +83,68 @@ pub(crate) enum Haste {
     Nothing,
 }
 
-fn note_leader(driver: &Driver, notes: &mut Notes) {
+fn note_leader(driver: &Driver, notes: &mut Recorder) {
     notes.count(Kind::Elected);
     notes.count_times(Kind::ElectedSole, driver.is_sole_voter().into());
     notes.count_times(Kind::ElectedJoint, driver.conf().is_joint().into());
     if notes.transfer_to.take() == Some(driver.id()) {
         notes.count(Kind::ElectedByTransfer);
     }
-    notes.spark = Some(driver.id());
+    notes.crash_hint = Some(driver.id());
     notes.tell(|| format!("    {} leads in term {}", driver.id(), driver.term()));
 }
 
 /// One group. A replica that is `None` does not exist any more.
-pub(crate) struct Ring {
+pub(crate) struct Simulator {
     pub(crate) replicas: BTreeMap<ReplicaId, Replica>,
     pub(crate) wire: Vec<Message>,
     pub(crate) oracle: Oracle,
-    pub(crate) notes: Notes,
+    pub(crate) notes: Recorder,
     pub(crate) now: u64,
-    pub(crate) haste: Haste,
+    pub(crate) drain_mode: DrainMode,
     /// Of all replicas that are created from now on.
-    pub(crate) habits: Habits,
+    pub(crate) behavior: Behavior,
     written: u64,
 }
 
-impl Ring {
+impl Simulator {
     /// A newborn group of these voters.
-    pub(crate) fn new(voters: u64) -> Ring {
-        Ring::with_habits(voters, Habits::default())
+    pub(crate) fn new(voters: u64) -> Simulator {
+        Simulator::with_habits(voters, Behavior::default())
     }
 
     /// The same, on hosts of these habits.
-    pub(crate) fn with_habits(voters: u64, habits: Habits) -> Ring {
-        let mut ring = Ring {
+    pub(crate) fn with_habits(voters: u64, behavior: Behavior) -> Simulator {
+        let mut sim = Simulator {
             replicas: BTreeMap::new(),
             wire: Vec::new(),
             oracle: Oracle::default(),
-            notes: Notes::default(),
+            notes: Recorder::default(),
             now: 0,
-            haste: Haste::All,
-            habits,
+            drain_mode: DrainMode::All,
+            behavior,
             written: 0,
         };
         for n in 1..=voters {
-            ring.create(id(n), bootstrap(1..=voters));
+            sim.create(id(n), bootstrap(1..=voters));
         }
-        ring
+        sim
     }
 
     /// The metadata group creates a replica. A message never does.
     pub(crate) fn create(&mut self, id: ReplicaId, restored: Restored) {
-        let (now, habits) = (self.now, self.habits);
-        let rank = if habits.rivals { 0 } else { config(id).rank };
-        let (_, mut scene) = self.scene();
+        let (now, behavior) = (self.now, self.behavior);
+        let rank = if behavior.rivals { 0 } else { config(id).rank };
+        let (_, mut env) = self.env();
         let config = Config { rank, ..config(id) };
-        let replica = Replica::boot(config, habits, Disk::new(restored), &mut scene, now);
+        let replica = Replica::boot(config, behavior, Disk::new(restored), &mut env, now);
         assert!(self.replicas.insert(id, replica).is_none(), "a replica id is never used again");
     }
 
     /// The replicas, and what they share.
-    fn scene(&mut self) -> (&mut BTreeMap<ReplicaId, Replica>, Scene<'_>) {
-        let Ring { replicas, wire, oracle, notes, haste, .. } = self;
-        (replicas, Scene { wire, oracle, notes, haste: *haste })
+    fn env(&mut self) -> (&mut BTreeMap<ReplicaId, Replica>, Environment<'_>) {
+        let Simulator { replicas, wire, oracle, notes, drain_mode, .. } = self;
+        (replicas, Environment { wire, oracle, notes, drain_mode: *drain_mode })
     }
 
     pub(crate) fn at(&mut self, n: u64) -> &mut Replica {
@@ -157,17 +157,17 @@ impl Ring {
 
     /// Takes what a replica has ready: writes to its disk's queue, messages to the wire.
     pub(crate) fn drain(&mut self, id: ReplicaId) {
-        let (replicas, mut scene) = self.scene();
+        let (replicas, mut env) = self.env();
         if let Some(replica) = replicas.get_mut(&id) {
-            replica.drain(&mut scene);
+            replica.drain(&mut env);
         }
-        if self.haste != Haste::Nothing {
-            self.judge_leader(id);
+        if self.drain_mode != DrainMode::Nothing {
+            self.check_leader(id);
         }
     }
 
     /// A leader was elected by its group, and what it says is committed is durable on a majority.
-    fn judge_leader(&mut self, id: ReplicaId) {
+    fn check_leader(&mut self, id: ReplicaId) {
         self.note_deposed(id);
         let Some(replica) = self.replicas.get(&id) else { return };
         let Some(driver) = replica.driver.as_ref().filter(|driver| driver.is_leader()) else { return };
@@ -186,14 +186,14 @@ impl Ring {
         self.notes.count_times(Kind::Acked, acks as u64);
         let before = led.filter(|_| !first).map_or(commit, |(_, before)| before);
         if commit > checked.max(before) {
-            self.judge_commit(id);
+            self.check_commit(id);
         }
         let replica = self.replicas.get_mut(&id).expect("just seen");
         (replica.led, replica.checked) = (Some((term, before)), commit.max(checked));
     }
 
     fn note_deposed(&mut self, id: ReplicaId) {
-        let Ring { replicas, notes, .. } = self;
+        let Simulator { replicas, notes, .. } = self;
         let Some(replica) = replicas.get_mut(&id) else { return };
         let follows = replica.driver.as_ref().is_some_and(|driver| !driver.is_leader());
         if !follows || replica.led.is_none() {
@@ -207,7 +207,7 @@ impl Ring {
     }
 
     /// Commit moves by an entry of the leader's own term that a majority of each voter list has on disk.
-    fn judge_commit(&mut self, id: ReplicaId) {
+    fn check_commit(&mut self, id: ReplicaId) {
         let replica = &self.replicas[&id];
         let driver = replica.driver.as_ref().expect("it leads");
         let commit = driver.commit();
@@ -237,9 +237,9 @@ impl Ring {
     /// The same; the driver hears of each, or of the last one alone.
     pub(crate) fn sync_as(&mut self, id: ReplicaId, groups: usize, together: bool) {
         self.drain(id);
-        let (replicas, mut scene) = self.scene();
+        let (replicas, mut env) = self.env();
         if let Some(replica) = replicas.get_mut(&id) {
-            replica.sync(groups, together, &mut scene);
+            replica.sync(groups, together, &mut env);
         }
         self.drain(id);
     }
@@ -309,8 +309,8 @@ impl Ring {
     /// Boots a replica that is down.
     pub(crate) fn restart(&mut self, n: u64) {
         let now = self.now;
-        let (replicas, mut scene) = self.scene();
-        replicas.get_mut(&id(n)).expect("it exists").restart(&mut scene, now);
+        let (replicas, mut env) = self.env();
+        replicas.get_mut(&id(n)).expect("it exists").restart(&mut env, now);
         self.drain(id(n));
     }
 
@@ -361,7 +361,7 @@ impl Ring {
     pub(crate) fn propose(&mut self, leader: ReplicaId) -> Result<Index, ProposeError> {
         let data = self.payload();
         let kind = if self.written.is_multiple_of(5) { EntryKind::Command } else { EntryKind::Batch };
-        let Ring { replicas, oracle, .. } = self;
+        let Simulator { replicas, oracle, .. } = self;
         let replica = replicas.get_mut(&leader).expect("it exists");
         replica.propose(kind, data, oracle)
     }

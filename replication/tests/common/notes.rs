@@ -151,17 +151,17 @@ impl Hasher for Fold {
 
 /// See the head of this file.
 #[derive(Debug, Default)]
-pub(crate) struct Notes {
+pub(crate) struct Recorder {
     pub(crate) counts: Counts,
     /// Everything that happened, in one number.
     pub(crate) trace: Fold,
     /// How many things happened.
     pub(crate) events: u64,
     /// Sentences, if somebody listens.
-    pub(crate) story: Option<Vec<String>>,
+    pub(crate) trace_lines: Option<Vec<String>>,
     hushed: bool,
     /// Something rare just happened to this replica: a good moment for a crash.
-    pub(crate) spark: Option<ReplicaId>,
+    pub(crate) crash_hint: Option<ReplicaId>,
     /// And it was among the rarest.
     pub(crate) is_keen: bool,
     /// This replica led until now, and has writes under way: a good moment to stand for election.
@@ -172,7 +172,7 @@ pub(crate) struct Notes {
     pub(crate) transfer_to: Option<ReplicaId>,
 }
 
-impl Notes {
+impl Recorder {
     pub(crate) fn count(&mut self, kind: Kind) {
         self.counts.0[kind as usize] += 1;
     }
@@ -188,14 +188,14 @@ impl Notes {
     }
 
     pub(crate) fn tell(&mut self, sentence: impl FnOnce() -> String) {
-        if let Some(story) = self.story.as_mut().filter(|_| !self.hushed) {
-            story.push(sentence());
+        if let Some(trace_lines) = self.trace_lines.as_mut().filter(|_| !self.hushed) {
+            trace_lines.push(sentence());
         }
     }
 
     /// The next thing happens.
     pub(crate) fn begin(&mut self) {
-        (self.spark, self.is_keen, self.deposed, self.stands) = (None, false, None, None);
+        (self.crash_hint, self.is_keen, self.deposed, self.stands) = (None, false, None, None);
     }
 
     /// Nothing more is told.

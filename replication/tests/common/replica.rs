@@ -1,8 +1,8 @@
 //! One replica of a ring: a driver that may be down, its disk, and how far its state machine is.
 
-use super::Haste;
+use super::DrainMode;
 use super::disk::{Disk, Group};
-use super::notes::{Kind, Notes};
+use super::notes::{Kind, Recorder};
 use super::oracle::Oracle;
 use bytes::{Bytes, BytesMut};
 use flumen_replication::{
@@ -11,16 +11,16 @@ use flumen_replication::{
 use std::collections::VecDeque;
 
 /// What a replica shares with the others of its ring.
-pub(crate) struct Scene<'a> {
+pub(crate) struct Environment<'a> {
     pub(crate) wire: &'a mut Vec<Message>,
     pub(crate) oracle: &'a mut Oracle,
-    pub(crate) notes: &'a mut Notes,
-    pub(crate) haste: Haste,
+    pub(crate) notes: &'a mut Recorder,
+    pub(crate) drain_mode: DrainMode,
 }
 
 /// How a replica's host is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Habits {
+pub(crate) struct Behavior {
     /// It applies what is committed when it has time.
     pub(crate) applies_late: bool,
     /// Its reads take time.
@@ -34,7 +34,7 @@ pub(crate) struct Habits {
 pub(crate) struct Replica {
     pub(crate) driver: Option<Driver>,
     pub(crate) disk: Disk,
-    pub(crate) habits: Habits,
+    pub(crate) behavior: Behavior,
     config: Config,
     pub(crate) boots: u64,
     /// The term in which it was seen to lead, and how far it knew the log to be committed then.
@@ -54,15 +54,15 @@ pub(crate) struct Replica {
 impl Replica {
     pub(crate) fn boot(
         config: Config,
-        habits: Habits,
+        behavior: Behavior,
         disk: Disk,
-        scene: &mut Scene<'_>,
+        env: &mut Environment<'_>,
         now: u64,
     ) -> Replica {
         let mut replica = Replica {
             driver: None,
             disk,
-            habits,
+            behavior,
             config,
             boots: 0,
             led: None,
@@ -72,16 +72,16 @@ impl Replica {
             written: Index(0),
             answers: VecDeque::new(),
         };
-        replica.restart(scene, now);
+        replica.restart(env, now);
         replica
     }
 
     /// Recovers from what is durable.
-    pub(crate) fn restart(&mut self, scene: &mut Scene<'_>, now: u64) {
+    pub(crate) fn restart(&mut self, env: &mut Environment<'_>, now: u64) {
         assert!(self.driver.is_none() && self.disk.queue.is_empty());
         let restored = self.disk.durable.restored();
-        self.note_boot(scene);
-        self.disk.durable.entries.iter().for_each(|entry| scene.oracle.seen(entry));
+        self.note_boot(env);
+        self.disk.durable.entries.iter().for_each(|entry| env.oracle.seen(entry));
         (self.handed, self.written) = (restored.applied, restored.last.0);
         let mut driver = Driver::new(self.config.clone(), restored);
         if driver.is_sole_voter() {
@@ -92,7 +92,7 @@ impl Replica {
         self.driver = Some(driver);
     }
 
-    fn note_boot(&self, scene: &mut Scene<'_>) {
+    fn note_boot(&self, env: &mut Environment<'_>) {
         let durable = &self.disk.durable;
         let (applied, commit) = (durable.applied, durable.hard_state.commit);
         let newest = durable.confs.iter().rev().find(|(at, _)| *at <= applied);
@@ -101,13 +101,13 @@ impl Replica {
             (Kind::Booted, true),
             (Kind::BootedJoint, conf.is_joint()),
             (Kind::BootedReplaying, commit > applied),
-            (Kind::BootedReplayingConf, commit > applied && scene.oracle.has_conf(applied, commit)),
+            (Kind::BootedReplayingConf, commit > applied && env.oracle.has_conf(applied, commit)),
             (Kind::BootedTail, durable.last().0 > commit),
             (Kind::BootedCut, durable.start.index > super::BOOTSTRAP.0),
             (Kind::RecordsAbove, durable.confs.last().is_some_and(|(at, _)| *at > applied)),
         ];
-        kinds.into_iter().filter(|(_, met)| *met).for_each(|(kind, _)| scene.notes.count(kind));
-        scene.notes.tell(|| {
+        kinds.into_iter().filter(|(_, met)| *met).for_each(|(kind, _)| env.notes.count(kind));
+        env.notes.tell(|| {
             format!(
                 "    finds term {} vote {} log {}..{} commit {commit} applied {applied}",
                 durable.hard_state.term,
@@ -138,95 +138,95 @@ impl Replica {
     }
 
     /// Takes what the driver has ready.
-    pub(crate) fn drain(&mut self, scene: &mut Scene<'_>) {
-        match scene.haste {
-            Haste::Nothing => return,
-            Haste::Committed => {}
-            Haste::All => self.take_readys(scene),
+    pub(crate) fn drain(&mut self, env: &mut Environment<'_>) {
+        match env.drain_mode {
+            DrainMode::Nothing => return,
+            DrainMode::Committed => {}
+            DrainMode::All => self.take_readys(env),
         }
-        self.take_committed(scene);
-        self.take_fetches(scene);
+        self.take_committed(env);
+        self.take_fetches(env);
     }
 
-    fn take_readys(&mut self, scene: &mut Scene<'_>) {
+    fn take_readys(&mut self, env: &mut Environment<'_>) {
         while let Some(ready) = self.driver.as_mut().and_then(Driver::take_ready) {
-            self.take_ready(ready, scene);
+            self.take_ready(ready, env);
         }
     }
 
-    fn take_ready(&mut self, ready: Ready, scene: &mut Scene<'_>) {
+    fn take_ready(&mut self, ready: Ready, env: &mut Environment<'_>) {
         let id = self.config.id;
         let Ready { number, write, send } = ready;
-        scene.notes.tell(|| format!("    {id}: {}", in_words(&write, &send)));
-        scene.notes.fold((id, write.entries.last().map(|e| (e.index, e.term)), send.len()));
+        env.notes.tell(|| format!("    {id}: {}", describe_ready(&write, &send)));
+        env.notes.fold((id, write.entries.last().map(|e| (e.index, e.term)), send.len()));
         if let Some(point) = &write.point {
-            scene.oracle.installed(point);
+            env.oracle.installed(point);
             let fresh = self.disk.durable.start.index == Index(0);
-            scene.notes.count(if fresh { Kind::SnapshotInstalled } else { Kind::SnapshotReplaced });
-            scene.notes.spark = Some(id);
+            env.notes.count(if fresh { Kind::SnapshotInstalled } else { Kind::SnapshotReplaced });
+            env.notes.crash_hint = Some(id);
             assert!(point.index > self.handed, "a snapshot takes back what was handed out");
             (self.handed, self.written, self.due) = (point.index, point.index, None);
         }
         if let Some(first) = write.entries.first() {
             if first.index <= self.written {
                 let durable = first.index <= self.disk.durable.last().0;
-                scene.notes.count(if durable { Kind::ConflictDurable } else { Kind::ConflictQueued });
-                (scene.notes.spark, scene.notes.is_keen) = (Some(id), true);
+                env.notes.count(if durable { Kind::ConflictDurable } else { Kind::ConflictQueued });
+                (env.notes.crash_hint, env.notes.is_keen) = (Some(id), true);
             }
             assert!(first.index > self.handed, "what was handed out is never replaced");
             self.written = write.entries.last().expect("not empty").index;
         }
         if !write.is_empty() {
             if !write.must_sync {
-                scene.notes.count(Kind::CommitAlone);
+                env.notes.count(Kind::CommitAlone);
             } else if !self.disk.queue.is_empty() {
-                scene.notes.count(Kind::ReadysTogether);
+                env.notes.count(Kind::ReadysTogether);
             }
             let risen = write.hard_state.filter(|state| state.term > self.disk.durable.hard_state.term);
             if let Some(state) = risen {
-                scene.notes.spark = Some(id);
-                scene.notes.stands = (state.vote == id).then_some(id).or(scene.notes.stands);
-                let rivals = state.vote == id && scene.oracle.stands(id, state.term);
-                scene.notes.count_times(Kind::Rivals, rivals.into());
+                env.notes.crash_hint = Some(id);
+                env.notes.stands = (state.vote == id).then_some(id).or(env.notes.stands);
+                let rivals = state.vote == id && env.oracle.stands(id, state.term);
+                env.notes.count_times(Kind::Rivals, rivals.into());
             }
             self.disk.queue.push_back(Group::Write(number, write));
         }
-        send.into_iter().for_each(|message| self.send(message, scene));
+        send.into_iter().for_each(|message| self.send(message, env));
     }
 
-    fn send(&self, message: Message, scene: &mut Scene<'_>) {
+    fn send(&self, message: Message, env: &mut Environment<'_>) {
         let durable = &self.disk.durable;
-        if let Some(term) = message.speaks_in() {
+        if let Some(term) = message.durable_term() {
             assert!(
                 term <= durable.hard_state.term,
                 "a message speaks in a term that is not durable: {message:?}"
             );
         }
-        if message.votes_in() == Some(durable.hard_state.term) {
-            scene.notes.count(Kind::Voted);
+        if message.vote_term() == Some(durable.hard_state.term) {
+            env.notes.count(Kind::Voted);
             assert_eq!(durable.hard_state.vote, message.to(), "a vote that is not durable: {message:?}");
         }
         if message.is_snapshot() {
-            scene.notes.count(Kind::SnapshotSent);
+            env.notes.count(Kind::SnapshotSent);
             let joint = self.driver.as_ref().is_some_and(|driver| driver.start().conf.is_joint());
-            scene.notes.count_times(Kind::SnapshotSentJoint, joint.into());
+            env.notes.count_times(Kind::SnapshotSentJoint, joint.into());
         }
         let mut last = Index(0);
         for entry in message.entries() {
-            scene.oracle.seen(&entry);
+            env.oracle.seen(&entry);
             last = entry.index;
         }
-        scene.notes.count_times(Kind::SentEarly, (last > durable.last().0).into());
+        env.notes.count_times(Kind::SentEarly, (last > durable.last().0).into());
         let message = self.with_later_point(message);
         let few =
             message.entries().count() <= 1 || message.payload_bytes() as u64 <= self.config.message_bytes_max;
         assert!(few, "a message with {} bytes of entries: {message:?}", message.payload_bytes());
-        scene.wire.push(over_the_wire(&message));
+        env.wire.push(over_the_wire(&message));
     }
 
     /// Every other snapshot, if at all.
     fn with_later_point(&self, message: Message) -> Message {
-        let driver = self.driver.as_ref().filter(|_| self.habits.offers_newest && message.is_snapshot());
+        let driver = self.driver.as_ref().filter(|_| self.behavior.offers_newest && message.is_snapshot());
         let applied = driver.map(Driver::applied_index).filter(|index| index.0.is_multiple_of(2));
         match applied.and_then(|index| driver?.point_at(index)) {
             Some(point) => message.with_point(&point),
@@ -234,7 +234,7 @@ impl Replica {
         }
     }
 
-    fn take_committed(&mut self, scene: &mut Scene<'_>) {
+    fn take_committed(&mut self, env: &mut Environment<'_>) {
         let Some(driver) = self.driver.as_mut() else { return };
         let mut committed = Vec::new();
         driver.take_committed(&mut committed);
@@ -246,15 +246,15 @@ impl Replica {
                 "an entry is handed out that is not durable here: {entry:?}"
             );
             self.handed = entry.index;
-            scene.oracle.committed(entry, driver.term());
-            if entry.kind == EntryKind::Conf && scene.oracle.applied_conf(entry.index, driver) {
-                note_change(entry.index, driver, scene);
+            env.oracle.committed(entry, driver.term());
+            if entry.kind == EntryKind::Conf && env.oracle.applied_conf(entry.index, driver) {
+                note_change(entry.index, driver, env);
             }
         }
         let id = self.config.id;
-        scene.notes.tell(|| format!("    {id}: applies up to {last}"));
-        if self.habits.applies_late {
-            scene.notes.count(Kind::MachineLags);
+        env.notes.tell(|| format!("    {id}: applies up to {last}"));
+        if self.behavior.applies_late {
+            env.notes.count(Kind::MachineLags);
             self.due = Some(last);
         } else {
             driver.applied(last);
@@ -268,12 +268,12 @@ impl Replica {
         }
     }
 
-    fn take_fetches(&mut self, scene: &mut Scene<'_>) {
+    fn take_fetches(&mut self, env: &mut Environment<'_>) {
         let Some(driver) = self.driver.as_mut() else { return };
         for fetch in driver.take_fetches() {
             let entries = self.disk.durable.read(fetch.first, fetch.last);
-            scene.notes.count(Kind::FetchAsked);
-            if self.habits.reads_late {
+            env.notes.count(Kind::FetchAsked);
+            if self.behavior.reads_late {
                 self.answers.push_back((fetch, entries));
             } else {
                 driver.fetched(fetch, entries);
@@ -282,7 +282,7 @@ impl Replica {
     }
 
     /// A read is done, of what was on the disk when it was asked for.
-    pub(crate) fn answer(&mut self, notes: &mut Notes) {
+    pub(crate) fn answer(&mut self, notes: &mut Recorder) {
         if let (Some(driver), Some((fetch, entries))) = (self.driver.as_mut(), self.answers.pop_front()) {
             notes.count(Kind::FetchLate);
             driver.fetched(fetch, entries);
@@ -290,7 +290,7 @@ impl Replica {
     }
 
     /// Up to `groups` of the queue become durable. The driver hears of each, or of the last one alone.
-    pub(crate) fn sync(&mut self, groups: usize, together: bool, scene: &mut Scene<'_>) {
+    pub(crate) fn sync(&mut self, groups: usize, together: bool, env: &mut Environment<'_>) {
         let mut newest = None;
         for _ in 0..groups {
             let ballot = (self.disk.durable.hard_state.term, self.disk.durable.hard_state.vote);
@@ -298,9 +298,9 @@ impl Replica {
             let driver = self.driver.as_mut().expect("a disk works while its replica is up");
             match group {
                 Group::Write(number, write) => {
-                    write.entries.iter().for_each(|entry| scene.oracle.seen(entry));
+                    write.entries.iter().for_each(|entry| env.oracle.seen(entry));
                     if write.hard_state.is_some_and(|state| (state.term, state.vote) != ballot) {
-                        scene.notes.spark = Some(self.config.id);
+                        env.notes.crash_hint = Some(self.config.id);
                     }
                     if together {
                         newest = Some(number);
@@ -313,9 +313,9 @@ impl Replica {
                         driver.persisted(number);
                     }
                     driver.compact(point);
-                    scene.notes.count(Kind::HeadCut);
+                    env.notes.count(Kind::HeadCut);
                 }
-                Group::Applied(..) => scene.notes.count(Kind::MarkWritten),
+                Group::Applied(..) => env.notes.count(Kind::MarkWritten),
                 Group::Confs(..) => {}
             }
         }
@@ -355,15 +355,15 @@ fn over_the_wire(message: &Message) -> Message {
     heard
 }
 
-fn note_change(index: Index, driver: &Driver, scene: &mut Scene<'_>) {
+fn note_change(index: Index, driver: &Driver, env: &mut Environment<'_>) {
     let confs = driver.confs();
     let Some(at) = confs.iter().position(|(known, _)| *known == index) else {
         return; // Refused, on every replica alike.
     };
     let before: &Conf = at.checked_sub(1).map_or(&driver.start().conf, |before| &confs[before].1);
-    scene.notes.changed(before, &confs[at].1);
-    scene.notes.spark = Some(driver.id());
-    scene.notes.tell(|| format!("    the configuration at {index} is {}", members(&confs[at].1)));
+    env.notes.changed(before, &confs[at].1);
+    env.notes.crash_hint = Some(driver.id());
+    env.notes.tell(|| format!("    the configuration at {index} is {}", members(&confs[at].1)));
 }
 
 /// A configuration in words.
@@ -382,7 +382,7 @@ pub(crate) fn members(conf: &Conf) -> String {
     words + if conf.auto_leave { ", leaves by itself" } else { "" }
 }
 
-fn in_words(write: &flumen_replication::Write, send: &[Message]) -> String {
+fn describe_ready(write: &flumen_replication::Write, send: &[Message]) -> String {
     let mut words = Vec::new();
     if let Some(point) = &write.point {
         words.push(format!("snapshot {}.{} ({})", point.term, point.index, members(&point.conf)));

@@ -1,13 +1,13 @@
 //! Everything that can happen in a ring, as values. A run is a list of them: played again it gives the same run,
 //! and with some left out a smaller one. What makes no sense any more when it is played does nothing.
 
-use crate::common::Haste;
+use crate::common::DrainMode;
 use flumen_replication::{ConfChange, Index, ReplicaId, Role};
 use std::fmt;
 
 /// One message on the wire: so many others of the same link were sent before it and are still under way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Letter {
+pub(crate) struct MessageRef {
     pub(crate) from: ReplicaId,
     pub(crate) to: ReplicaId,
     pub(crate) nth: usize,
@@ -15,20 +15,20 @@ pub(crate) struct Letter {
 
 /// See the head of this file.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Act {
+pub(crate) enum Action {
     /// Time passes; callers take from their drivers like this from now on.
-    Time(Haste),
+    Time(DrainMode),
     Tick(ReplicaId),
     /// The caller takes everything that the driver has ready.
     Drain(ReplicaId),
     /// So many journal groups become durable; the driver hears of each, or of the last alone.
     Sync(ReplicaId, usize, bool),
-    Deliver(Letter),
+    Deliver(MessageRef),
     /// Lost; the sender is told, or not.
-    Lose(Letter, bool),
-    Repeat(Letter),
+    Lose(MessageRef, bool),
+    Repeat(MessageRef),
     /// Brought to a replica that it is not for.
-    Stray(Letter, ReplicaId),
+    Stray(MessageRef, ReplicaId),
     Propose(ReplicaId),
     /// Told to stand for election.
     Campaign(ReplicaId),
@@ -54,60 +54,61 @@ pub(crate) enum Act {
     Wipe(ReplicaId),
 }
 
-impl Act {
+impl Action {
     /// The replica that it happens to.
     pub(crate) fn who(&self) -> Option<ReplicaId> {
         match self {
-            Act::Time(_) => None,
-            Act::Deliver(letter) | Act::Lose(letter, _) | Act::Repeat(letter) | Act::Stray(letter, _) => {
-                Some(letter.to)
-            }
-            Act::Tick(id)
-            | Act::Drain(id)
-            | Act::Sync(id, ..)
-            | Act::Propose(id)
-            | Act::Campaign(id)
-            | Act::Transfer(id, _)
-            | Act::Change(id, ..)
-            | Act::Leave(id)
-            | Act::Fence(id, _)
-            | Act::Create(id)
-            | Act::Destroy(id)
-            | Act::Checkpoint(id, _)
-            | Act::Apply(id)
-            | Act::Answer(id)
-            | Act::Crash(id, _)
-            | Act::Boot(id)
-            | Act::Wipe(id) => Some(*id),
+            Action::Time(_) => None,
+            Action::Deliver(message_ref)
+            | Action::Lose(message_ref, _)
+            | Action::Repeat(message_ref)
+            | Action::Stray(message_ref, _) => Some(message_ref.to),
+            Action::Tick(id)
+            | Action::Drain(id)
+            | Action::Sync(id, ..)
+            | Action::Propose(id)
+            | Action::Campaign(id)
+            | Action::Transfer(id, _)
+            | Action::Change(id, ..)
+            | Action::Leave(id)
+            | Action::Fence(id, _)
+            | Action::Create(id)
+            | Action::Destroy(id)
+            | Action::Checkpoint(id, _)
+            | Action::Apply(id)
+            | Action::Answer(id)
+            | Action::Crash(id, _)
+            | Action::Boot(id)
+            | Action::Wipe(id) => Some(*id),
         }
     }
 }
 
-impl fmt::Display for Letter {
+impl fmt::Display for MessageRef {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "a message {}->{}", self.from, self.to)?;
         if self.nth > 0 { write!(f, " that overtakes {}", self.nth) } else { Ok(()) }
     }
 }
 
-impl fmt::Display for Act {
+impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Act::Time(haste) => write!(f, "time passes; callers take {haste:?}"),
-            Act::Tick(id) => write!(f, "{id} ticks"),
-            Act::Drain(id) => write!(f, "{id} hands out what it has"),
-            Act::Sync(id, groups, false) => write!(f, "{id}: up to {groups} groups become durable"),
-            Act::Sync(id, groups, true) => write!(f, "{id}: up to {groups} groups become durable at once"),
-            Act::Deliver(letter) => write!(f, "{letter} arrives"),
-            Act::Lose(letter, told) => {
-                write!(f, "{letter} is lost{}", if *told { ", and its sender is told" } else { "" })
+            Action::Time(drain_mode) => write!(f, "time passes; callers take {drain_mode:?}"),
+            Action::Tick(id) => write!(f, "{id} ticks"),
+            Action::Drain(id) => write!(f, "{id} hands out what it has"),
+            Action::Sync(id, groups, false) => write!(f, "{id}: up to {groups} groups become durable"),
+            Action::Sync(id, groups, true) => write!(f, "{id}: up to {groups} groups become durable at once"),
+            Action::Deliver(message_ref) => write!(f, "{message_ref} arrives"),
+            Action::Lose(message_ref, told) => {
+                write!(f, "{message_ref} is lost{}", if *told { ", and its sender is told" } else { "" })
             }
-            Act::Repeat(letter) => write!(f, "{letter} arrives, and will once more"),
-            Act::Stray(letter, door) => write!(f, "{letter} is brought to {door}"),
-            Act::Propose(id) => write!(f, "{id} is given a write"),
-            Act::Campaign(id) => write!(f, "{id} is told to stand for election"),
-            Act::Transfer(id, to) => write!(f, "{id} is asked to hand over to {to}"),
-            Act::Change(id, made_for, change) => {
+            Action::Repeat(message_ref) => write!(f, "{message_ref} arrives, and will once more"),
+            Action::Stray(message_ref, receiver) => write!(f, "{message_ref} is brought to {receiver}"),
+            Action::Propose(id) => write!(f, "{id} is given a write"),
+            Action::Campaign(id) => write!(f, "{id} is told to stand for election"),
+            Action::Transfer(id, to) => write!(f, "{id} is asked to hand over to {to}"),
+            Action::Change(id, made_for, change) => {
                 write!(f, "{id} is asked, for the configuration at {made_for}, to make")?;
                 for (id, role) in &change.roles {
                     let role = match role {
@@ -119,19 +120,19 @@ impl fmt::Display for Act {
                 }
                 write!(f, " ({:?})", change.leave)
             }
-            Act::Leave(id) => write!(f, "{id} is asked to leave the joint configuration"),
-            Act::Fence(id, gone) => write!(f, "{id} is asked for a fence behind the removal of {gone}"),
-            Act::Create(id) => write!(f, "{id} is created, empty"),
-            Act::Destroy(id) => write!(f, "{id} is destroyed"),
-            Act::Checkpoint(id, None) => write!(f, "{id} marks what it has applied"),
-            Act::Checkpoint(id, Some(behind)) => {
+            Action::Leave(id) => write!(f, "{id} is asked to leave the joint configuration"),
+            Action::Fence(id, gone) => write!(f, "{id} is asked for a fence behind the removal of {gone}"),
+            Action::Create(id) => write!(f, "{id} is created, empty"),
+            Action::Destroy(id) => write!(f, "{id} is destroyed"),
+            Action::Checkpoint(id, None) => write!(f, "{id} marks what it has applied"),
+            Action::Checkpoint(id, Some(behind)) => {
                 write!(f, "{id} marks what it has applied, and cuts its log {behind} entries before")
             }
-            Act::Apply(id) => write!(f, "{id} applies what it was handed"),
-            Act::Answer(id) => write!(f, "{id}: a read is done"),
-            Act::Crash(id, kept) => write!(f, "{id} CRASHES; {kept} of its queued groups are on disk"),
-            Act::Boot(id) => write!(f, "{id} BOOTS"),
-            Act::Wipe(id) => write!(f, "{id} LOSES ITS DISK for ever"),
+            Action::Apply(id) => write!(f, "{id} applies what it was handed"),
+            Action::Answer(id) => write!(f, "{id}: a read is done"),
+            Action::Crash(id, kept) => write!(f, "{id} CRASHES; {kept} of its queued groups are on disk"),
+            Action::Boot(id) => write!(f, "{id} BOOTS"),
+            Action::Wipe(id) => write!(f, "{id} LOSES ITS DISK for ever"),
         }
     }
 }

@@ -1,10 +1,10 @@
 //! One group while acts are played on it. No chance: the same acts give the same group.
 
-use super::act::{Act, Letter};
-use super::staff::Staff;
+use super::act::{Action, MessageRef};
+use super::staff::Membership;
 use crate::common::notes::Kind;
-use crate::common::replica::Habits;
-use crate::common::{Haste, Ring};
+use crate::common::replica::Behavior;
+use crate::common::{DrainMode, Simulator};
 use flumen_replication::{ConfChange, Driver, Index, Message, ReplicaId, Restored, Role};
 
 /// Messages on the wire at most; older ones are lost.
@@ -14,174 +14,174 @@ const WIRE_LOST: usize = 100;
 const BLIND_ENTRIES: u64 = 64;
 
 /// See the head of this file.
-pub(crate) struct Game {
-    pub(crate) ring: Ring,
-    pub(crate) staff: Staff,
+pub(crate) struct Replay {
+    pub(crate) sim: Simulator,
+    pub(crate) membership: Membership,
 }
 
-impl Game {
-    pub(crate) fn new(voters: u64, habits: Habits) -> Game {
-        Game { ring: Ring::with_habits(voters, habits), staff: Staff::of(voters) }
+impl Replay {
+    pub(crate) fn new(voters: u64, behavior: Behavior) -> Replay {
+        Replay { sim: Simulator::with_habits(voters, behavior), membership: Membership::of(voters) }
     }
 
     pub(crate) fn all(&self) -> Vec<ReplicaId> {
-        self.ring.replicas.keys().copied().collect()
+        self.sim.replicas.keys().copied().collect()
     }
 
     /// The driver of a replica that is up.
     pub(crate) fn driver(&self, id: ReplicaId) -> Option<&Driver> {
-        self.ring.replicas.get(&id).and_then(|replica| replica.driver.as_ref())
+        self.sim.replicas.get(&id).and_then(|replica| replica.driver.as_ref())
     }
 
     fn driver_mut(&mut self, id: ReplicaId) -> Option<&mut Driver> {
-        self.ring.replicas.get_mut(&id).and_then(|replica| replica.driver.as_mut())
+        self.sim.replicas.get_mut(&id).and_then(|replica| replica.driver.as_mut())
     }
 
     /// Plays one act.
-    pub(crate) fn play(&mut self, act: &Act) {
-        let now = self.ring.now;
-        self.ring.notes.fold(act);
-        self.ring.notes.tell(|| format!("{now:>5} {act}"));
-        match act {
-            Act::Time(haste) => self.time(*haste),
-            Act::Tick(id) => self.ring.tick(*id),
-            Act::Drain(id) => self.ring.drain(*id),
-            Act::Sync(id, groups, together) => self.ring.sync_as(*id, *groups, *together),
-            Act::Deliver(letter) => self.deliver(letter, false),
-            Act::Repeat(letter) => self.deliver(letter, true),
-            Act::Lose(letter, told) => self.lose(letter, *told),
-            Act::Stray(letter, door) => self.stray(letter, *door),
-            Act::Propose(id) => self.propose(*id),
-            Act::Campaign(id) => self.campaign(*id),
-            Act::Transfer(id, to) => self.transfer(*id, *to),
-            Act::Change(id, made_for, change) => self.change(*id, *made_for, change),
-            Act::Leave(id) => self.leave(*id),
-            Act::Fence(id, gone) => self.fence(*id, *gone),
-            Act::Create(id) => self.create(*id),
-            Act::Destroy(id) => self.destroy(*id),
-            Act::Checkpoint(id, behind) => self.checkpoint(*id, *behind),
-            Act::Apply(id) => self.apply(*id),
-            Act::Answer(id) => self.answer(*id),
-            Act::Crash(id, kept) => self.crash(*id, *kept),
-            Act::Boot(id) => self.boot(*id),
-            Act::Wipe(id) => self.wipe(*id),
+    pub(crate) fn play(&mut self, action: &Action) {
+        let now = self.sim.now;
+        self.sim.notes.fold(action);
+        self.sim.notes.tell(|| format!("{now:>5} {action}"));
+        match action {
+            Action::Time(drain_mode) => self.time(*drain_mode),
+            Action::Tick(id) => self.sim.tick(*id),
+            Action::Drain(id) => self.sim.drain(*id),
+            Action::Sync(id, groups, together) => self.sim.sync_as(*id, *groups, *together),
+            Action::Deliver(message_ref) => self.deliver(message_ref, false),
+            Action::Repeat(message_ref) => self.deliver(message_ref, true),
+            Action::Lose(message_ref, told) => self.lose(message_ref, *told),
+            Action::Stray(message_ref, receiver) => self.stray(message_ref, *receiver),
+            Action::Propose(id) => self.propose(*id),
+            Action::Campaign(id) => self.campaign(*id),
+            Action::Transfer(id, to) => self.transfer(*id, *to),
+            Action::Change(id, made_for, change) => self.change(*id, *made_for, change),
+            Action::Leave(id) => self.leave(*id),
+            Action::Fence(id, gone) => self.fence(*id, *gone),
+            Action::Create(id) => self.create(*id),
+            Action::Destroy(id) => self.destroy(*id),
+            Action::Checkpoint(id, behind) => self.checkpoint(*id, *behind),
+            Action::Apply(id) => self.apply(*id),
+            Action::Answer(id) => self.answer(*id),
+            Action::Crash(id, kept) => self.crash(*id, *kept),
+            Action::Boot(id) => self.boot(*id),
+            Action::Wipe(id) => self.wipe(*id),
         }
     }
 
-    fn time(&mut self, haste: Haste) {
+    fn time(&mut self, drain_mode: DrainMode) {
         self.note();
-        self.ring.now += 1;
-        self.ring.haste = haste;
-        if self.ring.wire.len() > WIRE_MAX {
-            self.ring.wire.drain(..WIRE_LOST);
+        self.sim.now += 1;
+        self.sim.drain_mode = drain_mode;
+        if self.sim.wire.len() > WIRE_MAX {
+            self.sim.wire.drain(..WIRE_LOST);
         }
-        let drivers = self.ring.replicas.values().filter_map(|replica| replica.driver.as_ref());
+        let drivers = self.sim.replicas.values().filter_map(|replica| replica.driver.as_ref());
         for leader in drivers.filter(|driver| driver.is_leader()) {
-            self.staff.joined.extend(leader.conf().members());
+            self.membership.joined.extend(leader.conf().members());
         }
     }
 
-    fn take(&mut self, letter: &Letter) -> Option<Message> {
-        let ours = |message: &Message| message.from() == letter.from && message.to() == letter.to;
+    fn take(&mut self, message_ref: &MessageRef) -> Option<Message> {
+        let ours = |message: &Message| message.from() == message_ref.from && message.to() == message_ref.to;
         let mut places =
-            self.ring.wire.iter().enumerate().filter(|(_, message)| ours(message)).map(|(at, _)| at);
-        let at = places.nth(letter.nth)?;
-        let message = self.ring.wire.remove(at);
-        self.ring.notes.tell(|| format!("    {message:?}"));
+            self.sim.wire.iter().enumerate().filter(|(_, message)| ours(message)).map(|(at, _)| at);
+        let at = places.nth(message_ref.nth)?;
+        let message = self.sim.wire.remove(at);
+        self.sim.notes.tell(|| format!("    {message:?}"));
         Some(message)
     }
 
-    fn deliver(&mut self, letter: &Letter, again: bool) {
-        let Some(message) = self.take(letter) else { return };
-        self.ring.notes.count(Kind::Delivered);
-        if letter.nth > 0 {
-            self.ring.notes.count(Kind::Overtaken);
+    fn deliver(&mut self, message_ref: &MessageRef, again: bool) {
+        let Some(message) = self.take(message_ref) else { return };
+        self.sim.notes.count(Kind::Delivered);
+        if message_ref.nth > 0 {
+            self.sim.notes.count(Kind::Overtaken);
         }
         if again {
-            self.ring.notes.count(Kind::Repeated);
-            self.ring.wire.push(message.clone());
+            self.sim.notes.count(Kind::Repeated);
+            self.sim.wire.push(message.clone());
         }
-        match self.staff.heirs.get(&letter.to).copied() {
+        match self.membership.replacements.get(&message_ref.to).copied() {
             // The node is there, with a new disk and a new replica.
-            Some(heir) => {
-                self.at_wrong_door(message, heir);
-                self.ring.notes.count(Kind::WipedFenced);
+            Some(replacement) => {
+                self.deliver_misrouted(message, replacement);
+                self.sim.notes.count(Kind::WipedFenced);
             }
-            None => self.ring.deliver(message),
+            None => self.sim.deliver(message),
         }
     }
 
-    fn lose(&mut self, letter: &Letter, told: bool) {
-        let Some(message) = self.take(letter) else { return };
-        self.ring.notes.count(if told { Kind::LostTold } else { Kind::Lost });
-        if let Some(driver) = self.driver_mut(letter.from).filter(|_| told) {
+    fn lose(&mut self, message_ref: &MessageRef, told: bool) {
+        let Some(message) = self.take(message_ref) else { return };
+        self.sim.notes.count(if told { Kind::LostTold } else { Kind::Lost });
+        if let Some(driver) = self.driver_mut(message_ref.from).filter(|_| told) {
             // A transport sometimes knows that it lost something.
             if message.is_snapshot() {
-                driver.report_snapshot(letter.to, false);
+                driver.report_snapshot(message_ref.to, false);
             } else {
-                driver.report_unreachable(letter.to);
+                driver.report_unreachable(message_ref.to);
             }
         }
     }
 
-    fn stray(&mut self, letter: &Letter, door: ReplicaId) {
-        let Some(message) = self.take(letter).filter(|_| door != letter.to) else { return };
-        self.at_wrong_door(message, door);
-        self.ring.notes.count(Kind::StrayDropped);
+    fn stray(&mut self, message_ref: &MessageRef, receiver: ReplicaId) {
+        let Some(message) = self.take(message_ref).filter(|_| receiver != message_ref.to) else { return };
+        self.deliver_misrouted(message, receiver);
+        self.sim.notes.count(Kind::StrayDropped);
     }
 
     /// A replica never moves by what another was told.
-    fn at_wrong_door(&mut self, message: Message, door: ReplicaId) {
-        if let Some(driver) = self.driver_mut(door) {
+    fn deliver_misrouted(&mut self, message: Message, receiver: ReplicaId) {
+        if let Some(driver) = self.driver_mut(receiver) {
             let before = (driver.term(), driver.leader(), driver.commit(), driver.last_index());
             driver.step(message);
             let after = (driver.term(), driver.leader(), driver.commit(), driver.last_index());
-            assert_eq!(before, after, "replica {door} takes a message for another");
+            assert_eq!(before, after, "replica {receiver} takes a message for another");
         }
-        self.ring.drain(door);
+        self.sim.drain(receiver);
     }
 
     fn propose(&mut self, id: ReplicaId) {
-        if self.ring.replicas.contains_key(&id)
-            && let Err(why) = self.ring.propose(id)
+        if self.sim.replicas.contains_key(&id)
+            && let Err(why) = self.sim.propose(id)
         {
-            self.ring.notes.refused(&why);
+            self.sim.notes.refused(&why);
         }
     }
 
     fn campaign(&mut self, id: ReplicaId) {
-        let now = self.ring.now;
+        let now = self.sim.now;
         if let Some(driver) = self.driver_mut(id) {
             driver.campaign(now);
         }
-        self.ring.drain(id);
+        self.sim.drain(id);
     }
 
     fn transfer(&mut self, id: ReplicaId, to: ReplicaId) {
         if let Some(driver) = self.driver_mut(id) {
             driver.transfer_leader(to);
-            self.ring.notes.count(Kind::TransferAsked);
-            self.ring.notes.transfer_to = Some(to);
+            self.sim.notes.count(Kind::TransferAsked);
+            self.sim.notes.transfer_to = Some(to);
         }
     }
 
     fn change(&mut self, id: ReplicaId, made_for: Index, change: &ConfChange) {
-        let exists = |id: &ReplicaId| self.ring.replicas.contains_key(id);
+        let exists = |id: &ReplicaId| self.sim.replicas.contains_key(id);
         if change.roles.iter().any(|(named, role)| *role != Role::Removed && !exists(named)) {
             return;
         }
         let Some(driver) = self.driver_mut(id) else { return };
         match driver.propose_conf(made_for, change) {
             Ok(index) => {
-                self.judge_change(id, made_for, change);
-                self.staff.changes.push(index);
+                self.check_change(id, made_for, change);
+                self.membership.changes.push(index);
             }
-            Err(why) => self.ring.notes.refused(&why),
+            Err(why) => self.sim.notes.refused(&why),
         }
     }
 
     /// What a leader must refuse was not taken.
-    fn judge_change(&self, id: ReplicaId, made_for: Index, change: &ConfChange) {
+    fn check_change(&self, id: ReplicaId, made_for: Index, change: &ConfChange) {
         let driver = self.driver(id).expect("it leads");
         assert_eq!(made_for, driver.conf_index(), "a change for another configuration was taken");
         assert!(!driver.conf().is_joint(), "a change was taken within a joint configuration");
@@ -193,8 +193,7 @@ impl Game {
                 "the id of a removed replica was taken again"
             );
             let new = role == Role::Voter && !driver.conf().is_voter(named);
-            let has =
-                self.ring.replicas.get(&named).map_or(Index(0), |replica| replica.disk.durable.last().0);
+            let has = self.sim.replicas.get(&named).map_or(Index(0), |replica| replica.disk.durable.last().0);
             assert!(!new || has.0 + BLIND_ENTRIES >= driver.commit().0, "replica {named} is promoted blind");
         }
     }
@@ -203,8 +202,8 @@ impl Game {
         let Some(driver) = self.driver_mut(id) else { return };
         let made_for = driver.conf_index();
         match driver.propose_leave(made_for) {
-            Ok(index) => self.staff.changes.push(index),
-            Err(why) => self.ring.notes.refused(&why),
+            Ok(index) => self.membership.changes.push(index),
+            Err(why) => self.sim.notes.refused(&why),
         }
     }
 
@@ -212,55 +211,55 @@ impl Game {
         let Some(driver) = self.driver_mut(id) else { return };
         match driver.propose_fence(gone) {
             Ok(fence) => {
-                self.staff.fences.insert(gone, fence);
-                self.ring.notes.count(Kind::Fenced);
+                self.membership.fences.insert(gone, fence);
+                self.sim.notes.count(Kind::Fenced);
             }
-            Err(why) => self.ring.notes.refused(&why),
+            Err(why) => self.sim.notes.refused(&why),
         }
     }
 
     fn create(&mut self, id: ReplicaId) {
-        if self.ring.replicas.contains_key(&id) {
+        if self.sim.replicas.contains_key(&id) {
             return;
         }
-        self.ring.create(id, Restored::joining());
-        self.staff.inherit(id);
-        self.ring.notes.count(Kind::Created);
+        self.sim.create(id, Restored::joining());
+        self.membership.inherit(id);
+        self.sim.notes.count(Kind::Created);
     }
 
     fn destroy(&mut self, id: ReplicaId) {
-        let Some(&(index, term)) = self.staff.fences.get(&id) else { return };
-        if self.ring.oracle.committed_term(index) == Some(term) && self.ring.replicas.contains_key(&id) {
+        let Some(&(index, term)) = self.membership.fences.get(&id) else { return };
+        if self.sim.oracle.committed_term(index) == Some(term) && self.sim.replicas.contains_key(&id) {
             self.fold_tally(id);
-            self.ring.replicas.remove(&id);
-            self.ring.notes.count(Kind::Destroyed);
+            self.sim.replicas.remove(&id);
+            self.sim.notes.count(Kind::Destroyed);
         }
     }
 
     fn checkpoint(&mut self, id: ReplicaId, behind: Option<u64>) {
-        if let Some(replica) = self.ring.replicas.get_mut(&id) {
+        if let Some(replica) = self.sim.replicas.get_mut(&id) {
             replica.checkpoint(behind);
         }
     }
 
     fn apply(&mut self, id: ReplicaId) {
-        if let Some(replica) = self.ring.replicas.get_mut(&id) {
+        if let Some(replica) = self.sim.replicas.get_mut(&id) {
             replica.apply();
         }
     }
 
     fn answer(&mut self, id: ReplicaId) {
-        let Ring { replicas, notes, .. } = &mut self.ring;
+        let Simulator { replicas, notes, .. } = &mut self.sim;
         if let Some(replica) = replicas.get_mut(&id) {
             replica.answer(notes);
         }
-        self.ring.drain(id);
+        self.sim.drain(id);
     }
 
     fn crash(&mut self, id: ReplicaId, kept: usize) {
         let Some(driver) = self.driver(id) else { return };
         let (leads, joint) = (driver.is_leader(), driver.conf().is_joint());
-        let disk = &self.ring.replicas[&id].disk;
+        let disk = &self.sim.replicas[&id].disk;
         let (queued, installing) = (disk.queue.len(), disk.is_installing());
         let kept = kept.min(queued);
         let kinds = [
@@ -270,34 +269,34 @@ impl Game {
             (Kind::CrashedInstalling, installing),
             (Kind::QueueCutInPart, kept > 0 && kept < queued),
         ];
-        kinds.into_iter().filter(|(_, met)| *met).for_each(|(kind, _)| self.ring.notes.count(kind));
-        self.ring.notes.count_times(Kind::GroupsKept, kept as u64);
-        self.ring.notes.count_times(Kind::GroupsLost, (queued - kept) as u64);
+        kinds.into_iter().filter(|(_, met)| *met).for_each(|(kind, _)| self.sim.notes.count(kind));
+        self.sim.notes.count_times(Kind::GroupsKept, kept as u64);
+        self.sim.notes.count_times(Kind::GroupsLost, (queued - kept) as u64);
         self.fold_tally(id);
-        self.ring.at(id.0).crash(kept);
+        self.sim.at(id.0).crash(kept);
     }
 
     pub(crate) fn boot(&mut self, id: ReplicaId) {
-        let down = self.ring.replicas.get(&id).is_some_and(|replica| replica.driver.is_none());
-        if down && !self.staff.dead.contains(&id) {
-            self.ring.restart(id.0);
+        let down = self.sim.replicas.get(&id).is_some_and(|replica| replica.driver.is_none());
+        if down && !self.membership.dead.contains(&id) {
+            self.sim.restart(id.0);
         }
     }
 
     fn wipe(&mut self, id: ReplicaId) {
-        let joined = self.staff.joined.contains(&id) && self.driver(id).is_some();
-        if joined && self.staff.may_lose(&self.ring, id) {
+        let joined = self.membership.joined.contains(&id) && self.driver(id).is_some();
+        if joined && self.membership.may_lose(&self.sim, id) {
             self.fold_tally(id);
-            self.ring.at(id.0).crash(0);
-            self.staff.dead.insert(id);
-            self.ring.notes.count(Kind::Wiped);
+            self.sim.at(id.0).crash(0);
+            self.membership.dead.insert(id);
+            self.sim.notes.count(Kind::Wiped);
         }
     }
 
     fn fold_tally(&mut self, id: ReplicaId) {
         if let Some(driver) = self.driver(id) {
             let tally = driver.counters();
-            self.ring.notes.tally(tally);
+            self.sim.notes.tally(tally);
         }
     }
 
@@ -308,7 +307,7 @@ impl Game {
 
     /// Folds what can be seen into the trace.
     pub(crate) fn note(&mut self) {
-        let Ring { replicas, notes, wire, .. } = &mut self.ring;
+        let Simulator { replicas, notes, wire, .. } = &mut self.sim;
         for driver in replicas.values().filter_map(|replica| replica.driver.as_ref()) {
             notes.fold((driver.id(), driver.term(), driver.commit(), driver.last_index()));
         }
@@ -316,11 +315,11 @@ impl Game {
     }
 
     pub(crate) fn describe(&self) -> Vec<String> {
-        let replicas = self.ring.replicas.iter();
+        let replicas = self.sim.replicas.iter();
         replicas
             .map(|(id, replica)| match &replica.driver {
                 Some(driver) => format!("{driver:?} {:?}", driver.conf()),
-                None => format!("replica {id} down, dead {}", self.staff.dead.contains(id)),
+                None => format!("replica {id} down, dead {}", self.membership.dead.contains(id)),
             })
             .collect()
     }

@@ -1,9 +1,9 @@
 //! After the last fault: nothing is lost any more, and everything must come together. No chance here.
 
-use super::game::Game;
+use super::game::Replay;
 use crate::common::notes::Kind;
-use crate::common::replica::Habits;
-use crate::common::{Haste, Ring};
+use crate::common::replica::Behavior;
+use crate::common::{DrainMode, Simulator};
 use flumen_replication::{Index, ReplicaId};
 
 /// Ticks until everything must have come together. The worst that was ever seen is far below.
@@ -11,7 +11,7 @@ const TICKS_MAX: usize = 4_000;
 /// So many of them are told; a group that is stuck then only says the same again.
 const TICKS_TOLD: usize = 25;
 
-impl Game {
+impl Replay {
     /// All members are up, out of joint, agree, and have a new write. Gives the ticks that it took.
     ///
     /// # Panics
@@ -21,23 +21,23 @@ impl Game {
         let mut goal = None;
         for ticks in 0..TICKS_MAX {
             if ticks == TICKS_TOLD {
-                self.ring.notes.hush();
+                self.sim.notes.hush();
             }
             self.quiet_tick();
-            let Some(leader) = self.ring.leader() else { continue };
-            let driver = self.ring.driver(leader.0);
+            let Some(leader) = self.sim.leader() else { continue };
+            let driver = self.sim.driver(leader.0);
             if driver.conf().is_joint() && !driver.conf().auto_leave {
                 let made_for = driver.conf_index();
                 let _ = driver.propose_leave(made_for);
             }
             if ticks % 50 == 0
-                && let Ok(index) = self.ring.propose(leader)
+                && let Ok(index) = self.sim.propose(leader)
             {
-                goal = Some((index, self.ring.driver(leader.0).term()));
+                goal = Some((index, self.sim.driver(leader.0).term()));
             }
-            let reached = goal.filter(|(index, term)| self.ring.oracle.committed_term(*index) == Some(*term));
+            let reached = goal.filter(|(index, term)| self.sim.oracle.committed_term(*index) == Some(*term));
             if reached.is_some_and(|(index, _)| self.is_healed(leader, index)) {
-                self.ring.notes.count(Kind::Healed);
+                self.sim.notes.count(Kind::Healed);
                 return ticks;
             }
         }
@@ -45,41 +45,41 @@ impl Game {
     }
 
     fn begin_healing(&mut self) {
-        self.ring.notes.tell(|| String::from("      the faults end"));
-        self.ring.haste = Haste::All;
+        self.sim.notes.tell(|| String::from("      the faults end"));
+        self.sim.drain_mode = DrainMode::All;
         for id in self.all() {
             self.boot(id);
-            let replica = self.ring.at(id.0);
-            replica.habits = Habits::default();
+            let replica = self.sim.at(id.0);
+            replica.behavior = Behavior::default();
             replica.apply();
             (0..100).for_each(|_| replica.answer(&mut Default::default()));
         }
     }
 
     fn living(&self) -> Vec<ReplicaId> {
-        self.ring.replicas.keys().filter(|id| !self.staff.dead.contains(id)).copied().collect()
+        self.sim.replicas.keys().filter(|id| !self.membership.dead.contains(id)).copied().collect()
     }
 
     fn quiet_tick(&mut self) {
-        self.ring.now += 1;
+        self.sim.now += 1;
         let living = self.living();
-        living.iter().for_each(|id| self.ring.tick(*id));
+        living.iter().for_each(|id| self.sim.tick(*id));
         for _ in 0..4 {
-            living.iter().for_each(|id| self.ring.sync(*id, usize::MAX));
-            for message in std::mem::take(&mut self.ring.wire) {
-                self.ring.deliver(message);
+            living.iter().for_each(|id| self.sim.sync(*id, usize::MAX));
+            for message in std::mem::take(&mut self.sim.wire) {
+                self.sim.deliver(message);
             }
         }
         self.note();
     }
 
     fn is_healed(&mut self, leader: ReplicaId, goal: Index) -> bool {
-        let conf = self.ring.driver(leader.0).conf().clone();
-        let Ring { replicas, .. } = &self.ring;
+        let conf = self.sim.driver(leader.0).conf().clone();
+        let Simulator { replicas, .. } = &self.sim;
         let agrees = |id: ReplicaId| {
             let driver = replicas.get(&id).and_then(|replica| replica.driver.as_ref());
             driver.is_some_and(|driver| *driver.conf() == conf && driver.applied_index() >= goal)
         };
-        !conf.is_joint() && conf.members().filter(|id| !self.staff.dead.contains(id)).all(agrees)
+        !conf.is_joint() && conf.members().filter(|id| !self.membership.dead.contains(id)).all(agrees)
     }
 }

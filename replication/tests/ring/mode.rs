@@ -53,7 +53,7 @@ impl Mode {
 
 /// How often each thing happens in one run: one in so many.
 #[derive(Clone, Debug)]
-pub(crate) struct Temper {
+pub(crate) struct FaultRates {
     pub(crate) tick_lost: usize,
     pub(crate) sync: usize,
     pub(crate) sync_groups: usize,
@@ -75,7 +75,7 @@ pub(crate) struct Temper {
     pub(crate) candidates_lost: usize,
     pub(crate) stall: usize,
     pub(crate) writes: usize,
-    pub(crate) staffing: usize,
+    pub(crate) reconfigure: usize,
     /// A joint configuration is left when asked so often.
     pub(crate) leave: usize,
     pub(crate) transfer: usize,
@@ -86,7 +86,7 @@ pub(crate) struct Temper {
     pub(crate) wipe: usize,
     pub(crate) boot: usize,
     /// A crash right after something rare.
-    pub(crate) spark: usize,
+    pub(crate) crash_hint: usize,
     /// A crash of all at once, of so many crashes.
     pub(crate) everybody: usize,
     /// Calls come together: of three steps, so many without haste.
@@ -97,12 +97,12 @@ pub(crate) struct Temper {
     pub(crate) rivals: bool,
 }
 
-impl Temper {
+impl FaultRates {
     /// A seed's own.
-    pub(crate) fn drawn(rng: &mut Chance, mode: &Mode) -> Temper {
+    pub(crate) fn drawn(rng: &mut Chance, mode: &Mode) -> FaultRates {
         let hot = mode.crash_one_in < 500;
         let mut one = |of: &[usize]| of[rng.below(of.len())];
-        Temper {
+        FaultRates {
             tick_lost: one(&[20, 20, 3]),
             sync: one(&[1, 2, 2, 6]),
             sync_groups: one(&[1, 3, 3, 9]),
@@ -120,7 +120,7 @@ impl Temper {
             candidates_lost: one(&[5, 20, 100]),
             stall: one(&[300, 60]),
             writes: one(&[4, 4, 2, 12]),
-            staffing: one(&[4, 4, 2, 15]),
+            reconfigure: one(&[4, 4, 2, 15]),
             leave: one(&[1, 2, 4]),
             transfer: one(&[60, 60, 15]),
             campaign: one(&[400, 60, 15]),
@@ -128,7 +128,7 @@ impl Temper {
             behind: one(&[10, 200, 1_000]),
             wipe: one(&[2_000, 2_000, 300]),
             boot: one(&[8, 4, 2, 20]),
-            spark: one(if hot { &[3, 8, 30] } else { &[40, 1_000] }),
+            crash_hint: one(if hot { &[3, 8, 30] } else { &[40, 1_000] }),
             everybody: one(&[4, 20, 20]),
             leisure: one(&[0, 1, 2, 2]),
             applies_late: one(&[0, 0, 1]) == 1,

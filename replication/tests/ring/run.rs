@@ -1,11 +1,11 @@
 //! One run: a seed's, or of given acts. Catches what fails and says how.
 
-use super::act::Act;
-use super::game::Game;
-use super::mode::{Mode, Temper};
-use super::player::Player;
-use crate::common::notes::{Counts, Notes};
-use crate::common::replica::Habits;
+use super::act::Action;
+use super::game::Replay;
+use super::mode::{FaultRates, Mode};
+use super::player::Generator;
+use crate::common::notes::{Counts, Recorder};
+use crate::common::replica::Behavior;
 use flumen_replication::Index;
 use std::any::Any;
 use std::fmt;
@@ -21,7 +21,7 @@ pub(crate) struct Outcome {
     pub(crate) acks: usize,
     pub(crate) ticks_to_heal: usize,
     /// If it was told.
-    pub(crate) story: Vec<String>,
+    pub(crate) trace_lines: Vec<String>,
 }
 
 /// What failed, and what led there.
@@ -32,71 +32,71 @@ pub(crate) struct Failure {
     pub(crate) counts: Counts,
     pub(crate) events: u64,
     /// If it was told.
-    pub(crate) story: Vec<String>,
+    pub(crate) trace_lines: Vec<String>,
 }
 
 /// What is needed to play a run again.
 #[derive(Clone, Debug)]
 pub(crate) struct Scenario {
     pub(crate) voters: u64,
-    pub(crate) habits: Habits,
-    pub(crate) acts: Vec<Act>,
+    pub(crate) behavior: Behavior,
+    pub(crate) actions: Vec<Action>,
 }
 
 impl Scenario {
     /// How many replicas take part.
     pub(crate) fn replicas(&self) -> u64 {
-        self.voters + self.acts.iter().filter(|act| matches!(act, Act::Create(_))).count() as u64
+        self.voters + self.actions.iter().filter(|action| matches!(action, Action::Create(_))).count() as u64
     }
 
     /// Plays the acts, heals, and judges.
     pub(crate) fn play(&self, told: bool) -> Result<Outcome, Failure> {
-        let mut game = Game::new(self.voters, self.habits);
-        game.ring.notes.story = told.then(Vec::new);
+        let mut game = Replay::new(self.voters, self.behavior);
+        game.sim.notes.trace_lines = told.then(Vec::new);
         let caught = catch_unwind(AssertUnwindSafe(|| {
-            self.acts.iter().for_each(|act| game.play(act));
+            self.actions.iter().for_each(|action| game.play(action));
             finish(&mut game)
         }));
-        caught.map_err(|panic| failure(panic, self.clone(), &mut game.ring.notes))
+        caught.map_err(|panic| failure(panic, self.clone(), &mut game.sim.notes))
     }
 }
 
 /// Plays one seed.
 pub(crate) fn run(seed: u64, mode: &'static Mode, told: bool) -> Result<Outcome, Failure> {
-    let mut player = Player::new(seed, mode);
-    player.game.ring.notes.story = told.then(Vec::new);
+    let mut player = Generator::new(seed, mode);
+    player.game.sim.notes.trace_lines = told.then(Vec::new);
     let caught = catch_unwind(AssertUnwindSafe(|| {
         player.play_all();
         finish(&mut player.game)
     }));
     caught.map_err(|panic| {
-        let Player { mut game, acts, .. } = player;
-        let scenario = Scenario { voters: mode.voters_first, habits: habits(seed, mode), acts };
-        failure(panic, scenario, &mut game.ring.notes)
+        let Generator { mut game, actions, .. } = player;
+        let scenario = Scenario { voters: mode.voters_first, behavior: behavior(seed, mode), actions };
+        failure(panic, scenario, &mut game.sim.notes)
     })
 }
 
 /// The acts of a seed.
 pub(crate) fn scenario(seed: u64, mode: &'static Mode) -> Scenario {
-    let mut player = Player::new(seed, mode);
+    let mut player = Generator::new(seed, mode);
     player.play_all();
-    Scenario { voters: mode.voters_first, habits: habits(seed, mode), acts: player.acts }
+    Scenario { voters: mode.voters_first, behavior: behavior(seed, mode), actions: player.actions }
 }
 
-fn habits(seed: u64, mode: &'static Mode) -> Habits {
-    Temper::drawn(&mut Player::chance(seed), mode).habits()
+fn behavior(seed: u64, mode: &'static Mode) -> Behavior {
+    FaultRates::drawn(&mut Generator::chance(seed), mode).behavior()
 }
 
 /// Heals, and judges the whole.
-fn finish(game: &mut Game) -> Outcome {
+fn finish(game: &mut Replay) -> Outcome {
     let ticks_to_heal = game.heal();
     game.fold_tallies();
-    let oracle = &game.ring.oracle;
+    let oracle = &game.sim.oracle;
     let end = oracle.end().map_or(Index(0), |entry| entry.index);
     oracle.check_acks(end);
-    let notes = &mut game.ring.notes;
+    let notes = &mut game.sim.notes;
     Outcome {
-        story: notes.story.take().unwrap_or_default(),
+        trace_lines: notes.trace_lines.take().unwrap_or_default(),
         trace: notes.trace.0,
         events: notes.events,
         counts: notes.counts.clone(),
@@ -105,7 +105,7 @@ fn finish(game: &mut Game) -> Outcome {
     }
 }
 
-fn failure(panic: Box<dyn Any + Send>, scenario: Scenario, notes: &mut Notes) -> Failure {
+fn failure(panic: Box<dyn Any + Send>, scenario: Scenario, notes: &mut Recorder) -> Failure {
     let why = match panic.downcast::<String>() {
         Ok(why) => *why,
         Err(other) => other.downcast::<&str>().map_or_else(|_| "a panic".into(), |why| (*why).into()),
@@ -115,13 +115,13 @@ fn failure(panic: Box<dyn Any + Send>, scenario: Scenario, notes: &mut Notes) ->
         why,
         counts: notes.counts.clone(),
         events: notes.events,
-        story: notes.story.take().unwrap_or_default(),
+        trace_lines: notes.trace_lines.take().unwrap_or_default(),
     }
 }
 
 impl fmt::Debug for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} after {} acts", self.why, self.scenario.acts.len())
+        write!(f, "{} after {} acts", self.why, self.scenario.actions.len())
     }
 }
 

@@ -17,17 +17,17 @@ struct Shrinking {
     class: String,
     best: Scenario,
     tries: usize,
-    acts: usize,
+    actions: usize,
 }
 
 impl Shrinking {
     /// Whether it fails the same way without some acts; then they stay out.
     fn fails(&mut self, scenario: Scenario) -> bool {
-        if self.acts >= ACTS_MAX || scenario.acts.len() == self.best.acts.len() {
+        if self.actions >= ACTS_MAX || scenario.actions.len() == self.best.actions.len() {
             return false;
         }
         self.tries += 1;
-        self.acts += scenario.acts.len();
+        self.actions += scenario.actions.len();
         let same = scenario.play(false).is_err_and(|failure| failure.class() == self.class);
         if same {
             self.best = scenario;
@@ -38,28 +38,28 @@ impl Shrinking {
     fn without_replicas(&mut self) {
         for id in (1..=self.best.replicas()).rev().map(ReplicaId) {
             let mut scenario = self.best.clone();
-            scenario.acts.retain(|act| act.who() != Some(id));
+            scenario.actions.retain(|action| action.who() != Some(id));
             self.fails(scenario);
         }
     }
 
     fn without_parts(&mut self) {
-        let mut part = self.best.acts.len().div_ceil(2);
+        let mut part = self.best.actions.len().div_ceil(2);
         loop {
-            let before = self.best.acts.len();
+            let before = self.best.actions.len();
             let mut at = before;
             while at > 0 {
                 let from = at.saturating_sub(part);
                 let mut scenario = self.best.clone();
-                scenario.acts.drain(from..at.min(scenario.acts.len()));
+                scenario.actions.drain(from..at.min(scenario.actions.len()));
                 self.fails(scenario);
                 at = from;
             }
-            if part == 1 && self.best.acts.len() == before {
+            if part == 1 && self.best.actions.len() == before {
                 return;
             }
-            part = part.div_ceil(2).min(self.best.acts.len().max(1));
-            if self.acts >= ACTS_MAX {
+            part = part.div_ceil(2).min(self.best.actions.len().max(1));
+            if self.actions >= ACTS_MAX {
                 return;
             }
         }
@@ -69,7 +69,7 @@ impl Shrinking {
 /// Shrinks what failed. `None` if it does not fail again: then a run depends on more than its acts.
 pub(crate) fn shrink(failure: &Failure) -> Option<Shrunk> {
     let class = failure.class();
-    let mut shrinking = Shrinking { class, best: failure.scenario.clone(), tries: 0, acts: 0 };
+    let mut shrinking = Shrinking { class, best: failure.scenario.clone(), tries: 0, actions: 0 };
     if shrinking.best.play(false).is_ok() {
         return None;
     }

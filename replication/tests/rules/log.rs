@@ -1,6 +1,6 @@
 //! Rules 1 to 9: the log, its start, what a disk gives back, and what must be durable first.
 
-use crate::common::{BOOTSTRAP, Ring, bootstrap, config, id, ids};
+use crate::common::{BOOTSTRAP, Simulator, bootstrap, config, id, ids};
 use bytes::Bytes;
 use flumen_replication::{
     Conf, ConfChange, Driver, Entry, EntryKind, HardState, Index, Leave, Ready, ReplicaId, Restored,
@@ -77,13 +77,13 @@ fn rule_01_a_change_that_fails_is_a_no_op_and_still_applied() {
 
 #[test]
 fn rule_02_boot_takes_the_configuration_at_applied_and_replays_the_rest() {
-    let mut ring = Ring::new(1);
-    ring.write();
-    let learner = ring.change(&[(2, Role::Learner)], Leave::Auto);
-    ring.at(1).checkpoint(None);
-    let later = ring.change(&[(3, Role::Learner)], Leave::Auto);
-    ring.settle();
-    let mut restored = ring.at(1).disk.durable.restored();
+    let mut sim = Simulator::new(1);
+    sim.write();
+    let learner = sim.change(&[(2, Role::Learner)], Leave::Auto);
+    sim.at(1).checkpoint(None);
+    let later = sim.change(&[(3, Role::Learner)], Leave::Auto);
+    sim.settle();
+    let mut restored = sim.at(1).disk.durable.restored();
     assert!(restored.applied >= learner && restored.applied < later);
     // A record above the applied mark, as a crash between the two may leave it.
     restored.confs.push((later, Conf::of_voters(ids([9]))));
@@ -98,12 +98,12 @@ fn rule_02_boot_takes_the_configuration_at_applied_and_replays_the_rest() {
 
 #[test]
 fn rule_03_a_cut_log_keeps_the_term_and_even_the_joint_configuration_of_its_start() {
-    let mut ring = Ring::new(3);
-    ring.write();
-    let joint = ring.change(&[(2, Role::Learner), (3, Role::Learner)], Leave::Explicit);
-    ring.write();
-    let leader = ring.elect();
-    let driver = ring.driver(leader.0);
+    let mut sim = Simulator::new(3);
+    sim.write();
+    let joint = sim.change(&[(2, Role::Learner), (3, Role::Learner)], Leave::Explicit);
+    sim.write();
+    let leader = sim.elect();
+    let driver = sim.driver(leader.0);
     let at = driver.point_at(joint).expect("within the log");
     assert!(at.conf.is_joint());
     let before = driver.point_at(Index(joint.0 - 1)).expect("within the log");
@@ -114,8 +114,8 @@ fn rule_03_a_cut_log_keeps_the_term_and_even_the_joint_configuration_of_its_star
     assert_eq!(driver.term_at(joint), Some(at.term));
     let made_for = driver.conf_index();
     driver.propose_leave(made_for).expect("it leads and is joint");
-    ring.run(5);
-    assert!(!ring.driver(leader.0).conf().is_joint(), "it goes on as if nothing was cut");
+    sim.run(5);
+    assert!(!sim.driver(leader.0).conf().is_joint(), "it goes on as if nothing was cut");
 }
 
 #[test]
@@ -152,31 +152,31 @@ fn rule_04_a_group_is_never_born_without_voters() {
 
 #[test]
 fn rule_04_a_joining_replica_never_campaigns_and_begins_with_a_snapshot() {
-    let mut ring = Ring::new(1);
-    ring.write();
-    ring.create(id(2), Restored::joining());
-    ring.driver(2).campaign(0);
+    let mut sim = Simulator::new(1);
+    sim.write();
+    sim.create(id(2), Restored::joining());
+    sim.driver(2).campaign(0);
     for _ in 0..100 {
-        ring.now += 1;
-        ring.tick(id(2));
+        sim.now += 1;
+        sim.tick(id(2));
     }
-    assert!(ring.wire.is_empty() && ring.driver(2).term() == Term(0));
+    assert!(sim.wire.is_empty() && sim.driver(2).term() == Term(0));
 
-    let leader = ring.elect();
-    let driver = ring.driver(leader.0);
+    let leader = sim.elect();
+    let driver = sim.driver(leader.0);
     driver.propose_conf(driver.conf_index(), &ConfChange::one(id(2), Role::Learner)).expect("taken");
     let mut snapshots = 0;
     for _ in 0..40 {
-        ring.now += 1;
-        [1, 2].into_iter().for_each(|n| ring.tick(id(n)));
-        [1, 2].into_iter().for_each(|n| ring.sync(id(n), 9));
-        for message in std::mem::take(&mut ring.wire) {
+        sim.now += 1;
+        [1, 2].into_iter().for_each(|n| sim.tick(id(n)));
+        [1, 2].into_iter().for_each(|n| sim.sync(id(n), 9));
+        for message in std::mem::take(&mut sim.wire) {
             snapshots += usize::from(message.is_snapshot());
-            ring.deliver(message);
+            sim.deliver(message);
         }
     }
-    assert_eq!((snapshots, ring.driver(2).start().index), (1, BOOTSTRAP.0));
-    assert_eq!(ring.driver(2).last_index(), ring.driver(1).last_index());
+    assert_eq!((snapshots, sim.driver(2).start().index), (1, BOOTSTRAP.0));
+    assert_eq!(sim.driver(2).last_index(), sim.driver(1).last_index());
 }
 
 // 5. One Ready is one atomic group; boot asserts, and never clamps.
@@ -184,31 +184,31 @@ fn rule_04_a_joining_replica_never_campaigns_and_begins_with_a_snapshot() {
 #[test]
 fn rule_05_a_replaced_tail_and_the_commit_that_covers_it_are_one_group() {
     // 3 has a tail of an old term that nobody else has; the new leader's entries and commit replace it.
-    let mut ring = Ring::new(3);
-    ring.elect_this(3);
-    let common = ring.write();
+    let mut sim = Simulator::new(3);
+    sim.elect_this(3);
+    let common = sim.write();
     for _ in 0..3 {
-        ring.propose(id(3)).expect("it leads");
+        sim.propose(id(3)).expect("it leads");
     }
-    ring.drain(id(3));
-    ring.wire.clear();
-    ring.sync(id(3), 9);
-    ring.wire.clear();
-    ring.run_without(60, &[3]);
-    let leader = ring.leader().filter(|leader| *leader != id(3)).expect("the others have elected one");
-    ring.propose(leader).expect("it leads");
-    ring.run_without(3, &[3]);
-    let stale = ring.driver(3).last_index();
-    assert!(stale > common && ring.driver(leader.0).commit() > common);
+    sim.drain(id(3));
+    sim.wire.clear();
+    sim.sync(id(3), 9);
+    sim.wire.clear();
+    sim.run_without(60, &[3]);
+    let leader = sim.leader().filter(|leader| *leader != id(3)).expect("the others have elected one");
+    sim.propose(leader).expect("it leads");
+    sim.run_without(3, &[3]);
+    let stale = sim.driver(3).last_index();
+    assert!(stale > common && sim.driver(leader.0).commit() > common);
 
     let mut replaced = false;
     for _ in 0..40 {
-        ring.now += 1;
-        (1..=3).for_each(|n| ring.tick(id(n)));
-        for message in std::mem::take(&mut ring.wire) {
-            ring.deliver(message);
+        sim.now += 1;
+        (1..=3).for_each(|n| sim.tick(id(n)));
+        for message in std::mem::take(&mut sim.wire) {
+            sim.deliver(message);
         }
-        let queue = &ring.at(3).disk.queue;
+        let queue = &sim.at(3).disk.queue;
         let writes = queue.iter().filter_map(|group| match group {
             crate::common::disk::Group::Write(_, write) => Some(write),
             _ => None,
@@ -222,7 +222,7 @@ fn rule_05_a_replaced_tail_and_the_commit_that_covers_it_are_one_group() {
             );
             replaced |= replaces;
         }
-        (1..=3).for_each(|n| ring.sync(id(n), 9));
+        (1..=3).for_each(|n| sim.sync(id(n), 9));
     }
     assert!(replaced);
 }
@@ -249,61 +249,61 @@ fn rule_05_boot_panics_rather_than_guess() {
 
 #[test]
 fn rule_06_nothing_moves_a_replica_whose_snapshot_is_not_durable() {
-    let mut ring = Ring::new(3);
-    ring.write();
-    let driver = ring.driver(1);
+    let mut sim = Simulator::new(3);
+    sim.write();
+    let driver = sim.driver(1);
     let last = driver.applied_index();
     let conf = driver.conf().clone();
     let term = driver.term();
-    ring.run_without(3, &[3]);
+    sim.run_without(3, &[3]);
     // 3 is far behind: the others cut their logs.
     for _ in 0..5 {
-        let leader = ring.elect();
-        ring.propose(leader).expect("it leads");
-        ring.run_without(3, &[3]);
+        let leader = sim.elect();
+        sim.propose(leader).expect("it leads");
+        sim.run_without(3, &[3]);
     }
-    [1, 2].into_iter().for_each(|n| ring.at(n).checkpoint(Some(0)));
-    ring.settle_without(&[3]);
-    let installing = |ring: &mut Ring| {
-        ring.at(3)
+    [1, 2].into_iter().for_each(|n| sim.at(n).checkpoint(Some(0)));
+    sim.settle_without(&[3]);
+    let installing = |sim: &mut Simulator| {
+        sim.at(3)
             .disk
             .queue
             .iter()
             .any(|group| matches!(group, crate::common::disk::Group::Write(_, w) if w.point.is_some()))
     };
     for _ in 0..100 {
-        ring.now += 1;
-        (1..=3).for_each(|n| ring.tick(id(n)));
-        [1, 2].into_iter().for_each(|n| ring.sync(id(n), 9));
-        if installing(&mut ring) {
+        sim.now += 1;
+        (1..=3).for_each(|n| sim.tick(id(n)));
+        [1, 2].into_iter().for_each(|n| sim.sync(id(n), 9));
+        if installing(&mut sim) {
             break;
         }
-        ring.sync(id(3), 9);
-        for message in std::mem::take(&mut ring.wire) {
-            ring.deliver(message);
+        sim.sync(id(3), 9);
+        for message in std::mem::take(&mut sim.wire) {
+            sim.deliver(message);
         }
     }
-    assert!(installing(&mut ring), "3 got a snapshot");
-    ring.wire.clear();
+    assert!(installing(&mut sim), "3 got a snapshot");
+    sim.wire.clear();
     // Forty ticks, messages of a newer term and the order to campaign: it does not move, and does not panic.
-    let (now, before) = (ring.now, format!("{:?}", ring.driver(3)));
-    (1..=40).for_each(|tick| ring.driver(3).tick(now + tick));
-    ring.driver(3).campaign(now + 41);
+    let (now, before) = (sim.now, format!("{:?}", sim.driver(3)));
+    (1..=40).for_each(|tick| sim.driver(3).tick(now + tick));
+    sim.driver(3).campaign(now + 41);
     for n in [1, 2] {
-        ring.driver(n).campaign(now);
-        ring.drain(id(n));
-        ring.deliver_to(3);
+        sim.driver(n).campaign(now);
+        sim.drain(id(n));
+        sim.deliver_to(3);
     }
-    assert_eq!(format!("{:?}", ring.driver(3)), before);
+    assert_eq!(format!("{:?}", sim.driver(3)), before);
 
-    ring.sync(id(3), 9);
-    let start = ring.driver(3).start().index;
-    assert!(start > last && ring.driver(3).applied_index() >= start, "applied follows the snapshot");
-    ring.driver(3).campaign(now + 50);
-    ring.settle();
-    ring.write();
-    assert_eq!(ring.driver(3).conf(), &conf);
-    assert!(ring.driver(3).term() >= term);
+    sim.sync(id(3), 9);
+    let start = sim.driver(3).start().index;
+    assert!(start > last && sim.driver(3).applied_index() >= start, "applied follows the snapshot");
+    sim.driver(3).campaign(now + 50);
+    sim.settle();
+    sim.write();
+    assert_eq!(sim.driver(3).conf(), &conf);
+    assert!(sim.driver(3).term() >= term);
 }
 
 // 7. A new commit index alone is written too.
@@ -324,127 +324,127 @@ fn rule_07_a_commit_index_alone_is_queued_without_a_flush_of_its_own() {
 
 #[test]
 fn rule_08_a_learner_younger_than_the_log_start_is_served_with_the_configuration_of_the_start() {
-    let mut ring = Ring::new(3);
-    let old = ring.write();
-    let leader = ring.elect();
-    (1..=3).for_each(|n| ring.at(n).checkpoint(Some(0)));
-    ring.settle();
-    assert!(ring.driver(leader.0).start().index >= old);
-    ring.create(id(4), Restored::joining());
-    let added = ring.change(&[(4, Role::Learner)], Leave::Auto);
-    ring.run(30);
-    let newcomer = ring.driver(4);
+    let mut sim = Simulator::new(3);
+    let old = sim.write();
+    let leader = sim.elect();
+    (1..=3).for_each(|n| sim.at(n).checkpoint(Some(0)));
+    sim.settle();
+    assert!(sim.driver(leader.0).start().index >= old);
+    sim.create(id(4), Restored::joining());
+    let added = sim.change(&[(4, Role::Learner)], Leave::Auto);
+    sim.run(30);
+    let newcomer = sim.driver(4);
     assert!(newcomer.start().index < added, "the point lies before the entry that adds it");
     assert_eq!(newcomer.start().conf, Conf { learners: ids([4]), ..Conf::of_voters(ids(1..=3)) });
-    ring.change(&[(4, Role::Voter)], Leave::Auto);
-    ring.write();
-    assert_eq!(ring.driver(4).conf(), &Conf::of_voters(ids(1..=4)));
-    assert_eq!(ring.driver(1).conf(), &Conf::of_voters(ids(1..=4)), "the extra learner leaves no trace");
+    sim.change(&[(4, Role::Voter)], Leave::Auto);
+    sim.write();
+    assert_eq!(sim.driver(4).conf(), &Conf::of_voters(ids(1..=4)));
+    assert_eq!(sim.driver(1).conf(), &Conf::of_voters(ids(1..=4)), "the extra learner leaves no trace");
 }
 
 #[test]
 fn rule_08_a_snapshot_never_has_a_newer_configuration_than_its_point() {
-    let mut ring = Ring::new(3);
-    ring.write();
-    (1..=3).for_each(|n| ring.at(n).checkpoint(Some(0)));
-    ring.settle();
-    ring.create(id(4), Restored::joining());
-    ring.create(id(5), Restored::joining());
-    ring.change(&[(4, Role::Learner)], Leave::Auto);
-    ring.change(&[(5, Role::Learner)], Leave::Auto);
-    ring.run(40);
-    assert_eq!(ring.driver(5).start().conf.learners, ids([5]), "not 4, which was added behind the point");
-    assert_eq!(ring.driver(5).conf().learners, ids([4, 5]));
+    let mut sim = Simulator::new(3);
+    sim.write();
+    (1..=3).for_each(|n| sim.at(n).checkpoint(Some(0)));
+    sim.settle();
+    sim.create(id(4), Restored::joining());
+    sim.create(id(5), Restored::joining());
+    sim.change(&[(4, Role::Learner)], Leave::Auto);
+    sim.change(&[(5, Role::Learner)], Leave::Auto);
+    sim.run(40);
+    assert_eq!(sim.driver(5).start().conf.learners, ids([5]), "not 4, which was added behind the point");
+    assert_eq!(sim.driver(5).conf().learners, ids([4, 5]));
 }
 
 // 9. A sole voter says nothing before its term is durable, and stands only on settled ground.
 
 #[test]
 fn rule_09_a_sole_voter_sends_nothing_while_its_term_or_vote_is_not_durable() {
-    let mut ring = Ring::new(1);
-    ring.create(id(2), Restored::joining());
-    ring.write();
-    ring.change(&[(2, Role::Learner)], Leave::Auto);
-    ring.run(30);
-    let old = ring.driver(1).term();
+    let mut sim = Simulator::new(1);
+    sim.create(id(2), Restored::joining());
+    sim.write();
+    sim.change(&[(2, Role::Learner)], Leave::Auto);
+    sim.run(30);
+    let old = sim.driver(1).term();
 
-    ring.at(1).crash(0);
-    ring.restart(1);
-    ring.propose(id(1)).expect("it leads at once");
-    ring.drain(id(1));
-    assert!(ring.driver(1).is_leader() && ring.driver(1).term() > old);
-    (0..10).for_each(|_| ring.tick(id(1)));
-    assert!(ring.wire.is_empty(), "no message of a term that a crash would take back: {:?}", ring.wire);
-    ring.sync(id(1), 1);
-    assert!(ring.wire.iter().any(|message| message.to() == id(2)), "now they leave");
+    sim.at(1).crash(0);
+    sim.restart(1);
+    sim.propose(id(1)).expect("it leads at once");
+    sim.drain(id(1));
+    assert!(sim.driver(1).is_leader() && sim.driver(1).term() > old);
+    (0..10).for_each(|_| sim.tick(id(1)));
+    assert!(sim.wire.is_empty(), "no message of a term that a crash would take back: {:?}", sim.wire);
+    sim.sync(id(1), 1);
+    assert!(sim.wire.iter().any(|message| message.to() == id(2)), "now they leave");
 }
 
 #[test]
 fn rule_09_a_sole_voter_with_a_write_in_flight_stands_for_election_when_it_is_durable() {
-    let mut ring = Ring::new(2);
-    ring.elect_this(2);
-    ring.write();
-    assert_eq!(ring.leader(), Some(id(2)));
-    ring.wire.clear();
+    let mut sim = Simulator::new(2);
+    sim.elect_this(2);
+    sim.write();
+    assert_eq!(sim.leader(), Some(id(2)));
+    sim.wire.clear();
     // 2 removes itself and appends one more entry before the removal is committed.
-    let driver = ring.driver(2);
+    let driver = sim.driver(2);
     let removal =
         driver.propose_conf(driver.conf_index(), &ConfChange::one(id(2), Role::Removed)).expect("taken");
-    ring.sync(id(2), 9);
-    ring.deliver_to(1);
-    ring.sync(id(1), 9);
-    ring.propose(id(2)).expect("still leads");
-    ring.drain(id(2));
-    ring.deliver_to(1);
-    ring.deliver_to(2);
-    assert!(ring.driver(2).commit() >= removal && !ring.driver(2).is_leader());
-    ring.sync(id(2), 9);
+    sim.sync(id(2), 9);
+    sim.deliver_to(1);
+    sim.sync(id(1), 9);
+    sim.propose(id(2)).expect("still leads");
+    sim.drain(id(2));
+    sim.deliver_to(1);
+    sim.deliver_to(2);
+    assert!(sim.driver(2).commit() >= removal && !sim.driver(2).is_leader());
+    sim.sync(id(2), 9);
     // 1 learns that it is alone, with the entry behind the removal on its way to the disk.
-    ring.deliver_to(1);
-    assert!(ring.driver(1).is_sole_voter() && ring.driver(1).is_writing());
-    let now = ring.now;
-    (1..=40).for_each(|tick| ring.driver(1).tick(now + tick));
-    ring.driver(1).campaign(now + 41);
-    ring.drain(id(1));
-    assert!(!ring.driver(1).is_leader(), "not over a log that is not durable");
-    ring.sync(id(1), 9);
-    assert!(ring.driver(1).is_leader(), "the order to campaign was kept");
+    sim.deliver_to(1);
+    assert!(sim.driver(1).is_sole_voter() && sim.driver(1).is_writing());
+    let now = sim.now;
+    (1..=40).for_each(|tick| sim.driver(1).tick(now + tick));
+    sim.driver(1).campaign(now + 41);
+    sim.drain(id(1));
+    assert!(!sim.driver(1).is_leader(), "not over a log that is not durable");
+    sim.sync(id(1), 9);
+    assert!(sim.driver(1).is_leader(), "the order to campaign was kept");
 }
 
 #[test]
 fn rule_09_one_voter_on_both_sides_of_a_joint_configuration_is_a_sole_voter_too() {
-    let mut ring = Ring::new(3);
-    ring.elect_this(1);
-    ring.write();
+    let mut sim = Simulator::new(3);
+    sim.elect_this(1);
+    sim.write();
     // 3 is told to stand at once, and asks for votes that arrive late.
-    ring.driver(1).transfer_leader(id(3));
-    ring.drain(id(1));
-    ring.deliver_to(3);
-    ring.sync(id(3), 9);
-    let late = ring.wire.iter().find(|message| message.from() == id(3) && message.to() == id(1));
+    sim.driver(1).transfer_leader(id(3));
+    sim.drain(id(1));
+    sim.deliver_to(3);
+    sim.sync(id(3), 9);
+    let late = sim.wire.iter().find(|message| message.from() == id(3) && message.to() == id(1));
     let late = late.expect("a candidate asks for votes").clone();
-    ring.wire.clear();
+    sim.wire.clear();
     // Meanwhile 1 is alone, and on its way to another learner: joint, with itself on both sides.
-    ring.run_without(30, &[3]);
-    ring.change_without(&[(2, Role::Learner), (3, Role::Removed)], Leave::Auto, &[3]);
-    ring.run_without(10, &[3]);
-    ring.change_without(&[(2, Role::Removed)], Leave::Explicit, &[3]);
-    let driver = ring.driver(1);
+    sim.run_without(30, &[3]);
+    sim.change_without(&[(2, Role::Learner), (3, Role::Removed)], Leave::Auto, &[3]);
+    sim.run_without(10, &[3]);
+    sim.change_without(&[(2, Role::Removed)], Leave::Explicit, &[3]);
+    let driver = sim.driver(1);
     assert!(driver.is_leader() && driver.conf().is_joint() && driver.conf().voters == ids([1]));
     assert!(driver.is_sole_voter(), "nobody else is asked");
 
     // It has entries on their way to a slow disk, and hears of a newer term.
-    ring.propose(id(1)).expect("it leads");
-    ring.drain(id(1));
-    ring.driver(1).step(late);
-    ring.drain(id(1));
-    assert!(!ring.driver(1).is_leader());
-    let now = ring.now;
-    (1..=40).for_each(|tick| ring.driver(1).tick(now + tick));
-    ring.drain(id(1));
-    assert!(!ring.driver(1).is_leader(), "not over a log that is not durable");
-    ring.sync(id(1), 9);
-    (41..=80).for_each(|tick| ring.driver(1).tick(now + tick));
-    ring.sync(id(1), 9);
-    assert!(ring.driver(1).is_leader());
+    sim.propose(id(1)).expect("it leads");
+    sim.drain(id(1));
+    sim.driver(1).step(late);
+    sim.drain(id(1));
+    assert!(!sim.driver(1).is_leader());
+    let now = sim.now;
+    (1..=40).for_each(|tick| sim.driver(1).tick(now + tick));
+    sim.drain(id(1));
+    assert!(!sim.driver(1).is_leader(), "not over a log that is not durable");
+    sim.sync(id(1), 9);
+    (41..=80).for_each(|tick| sim.driver(1).tick(now + tick));
+    sim.sync(id(1), 9);
+    assert!(sim.driver(1).is_leader());
 }

@@ -1,6 +1,6 @@
 //! Rules 10 to 18: leaders, members and changes.
 
-use crate::common::{Haste, Ring, id, ids};
+use crate::common::{DrainMode, Simulator, id, ids};
 use bytes::Bytes;
 use flumen_replication::{Candidacy, Conf, ConfChange, EntryKind, Leave, ProposeError, Restored, Role, Term};
 
@@ -9,20 +9,20 @@ use flumen_replication::{Candidacy, Conf, ConfChange, EntryKind, Leave, ProposeE
 #[test]
 fn rule_10_a_leader_that_applies_its_own_removal_steps_down_and_lives_on() {
     for role in [Role::Removed, Role::Learner] {
-        let mut ring = Ring::new(3);
-        ring.elect_this(1);
-        ring.write();
-        let driver = ring.driver(1);
+        let mut sim = Simulator::new(3);
+        sim.elect_this(1);
+        sim.write();
+        let driver = sim.driver(1);
         driver.propose_conf(driver.conf_index(), &ConfChange::one(id(1), role)).expect("taken");
         // More entries in flight: they are persisted and committed after the step down.
         for _ in 0..3 {
-            ring.propose(id(1)).expect("still leads");
+            sim.propose(id(1)).expect("still leads");
         }
-        ring.settle();
-        assert!(!ring.driver(1).is_leader() && !ring.driver(1).conf().is_voter(id(1)));
-        ring.run(60);
-        ring.write();
-        assert_ne!(ring.leader(), Some(id(1)));
+        sim.settle();
+        assert!(!sim.driver(1).is_leader() && !sim.driver(1).conf().is_voter(id(1)));
+        sim.run(60);
+        sim.write();
+        assert_ne!(sim.leader(), Some(id(1)));
     }
 }
 
@@ -30,132 +30,132 @@ fn rule_10_a_leader_that_applies_its_own_removal_steps_down_and_lives_on() {
 
 #[test]
 fn rule_11_a_pre_vote_brings_the_term_of_its_sender_unless_a_leader_is_heard() {
-    let mut ring = Ring::new(3);
-    ring.elect_this(1);
-    ring.write();
-    let term = ring.driver(1).term();
+    let mut sim = Simulator::new(3);
+    sim.elect_this(1);
+    sim.write();
+    let term = sim.driver(1).term();
     // 3 is told to stand at once, reaches the next term alone, and asks for pre-votes from there.
-    ring.driver(1).transfer_leader(id(3));
-    ring.drain(id(1));
-    ring.deliver_to(3);
-    ring.run_without(15, &[3]);
-    assert_eq!((ring.driver(3).term(), ring.driver(2).term()), (Term(term.0 + 1), term));
+    sim.driver(1).transfer_leader(id(3));
+    sim.drain(id(1));
+    sim.deliver_to(3);
+    sim.run_without(15, &[3]);
+    assert_eq!((sim.driver(3).term(), sim.driver(2).term()), (Term(term.0 + 1), term));
     let mut pre_vote = None;
     while pre_vote.is_none() {
-        ring.now += 1;
-        ring.tick(id(3));
-        pre_vote = std::mem::take(&mut ring.wire).into_iter().find(|m| m.from() == id(3) && m.to() == id(2));
+        sim.now += 1;
+        sim.tick(id(3));
+        pre_vote = std::mem::take(&mut sim.wire).into_iter().find(|m| m.from() == id(3) && m.to() == id(2));
     }
     let pre_vote = pre_vote.expect("just found");
-    ring.run_without(2, &[3]);
-    assert_eq!(ring.driver(2).leader(), Some(id(1)));
-    ring.driver(2).step(pre_vote.clone());
-    assert_eq!(ring.driver(2).term(), term, "it hears a leader");
+    sim.run_without(2, &[3]);
+    assert_eq!(sim.driver(2).leader(), Some(id(1)));
+    sim.driver(2).step(pre_vote.clone());
+    assert_eq!(sim.driver(2).term(), term, "it hears a leader");
 
-    (0..9).for_each(|_| ring.tick(id(2)));
-    ring.now += 20;
-    (0..3).for_each(|_| ring.tick(id(2)));
-    ring.driver(2).step(pre_vote);
-    assert_eq!(ring.driver(2).term(), Term(term.0 + 1), "the sender's own term, not the one it asks for");
+    (0..9).for_each(|_| sim.tick(id(2)));
+    sim.now += 20;
+    (0..3).for_each(|_| sim.tick(id(2)));
+    sim.driver(2).step(pre_vote);
+    assert_eq!(sim.driver(2).term(), Term(term.0 + 1), "the sender's own term, not the one it asks for");
 }
 
 // A replica that abstains votes for others and never leads.
 
 #[test]
 fn a_replica_that_abstains_votes_and_neither_stands_nor_takes_a_leadership() {
-    let mut ring = Ring::new(3);
-    ring.elect_this(1);
-    ring.write();
-    ring.driver(3).set_candidacy(Candidacy::Never);
-    ring.driver(1).transfer_leader(id(3));
-    ring.run(30);
-    assert_eq!(ring.leader(), Some(id(1)), "a hand-over comes to nothing");
-    assert!(ring.driver(1).may_lead(id(2)) && !ring.driver(1).may_lead(id(3)), "the leader knows");
-    ring.driver(1).transfer_leader(id(3));
-    ring.propose(id(1)).expect("nobody waits for what will not come");
-    ring.settle();
+    let mut sim = Simulator::new(3);
+    sim.elect_this(1);
+    sim.write();
+    sim.driver(3).set_candidacy(Candidacy::Never);
+    sim.driver(1).transfer_leader(id(3));
+    sim.run(30);
+    assert_eq!(sim.leader(), Some(id(1)), "a hand-over comes to nothing");
+    assert!(sim.driver(1).may_lead(id(2)) && !sim.driver(1).may_lead(id(3)), "the leader knows");
+    sim.driver(1).transfer_leader(id(3));
+    sim.propose(id(1)).expect("nobody waits for what will not come");
+    sim.settle();
     // Without 1 and 2 it stays a follower however long that takes.
-    ring.run_without(200, &[1, 2]);
-    assert!(!ring.driver(3).is_leader() && ring.driver(3).leader().is_none());
-    let term = ring.driver(3).term();
-    let now = ring.now;
-    ring.driver(3).campaign(now);
-    ring.run_without(100, &[1]);
-    assert!(ring.driver(2).is_leader() && ring.driver(2).term() > term, "its vote is enough");
-    assert_eq!(ring.driver(3).leader(), Some(id(2)));
-    ring.driver(3).set_candidacy(Candidacy::Willing);
-    ring.run_without(100, &[2]);
-    assert!(ring.leader().is_some_and(|leader| leader != id(2)));
+    sim.run_without(200, &[1, 2]);
+    assert!(!sim.driver(3).is_leader() && sim.driver(3).leader().is_none());
+    let term = sim.driver(3).term();
+    let now = sim.now;
+    sim.driver(3).campaign(now);
+    sim.run_without(100, &[1]);
+    assert!(sim.driver(2).is_leader() && sim.driver(2).term() > term, "its vote is enough");
+    assert_eq!(sim.driver(3).leader(), Some(id(2)));
+    sim.driver(3).set_candidacy(Candidacy::Willing);
+    sim.run_without(100, &[2]);
+    assert!(sim.leader().is_some_and(|leader| leader != id(2)));
 }
 
 #[test]
 fn a_replica_that_leads_if_needed_takes_over_from_nobody_and_stands_like_the_others() {
-    let mut ring = Ring::new(3);
-    ring.elect_this(1);
-    ring.write();
-    ring.driver(3).set_candidacy(Candidacy::IfNeeded);
-    ring.run(30);
-    assert!(!ring.driver(1).may_lead(id(3)));
-    ring.driver(1).transfer_leader(id(3));
-    ring.run(30);
-    assert_eq!(ring.leader(), Some(id(1)));
-    ring.run_without(2, &[1]);
-    let now = ring.now;
-    ring.driver(3).forget_leader();
-    ring.driver(2).forget_leader();
-    ring.driver(3).campaign(now);
-    ring.run_without(10, &[1]);
-    assert!(ring.driver(3).is_leader(), "those who know that the leader is gone do not wait");
+    let mut sim = Simulator::new(3);
+    sim.elect_this(1);
+    sim.write();
+    sim.driver(3).set_candidacy(Candidacy::IfNeeded);
+    sim.run(30);
+    assert!(!sim.driver(1).may_lead(id(3)));
+    sim.driver(1).transfer_leader(id(3));
+    sim.run(30);
+    assert_eq!(sim.leader(), Some(id(1)));
+    sim.run_without(2, &[1]);
+    let now = sim.now;
+    sim.driver(3).forget_leader();
+    sim.driver(2).forget_leader();
+    sim.driver(3).campaign(now);
+    sim.run_without(10, &[1]);
+    assert!(sim.driver(3).is_leader(), "those who know that the leader is gone do not wait");
 }
 
 #[test]
 fn a_member_that_answers_and_takes_nothing_falls_out_of_those_in_sync() {
-    let mut ring = Ring::new(3);
-    ring.elect_this(1);
-    ring.write();
-    ring.run(60);
-    assert_eq!(ring.driver(1).in_sync().collect::<Vec<_>>(), ids([1, 2, 3]));
+    let mut sim = Simulator::new(3);
+    sim.elect_this(1);
+    sim.write();
+    sim.run(60);
+    assert_eq!(sim.driver(1).in_sync().collect::<Vec<_>>(), ids([1, 2, 3]));
     for _ in 0..60 {
-        ring.propose(id(1)).expect("it leads");
-        ring.now += 1;
-        (1..=3).for_each(|n| ring.tick(id(n)));
+        sim.propose(id(1)).expect("it leads");
+        sim.now += 1;
+        (1..=3).for_each(|n| sim.tick(id(n)));
         for _ in 0..4 {
-            (1..=3).for_each(|n| ring.sync(id(n), usize::MAX));
-            let wire = std::mem::take(&mut ring.wire);
+            (1..=3).for_each(|n| sim.sync(id(n), usize::MAX));
+            let wire = std::mem::take(&mut sim.wire);
             let taken = wire.into_iter().filter(|message| message.to() != id(3) || message.is_heartbeat());
-            taken.for_each(|message| ring.deliver(message));
+            taken.for_each(|message| sim.deliver(message));
         }
     }
-    assert_eq!(ring.driver(1).responsive().collect::<Vec<_>>(), ids([1, 2, 3]));
-    assert_eq!(ring.driver(1).in_sync().collect::<Vec<_>>(), ids([1, 2]));
-    ring.run(60);
-    assert_eq!(ring.driver(1).in_sync().collect::<Vec<_>>(), ids([1, 2, 3]));
+    assert_eq!(sim.driver(1).responsive().collect::<Vec<_>>(), ids([1, 2, 3]));
+    assert_eq!(sim.driver(1).in_sync().collect::<Vec<_>>(), ids([1, 2]));
+    sim.run(60);
+    assert_eq!(sim.driver(1).in_sync().collect::<Vec<_>>(), ids([1, 2, 3]));
 }
 
 // 12. Messages go by replica id; an id is never used again.
 
 #[test]
 fn rule_12_a_message_for_another_replica_is_dropped() {
-    let mut ring = Ring::new(3);
-    ring.elect_this(1);
-    ring.write();
-    let term = ring.driver(2).term();
-    ring.driver(1).transfer_leader(id(3));
-    ring.settle_without(&[2]);
-    assert!(ring.driver(3).is_leader());
-    ring.now += 1;
-    (0..4).for_each(|_| ring.tick(id(3)));
-    let stray = ring.wire.iter().find(|message| message.to() == id(1)).expect("a heartbeat").clone();
-    ring.driver(2).step(stray);
-    assert_eq!((ring.driver(2).term(), ring.driver(2).leader()), (term, Some(id(1))));
+    let mut sim = Simulator::new(3);
+    sim.elect_this(1);
+    sim.write();
+    let term = sim.driver(2).term();
+    sim.driver(1).transfer_leader(id(3));
+    sim.settle_without(&[2]);
+    assert!(sim.driver(3).is_leader());
+    sim.now += 1;
+    (0..4).for_each(|_| sim.tick(id(3)));
+    let stray = sim.wire.iter().find(|message| message.to() == id(1)).expect("a heartbeat").clone();
+    sim.driver(2).step(stray);
+    assert_eq!((sim.driver(2).term(), sim.driver(2).leader()), (term, Some(id(1))));
 }
 
 #[test]
 fn rule_12_the_id_of_a_removed_replica_is_refused() {
-    let mut ring = Ring::new(3);
-    ring.elect_this(1);
-    ring.change(&[(3, Role::Removed)], Leave::Auto);
-    let driver = ring.driver(1);
+    let mut sim = Simulator::new(3);
+    sim.elect_this(1);
+    sim.change(&[(3, Role::Removed)], Leave::Auto);
+    let driver = sim.driver(1);
     let again = driver.propose_conf(driver.conf_index(), &ConfChange::one(id(3), Role::Learner));
     assert_eq!(again, Err(ProposeError::RemovedId(id(3))));
 }
@@ -164,162 +164,162 @@ fn rule_12_the_id_of_a_removed_replica_is_refused() {
 
 #[test]
 fn rule_13_a_fence_is_given_once_the_removal_is_settled_in_the_leaders_own_term() {
-    let mut ring = Ring::new(3);
-    ring.elect_this(1);
-    let driver = ring.driver(1);
+    let mut sim = Simulator::new(3);
+    sim.elect_this(1);
+    let driver = sim.driver(1);
     assert_eq!(driver.propose_fence(id(3)), Err(ProposeError::Pending), "still a member");
     driver.propose_conf(driver.conf_index(), &ConfChange::one(id(3), Role::Removed)).expect("taken");
     assert_eq!(driver.propose_fence(id(3)), Err(ProposeError::Pending), "not committed yet");
-    ring.settle();
-    let (index, term) = ring.driver(1).propose_fence(id(3)).expect("settled");
-    ring.settle();
-    assert_eq!((ring.oracle.committed_term(index), ring.driver(2).term()), (Some(term), term));
-    ring.replicas.remove(&id(3));
-    ring.write();
+    sim.settle();
+    let (index, term) = sim.driver(1).propose_fence(id(3)).expect("settled");
+    sim.settle();
+    assert_eq!((sim.oracle.committed_term(index), sim.driver(2).term()), (Some(term), term));
+    sim.replicas.remove(&id(3));
+    sim.write();
 }
 
 #[test]
 fn rule_13_a_new_leader_gives_no_fence_before_it_has_committed_in_its_term() {
-    let mut ring = Ring::new(3);
-    ring.elect_this(1);
-    ring.change(&[(3, Role::Removed)], Leave::Auto);
-    ring.run(3);
-    ring.driver(1).transfer_leader(id(2));
+    let mut sim = Simulator::new(3);
+    sim.elect_this(1);
+    sim.change(&[(3, Role::Removed)], Leave::Auto);
+    sim.run(3);
+    sim.driver(1).transfer_leader(id(2));
     // Everything but what commits the new leader's first entry.
     for _ in 0..40 {
-        (1..=3).for_each(|n| ring.drain(id(n)));
+        (1..=3).for_each(|n| sim.drain(id(n)));
         [1, 2].into_iter().for_each(|n| {
-            if !ring.driver(2).is_leader() {
-                ring.sync(id(n), 9)
+            if !sim.driver(2).is_leader() {
+                sim.sync(id(n), 9)
             }
         });
-        if ring.driver(2).is_leader() {
+        if sim.driver(2).is_leader() {
             break;
         }
-        for message in std::mem::take(&mut ring.wire) {
-            ring.deliver(message);
+        for message in std::mem::take(&mut sim.wire) {
+            sim.deliver(message);
         }
     }
-    assert!(ring.driver(2).is_leader());
-    assert_eq!(ring.driver(2).propose_fence(id(3)), Err(ProposeError::Pending));
-    ring.settle();
-    ring.driver(2).propose_fence(id(3)).expect("committed in its own term");
+    assert!(sim.driver(2).is_leader());
+    assert_eq!(sim.driver(2).propose_fence(id(3)), Err(ProposeError::Pending));
+    sim.settle();
+    sim.driver(2).propose_fence(id(3)).expect("committed in its own term");
 }
 
 // 14. Learners are promoted when they have the log; a dead voter is replaced before another goes.
 
 #[test]
 fn rule_14_only_a_learner_that_has_the_log_is_promoted() {
-    let mut ring = Ring::new(1);
-    ring.elect();
-    let driver = ring.driver(1);
+    let mut sim = Simulator::new(1);
+    sim.elect();
+    let driver = sim.driver(1);
     let blind = driver.propose_conf(driver.conf_index(), &ConfChange::one(id(2), Role::Voter));
     assert_eq!(blind, Err(ProposeError::NotCaughtUp(id(2))), "not even a learner");
     for _ in 0..100 {
-        ring.write();
+        sim.write();
     }
-    ring.change(&[(2, Role::Learner)], Leave::Auto);
-    let driver = ring.driver(1);
+    sim.change(&[(2, Role::Learner)], Leave::Auto);
+    let driver = sim.driver(1);
     let empty = driver.propose_conf(driver.conf_index(), &ConfChange::one(id(2), Role::Voter));
     assert_eq!(empty, Err(ProposeError::NotCaughtUp(id(2))));
-    ring.create(id(2), Restored::joining());
-    ring.run(100);
-    ring.change(&[(2, Role::Voter)], Leave::Auto);
-    assert_eq!(ring.driver(2).conf(), &Conf::of_voters(ids([1, 2])));
+    sim.create(id(2), Restored::joining());
+    sim.run(100);
+    sim.change(&[(2, Role::Voter)], Leave::Auto);
+    assert_eq!(sim.driver(2).conf(), &Conf::of_voters(ids([1, 2])));
 }
 
 #[test]
 fn rule_14_with_a_dead_voter_no_other_is_removed_but_it_may_be_replaced() {
-    let mut ring = Ring::new(3);
-    ring.create(id(4), Restored::joining());
-    ring.elect_this(1);
-    ring.change(&[(4, Role::Learner)], Leave::Auto);
-    ring.run(30);
-    ring.at(3).crash(0);
-    ring.run(25);
-    let driver = ring.driver(1);
+    let mut sim = Simulator::new(3);
+    sim.create(id(4), Restored::joining());
+    sim.elect_this(1);
+    sim.change(&[(4, Role::Learner)], Leave::Auto);
+    sim.run(30);
+    sim.at(3).crash(0);
+    sim.run(25);
+    let driver = sim.driver(1);
     let remove = driver.propose_conf(driver.conf_index(), &ConfChange::one(id(2), Role::Removed));
     assert_eq!(remove, Err(ProposeError::QuorumAtRisk));
-    ring.change(&[(4, Role::Voter), (3, Role::Removed)], Leave::Auto);
-    ring.run(10);
-    assert_eq!(ring.driver(1).conf(), &Conf::of_voters(ids([1, 2, 4])));
+    sim.change(&[(4, Role::Voter), (3, Role::Removed)], Leave::Auto);
+    sim.run(10);
+    assert_eq!(sim.driver(1).conf(), &Conf::of_voters(ids([1, 2, 4])));
 }
 
 // 15. Several changes are one joint change, left by whoever leads.
 
 #[test]
 fn rule_15_an_automatic_joint_change_is_left_by_the_next_leader_too() {
-    let mut ring = Ring::new(3);
-    ring.elect_this(1);
+    let mut sim = Simulator::new(3);
+    sim.elect_this(1);
     [4, 5].into_iter().for_each(|n| {
-        ring.create(id(n), Restored::joining());
-        ring.change(&[(n, Role::Learner)], Leave::Auto);
+        sim.create(id(n), Restored::joining());
+        sim.change(&[(n, Role::Learner)], Leave::Auto);
     });
-    ring.run(40);
+    sim.run(40);
     let roles =
         vec![(id(4), Role::Voter), (id(5), Role::Voter), (id(1), Role::Removed), (id(2), Role::Learner)];
     let change = ConfChange { roles, leave: Leave::Auto };
-    let driver = ring.driver(1);
+    let driver = sim.driver(1);
     driver.propose_conf(driver.conf_index(), &change).expect("taken");
     // The old leader dies as soon as somebody is in the joint configuration.
-    while !(1..=5).any(|n| ring.driver(n).conf().is_joint()) {
-        (1..=5).for_each(|n| ring.sync(id(n), 9));
-        for message in std::mem::take(&mut ring.wire) {
-            ring.deliver(message);
+    while !(1..=5).any(|n| sim.driver(n).conf().is_joint()) {
+        (1..=5).for_each(|n| sim.sync(id(n), 9));
+        for message in std::mem::take(&mut sim.wire) {
+            sim.deliver(message);
         }
     }
-    ring.at(1).crash(0);
-    ring.wire.clear();
-    ring.run(120);
+    sim.at(1).crash(0);
+    sim.wire.clear();
+    sim.run(120);
     let after = Conf { learners: ids([2]), ..Conf::of_voters(ids([3, 4, 5])) };
-    (2..=5).for_each(|n| assert_eq!(ring.driver(n).conf(), &after, "replica {n}"));
-    ring.write();
+    (2..=5).for_each(|n| assert_eq!(sim.driver(n).conf(), &after, "replica {n}"));
+    sim.write();
 }
 
 #[test]
 fn rule_15_an_explicit_joint_change_is_left_when_it_is_asked_for() {
-    let mut ring = Ring::new(3);
-    ring.elect_this(1);
-    ring.change(&[(2, Role::Learner), (3, Role::Learner)], Leave::Explicit);
-    ring.run(30);
-    let joint = ring.driver(1).conf().clone();
+    let mut sim = Simulator::new(3);
+    sim.elect_this(1);
+    sim.change(&[(2, Role::Learner), (3, Role::Learner)], Leave::Explicit);
+    sim.run(30);
+    let joint = sim.driver(1).conf().clone();
     assert_eq!((joint.voters.as_slice(), joint.learners_next.as_slice()), (&ids([1])[..], &ids([2, 3])[..]));
     // The leader that entered it is gone; whoever leads is asked, and can be asked again.
-    ring.at(1).crash(0);
-    ring.restart(1);
-    ring.run(30);
-    let leader = ring.elect();
-    assert_eq!(ring.driver(leader.0).conf(), &joint);
-    let driver = ring.driver(leader.0);
+    sim.at(1).crash(0);
+    sim.restart(1);
+    sim.run(30);
+    let leader = sim.elect();
+    assert_eq!(sim.driver(leader.0).conf(), &joint);
+    let driver = sim.driver(leader.0);
     driver.propose_leave(driver.conf_index()).expect("it leads and is joint");
-    ring.run(30);
+    sim.run(30);
     let after = Conf { learners: ids([2, 3]), ..Conf::of_voters(ids([1])) };
-    (1..=3).for_each(|n| assert_eq!(ring.driver(n).conf(), &after, "replica {n}"));
-    ring.write();
+    (1..=3).for_each(|n| assert_eq!(sim.driver(n).conf(), &after, "replica {n}"));
+    sim.write();
 }
 
 // 16. No second change before the first is applied, none in between, none for another configuration.
 
 #[test]
 fn rule_16_a_change_is_checked_before_it_is_proposed() {
-    let mut ring = Ring::new(3);
-    ring.elect_this(1);
-    let follower = ring.driver(2);
+    let mut sim = Simulator::new(3);
+    sim.elect_this(1);
+    let follower = sim.driver(2);
     let learner = ConfChange::one(id(4), Role::Learner);
     let made_for = follower.conf_index();
     assert_eq!(
         follower.propose_conf(made_for, &learner),
         Err(ProposeError::NotLeader { leader: Some(id(1)) })
     );
-    let driver = ring.driver(1);
+    let driver = sim.driver(1);
     assert_eq!(driver.propose_leave(made_for), Err(ProposeError::Joint), "nothing to leave");
     driver.propose_conf(made_for, &learner).expect("taken");
     assert_eq!(
         driver.propose_conf(made_for, &ConfChange::one(id(5), Role::Learner)),
         Err(ProposeError::Pending)
     );
-    ring.settle();
-    let driver = ring.driver(1);
+    sim.settle();
+    let driver = sim.driver(1);
     let now = driver.conf_index();
     assert_eq!(
         driver.propose_conf(made_for, &ConfChange::one(id(5), Role::Learner)),
@@ -327,8 +327,8 @@ fn rule_16_a_change_is_checked_before_it_is_proposed() {
     );
     let nobody = ConfChange { roles: Vec::new(), leave: Leave::Auto };
     assert_eq!(driver.propose_conf(now, &nobody), Err(ProposeError::Invalid));
-    ring.change(&[(2, Role::Learner), (3, Role::Learner)], Leave::Explicit);
-    let driver = ring.driver(1);
+    sim.change(&[(2, Role::Learner), (3, Role::Learner)], Leave::Explicit);
+    let driver = sim.driver(1);
     let now = driver.conf_index();
     assert_eq!(driver.propose_conf(now, &ConfChange::one(id(5), Role::Learner)), Err(ProposeError::Joint));
 }
@@ -337,44 +337,44 @@ fn rule_16_a_change_is_checked_before_it_is_proposed() {
 
 #[test]
 fn rule_17_a_lost_snapshot_is_sent_again_without_any_report() {
-    let mut ring = Ring::new(1);
-    ring.create(id(2), Restored::joining());
-    ring.elect();
-    let driver = ring.driver(1);
+    let mut sim = Simulator::new(1);
+    sim.create(id(2), Restored::joining());
+    sim.elect();
+    let driver = sim.driver(1);
     driver.propose_conf(driver.conf_index(), &ConfChange::one(id(2), Role::Learner)).expect("taken");
     let mut lost = 0;
     for _ in 0..200 {
-        ring.now += 1;
-        [1, 2].into_iter().for_each(|n| ring.tick(id(n)));
-        [1, 2].into_iter().for_each(|n| ring.sync(id(n), 9));
-        for message in std::mem::take(&mut ring.wire) {
+        sim.now += 1;
+        [1, 2].into_iter().for_each(|n| sim.tick(id(n)));
+        [1, 2].into_iter().for_each(|n| sim.sync(id(n), 9));
+        for message in std::mem::take(&mut sim.wire) {
             if message.is_snapshot() && lost < 2 {
                 lost += 1;
                 continue;
             }
-            ring.deliver(message);
+            sim.deliver(message);
         }
     }
-    assert_eq!((lost, ring.driver(2).last_index()), (2, ring.driver(1).last_index()));
+    assert_eq!((lost, sim.driver(2).last_index()), (2, sim.driver(1).last_index()));
 }
 
 // 18. What is uncommitted is bounded.
 
 #[test]
 fn rule_18_proposals_stop_at_a_bound_of_entries_and_of_bytes() {
-    let mut ring = Ring::new(3);
-    ring.elect_this(1);
+    let mut sim = Simulator::new(3);
+    sim.elect_this(1);
     let mut taken = 0;
-    while ring.propose(id(1)).is_ok() {
+    while sim.propose(id(1)).is_ok() {
         taken += 1;
     }
-    assert_eq!((taken, ring.propose(id(1))), (60, Err(ProposeError::Full)));
-    ring.settle();
-    ring.propose(id(1)).expect("room again");
-    ring.settle();
+    assert_eq!((taken, sim.propose(id(1))), (60, Err(ProposeError::Full)));
+    sim.settle();
+    sim.propose(id(1)).expect("room again");
+    sim.settle();
 
     let big = Bytes::from(vec![7; 1500]);
-    let driver = ring.driver(1);
+    let driver = sim.driver(1);
     let taken = (0..9).filter(|_| driver.propose(EntryKind::Batch, big.clone()).is_ok()).count();
     assert_eq!(taken, 2, "4096 bytes hold two of 1500");
 }
@@ -383,68 +383,68 @@ fn rule_18_proposals_stop_at_a_bound_of_entries_and_of_bytes() {
 
 #[test]
 fn a_follower_never_answers_for_places_that_it_does_not_have() {
-    let mut ring = Ring::new(3);
-    ring.elect_this(1);
-    ring.write();
-    ring.propose(id(1)).expect("it leads");
-    ring.sync(id(1), 9);
-    (2..=3).for_each(|n| ring.deliver_to(n));
-    (2..=3).for_each(|n| ring.sync(id(n), 9));
+    let mut sim = Simulator::new(3);
+    sim.elect_this(1);
+    sim.write();
+    sim.propose(id(1)).expect("it leads");
+    sim.sync(id(1), 9);
+    (2..=3).for_each(|n| sim.deliver_to(n));
+    (2..=3).for_each(|n| sim.sync(id(n), 9));
     // The answer of 2 commits the entry, which makes a message without entries for 3; before it leaves, 3 is
     // reported unreachable, and goes back to what it is known to have; and there is a new entry.
-    let (answers, rest) = std::mem::take(&mut ring.wire).into_iter().partition(|m| m.from() == id(2));
-    ring.wire = rest;
-    ring.wire.clear();
-    ring.haste = Haste::Nothing;
-    Vec::into_iter(answers).for_each(|message| ring.deliver(message));
-    ring.driver(1).report_unreachable(id(3));
-    ring.propose(id(1)).expect("it leads");
-    ring.haste = Haste::All;
-    ring.settle();
-    ring.run(5);
-    let last = ring.driver(1).last_index();
-    assert_eq!(ring.driver(1).matched(id(3)), Some(last));
-    assert_eq!(ring.driver(3).last_index(), last);
+    let (answers, rest) = std::mem::take(&mut sim.wire).into_iter().partition(|m| m.from() == id(2));
+    sim.wire = rest;
+    sim.wire.clear();
+    sim.drain_mode = DrainMode::Nothing;
+    Vec::into_iter(answers).for_each(|message| sim.deliver(message));
+    sim.driver(1).report_unreachable(id(3));
+    sim.propose(id(1)).expect("it leads");
+    sim.drain_mode = DrainMode::All;
+    sim.settle();
+    sim.run(5);
+    let last = sim.driver(1).last_index();
+    assert_eq!(sim.driver(1).matched(id(3)), Some(last));
+    assert_eq!(sim.driver(3).last_index(), last);
 }
 
 // A group in which nothing happens.
 
 #[test]
 fn a_group_rests_once_all_have_everything_until_something_happens() {
-    let mut ring = Ring::new(3);
-    ring.elect_this(1);
-    ring.run(20);
-    ring.propose(id(1)).expect("it leads");
-    assert!(!ring.driver(1).quiesce(), "an entry is under way");
-    ring.run(20);
-    assert!(!ring.driver(2).quiesce(), "only a leader sends others to rest");
-    let rests = |ring: &mut Ring| [1, 2, 3].map(|n| ring.driver(n).is_quiesced());
-    assert!(ring.driver(1).quiesce());
-    ring.settle();
-    assert_eq!(rests(&mut ring), [true; 3]);
-    ring.write();
-    assert_eq!(rests(&mut ring), [false; 3], "an entry wakes all who get it");
-    ring.run(20);
-    assert!(ring.driver(1).quiesce());
-    ring.settle();
+    let mut sim = Simulator::new(3);
+    sim.elect_this(1);
+    sim.run(20);
+    sim.propose(id(1)).expect("it leads");
+    assert!(!sim.driver(1).quiesce(), "an entry is under way");
+    sim.run(20);
+    assert!(!sim.driver(2).quiesce(), "only a leader sends others to rest");
+    let rests = |sim: &mut Simulator| [1, 2, 3].map(|n| sim.driver(n).is_quiesced());
+    assert!(sim.driver(1).quiesce());
+    sim.settle();
+    assert_eq!(rests(&mut sim), [true; 3]);
+    sim.write();
+    assert_eq!(rests(&mut sim), [false; 3], "an entry wakes all who get it");
+    sim.run(20);
+    assert!(sim.driver(1).quiesce());
+    sim.settle();
     // Nobody has told 3 that it may be calm for so long: it asks, and the leader answers.
-    let now = ring.now;
-    ring.driver(3).campaign(now);
-    ring.run(5);
-    assert_eq!((ring.leader(), rests(&mut ring)), (Some(id(1)), [false; 3]));
+    let now = sim.now;
+    sim.driver(3).campaign(now);
+    sim.run(5);
+    assert_eq!((sim.leader(), rests(&mut sim)), (Some(id(1)), [false; 3]));
 }
 
 #[test]
 fn a_leader_that_has_started_again_is_voted_for_by_those_who_still_follow_it() {
-    let mut ring = Ring::new(3);
-    ring.elect_this(1);
-    ring.write();
-    ring.run(5);
-    ring.at(1).crash(0);
-    ring.restart(1);
-    assert_eq!([2, 3].map(|n| ring.driver(n).leader()), [Some(id(1)); 2]);
-    let now = ring.now;
-    ring.driver(1).campaign(now);
-    ring.settle();
-    assert!(ring.driver(1).is_leader(), "nobody waits until it has been silent for long");
+    let mut sim = Simulator::new(3);
+    sim.elect_this(1);
+    sim.write();
+    sim.run(5);
+    sim.at(1).crash(0);
+    sim.restart(1);
+    assert_eq!([2, 3].map(|n| sim.driver(n).leader()), [Some(id(1)); 2]);
+    let now = sim.now;
+    sim.driver(1).campaign(now);
+    sim.settle();
+    assert!(sim.driver(1).is_leader(), "nobody waits until it has been silent for long");
 }

@@ -62,7 +62,7 @@ fn virtual_machine(root: &Root) -> bool {
 }
 
 /// Nothing here: because a hypervisor keeps it, or because there is nothing.
-fn kept(root: &Root, item: Item) -> Item {
+fn managed_or_absent(root: &Root, item: Item) -> Item {
     if virtual_machine(root) {
         item.now("kept by the hypervisor").verdict(Verdict::Managed)
     } else {
@@ -87,7 +87,7 @@ fn governor(root: &Root) -> Item {
     governors.sort();
     governors.dedup();
     if governors.is_empty() {
-        return kept(root, item);
+        return managed_or_absent(root, item);
     }
     let fine = governors == ["performance"];
     item.now(governors.join(", ")).unless(
@@ -114,7 +114,7 @@ fn sleep(root: &Root) -> Item {
             Some((latency, root.text(format!("{directory}/{state}/name")).unwrap_or_else(|| state.clone())))
         })
         .max_by_key(|(latency, _)| *latency);
-    let Some((latency, name)) = deepest else { return kept(root, item) };
+    let Some((latency, name)) = deepest else { return managed_or_absent(root, item) };
     let driver =
         root.text(format!("{CPUS}/cpuidle/current_driver")).unwrap_or_else(|| "unknown driver".into());
     item.now(format!("{name} ({latency} us), {driver}")).unless(

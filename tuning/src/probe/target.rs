@@ -26,7 +26,7 @@ impl Target {
     /// Makes it in `directory` and writes every block. `bytes` is a multiple of 1 MiB. Nothing is left of it
     /// when the process ends, however it ends.
     pub(super) fn create(directory: &Path, bytes: u64) -> io::Result<Target> {
-        let plain = nameless(directory)?;
+        let plain = anonymous_file(directory)?;
         let again = format!("/proc/self/fd/{}", plain.as_raw_fd());
         let dsync = direct(OFlags::DSYNC).open(again)?;
         let target = Target { dsync, plain, bytes };
@@ -50,7 +50,7 @@ fn direct(more: OFlags) -> OpenOptions {
 }
 
 /// A file without a name; where the filesystem cannot do that, one whose name is taken away at once.
-fn nameless(directory: &Path) -> io::Result<File> {
+fn anonymous_file(directory: &Path) -> io::Result<File> {
     if let Ok(file) = direct(OFlags::TMPFILE).open(directory) {
         return Ok(file);
     }

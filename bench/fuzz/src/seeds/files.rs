@@ -53,9 +53,9 @@ fn superblock() -> Seed {
 }
 
 /// Nobody looks at a fresh journal.
-struct Nobody;
+struct IgnoreFrames;
 
-impl ScanVisitor for Nobody {
+impl ScanVisitor for IgnoreFrames {
     fn on_write(&mut self, _: Lsn, _: &[journal::ScannedFrame]) {}
 
     fn on_corruption(&mut self, _: &journal::JournalCorruption) {}
@@ -76,7 +76,7 @@ fn journals() -> Vec<Seed> {
     let end = on_core(&world, |backend| async move {
         backend.create_dir_all(&spec.dir).await.expect("made");
         journal::format(&backend, &spec, |_, _| {}).await.expect("a fresh directory is formatted");
-        let report = journal::scan(&backend, &spec, &mut Nobody).await.expect("it is there");
+        let report = journal::scan(&backend, &spec, &mut IgnoreFrames).await.expect("it is there");
         write_journal(&backend, spec, &report).await
     });
     let mut image = world.read_file(path).expect("written");

@@ -5,7 +5,7 @@ use crate::targets::{TOPIC_BITS, bootstrapped, cluster, members, single_node};
 use bytes::{Bytes, BytesMut};
 use flumen_engine::metadata::{
     Address, Addresses, AlterTopic, Announcement, Assignment, Command, CreateTopic, FEATURE_CLUSTER,
-    FEATURE_REASSIGNMENTS, Init, Join, Member, NodeState, ReplicationFactor, Reshape,
+    FEATURE_REASSIGNMENTS, Init, JoinNode, Member, NodeState, ReplicationFactor, TopologyChange,
 };
 use flumen_engine::offsets::{
     self, Bounds, Commit, Entry, Generation, GroupMember, Offsets, Protocol, SetGeneration, SubscriptionName,
@@ -56,7 +56,7 @@ fn metadata() -> Vec<Seed> {
         ("cluster-init", Command::Init(cluster())),
         (
             "cluster-create",
-            Command::CreateTopic(CreateTopic { replication: ReplicationFactor::Asked(2), ..create }),
+            Command::CreateTopic(CreateTopic { replication: ReplicationFactor::Fixed(2), ..create }),
         ),
         ("cluster-purged", Command::PurgeDone { topic: topic(), node: NodeId(3), shard: ShardId(1) }),
         ("cluster-features", Command::FinalizeFeatures { features: FEATURE_CLUSTER }),
@@ -98,18 +98,19 @@ fn reassignments() -> Vec<Seed> {
     let raft_group = state.view().partitions().next().expect("it has a topic").raft_group;
     let to = |nodes: [u32; 3]| {
         let places = nodes.into_iter().map(|node| (NodeId(node), ShardId(0))).collect();
-        Command::from(Reshape::Assign(vec![(raft_group, Assignment { places, is_single: None })]))
+        Command::from(TopologyChange::Assign(vec![(raft_group, Assignment { places, is_single: None })]))
     };
     let member = Member { id: NodeId(4), directory: Uuid::from_u128(0x44), ..members()[0] };
     let arrives = Announcement { node: member.id, directory: member.directory, ..announcement() };
-    let join = Reshape::Join(Join { member, peers: arrives.addresses.peers.clone(), takes_share: true });
+    let join =
+        TopologyChange::Join(JoinNode { member, peers: arrives.addresses.peers.clone(), rebalances: true });
     let commands = [
         ("join", join.into()),
         ("arrives", Command::Announce(arrives)),
         ("assign", to([4, 2, 3])),
-        ("finish", Reshape::FinishReassignments(vec![(raft_group, 6)]).into()),
+        ("finish", TopologyChange::FinishReassignments(vec![(raft_group, 6)]).into()),
         ("assign-again", to([4, 2, 1])),
-        ("voters", Reshape::SetVoters([2, 3, 4].map(NodeId).into()).into()),
+        ("voters", TopologyChange::SetVoters([2, 3, 4].map(NodeId).into()).into()),
     ];
     let mut seeds = Vec::new();
     for (index, (name, command)) in (4..).zip(commands) {

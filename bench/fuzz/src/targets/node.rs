@@ -22,9 +22,9 @@ use std::time::Duration;
 /// Requests of one input.
 const REQUESTS_MAX: usize = 4;
 /// So many forms of each are tried, which follow from the input: a node takes longer to start than to answer.
-const FORMS: usize = 32;
+const VARIANTS: usize = 32;
 /// Some are asked to wait; whoever waits longer is left alone.
-const PATIENCE: Duration = Duration::from_millis(200);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Where the node listens, once it does, or why it has ended.
 #[derive(Default)]
@@ -98,7 +98,7 @@ fn requests(mut data: &[u8]) -> Vec<Vec<u8>> {
     let mut rng = Chance::new(u64::from(crc32c::crc32c(data)), "forms");
     let mut requests = Vec::new();
     while let [api, version, high, low, rest @ ..] = data
-        && requests.len() < REQUESTS_MAX * FORMS
+        && requests.len() < REQUESTS_MAX * VARIANTS
     {
         let row = &APIS[usize::from(*api) % APIS.len()];
         let versions = row.versions.end() - row.versions.start() + 1;
@@ -107,7 +107,7 @@ fn requests(mut data: &[u8]) -> Vec<Vec<u8>> {
         let header = Header { api: row.api, version, correlation: 2 };
         requests.push(frame(header, body));
         let known = [body.to_vec()];
-        requests.extend((1..FORMS).map(|_| frame(header, &mutated(&known, &mut rng))));
+        requests.extend((1..VARIANTS).map(|_| frame(header, &mutated(&known, &mut rng))));
         data = next;
     }
     requests
@@ -130,5 +130,5 @@ async fn gets_response(backend: &MemBackend, stream: &MemStream, request: &[u8])
             }
         }
     };
-    matches!(timeout(backend, PATIENCE, response).await, Ok(Some(_)))
+    matches!(timeout(backend, RESPONSE_TIMEOUT, response).await, Ok(Some(_)))
 }

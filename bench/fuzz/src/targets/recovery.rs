@@ -84,7 +84,7 @@ pub(super) fn recovery(data: &[u8]) {
             Some((groups, found.orphans, !found.report.corruption.is_empty()))
         });
         edits.iter().rev().for_each(|edit| edit.apply(base));
-        judge(base, &outcome, edits.len());
+        check(base, &outcome, edits.len());
     });
 }
 
@@ -113,7 +113,7 @@ async fn read_all(backend: &MemBackend, log: &Rc<RaftGroupLog<MemBackend>>) -> R
     recovered
 }
 
-fn judge(base: &Base, outcome: &Outcome, edits: usize) {
+fn check(base: &Base, outcome: &Outcome, edits: usize) {
     let Some((groups, traces, corruption)) = outcome else {
         assert!(edits > 0, "an unharmed directory is recovered");
         return;

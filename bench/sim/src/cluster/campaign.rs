@@ -1,8 +1,8 @@
 //! Seeds of a cluster, several at a time, until one breaks a promise; then its smallest case and its story.
 #![allow(clippy::print_stdout, clippy::disallowed_methods)]
 
-use super::logbook::Logbook;
 use super::plan::{ClusterPlan, ClusterScenario, scenarios};
+use super::resume_file::ResumeFile;
 use super::run::{ClusterVerdict, run};
 use super::shrink::shrink;
 use crate::oracle::Invariant;
@@ -46,12 +46,12 @@ impl Campaign {
     /// # Errors
     /// The file to resume from is of another run, or cannot be read and written.
     pub fn run(&self, bar: &ProgressBar) -> io::Result<bool> {
-        let mut book = self.logbook()?;
-        let (began, before) = (Instant::now(), book.spent);
+        let mut resumed = self.resume_file()?;
+        let (began, before) = (Instant::now(), resumed.spent);
         let (mut stats, mut failed) = (Stats::default(), None);
-        let (clean, open_to) = (book.clean.clone(), book.broken.last().copied());
-        let (next, more) = (AtomicU64::new(book.first), self.seeds.1 - self.seeds.0);
-        let last = book.first.saturating_add(more);
+        let (clean, open_to) = (resumed.clean.clone(), resumed.broken.last().copied());
+        let (next, more) = (AtomicU64::new(resumed.first), self.seeds.1 - self.seeds.0);
+        let last = resumed.first.saturating_add(more);
         let is_wanted = |seed: &u64| {
             Some(*seed) <= open_to || self.time.map_or(*seed <= last, |time| before + began.elapsed() < time)
         };
@@ -66,10 +66,10 @@ impl Campaign {
                 scope.spawn(move || seeds().all(|seed| sender.send(self.one(seed)).is_ok()));
             }
             for verdict in verdicts {
-                book.note(verdict.plan.seed, verdict.violation.is_none(), before + began.elapsed())?;
+                resumed.note(verdict.plan.seed, verdict.violation.is_none(), before + began.elapsed())?;
                 stats.add(&verdict.stats);
-                bar.set_message(format!("{} seeds, {} open", book.clean.len(), book.broken.len()));
-                bar.set_position(self.time.map_or(book.clean.len() as u64, |_| book.spent.as_secs()));
+                bar.set_message(format!("{} seeds, {} open", resumed.clean.len(), resumed.broken.len()));
+                bar.set_position(self.time.map_or(resumed.clean.len() as u64, |_| resumed.spent.as_secs()));
                 bar.suspend(|| self.mention(&verdict));
                 if verdict.violation.is_some() && !self.keep_going {
                     failed = Some(verdict);
@@ -80,27 +80,27 @@ impl Campaign {
         })?;
         bar.finish_and_clear();
         failed.inspect(|verdict| self.report(verdict));
-        let (seconds, seeds) = (book.spent.as_secs_f64(), book.clean.len() + book.broken.len());
+        let (seconds, seeds) = (resumed.spent.as_secs_f64(), resumed.clean.len() + resumed.broken.len());
         println!("{stats}");
         println!("{seeds} seeds in {seconds:.1} s: {:.2} seeds/s", seeds as f64 / seconds);
-        if !book.broken.is_empty() {
-            println!("FAILED seeds: {:?}", Vec::from_iter(&book.broken));
+        if !resumed.broken.is_empty() {
+            println!("FAILED seeds: {:?}", Vec::from_iter(&resumed.broken));
         }
-        Ok(book.broken.is_empty())
+        Ok(resumed.broken.is_empty())
     }
 
-    fn logbook(&self) -> io::Result<Logbook> {
-        let Some(path) = &self.resume else { return Ok(Logbook::new(self.seeds.0)) };
+    fn resume_file(&self) -> io::Result<ResumeFile> {
+        let Some(path) = &self.resume else { return Ok(ResumeFile::new(self.seeds.0)) };
         let drawn = format!("drawn of {}", scenarios().count());
         let (scenario, outage) = (self.scenario.map_or(drawn.as_str(), |one| one.name), self.outage_max);
         let about = format!("scenario {scenario}, outages of {outage:?}, except {:?}", self.except);
-        let book = Logbook::open(path, &about, self.seeds.0)
+        let resumed = ResumeFile::open(path, &about, self.seeds.0)
             .map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
-        if !book.spent.is_zero() {
-            let (first, done, open) = (book.first, book.clean.len(), book.broken.len());
+        if !resumed.spent.is_zero() {
+            let (first, done, open) = (resumed.first, resumed.clean.len(), resumed.broken.len());
             println!("going on with the run from seed {first}: {done} are done, {open} are open");
         }
-        Ok(book)
+        Ok(resumed)
     }
 
     fn one(&self, seed: u64) -> ClusterVerdict {

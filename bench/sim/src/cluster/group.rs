@@ -1,9 +1,9 @@
 //! A consumer group that somebody commits to without being a member, as tools and simple consumers do. Where it stands never goes
 //! back, whoever coordinates it.
 
+use super::context::ClusterContext;
 use super::producer::Progress;
-use super::scene::Scene;
-use super::{TOPIC, site};
+use super::{TOPIC, sim_node};
 use crate::chance::Chance;
 use crate::oracle::Invariant;
 use crate::transport::{Dialect, KafkaClient};
@@ -24,7 +24,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Whoever commits.
 pub(super) struct Committer {
-    scene: Rc<Scene>,
+    context: Rc<ClusterContext>,
     /// The group's name.
     group: StrBytes,
     request_timeout: Duration,
@@ -42,15 +42,15 @@ pub(super) struct Committer {
 }
 
 impl Committer {
-    pub(super) fn new(scene: &Rc<Scene>, number: u32) -> (Committer, Rc<Progress>) {
+    pub(super) fn new(context: &Rc<ClusterContext>, number: u32) -> (Committer, Rc<Progress>) {
         let progress = Rc::new(Progress::default());
         let committer = Committer {
-            scene: scene.clone(),
+            context: context.clone(),
             group: StrBytes::from_string(format!("readers-{number}")),
-            request_timeout: scene.plan.request_timeout(number),
+            request_timeout: context.plan.request_timeout(number),
             at: 0,
-            rpc: KafkaClient::at(&scene.backend, "committer", Dialect::Librdkafka, site::kafka(0)),
-            rng: Chance::of(scene.plan.seed, 0x4000 + u64::from(number)),
+            rpc: KafkaClient::at(&context.backend, "committer", Dialect::Librdkafka, sim_node::kafka(0)),
+            rng: Chance::of(context.plan.seed, 0x4000 + u64::from(number)),
             committed_for: usize::MAX,
             requested: 0,
             acked: 0,
@@ -61,15 +61,15 @@ impl Committer {
     }
 
     pub(super) async fn run(mut self) {
-        while !self.scene.is_over() {
+        while !self.context.is_over() {
             let is_good = if self.wants_to_look() { self.look().await } else { self.commit().await };
             if !is_good || self.rng.one_in(1, 12) {
                 self.find_coordinator().await;
             }
-            let wait = self.rng.skewed(5, if self.scene.plan.are_restless { 40 } else { 300 });
-            self.scene.backend.sleep(Duration::from_millis(wait)).await;
+            let wait = self.rng.skewed(5, if self.context.plan.has_aggressive_clients { 40 } else { 300 });
+            self.context.backend.sleep(Duration::from_millis(wait)).await;
         }
-        while !self.scene.book.has_violation() && !self.look().await {
+        while !self.context.observed.has_violation() && !self.look().await {
             self.find_coordinator().await;
         }
         self.progress.is_settled.set(true);
@@ -78,8 +78,8 @@ impl Committer {
     /// Whoever is restless and alone commits where somebody else coordinates than before, and else only looks: the first one may
     /// still believe that it does.
     fn wants_to_look(&mut self) -> bool {
-        match self.scene.plan.are_restless && self.scene.plan.committers == 1 {
-            true => self.scene.coordinator() == self.committed_for && !self.rng.one_in(1, 100),
+        match self.context.plan.has_aggressive_clients && self.context.plan.committers == 1 {
+            true => self.context.coordinator() == self.committed_for && !self.rng.one_in(1, 100),
             false => self.rng.one_in(1, 3),
         }
     }
@@ -90,7 +90,8 @@ impl Committer {
             .with_partition_index(0)
             .with_committed_offset(self.requested as i64)
             .with_committed_metadata(Some(StrBytes::default()));
-        let topic = OffsetCommitRequestTopic::default().with_name(site::topic()).with_partitions(vec![part]);
+        let topic =
+            OffsetCommitRequestTopic::default().with_name(sim_node::topic()).with_partitions(vec![part]);
         let request = OffsetCommitRequest::default()
             .with_group_id(GroupId(self.group.clone()))
             .with_generation_id_or_member_epoch(-1)
@@ -102,12 +103,12 @@ impl Committer {
             .map(|part| part.error_code);
         match code {
             Some(codes::NONE) => {
-                (self.acked, self.committed_for) = (self.requested, self.scene.coordinator());
-                self.progress.acked_at.set(self.scene.backend.now().0);
-                self.scene.count("commits acked", 1);
+                (self.acked, self.committed_for) = (self.requested, self.context.coordinator());
+                self.progress.acked_at.set(self.context.backend.now().0);
+                self.context.count("commits acked", 1);
                 return true;
             }
-            Some(code) => self.scene.count(&format!("commits refused: {code}"), 1),
+            Some(code) => self.context.count(&format!("commits refused: {code}"), 1),
             None => {}
         }
         // What is refused may have been proposed by a coordinator that is deposed since.
@@ -118,14 +119,14 @@ impl Committer {
 
     /// Looks where the group stands.
     async fn look(&mut self) -> bool {
-        let plan = &self.scene.plan;
-        if !plan.is_one_by_one && self.rng.one_in(1, if plan.are_restless { 2 } else { 4 }) {
+        let plan = &self.context.plan;
+        if !plan.is_one_by_one && self.rng.one_in(1, if plan.has_aggressive_clients { 2 } else { 4 }) {
             // Whoever coordinated the group once must know that it does not any more.
-            self.at = self.rng.below(self.scene.plan.nodes as u64) as usize;
-            self.rpc.connect_to(site::kafka(self.at));
+            self.at = self.rng.below(self.context.plan.nodes as u64) as usize;
+            self.rpc.connect_to(sim_node::kafka(self.at));
         }
         let topic =
-            OffsetFetchRequestTopic::default().with_name(site::topic()).with_partition_indexes(vec![0]);
+            OffsetFetchRequestTopic::default().with_name(sim_node::topic()).with_partition_indexes(vec![0]);
         let request = OffsetFetchRequest::default()
             .with_group_id(GroupId(self.group.clone()))
             .with_topics(Some(vec![topic]));
@@ -141,7 +142,7 @@ impl Committer {
             self.refused("a look at the group", found.map(|(code, _)| code));
             return false;
         };
-        self.scene.count("positions told", 1);
+        self.context.count("positions told", 1);
         let is_late = self.unanswered.contains(&offset);
         if offset != self.acked && !is_late {
             let what = format!(
@@ -150,29 +151,30 @@ impl Committer {
                 self.group.as_str(),
                 self.acked
             );
-            self.scene.report(Invariant::GroupOffsetKept, what);
+            self.context.report(Invariant::GroupOffsetKept, what);
         }
         true
     }
 
     fn refused(&self, what: &str, code: Option<i16>) {
         let why = format!("node {}: {what}: {code:?}", self.at + 1);
-        self.scene.log_verbose(|| why.clone());
+        self.context.log_verbose(|| why.clone());
         *self.progress.refusal.borrow_mut() = why;
     }
 
     async fn find_coordinator(&mut self) {
-        self.scene.backend.sleep(RETRY_BACKOFF).await;
+        self.context.backend.sleep(RETRY_BACKOFF).await;
         let request = FindCoordinatorRequest::default().with_key(self.group.clone());
         let response = self.rpc.request(Api::FindCoordinator, &request, self.request_timeout).await;
         let response: Option<FindCoordinatorResponse> = response;
         let response = response.filter(|response| response.error_code == codes::NONE);
-        let is_it = |node: &usize, host: &str| site::ip(*node).to_string() == host;
-        let named = response
-            .and_then(|response| (0..self.scene.plan.nodes).find(|node| is_it(node, response.host.as_str())));
+        let is_it = |node: &usize, host: &str| sim_node::ip(*node).to_string() == host;
+        let named = response.and_then(|response| {
+            (0..self.context.plan.nodes).find(|node| is_it(node, response.host.as_str()))
+        });
         // Every node takes commits, and passes them on.
-        named.into_iter().for_each(|node| self.scene.coordinates(node));
-        self.at = self.scene.plan.next_node(self.at, named);
-        self.rpc.connect_to(site::kafka(self.at));
+        named.into_iter().for_each(|node| self.context.coordinates(node));
+        self.at = self.context.plan.next_node(self.at, named);
+        self.rpc.connect_to(sim_node::kafka(self.at));
     }
 }

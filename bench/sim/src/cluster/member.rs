@@ -1,13 +1,13 @@
 //! Members of a consumer group: they join, share partitions out, commit and tell that they live, whichever node coordinates them.
 //! Some die without a word, leave, fall silent, or commit as who they were.
 
+use super::context::ClusterContext;
 use super::producer::Progress;
-use super::scene::Scene;
-use super::{REQUEST_TIMEOUT, TOPIC, site};
+use super::{REQUEST_TIMEOUT, TOPIC, sim_node};
 use crate::chance::Chance;
-use crate::load::kafka::{consumer, is_unknown_member, read_assignment, turns_away};
-use crate::oracle::{Credentials, Named};
+use crate::oracle::{Credentials, PartitionName};
 use crate::transport::{Dialect, KafkaClient};
+use crate::workload::kafka::{consumer, is_unknown_member, must_rejoin, read_assignment};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_kafka::client::{Decodable, Encodable};
@@ -29,18 +29,18 @@ const DEPOSED_COORDINATOR_GRACE: Duration = Duration::from_secs(2);
 const REBALANCE: Duration = Duration::from_secs(3);
 /// A join waits for all members, and for those that are gone.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(12);
-const BEATS_EVERY: Duration = Duration::from_millis(400);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(400);
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// What a member is in a generation.
-struct Belonging {
+struct Membership {
     by: Credentials,
-    owned: Vec<Named>,
+    owned: Vec<PartitionName>,
 }
 
 /// See the head of this file.
 pub(super) struct Member {
-    scene: Rc<Scene>,
+    context: Rc<ClusterContext>,
     number: u32,
     /// The name of a static one.
     instance: Option<String>,
@@ -49,28 +49,28 @@ pub(super) struct Member {
     rng: Chance,
     /// The id that the group gave it; empty when it has none.
     id: String,
-    belonging: Option<Belonging>,
+    membership: Option<Membership>,
     /// Who it was.
-    ghost: Option<Belonging>,
-    beats_at: u64,
+    former: Option<Membership>,
+    next_heartbeat: u64,
     progress: Rc<Progress>,
 }
 
 impl Member {
     /// The second one is static.
-    pub(super) fn new(scene: &Rc<Scene>, number: u32) -> (Member, Rc<Progress>) {
-        let (at, progress) = (number as usize % scene.plan.nodes, Rc::new(Progress::default()));
+    pub(super) fn new(context: &Rc<ClusterContext>, number: u32) -> (Member, Rc<Progress>) {
+        let (at, progress) = (number as usize % context.plan.nodes, Rc::new(Progress::default()));
         let member = Member {
-            scene: scene.clone(),
+            context: context.clone(),
             number,
             instance: (number == 1).then(|| "static".to_string()),
             at,
-            rpc: KafkaClient::at(&scene.backend, "member", Dialect::Librdkafka, site::kafka(at)),
-            rng: Chance::of(scene.plan.seed, 0x6000 + u64::from(number)),
+            rpc: KafkaClient::at(&context.backend, "member", Dialect::Librdkafka, sim_node::kafka(at)),
+            rng: Chance::of(context.plan.seed, 0x6000 + u64::from(number)),
             id: String::new(),
-            belonging: None,
-            ghost: None,
-            beats_at: 0,
+            membership: None,
+            former: None,
+            next_heartbeat: 0,
             progress: progress.clone(),
         };
         (member, progress)
@@ -78,32 +78,32 @@ impl Member {
 
     pub(super) async fn run(mut self) {
         // Members stay until everything is verified: when one ends, the others must share anew.
-        while !self.scene.book.has_violation() {
+        while !self.context.observed.has_violation() {
             // Where it is judged how soon all are served, nobody stays away or holds up the others by himself.
-            let is_steady = self.scene.is_over() || self.scene.plan.is_one_by_one;
-            if self.belonging.is_none() {
+            let is_steady = self.context.is_over() || self.context.plan.is_one_by_one;
+            if self.membership.is_none() {
                 self.join().await;
-            } else if self.now() >= self.beats_at {
-                self.beat().await;
+            } else if self.now() >= self.next_heartbeat {
+                self.heartbeat().await;
             } else {
-                let calm = if self.scene.plan.are_restless { 40 } else { 120 };
+                let calm = if self.context.plan.has_aggressive_clients { 40 } else { 120 };
                 match self.rng.below(calm) {
                     0 if !is_steady => self.die(),
                     1 if !is_steady => self.leave().await,
                     2 if !is_steady => self.fall_silent().await,
-                    3..=5 => self.haunt().await,
+                    3..=5 => self.commit_as_former_member().await,
                     6..=40 => self.commit().await,
                     41..=70 => self.look().await,
                     _ => {}
                 }
             }
             let wait = self.rng.skewed(1, 200);
-            self.scene.backend.sleep(Duration::from_millis(wait)).await;
+            self.context.backend.sleep(Duration::from_millis(wait)).await;
         }
     }
 
     fn now(&self) -> u64 {
-        self.scene.backend.now().0
+        self.context.backend.now().0
     }
 
     async fn request<A: Decodable>(
@@ -117,29 +117,30 @@ impl Member {
 
     /// Asks whoever it asked last who coordinates the group.
     async fn find_coordinator(&mut self) {
-        self.scene.backend.sleep(RETRY_BACKOFF).await;
+        self.context.backend.sleep(RETRY_BACKOFF).await;
         let request = FindCoordinatorRequest::default().with_key(StrBytes::from_static_str(GROUP));
         let response: Option<FindCoordinatorResponse> =
             self.request(Api::FindCoordinator, &request, REQUEST_TIMEOUT).await;
         let response = response.filter(|response| response.error_code == codes::NONE);
-        let is_it = |node: &usize, host: &str| site::ip(*node).to_string() == host;
-        let named = response
-            .and_then(|response| (0..self.scene.plan.nodes).find(|node| is_it(node, response.host.as_str())));
-        self.at = self.scene.plan.next_node(self.at, named);
-        self.rpc.connect_to(site::kafka(self.at));
+        let is_it = |node: &usize, host: &str| sim_node::ip(*node).to_string() == host;
+        let named = response.and_then(|response| {
+            (0..self.context.plan.nodes).find(|node| is_it(node, response.host.as_str()))
+        });
+        self.at = self.context.plan.next_node(self.at, named);
+        self.rpc.connect_to(sim_node::kafka(self.at));
     }
 
     async fn join(&mut self) {
         let returning = self.instance.clone().filter(|_| self.id.is_empty());
-        self.scene.book.oracle.borrow_mut().groups.membership_request(GROUP, returning.as_deref());
+        self.context.observed.oracle.borrow_mut().groups.membership_request(GROUP, returning.as_deref());
         let joined = self.request_join().await;
         let now = self.now();
-        self.scene.log_verbose(|| {
+        self.context.log_verbose(|| {
             let response = joined.as_ref().map(|joined| (joined.error_code, joined.generation_id));
             format!("member {} asks node {} to join: {response:?}", self.number, self.at + 1)
         });
         let joined = {
-            let mut oracle = self.scene.book.oracle.borrow_mut();
+            let mut oracle = self.context.observed.oracle.borrow_mut();
             let groups = &mut oracle.groups;
             let good = joined.as_ref().filter(|joined| joined.error_code == codes::NONE);
             if let Some(joined) = good
@@ -159,7 +160,7 @@ impl Member {
         };
         match joined {
             Some(joined) if joined.error_code == codes::NONE => {
-                self.scene.count("joins", 1);
+                self.context.count("joins", 1);
                 self.id = joined.member_id.to_string();
                 self.sync(&joined).await;
             }
@@ -207,41 +208,41 @@ impl Member {
             .with_generation_id(by.generation)
             .with_member_id(joined.member_id.clone())
             .with_group_instance_id(by.instance.as_deref().map(text))
-            .with_assignments(if leads { self.share_out(joined) } else { Vec::new() });
+            .with_assignments(if leads { self.assign_partitions(joined) } else { Vec::new() });
         let requested_at = self.now();
         let synced: Option<SyncGroupResponse> = self.request(Api::SyncGroup, &request, JOIN_TIMEOUT).await;
         let code = synced.as_ref().map(|synced| synced.error_code);
         let Some(synced) = synced.filter(|synced| synced.error_code == codes::NONE) else {
-            self.scene.count(&format!("assignments refused: {code:?}"), 1);
+            self.context.count(&format!("assignments refused: {code:?}"), 1);
             match code {
                 Some(code) if is_unknown_member(code) => self.id.clear(),
-                Some(code) if turns_away(code) => {}
+                Some(code) if must_rejoin(code) => {}
                 _ => self.find_coordinator().await,
             }
             return;
         };
         let (owned, _) = read_assignment(synced.assignment);
         let now = self.now();
-        self.scene.count("assignments", 1);
-        if self.scene.plan.with_the_members {
-            self.scene.mark_sync_point();
+        self.context.count("assignments", 1);
+        if self.context.plan.sync_with_members {
+            self.context.mark_sync_point();
         }
-        self.scene.log_verbose(|| format!("{by:?} of {GROUP} has {owned:?}, says node {}", self.at + 1));
+        self.context.log_verbose(|| format!("{by:?} of {GROUP} has {owned:?}, says node {}", self.at + 1));
         let session = (SESSION - DEPOSED_COORDINATOR_GRACE).as_nanos() as u64;
-        self.scene.book.oracle.borrow_mut().assigned(GROUP, &by, &owned, (requested_at, now), session);
-        self.belonging = Some(Belonging { by, owned });
-        self.beats_at = 0;
+        self.context.observed.oracle.borrow_mut().assigned(GROUP, &by, &owned, (requested_at, now), session);
+        self.membership = Some(Membership { by, owned });
+        self.next_heartbeat = 0;
     }
 
     /// Every partition for one member.
-    fn share_out(&mut self, joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
+    fn assign_partitions(&mut self, joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
         let count = joined.members.len();
         let turn = self.rng.below(count as u64) as usize;
         let share = |(place, member): (usize, &join_group_response::JoinGroupResponseMember)| {
             let its =
-                (0..self.scene.plan.partitions).filter(|number| (*number as usize + turn) % count == place);
+                (0..self.context.plan.partitions).filter(|number| (*number as usize + turn) % count == place);
             let topic = TopicPartition::default()
-                .with_topic(site::topic())
+                .with_topic(sim_node::topic())
                 .with_partitions(its.map(|number| number as i32).collect());
             let assignment = ConsumerProtocolAssignment::default()
                 .with_assigned_partitions(vec![topic])
@@ -254,8 +255,8 @@ impl Member {
     }
 
     /// Tells the group that it lives.
-    async fn beat(&mut self) {
-        let Some(by) = self.belonging.as_ref().map(|belonging| belonging.by.clone()) else { return };
+    async fn heartbeat(&mut self) {
+        let Some(by) = self.membership.as_ref().map(|membership| membership.by.clone()) else { return };
         let request = HeartbeatRequest::default()
             .with_group_id(group_id())
             .with_generation_id(by.generation)
@@ -265,8 +266,8 @@ impl Member {
         let response: Option<HeartbeatResponse> =
             self.request(Api::Heartbeat, &request, REQUEST_TIMEOUT).await;
         self.handle_code(&by, response.map(|response| response.error_code), requested_at).await;
-        if self.belonging.is_some() {
-            self.beats_at = self.scene.backend.now().plus(BEATS_EVERY).0;
+        if self.membership.is_some() {
+            self.next_heartbeat = self.context.backend.now().plus(HEARTBEAT_INTERVAL).0;
         }
     }
 
@@ -275,15 +276,15 @@ impl Member {
         match code {
             Some(codes::NONE) => {
                 self.progress.acked_at.set(self.now());
-                self.progress.is_settled.set(self.scene.is_over());
-                self.scene.book.oracle.borrow_mut().groups.contact(GROUP, by, requested_at);
+                self.progress.is_settled.set(self.context.is_over());
+                self.context.observed.oracle.borrow_mut().groups.contact(GROUP, by, requested_at);
             }
-            Some(code) if turns_away(code) => {
-                self.scene.count(&format!("members turned away: {code}"), 1);
-                self.scene.log_verbose(|| format!("node {} turns {by:?} away: {code}", self.at + 1));
+            Some(code) if must_rejoin(code) => {
+                self.context.count(&format!("members turned away: {code}"), 1);
+                self.context.log_verbose(|| format!("node {} turns {by:?} away: {code}", self.at + 1));
                 let now = self.now();
-                self.scene.book.oracle.borrow_mut().turned_away(GROUP, by, now);
-                self.part();
+                self.context.observed.oracle.borrow_mut().told_to_rejoin(GROUP, by, now);
+                self.end_membership();
                 if is_unknown_member(code) {
                     self.id.clear();
                 }
@@ -296,17 +297,17 @@ impl Member {
     }
 
     /// Is a member no more, and keeps its papers.
-    fn part(&mut self) {
+    fn end_membership(&mut self) {
         self.progress.is_settled.set(false);
-        if let Some(belonging) = self.belonging.take() {
-            self.ghost = Some(belonging);
+        if let Some(membership) = self.membership.take() {
+            self.former = Some(membership);
         }
     }
 
     /// Its process dies and is started anew, without a word to the group.
     fn die(&mut self) {
-        self.scene.count("members that died", 1);
-        self.part();
+        self.context.count("members that died", 1);
+        self.end_membership();
         self.id.clear();
     }
 
@@ -315,14 +316,14 @@ impl Member {
         if self.instance.is_some() {
             return;
         }
-        self.part();
+        self.end_membership();
         let member = std::mem::take(&mut self.id);
         let request = LeaveGroupRequest::default().with_group_id(group_id()).with_member_id(text(&member));
-        self.scene.book.oracle.borrow_mut().groups.membership_request(GROUP, None);
+        self.context.observed.oracle.borrow_mut().groups.membership_request(GROUP, None);
         let response: Option<LeaveGroupResponse> =
             self.request(Api::LeaveGroup, &request, REQUEST_TIMEOUT).await;
-        self.scene.count("members that left", 1);
-        let groups = &mut self.scene.book.oracle.borrow_mut().groups;
+        self.context.count("members that left", 1);
+        let groups = &mut self.context.observed.oracle.borrow_mut().groups;
         groups.membership_response(GROUP, None, None);
         // That it left is durable only with the next generation: the next coordinator may still know it, and drop it later.
         if response.is_none_or(|response| response.error_code != codes::NONE) {
@@ -331,47 +332,49 @@ impl Member {
     }
 
     async fn fall_silent(&mut self) {
-        self.scene.count("members that fell silent", 1);
+        self.context.count("members that fell silent", 1);
         let wait = self.rng.skewed(100, 2_000);
-        self.scene.backend.sleep(SESSION + Duration::from_millis(wait)).await;
+        self.context.backend.sleep(SESSION + Duration::from_millis(wait)).await;
     }
 
     /// Commits as who it was.
-    async fn haunt(&mut self) {
-        let Some(ghost) = self.ghost.take() else { return };
-        let code = self.commit_as(&ghost).await;
-        self.scene.count(&format!("commits of former members: {code:?}"), 1);
-        self.ghost = Some(ghost);
+    async fn commit_as_former_member(&mut self) {
+        let Some(former) = self.former.take() else { return };
+        let code = self.commit_as(&former).await;
+        self.context.count(&format!("commits of former members: {code:?}"), 1);
+        self.former = Some(former);
     }
 
     async fn commit(&mut self) {
-        let Some(belonging) = self.belonging.take() else { return };
+        let Some(membership) = self.membership.take() else { return };
         let requested_at = self.now();
-        let code = self.commit_as(&belonging).await;
-        let by = belonging.by.clone();
-        let is_idle = belonging.owned.is_empty();
-        self.belonging = Some(belonging);
+        let code = self.commit_as(&membership).await;
+        let by = membership.by.clone();
+        let is_idle = membership.owned.is_empty();
+        self.membership = Some(membership);
         if !is_idle {
             self.handle_code(&by, code, requested_at).await;
         }
     }
 
     /// Commits the end of each partition that somebody owns, or owned. Gives the code of the answer, if there was one.
-    async fn commit_as(&mut self, who: &Belonging) -> Option<i16> {
-        let end =
-            |(_, number): &Named| self.scene.book.oracle.borrow().topics.part(self.scene.key(*number)).end;
-        let offsets: Vec<(Named, u64)> = who.owned.iter().map(|name| (name.clone(), end(name))).collect();
+    async fn commit_as(&mut self, who: &Membership) -> Option<i16> {
+        let end = |(_, number): &PartitionName| {
+            self.context.observed.oracle.borrow().topics.part(self.context.key(*number)).end
+        };
+        let offsets: Vec<(PartitionName, u64)> =
+            who.owned.iter().map(|name| (name.clone(), end(name))).collect();
         if offsets.is_empty() {
             return None;
         }
-        let part = |((_, number), offset): &(Named, u64)| {
+        let part = |((_, number), offset): &(PartitionName, u64)| {
             OffsetCommitRequestPartition::default()
                 .with_partition_index(*number as i32)
                 .with_committed_offset(*offset as i64)
                 .with_committed_metadata(Some(StrBytes::default()))
         };
         let topic = OffsetCommitRequestTopic::default()
-            .with_name(site::topic())
+            .with_name(sim_node::topic())
             .with_partitions(offsets.iter().map(part).collect());
         let request = OffsetCommitRequest::default()
             .with_group_id(group_id())
@@ -380,18 +383,18 @@ impl Member {
             .with_group_instance_id(who.by.instance.as_deref().map(text))
             .with_topics(vec![topic]);
         let requested_at = self.now();
-        let id = self.scene.book.oracle.borrow_mut().groups.commits(GROUP, &offsets, requested_at);
+        let id = self.context.observed.oracle.borrow_mut().groups.commits(GROUP, &offsets, requested_at);
         let response: Option<OffsetCommitResponse> =
             self.request(Api::OffsetCommit, &request, REQUEST_TIMEOUT).await;
         let parts = response?.topics.into_iter().flat_map(|topic| topic.partitions);
         let code = parts.map(|part| part.error_code).find(|code| *code != codes::NONE).unwrap_or(codes::NONE);
         let now = self.now();
-        self.scene
+        self.context
             .log_verbose(|| format!("{:?} commits {offsets:?} on node {}: {code}", who.by, self.at + 1));
-        let mut oracle = self.scene.book.oracle.borrow_mut();
+        let mut oracle = self.context.observed.oracle.borrow_mut();
         match code {
             codes::NONE => oracle.committed(GROUP, id, &who.by, requested_at, now),
-            code if turns_away(code) => oracle.groups.commit_refused(GROUP, id),
+            code if must_rejoin(code) => oracle.groups.commit_refused(GROUP, id),
             // A coordinator that was deposed since may have proposed it.
             _ => {}
         }
@@ -400,13 +403,13 @@ impl Member {
 
     /// Looks where the group stands in a partition, now and then on a node that may have coordinated it once.
     async fn look(&mut self) {
-        if !self.scene.plan.is_one_by_one && self.rng.one_in(1, 4) {
-            self.at = self.rng.below(self.scene.plan.nodes as u64) as usize;
-            self.rpc.connect_to(site::kafka(self.at));
+        if !self.context.plan.is_one_by_one && self.rng.one_in(1, 4) {
+            self.at = self.rng.below(self.context.plan.nodes as u64) as usize;
+            self.rpc.connect_to(sim_node::kafka(self.at));
         }
-        let number = self.rng.below(self.scene.plan.partitions.into()) as u32;
+        let number = self.rng.below(self.context.plan.partitions.into()) as u32;
         let topic = OffsetFetchRequestTopic::default()
-            .with_name(site::topic())
+            .with_name(sim_node::topic())
             .with_partition_indexes(vec![number as i32]);
         let request = OffsetFetchRequest::default().with_group_id(group_id()).with_topics(Some(vec![topic]));
         let requested_at = self.now();
@@ -419,8 +422,13 @@ impl Member {
         });
         let Some(found) = found else { return self.find_coordinator().await };
         let (window, found) = ((requested_at, self.now()), u64::try_from(found).ok());
-        self.scene.count("positions told to members", 1);
-        self.scene.book.oracle.borrow_mut().committed_found(GROUP, self.scene.key(number), found, window);
+        self.context.count("positions told to members", 1);
+        self.context.observed.oracle.borrow_mut().committed_found(
+            GROUP,
+            self.context.key(number),
+            found,
+            window,
+        );
     }
 }
 

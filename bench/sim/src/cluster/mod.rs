@@ -14,23 +14,23 @@
 
 pub mod campaign;
 mod checks;
+mod context;
+pub mod fault;
 mod group;
-mod guide;
-mod logbook;
 mod member;
 mod operator;
+mod partition_client;
 pub mod plan;
 mod producer;
 mod queue;
 mod reader;
+mod resume_file;
 pub mod run;
 pub mod scale;
-mod scene;
-pub mod shape;
 pub mod shrink;
-mod site;
-mod stories;
-pub mod trouble;
+mod sim_node;
+mod targeted;
+pub mod topology;
 mod verify;
 
 use std::time::Duration;
@@ -42,10 +42,10 @@ const REPLICAS: usize = 3;
 /// The topic that everything is about.
 const TOPIC: &str = "orders";
 /// From nothing to a cluster that takes records.
-const FORMS_WITHIN: Duration = Duration::from_secs(60);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Whatever was broken is whole again so long after the end of all troubles.
-const HEALS_WITHIN: Duration = Duration::from_secs(30);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// While one node is in trouble, clients are served again after so long, their own patience included.
-const SERVES_ON_WITHIN: Duration = Duration::from_secs(7);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(7);
 /// How long a client waits for an answer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,12 +1,12 @@
 //! Somebody who administers the cluster while it breaks: makes, fills, changes and deletes topics, and deletes records of the one
 //! that everybody uses. What was granted holds on every node from then on.
 
-use super::guide::Guide;
+use super::context::ClusterContext;
+use super::partition_client::PartitionClient;
 use super::producer::Progress;
-use super::scene::Scene;
-use super::{REQUEST_TIMEOUT, site};
+use super::{REQUEST_TIMEOUT, sim_node};
 use crate::chance::Chance;
-use crate::oracle::{Invariant, PartKey, ProducerKind, TopicKey, Wish};
+use crate::oracle::{Invariant, PartitionKey, ProducerKind, TopicConfig, TopicKey};
 use crate::transport::{Dialect, KafkaClient};
 use flumen_io::IoBackend;
 use flumen_kafka::client::{Decodable, Encodable};
@@ -37,7 +37,7 @@ const SET: i8 = 0;
 
 /// See the head of this file.
 pub(super) struct Operator {
-    scene: Rc<Scene>,
+    context: Rc<ClusterContext>,
     at: usize,
     rpc: KafkaClient,
     rng: Chance,
@@ -49,13 +49,13 @@ pub(super) struct Operator {
 }
 
 impl Operator {
-    pub(super) fn new(scene: &Rc<Scene>) -> (Operator, Rc<Progress>) {
+    pub(super) fn new(context: &Rc<ClusterContext>) -> (Operator, Rc<Progress>) {
         let progress = Rc::new(Progress::default());
         let operator = Operator {
-            scene: scene.clone(),
+            context: context.clone(),
             at: 0,
-            rpc: KafkaClient::at(&scene.backend, "operator", Dialect::Java, site::kafka(0)),
-            rng: Chance::of(scene.plan.seed, 0x5000),
+            rpc: KafkaClient::at(&context.backend, "operator", Dialect::Java, sim_node::kafka(0)),
+            rng: Chance::of(context.plan.seed, 0x5000),
             topics: [None; NAMES.len()],
             stays: [false; NAMES.len()],
             progress: progress.clone(),
@@ -64,15 +64,15 @@ impl Operator {
     }
 
     pub(super) async fn run(mut self) {
-        while !self.scene.is_over() {
+        while !self.context.is_over() {
             let which = self.rng.below(NAMES.len() as u64) as usize;
             // Whoever waits for its orders wants topics that are made, and that have something to lose.
-            let deed = match self.scene.plan.with_the_operator {
+            let action = match self.context.plan.sync_with_operator {
                 true => [2, 5, 5][self.rng.below(3) as usize],
                 false => self.rng.below(8),
             };
-            let (before, began) = (self.topics[which], self.scene.backend.now());
-            match (deed, before) {
+            let (before, began) = (self.topics[which], self.context.backend.now());
+            match (action, before) {
                 (0..=1, _) => self.delete_records().await,
                 (_, None) | (2..=3, _) if self.stays[which] => self.delete_records().await,
                 (_, None) => self.create(which).await,
@@ -81,31 +81,31 @@ impl Operator {
                 (_, Some(key)) => self.write_records(key).await,
             }
             // An order that was given up may still be on its way, and be carried out late.
-            let was_held_up = self.scene.backend.now().since(began) >= REQUEST_TIMEOUT;
+            let was_held_up = self.context.backend.now().since(began) >= REQUEST_TIMEOUT;
             self.stays[which] |= was_held_up && self.topics[which] != before;
             let wait = self.rng.skewed(10, 400);
-            self.scene.backend.sleep(Duration::from_millis(wait)).await;
+            self.context.backend.sleep(Duration::from_millis(wait)).await;
         }
         self.progress.is_settled.set(true);
     }
 
     /// Deletes records, and nothing else.
     pub(super) async fn trim(mut self) {
-        while !self.scene.is_over() {
+        while !self.context.is_over() {
             self.delete_records().await;
             let wait = self.rng.skewed(10, 200);
-            self.scene.backend.sleep(Duration::from_millis(wait)).await;
+            self.context.backend.sleep(Duration::from_millis(wait)).await;
         }
     }
 
     fn mark_sync_point(&self) {
-        if !self.scene.plan.with_first_records {
-            self.scene.mark_sync_point();
+        if !self.context.plan.sync_with_first_records {
+            self.context.mark_sync_point();
         }
     }
 
     fn now(&self) -> u64 {
-        self.scene.backend.now().0
+        self.context.backend.now().0
     }
 
     /// Asks one node after the other until one says for certain what is so. Gives the code, and whether that was the first try:
@@ -118,29 +118,29 @@ impl Operator {
     ) -> Option<(i16, bool)> {
         let certain = [codes::NONE, Code::TopicExists.kafka(), Code::UnknownTopic.kafka()];
         let mut is_first = true;
-        while !self.scene.book.has_violation() {
+        while !self.context.observed.has_violation() {
             let response: Option<A> = self.rpc.request(api, request, 2 * REQUEST_TIMEOUT).await;
             let code = response.and_then(&code_of);
-            self.scene.log_verbose(|| format!("node {}: {api:?} of the operator: {code:?}", self.at + 1));
+            self.context.log_verbose(|| format!("node {}: {api:?} of the operator: {code:?}", self.at + 1));
             if let Some(code) = code.filter(|code| certain.contains(code)) {
                 self.progress.acked_at.set(self.now());
                 return Some((code, is_first));
             }
-            self.scene.count(&format!("administration refused: {code:?}"), 1);
+            self.context.count(&format!("administration refused: {code:?}"), 1);
             *self.progress.refusal.borrow_mut() = format!("node {}: {api:?}: {code:?}", self.at + 1);
             is_first = false;
-            self.scene.backend.sleep(RETRY_BACKOFF).await;
-            self.at = (self.at + 1) % self.scene.plan.nodes;
-            self.rpc.connect_to(site::kafka(self.at));
+            self.context.backend.sleep(RETRY_BACKOFF).await;
+            self.at = (self.at + 1) % self.context.plan.nodes;
+            self.rpc.connect_to(sim_node::kafka(self.at));
         }
         None
     }
 
     async fn create(&mut self, which: usize) {
         let (name, partitions) = (NAMES[which], self.rng.between(1, PARTITIONS_MAX) as u32);
-        let partitions = if self.scene.plan.with_first_records { 1 } else { partitions };
-        let wish = Wish { partitions, ..Wish::default() };
-        let key = self.scene.book.oracle.borrow_mut().topics.requested(name, wish, self.now());
+        let partitions = if self.context.plan.sync_with_first_records { 1 } else { partitions };
+        let config = TopicConfig { partitions, ..TopicConfig::default() };
+        let key = self.context.observed.oracle.borrow_mut().topics.requested(name, config, self.now());
         let topic = CreatableTopic::default()
             .with_name(topic_name(name))
             .with_num_partitions(partitions as i32)
@@ -149,7 +149,7 @@ impl Operator {
         let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(5_000);
         let code_of = |response: CreateTopicsResponse| Some(response.topics.first()?.error_code);
         // An earlier try may have made it, and a node may know older metadata: it is there when all say so.
-        for tries in 0..self.scene.plan.nodes {
+        for tries in 0..self.context.plan.nodes {
             let Some((code, is_first)) = self.request_with_retry(Api::CreateTopics, &request, code_of).await
             else {
                 return;
@@ -160,19 +160,19 @@ impl Operator {
             if is_first && tries == 0 {
                 let what =
                     format!("node {} refuses to make topic {name}, which is not there: {code}", self.at + 1);
-                return self.scene.report(Invariant::TopicExistence, what);
+                return self.context.report(Invariant::TopicExistence, what);
             }
-            self.scene.backend.sleep(RETRY_BACKOFF).await;
-            self.at = (self.at + 1) % self.scene.plan.nodes;
-            self.rpc.connect_to(site::kafka(self.at));
+            self.context.backend.sleep(RETRY_BACKOFF).await;
+            self.at = (self.at + 1) % self.context.plan.nodes;
+            self.rpc.connect_to(sim_node::kafka(self.at));
         }
-        self.scene.log(|| format!("there is a topic {name} with {partitions} partitions"));
-        self.scene.count("topics made", 1);
-        self.scene.book.oracle.borrow_mut().topics.created(key);
+        self.context.log(|| format!("there is a topic {name} with {partitions} partitions"));
+        self.context.count("topics made", 1);
+        self.context.observed.oracle.borrow_mut().topics.created(key);
         self.topics[which] = Some(key);
-        if self.scene.plan.with_first_records {
+        if self.context.plan.sync_with_first_records {
             self.write_records(key).await;
-            self.scene.mark_sync_point();
+            self.context.mark_sync_point();
             // It is still there when its records are looked for.
             self.stays[which] = true;
         }
@@ -180,7 +180,7 @@ impl Operator {
 
     async fn delete(&mut self, which: usize, key: TopicKey) {
         let name = NAMES[which];
-        self.scene.book.oracle.borrow_mut().topics.delete_requested(key);
+        self.context.observed.oracle.borrow_mut().topics.delete_requested(key);
         let topic = DeleteTopicState::default().with_name(Some(topic_name(name)));
         self.mark_sync_point();
         let request = DeleteTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(5_000);
@@ -191,12 +191,12 @@ impl Operator {
         };
         if code != codes::NONE && is_first {
             let what = format!("node {} does not know topic {name}, which is there: {code}", self.at + 1);
-            return self.scene.report(Invariant::TopicExistence, what);
+            return self.context.report(Invariant::TopicExistence, what);
         }
-        self.scene.log(|| format!("topic {name} is deleted"));
-        self.scene.count("topics deleted", 1);
+        self.context.log(|| format!("topic {name} is deleted"));
+        self.context.count("topics deleted", 1);
         let now = self.now();
-        self.scene.book.oracle.borrow_mut().topics.deleted(key, now);
+        self.context.observed.oracle.borrow_mut().topics.deleted(key, now);
         self.topics[which] = None;
     }
 
@@ -217,42 +217,45 @@ impl Operator {
         let response = self.request_with_retry(Api::IncrementalAlterConfigs, &request, code_of).await;
         if let Some((code, _)) = response.filter(|(code, _)| *code != codes::NONE) {
             let what = format!("node {} does not know topic {name}, which is there: {code}", self.at + 1);
-            return self.scene.report(Invariant::TopicExistence, what);
+            return self.context.report(Invariant::TopicExistence, what);
         }
-        self.scene.count("topics altered", 1);
+        self.context.count("topics altered", 1);
     }
 
     /// Writes something, so that the topic has files and its next life something not to show.
     async fn write_records(&mut self, topic: TopicKey) {
-        let partitions = self.scene.book.oracle.borrow().topics.run(topic).wish.partitions;
-        let key = PartKey { topic, number: self.rng.below(partitions.into()) as u32 };
-        let mut guide = Guide::new(&self.scene, "filler", key);
+        let partitions = self.context.observed.oracle.borrow().topics.run(topic).config.partitions;
+        let key = PartitionKey { topic, number: self.rng.below(partitions.into()) as u32 };
+        let mut partition_client = PartitionClient::new(&self.context, "filler", key);
         let is_large = self.rng.one_in(1, 2);
         for _ in 0..TRIES {
             let mut builder = BatchBuilder::new(1 << 20, Compression::None).expect("no codec is asked for");
-            let wall = UnixMillis(self.scene.backend.wall_ms());
+            let wall = UnixMillis(self.context.backend.wall_ms());
             let mut ids = Vec::new();
             // Only what is large gets files of its own soon.
             let bytes_max = if is_large { 100_000 } else { 4_000 };
             for _ in 0..self.rng.skewed(1, 8) {
                 let len = self.rng.skewed(16, bytes_max) as usize;
-                let (id, value) = self.scene.record(PRODUCER, ProducerKind::Free, key, len);
+                let (id, value) = self.context.record(PRODUCER, ProducerKind::Free, key, len);
                 builder.append(wall, None, Some(&value), &[]).expect("small records fit");
                 ids.push(id);
             }
             let data = PartitionProduceData::default().with_index(key.number as i32);
             let data = data.with_records(Some(builder.finish()));
-            let topic = TopicProduceData::default().with_name(guide.topic()).with_partition_data(vec![data]);
+            let topic = TopicProduceData::default()
+                .with_name(partition_client.topic())
+                .with_partition_data(vec![data]);
             let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(30_000);
-            let response = guide.request(Api::Produce, &request.with_topic_data(vec![topic])).await;
+            let response =
+                partition_client.request(Api::Produce, &request.with_topic_data(vec![topic])).await;
             let response: Option<ProduceResponse> = response;
             let part = response.and_then(|mut response| response.responses.pop()?.partition_responses.pop());
-            let (now, name) = (self.now(), self.scene.name_of(key));
+            let (now, name) = (self.now(), self.context.name_of(key));
             let base = part.filter(|part| part.error_code == codes::NONE).map(|part| part.base_offset as u64);
-            let oracle = &self.scene.book.oracle;
+            let oracle = &self.context.observed.oracle;
             let Some(base) = base else {
                 ids.iter().for_each(|id| oracle.borrow_mut().failed(*id, now));
-                guide.look_elsewhere().await;
+                partition_client.find_leader().await;
                 continue;
             };
             for (offset, id) in (base..).zip(&ids) {
@@ -261,39 +264,42 @@ impl Operator {
             self.progress.acked_at.set(now);
             // Now the topic has something to lose.
             self.mark_sync_point();
-            return self.scene.count("records acked in topics that come and go", ids.len() as u64);
+            return self.context.count("records acked in topics that come and go", ids.len() as u64);
         }
     }
 
     /// Deletes some of the oldest records of the topic that everybody uses.
     async fn delete_records(&mut self) {
-        let key = self.scene.key(self.rng.below(self.scene.plan.partitions.into()) as u32);
-        let (start, end) = (self.scene.start_of(key), self.scene.book.oracle.borrow().topics.part(key).end);
+        let key = self.context.key(self.rng.below(self.context.plan.partitions.into()) as u32);
+        let (start, end) =
+            (self.context.start_of(key), self.context.observed.oracle.borrow().topics.part(key).end);
         let to = start + self.rng.below(end.saturating_sub(start) / 3 + 1);
-        self.scene.book.oracle.borrow_mut().topics.trim_requested(key, to);
-        let mut guide = Guide::new(&self.scene, "trimmer", key);
-        guide.connect_to(self.rng.below(self.scene.plan.nodes as u64) as usize);
+        self.context.observed.oracle.borrow_mut().topics.trim_requested(key, to);
+        let mut partition_client = PartitionClient::new(&self.context, "trimmer", key);
+        partition_client.connect_to(self.rng.below(self.context.plan.nodes as u64) as usize);
         for _ in 0..TRIES {
             let part = DeleteRecordsPartition::default()
                 .with_partition_index(key.number as i32)
                 .with_offset(to as i64);
-            let topic = DeleteRecordsTopic::default().with_name(guide.topic()).with_partitions(vec![part]);
+            let topic =
+                DeleteRecordsTopic::default().with_name(partition_client.topic()).with_partitions(vec![part]);
             let request = DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(5_000);
-            let response: Option<DeleteRecordsResponse> = guide.request(Api::DeleteRecords, &request).await;
+            let response: Option<DeleteRecordsResponse> =
+                partition_client.request(Api::DeleteRecords, &request).await;
             let part = response.and_then(|mut response| response.topics.pop()?.partitions.pop());
             let Some(part) = part.filter(|part| part.error_code == codes::NONE) else {
-                guide.look_elsewhere().await;
+                partition_client.find_leader().await;
                 continue;
             };
-            let (start, words) = (part.low_watermark as u64, self.scene.describe(key));
-            self.scene.log(|| format!("{words} begins at {start} now"));
-            self.scene.count("deletions of records", 1);
+            let (start, words) = (part.low_watermark as u64, self.context.describe(key));
+            self.context.log(|| format!("{words} begins at {start} now"));
+            self.context.count("deletions of records", 1);
             if start < to {
                 let what = format!("{words} begins at {start} after a deletion up to {to}");
-                self.scene.report(Invariant::LogStart, what);
+                self.context.report(Invariant::LogStart, what);
             }
             self.progress.acked_at.set(self.now());
-            return self.scene.note_start(key, start);
+            return self.context.note_start(key, start);
         }
     }
 }

@@ -1,19 +1,19 @@
 //! What a cluster's seed is like: how large its nodes are, who writes, and which troubles come when. A plan follows from seed
 //! and scenario; shrinking takes something away and changes nothing else.
 
-use super::shape::{Change, SHAPES};
-use super::stories::{STORIES, Story};
-use super::trouble::{Kind, Trouble, Whom};
+use super::fault::{ClusterFault, FaultKind, Target};
+use super::targeted::{AdjustPlan, TARGETED};
+use super::topology::{Change, TOPOLOGY_SCENARIOS};
 use super::{NODES, REQUEST_TIMEOUT};
 use crate::chance::Chance;
 use crate::oracle::Invariant;
-use flumen_io::mem::Aim;
+use flumen_io::mem::DiskTrigger;
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
 /// A seed has so many troubles at most.
-const TROUBLES_MAX: u64 = 8;
+const FAULTS_MAX: u64 = 8;
 /// The longest quiet between the beginnings of two.
 const QUIET_MS_MAX: u64 = 1_500;
 /// How long a node may be gone, unless the caller says otherwise.
@@ -30,13 +30,13 @@ pub struct ClusterScenario {
     /// What it is, for the list.
     pub about: &'static str,
     /// What may happen.
-    pub kinds: &'static [Kind],
+    pub kinds: &'static [FaultKind],
     /// What must come together in every seed.
-    pub(super) story: Option<Story>,
+    pub(super) adjust: Option<AdjustPlan>,
 }
 
-const fn mix(name: &'static str, about: &'static str, kinds: &'static [Kind]) -> ClusterScenario {
-    ClusterScenario { name, about, kinds, story: None }
+const fn mix(name: &'static str, about: &'static str, kinds: &'static [FaultKind]) -> ClusterScenario {
+    ClusterScenario { name, about, kinds, adjust: None }
 }
 
 /// Those that mix what may happen.
@@ -45,26 +45,42 @@ const MIXES: [ClusterScenario; 7] = [
     mix(
         "kills",
         "Processes are killed, told to end, and paused.",
-        &[Kind::Kill, Kind::KillAtChange, Kind::Stop, Kind::Pause],
+        &[FaultKind::Kill, FaultKind::KillAtChange, FaultKind::Stop, FaultKind::Pause],
     ),
     mix(
         "power",
         "Machines lose their power, and with it what is not durable.",
-        &[Kind::Power, Kind::PowerAtChange],
+        &[FaultKind::Power, FaultKind::PowerAtChange],
     ),
     mix(
         "links",
         "Links are cut one way or both ways, slow, or reset.",
-        &[Kind::Isolate, Kind::Alone, Kind::Deaf, Kind::Mute, Kind::Cut, Kind::SlowLink, Kind::Reset],
+        &[
+            FaultKind::Isolate,
+            FaultKind::CutFromPeers,
+            FaultKind::DropInbound,
+            FaultKind::DropOutbound,
+            FaultKind::Cut,
+            FaultKind::SlowLink,
+            FaultKind::Reset,
+        ],
     ),
-    mix("disks", "Disks are slow, hang, or are full.", &[Kind::SlowDisk, Kind::HangingDisk, Kind::FullDisk]),
-    mix("clocks", "Clocks are wrong, timers and cores late.", &[Kind::WallClock, Kind::Jitter, Kind::Kill]),
-    mix("everything", "All of it but rot.", &Kind::ALL),
+    mix(
+        "disks",
+        "Disks are slow, hang, or are full.",
+        &[FaultKind::SlowDisk, FaultKind::HangingDisk, FaultKind::FullDisk],
+    ),
+    mix(
+        "clocks",
+        "Clocks are wrong, timers and cores late.",
+        &[FaultKind::WallClock, FaultKind::Jitter, FaultKind::Kill],
+    ),
+    mix("everything", "All of it but rot.", &FaultKind::ALL),
 ];
 
 /// All of them, the mixed ones first.
 pub fn scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
-    MIXES.iter().chain(&STORIES).chain(&SHAPES)
+    MIXES.iter().chain(&TARGETED).chain(&TOPOLOGY_SCENARIOS)
 }
 
 impl ClusterScenario {
@@ -112,7 +128,7 @@ pub struct ClusterPlan {
     /// Machines.
     pub nodes: usize,
     /// So many of them begin the cluster, where the others join later.
-    pub founders: Option<usize>,
+    pub initial_nodes: Option<usize>,
     /// What is done to its shape, in this order, beside the troubles.
     pub changes: Vec<Change>,
     /// Cores of each node, and shards.
@@ -138,31 +154,31 @@ pub struct ClusterPlan {
     /// One trouble after the other, each for long: the other nodes must go on meanwhile.
     pub is_one_by_one: bool,
     /// So long everything takes from one node to another, beside what it always takes.
-    pub apart: Duration,
+    pub link_delay: Duration,
     /// All disks are slow now and then.
-    pub are_slow: bool,
+    pub has_slow_disks: bool,
     /// What is slow of a slow disk.
     pub slowness: Slowness,
     /// Readers and committers go from node to node, hardly wait, and soon give up.
-    pub are_restless: bool,
+    pub has_aggressive_clients: bool,
     /// Every second producer rests for long now and then.
-    pub are_idle: bool,
+    pub has_idle_producers: bool,
     /// Consumer groups that somebody commits to without being a member.
     pub committers: u32,
     /// Troubles come when the operator has just asked for something.
-    pub with_the_operator: bool,
+    pub sync_with_operator: bool,
     /// Then only when a new topic of one partition has just taken its first records.
-    pub with_first_records: bool,
+    pub sync_with_first_records: bool,
     /// They come when a member of the consumer group has just been told its share.
-    pub with_the_members: bool,
+    pub sync_with_members: bool,
     /// Somebody reads everything from the start again and again.
     pub has_rereader: bool,
     /// Producers send again to the node that acked last, until it leads again.
-    pub are_loyal: bool,
+    pub has_sticky_producers: bool,
     /// Workers at a queue beside the topic.
     pub workers: u32,
     /// What happens, in this order.
-    pub troubles: Vec<Trouble>,
+    pub faults: Vec<ClusterFault>,
     /// Promises that are known to be broken, and not looked at.
     pub except: Vec<Invariant>,
 }
@@ -174,13 +190,13 @@ impl ClusterPlan {
         let cores = [1, 1, 1, 2, 2, 3, 4][rng.below(7) as usize];
         let (partitions, producers) = (1 + rng.below(3) as u32, 1 + rng.below(2) as u32);
         let large = [0, 0, 5, 20][rng.below(4) as usize];
-        let count = if scenario.kinds.is_empty() { 0 } else { rng.between(1, TROUBLES_MAX) };
-        let troubles = (0..count).map(|_| trouble(&mut rng, scenario.kinds, outage_max)).collect();
+        let count = if scenario.kinds.is_empty() { 0 } else { rng.between(1, FAULTS_MAX) };
+        let faults = (0..count).map(|_| trouble(&mut rng, scenario.kinds, outage_max)).collect();
         let mut plan = ClusterPlan {
             seed,
             scenario: scenario.name,
             nodes: NODES,
-            founders: None,
+            initial_nodes: None,
             changes: Vec::new(),
             cores,
             is_new: rng.one_in(1, 12),
@@ -193,22 +209,22 @@ impl ClusterPlan {
             replicas_min: [1, 2, 2, 3][rng.below(4) as usize],
             bit_rot_node: rng.below(NODES as u64) as usize,
             is_one_by_one: false,
-            apart: Duration::ZERO,
-            are_slow: false,
+            link_delay: Duration::ZERO,
+            has_slow_disks: false,
             slowness: Slowness::ANY,
-            are_restless: false,
-            are_idle: false,
+            has_aggressive_clients: false,
+            has_idle_producers: false,
             committers: 1,
-            with_the_operator: false,
-            with_first_records: false,
-            with_the_members: false,
+            sync_with_operator: false,
+            sync_with_first_records: false,
+            sync_with_members: false,
             has_rereader: false,
-            are_loyal: false,
+            has_sticky_producers: false,
             workers: 0,
-            troubles,
+            faults,
             except: Vec::new(),
         };
-        scenario.story.into_iter().for_each(|story| story(&mut rng, &mut plan));
+        scenario.adjust.into_iter().for_each(|adjust| adjust(&mut rng, &mut plan));
         // With one node in trouble nobody could write.
         plan.replicas_min = if plan.is_one_by_one { plan.replicas_min.min(2) } else { plan.replicas_min };
         plan
@@ -218,7 +234,7 @@ impl ClusterPlan {
 impl ClusterPlan {
     /// The machines that run from the start.
     pub(super) fn first_nodes(&self) -> usize {
-        self.founders.unwrap_or(self.nodes)
+        self.initial_nodes.unwrap_or(self.nodes)
     }
 
     /// Whom a client asks when the node that it is `at` has named somebody, or nobody. It distrusts one that names itself; but not
@@ -230,7 +246,7 @@ impl ClusterPlan {
     /// How long a client waits for an answer. Kafka's wait for 30 s, unless they are told otherwise.
     pub(super) fn request_timeout(&self, client: u32) -> Duration {
         let drawn = Chance::of(self.seed, 0xca1f + u64::from(client)).below(8);
-        match (self.is_one_by_one, self.are_restless) {
+        match (self.is_one_by_one, self.has_aggressive_clients) {
             (true, _) => REQUEST_TIMEOUT,
             (_, true) if client.is_multiple_of(2) => SHORT_TIMEOUT,
             (_, true) => LONG_TIMEOUT,
@@ -239,35 +255,35 @@ impl ClusterPlan {
     }
 }
 
-pub(super) fn trouble(rng: &mut Chance, kinds: &[Kind], outage_max: Duration) -> Trouble {
+pub(super) fn trouble(rng: &mut Chance, kinds: &[FaultKind], outage_max: Duration) -> ClusterFault {
     let kind = *rng.pick(kinds).expect("a scenario with troubles has kinds of them");
-    let whom = match rng.below(8) {
-        0..4 => Whom::Leader,
-        4 => Whom::Coordinator,
-        _ => Whom::Node(rng.below(NODES as u64) as usize),
+    let target = match rng.below(8) {
+        0..4 => Target::Leader,
+        4 => Target::Coordinator,
+        _ => Target::Node(rng.below(NODES as u64) as usize),
     };
     let path = ["/journal/", "/journal/", "/t/", "super"][rng.below(4) as usize].to_string();
-    let aim = Aim { path, changes: rng.skewed(1, 100), polls: rng.skewed(1, 200) };
-    Trouble {
+    let trigger = DiskTrigger { path, changes: rng.skewed(1, 100), polls: rng.skewed(1, 200) };
+    ClusterFault {
         after: Duration::from_millis(rng.skewed(1, QUIET_MS_MAX)),
         kind,
-        whom,
+        target,
         other: 1 + rng.below(NODES as u64 - 1) as usize,
-        lasts: Duration::from_millis(rng.skewed(20, outage_max.as_millis() as u64)),
-        aim,
-        degree: rng.below(1_000) as u32,
+        duration: Duration::from_millis(rng.skewed(20, outage_max.as_millis() as u64)),
+        trigger,
+        severity: rng.below(1_000) as u32,
     }
 }
 
 impl fmt::Display for ClusterPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ClusterPlan { seed, scenario, nodes, cores, partitions, producers, members, troubles, .. } = self;
+        let ClusterPlan { seed, scenario, nodes, cores, partitions, producers, members, faults, .. } = self;
         let operator = if self.has_operator { "an operator" } else { "no operator" };
         write!(
             f,
             "seed {seed} scenario {scenario}: {nodes} nodes of {cores} cores, {partitions} partitions, {producers} producers each, \
              {members} members of a group, {operator}, {} troubles",
-            troubles.len()
+            faults.len()
         )
     }
 }
@@ -282,7 +298,7 @@ mod tests {
             let scenario = ClusterScenario::drawn(seed);
             let plan = ClusterPlan::of(seed, scenario, OUTAGE_MAX);
             assert_eq!(plan, ClusterPlan::of(seed, scenario, OUTAGE_MAX));
-            assert!(plan.troubles.iter().all(|trouble| scenario.kinds.contains(&trouble.kind)));
+            assert!(plan.faults.iter().all(|trouble| scenario.kinds.contains(&trouble.kind)));
         }
     }
 }

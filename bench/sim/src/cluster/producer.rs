@@ -1,9 +1,9 @@
 //! A producer of one partition: idempotent, acks=all, several batches in flight. It sends each again until its fate is known,
 //! whoever leads by then.
 
-use super::guide::Guide;
-use super::scene::{Ack, Scene};
-use super::{TOPIC, site};
+use super::context::{Ack, ClusterContext};
+use super::partition_client::PartitionClient;
+use super::{TOPIC, sim_node};
 use crate::chance::Chance;
 use crate::oracle::{Invariant, ProducerKind};
 use crate::payload::{RecordId, VALUE_BYTES_MIN};
@@ -27,7 +27,7 @@ const RECORDS_MAX: u64 = 8;
 /// A slow client's `retry.backoff.max.ms`.
 const BACK_OFF_MS_MAX: u64 = 3_000;
 /// A node that was away leads its partitions again within this time.
-const LOYAL_FOR: Duration = Duration::from_secs(16);
+const STICKY_FOR: Duration = Duration::from_secs(16);
 const SMALL_BYTES: u64 = 400;
 const LARGE_BYTES: u64 = 100_000;
 /// A repeat of what the node has forgotten the offset of.
@@ -48,8 +48,8 @@ pub(super) struct Progress {
 
 /// See the head of this file.
 pub(super) struct Producer {
-    scene: Rc<Scene>,
-    guide: Guide,
+    context: Rc<ClusterContext>,
+    partition_client: PartitionClient,
     part: u32,
     number: u32,
     identity: Option<(ProducerId, i16)>,
@@ -81,17 +81,17 @@ enum Attempt {
 }
 
 impl Producer {
-    pub(super) fn new(scene: &Rc<Scene>, part: u32, number: u32) -> (Producer, Rc<Progress>) {
+    pub(super) fn new(context: &Rc<ClusterContext>, part: u32, number: u32) -> (Producer, Rc<Progress>) {
         let progress = Rc::new(Progress::default());
-        let mut rng = Chance::of(scene.plan.seed, 0x1000 + u64::from(number));
-        let is_slow = match scene.plan.are_restless {
+        let mut rng = Chance::of(context.plan.seed, 0x1000 + u64::from(number));
+        let is_slow = match context.plan.has_aggressive_clients {
             true => number % 2 == 1,
-            false => !scene.plan.is_one_by_one && rng.one_in(1, 3),
+            false => !context.plan.is_one_by_one && rng.one_in(1, 3),
         };
-        let guide = Guide::new(scene, "producer", scene.key(part));
+        let partition_client = PartitionClient::new(context, "producer", context.key(part));
         let producer = Producer {
-            scene: scene.clone(),
-            guide: guide.with_request_timeout(scene.plan.request_timeout(number)),
+            context: context.clone(),
+            partition_client: partition_client.with_request_timeout(context.plan.request_timeout(number)),
             back_off_ms: if is_slow { BACK_OFF_MS_MAX } else { 0 },
             part,
             number,
@@ -105,26 +105,26 @@ impl Producer {
     }
 
     pub(super) async fn run(mut self) {
-        while !self.scene.is_over() || (!self.open.is_empty() && !self.scene.book.has_violation()) {
+        while !self.context.is_over() || (!self.open.is_empty() && !self.context.observed.has_violation()) {
             if !self.has_identity().await || self.round().await == Attempt::WrongNode {
                 let wait = self.rng.below(self.back_off_ms + 1);
-                self.scene.backend.sleep(Duration::from_millis(wait)).await;
+                self.context.backend.sleep(Duration::from_millis(wait)).await;
                 let acked_at = Mono(self.progress.acked_at.get());
-                let is_loyal = self.scene.plan.are_loyal && acked_at.0 > 0;
-                if !is_loyal || self.scene.backend.now().since(acked_at) > LOYAL_FOR {
-                    self.guide.look_elsewhere().await;
+                let is_sticky = self.context.plan.has_sticky_producers && acked_at.0 > 0;
+                if !is_sticky || self.context.backend.now().since(acked_at) > STICKY_FOR {
+                    self.partition_client.find_leader().await;
                 }
             }
             // Among partitions under full load one is hardly written to.
-            let plan = &self.scene.plan;
+            let plan = &self.context.plan;
             let wait = match (plan.is_heavy, self.part) {
-                _ if plan.are_idle && self.number % 2 == 1 => self.rng.between(2_000, 5_000),
+                _ if plan.has_idle_producers && self.number % 2 == 1 => self.rng.between(2_000, 5_000),
                 (true, 0) if plan.partitions > 1 => 1_000,
                 (true, _) => 150,
-                _ if plan.are_restless => self.rng.skewed(1, 60),
+                _ if plan.has_aggressive_clients => self.rng.skewed(1, 60),
                 _ => self.rng.skewed(1, 250),
             };
-            self.scene.backend.sleep(Duration::from_millis(wait)).await;
+            self.context.backend.sleep(Duration::from_millis(wait)).await;
         }
         self.progress.is_settled.set(self.open.is_empty());
     }
@@ -132,7 +132,7 @@ impl Producer {
     /// Sends a few requests, one behind the other: first what is open, then something new.
     async fn round(&mut self) -> Attempt {
         let depth = self.rng.between(1, IN_FLIGHT_MAX) as usize;
-        while self.open.len() < depth && !self.scene.is_over() {
+        while self.open.len() < depth && !self.context.is_over() {
             let pending = self.pack();
             self.open.push_back(pending);
         }
@@ -141,7 +141,8 @@ impl Producer {
             self.open.iter().take(sent).map(|pending| produce_request(self.part, pending)).collect();
         self.open.iter_mut().take(sent).for_each(|pending| pending.tries += 1);
         let names: Vec<i32> = self.open.iter().take(sent).map(|pending| pending.sequence).collect();
-        let responses: Vec<Option<ProduceResponse>> = self.guide.pipeline(Api::Produce, &requests).await;
+        let responses: Vec<Option<ProduceResponse>> =
+            self.partition_client.pipeline(Api::Produce, &requests).await;
         let mut turn = Attempt::Good;
         for (sequence, response) in names.into_iter().zip(responses) {
             let part = response.and_then(|mut response| response.responses.pop()?.partition_responses.pop());
@@ -167,15 +168,19 @@ impl Producer {
     fn settle(&mut self, sequence: i32, base: Option<u64>) {
         let Some(place) = self.open.iter().position(|pending| pending.sequence == sequence) else { return };
         let Some(pending) = self.open.remove(place) else { return };
-        let (now, producer) = (self.scene.backend.now().0, self.identity.map_or(0, |(id, _)| id.0));
-        self.scene.book.stats.borrow_mut().most("milliseconds to an ack", (now - pending.since) / 1_000_000);
+        let (now, producer) = (self.context.backend.now().0, self.identity.map_or(0, |(id, _)| id.0));
+        self.context
+            .observed
+            .stats
+            .borrow_mut()
+            .max("milliseconds to an ack", (now - pending.since) / 1_000_000);
         self.progress.acked_at.set(now);
-        self.scene.acked(&Ack {
+        self.context.acked(&Ack {
             part: self.part,
             ids: pending.ids,
             base,
             sequence: (producer, sequence),
-            node: self.guide.node(),
+            node: self.partition_client.node(),
             since: pending.since,
             is_first: pending.tries == 1,
             is_first_write: pending.tries - pending.not_written == 1,
@@ -183,8 +188,8 @@ impl Producer {
     }
 
     fn refuse(&mut self, sequence: i32, code: i16, why: &str) {
-        self.scene.count(&format!("batches refused: {code}"), 1);
-        let node = self.guide.node() + 1;
+        self.context.count(&format!("batches refused: {code}"), 1);
+        let node = self.partition_client.node() + 1;
         self.refused(&format!("node {node}: code {code} {why}"));
         if let Some(pending) = self.open.iter_mut().find(|pending| pending.sequence == sequence) {
             pending.not_written += u32::from(NOT_WRITTEN.contains(&code));
@@ -196,12 +201,12 @@ impl Producer {
                 "node {node} forgot the producer of {} of {TOPIC} {}: {why}",
                 self.open[0].ids[0], self.part
             );
-            self.scene.report(Invariant::NoDuplicates, what);
+            self.context.report(Invariant::NoDuplicates, what);
         }
     }
 
     fn refused(&self, why: &str) {
-        self.scene.log_verbose(|| format!("producer {} of {TOPIC} {}: {why}", self.number, self.part));
+        self.context.log_verbose(|| format!("producer {} of {TOPIC} {}: {why}", self.number, self.part));
         why.clone_into(&mut self.progress.refusal.borrow_mut());
     }
 
@@ -210,18 +215,18 @@ impl Producer {
         let mut builder = BatchBuilder::new(1 << 20, Compression::None).expect("no codec is asked for");
         let sequence = self.next_sequence;
         builder.set_sequence(Sequence { producer_id, producer_epoch, base_sequence: sequence });
-        let is_large = self.scene.plan.is_heavy || self.rng.below(100) < self.scene.plan.large;
+        let is_large = self.context.plan.is_heavy || self.rng.below(100) < self.context.plan.large;
         let count = if is_large { 1 } else { self.rng.skewed(1, RECORDS_MAX) };
         let bytes_max = if is_large { LARGE_BYTES } else { SMALL_BYTES };
-        let (now, wall) = (self.scene.backend.now().0, UnixMillis(self.scene.backend.wall_ms()));
+        let (now, wall) = (self.context.backend.now().0, UnixMillis(self.context.backend.wall_ms()));
         let mut ids = Vec::with_capacity(count as usize);
         for _ in 0..count {
-            let len = match self.scene.plan.is_heavy {
+            let len = match self.context.plan.is_heavy {
                 true => LARGE_BYTES,
                 false => self.rng.skewed(VALUE_BYTES_MIN as u64, bytes_max),
             };
-            let key = self.scene.key(self.part);
-            let (id, value) = self.scene.record(self.number, ProducerKind::Idempotent, key, len as usize);
+            let key = self.context.key(self.part);
+            let (id, value) = self.context.record(self.number, ProducerKind::Idempotent, key, len as usize);
             builder.append(wall, None, Some(&value), &[]).expect("small records fit");
             ids.push(id);
         }
@@ -239,12 +244,12 @@ impl Producer {
             .with_producer_id((-1).into())
             .with_producer_epoch(-1);
         let response: Option<InitProducerIdResponse> =
-            self.guide.request(Api::InitProducerId, &request).await;
+            self.partition_client.request(Api::InitProducerId, &request).await;
         let Some(response) = response else { return false };
         if response.error_code != codes::NONE {
             self.refused(&format!(
                 "no producer id of node {}: {}",
-                self.guide.node() + 1,
+                self.partition_client.node() + 1,
                 response.error_code
             ));
             return false;
@@ -257,6 +262,6 @@ impl Producer {
 fn produce_request(part: u32, pending: &PendingBatch) -> ProduceRequest {
     let data = PartitionProduceData::default().with_index(part as i32);
     let data = data.with_records(Some(pending.batch.clone()));
-    let topic = TopicProduceData::default().with_name(site::topic()).with_partition_data(vec![data]);
+    let topic = TopicProduceData::default().with_name(sim_node::topic()).with_partition_data(vec![data]);
     ProduceRequest::default().with_acks(-1).with_timeout_ms(30_000).with_topic_data(vec![topic])
 }

@@ -1,17 +1,19 @@
 //! One seed from three empty disks to the last check.
 
 use super::checks::{ExpectedPartition, judge_copies};
+use super::context::{ClusterContext, Observations};
+use super::fault::ClusterFault;
 use super::group::Committer;
 use super::member::Member;
 use super::operator::Operator;
 use super::plan::ClusterPlan;
 use super::producer::{Producer, Progress};
 use super::queue::Queue;
-use super::scene::{Book, Scene};
-use super::shape::Architect;
-use super::site::{self, Site};
-use super::trouble::Trouble;
-use super::{FORMS_WITHIN, REPLICAS, SERVES_ON_WITHIN, TOPIC, guide::Guide, reader, verify};
+use super::sim_node::{self, SimNode};
+use super::topology::TopologyChanger;
+use super::{
+    BOOTSTRAP_TIMEOUT, FAILOVER_TIMEOUT, REPLICAS, TOPIC, partition_client::PartitionClient, reader, verify,
+};
 use crate::oracle::{Invariant, Oracle, Violation};
 use crate::report::{EventLog, Stats, counted};
 use crate::run::{DATA, faults, take_panic};
@@ -32,7 +34,7 @@ use std::time::Duration;
 /// Something turns in circles beyond this.
 const POLLS_MAX: u64 = 100_000_000;
 /// All work undisturbed for so long before anything happens.
-const WORKS_FOR: Duration = Duration::from_millis(300);
+const WARM_UP: Duration = Duration::from_millis(300);
 /// An operator asks for something within this time, and a member is told something.
 const SYNC_POINT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Before the end of a trouble.
@@ -60,37 +62,38 @@ pub struct ClusterVerdict {
 /// Lives through a plan.
 pub fn run(plan: &ClusterPlan, event_log: EventLog) -> ClusterVerdict {
     let (is_enabled, verbose) = (event_log.is_enabled(), event_log.is_verbose());
-    let book = Rc::new(Book::new(event_log, &plan.except));
+    let observed = Rc::new(Observations::new(event_log, &plan.except));
     let cluster = MemCluster::new();
     cluster.set_event_log(verbose);
     cluster.set_poll_budget(Some(POLLS_MAX));
-    let machine = |number| cluster.machine(&format!("node {}", number + 1), site::ip(number));
+    let machine = |number| cluster.machine(&format!("node {}", number + 1), sim_node::ip(number));
     let machines: Vec<ClusterMachine> = (0..plan.nodes).map(machine).collect();
     if !plan.is_new {
         give_disks(&machines, plan.cores);
     }
     let (lived, logged) = counted(verbose, || {
         catch_unwind(AssertUnwindSafe(|| {
-            live(plan, &cluster, &machines, &book);
-            if !book.has_violation() {
-                compare(plan, &machines, &book);
+            live(plan, &cluster, &machines, &observed);
+            if !observed.has_violation() {
+                compare(plan, &machines, &observed);
             }
         }))
     });
     if lived.is_err() {
-        book.oracle.borrow_mut().report(Invariant::NoPanic, take_panic());
+        observed.oracle.borrow_mut().report(Invariant::NoPanic, take_panic());
     }
     let (trace, events) = cluster.last_run().map_or((0, 0), |report| (report.trace, report.events));
-    let mut stats = book.stats.take();
+    let mut stats = observed.stats.take();
     stats.add(&logged);
     stats.count("seeds", 1);
     stats.count("events", events);
-    faults::counts(&cluster.fired()).for_each(|(name, times)| stats.count(&format!("fault: {name}"), times));
-    let mut event_log = if is_enabled { book.event_log.borrow().lines() } else { Vec::new() };
+    faults::counts(&cluster.fault_counts())
+        .for_each(|(name, times)| stats.count(&format!("fault: {name}"), times));
+    let mut event_log = if is_enabled { observed.event_log.borrow().lines() } else { Vec::new() };
     let machine_events = cluster.take_event_log();
     event_log.extend(machine_events.into_iter().rev().take(MACHINE_LINES).rev());
-    cluster.scrap();
-    let violation = book.oracle.borrow().violation().cloned();
+    cluster.release_memory();
+    let violation = observed.oracle.borrow().violation().cloned();
     ClusterVerdict { plan: plan.clone(), violation, stats, trace, events, event_log }
 }
 
@@ -104,230 +107,242 @@ fn give_disks(machines: &[ClusterMachine], cores: usize) {
     let nodes = machines.len();
     let format = |number| {
         let world = MemWorld::new();
-        let done = format(MemMachine::new(world.clone(), number as u64), site::config(number, nodes, cores));
+        let done =
+            format(MemMachine::new(world.clone(), number as u64), sim_node::config(number, nodes, cores));
         done.expect("an empty disk can be formatted");
         world
     };
     FORMATTED.with_borrow_mut(|formatted| {
         let disks = formatted.entry((nodes, cores)).or_insert_with(|| (0..nodes).map(format).collect());
-        machines.iter().zip(disks).for_each(|(machine, disk)| machine.world().take_disk_of(disk));
+        machines.iter().zip(disks).for_each(|(machine, disk)| machine.world().copy_disk_from(disk));
     });
 }
 
-fn live(plan: &ClusterPlan, cluster: &MemCluster, machines: &[ClusterMachine], book: &Rc<Book>) {
-    let (plan, shared, machines, known) = (plan.clone(), cluster.clone(), machines.to_vec(), book.clone());
+fn live(plan: &ClusterPlan, cluster: &MemCluster, machines: &[ClusterMachine], observed: &Rc<Observations>) {
+    let (plan, shared, machines, known) =
+        (plan.clone(), cluster.clone(), machines.to_vec(), observed.clone());
     let seed = plan.seed;
     let script = move |backend: MemBackend| async move {
-        let site = |(number, machine)| Rc::new(Site::new(&backend, machine, number, &plan));
-        let sites = machines.into_iter().enumerate().map(site).collect();
-        let scene = Rc::new(Scene::new(plan, backend, shared, sites, known));
-        conduct(&scene).await;
+        let sim_node = |(number, machine)| Rc::new(SimNode::new(&backend, machine, number, &plan));
+        let sim_nodes = machines.into_iter().enumerate().map(sim_node).collect();
+        let context = Rc::new(ClusterContext::new(plan, backend, shared, sim_nodes, known));
+        run_script(&context).await;
     };
     if let Err(error) = cluster.run(seed, script) {
-        book.oracle.borrow_mut().report(Invariant::NodeServes, format!("the machines: {error}"));
+        observed.oracle.borrow_mut().report(Invariant::NodeServes, format!("the machines: {error}"));
     }
 }
 
 /// Starts the clients that work all the time.
-fn begin_clients(scene: &Rc<Scene>) -> Vec<Rc<Progress>> {
-    let backend = &scene.backend;
+fn begin_clients(context: &Rc<ClusterContext>) -> Vec<Rc<Progress>> {
+    let backend = &context.backend;
     let mut clients = Vec::new();
-    for part in 0..scene.plan.partitions {
-        for _ in 0..scene.plan.producers {
-            let (client, progress) = Producer::new(scene, part, clients.len() as u32);
+    for part in 0..context.plan.partitions {
+        for _ in 0..context.plan.producers {
+            let (client, progress) = Producer::new(context, part, clients.len() as u32);
             drop(backend.spawn(client.run()));
             clients.push(progress);
         }
-        drop(backend.spawn(reader::follow(scene.clone(), part)));
-        drop(backend.spawn(reader::watch_ends(scene.clone(), part)));
-        if scene.plan.has_rereader {
-            drop(backend.spawn(reader::reread(scene.clone(), part)));
+        drop(backend.spawn(reader::follow(context.clone(), part)));
+        drop(backend.spawn(reader::watch_ends(context.clone(), part)));
+        if context.plan.has_rereader {
+            drop(backend.spawn(reader::reread(context.clone(), part)));
         }
     }
-    for number in 0..scene.plan.committers {
-        let (committer, progress) = Committer::new(scene, number);
+    for number in 0..context.plan.committers {
+        let (committer, progress) = Committer::new(context, number);
         drop(backend.spawn(committer.run()));
         clients.push(progress);
     }
-    for number in 0..scene.plan.members {
-        let (member, progress) = Member::new(scene, number);
+    for number in 0..context.plan.members {
+        let (member, progress) = Member::new(context, number);
         drop(backend.spawn(member.run()));
         clients.push(progress);
     }
     clients
 }
 
-async fn conduct(scene: &Rc<Scene>) {
-    let backend = &scene.backend;
-    for site in &scene.sites {
-        drop(backend.spawn(site.clone().keep_running(scene.clone())));
+async fn run_script(context: &Rc<ClusterContext>) {
+    let backend = &context.backend;
+    for sim_node in &context.sim_nodes {
+        drop(backend.spawn(sim_node.clone().keep_running(context.clone())));
     }
-    drop(backend.spawn(look_at_disks(scene.clone())));
-    if !forms(scene).await {
+    drop(backend.spawn(look_at_disks(context.clone())));
+    if !forms(context).await {
         return;
     }
-    let queue = Queue::begin(scene).await;
-    if !scene.plan.apart.is_zero() {
-        scene.part_nodes();
+    let queue = Queue::begin(context).await;
+    if !context.plan.link_delay.is_zero() {
+        context.apply_link_delay();
     }
-    if scene.plan.are_slow {
-        scene.sites.iter().for_each(|site| site.set_slow(true));
+    if context.plan.has_slow_disks {
+        context.sim_nodes.iter().for_each(|sim_node| sim_node.set_slow(true));
     }
-    let mut clients = begin_clients(scene);
+    let mut clients = begin_clients(context);
     let steady = clients.clone();
-    if scene.plan.has_operator {
-        let (operator, progress) = Operator::new(scene);
+    if context.plan.has_operator {
+        let (operator, progress) = Operator::new(context);
         drop(backend.spawn(operator.run()));
         clients.push(progress);
     }
-    if scene.plan.are_restless {
-        drop(backend.spawn(Operator::new(scene).0.trim()));
+    if context.plan.has_aggressive_clients {
+        drop(backend.spawn(Operator::new(context).0.trim()));
     }
-    if !scene.wait(WORKS_FOR).await {
+    if !context.wait(WARM_UP).await {
         return;
     }
-    let reshaped = backend.spawn(Architect::new(scene).run());
+    let reshaped = backend.spawn(TopologyChanger::new(context).run());
     let mut under_way = Vec::new();
-    for trouble in scene.plan.troubles.clone() {
-        if !scene.wait(trouble.after).await {
+    for fault in context.plan.faults.clone() {
+        if !context.wait(fault.after).await {
             return;
         }
-        if scene.plan.with_the_operator || scene.plan.with_the_members {
-            let known = scene.sync_points();
-            let within =
-                if scene.plan.with_first_records { 10 * SYNC_POINT_TIMEOUT } else { SYNC_POINT_TIMEOUT };
-            scene.cluster.until(within, || scene.sync_points() > known).await;
+        if context.plan.sync_with_operator || context.plan.sync_with_members {
+            let known = context.sync_points();
+            let within = if context.plan.sync_with_first_records {
+                10 * SYNC_POINT_TIMEOUT
+            } else {
+                SYNC_POINT_TIMEOUT
+            };
+            context.cluster.until(within, || context.sync_points() > known).await;
         }
-        match scene.plan.is_one_by_one {
-            true => serves_on(scene, &steady, trouble).await,
-            false => under_way.push(backend.spawn(trouble.befall(scene.clone()))),
+        match context.plan.is_one_by_one {
+            true => check_failover(context, &steady, fault).await,
+            false => under_way.push(backend.spawn(fault.inject(context.clone()))),
         }
     }
-    for trouble in under_way {
-        trouble.await;
+    for fault in under_way {
+        fault.await;
     }
-    scene.log(|| "all troubles are over".to_string());
-    scene.heal_links();
-    scene.sites.iter().for_each(|site| site.heal());
+    context.log(|| "all troubles are over".to_string());
+    context.heal_links();
+    context.sim_nodes.iter().for_each(|sim_node| sim_node.heal());
     reshaped.await;
     // Machines that have left refuse connections from now on: the judges ask all by turns, and would spend their time on silent ones.
-    for site in scene.sites.iter().filter(|site| !site.is_used()) {
-        site.machine.start(|_| vec![|_| async {}]);
+    for sim_node in context.sim_nodes.iter().filter(|sim_node| !sim_node.is_used()) {
+        sim_node.machine.start(|_| vec![|_| async {}]);
     }
-    verify::all_are_served(scene, &clients).await;
-    scene.end();
-    verify::all_is_settled(scene, &clients).await;
+    verify::all_are_served(context, &clients).await;
+    context.end();
+    verify::all_is_settled(context, &clients).await;
     if let Some(queue) = queue {
         queue.finish().await;
     }
-    verify::all_have_everything(scene).await;
-    verify::all_is_there(scene).await;
+    verify::all_have_everything(context).await;
+    verify::all_is_there(context).await;
 }
 
 /// One node is in trouble, and clients must be served by the others before it is over.
-async fn serves_on(scene: &Rc<Scene>, steady: &[Rc<Progress>], trouble: Trouble) {
-    verify::all_are_served(scene, steady).await;
-    let (description, lasts) = (format!("{:?} of {:?}", trouble.kind, trouble.whom), trouble.lasts);
-    let under_way = scene.backend.spawn(trouble.befall(scene.clone()));
-    let served_since = scene.backend.now().plus(SERVES_ON_WITHIN).0;
-    if !scene.wait(lasts - LOOKS_BEFORE).await {
+async fn check_failover(context: &Rc<ClusterContext>, steady: &[Rc<Progress>], fault: ClusterFault) {
+    verify::all_are_served(context, steady).await;
+    let (description, duration) = (format!("{:?} of {:?}", fault.kind, fault.target), fault.duration);
+    let under_way = context.backend.spawn(fault.inject(context.clone()));
+    let served_since = context.backend.now().plus(FAILOVER_TIMEOUT).0;
+    if !context.wait(duration - LOOKS_BEFORE).await {
         return;
     }
     let waiting = steady.iter().filter(|client| client.acked_at.get() < served_since);
     let why: Vec<_> = waiting.map(|client| client.refusal.borrow().clone()).collect();
     if !why.is_empty() {
         let what = format!(
-            "{} clients are not served {SERVES_ON_WITHIN:?} after {description} began: {why:?}",
+            "{} clients are not served {FAILOVER_TIMEOUT:?} after {description} began: {why:?}",
             why.len()
         );
-        scene.report(Invariant::AvailableDuringFault, what);
+        context.report(Invariant::AvailableDuringFault, what);
     }
     under_way.await;
 }
 
 /// The machines remember their last writes alone.
-async fn look_at_disks(scene: Rc<Scene>) {
+async fn look_at_disks(context: Rc<ClusterContext>) {
     loop {
-        scene.look_at_disks();
-        scene.backend.sleep(Duration::from_millis(10)).await;
+        context.look_at_disks();
+        context.backend.sleep(Duration::from_millis(10)).await;
     }
 }
 
 /// Waits until there is a cluster with a topic.
-async fn forms(scene: &Rc<Scene>) -> bool {
-    let until = scene.backend.now().plus(FORMS_WITHIN);
-    let mut guide = Guide::new(scene, "operator", scene.key(0));
+async fn forms(context: &Rc<ClusterContext>) -> bool {
+    let until = context.backend.now().plus(BOOTSTRAP_TIMEOUT);
+    let mut partition_client = PartitionClient::new(context, "operator", context.key(0));
     let mut refusal = "no node is ready".to_string();
-    while scene.backend.now() < until && !scene.book.has_violation() {
-        if scene.used().all(|site| site.is_ready()) {
-            match create(scene, &mut guide).await {
+    while context.backend.now() < until && !context.observed.has_violation() {
+        if context.used().all(|sim_node| sim_node.is_ready()) {
+            match create(context, &mut partition_client).await {
                 Ok(()) => {
-                    scene.log(|| format!("there is a topic {TOPIC}"));
-                    scene.book.oracle.borrow_mut().topics.created(scene.topic());
+                    context.log(|| format!("there is a topic {TOPIC}"));
+                    context.observed.oracle.borrow_mut().topics.created(context.topic());
                     return true;
                 }
                 Err(why) => refusal = why,
             }
-            guide.connect_to((guide.node() + 1) % scene.plan.nodes);
+            partition_client.connect_to((partition_client.node() + 1) % context.plan.nodes);
         }
-        scene.backend.sleep(Duration::from_millis(50)).await;
+        context.backend.sleep(Duration::from_millis(50)).await;
     }
-    scene.report(Invariant::NodeServes, format!("no cluster with a topic after {FORMS_WITHIN:?}: {refusal}"));
+    context.report(
+        Invariant::NodeServes,
+        format!("no cluster with a topic after {BOOTSTRAP_TIMEOUT:?}: {refusal}"),
+    );
     false
 }
 
-async fn create(scene: &Scene, guide: &mut Guide) -> Result<(), String> {
+async fn create(context: &ClusterContext, partition_client: &mut PartitionClient) -> Result<(), String> {
     let replicas_min = CreatableTopicConfig::default()
         .with_name(StrBytes::from_static_str("min.insync.replicas"))
-        .with_value(Some(StrBytes::from_string(scene.plan.replicas_min.to_string())));
+        .with_value(Some(StrBytes::from_string(context.plan.replicas_min.to_string())));
     let topic = CreatableTopic::default()
-        .with_name(site::topic())
-        .with_num_partitions(scene.plan.partitions as i32)
+        .with_name(sim_node::topic())
+        .with_num_partitions(context.plan.partitions as i32)
         .with_replication_factor(-1)
         .with_configs(vec![replicas_min]);
     let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(5_000);
-    let response: Option<CreateTopicsResponse> = guide.request(Api::CreateTopics, &request).await;
+    let response: Option<CreateTopicsResponse> = partition_client.request(Api::CreateTopics, &request).await;
     let response = response.and_then(|mut response| response.topics.pop()).ok_or("no answer")?;
     let is_there = [codes::NONE, Code::TopicExists.kafka()].contains(&response.error_code);
-    let why = || format!("node {}: {} {:?}", guide.node() + 1, response.error_code, response.error_message);
+    let why = || {
+        format!("node {}: {} {:?}", partition_client.node() + 1, response.error_code, response.error_message)
+    };
     if is_there { Ok(()) } else { Err(why()) }
 }
 
 /// All nodes are gone: what lies on their disks is the same.
-fn compare(plan: &ClusterPlan, machines: &[ClusterMachine], book: &Book) {
+fn compare(plan: &ClusterPlan, machines: &[ClusterMachine], observed: &Observations) {
     let mut found = Vec::new();
-    let wanted = wanted(&book.oracle.borrow());
+    let wanted = wanted(&observed.oracle.borrow());
     let has_bit_rot = |node: usize| {
-        node == plan.bit_rot_node && machines[node].world().fired().get("rot").is_some_and(|times| *times > 0)
+        node == plan.bit_rot_node
+            && machines[node].world().fault_counts().get("rot").is_some_and(|times| *times > 0)
     };
     for (node, machine) in machines.iter().enumerate() {
-        if book.unused.borrow().contains(&node) {
+        if observed.unused.borrow().contains(&node) {
             found.push(Some(Vec::new()));
             continue;
         }
         // What has rotted is called damaged. What is not called so is as good as everywhere else.
         if has_bit_rot(node) && is_reported_corrupt(machine.world().copy(), plan.seed) {
-            book.stats.borrow_mut().count("disks that are called damaged", 1);
+            observed.stats.borrow_mut().count("disks that are called damaged", 1);
             found.push(None);
             continue;
         }
-        let copied = copies(MemMachine::new(machine.world().copy(), plan.seed), DATA.into(), site::limits());
+        let copied =
+            copies(MemMachine::new(machine.world().copy(), plan.seed), DATA.into(), sim_node::limits());
         match copied {
             Ok(copies) => found.push(Some(copies)),
             Err(error) => {
                 let what = format!("{} cannot be read when it is over: {error}", machine.name());
-                return book.oracle.borrow_mut().report(Invariant::CorruptionReported, what);
+                return observed.oracle.borrow_mut().report(Invariant::CorruptionReported, what);
             }
         }
     }
-    let mut report = |invariant, what| book.oracle.borrow_mut().report(invariant, what);
+    let mut report = |invariant, what| observed.oracle.borrow_mut().report(invariant, what);
     let compared = judge_copies(&found, &wanted, REPLICAS, &mut report);
-    book.stats.borrow_mut().count("bytes that two nodes have alike", compared);
+    observed.stats.borrow_mut().count("bytes that two nodes have alike", compared);
 }
 
 /// Whether a stopped node's directory is refused, or `flumen check` finds something wrong with it.
 fn is_reported_corrupt(disk: MemWorld, seed: u64) -> bool {
-    let report = check(MemMachine::new(disk, seed), DATA.into(), site::limits());
+    let report = check(MemMachine::new(disk, seed), DATA.into(), sim_node::limits());
     !report.is_ok_and(|report| {
         let is_corrupt = |part: &PartitionReport| part.corrupt.is_some() || !part.lost.is_empty();
         report.corruption.is_empty() && !report.partitions.iter().any(is_corrupt)

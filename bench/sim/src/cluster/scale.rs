@@ -3,7 +3,7 @@
 //! that is told by the time that the simulation itself takes.
 
 use super::REPLICAS;
-use super::site::{self, NodeObserver};
+use super::sim_node::{self, NodeObserver};
 use crate::transport::{NativeClient, Response};
 use flumen_engine::metadata::{Command, CreateTopic, FEATURE_REASSIGNMENTS, Init, Member, Metadata};
 use flumen_io::IoBackend;
@@ -31,8 +31,9 @@ pub fn run(nodes: usize, partitions: usize, report: impl Fn(String) + 'static) -
     report(format!("metadata: {} bytes", metadata_bytes(nodes, partitions)));
     let cluster = MemCluster::new();
     cluster.set_poll_budget(None);
-    let machines: Vec<_> =
-        (0..nodes).map(|number| cluster.machine(&format!("node {}", number + 1), site::ip(number))).collect();
+    let machines: Vec<_> = (0..nodes)
+        .map(|number| cluster.machine(&format!("node {}", number + 1), sim_node::ip(number)))
+        .collect();
     let shared = cluster.clone();
     let script = move |backend: MemBackend| async move {
         let (seen, mut handles): (Vec<_>, Vec<_>) = machines.iter().enumerate().map(start).unzip();
@@ -42,7 +43,7 @@ pub fn run(nodes: usize, partitions: usize, report: impl Fn(String) + 'static) -
         );
         backend.sleep(QUIESCES_AFTER).await;
         report(format!("{nodes} nodes have joined"));
-        let mut rpc = NativeClient::at(&backend, "scale", site::native(0));
+        let mut rpc = NativeClient::at(&backend, "scale", sim_node::native(0));
         for (name, partitions) in topics(partitions) {
             match rpc
                 .request_with_retry(
@@ -74,7 +75,7 @@ fn start((number, machine): (usize, &ClusterMachine)) -> (Arc<NodeObserver>, Arc
     let (seen, handle) = (Arc::new(NodeObserver::default()), Arc::new(Handle::new(1)));
     let limits =
         Limits { scrub_interval_ms: 0, auto_balance: false, disk_reserve_bytes: 1 << 20, ..Limits::small() };
-    let config = NodeConfig { limits, ..site::config(number, REPLICAS, 1) };
+    let config = NodeConfig { limits, ..sim_node::config(number, REPLICAS, 1) };
     machine.start(|machine| mains(machine, 1, config, seen.clone(), handle.clone()));
     (seen, handle)
 }
@@ -87,7 +88,7 @@ fn topics(partitions: usize) -> impl Iterator<Item = (String, u32)> {
 
 /// The partitions that the nodes lead, and the heartbeats that they have sent.
 async fn look(backend: &MemBackend, handles: &[Arc<Handle>]) -> (usize, u64) {
-    handles.iter().for_each(|handle| handle.want_reports());
+    handles.iter().for_each(|handle| handle.request_reports());
     backend.sleep(POLL_INTERVAL).await;
     let standings = handles.iter().filter_map(|handle| handle.take_report(0)?.shards.pop()?.status);
     standings.fold((0, 0), |(leads, heartbeats), one| (leads + one.leads, heartbeats + one.heartbeats))

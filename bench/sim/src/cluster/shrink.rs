@@ -30,11 +30,11 @@ impl Shrinker {
         same
     }
 
-    fn fewer_troubles(&mut self) {
-        let mut part = self.best.troubles.len().div_ceil(2);
+    fn fewer_faults(&mut self) {
+        let mut part = self.best.faults.len().div_ceil(2);
         while part > 0 {
             let mut from = 0;
-            while from < self.best.troubles.len() {
+            while from < self.best.faults.len() {
                 if !self.fails(without(&self.best, from, part)) {
                     from += part;
                 }
@@ -47,9 +47,9 @@ impl Shrinker {
 /// A plan without some troubles; what comes behind them comes when it did.
 fn without(plan: &ClusterPlan, from: usize, count: usize) -> ClusterPlan {
     let mut plan = plan.clone();
-    let to = (from + count).min(plan.troubles.len());
-    let gone = plan.troubles.drain(from..to).map(|trouble| trouble.after).sum::<std::time::Duration>();
-    if let Some(next) = plan.troubles.get_mut(from) {
+    let to = (from + count).min(plan.faults.len());
+    let gone = plan.faults.drain(from..to).map(|fault| fault.after).sum::<std::time::Duration>();
+    if let Some(next) = plan.faults.get_mut(from) {
         next.after += gone;
     }
     plan
@@ -58,7 +58,7 @@ fn without(plan: &ClusterPlan, from: usize, count: usize) -> ClusterPlan {
 /// Shrinks a plan that broke a promise, and runs the result once more with its story. Says in how many runs.
 pub fn shrink(plan: &ClusterPlan, invariant: Invariant) -> (ClusterVerdict, usize) {
     let mut shrinker = Shrinker { invariant, best: plan.clone(), tries: 0 };
-    shrinker.fewer_troubles();
+    shrinker.fewer_faults();
     let best = shrinker.best.clone();
     shrinker.fails(ClusterPlan { partitions: 1, ..best });
     let best = shrinker.best.clone();
@@ -69,6 +69,6 @@ pub fn shrink(plan: &ClusterPlan, invariant: Invariant) -> (ClusterVerdict, usiz
     shrinker.fails(ClusterPlan { members: 0, ..best });
     let best = shrinker.best.clone();
     shrinker.fails(ClusterPlan { has_operator: false, ..best });
-    shrinker.fewer_troubles();
+    shrinker.fewer_faults();
     (run(&shrinker.best, EventLog::kept()), shrinker.tries + 1)
 }

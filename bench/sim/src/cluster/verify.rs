@@ -1,13 +1,13 @@
 //! What must hold when all troubles are over: records are taken again, all nodes have everything, journals have room, and
 //! every partition is read from end to end.
 
-use super::guide::Guide;
+use super::context::ClusterContext;
+use super::partition_client::PartitionClient;
 use super::producer::Progress;
 use super::reader::{EARLIEST, LATEST, fetch, offset_of};
-use super::scene::Scene;
-use super::site::{self, Site};
-use super::{HEALS_WITHIN, REPLICAS, queue};
-use crate::oracle::{Health, Invariant, Memory, PartKey, Whole};
+use super::sim_node::{self, SimNode};
+use super::{RECOVERY_TIMEOUT, REPLICAS, queue};
+use crate::oracle::{FullRead, Health, Invariant, Memory, PartitionKey};
 use crate::payload::FetchedBatches;
 use flumen_io::IoBackend;
 use flumen_kafka::Api;
@@ -23,27 +23,27 @@ use std::time::Duration;
 const FREE_FILES_MIN: usize = JOURNAL_FILES / 2;
 
 /// Every producer, and the group, gets acks for something new.
-pub(super) async fn all_are_served(scene: &Rc<Scene>, clients: &[Rc<Progress>]) {
-    let healed_at = scene.backend.now().0;
+pub(super) async fn all_are_served(context: &Rc<ClusterContext>, clients: &[Rc<Progress>]) {
+    let healed_at = context.backend.now().0;
     let is_served = || clients.iter().all(|client| client.acked_at.get() > healed_at);
-    if !scene.until(HEALS_WITHIN, is_served).await {
+    if !context.until(RECOVERY_TIMEOUT, is_served).await {
         let waiting = clients.iter().filter(|client| client.acked_at.get() <= healed_at);
         let why: Vec<_> = waiting.map(|client| client.refusal.borrow().clone()).collect();
-        scene.report(
+        context.report(
             Invariant::RecoversAfterFaults,
-            format!("{HEALS_WITHIN:?} after all troubles {} clients are not served: {why:?}", why.len()),
+            format!("{RECOVERY_TIMEOUT:?} after all troubles {} clients are not served: {why:?}", why.len()),
         );
     }
-    let took = Duration::from_nanos(scene.backend.now().0 - healed_at).as_millis() as u64;
-    scene.book.stats.borrow_mut().most("milliseconds until all were served again", took);
+    let took = Duration::from_nanos(context.backend.now().0 - healed_at).as_millis() as u64;
+    context.observed.stats.borrow_mut().max("milliseconds until all were served again", took);
 }
 
 /// Every producer learns what became of all that it sent.
-pub(super) async fn all_is_settled(scene: &Rc<Scene>, clients: &[Rc<Progress>]) {
-    if !scene.until(HEALS_WITHIN, || clients.iter().all(|client| client.is_settled.get())).await {
+pub(super) async fn all_is_settled(context: &Rc<ClusterContext>, clients: &[Rc<Progress>]) {
+    if !context.until(RECOVERY_TIMEOUT, || clients.iter().all(|client| client.is_settled.get())).await {
         let waiting = clients.iter().filter(|client| !client.is_settled.get());
         let why: Vec<_> = waiting.map(|client| client.refusal.borrow().clone()).collect();
-        scene.report(
+        context.report(
             Invariant::RecoversAfterFaults,
             format!("clients do not learn what became of what they sent: {why:?}"),
         );
@@ -56,7 +56,7 @@ struct Outstanding {
     /// So many nodes may have nothing of a partition.
     spare: usize,
     /// How many have nothing, where that is not none.
-    without: BTreeMap<PartKey, usize>,
+    without: BTreeMap<PartitionKey, usize>,
     /// Records, partitions and topics.
     behind: Vec<String>,
     /// Journals without room.
@@ -66,63 +66,68 @@ struct Outstanding {
 }
 
 /// All nodes have everything and nothing else, and their journals have room again.
-pub(super) async fn all_have_everything(scene: &Rc<Scene>) {
-    let until = scene.backend.now().plus(HEALS_WITHIN);
-    let has_new_disk = scene.sites.iter().any(|site| site.has_new_disk());
+pub(super) async fn all_have_everything(context: &Rc<ClusterContext>) {
+    let until = context.backend.now().plus(RECOVERY_TIMEOUT);
+    let has_new_disk = context.sim_nodes.iter().any(|sim_node| sim_node.has_new_disk());
     // First the others give a new disk its number back, which takes them ten seconds on purpose.
-    let until = if has_new_disk { until.plus(HEALS_WITHIN) } else { until };
+    let until = if has_new_disk { until.plus(RECOVERY_TIMEOUT) } else { until };
     loop {
-        let outstanding = look(scene).await;
+        let outstanding = look(context).await;
         let found = [
             (Invariant::CatchesUp, outstanding.behind),
             (Invariant::JournalsReclaimed, outstanding.crowded),
             (Invariant::RecoversAfterFaults, outstanding.left),
         ];
-        if found.iter().all(|(_, what)| what.is_empty()) || scene.book.has_violation() {
+        if found.iter().all(|(_, what)| what.is_empty()) || context.observed.has_violation() {
             return;
         }
-        if scene.backend.now() >= until {
+        if context.backend.now() >= until {
             for (invariant, what) in found.into_iter().filter(|(_, what)| !what.is_empty()) {
-                scene.report(invariant, format!("{HEALS_WITHIN:?} after all troubles {}", what.join(", ")));
+                context.report(
+                    invariant,
+                    format!("{RECOVERY_TIMEOUT:?} after all troubles {}", what.join(", ")),
+                );
             }
             return;
         }
-        scene.backend.sleep(Duration::from_millis(200)).await;
+        context.backend.sleep(Duration::from_millis(200)).await;
     }
 }
 
 /// Who lacks what, in words.
-async fn look(scene: &Rc<Scene>) -> Outstanding {
+async fn look(context: &Rc<ClusterContext>) -> Outstanding {
     let mut outstanding =
-        Outstanding { spare: scene.used().count().saturating_sub(REPLICAS), ..Outstanding::default() };
-    for site in scene.used() {
+        Outstanding { spare: context.used().count().saturating_sub(REPLICAS), ..Outstanding::default() };
+    for sim_node in context.used() {
         // Its disk has lost something for good: what becomes of it is the others' to make good.
-        if site.has_bit_rot() {
+        if sim_node.has_bit_rot() {
             continue;
         }
-        look_at(scene, site, &mut outstanding).await;
+        look_at(context, sim_node, &mut outstanding).await;
     }
-    let keys: Vec<PartKey> = scene.book.oracle.borrow().topics.live().flat_map(|run| run.keys()).collect();
+    let keys: Vec<PartitionKey> =
+        context.observed.oracle.borrow().topics.live().flat_map(|run| run.keys()).collect();
     let too_many =
         keys.into_iter().filter(|key| outstanding.without.get(key).copied().unwrap_or(0) < outstanding.spare);
     outstanding
         .left
-        .extend(too_many.map(|key| format!("{} has more than {REPLICAS} replicas", scene.describe(key))));
+        .extend(too_many.map(|key| format!("{} has more than {REPLICAS} replicas", context.describe(key))));
     outstanding
 }
 
-async fn look_at(scene: &Rc<Scene>, site: &Site, outstanding: &mut Outstanding) {
-    let node = site.number + 1;
-    let topics = match topics(scene, site.number).await {
+async fn look_at(context: &Rc<ClusterContext>, sim_node: &SimNode, outstanding: &mut Outstanding) {
+    let node = sim_node.number + 1;
+    let topics = match topics(context, sim_node.number).await {
         Ok(topics) => topics,
         Err(why) => return outstanding.behind.push(format!("node {node} {why}")),
     };
-    let reports = site.reports().await;
+    let reports = sim_node.reports().await;
     let shards: Vec<_> = reports.iter().flat_map(|report| &report.shards).collect();
     let ends: Vec<PartitionEnd> = shards.iter().flat_map(|shard| shard.partitions.clone()).collect();
-    let wanted: Vec<PartKey> = scene.book.oracle.borrow().topics.live().flat_map(|run| run.keys()).collect();
+    let wanted: Vec<PartitionKey> =
+        context.observed.oracle.borrow().topics.live().flat_map(|run| run.keys()).collect();
     for key in wanted {
-        let (name, end) = (scene.name_of(key), scene.book.oracle.borrow().topics.part(key).end);
+        let (name, end) = (context.name_of(key), context.observed.oracle.borrow().topics.part(key).end);
         let is_it = |found: &&PartitionEnd| {
             found.number.0 == key.number && topics.get(&name).is_some_and(|topic| *topic == found.topic)
         };
@@ -135,19 +140,19 @@ async fn look_at(scene: &Rc<Scene>, site: &Site, outstanding: &mut Outstanding) 
             }
         }
         if found.is_none_or(|found| found.high_watermark.0 < end) {
-            let words = scene.describe(key);
+            let words = context.describe(key);
             let found = found.map(|found| found.high_watermark.0);
             outstanding.behind.push(format!("node {node} has {words} to {found:?} of {end}"));
         }
-        let start = scene.start_of(key);
+        let start = context.start_of(key);
         if found.is_some_and(|found| found.log_start.0 < start) {
             outstanding
                 .behind
-                .push(format!("node {node} still has {} from before {start}", scene.describe(key)));
+                .push(format!("node {node} still has {} from before {start}", context.describe(key)));
         }
     }
     for shard in &shards {
-        look_at_memory(scene, shard);
+        look_at_memory(context, shard);
         if shard.records_missing > 0 {
             outstanding
                 .behind
@@ -172,24 +177,28 @@ async fn look_at(scene: &Rc<Scene>, site: &Site, outstanding: &mut Outstanding) 
         }
         None => path.contains("/trash/"),
     };
-    let files = site.machine.world().files();
+    let files = sim_node.machine.world().files();
     let files = files.iter().map(|(path, _)| path.to_string_lossy());
     outstanding.left.extend(files.filter(|path| is_left(path)).map(|path| format!("node {node} has {path}")));
 }
 
 /// The topics that a node knows, by name; or what is wrong with them.
-pub(super) async fn topics(scene: &Rc<Scene>, node: usize) -> Result<BTreeMap<String, TopicId>, String> {
-    let mut guide = Guide::new(scene, "lister", scene.key(0));
-    guide.connect_to(node);
+pub(super) async fn topics(
+    context: &Rc<ClusterContext>,
+    node: usize,
+) -> Result<BTreeMap<String, TopicId>, String> {
+    let mut partition_client = PartitionClient::new(context, "lister", context.key(0));
+    partition_client.connect_to(node);
     let request = MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false);
-    let response: Option<MetadataResponse> = guide.request(Api::Metadata, &request).await;
+    let response: Option<MetadataResponse> = partition_client.request(Api::Metadata, &request).await;
     let response = response.ok_or("does not answer")?;
     let named = response
         .topics
         .into_iter()
         .filter_map(|topic| Some((topic.name?.to_string(), TopicId(topic.topic_id))));
     let known: BTreeMap<String, TopicId> = named.collect();
-    let wanted: Vec<String> = scene.book.oracle.borrow().topics.live().map(|run| run.name.clone()).collect();
+    let wanted: Vec<String> =
+        context.observed.oracle.borrow().topics.live().map(|run| run.name.clone()).collect();
     let count = known.keys().filter(|name| !queue::TOPICS.contains(&name.as_str())).count();
     match count == wanted.len() && wanted.iter().all(|name| known.contains_key(name)) {
         true => Ok(known),
@@ -197,45 +206,46 @@ pub(super) async fn topics(scene: &Rc<Scene>, node: usize) -> Result<BTreeMap<St
     }
 }
 
-fn look_at_memory(scene: &Scene, shard: &ShardReport) {
-    let limits = site::limits();
+fn look_at_memory(context: &ClusterContext, shard: &ShardReport) {
+    let limits = sim_node::limits();
     let cached_bytes = shard.log.cached_bytes as u64;
     // What the journal has and the segments have not stays in memory, however slow the disk is.
     let beside = limits.in_flight_bytes_per_shard_max as u64 + limits.journal_bytes;
     let allowed_bytes = limits.cache_bytes as u64 + beside;
-    scene.book.stats.borrow_mut().most("bytes of batches in a shard's memory", cached_bytes);
-    scene.book.oracle.borrow_mut().remembers(&Memory { cached_bytes, allowed_bytes });
+    context.observed.stats.borrow_mut().max("bytes of batches in a shard's memory", cached_bytes);
+    context.observed.oracle.borrow_mut().memory_reported(&Memory { cached_bytes, allowed_bytes });
 }
 
 /// Reads every partition from end to end.
-pub(super) async fn all_is_there(scene: &Rc<Scene>) {
-    let keys: Vec<PartKey> = scene.book.oracle.borrow().topics.live().flat_map(|run| run.keys()).collect();
+pub(super) async fn all_is_there(context: &Rc<ClusterContext>) {
+    let keys: Vec<PartitionKey> =
+        context.observed.oracle.borrow().topics.live().flat_map(|run| run.keys()).collect();
     for key in keys {
-        let until = scene.backend.now().plus(HEALS_WITHIN);
-        let mut guide = Guide::new(scene, "verifier", key);
-        guide.connect_to(scene.leader());
-        while !read_whole(scene, &mut guide).await && !scene.book.has_violation() {
-            if scene.backend.now() >= until {
-                let words = scene.describe(key);
-                scene.report(
+        let until = context.backend.now().plus(RECOVERY_TIMEOUT);
+        let mut partition_client = PartitionClient::new(context, "verifier", key);
+        partition_client.connect_to(context.leader());
+        while !read_whole(context, &mut partition_client).await && !context.observed.has_violation() {
+            if context.backend.now() >= until {
+                let words = context.describe(key);
+                context.report(
                     Invariant::RecoversAfterFaults,
                     format!("{words} cannot be read after all troubles"),
                 );
                 return;
             }
-            guide.look_elsewhere().await;
+            partition_client.find_leader().await;
         }
     }
 }
 
-async fn read_whole(scene: &Scene, guide: &mut Guide) -> bool {
-    let key = guide.key();
-    let known = scene.book.oracle.borrow().topics.part(key).known(true);
-    let Some(log_start) = offset_of(guide, EARLIEST).await else { return false };
-    let Some(high_watermark) = offset_of(guide, LATEST).await else { return false };
+async fn read_whole(context: &ClusterContext, partition_client: &mut PartitionClient) -> bool {
+    let key = partition_client.key();
+    let known = context.observed.oracle.borrow().topics.part(key).known(true);
+    let Some(log_start) = offset_of(partition_client, EARLIEST).await else { return false };
+    let Some(high_watermark) = offset_of(partition_client, LATEST).await else { return false };
     let (mut read_to, mut reading) = (log_start, FetchedBatches::default());
     while read_to < high_watermark {
-        match fetch(scene, guide, read_to, 1 << 20).await {
+        match fetch(context, partition_client, read_to, 1 << 20).await {
             Some((reached, mut more)) if reached > read_to => {
                 read_to = reached;
                 // The first batch may begin before the log start.
@@ -246,8 +256,8 @@ async fn read_whole(scene: &Scene, guide: &mut Guide) -> bool {
             _ => return false,
         }
     }
-    scene.count("partitions read from end to end", 1);
-    let whole = Whole { log_start, high_watermark, reading, read_to, health: Health::Whole, known };
-    scene.book.oracle.borrow_mut().verified(key, &whole);
+    context.count("partitions read from end to end", 1);
+    let whole = FullRead { log_start, high_watermark, reading, read_to, health: Health::Intact, known };
+    context.observed.oracle.borrow_mut().verified(key, &whole);
     true
 }

@@ -1,12 +1,12 @@
 //! What was acked is there. The one exemption: quorum-memory's own acks after a crash, which `Part::crash` takes back.
 
-use super::Whole;
+use super::FullRead;
 use super::invariant::{Findings, Invariant};
-use super::part::{Evidence, Part};
+use super::partition::{Evidence, PartitionHistory};
 use std::collections::BTreeSet;
 
 /// A partition was read whole: everything that is known to be in it was there.
-pub(super) fn nothing_lost(part: &mut Part, whole: &Whole, findings: &mut Findings) {
+pub(super) fn nothing_lost(part: &mut PartitionHistory, whole: &FullRead, findings: &mut Findings) {
     let key = part.key;
     let found: BTreeSet<u64> = whole.reading.records.iter().map(|seen| seen.offset).collect();
     let excused_from = if whole.health.is_corrupt() { whole.read_to } else { u64::MAX };

@@ -1,12 +1,17 @@
 //! Nothing is read beyond the commit index, and the commit index never runs back.
 
-use super::Whole;
+use super::FullRead;
 use super::invariant::{Findings, Invariant};
-use super::part::{Part, PartKey};
+use super::partition::{PartitionHistory, PartitionKey};
 use crate::payload::FetchedBatches;
 
 /// An answer to a fetch.
-pub(super) fn read(key: PartKey, high_watermark: u64, reading: &FetchedBatches, findings: &mut Findings) {
+pub(super) fn read(
+    key: PartitionKey,
+    high_watermark: u64,
+    reading: &FetchedBatches,
+    findings: &mut Findings,
+) {
     if let Some((_, behind)) = reading.batches.last().filter(|(_, behind)| *behind > high_watermark) {
         let what = format!("{key} gave records up to {behind} with a high watermark of {high_watermark}");
         findings.report(Invariant::CommitIndex, what);
@@ -14,7 +19,7 @@ pub(super) fn read(key: PartKey, high_watermark: u64, reading: &FetchedBatches, 
 }
 
 /// The high watermark of a whole partition.
-pub(super) fn watermark(part: &mut Part, whole: &Whole, findings: &mut Findings) {
+pub(super) fn watermark(part: &mut PartitionHistory, whole: &FullRead, findings: &mut Findings) {
     if whole.high_watermark < whole.known.end && !whole.health.is_corrupt() {
         let what = format!(
             "{} ends at {}, but everything below {} was acked durably or read",

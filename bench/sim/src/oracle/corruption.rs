@@ -1,16 +1,16 @@
 //! Damage to acked data is reported and never served. A partition that cannot be read to its end must say that it is
 //! damaged; then, and only then, may records be missing from there on.
 
-use super::Whole;
+use super::FullRead;
 use super::invariant::{Findings, Invariant};
-use super::part::Part;
+use super::partition::PartitionHistory;
 
 /// What the node says of a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub enum Health {
     /// All is well.
     #[default]
-    Whole,
+    Intact,
     /// It is damaged: by its description, or by the refusal of a read.
     Corrupt(String),
     /// It could not be read, and the node did not say that it is damaged.
@@ -25,7 +25,7 @@ impl Health {
 }
 
 /// A partition was read as far as it went.
-pub(super) fn check(part: &mut Part, whole: &Whole, findings: &mut Findings) {
+pub(super) fn check(part: &mut PartitionHistory, whole: &FullRead, findings: &mut Findings) {
     match &whole.health {
         Health::Corrupt(_) => part.corrupt = true,
         Health::Unreadable(why) => {
@@ -33,13 +33,13 @@ pub(super) fn check(part: &mut Part, whole: &Whole, findings: &mut Findings) {
                 format!("{} cannot be read at {}, and is not called damaged: {why}", part.key, whole.read_to);
             findings.report(Invariant::CorruptionReported, what);
         }
-        Health::Whole if whole.read_to < whole.high_watermark => {
+        Health::Intact if whole.read_to < whole.high_watermark => {
             let what = format!(
                 "{} is called whole and ends at {} below its high watermark {}",
                 part.key, whole.read_to, whole.high_watermark
             );
             findings.report(Invariant::CorruptionReported, what);
         }
-        Health::Whole => {}
+        Health::Intact => {}
     }
 }

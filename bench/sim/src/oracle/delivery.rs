@@ -2,7 +2,7 @@
 //! start is known, for only that excuses it.
 
 use super::invariant::{Findings, Invariant};
-use super::part::{Part, PartKey};
+use super::partition::{PartitionHistory, PartitionKey};
 use std::collections::BTreeMap;
 
 /// A subscriber's name, never used again.
@@ -13,7 +13,7 @@ pub struct ReaderId(pub u32);
 struct Reader {
     subscription: Option<String>,
     since: u64,
-    next: BTreeMap<PartKey, u64>,
+    next: BTreeMap<PartitionKey, u64>,
 }
 
 /// All subscribers that ever were.
@@ -25,7 +25,7 @@ impl Readers {
     pub(super) fn begin(
         &mut self,
         subscription: Option<&str>,
-        kept: BTreeMap<PartKey, u64>,
+        kept: BTreeMap<PartitionKey, u64>,
         now: u64,
     ) -> ReaderId {
         self.0.push(Reader { subscription: subscription.map(str::to_string), since: now, next: kept });
@@ -40,7 +40,7 @@ impl Readers {
         self.0[id.0 as usize].subscription.clone()
     }
 
-    pub(super) fn seek(&mut self, id: ReaderId, key: PartKey) {
+    pub(super) fn seek(&mut self, id: ReaderId, key: PartitionKey) {
         self.0[id.0 as usize].next.remove(&key);
     }
 
@@ -48,9 +48,9 @@ impl Readers {
     pub(super) fn got(
         &mut self,
         id: ReaderId,
-        key: PartKey,
+        key: PartitionKey,
         offset: u64,
-        part: &mut Part,
+        part: &mut PartitionHistory,
         findings: &mut Findings,
     ) {
         let next = self.0[id.0 as usize].next.insert(key, offset + 1);

@@ -1,6 +1,6 @@
 //! Everything that was ever sent, by id. What is not in it was sent by nobody.
 
-use super::part::PartKey;
+use super::partition::PartitionKey;
 use super::topics::TopicIncarnation;
 use crate::payload::RecordId;
 use std::collections::BTreeMap;
@@ -34,7 +34,7 @@ pub struct SentRecord {
     /// When its fate was told.
     pub settled_at: Option<u64>,
     /// The one partition that has it, once that is known.
-    pub home: Option<PartKey>,
+    pub home: Option<PartitionKey>,
 }
 
 /// All that was sent.
@@ -74,7 +74,7 @@ impl Ledger {
         Some(sent.clone())
     }
 
-    pub(super) fn set_partition(&mut self, id: RecordId, key: PartKey) {
+    pub(super) fn set_partition(&mut self, id: RecordId, key: PartitionKey) {
         if let Some(sent) = self.sent.get_mut(&id) {
             sent.home.get_or_insert(key);
         }
@@ -82,7 +82,7 @@ impl Ledger {
 }
 
 /// Why a record has no business in a partition, if so.
-pub(super) fn misplaced(sent: &SentRecord, key: PartKey, run: &TopicIncarnation) -> Option<String> {
+pub(super) fn misplaced(sent: &SentRecord, key: PartitionKey, run: &TopicIncarnation) -> Option<String> {
     let id = sent.id;
     if sent.topic != run.name {
         return Some(format!("{id} was sent to {}, not to {}", sent.topic, run.name));

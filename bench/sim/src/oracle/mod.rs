@@ -13,19 +13,19 @@ mod ledger;
 mod liveness;
 mod offsets;
 mod order;
-mod part;
+mod partition;
 mod subscriptions;
 mod topics;
 
 pub use bounded::{Memory, Recovery};
 pub use corruption::Health;
 pub use delivery::ReaderId;
-pub use groups::{CommitId, Credentials, Groups, Named};
+pub use groups::{CommitId, Credentials, Groups, PartitionName};
 pub use invariant::{Findings, Invariant, Violation};
 pub use ledger::{ProducerKind, SentRecord};
-pub use liveness::HEALS_WITHIN;
-pub use part::{Evidence, KnownBounds, PartKey};
-pub use topics::{ListedTopic, TopicIncarnation, TopicKey, TopicState, Wish};
+pub use liveness::RECOVERY_TIMEOUT;
+pub use partition::{Evidence, KnownBounds, PartitionKey};
+pub use topics::{ListedTopic, TopicConfig, TopicIncarnation, TopicKey, TopicState};
 
 use crate::payload::{FetchedBatches, RecordId};
 use delivery::Readers;
@@ -50,7 +50,7 @@ pub struct Oracle {
 
 /// A whole partition as it was read, for [`Oracle::verified`].
 #[derive(Clone, Debug)]
-pub struct Whole {
+pub struct FullRead {
     /// Its log start before the reading.
     pub log_start: u64,
     /// Its high watermark before the reading.
@@ -102,7 +102,7 @@ impl Oracle {
             (None, _) => return,
         };
         let run = self.topics.run(key.topic);
-        let evidence = if run.wish.memory { Evidence::MemoryAck(now) } else { Evidence::Durable };
+        let evidence = if run.config.memory { Evidence::MemoryAck(now) } else { Evidence::Durable };
         self.ledger.set_partition(id, key);
         let part = self.topics.part_mut(key);
         match offset {
@@ -136,7 +136,7 @@ impl Oracle {
     /// Batches of a partition came for a fetch from `wanted`.
     pub fn fetched(
         &mut self,
-        key: PartKey,
+        key: PartitionKey,
         wanted: u64,
         high_watermark: u64,
         reading: &FetchedBatches,
@@ -155,7 +155,7 @@ impl Oracle {
     }
 
     /// A record was seen at a place that is known for certain.
-    fn seen(&mut self, key: PartKey, offset: u64, id: Option<RecordId>, now: u64) {
+    fn seen(&mut self, key: PartitionKey, offset: u64, id: Option<RecordId>, now: u64) {
         let Some(id) = id else {
             let what = format!("{key} has bytes at {offset} that no record has");
             return self.findings.report(Invariant::CorruptionNotServed, what);
@@ -206,7 +206,7 @@ impl Oracle {
         offset: u64,
         id: Option<RecordId>,
         now: u64,
-    ) -> Option<PartKey> {
+    ) -> Option<PartitionKey> {
         let of_reader = self.topics.candidates(name, number, self.readers.since(reader), now);
         let sent = id.and_then(|id| self.ledger.sent(id));
         match sent {
@@ -243,7 +243,13 @@ impl Oracle {
     }
 
     /// The partitions that a subscriber may mean by a name and a number.
-    pub fn reader_candidates(&self, reader: ReaderId, name: &str, number: u32, now: u64) -> Vec<PartKey> {
+    pub fn reader_candidates(
+        &self,
+        reader: ReaderId,
+        name: &str,
+        number: u32,
+        now: u64,
+    ) -> Vec<PartitionKey> {
         self.topics.candidates(name, number, self.readers.since(reader), now)
     }
 
@@ -256,9 +262,9 @@ impl Oracle {
     }
 
     /// A partition was read whole; each answer was told to [`Oracle::fetched`] before.
-    pub fn verified(&mut self, key: PartKey, whole: &Whole) {
+    pub fn verified(&mut self, key: PartitionKey, whole: &FullRead) {
         order::of(key, &whole.reading.records, &self.ledger, &mut self.findings);
-        let bounded = self.topics.run(key.topic).wish.bounded;
+        let bounded = self.topics.run(key.topic).config.bounded;
         let part = self.topics.part_mut(key);
         offsets::log_start(part, bounded, whole.health.is_corrupt(), whole.log_start, &mut self.findings);
         corruption::check(part, whole, &mut self.findings);
@@ -273,9 +279,9 @@ impl Oracle {
 
     /// A partition was read whole that is not damaged, on a node whose clocks hold: so many bytes of batches are left of
     /// it. Comes before [`Oracle::verified`].
-    pub fn retained(&mut self, key: PartKey, log_start: u64, bytes: u64, now: u64) {
+    pub fn retained(&mut self, key: PartitionKey, log_start: u64, bytes: u64, now: u64) {
         let run = self.topics.run(key.topic);
-        if run.wish.bounded {
+        if run.config.bounded {
             let young = |id| self.ledger.sent(id).is_some_and(|sent| sent.at + offsets::RETENTION > now);
             let part = self.topics.part(key);
             offsets::retained(part, run.timed, log_start, bytes, young, &mut self.findings);
@@ -305,8 +311,8 @@ impl Oracle {
             }
         }
         let topics = &self.topics;
-        let live = |key: PartKey| topics.run(key.topic).state == TopicState::Live;
-        let log_start = |key: PartKey| topics.part(key).log_start;
+        let live = |key: PartitionKey| topics.run(key.topic).state == TopicState::Live;
+        let log_start = |key: PartitionKey| topics.part(key).log_start;
         self.subscriptions.found(subscription, &by_key, strict, live, log_start, &mut self.findings);
     }
 
@@ -321,12 +327,12 @@ impl Oracle {
     }
 
     /// A shard tells of its memory.
-    pub fn remembers(&mut self, memory: &Memory) {
+    pub fn memory_reported(&mut self, memory: &Memory) {
         bounded::memory(memory, &mut self.findings);
     }
 
     /// A partition that is not damaged was asked to take a record after all faults had ended.
-    pub fn final_produce_result(&mut self, key: PartKey, refused: Option<String>) {
+    pub fn final_produce_result(&mut self, key: PartitionKey, refused: Option<String>) {
         liveness::check(key, refused, &mut self.findings);
     }
 }

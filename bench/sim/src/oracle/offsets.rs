@@ -1,8 +1,8 @@
 //! Offsets are dense, and the log start has a cause. That they are stable is judged where a record is placed.
 
-use super::Whole;
+use super::FullRead;
 use super::invariant::{Findings, Invariant};
-use super::part::{Part, PartKey};
+use super::partition::{PartitionHistory, PartitionKey};
 use crate::payload::{FetchedBatches, RecordId};
 
 /// The smallest `retention.bytes` that any topic ever has.
@@ -11,7 +11,7 @@ const RETENTION_BYTES_MIN: u64 = 400_000;
 pub(super) const RETENTION: u64 = 8_000_000_000;
 
 /// Batches follow each other without a hole, the first one holds the wanted offset, records fill their batches.
-pub(super) fn dense(key: PartKey, wanted: u64, reading: &FetchedBatches, findings: &mut Findings) {
+pub(super) fn dense(key: PartitionKey, wanted: u64, reading: &FetchedBatches, findings: &mut Findings) {
     let mut next = wanted;
     for (at, (first, behind)) in reading.batches.iter().enumerate() {
         let fits = if at == 0 { *first <= next && next < *behind } else { *first == next };
@@ -32,7 +32,13 @@ pub(super) fn dense(key: PartKey, wanted: u64, reading: &FetchedBatches, finding
 
 /// The log start never runs back, and nobody moves it but a trim or a topic's own bounds. A partition that says it is
 /// damaged may have lost the trim with the rest.
-pub(super) fn log_start(part: &Part, bounded: bool, corrupt: bool, log_start: u64, findings: &mut Findings) {
+pub(super) fn log_start(
+    part: &PartitionHistory,
+    bounded: bool,
+    corrupt: bool,
+    log_start: u64,
+    findings: &mut Findings,
+) {
     let key = part.key;
     if log_start < part.log_start && !corrupt {
         let what = format!("the log start of {key} ran back from {} to {log_start}", part.log_start);
@@ -46,7 +52,7 @@ pub(super) fn log_start(part: &Part, bounded: bool, corrupt: bool, log_start: u6
 
 /// Retention leaves what it was asked to leave: so many bytes, or every record that is young.
 pub(super) fn retained(
-    part: &Part,
+    part: &PartitionHistory,
     timed: bool,
     log_start: u64,
     bytes: u64,
@@ -74,7 +80,7 @@ pub(super) fn retained(
 }
 
 /// What a subscriber did not get, the log start has passed. Where a damaged partition's log start was nobody can tell.
-pub(super) fn no_gap_delivered(part: &mut Part, whole: &Whole, findings: &mut Findings) {
+pub(super) fn no_gap_delivered(part: &mut PartitionHistory, whole: &FullRead, findings: &mut Findings) {
     for (from, to) in std::mem::take(&mut part.skipped) {
         if to > whole.log_start && !whole.health.is_corrupt() {
             let what = format!(

@@ -3,12 +3,12 @@
 
 use super::invariant::{Findings, Invariant};
 use super::ledger::{Ledger, ProducerKind};
-use super::part::PartKey;
+use super::partition::PartitionKey;
 use crate::payload::{RecordId, SeenRecord};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Judges records in the order of their offsets.
-pub(super) fn of(key: PartKey, records: &[SeenRecord], ledger: &Ledger, findings: &mut Findings) {
+pub(super) fn of(key: PartitionKey, records: &[SeenRecord], ledger: &Ledger, findings: &mut Findings) {
     let mut newest: BTreeMap<u32, RecordId> = BTreeMap::new();
     let mut seen_before: BTreeSet<RecordId> = BTreeSet::new();
     // A repeat is told from a disorder by its first copy, which must be in sight.

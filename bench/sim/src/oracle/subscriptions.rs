@@ -2,7 +2,7 @@
 //! ahead of what was delivered.
 
 use super::invariant::{Findings, Invariant};
-use super::part::PartKey;
+use super::partition::PartitionKey;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
@@ -20,34 +20,34 @@ struct CommitHistory {
 
 /// All subscriptions.
 #[derive(Debug, Default)]
-pub struct SubscriptionOffsets(BTreeMap<String, BTreeMap<PartKey, CommitHistory>>);
+pub struct SubscriptionOffsets(BTreeMap<String, BTreeMap<PartitionKey, CommitHistory>>);
 
 impl SubscriptionOffsets {
-    fn kept(&mut self, subscription: &str, key: PartKey) -> &mut CommitHistory {
+    fn kept(&mut self, subscription: &str, key: PartitionKey) -> &mut CommitHistory {
         self.0.entry(subscription.to_string()).or_default().entry(key).or_default()
     }
 
     /// A record below `next` was delivered.
-    pub fn delivered(&mut self, subscription: &str, key: PartKey, next: u64) {
+    pub fn delivered(&mut self, subscription: &str, key: PartitionKey, next: u64) {
         let kept = self.kept(subscription, key);
         kept.delivered = kept.delivered.max(next);
     }
 
     /// A commit is on its way that may name any place up to what was delivered, or none: the core was moving, or the
     /// name has had several lives.
-    pub fn requested_unknown(&mut self, subscription: &str, key: PartKey) {
+    pub fn requested_unknown(&mut self, subscription: &str, key: PartitionKey) {
         self.kept(subscription, key).loose = true;
     }
 
     /// A commit is on its way.
-    pub fn requested(&mut self, subscription: &str, key: PartKey, offset: u64) {
+    pub fn requested(&mut self, subscription: &str, key: PartitionKey, offset: u64) {
         let kept = self.kept(subscription, key);
         kept.open.push(offset);
         kept.all.insert(offset);
     }
 
     /// A commit of a known place is acked. All that was asked before it has ended.
-    pub fn acked(&mut self, subscription: &str, key: PartKey, offset: u64) {
+    pub fn acked(&mut self, subscription: &str, key: PartitionKey, offset: u64) {
         let kept = self.kept(subscription, key);
         kept.loose = false;
         kept.acked = Some(offset);
@@ -62,7 +62,7 @@ impl SubscriptionOffsets {
     }
 
     /// What a subscription keeps for certain.
-    pub(super) fn certain(&self, subscription: &str) -> BTreeMap<PartKey, u64> {
+    pub(super) fn certain(&self, subscription: &str) -> BTreeMap<PartitionKey, u64> {
         let all = self.0.get(subscription).into_iter().flatten();
         let certain = all.filter(|(_, kept)| kept.open.is_empty() && !kept.loose);
         certain.filter_map(|(key, kept)| Some((*key, kept.acked?))).collect()
@@ -73,10 +73,10 @@ impl SubscriptionOffsets {
     pub(super) fn found(
         &mut self,
         subscription: &str,
-        found: &BTreeMap<PartKey, u64>,
+        found: &BTreeMap<PartitionKey, u64>,
         strict: bool,
-        live: impl Fn(PartKey) -> bool,
-        log_start: impl Fn(PartKey) -> u64,
+        live: impl Fn(PartitionKey) -> bool,
+        log_start: impl Fn(PartitionKey) -> u64,
         findings: &mut Findings,
     ) {
         for (key, kept) in self.0.entry(subscription.to_string()).or_default() {

@@ -1,7 +1,7 @@
 //! Topics, each life of a name on its own: asked for, live, dying, gone. Deleted ones do not come back.
 
 use super::invariant::{Findings, Invariant};
-use super::part::{Part, PartKey};
+use super::partition::{PartitionHistory, PartitionKey};
 use std::collections::BTreeMap;
 
 /// A life of a topic's name, never used again.
@@ -10,7 +10,7 @@ pub struct TopicKey(pub u32);
 
 /// What a topic was made with, as far as the oracle must know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub struct Wish {
+pub struct TopicConfig {
     /// How many partitions.
     pub partitions: u32,
     /// Retention may move its log starts.
@@ -42,7 +42,7 @@ pub struct TopicIncarnation {
     /// The name.
     pub name: String,
     /// What it was made with.
-    pub wish: Wish,
+    pub config: TopicConfig,
     /// How far it is.
     pub state: TopicState,
     /// When it was asked for.
@@ -53,7 +53,7 @@ pub struct TopicIncarnation {
     pub raft_groups: Vec<(u64, u16)>,
     /// Retention by time was asked for at some time.
     pub timed: bool,
-    parts: Vec<Part>,
+    parts: Vec<PartitionHistory>,
 }
 
 impl TopicIncarnation {
@@ -63,7 +63,7 @@ impl TopicIncarnation {
     }
 
     /// Its partitions.
-    pub fn keys(&self) -> impl Iterator<Item = PartKey> + '_ {
+    pub fn keys(&self) -> impl Iterator<Item = PartitionKey> + '_ {
         self.parts.iter().map(|part| part.key)
     }
 }
@@ -81,24 +81,24 @@ pub struct ListedTopic {
 #[derive(Debug, Default)]
 pub struct Topics {
     runs: Vec<TopicIncarnation>,
-    by_raft_group: BTreeMap<u64, PartKey>,
+    by_raft_group: BTreeMap<u64, PartitionKey>,
 }
 
 impl Topics {
     /// Somebody asks for a topic.
-    pub fn requested(&mut self, name: &str, wish: Wish, now: u64) -> TopicKey {
+    pub fn requested(&mut self, name: &str, config: TopicConfig, now: u64) -> TopicKey {
         let key = TopicKey(self.runs.len() as u32);
-        let part = |number| Part::new(PartKey { topic: key, number });
+        let part = |number| PartitionHistory::new(PartitionKey { topic: key, number });
         self.runs.push(TopicIncarnation {
             key,
             name: name.to_string(),
-            wish,
+            config,
             state: TopicState::Requested,
             requested_at: now,
             gone_at: None,
             raft_groups: Vec::new(),
             timed: false,
-            parts: (0..wish.partitions).map(part).collect(),
+            parts: (0..config.partitions).map(part).collect(),
         });
         key
     }
@@ -129,7 +129,7 @@ impl Topics {
 
     /// From now on retention may move its log starts.
     pub fn bounded(&mut self, key: TopicKey) {
-        self.run_mut(key).wish.bounded = true;
+        self.run_mut(key).config.bounded = true;
     }
 
     /// From now on retention may move its log starts by the records' age.
@@ -138,7 +138,7 @@ impl Topics {
     }
 
     /// Somebody asks for a log start.
-    pub fn trim_requested(&mut self, key: PartKey, to: u64) {
+    pub fn trim_requested(&mut self, key: PartitionKey, to: u64) {
         let part = self.part_mut(key);
         part.trim_requested = part.trim_requested.max(to);
     }
@@ -159,20 +159,20 @@ impl Topics {
     }
 
     /// A partition.
-    pub fn part(&self, key: PartKey) -> &Part {
+    pub fn part(&self, key: PartitionKey) -> &PartitionHistory {
         &self.run(key.topic).parts[key.number as usize]
     }
 
-    pub(super) fn part_mut(&mut self, key: PartKey) -> &mut Part {
+    pub(super) fn part_mut(&mut self, key: PartitionKey) -> &mut PartitionHistory {
         &mut self.run_mut(key.topic).parts[key.number as usize]
     }
 
-    pub(super) fn parts_mut(&mut self) -> impl Iterator<Item = &mut Part> {
+    pub(super) fn parts_mut(&mut self) -> impl Iterator<Item = &mut PartitionHistory> {
         self.runs.iter_mut().flat_map(|run| &mut run.parts)
     }
 
     /// The partition of a group.
-    pub fn of_raft_group(&self, raft_group: u64) -> Option<PartKey> {
+    pub fn of_raft_group(&self, raft_group: u64) -> Option<PartitionKey> {
         self.by_raft_group.get(&raft_group).copied()
     }
 
@@ -188,21 +188,21 @@ impl Topics {
 
     /// Whether any life of a name had acks from memory.
     pub fn may_forget(&self, name: &str) -> bool {
-        self.runs.iter().any(|run| run.name == name && run.wish.memory)
+        self.runs.iter().any(|run| run.name == name && run.config.memory)
     }
 
     /// The most partitions that any life of a name had.
     pub fn partitions_max(&self, name: &str) -> u32 {
         let named = self.runs.iter().filter(|run| run.name == name);
-        named.map(|run| run.wish.partitions).max().unwrap_or(0)
+        named.map(|run| run.config.partitions).max().unwrap_or(0)
     }
 
     /// The partitions of all lives of a name that something between two moments may have met.
-    pub fn candidates(&self, name: &str, number: u32, from: u64, to: u64) -> Vec<PartKey> {
+    pub fn candidates(&self, name: &str, number: u32, from: u64, to: u64) -> Vec<PartitionKey> {
         let fits = |run: &&TopicIncarnation| {
             run.name == name && run.could_hold(from, to) && (number as usize) < run.parts.len()
         };
-        self.runs.iter().filter(fits).map(|run| PartKey { topic: run.key, number }).collect()
+        self.runs.iter().filter(fits).map(|run| PartitionKey { topic: run.key, number }).collect()
     }
 
     /// Everything that the node lists. `settled`: nothing that was asked can be under way any more.
@@ -269,7 +269,7 @@ impl Topics {
 
     fn register_raft_groups(&mut self, key: TopicKey, raft_groups: &[u64], findings: &mut Findings) {
         for (number, raft_group) in raft_groups.iter().enumerate() {
-            let own = PartKey { topic: key, number: number as u32 };
+            let own = PartitionKey { topic: key, number: number as u32 };
             if let Some(other) = self.by_raft_group.insert(*raft_group, own).filter(|other| *other != own) {
                 let what = format!("group {raft_group} of {own} was the group of {other}");
                 findings.report(Invariant::TopicExistence, what);

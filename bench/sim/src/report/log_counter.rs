@@ -2,7 +2,7 @@
 //! deletion and the watch over free space did something. Only counts; the sentences are the node's own.
 
 use super::Stats;
-use flumen_log::ways::TARGET as WAYS_TARGET;
+use flumen_log::recovery_paths::TARGET as WAYS_TARGET;
 use std::cell::{Cell, RefCell};
 use std::fmt::{Debug, Write};
 use tracing::field::{Field, Visit};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 /// What begins with this is the largest of its values, not their sum.
-const MOST: &str = "most: ";
+const MAX_PREFIX: &str = "most: ";
 
 /// Counts by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,16 +23,16 @@ impl Stats {
     }
 
     /// Something was at most so much. Its name begins with `MOST`, so that sums keep the largest.
-    pub fn most(&mut self, what: &str, value: u64) {
-        let most = self.0.entry(format!("{MOST}{what}")).or_default();
-        *most = value.max(*most);
+    pub fn max(&mut self, what: &str, value: u64) {
+        let max = self.0.entry(format!("{MAX_PREFIX}{what}")).or_default();
+        *max = value.max(*max);
     }
 
     /// Adds all of another's.
     pub fn add(&mut self, other: &Stats) {
         for (what, value) in &other.0 {
-            match what.strip_prefix(MOST) {
-                Some(what) => self.most(what, *value),
+            match what.strip_prefix(MAX_PREFIX) {
+                Some(what) => self.max(what, *value),
                 None => self.count(what, *value),
             }
         }
@@ -44,7 +44,7 @@ impl Stats {
     }
 
     /// All that begins with a word, without it.
-    pub fn beginning<'a>(&'a self, with: &'a str) -> impl Iterator<Item = (&'a str, u64)> + 'a {
+    pub fn with_prefix<'a>(&'a self, with: &'a str) -> impl Iterator<Item = (&'a str, u64)> + 'a {
         self.0.iter().filter_map(move |(what, times)| Some((what.strip_prefix(with)?, *times)))
     }
 }

@@ -4,7 +4,7 @@ use crate::chance::Chance;
 use crate::plan::Plan;
 use crate::scenario::Fault;
 use flumen_io::mem::{
-    ClockFaults, CoreFaults, DiskFaults, FaultCounts, Faults, FileRate, NetFaults, Pace, Rate,
+    ClockFaults, CoreFaults, DiskFaults, FaultCounts, Faults, FileRate, Frequency, NetFaults, Rate,
 };
 use std::time::Duration;
 
@@ -40,13 +40,13 @@ const LIES_MAX: u64 = 3;
 /// The faults of one life.
 pub fn of(plan: &Plan, rng: &mut Chance) -> Faults {
     // Drawn for every fault, switched on or not, so that shrinking changes one thing at a time.
-    let bad = [1, 3, 10][rng.below(3) as usize];
+    let severity = [1, 3, 10][rng.below(3) as usize];
     let slow_on = [None, Some("/journal/"), Some("/t/")][rng.below(3) as usize];
     Faults {
-        disk: disk(plan, bad, slow_on),
-        net: if plan.has(Fault::Network) { net(bad) } else { NetFaults::default() },
-        clock: if plan.has(Fault::Clock) { clock(bad) } else { ClockFaults::default() },
-        cores: if plan.has(Fault::Clock) { cores(bad) } else { CoreFaults::default() },
+        disk: disk(plan, severity, slow_on),
+        net: if plan.has(Fault::Network) { net(severity) } else { NetFaults::default() },
+        clock: if plan.has(Fault::Clock) { clock(severity) } else { ClockFaults::default() },
+        cores: if plan.has(Fault::Clock) { cores(severity) } else { CoreFaults::default() },
     }
 }
 
@@ -56,82 +56,86 @@ fn when(on: bool, rate: Rate) -> FileRate {
 
 /// Operations that are slow: a few of all, or many of those on one kind of file, so that what waits for them is long in
 /// coming while everything else goes on.
-fn slow(bad: u32, slow_on: Option<&str>) -> FileRate {
+fn slow(severity: u32, slow_on: Option<&str>) -> FileRate {
     match slow_on {
-        None => Rate::per_million(4_000 * bad).into(),
-        Some(path) => Rate::per_million(20_000 * bad).on(&[path]),
+        None => Rate::per_million(4_000 * severity).into(),
+        Some(path) => Rate::per_million(20_000 * severity).on(&[path]),
     }
 }
 
-fn disk(plan: &Plan, bad: u32, slow_on: Option<&str>) -> DiskFaults {
+fn disk(plan: &Plan, severity: u32, slow_on: Option<&str>) -> DiskFaults {
     let errors = plan.has(Fault::DiskErrors);
     let full = plan.has(Fault::FullDisk);
     let lies = plan.has(Fault::LyingDisk);
     DiskFaults {
         shaped_crashes: plan.has(Fault::PowerLoss),
         // A life ends with the first failed write or flush; so few that most lives serve before that.
-        read_error: when(errors, Rate::per_million(1_000 * bad)),
-        write_error: when(errors, Rate::per_million(300 * bad)),
+        read_error: when(errors, Rate::per_million(1_000 * severity)),
+        write_error: when(errors, Rate::per_million(300 * severity)),
         page_cache: plan.seed % 2 == 1,
-        flush_error: when(errors, Rate::per_million(2_000 * bad)),
-        dir_flush_error: when(errors, Rate::per_million(20_000 * bad)),
-        slow: if plan.has(Fault::SlowDisk) { slow(bad, slow_on) } else { FileRate::default() },
-        slow_most: Duration::from_secs(1),
+        flush_error: when(errors, Rate::per_million(2_000 * severity)),
+        dir_flush_error: when(errors, Rate::per_million(20_000 * severity)),
+        slow: if plan.has(Fault::SlowDisk) { slow(severity, slow_on) } else { FileRate::default() },
+        slow_max: Duration::from_secs(1),
         // A log that waits for a descriptor is slow, too, and nothing else.
         exhausted_open: match plan.has(Fault::SlowDisk) {
-            true => Rate::per_million(20_000 * bad).on(&["/t/", "/trash"]),
+            true => Rate::per_million(20_000 * severity).on(&["/t/", "/trash"]),
             false => FileRate::default(),
         },
         // Lives are short: most that serve must meet a disk without room, and its return.
-        squeeze: if full { Pace::every(Duration::from_millis(800) / bad) } else { Pace::default() },
-        squeeze_free_most: 1 << 20,
-        lost_write: when(lies, Rate::per_million(300 * bad).at_most(LIES_MAX)),
-        misdirected_write: when(lies, Rate::per_million(300 * bad).at_most(LIES_MAX)),
-        bad_sectors: when(lies, Rate::per_million(500 * bad).at_most(LIES_MAX)),
-        vanished_name: when(lies, Rate::per_million(15_000 * bad).at_most(LIES_MAX)),
-        bit_rot: if lies {
-            Pace::every(Duration::from_secs(5) / bad).at_most(LIES_MAX)
+        squeeze: if full {
+            Frequency::every(Duration::from_millis(800) / severity)
         } else {
-            Pace::default()
+            Frequency::default()
+        },
+        squeeze_free_max: 1 << 20,
+        lost_write: when(lies, Rate::per_million(300 * severity).at_most(LIES_MAX)),
+        misdirected_write: when(lies, Rate::per_million(300 * severity).at_most(LIES_MAX)),
+        bad_sectors: when(lies, Rate::per_million(500 * severity).at_most(LIES_MAX)),
+        vanished_name: when(lies, Rate::per_million(15_000 * severity).at_most(LIES_MAX)),
+        bit_rot: if lies {
+            Frequency::every(Duration::from_secs(5) / severity).at_most(LIES_MAX)
+        } else {
+            Frequency::default()
         },
         ..DiskFaults::default()
     }
 }
 
-fn net(bad: u32) -> NetFaults {
+fn net(severity: u32) -> NetFaults {
     NetFaults {
         hit_per_million: 600_000,
-        refused_connect: Rate::per_million(30_000 * bad),
-        lost_connect: Rate::per_million(10_000 * bad),
+        refused_connect: Rate::per_million(30_000 * severity),
+        lost_connect: Rate::per_million(10_000 * severity),
         connect_timeout: Duration::from_secs(3),
-        stall: Rate::per_million(5_000 * bad),
-        stall_most: Duration::from_secs(3),
-        reset: Rate::per_million(1_000 * bad),
-        half_close: Rate::per_million(500 * bad),
-        one_way_cut: Rate::per_million(200 * bad),
-        black_hole: Rate::per_million(200 * bad),
-        dead: Rate::per_million(200 * bad),
+        stall: Rate::per_million(5_000 * severity),
+        stall_max: Duration::from_secs(3),
+        reset: Rate::per_million(1_000 * severity),
+        half_close: Rate::per_million(500 * severity),
+        one_way_cut: Rate::per_million(200 * severity),
+        black_hole: Rate::per_million(200 * severity),
+        dead: Rate::per_million(200 * severity),
         ..NetFaults::default()
     }
 }
 
-fn clock(bad: u32) -> ClockFaults {
+fn clock(severity: u32) -> ClockFaults {
     ClockFaults {
-        wall_jump: Pace::every(Duration::from_secs(4) / bad),
-        wall_error_most: Duration::from_secs(3 * 3600),
-        core_drift_ppm_most: 300,
-        late_timer: Rate::per_million(1_000 * bad),
-        late_timer_most: Duration::from_secs(1),
+        wall_jump: Frequency::every(Duration::from_secs(4) / severity),
+        wall_error_max: Duration::from_secs(3 * 3600),
+        core_drift_ppm_max: 300,
+        late_timer: Rate::per_million(1_000 * severity),
+        late_timer_max: Duration::from_secs(1),
         ..ClockFaults::default()
     }
 }
 
-fn cores(bad: u32) -> CoreFaults {
+fn cores(severity: u32) -> CoreFaults {
     CoreFaults {
-        stall: Rate::per_million(60 * bad),
-        stall_most: Duration::from_secs(1),
-        late_message: Rate::per_million(50_000 * bad),
-        late_message_most: Duration::from_millis(500),
+        stall: Rate::per_million(60 * severity),
+        stall_max: Duration::from_secs(1),
+        late_message: Rate::per_million(50_000 * severity),
+        late_message_max: Duration::from_millis(500),
     }
 }
 

@@ -2,13 +2,13 @@
 //! fails.
 
 use super::{DATA, MEMORY_FLUSHED_WITHIN};
-use crate::load::{Crew, Leave, leftovers, verify};
 use crate::oracle::{Invariant, Recovery};
 use crate::plan::Plan;
 use crate::scenario::Fault;
 use crate::sim::Shared;
 use crate::transport::{KAFKA, NATIVE};
-use flumen_io::mem::{Aim, Faults, MemBackend, MemMachine, MemWorld, Outcome};
+use crate::workload::{Clients, Leave, leftovers, verify};
+use flumen_io::mem::{DiskTrigger, Faults, MemBackend, MemMachine, MemWorld, Outcome};
 use flumen_io::{IoBackend, Machine};
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error};
@@ -24,9 +24,9 @@ use std::time::Duration;
 /// No life is longer, in simulated time: whoever hangs is seen.
 const INCARNATION_MAX: Duration = Duration::from_secs(1800);
 /// A node is ready within this time when nothing keeps it.
-const READY_WITHIN: Duration = Duration::from_secs(120);
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
 /// A node that is told to end looks up so late, and has closed its connections then.
-const ENDS_WITHIN: Duration = Duration::from_millis(200);
+const STOP_TIMEOUT: Duration = Duration::from_millis(200);
 /// Something turns in circles beyond this.
 const POLLS_MAX: u64 = 200_000_000;
 
@@ -36,7 +36,7 @@ pub(super) enum Kill {
     /// After so many polls, whatever it does.
     Polls(u64),
     /// Soon after it has changed something on its disk.
-    Change(Aim),
+    Change(DiskTrigger),
 }
 
 /// What a life is like.
@@ -49,7 +49,7 @@ pub(super) struct Incarnation {
     pub(super) kill: Option<Kill>,
     pub(super) leave: Leave,
     /// Its faults end in the middle of it, and all must heal without a restart.
-    pub(super) peace: bool,
+    pub(super) faults_end_midway: bool,
     /// The node is told to end while its clients are at work.
     pub(super) under_load: bool,
     /// It is killed while it does what the operator asks for.
@@ -119,31 +119,32 @@ pub(super) fn run_incarnation(
     incarnation: &Incarnation,
     world: &MemWorld,
     shared: &Shared,
-    crew: &Crew,
+    clients: &Clients,
 ) -> End {
     let mut machine =
         MemMachine::new(world.clone(), incarnation.seed).stop_after(INCARNATION_MAX).poll_budget(POLLS_MAX);
     machine = match incarnation.kill.clone() {
         Some(Kill::Polls(polls)) => machine.stop_after_polls(polls),
-        Some(Kill::Change(aim)) => machine.stop_at_change(aim),
+        Some(Kill::Change(trigger)) => machine.stop_at_change(trigger),
         None => machine,
     };
     let seen = Arc::new(NodeObserver::default());
     let handle = Arc::new(Handle::new(plan.cores));
     let mut all: Vec<Main<MemBackend>> =
         mains(&mut machine, plan.cores, config(plan), seen.clone(), handle.clone());
-    let (mine, seen_by, crew, bytes_read) = (shared.clone(), seen.clone(), crew.clone(), world.bytes_read());
+    let (mine, seen_by, clients, bytes_read) =
+        (shared.clone(), seen.clone(), clients.clone(), world.bytes_read());
     let (stop_handle, lived) = (handle.clone(), incarnation.clone());
     all.push(Box::new(move |backend| {
         Box::pin(async move {
             let incarnation = lived;
-            let at_peace = Rc::new(Cell::new(incarnation.last));
+            let faults_ended = Rc::new(Cell::new(incarnation.last));
             if incarnation.under_load {
                 drop(backend.spawn(end_under_load(backend.clone(), mine.clone(), stop_handle)));
             }
-            let conductor =
-                Conductor { shared: mine, seen: seen_by, crew, incarnation, bytes_read, at_peace };
-            conductor.conduct(&backend).await;
+            let coordinator =
+                Coordinator { shared: mine, seen: seen_by, clients, incarnation, bytes_read, faults_ended };
+            coordinator.run(&backend).await;
             handle.stop();
         })
     }));
@@ -195,34 +196,34 @@ fn may_fail(plan: &Plan, incarnation: &Incarnation, error: &Error) -> bool {
 }
 
 /// Runs the clients of a life.
-struct Conductor {
+struct Coordinator {
     shared: Shared,
     seen: Arc<NodeObserver>,
-    crew: Crew,
+    clients: Clients,
     incarnation: Incarnation,
     /// What was read from the disk before this life.
     bytes_read: u64,
     /// No fault is left.
-    at_peace: Rc<Cell<bool>>,
+    faults_ended: Rc<Cell<bool>>,
 }
 
-impl Conductor {
-    async fn conduct(self, backend: &MemBackend) {
+impl Coordinator {
+    async fn run(self, backend: &MemBackend) {
         self.shared.lock().oracle.groups.node_starts(backend.now().0);
         if !self.is_ready(backend).await {
             return;
         }
         drop(backend.spawn(watch(backend.clone(), self.shared.clone(), self.seen.clone())));
         self.verify(backend, true).await;
-        if self.incarnation.peace {
-            drop(backend.spawn(end_faults(backend.clone(), self.shared.clone(), self.at_peace.clone())));
+        if self.incarnation.faults_end_midway {
+            drop(backend.spawn(end_faults(backend.clone(), self.shared.clone(), self.faults_ended.clone())));
         }
-        let heals = self.incarnation.last || self.incarnation.peace;
+        let heals = self.incarnation.last || self.incarnation.faults_end_midway;
         let left = self
-            .crew
+            .clients
             .work(backend, &self.shared, self.incarnation.number, self.incarnation.leave, heals)
             .await;
-        if self.at_peace.get() && !self.shared.is_over() {
+        if self.faults_ended.get() && !self.shared.is_over() {
             self.heal(backend, left).await;
         }
     }
@@ -246,14 +247,14 @@ impl Conductor {
 
     async fn is_ready(&self, backend: &MemBackend) -> bool {
         let began = backend.now();
-        let until = began.plus(READY_WITHIN);
+        let until = began.plus(READY_TIMEOUT);
         while self.seen.ready.get().is_none() {
             if self.seen.failed.get().is_some() {
                 return false;
             }
             if backend.now() >= until {
                 if self.must_answer() {
-                    let what = format!("the node is not ready after {READY_WITHIN:?}");
+                    let what = format!("the node is not ready after {READY_TIMEOUT:?}");
                     self.shared.report(Invariant::NodeServes, what);
                 }
                 return false;
@@ -269,9 +270,9 @@ impl Conductor {
         let mut sim = self.shared.lock();
         let journal_bytes = journal_bytes(backend).max(sim.plan.journal_bytes * u64::from(sim.plan.shards));
         let unhindered = sim.plan.is_unhindered() || self.incarnation.last;
-        sim.stats.most("percent of the journals read in a recovery", bytes_read * 100 / journal_bytes);
+        sim.stats.max("percent of the journals read in a recovery", bytes_read * 100 / journal_bytes);
         if unhindered {
-            sim.stats.most("milliseconds of an unhindered recovery", took.as_millis() as u64);
+            sim.stats.max("milliseconds of an unhindered recovery", took.as_millis() as u64);
         }
         sim.oracle.recovered(&Recovery { bytes_read, journal_bytes, took, unhindered });
     }
@@ -279,7 +280,7 @@ impl Conductor {
     fn must_answer(&self) -> bool {
         let sim = self.shared.lock();
         let disturbs = [Fault::DiskErrors, Fault::FullDisk, Fault::SlowDisk, Fault::Network, Fault::Clock];
-        self.at_peace.get() || !disturbs.iter().any(|fault| sim.plan.has(*fault))
+        self.faults_ended.get() || !disturbs.iter().any(|fault| sim.plan.has(*fault))
     }
 
     async fn verify(&self, backend: &MemBackend, settled: bool) {
@@ -322,17 +323,17 @@ async fn end_under_load(backend: MemBackend, shared: Shared, handle: Arc<Handle>
     shared.log(backend.now().0, || "the node is told to end".to_string());
     shared.count("nodes that were told to end under load", 1);
     handle.stop();
-    backend.sleep(ENDS_WITHIN).await;
+    backend.sleep(STOP_TIMEOUT).await;
     shared.end_incarnation();
 }
 
 /// Ends all faults in the middle of a life.
-async fn end_faults(backend: MemBackend, shared: Shared, at_peace: Rc<Cell<bool>>) {
+async fn end_faults(backend: MemBackend, shared: Shared, faults_ended: Rc<Cell<bool>>) {
     half_time(&backend, &shared).await;
     shared.log(backend.now().0, || "all faults end".to_string());
     shared.count("lives whose faults ended in the middle", 1);
     backend.world().set_faults(Faults::default());
-    at_peace.set(true);
+    faults_ended.set(true);
 }
 
 /// Ends the life when the node fails, and keeps the time for whoever looks at it afterwards.

@@ -5,13 +5,13 @@ pub mod faults;
 mod incarnation;
 
 use crate::chance::Chance;
-use crate::load::{Crew, Leave};
 use crate::oracle::{Invariant, Violation};
 use crate::plan::Plan;
 use crate::report::{EventLog, Stats, counted};
 use crate::scenario::Fault;
 use crate::sim::Shared;
-use flumen_io::mem::{Aim, MemMachine, MemWorld};
+use crate::workload::{Clients, Leave};
+use flumen_io::mem::{DiskTrigger, MemMachine, MemWorld};
 use flumen_model::node::limits::JOURNAL_FILES;
 use flumen_node::simulated::check;
 use incarnation::{End, Incarnation, Kill};
@@ -49,11 +49,11 @@ pub struct Verdict {
 }
 
 /// A seed under way.
-struct Course {
+struct SeedRun {
     plan: Plan,
     world: MemWorld,
     shared: Shared,
-    crew: Crew,
+    clients: Clients,
     rng: Chance,
     trace: u64,
     events: u64,
@@ -65,10 +65,10 @@ struct Course {
 /// Lives through a plan.
 pub fn run(plan: &Plan, event_log: EventLog) -> Verdict {
     let shared = Shared::new(plan.clone(), event_log);
-    let mut course = Course {
+    let mut seed_run = SeedRun {
         plan: plan.clone(),
         world: MemWorld::new(),
-        crew: Crew::of(plan),
+        clients: Clients::of(plan),
         rng: Chance::of(plan.seed, 0x11fe),
         shared: shared.clone(),
         trace: 0,
@@ -80,16 +80,16 @@ pub fn run(plan: &Plan, event_log: EventLog) -> Verdict {
         let event_log = &shared.lock().event_log;
         (event_log.is_enabled(), event_log.is_verbose())
     };
-    course.world.set_event_log(is_enabled);
-    let (lived, ways) = counted(verbose, || catch_unwind(AssertUnwindSafe(|| course.live())));
+    seed_run.world.set_event_log(is_enabled);
+    let (lived, ways) = counted(verbose, || catch_unwind(AssertUnwindSafe(|| seed_run.live())));
     if lived.is_err() {
         shared.report(Invariant::NoPanic, take_panic());
     }
     shared.lock().stats.add(&ways);
-    course.verdict()
+    seed_run.verdict()
 }
 
-impl Course {
+impl SeedRun {
     fn live(&mut self) {
         let mut left = self.plan.steps;
         for number in 0..self.plan.incarnations {
@@ -121,19 +121,19 @@ impl Course {
         let polls = self.rng.skewed(10, polls_max);
         let is_killed = !last && dies && self.rng.one_in(7, 10);
         let killed_during_request = is_killed && self.rng.one_in(1, 3);
-        let aim = self.draw_aim();
-        let kill = if self.rng.one_in(1, 2) { Kill::Change(aim) } else { Kill::Polls(polls) };
+        let trigger = self.draw_trigger();
+        let kill = if self.rng.one_in(1, 2) { Kill::Change(trigger) } else { Kill::Polls(polls) };
         let kill = (is_killed && !killed_during_request).then_some(kill);
         let settled = self.rng.one_in(1, 2);
-        let peace = self.rng.one_in(1, 2) && !last && !is_killed && self.plan.can_heal();
-        let leave = if last || peace || settled { Leave::Settled } else { Leave::Abruptly };
+        let faults_end_midway = self.rng.one_in(1, 2) && !last && !is_killed && self.plan.can_heal();
+        let leave = if last || faults_end_midway || settled { Leave::Settled } else { Leave::Abruptly };
         let under_load = leave == Leave::Abruptly && self.rng.one_in(2, 3);
-        Incarnation { number, last, seed, kill, leave, peace, under_load, killed_during_request }
+        Incarnation { number, last, seed, kill, leave, faults_end_midway, under_load, killed_during_request }
     }
 
     /// A change of the disk behind which the process dies: where one thing must be durable before another, a kill at any
     /// poll hardly ever comes between the two.
-    fn draw_aim(&mut self) -> Aim {
+    fn draw_trigger(&mut self) -> DiskTrigger {
         let file = self.rng.below(JOURNAL_FILES as u64);
         let (path, changes_max) = match self.rng.below(4) {
             0 => ("/journal/".to_string(), 1_000),
@@ -142,7 +142,7 @@ impl Course {
             // Segments: written, flushed, deleted.
             _ => ("/t/".to_string(), 500),
         };
-        Aim { path, changes: self.rng.skewed(1, changes_max), polls: self.rng.skewed(1, 500) }
+        DiskTrigger { path, changes: self.rng.skewed(1, changes_max), polls: self.rng.skewed(1, 500) }
     }
 
     fn run_incarnation(&mut self, incarnation: Incarnation) -> End {
@@ -150,7 +150,7 @@ impl Course {
         self.world.set_faults(faults.unwrap_or_default());
         self.shared.log(0, || format!("life {} begins: {incarnation:?}", incarnation.number));
         let mut end =
-            incarnation::run_incarnation(&self.plan, &incarnation, &self.world, &self.shared, &self.crew);
+            incarnation::run_incarnation(&self.plan, &incarnation, &self.world, &self.shared, &self.clients);
         if let Some(report) = self.world.last_run() {
             self.events += report.events;
             self.trace = (self.trace ^ report.trace).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(17);
@@ -158,7 +158,7 @@ impl Course {
         self.served |= end.served;
         // The life's clock was last looked at a moment before its end; what was asked since is younger.
         end.at = end.at.max(self.shared.lock().oracle.latest());
-        self.crew.take_fates(&self.shared, end.at);
+        self.clients.collect_results(&self.shared, end.at);
         end
     }
 
@@ -273,7 +273,7 @@ impl Course {
     }
 
     fn verdict(mut self) -> Verdict {
-        let fired = self.world.fired();
+        let fired = self.world.fault_counts();
         let mut sim = self.shared.lock();
         for (name, times) in faults::counts(&fired) {
             sim.stats.count(&format!("fault: {name}"), times);
@@ -299,7 +299,7 @@ impl Course {
             event_log,
         };
         drop(sim);
-        self.world.scrap();
+        self.world.release_memory();
         verdict
     }
 }

@@ -1,7 +1,7 @@
 //! Made-up histories of consumer groups: each broken promise is found, and what overlapped or had a cause is not.
 
-use crate::{History, listed, wish};
-use flumen_sim::oracle::{Credentials, Invariant, Named, Oracle};
+use crate::{History, config, listed};
+use flumen_sim::oracle::{Credentials, Invariant, Oracle, PartitionName};
 
 const GROUP: &str = "g";
 const SESSION: u64 = 1_000;
@@ -14,7 +14,7 @@ fn of_static(generation: i32, id: &str) -> Credentials {
     Credentials { instance: Some("static".to_string()), ..member(generation, id) }
 }
 
-fn part(number: u32) -> Named {
+fn part(number: u32) -> PartitionName {
     ("t".to_string(), number)
 }
 
@@ -88,7 +88,7 @@ type Committed = (u64, u64, Option<u64>);
 
 /// Somebody asks from 100 to 110 what is committed.
 fn kept(commits: &[Committed], kept: Option<u64>) -> Option<Invariant> {
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     for (offset, requested_at, acked_at) in commits {
         let id = history.oracle.groups.commits(GROUP, &[(part(0), *offset)], *requested_at);
         if let Some(acked_at) = acked_at {
@@ -121,7 +121,7 @@ fn positions_may_be_any_that_overlapping_commits_lead_to() {
 
 #[test]
 fn positions_survive_a_crash_and_what_was_under_way_then_is_over() {
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     let oracle = &mut history.oracle;
     let lost = oracle.groups.commits(GROUP, &[(part(0), 3)], 10);
     oracle.groups.process_gone(20);
@@ -136,13 +136,13 @@ fn positions_survive_a_crash_and_what_was_under_way_then_is_over() {
 
 #[test]
 fn positions_of_a_topic_are_not_those_of_the_next_one_of_its_name() {
-    let mut history = History::of(wish());
+    let mut history = History::of(config());
     let id = history.oracle.groups.commits(GROUP, &[(part(0), 5)], 10);
     history.oracle.committed(GROUP, id, &member(1, "a"), 10, 11);
     history.oracle.topics.deleted(history.key.topic, 20);
-    let topic = history.oracle.topics.requested("t", wish(), 30);
+    let topic = history.oracle.topics.requested("t", config(), 30);
     history.oracle.listed(&[listed("t", 17)], false, 31);
-    let key = flumen_sim::oracle::PartKey { topic, number: 0 };
+    let key = flumen_sim::oracle::PartitionKey { topic, number: 0 };
     history.oracle.committed_found(GROUP, key, None, (40, 41));
     assert_eq!(found(&history.oracle), None);
     history.oracle.committed_found(GROUP, key, Some(5), (40, 41));
@@ -150,7 +150,7 @@ fn positions_of_a_topic_are_not_those_of_the_next_one_of_its_name() {
 }
 
 /// Two members belong to generation 1 from 10 on; something happens, and the first is turned away at `now`.
-fn turned_away(happens: impl FnOnce(&mut Oracle), now: u64) -> Option<Invariant> {
+fn told_to_rejoin(happens: impl FnOnce(&mut Oracle), now: u64) -> Option<Invariant> {
     let mut oracle = Oracle::default();
     let members = [member(1, "a"), of_static(1, "b")];
     oracle.groups.membership_request(GROUP, None);
@@ -158,7 +158,7 @@ fn turned_away(happens: impl FnOnce(&mut Oracle), now: u64) -> Option<Invariant>
     oracle.groups.membership_response(GROUP, None, Some(1));
     members.iter().for_each(|one| assign(&mut oracle, one, &[], 10));
     happens(&mut oracle);
-    oracle.turned_away(GROUP, &members[0], now);
+    oracle.told_to_rejoin(GROUP, &members[0], now);
     found(&oracle)
 }
 
@@ -170,21 +170,21 @@ fn a_rebalance_without_a_cause_is_found() {
             oracle.groups.node_starts(at);
         }
     };
-    assert_eq!(turned_away(|_| (), 500), Some(Invariant::NoSpuriousRebalance));
+    assert_eq!(told_to_rejoin(|_| (), 500), Some(Invariant::NoSpuriousRebalance));
     assert_eq!(
-        turned_away(restarts(800), 1_500),
+        told_to_rejoin(restarts(800), 1_500),
         Some(Invariant::NoSpuriousRebalance),
         "sessions begin anew"
     );
-    assert_eq!(turned_away(restarts(800), 1_900), None, "nobody was heard of in time");
-    assert_eq!(turned_away(restarts(5_000), 5_100), None, "somebody had fallen silent before");
-    assert_eq!(turned_away(|_| (), 1_100), None, "somebody fell silent");
+    assert_eq!(told_to_rejoin(restarts(800), 1_900), None, "nobody was heard of in time");
+    assert_eq!(told_to_rejoin(restarts(5_000), 5_100), None, "somebody had fallen silent before");
+    assert_eq!(told_to_rejoin(|_| (), 1_100), None, "somebody fell silent");
     let returns = |oracle: &mut Oracle| {
         oracle.groups.membership_request(GROUP, Some("static"));
         oracle.groups.membership_response(GROUP, Some("static"), Some(1));
     };
     assert_eq!(
-        turned_away(returns, 500),
+        told_to_rejoin(returns, 500),
         Some(Invariant::NoSpuriousRebalance),
         "a static member is no newcomer"
     );
@@ -201,16 +201,16 @@ fn whoever_joins_or_leaves_is_a_cause_from_then_on() {
     let stranger = |oracle: &mut Oracle| oracle.groups.membership_request(GROUP, Some("another"));
     let happens: [&dyn Fn(&mut Oracle); 4] = [&joins, &joined, &lost, &stranger];
     for (at, happens) in happens.into_iter().enumerate() {
-        assert_eq!(turned_away(happens, 500), None, "{at}");
+        assert_eq!(told_to_rejoin(happens, 500), None, "{at}");
     }
     let lost_before = |oracle: &mut Oracle| {
         lost(oracle);
         oracle.groups.process_gone(20);
     };
-    assert_eq!(turned_away(lost_before, 500), None, "it may have been carried out, and be durable");
+    assert_eq!(told_to_rejoin(lost_before, 500), None, "it may have been carried out, and be durable");
     let restarts = |oracle: &mut Oracle| oracle.groups.process_gone(20);
     assert_eq!(
-        turned_away(restarts, 500),
+        told_to_rejoin(restarts, 500),
         Some(Invariant::NoSpuriousRebalance),
         "that a node ended is no cause"
     );

@@ -98,7 +98,7 @@ pub(crate) fn a_gone_receiver_gives_values_back<M: Machine>(mut fixture: Fixture
                 n += 1;
             }
             assert_eq!(tx.send(7).await, Err(7));
-            assert_eq!(tx.try_send(8), Err(TrySend::Gone(8)));
+            assert_eq!(tx.try_send(8), Err(TrySend::Closed(8)));
         }),
         main_of(move |backend: M::Backend| async move {
             let rx = backend.receiver(rx).await;

@@ -44,7 +44,7 @@ pub(crate) fn what_was_written_is_read_back_after_reopening<M: Machine>(fixture:
         let file = backend.open(&path, Access::READ).await.unwrap();
         assert_eq!(file.size().unwrap(), 5 * BLOCK);
         assert_eq!(&file.read_at(2 * BLOCK, 3 * BLOCK_BYTES).await.unwrap()[..], buf.bytes());
-        assert_eq!(&file.read_idly_at(2 * BLOCK, 3 * BLOCK_BYTES).await.unwrap()[..], buf.bytes());
+        assert_eq!(&file.read_at_idle_priority(2 * BLOCK, 3 * BLOCK_BYTES).await.unwrap()[..], buf.bytes());
         block_is(&file, 0, 0).await;
     });
 }

@@ -8,11 +8,11 @@ pub(crate) mod sockets;
 pub(crate) mod streams;
 pub(crate) mod tasks;
 
-mod elsewhere;
 mod on_glommio;
 mod on_mem;
 mod on_plain;
 mod on_ring;
+mod restricted;
 
 use crate::{IoBackend, Machine};
 use std::future::{Future, poll_fn};

@@ -14,7 +14,7 @@ fn fixtures() -> impl Iterator<Item = Fixture<RingMachine>> {
         let mut cpus = cpus_allowed().unwrap();
         // On a machine of one CPU both cores share it.
         cpus.push(cpus[0]);
-        let config = CoreConfig { cpus, spin, dsync, reads_only: false };
+        let config = CoreConfig { cpus, spin, dsync, read_only: false };
         Fixture { machine: RingMachine::new(config), dir, keep: Some(keep) }
     })
 }

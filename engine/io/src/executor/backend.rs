@@ -23,12 +23,12 @@ pub struct CoreBackend {
     running: Rc<Core>,
     core: traits::Core,
     dsync: DsyncMethod,
-    reads_only: bool,
+    read_only: bool,
 }
 
 impl CoreBackend {
     pub(super) fn new(running: Rc<Core>, core: traits::Core, config: &CoreConfig) -> CoreBackend {
-        CoreBackend { running, core, dsync: config.dsync, reads_only: config.reads_only }
+        CoreBackend { running, core, dsync: config.dsync, read_only: config.read_only }
     }
 
     /// A blocking call on the helper.
@@ -42,8 +42,8 @@ impl CoreBackend {
     }
 
     /// The core, for who changes something.
-    fn to_change(&self) -> io::Result<Rc<Core>> {
-        match self.reads_only {
+    fn writable_core(&self) -> io::Result<Rc<Core>> {
+        match self.read_only {
             false => Ok(Rc::clone(&self.running)),
             true => Err(io::Error::from_raw_os_error(libc::EROFS)),
         }
@@ -96,7 +96,7 @@ impl IoBackend for CoreBackend {
         self.running.is_dedicated()
     }
 
-    fn enters(&self) -> Option<u64> {
+    fn io_uring_enters(&self) -> Option<u64> {
         self.running.reactor.enters()
     }
 
@@ -115,28 +115,28 @@ impl IoBackend for CoreBackend {
     }
 
     fn buf(&self, len: usize) -> CoreBuf {
-        let mut buf = self.buf_to_fill(len);
+        let mut buf = self.buf_unzeroed(len);
         buf.bytes_mut().fill(0);
         buf
     }
 
-    fn buf_to_fill(&self, len: usize) -> CoreBuf {
-        CoreBuf::to_fill(len)
+    fn buf_unzeroed(&self, len: usize) -> CoreBuf {
+        CoreBuf::unzeroed(len)
     }
 
     fn open(&self, path: &Path, access: Access) -> impl Future<Output = io::Result<CoreFile>> + 'static {
         let (running, path, dsync) = (Rc::clone(&self.running), path.to_owned(), self.dsync);
-        let reads_only = self.reads_only;
-        async move { CoreFile::open(running, &path, access, dsync, reads_only).await }
+        let read_only = self.read_only;
+        async move { CoreFile::open(running, &path, access, dsync, read_only).await }
     }
 
     fn create_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        let (running, path) = (self.to_change(), path.to_owned());
+        let (running, path) = (self.writable_core(), path.to_owned());
         async move { running?.helper.call(move || std::fs::create_dir_all(path)).await }
     }
 
     fn sync_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        let (running, path) = (self.to_change(), path.to_owned());
+        let (running, path) = (self.writable_core(), path.to_owned());
         async move {
             // Who changed nothing has nothing to flush.
             let Ok(running) = running else { return Ok(()) };
@@ -145,17 +145,17 @@ impl IoBackend for CoreBackend {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        let (running, from, to) = (self.to_change(), from.to_owned(), to.to_owned());
+        let (running, from, to) = (self.writable_core(), from.to_owned(), to.to_owned());
         async move { running?.rename(&from, &to).await }
     }
 
     fn remove_file(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        let (running, path) = (self.to_change(), path.to_owned());
+        let (running, path) = (self.writable_core(), path.to_owned());
         async move { running?.remove_file(&path).await }
     }
 
     fn remove_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        let (running, path) = (self.to_change(), path.to_owned());
+        let (running, path) = (self.writable_core(), path.to_owned());
         async move { running?.remove_dir(&path).await }
     }
 

@@ -50,7 +50,7 @@ pub struct CoreBuf {
 
 impl CoreBuf {
     /// With what was in that memory before.
-    pub(crate) fn to_fill(len: usize) -> CoreBuf {
+    pub(crate) fn unzeroed(len: usize) -> CoreBuf {
         assert!(len > 0 && len.is_multiple_of(BLOCK_BYTES), "buffers are whole blocks, not {len} bytes");
         // Few sizes, an eighth apart at most: long writes hardly ever have the same length twice.
         let size = len.next_multiple_of(len.next_power_of_two() / 16);
@@ -88,7 +88,7 @@ impl Drop for CoreBuf {
     fn drop(&mut self) {
         if let Some(memory) = self.memory.take() {
             // A thread that ends has no pool any more: then the memory is freed.
-            let _ = POOL.try_with(|pool| pool.give(memory.len, memory));
+            let _ = POOL.try_with(|pool| pool.put(memory.len, memory));
         }
     }
 }
@@ -99,11 +99,11 @@ mod tests {
 
     #[test]
     fn a_buffer_is_used_again_and_may_end_on_another_thread() {
-        let mut first = CoreBuf::to_fill(BLOCK_BYTES);
+        let mut first = CoreBuf::unzeroed(BLOCK_BYTES);
         first.bytes_mut().fill(1);
         let at = first.bytes().as_ptr();
         drop(first);
-        let again = CoreBuf::to_fill(BLOCK_BYTES);
+        let again = CoreBuf::unzeroed(BLOCK_BYTES);
         assert_eq!((again.bytes().as_ptr(), again.bytes()[9]), (at, 1));
         std::thread::spawn(move || drop(again)).join().expect("it only drops");
     }
@@ -111,8 +111,8 @@ mod tests {
     #[test]
     fn a_long_buffer_is_used_again_for_a_length_near_its_own() {
         // New memory is zeroed, also where the allocator gives the same address again.
-        CoreBuf::to_fill(245 * BLOCK_BYTES).bytes_mut()[9] = 1;
-        let again = CoreBuf::to_fill(251 * BLOCK_BYTES);
+        CoreBuf::unzeroed(245 * BLOCK_BYTES).bytes_mut()[9] = 1;
+        let again = CoreBuf::unzeroed(251 * BLOCK_BYTES);
         assert_eq!((again.bytes()[9], again.bytes().len()), (1, 251 * BLOCK_BYTES));
     }
 }

@@ -18,8 +18,8 @@ struct Shared<T> {
     filled: AtomicWaker,
     /// Who waits for room.
     freed: AtomicWaker,
-    sender_gone: AtomicBool,
-    receiver_gone: AtomicBool,
+    sender_closed: AtomicBool,
+    receiver_closed: AtomicBool,
 }
 
 /// A sender on its way to its core.
@@ -43,8 +43,8 @@ pub(crate) fn channel<T: Send>(capacity: usize) -> (CoreTxHalf<T>, CoreRxHalf<T>
         queue: ArrayQueue::new(capacity.max(1)),
         filled: AtomicWaker::new(),
         freed: AtomicWaker::new(),
-        sender_gone: AtomicBool::new(false),
-        receiver_gone: AtomicBool::new(false),
+        sender_closed: AtomicBool::new(false),
+        receiver_closed: AtomicBool::new(false),
     });
     let turn = Notify::new();
     turn.notify_one();
@@ -59,7 +59,7 @@ impl<T: Send> CoreTxHalf<T> {
 
 impl<T: Send> Drop for CoreTxHalf<T> {
     fn drop(&mut self) {
-        self.shared.sender_gone.store(true, Ordering::Release);
+        self.shared.sender_closed.store(true, Ordering::Release);
         self.shared.filled.wake();
     }
 }
@@ -72,7 +72,7 @@ impl<T: Send> CoreRxHalf<T> {
 
 impl<T: Send> Drop for CoreRxHalf<T> {
     fn drop(&mut self) {
-        self.0.receiver_gone.store(true, Ordering::Release);
+        self.0.receiver_closed.store(true, Ordering::Release);
         self.0.freed.wake();
         while let Some(value) = self.0.queue.pop() {
             drop(value);
@@ -89,8 +89,8 @@ impl<T: Send> Clone for CoreSender<T> {
 impl<T: Send + 'static> Sender<T> for CoreSender<T> {
     fn try_send(&self, value: T) -> Result<(), TrySend<T>> {
         let shared = &self.0.shared;
-        if shared.receiver_gone.load(Ordering::Acquire) {
-            return Err(TrySend::Gone(value));
+        if shared.receiver_closed.load(Ordering::Acquire) {
+            return Err(TrySend::Closed(value));
         }
         shared.queue.push(value).map_err(TrySend::Full)?;
         shared.filled.wake();
@@ -100,7 +100,7 @@ impl<T: Send + 'static> Sender<T> for CoreSender<T> {
     async fn send(&self, value: T) -> Result<(), T> {
         let mut value = match self.try_send(value) {
             Ok(()) => return Ok(()),
-            Err(TrySend::Gone(value)) => return Err(value),
+            Err(TrySend::Closed(value)) => return Err(value),
             Err(TrySend::Full(value)) => Some(value),
         };
         self.0.turn.notified().await;
@@ -110,7 +110,7 @@ impl<T: Send + 'static> Sender<T> for CoreSender<T> {
             self.0.shared.freed.register(cx.waker());
             match self.try_send(value.take().expect("there until it was sent")) {
                 Ok(()) => Poll::Ready(Ok(())),
-                Err(TrySend::Gone(back)) => Poll::Ready(Err(back)),
+                Err(TrySend::Closed(back)) => Poll::Ready(Err(back)),
                 Err(TrySend::Full(back)) => {
                     value = Some(back);
                     Poll::Pending
@@ -139,7 +139,7 @@ impl<T: Send + 'static> Receiver<T> for CoreReceiver<T> {
             let shared = &self.0.0;
             shared.filled.register(cx.waker());
             // What was sent last may have come before the end.
-            let ended = shared.sender_gone.load(Ordering::Acquire);
+            let ended = shared.sender_closed.load(Ordering::Acquire);
             match self.take() {
                 None if !ended => Poll::Pending,
                 value => Poll::Ready(value),

@@ -34,8 +34,8 @@ use std::time::Duration;
 
 /// Tasks that run before the reactor is looked at again, and the time after which no other one begins: a durable write that
 /// one of them asked for leaves only then.
-const TASKS_PER_TURN: usize = 64;
-const TURN: Duration = Duration::from_micros(50);
+const TASKS_PER_ITERATION: usize = 64;
+const ITERATION_BUDGET: Duration = Duration::from_micros(50);
 
 /// One core.
 pub(crate) struct Core {
@@ -57,7 +57,7 @@ impl Core {
         helper: Helper,
         spin: Duration,
     ) -> io::Result<Rc<Core>> {
-        let wake_queue = WakeQueue::of_this_thread()?;
+        let wake_queue = WakeQueue::for_current_thread()?;
         Ok(Rc::new(Core {
             reactor: reactor(wake_queue.event())?,
             timers: Timers::default(),
@@ -123,27 +123,27 @@ impl Core {
             if ended.get() {
                 break;
             }
-            self.look_around();
+            self.poll_events();
         }
-        self.end_tasks();
+        self.drop_tasks();
         self.reactor.drain();
         self.helper.end();
-        WakeQueue::leave();
+        WakeQueue::clear_current();
     }
 
     fn run_ready(&self) {
         let began = mono();
-        for _ in 0..TASKS_PER_TURN {
-            let Some(task) = wake::next_ready() else { break };
+        for _ in 0..TASKS_PER_ITERATION {
+            let Some(task) = wake::pop_ready() else { break };
             task.run();
-            if mono().since(began) > TURN {
+            if mono().since(began) > ITERATION_BUDGET {
                 break;
             }
         }
     }
 
     /// Makes ready whom the kernel, the time or another core has something for; waits for that when idle.
-    fn look_around(&self) {
+    fn poll_events(&self) {
         if wake::ready_len() == 0 && self.yielded.borrow().is_empty() {
             self.idle();
         } else {
@@ -152,7 +152,7 @@ impl Core {
         if self.timers.next().is_some() {
             self.timers.fire(mono());
         }
-        self.wake_queue.take_woken();
+        self.wake_queue.drain_woken();
         let yielded = self.yielded.borrow_mut().pop_front();
         if let Some(waker) = yielded {
             waker.wake();
@@ -161,23 +161,23 @@ impl Core {
 
     /// Returns when there may be something to do.
     fn idle(&self) {
-        let may_spin = !self.reactor.is_any_awaited();
-        let spins = may_spin && self.spin.pays();
+        let may_spin = !self.reactor.has_urgent_write();
+        let spins = may_spin && self.spin.is_worthwhile();
         if spins {
             self.reactor.submit();
             let found = self.spin();
-            self.spin.ended(found);
+            self.spin.record_spin(found);
             if found {
                 return;
             }
         }
         let since = mono();
-        self.wake_queue.while_asleep(|| {
+        self.wake_queue.park(|| {
             let limit = self.timers.next().map(|due| due.since(since));
             self.reactor.wait(limit);
         });
         if may_spin && !spins {
-            self.spin.slept(mono().since(since));
+            self.spin.record_sleep(mono().since(since));
         }
     }
 
@@ -188,7 +188,7 @@ impl Core {
             if wake::ready_len() > 0 || self.wake_queue.has_woken() {
                 return true;
             }
-            if self.reactor.look() {
+            if self.reactor.try_complete() {
                 return true;
             }
             let now = mono();
@@ -203,13 +203,13 @@ impl Core {
     }
 
     /// Drops every task, on the thread where it lived.
-    fn end_tasks(&self) {
+    fn drop_tasks(&self) {
         while !self.tasks.borrow().is_empty() {
             let wakers: Vec<Waker> = self.tasks.borrow().iter().map(|(_, waker)| waker.clone()).collect();
             wakers.into_iter().for_each(Waker::wake);
             // A task that another thread wakes right now arrives a moment later.
-            self.wake_queue.take_woken();
-            while let Some(task) = wake::next_ready() {
+            self.wake_queue.drain_woken();
+            while let Some(task) = wake::pop_ready() {
                 drop(task);
             }
         }
@@ -247,7 +247,7 @@ impl Future for Sleep {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         match self.timer {
             None => self.timer = Some(self.core.timers.add(self.due, cx.waker().clone())),
-            Some(timer) if self.core.timers.still_runs(timer, cx.waker()) => {}
+            Some(timer) if self.core.timers.is_pending(timer, cx.waker()) => {}
             Some(_) => return Poll::Ready(()),
         }
         Poll::Pending

@@ -23,7 +23,7 @@ struct FileState {
     file: Arc<std::fs::File>,
     access: Access,
     dsync: Cell<DsyncMethod>,
-    reads_only: bool,
+    read_only: bool,
 }
 
 /// A direct file.
@@ -36,12 +36,12 @@ impl CoreFile {
         path: &Path,
         access: Access,
         dsync: DsyncMethod,
-        reads_only: bool,
+        read_only: bool,
     ) -> io::Result<CoreFile> {
         if access.durable {
             check::writable(access)?;
         }
-        let access = if reads_only { Access::READ } else { access };
+        let access = if read_only { Access::READ } else { access };
         let path = path.to_owned();
         // On a helper, since a descriptor that arrives when nobody waits any more is closed there.
         let opened = core.helper.call(move || {
@@ -55,7 +55,7 @@ impl CoreFile {
             file: Arc::new(file),
             access,
             dsync: Cell::new(dsync),
-            reads_only,
+            read_only,
         })))
     }
 
@@ -93,7 +93,7 @@ impl CoreFile {
 
     async fn read(self, position: u64, len: usize, is_idle: bool) -> io::Result<Bytes> {
         check::read(position, len)?;
-        let mut transfer = self.transfer(CoreBuf::to_fill(len), position);
+        let mut transfer = self.transfer(CoreBuf::unzeroed(len), position);
         // Only the end of the file ends a read within a block.
         while !transfer.is_done() && transfer.done.is_multiple_of(BLOCK_BYTES) {
             let (got, back) = self.0.core.read(transfer, is_idle).await;
@@ -131,7 +131,11 @@ impl File for CoreFile {
         self.clone().read(position, len, false)
     }
 
-    fn read_idly_at(&self, position: u64, len: usize) -> impl Future<Output = io::Result<Bytes>> + 'static {
+    fn read_at_idle_priority(
+        &self,
+        position: u64,
+        len: usize,
+    ) -> impl Future<Output = io::Result<Bytes>> + 'static {
         self.clone().read(position, len, true)
     }
 
@@ -139,7 +143,7 @@ impl File for CoreFile {
         let file = self.clone();
         async move {
             // Who changed nothing has nothing to flush; a filesystem that stopped writing would call it an error.
-            if file.0.reads_only { Ok(()) } else { file.0.core.sync_data(&file.0.file, false).await }
+            if file.0.read_only { Ok(()) } else { file.0.core.sync_data(&file.0.file, false).await }
         }
     }
 

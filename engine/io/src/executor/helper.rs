@@ -2,7 +2,7 @@
 //! waits; a panic there ends the process like one on a core.
 
 use super::core::Wait;
-use crate::real::cores::must_not_panic;
+use crate::real::cores::abort_on_panic;
 use async_task::Runnable;
 use std::cell::RefCell;
 use std::future::Future;
@@ -28,7 +28,7 @@ impl Helper {
         for _ in 0..threads {
             let waiting = Arc::clone(&waiting);
             let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
-                must_not_panic();
+                abort_on_panic();
                 while let Some(call) = next(&waiting) {
                     call.run();
                 }

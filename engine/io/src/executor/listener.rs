@@ -7,7 +7,7 @@ use super::stream::CoreStream;
 use crate::check;
 use crate::local::{Either, Notify, select2};
 use crate::real::clock::mono;
-use crate::real::socket::{self, EXHAUSTED_WAIT, is_exhausted, is_of_one_connection};
+use crate::real::socket::{self, EXHAUSTED_WAIT, is_exhausted, is_per_connection_error};
 use crate::traits::Listener;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -73,7 +73,7 @@ impl Listener for CoreListener {
                     tracing::warn!(error = %e, "cannot accept connections for the moment: raise LimitNOFILE");
                     self.core.sleep_until(mono().plus(EXHAUSTED_WAIT)).await;
                 }
-                Err(e) if is_of_one_connection(&e) => {}
+                Err(e) if is_per_connection_error(&e) => {}
                 Err(e) => return Err(e),
             }
         }
@@ -88,7 +88,7 @@ impl Listener for CoreListener {
         if let Some(socket) = socket {
             // At once, while a poll still has the descriptor.
             let _ = socket::shutdown(socket.as_raw_fd(), Shutdown::Both);
-            self.interest.forget();
+            self.interest.deregister();
             self.closing.notify_all();
         }
     }

@@ -2,7 +2,7 @@
 
 use super::backend::CoreBackend;
 use super::core::Core;
-use crate::real::cores::{self, DsyncMethod, Gate};
+use crate::real::cores::{self, DsyncMethod, StartBarrier};
 use crate::traits;
 use std::future::Future;
 use std::io;
@@ -20,7 +20,7 @@ pub struct CoreConfig {
     /// How a write is made durable.
     pub dsync: DsyncMethod,
     /// Refuses every change of files and names, and flushes nothing: for tools that only look. Locks are taken.
-    pub reads_only: bool,
+    pub read_only: bool,
 }
 
 /// Runs each main on a core that `make` makes on its thread, and returns when all have ended.
@@ -33,23 +33,23 @@ where
     M: FnOnce(CoreBackend) -> F + Send + 'static,
     F: Future<Output = ()> + 'static,
 {
-    cores::run_all(mains, move |core, gate, main| run_core(core, &config, make, gate, main))
+    cores::run_all(mains, move |core, start_barrier, main| run_core(core, &config, make, start_barrier, main))
 }
 
 fn run_core<M, F>(
     core: traits::Core,
     config: &CoreConfig,
     make: fn(traits::Core, &CoreConfig) -> io::Result<Rc<Core>>,
-    gate: &Gate,
+    start_barrier: &StartBarrier,
     main: M,
 ) -> io::Result<()>
 where
     M: FnOnce(CoreBackend) -> F,
     F: Future<Output = ()> + 'static,
 {
-    let came_up = make(core, config)
+    let started = make(core, config)
         .map_err(|e| io::Error::new(e.kind(), format!("core {} did not start: {e}", core.0)));
-    let Some(running) = gate.pass(came_up)? else { return Ok(()) };
+    let Some(running) = start_barrier.wait(started)? else { return Ok(()) };
     let backend = CoreBackend::new(Rc::clone(&running), core, config);
     running.run(main(backend));
     Ok(())

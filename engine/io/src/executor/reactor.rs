@@ -25,14 +25,14 @@ pub(crate) enum Reactor {
 
 impl Reactor {
     /// Takes what has come, if anything has, and says so. Made to be asked again and again.
-    pub(super) fn look(&self) -> bool {
+    pub(super) fn try_complete(&self) -> bool {
         match self {
             Reactor::Ring(ring) if ring.is_busy() => {
                 ring.submit();
                 true
             }
             Reactor::Ring(_) => false,
-            Reactor::Plain(poller) => poller.take() > 0,
+            Reactor::Plain(poller) => poller.poll_events() > 0,
         }
     }
 
@@ -40,7 +40,7 @@ impl Reactor {
     pub(super) fn submit(&self) {
         match self {
             Reactor::Ring(ring) => ring.submit(),
-            Reactor::Plain(poller) => drop(poller.take()),
+            Reactor::Plain(poller) => drop(poller.poll_events()),
         }
     }
 
@@ -53,7 +53,7 @@ impl Reactor {
     }
 
     /// Whether somebody waits for a durable write.
-    pub(super) fn is_any_awaited(&self) -> bool {
+    pub(super) fn has_urgent_write(&self) -> bool {
         match self {
             Reactor::Ring(ring) => ring.has_urgent_write(),
             Reactor::Plain(poller) => poller.has_urgent_write(),
@@ -115,10 +115,10 @@ impl Interest {
     }
 
     /// Lets the socket go; who waits must be woken by other means.
-    pub(super) fn forget(&self) {
+    pub(super) fn deregister(&self) {
         match self {
-            Interest::Ring(interest) => interest.forget(),
-            Interest::Plain(interest) => interest.forget(),
+            Interest::Ring(interest) => interest.deregister(),
+            Interest::Plain(interest) => interest.deregister(),
         }
     }
 }

@@ -5,19 +5,19 @@ use std::cell::Cell;
 use std::time::Duration;
 
 /// So many waits in a row turn a habit, whatever was before.
-const HABIT_MAX: i32 = 8;
+const SCORE_MAX: i32 = 8;
 
 /// An idle core's habit.
 pub(super) struct Spin {
     limit: Duration,
     /// Above zero when most waits ended soon.
-    habit: Cell<i32>,
+    score: Cell<i32>,
 }
 
 impl Spin {
     /// Up to `limit` at a time; zero never spins.
     pub(super) fn new(limit: Duration) -> Spin {
-        Spin { limit, habit: Cell::new(HABIT_MAX) }
+        Spin { limit, score: Cell::new(SCORE_MAX) }
     }
 
     /// The longest spin; zero where the core shares its CPU.
@@ -26,19 +26,19 @@ impl Spin {
     }
 
     /// Whether the next one is likely to find something.
-    pub(super) fn pays(&self) -> bool {
-        !self.limit.is_zero() && self.habit.get() > 0
+    pub(super) fn is_worthwhile(&self) -> bool {
+        !self.limit.is_zero() && self.score.get() > 0
     }
 
     /// A spin has ended, and had found something or not.
-    pub(super) fn ended(&self, found: bool) {
-        let habit = self.habit.get() + if found { 1 } else { -1 };
-        self.habit.set(habit.clamp(-HABIT_MAX, HABIT_MAX));
+    pub(super) fn record_spin(&self, found: bool) {
+        let score = self.score.get() + if found { 1 } else { -1 };
+        self.score.set(score.clamp(-SCORE_MAX, SCORE_MAX));
     }
 
     /// The core has slept so long where it might have spun. Waking up is a part of that time.
-    pub(super) fn slept(&self, time: Duration) {
-        self.ended(time < self.limit * 2);
+    pub(super) fn record_sleep(&self, time: Duration) {
+        self.record_spin(time < self.limit * 2);
     }
 }
 
@@ -51,11 +51,11 @@ mod tests {
     /// How many of so many waits spin when each event comes so long after the last.
     fn spins(spin: &Spin, gaps: impl Iterator<Item = Duration>) -> usize {
         gaps.filter(|&gap| {
-            let spun = spin.pays();
+            let spun = spin.is_worthwhile();
             if spun {
-                spin.ended(gap < LIMIT)
+                spin.record_spin(gap < LIMIT)
             } else {
-                spin.slept(gap)
+                spin.record_sleep(gap)
             }
             spun
         })
@@ -65,7 +65,7 @@ mod tests {
     #[test]
     fn a_core_spins_as_long_as_that_finds_something() {
         assert_eq!(spins(&Spin::new(LIMIT), [LIMIT / 2].into_iter().cycle().take(100)), 100);
-        assert_eq!(spins(&Spin::new(LIMIT), [LIMIT * 20].into_iter().cycle().take(100)), HABIT_MAX as usize);
+        assert_eq!(spins(&Spin::new(LIMIT), [LIMIT * 20].into_iter().cycle().take(100)), SCORE_MAX as usize);
     }
 
     #[test]
@@ -79,7 +79,7 @@ mod tests {
     fn a_core_that_has_given_up_begins_again_when_events_come_soon() {
         let spin = Spin::new(LIMIT);
         spins(&spin, [LIMIT * 20].into_iter().cycle().take(100));
-        assert!(!spin.pays());
-        assert_eq!(spins(&spin, [LIMIT / 2].into_iter().cycle().take(100)), 100 - HABIT_MAX as usize - 1);
+        assert!(!spin.is_worthwhile());
+        assert_eq!(spins(&spin, [LIMIT / 2].into_iter().cycle().take(100)), 100 - SCORE_MAX as usize - 1);
     }
 }

@@ -19,7 +19,7 @@ use std::time::Duration;
 fn config() -> CoreConfig {
     let mut cpus = cpus_allowed().unwrap();
     cpus.push(cpus[0]);
-    CoreConfig { cpus, spin: SPIN_DEDICATED, dsync: DsyncMethod::ODsync, reads_only: false }
+    CoreConfig { cpus, spin: SPIN_DEDICATED, dsync: DsyncMethod::ODsync, read_only: false }
 }
 
 /// Runs a main on each reactor, each time in a directory of its own, and looks at that before and afterwards.
@@ -117,7 +117,7 @@ fn a_machine_that_reads_only_changes_nothing() {
             assert_eq!(refused.unwrap_err().kind(), ErrorKind::ReadOnlyFilesystem);
         }
     };
-    let config = CoreConfig { reads_only: true, ..config() };
+    let config = CoreConfig { read_only: true, ..config() };
     run_between(&config, before, main, |dir| {
         let names: Vec<_> = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         assert_eq!(names, ["f"]);

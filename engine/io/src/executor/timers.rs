@@ -12,20 +12,20 @@ pub(super) type Key = (Mono, u64);
 #[derive(Default)]
 pub(super) struct Timers {
     waiting: RefCell<BTreeMap<Key, Waker>>,
-    numbers: Cell<u64>,
+    next_sequence: Cell<u64>,
 }
 
 impl Timers {
     /// Wakes `waker` at `due`, at the loop's next turn at the earliest.
     pub(super) fn add(&self, due: Mono, waker: Waker) -> Key {
-        let number = self.numbers.get();
-        self.numbers.set(number + 1);
-        self.waiting.borrow_mut().insert((due, number), waker);
-        (due, number)
+        let sequence = self.next_sequence.get();
+        self.next_sequence.set(sequence + 1);
+        self.waiting.borrow_mut().insert((due, sequence), waker);
+        (due, sequence)
     }
 
     /// Whether the timer still runs; it then wakes this waker.
-    pub(super) fn still_runs(&self, key: Key, waker: &Waker) -> bool {
+    pub(super) fn is_pending(&self, key: Key, waker: &Waker) -> bool {
         match self.waiting.borrow_mut().get_mut(&key) {
             Some(kept) => {
                 kept.clone_from(waker);
@@ -65,7 +65,7 @@ mod tests {
         let keys = [30, 10, 20].map(|due| timers.add(Mono(due), Waker::noop().clone()));
         assert_eq!(timers.next(), Some(Mono(10)));
         timers.fire(Mono(20));
-        assert!(timers.still_runs(keys[0], Waker::noop()) && !timers.still_runs(keys[1], Waker::noop()));
+        assert!(timers.is_pending(keys[0], Waker::noop()) && !timers.is_pending(keys[1], Waker::noop()));
         timers.remove(keys[0]);
         assert_eq!(timers.next(), None);
     }

@@ -18,7 +18,7 @@ thread_local! {
 }
 
 /// Takes the next task that can go on.
-pub(super) fn next_ready() -> Option<Runnable> {
+pub(super) fn pop_ready() -> Option<Runnable> {
     READY.with_borrow_mut(VecDeque::pop_front)
 }
 
@@ -36,7 +36,7 @@ pub(super) struct WakeQueue {
 
 impl WakeQueue {
     /// The door of the core on this thread, which it keeps until [`Door::leave`].
-    pub(super) fn of_this_thread() -> io::Result<Arc<WakeQueue>> {
+    pub(super) fn for_current_thread() -> io::Result<Arc<WakeQueue>> {
         // SAFETY: takes no pointers.
         let event = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK) };
         if event < 0 {
@@ -51,7 +51,7 @@ impl WakeQueue {
     }
 
     /// The thread's core has ended.
-    pub(super) fn leave() {
+    pub(super) fn clear_current() {
         CURRENT.set(std::ptr::null());
     }
 
@@ -82,14 +82,14 @@ impl WakeQueue {
     }
 
     /// Moves what other threads made ready to the core's own queue.
-    pub(super) fn take_woken(&self) {
+    pub(super) fn drain_woken(&self) {
         while let Some(task) = self.woken.pop() {
             READY.with_borrow_mut(|ready| ready.push_back(task));
         }
     }
 
     /// Runs `sleep` with the event armed, unless there is something to do.
-    pub(super) fn while_asleep(&self, sleep: impl FnOnce()) {
+    pub(super) fn park(&self, sleep: impl FnOnce()) {
         self.asleep.store(true, Ordering::Relaxed);
         fence(Ordering::SeqCst);
         if !self.has_woken() {
@@ -110,7 +110,7 @@ mod tests {
     fn spawned(
         wake_queue: &Arc<WakeQueue>,
         times: usize,
-        tell: mpsc::Sender<Waker>,
+        sender: mpsc::Sender<Waker>,
     ) -> async_task::Task<usize> {
         let (schedule, mut done) = (Arc::clone(wake_queue), 0);
         let waits = poll_fn(move |cx| {
@@ -118,7 +118,7 @@ mod tests {
                 return Poll::Ready(done);
             }
             done += 1;
-            tell.send(cx.waker().clone()).expect("the test listens");
+            sender.send(cx.waker().clone()).expect("the test listens");
             Poll::Pending
         });
         let (task, wait) = async_task::spawn_local(waits, move |task| schedule.schedule(task));
@@ -127,39 +127,39 @@ mod tests {
     }
 
     fn run_all() {
-        while let Some(task) = next_ready() {
+        while let Some(task) = pop_ready() {
             task.run();
         }
     }
 
     #[test]
     fn a_task_that_another_thread_wakes_goes_on_at_home() {
-        let wake_queue = WakeQueue::of_this_thread().expect("there are descriptors");
-        let (tell, wakers) = mpsc::channel();
-        let wait = spawned(&wake_queue, 3, tell);
+        let wake_queue = WakeQueue::for_current_thread().expect("there are descriptors");
+        let (sender, wakers) = mpsc::channel();
+        let wait = spawned(&wake_queue, 3, sender);
         run_all();
         let waker = std::thread::spawn(move || wakers.into_iter().for_each(Waker::wake));
         while !wait.is_finished() {
             // Asleep is whoever waits for the event.
-            wake_queue.while_asleep(std::thread::yield_now);
-            wake_queue.take_woken();
+            wake_queue.park(std::thread::yield_now);
+            wake_queue.drain_woken();
             run_all();
         }
         drop(wait);
         waker.join().expect("it only wakes");
-        WakeQueue::leave();
+        WakeQueue::clear_current();
     }
 
     #[test]
     fn a_waker_may_outlive_its_task_and_its_core() {
-        let wake_queue = WakeQueue::of_this_thread().expect("there are descriptors");
-        let (tell, wakers) = mpsc::channel();
-        let wait = spawned(&wake_queue, 1, tell);
+        let wake_queue = WakeQueue::for_current_thread().expect("there are descriptors");
+        let (sender, wakers) = mpsc::channel();
+        let wait = spawned(&wake_queue, 1, sender);
         run_all();
         let waker = wakers.recv().expect("it was polled");
         drop(wait);
         run_all();
-        WakeQueue::leave();
+        WakeQueue::clear_current();
         drop(wake_queue);
         std::thread::spawn(move || waker.wake()).join().expect("it only wakes");
     }

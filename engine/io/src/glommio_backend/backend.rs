@@ -31,8 +31,8 @@ struct Inner {
     core: Core,
     dedicated: bool,
     dsync: DsyncMethod,
-    own_tasks: Cell<usize>,
-    own_task_ended: Notify,
+    operations_in_flight: Cell<usize>,
+    operation_ended: Notify,
     pool: Rc<BufPool>,
 }
 
@@ -46,8 +46,8 @@ impl GlommioBackend {
             core,
             dedicated: !config.spin.is_zero(),
             dsync: config.dsync,
-            own_tasks: Cell::new(0),
-            own_task_ended: Notify::new(),
+            operations_in_flight: Cell::new(0),
+            operation_ended: Notify::new(),
             pool: Rc::new(BufPool::new()),
         }))
     }
@@ -57,16 +57,16 @@ impl GlommioBackend {
     }
 
     /// Runs an operation to its end, whoever waits.
-    pub(super) fn own_task<T: 'static>(
+    pub(super) fn spawn_uncancellable<T: 'static>(
         &self,
         operation: impl Future<Output = T> + 'static,
     ) -> impl Future<Output = T> + 'static {
         let inner = Rc::clone(&self.0);
-        inner.own_tasks.set(inner.own_tasks.get() + 1);
+        inner.operations_in_flight.set(inner.operations_in_flight.get() + 1);
         spawn(async move {
             let value = operation.await;
-            inner.own_tasks.set(inner.own_tasks.get() - 1);
-            inner.own_task_ended.notify_all();
+            inner.operations_in_flight.set(inner.operations_in_flight.get() - 1);
+            inner.operation_ended.notify_all();
             value
         })
     }
@@ -77,13 +77,13 @@ impl GlommioBackend {
         call: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> impl Future<Output = io::Result<T>> + 'static {
         let backend = self.clone();
-        async move { backend.own_task(blocking(call)).await }
+        async move { backend.spawn_uncancellable(blocking(call)).await }
     }
 
     /// Waits until every operation has ended: the executor's memory is theirs until then.
     pub(super) async fn drain(&self) {
-        while self.0.own_tasks.get() > 0 {
-            self.0.own_task_ended.notified().await;
+        while self.0.operations_in_flight.get() > 0 {
+            self.0.operation_ended.notified().await;
         }
     }
 }
@@ -177,14 +177,14 @@ impl IoBackend for GlommioBackend {
     }
 
     fn buf(&self, len: usize) -> GlommioBuf {
-        let mut buf = self.buf_to_fill(len);
+        let mut buf = self.buf_unzeroed(len);
         buf.bytes_mut().fill(0);
         buf
     }
 
-    fn buf_to_fill(&self, len: usize) -> GlommioBuf {
+    fn buf_unzeroed(&self, len: usize) -> GlommioBuf {
         assert!(len > 0 && len.is_multiple_of(BLOCK_BYTES), "buffers are whole blocks, not {len} bytes");
-        GlommioBuf::to_fill(&self.0.pool, len)
+        GlommioBuf::unzeroed(&self.0.pool, len)
     }
 
     fn open(&self, path: &Path, access: Access) -> impl Future<Output = io::Result<GlommioFile>> + 'static {
@@ -194,7 +194,7 @@ impl IoBackend for GlommioBackend {
                 probe::probe(directory.to_owned(), backend.core()).await?;
             }
             // A descriptor that arrives when nobody waits any more must be closed by somebody.
-            backend.clone().own_task(file::open(backend, path, access)).await
+            backend.clone().spawn_uncancellable(file::open(backend, path, access)).await
         }
     }
 

@@ -55,7 +55,7 @@ impl<T: Send + 'static> Sender<T> for GlommioSender<T> {
         match self.0.try_send(value) {
             Ok(()) => Ok(()),
             Err(GlommioError::WouldBlock(ResourceType::Channel(value))) => Err(TrySend::Full(value)),
-            Err(GlommioError::Closed(ResourceType::Channel(value))) => Err(TrySend::Gone(value)),
+            Err(GlommioError::Closed(ResourceType::Channel(value))) => Err(TrySend::Closed(value)),
             Err(_) => unreachable!("a channel is full, closed or takes the value"),
         }
     }
@@ -68,7 +68,7 @@ impl<T: Send + 'static> Sender<T> for GlommioSender<T> {
         loop {
             value = match self.try_send(value) {
                 Ok(()) => return Ok(()),
-                Err(TrySend::Gone(value)) => return Err(value),
+                Err(TrySend::Closed(value)) => return Err(value),
                 Err(TrySend::Full(value)) => value,
             };
             Timer::new(wait).await;

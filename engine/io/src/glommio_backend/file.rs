@@ -25,7 +25,7 @@ const MODE: libc::mode_t = 0o640;
 const ABANDONED_WAIT: Duration = Duration::from_millis(1);
 
 /// Smaller buffers come from the executor's registered memory, which is as good as kept ones.
-const KEPT_BYTES_MIN: usize = 32 * 1024;
+const POOLED_BYTES_MIN: usize = 32 * 1024;
 
 /// The kept buffers of a core.
 pub(super) type BufPool = Pool<DmaBuffer>;
@@ -39,7 +39,7 @@ pub struct GlommioBuf {
 
 impl GlommioBuf {
     /// With what was in that memory before.
-    pub(super) fn to_fill(pool: &Rc<BufPool>, len: usize) -> GlommioBuf {
+    pub(super) fn unzeroed(pool: &Rc<BufPool>, len: usize) -> GlommioBuf {
         let buffer = pool.take(len).unwrap_or_else(|| glommio::allocate_dma_buffer(len));
         GlommioBuf { buffer: Some(Rc::new(buffer)), pool: Rc::clone(pool) }
     }
@@ -53,8 +53,8 @@ impl Drop for GlommioBuf {
     fn drop(&mut self) {
         // One that the kernel still uses has other owners: it is freed with the last of them.
         let buffer = self.buffer.take().and_then(Rc::into_inner);
-        if let Some(buffer) = buffer.filter(|buffer| buffer.len() >= KEPT_BYTES_MIN) {
-            self.pool.give(buffer.len(), buffer);
+        if let Some(buffer) = buffer.filter(|buffer| buffer.len() >= POOLED_BYTES_MIN) {
+            self.pool.put(buffer.len(), buffer);
         }
     }
 }
@@ -71,16 +71,16 @@ impl Buf for GlommioBuf {
 }
 
 /// A file of glommio's: direct, or through the page cache where the filesystem knows nothing else.
-enum Opened {
+enum GlommioHandle {
     Direct(DmaFile),
     Buffered(BufferedFile),
 }
 
-impl Opened {
+impl GlommioHandle {
     async fn write(&self, buffer: Rc<DmaBuffer>, position: u64) -> io::Result<usize> {
         match self {
-            Opened::Direct(file) => file.write_rc_at(buffer, position).await.map_err(io_error),
-            Opened::Buffered(file) => {
+            GlommioHandle::Direct(file) => file.write_rc_at(buffer, position).await.map_err(io_error),
+            GlommioHandle::Buffered(file) => {
                 file.write_at(buffer.as_bytes().to_vec(), position).await.map_err(io_error)
             }
         }
@@ -88,37 +88,37 @@ impl Opened {
 
     async fn read(&self, position: u64, len: usize) -> io::Result<ReadResult> {
         match self {
-            Opened::Direct(file) => file.read_at_aligned(position, len).await.map_err(io_error),
-            Opened::Buffered(file) => file.read_at(position, len).await.map_err(io_error),
+            GlommioHandle::Direct(file) => file.read_at_aligned(position, len).await.map_err(io_error),
+            GlommioHandle::Buffered(file) => file.read_at(position, len).await.map_err(io_error),
         }
     }
 
     async fn sync_data(&self) -> io::Result<()> {
         match self {
-            Opened::Direct(file) => file.fdatasync().await.map_err(io_error),
-            Opened::Buffered(file) => file.fdatasync().await.map_err(io_error),
+            GlommioHandle::Direct(file) => file.fdatasync().await.map_err(io_error),
+            GlommioHandle::Buffered(file) => file.fdatasync().await.map_err(io_error),
         }
     }
 
     fn fd(&self) -> RawFd {
         match self {
-            Opened::Direct(file) => file.as_raw_fd(),
-            Opened::Buffered(file) => file.as_raw_fd(),
+            GlommioHandle::Direct(file) => file.as_raw_fd(),
+            GlommioHandle::Buffered(file) => file.as_raw_fd(),
         }
     }
 }
 
-struct Open {
+struct FileState {
     backend: GlommioBackend,
-    plain: Opened,
+    plain: GlommioHandle,
     /// The same file with `O_DSYNC`, when durable writes go that way.
-    dsync: Option<Opened>,
+    dsync: Option<GlommioHandle>,
     access: Access,
 }
 
 /// A direct file.
 #[derive(Clone)]
-pub struct GlommioFile(Rc<Open>);
+pub struct GlommioFile(Rc<FileState>);
 
 pub(super) async fn open(backend: GlommioBackend, path: PathBuf, access: Access) -> io::Result<GlommioFile> {
     if access.durable && !access.write {
@@ -131,25 +131,25 @@ pub(super) async fn open(backend: GlommioBackend, path: PathBuf, access: Access)
     } else {
         None
     };
-    Ok(GlommioFile(Rc::new(Open { backend, plain, dsync, access })))
+    Ok(GlommioFile(Rc::new(FileState { backend, plain, dsync, access })))
 }
 
-async fn open_direct(path: &Path, access: Access, flags: libc::c_int) -> io::Result<Opened> {
+async fn open_direct(path: &Path, access: Access, flags: libc::c_int) -> io::Result<GlommioHandle> {
     let mut options = OpenOptions::new();
     options.read(true).write(access.write).mode(MODE).custom_flags(flags);
     options.create(access.create && !access.create_new).create_new(access.create_new);
     match options.dma_open(path).await.map_err(io_error) {
         Err(e) if e.raw_os_error() == Some(libc::EINVAL) => {}
-        opened => return opened.map(Opened::Direct),
+        opened => return opened.map(GlommioHandle::Direct),
     }
     // The file was made before direct I/O was refused.
     options.create(access.create || access.create_new).create_new(false);
     let file = options.buffered_open(path).await.map_err(io_error)?;
     filesystem::warn_once(file.as_raw_fd(), MissingFeature::DirectIo);
-    Ok(Opened::Buffered(file))
+    Ok(GlommioHandle::Buffered(file))
 }
 
-impl Open {
+impl FileState {
     /// Makes a blocking call on the descriptor, off the core's thread.
     async fn call_blocking(
         self: Rc<Self>,
@@ -158,7 +158,7 @@ impl Open {
         let (backend, fd) = (self.backend.clone(), self.plain.fd());
         // The task holds the file, so the number stays ours until the call is over.
         backend
-            .own_task(async move {
+            .spawn_uncancellable(async move {
                 let result = blocking(move || call(fd)).await;
                 drop(self);
                 result
@@ -208,7 +208,7 @@ impl Open {
 /// Keeps descriptor, buffer and core alive while the kernel may still work for a write that nobody waits for
 /// any more: else memory that the device reads from could be given to somebody else. Costs nothing otherwise.
 struct Abandoned {
-    file: Rc<Open>,
+    file: Rc<FileState>,
     buffer: Rc<DmaBuffer>,
     done: bool,
 }
@@ -220,7 +220,7 @@ impl Drop for Abandoned {
         }
         let (file, buffer) = (Rc::clone(&self.file), Rc::clone(&self.buffer));
         // glommio holds the buffer until the kernel is done; this struct's own hold ends with this drop.
-        drop(self.file.backend.own_task(async move {
+        drop(self.file.backend.spawn_uncancellable(async move {
             while Rc::strong_count(&buffer) > 1 {
                 glommio::timer::sleep(ABANDONED_WAIT).await;
             }
@@ -255,7 +255,7 @@ impl File for GlommioFile {
         async move {
             check::read(position, len)?;
             let backend = file.backend.clone();
-            backend.own_task(async move { file.read(position, len).await }).await
+            backend.spawn_uncancellable(async move { file.read(position, len).await }).await
         }
     }
 

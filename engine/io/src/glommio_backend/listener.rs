@@ -7,7 +7,7 @@ use super::io_error;
 use super::stream::GlommioStream;
 use crate::check;
 use crate::local::LocalQueue;
-use crate::real::socket::{self, EXHAUSTED_WAIT, is_exhausted, is_of_one_connection};
+use crate::real::socket::{self, EXHAUSTED_WAIT, is_exhausted, is_per_connection_error};
 use crate::traits::{IoBackend, Listener};
 use glommio::net::TcpListener;
 use socket2::Socket;
@@ -55,7 +55,7 @@ async fn accept_all(backend: GlommioBackend, listener: TcpListener, accepted: Lo
                 tracing::warn!(error = %e, "cannot accept connections for the moment: raise LimitNOFILE");
                 backend.sleep(EXHAUSTED_WAIT).await;
             }
-            Err(e) if is_of_one_connection(&e) => {}
+            Err(e) if is_per_connection_error(&e) => {}
             Err(e) => {
                 tracing::error!(error = %e, "accepting has failed: the listener is closed");
                 accepted.close();

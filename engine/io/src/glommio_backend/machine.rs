@@ -5,7 +5,7 @@
 use super::backend::GlommioBackend;
 use super::channel::{GlommioRxHalf, GlommioTxHalf, channel};
 use super::{preflight, probe};
-use crate::real::cores::{self, DsyncMethod, Gate};
+use crate::real::cores::{self, DsyncMethod, StartBarrier};
 use crate::real::retry::retry_on_enomem;
 use crate::traits::{Core, Machine};
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
@@ -65,7 +65,9 @@ impl Machine for GlommioMachine {
         cores::check(mains.len(), &config.cpus, config.spin)?;
         preflight::preflight().map_err(io::Error::other)?;
         let io_memory = io_memory_bytes(mains.len());
-        cores::run_all(mains, move |core, gate, main| run_core(core, &config, io_memory, gate, main))
+        cores::run_all(mains, move |core, start_barrier, main| {
+            run_core(core, &config, io_memory, start_barrier, main)
+        })
     }
 }
 
@@ -80,18 +82,18 @@ fn run_core<M, F>(
     core: Core,
     config: &GlommioConfig,
     io_memory: usize,
-    gate: &Gate,
+    start_barrier: &StartBarrier,
     main: M,
 ) -> io::Result<()>
 where
     M: FnOnce(GlommioBackend) -> F,
     F: Future<Output = ()> + 'static,
 {
-    let sound = make_executor(core, config, io_memory).and_then(|executor| {
+    let started = make_executor(core, config, io_memory).and_then(|executor| {
         executor.run(probe::probe(config.probe_dir.clone(), core))?;
         Ok(executor)
     });
-    let Some(executor) = gate.pass(sound)? else { return Ok(()) };
+    let Some(executor) = start_barrier.wait(started)? else { return Ok(()) };
     executor.run(async {
         let backend = GlommioBackend::new(core, config);
         main(backend.clone()).await;

@@ -1,7 +1,7 @@
 //! What the kernel must offer, looked at before an executor starts: glommio's own complaints mislead, and some
 //! end the process. Says exactly what to allow. Changes nothing.
 
-use crate::real::{refusal, retry::retry_on_enomem};
+use crate::real::{diagnostics, retry::retry_on_enomem};
 use io_uring::{IoUring, Probe, opcode};
 use std::io;
 
@@ -22,14 +22,14 @@ pub struct PreflightReport {
 /// Looks at the kernel, the right to use io_uring, the operations that the host needs and the memlock limit.
 /// The error is one sentence for the operator.
 pub fn preflight() -> Result<PreflightReport, String> {
-    let kernel = refusal::kernel_release();
+    let kernel = diagnostics::kernel_release();
     let entered = retry_on_enomem(|| IoUring::new(8)).and_then(|ring| ring.submit().map(|_| ring));
-    let ring = entered.map_err(|e| refusal::explain(&e, &kernel, LINUX))?;
+    let ring = entered.map_err(|e| diagnostics::explain(&e, &kernel, LINUX))?;
     let mut probe = Probe::new();
     ring.submitter().register_probe(&mut probe).map_err(|e| {
         format!("kernel {kernel} does not list its io_uring operations ({e}): use Linux {LINUX} or newer")
     })?;
-    refusal::missing(&probe, &needed(), &kernel, LINUX)?;
+    diagnostics::missing(&probe, &needed(), &kernel, LINUX)?;
     let memlock_bytes = memlock_bytes().map_err(|e| format!("cannot read the memlock limit: {e}"))?;
     if memlock_bytes < MEMLOCK_BYTES_MIN {
         return Err(format!(

@@ -36,7 +36,7 @@ pub(super) async fn probe(directory: PathBuf, core: Core) -> io::Result<()> {
     if PROBED.with_borrow(|probed| probed.contains(&device)) {
         return Ok(());
     }
-    look_for_descriptors(&directory).map_err(explain)?;
+    check_spare_descriptors(&directory).map_err(explain)?;
     let path = directory.join(format!(".flumen-probe-{}-{}", std::process::id(), core.0));
     let seen = match write_block(&path) {
         Ok(()) => match read_block(&path).await.and_then(expect_ours) {
@@ -61,7 +61,7 @@ pub(super) async fn probe(directory: PathBuf, core: Core) -> io::Result<()> {
 }
 
 /// glommio panics when no descriptor is left for its look at the device.
-fn look_for_descriptors(directory: &Path) -> io::Result<()> {
+fn check_spare_descriptors(directory: &Path) -> io::Result<()> {
     let spare = [0; DESCRIPTORS].map(|_| std::fs::File::open(directory));
     spare.into_iter().try_for_each(|file| file.map(drop))
 }

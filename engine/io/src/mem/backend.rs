@@ -150,8 +150,8 @@ fn timer_lateness(injector: &FaultInjector) -> u64 {
     if !injector.draws(Fault::LateTimer, rate) {
         return 0;
     }
-    let nanos = injector.tail_nanos(Fault::LateTimer, injector.faults().clock.late_timer_most);
-    injector.happened(Fault::LateTimer, nanos, || format!("{} ms late", nanos / 1_000_000));
+    let nanos = injector.tail_nanos(Fault::LateTimer, injector.faults().clock.late_timer_max);
+    injector.record(Fault::LateTimer, nanos, || format!("{} ms late", nanos / 1_000_000));
     nanos
 }
 
@@ -237,7 +237,7 @@ impl IoBackend for MemBackend {
         MemBuf::of(len, 0)
     }
 
-    fn buf_to_fill(&self, len: usize) -> MemBuf {
+    fn buf_unzeroed(&self, len: usize) -> MemBuf {
         assert!(len > 0 && len.is_multiple_of(BLOCK_BYTES), "buffers are whole blocks, not {len} bytes");
         MemBuf::of(len, STALE_BYTE)
     }

@@ -154,8 +154,8 @@ fn lateness(process: &Process) -> u64 {
     if !injector.draws(Fault::LateMessage, rate) {
         return 0;
     }
-    let nanos = injector.tail_nanos(Fault::LateMessage, injector.faults().cores.late_message_most);
-    injector.happened(Fault::LateMessage, nanos, || format!("{} ms late", nanos / 1_000_000));
+    let nanos = injector.tail_nanos(Fault::LateMessage, injector.faults().cores.late_message_max);
+    injector.record(Fault::LateMessage, nanos, || format!("{} ms late", nanos / 1_000_000));
     nanos
 }
 
@@ -183,7 +183,7 @@ impl<T: Send + 'static> Sender<T> for MemSender<T> {
     fn try_send(&self, value: T) -> Result<(), TrySend<T>> {
         let state = self.tx.0.state();
         if state.receiver_gone {
-            return Err(TrySend::Gone(value));
+            return Err(TrySend::Closed(value));
         }
         // A refusal wakes nobody, else senders that wait would wake each other for ever.
         if state.queue.len() >= state.capacity {
@@ -200,7 +200,7 @@ impl<T: Send + 'static> Sender<T> for MemSender<T> {
         loop {
             value = match self.try_send(value) {
                 Ok(()) => return Ok(()),
-                Err(TrySend::Gone(value)) => return Err(value),
+                Err(TrySend::Closed(value)) => return Err(value),
                 Err(TrySend::Full(value)) => value,
             };
             poll_fn(|cx| channel.poll(cx, |s| (s.receiver_gone || s.queue.len() < s.capacity).then_some(())))

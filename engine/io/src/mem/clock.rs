@@ -8,7 +8,7 @@ use std::cell::Cell;
 const WALL_START_MS: i64 = 1_735_689_600_000;
 const MILLION: i128 = 1_000_000;
 /// Faster or slower than this would be another machine.
-const DRIFT_PPM_MOST: u32 = 500_000;
+const DRIFT_PPM_MAX: u32 = 500_000;
 
 /// The wall clock of the machine, which lives over its runs.
 #[derive(Debug, Default)]
@@ -46,11 +46,11 @@ impl WallClock {
     }
 
     fn jump(&self, injector: &FaultInjector) {
-        let most = injector.faults().clock.wall_error_most;
-        let error = (injector.tail_nanos(Fault::WallJump, most) / 1_000_000) as i64;
+        let max = injector.faults().clock.wall_error_max;
+        let error = (injector.tail_nanos(Fault::WallJump, max) / 1_000_000) as i64;
         let error = if injector.coin(Fault::WallJump) { error } else { -error };
         let before = self.error_ms.replace(error);
-        injector.happened(Fault::WallJump, error as u64, || format!("{} ms, to {error} ms", error - before));
+        injector.record(Fault::WallJump, error as u64, || format!("{} ms, to {error} ms", error - before));
     }
 }
 
@@ -65,16 +65,16 @@ pub(super) struct CoreClock {
 impl CoreClock {
     /// Draws how far a core's clock is off, when a run begins, on a machine whose clocks are all ahead by `uptime`.
     pub(super) fn draw(injector: &FaultInjector, core: usize, uptime: u64) -> CoreClock {
-        let (ahead_most, drift_most) = {
+        let (ahead_max, drift_max) = {
             let faults = injector.faults();
-            let ahead = faults.clock.core_ahead_most.as_nanos().min(u128::from(u64::MAX / 4)) as u64;
-            (ahead, u64::from(faults.clock.core_drift_ppm_most.min(DRIFT_PPM_MOST)))
+            let ahead = faults.clock.core_ahead_max.as_nanos().min(u128::from(u64::MAX / 4)) as u64;
+            (ahead, u64::from(faults.clock.core_drift_ppm_max.min(DRIFT_PPM_MAX)))
         };
         let mut clock = CoreClock { start: injector.now(), ahead: 0, drift_ppm: 0 };
-        if (ahead_most, drift_most) != (0, 0) {
-            clock.ahead = injector.below(Fault::CoreClock, ahead_most + 1);
-            clock.drift_ppm = injector.below(Fault::CoreClock, 2 * drift_most + 1) as i64 - drift_most as i64;
-            injector.happened(Fault::CoreClock, clock.ahead, || {
+        if (ahead_max, drift_max) != (0, 0) {
+            clock.ahead = injector.below(Fault::CoreClock, ahead_max + 1);
+            clock.drift_ppm = injector.below(Fault::CoreClock, 2 * drift_max + 1) as i64 - drift_max as i64;
+            injector.record(Fault::CoreClock, clock.ahead, || {
                 format!("core {core} is {} ns ahead and drifts {} ppm", clock.ahead, clock.drift_ppm)
             });
         }

@@ -78,7 +78,7 @@ impl Content {
         self.allocated.get((page / 64) as usize).is_some_and(|word| word >> (page % 64) & 1 == 1)
     }
 
-    fn take_space(&mut self, position: u64, len: u64) {
+    fn allocate_space(&mut self, position: u64, len: u64) {
         for page in pages(position, len) {
             let word = (page / 64) as usize;
             if self.allocated.len() <= word {
@@ -88,7 +88,7 @@ impl Content {
         }
     }
 
-    fn give_space_from(&mut self, size: u64) {
+    fn free_space_from(&mut self, size: u64) {
         let first = size.div_ceil(PAGE_BYTES as u64);
         for (index, word) in self.allocated.iter_mut().enumerate() {
             let keep = first.saturating_sub(index as u64 * 64).min(64);
@@ -99,7 +99,7 @@ impl Content {
     /// Writes whole sectors, durable or not, as write number `seq`.
     pub(super) fn write(&mut self, position: u64, bytes: &[u8], seq: u64, durable: bool) {
         let end = position + bytes.len() as u64;
-        self.take_space(position, bytes.len() as u64);
+        self.allocate_space(position, bytes.len() as u64);
         self.live_size = self.live_size.max(end);
         self.clear_bad(position, bytes.len());
         if durable {
@@ -239,7 +239,7 @@ impl Content {
 
     /// Reserves space and grows the size; contents are zeros.
     pub(super) fn allocate(&mut self, position: u64, len: u64) {
-        self.take_space(position, len);
+        self.allocate_space(position, len);
         self.live_size = self.live_size.max(position + len);
     }
 
@@ -247,7 +247,7 @@ impl Content {
     pub(super) fn truncate(&mut self, len: u64, seq: u64) {
         if len < self.live_size {
             self.cut_to = Some(self.cut_to.map_or(len, |cut| cut.min(len)));
-            self.give_space_from(len);
+            self.free_space_from(len);
             drop(self.volatile.split_off(&len.div_ceil(SECTOR_BYTES as u64)));
             drop(self.bad.split_off(&len.div_ceil(SECTOR_BYTES as u64)));
             let last = len / SECTOR_BYTES as u64;

@@ -18,8 +18,8 @@ impl Disk {
 
 impl MemWorld {
     /// Allows so many open files; beyond them nothing can be opened, and no directory listed or flushed.
-    pub fn set_descriptors_max(&self, most: usize) {
-        self.0.disk.borrow_mut().descriptors_max = most;
+    pub fn set_descriptors_max(&self, max: usize) {
+        self.0.disk.borrow_mut().descriptors_max = max;
     }
 
     /// Files that are open now.

@@ -220,7 +220,7 @@ impl Disk {
         let is_limited = self.space_limit.is_some() || self.squeeze.is_some();
         if is_limited && missing > 0 && missing > self.space().free {
             if self.squeeze.is_some() {
-                self.injector.happened(Fault::NoSpace, missing, || format!("{missing} bytes do not fit"));
+                self.injector.record(Fault::NoSpace, missing, || format!("{missing} bytes do not fit"));
             }
             return Err(io::Error::from_raw_os_error(libc::ENOSPC));
         }
@@ -315,9 +315,9 @@ impl Disk {
     }
 
     /// Where it wrote last, the newest first, in files that still have a name; of so many writes at most.
-    pub(super) fn written(&self, most: usize) -> Vec<(PathBuf, Range<u64>)> {
+    pub(super) fn written(&self, max: usize) -> Vec<(PathBuf, Range<u64>)> {
         let named = |(inode, place): &(Inode, Range<u64>)| Some((self.tree.path_of(*inode)?, place.clone()));
-        self.written.iter().rev().take(most).filter_map(named).collect()
+        self.written.iter().rev().take(max).filter_map(named).collect()
     }
 
     /// Writes since it was made.

@@ -4,7 +4,7 @@
 use super::content::SECTOR_BYTES;
 use super::disk::{Disk, InFlight};
 use super::faults::{DiskFaults, FileRate};
-use super::injector::{Fault, is_among};
+use super::injector::{Fault, matches_any};
 use super::names::{Inode, Node};
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::path::{Path, PathBuf};
@@ -39,7 +39,7 @@ impl Disk {
     }
 
     /// Whether an operation meets this fault; then the path that it works on.
-    pub(super) fn meets(
+    pub(super) fn draw_fault(
         &self,
         fault: Fault,
         rate: impl FnOnce(&DiskFaults) -> &FileRate,
@@ -50,15 +50,15 @@ impl Disk {
         if !self.injector.draws(fault, *rate) {
             return None;
         }
-        self.target_path(target).filter(|path| is_among(path, paths))
+        self.target_path(target).filter(|path| matches_any(path, paths))
     }
 
     /// How much longer than usual an operation takes, in nanoseconds.
     pub(super) fn slowness(&self, target: Target<'_>) -> u64 {
-        let Some(path) = self.meets(Fault::Slow, |disk| &disk.slow, target) else { return 0 };
-        let nanos = self.injector.tail_nanos(Fault::Slow, self.injector.faults().disk.slow_most);
+        let Some(path) = self.draw_fault(Fault::Slow, |disk| &disk.slow, target) else { return 0 };
+        let nanos = self.injector.tail_nanos(Fault::Slow, self.injector.faults().disk.slow_max);
         self.injector
-            .happened(Fault::Slow, nanos, || format!("{} ms on {}", nanos / 1_000_000, path.display()));
+            .record(Fault::Slow, nanos, || format!("{} ms on {}", nanos / 1_000_000, path.display()));
         nanos
     }
 
@@ -93,12 +93,12 @@ impl Disk {
             Some(_) => None,
             None => {
                 let free =
-                    self.injector.below(Fault::Squeeze, self.injector.faults().disk.squeeze_free_most + 1);
+                    self.injector.below(Fault::Squeeze, self.injector.faults().disk.squeeze_free_max + 1);
                 Some(self.used().saturating_add(free))
             }
         };
         let limit = self.squeeze.unwrap_or(u64::MAX);
-        self.injector.happened(Fault::Squeeze, limit, || match self.squeeze {
+        self.injector.record(Fault::Squeeze, limit, || match self.squeeze {
             Some(limit) => format!("the disk holds {limit} bytes"),
             None => "the space is back".to_owned(),
         });
@@ -108,8 +108,9 @@ impl Disk {
     fn flip_random_bit(&mut self) {
         let paths = self.injector.faults().disk.bit_rot_paths.clone();
         let mut files = self.tree.files();
-        files
-            .retain(|(path, inode)| is_among(path, &paths) && self.content(*inode).durable_page(0).is_some());
+        files.retain(|(path, inode)| {
+            matches_any(path, &paths) && self.content(*inode).durable_page(0).is_some()
+        });
         if files.is_empty() {
             return;
         }
@@ -124,7 +125,7 @@ impl Disk {
             return;
         }
         self.content(inode).flip_durable_bits(position, mask);
-        self.injector.happened(Fault::BitRot, position, || format!("{} at {position}", path.display()));
+        self.injector.record(Fault::BitRot, position, || format!("{} at {position}", path.display()));
         self.injector.record_corruption(Fault::BitRot, path, position, 1);
     }
 
@@ -135,16 +136,16 @@ impl Disk {
             return WriteDestination::AsRequested;
         }
         let target = Target::File(write.inode);
-        if let Some(path) = self.meets(Fault::LostWrite, |disk| &disk.lost_write, target)
+        if let Some(path) = self.draw_fault(Fault::LostWrite, |disk| &disk.lost_write, target)
             && self.injector.may_corrupt(&path, write.position, len)
         {
-            self.injector.happened(Fault::LostWrite, write.position, || {
+            self.injector.record(Fault::LostWrite, write.position, || {
                 format!("{} at {} + {len}", path.display(), write.position)
             });
             self.injector.record_corruption(Fault::LostWrite, path, write.position, len);
             return WriteDestination::Nowhere;
         }
-        match self.meets(Fault::MisdirectedWrite, |disk| &disk.misdirected_write, target) {
+        match self.draw_fault(Fault::MisdirectedWrite, |disk| &disk.misdirected_write, target) {
             Some(path) => self.misdirect(write, path).unwrap_or(WriteDestination::AsRequested),
             None => WriteDestination::AsRequested,
         }
@@ -161,7 +162,7 @@ impl Disk {
         {
             return None;
         }
-        self.injector.happened(Fault::MisdirectedWrite, position, || {
+        self.injector.record(Fault::MisdirectedWrite, position, || {
             let (path, other_path) = (path.display(), other_path.display());
             format!("{path} at {} + {len} went to {other_path} at {position}", write.position)
         });
@@ -180,7 +181,7 @@ impl Disk {
         let mut others: Vec<(PathBuf, Inode)> = Vec::new();
         for other in self.tree.list(path.parent()?).ok()? {
             if let Ok(Node::File(inode)) = self.tree.find(&other)
-                && is_among(&other, &paths)
+                && matches_any(&other, &paths)
                 && self.size(inode) >= len
             {
                 others.push((other, inode));
@@ -193,17 +194,16 @@ impl Disk {
     /// Whether a read fails; it may spoil what it reads for all that follow.
     pub(super) fn read_fails(&mut self, inode: Inode, position: u64, len: usize) -> bool {
         let target = Target::File(inode);
-        if let Some(path) = self.meets(Fault::BadSectors, |disk| &disk.bad_sectors, target) {
+        if let Some(path) = self.draw_fault(Fault::BadSectors, |disk| &disk.bad_sectors, target) {
             self.mark_bad_under(inode, path, position, len);
         }
         if self.content(inode).is_bad(position, len) {
-            self.injector.happened(Fault::BadSectorRead, position, || format!("at {position} + {len}"));
+            self.injector.record(Fault::BadSectorRead, position, || format!("at {position} + {len}"));
             return true;
         }
-        let failed = self.meets(Fault::ReadError, |disk| &disk.read_error, target);
+        let failed = self.draw_fault(Fault::ReadError, |disk| &disk.read_error, target);
         if let Some(path) = &failed {
-            self.injector
-                .happened(Fault::ReadError, position, || format!("{} at {position}", path.display()));
+            self.injector.record(Fault::ReadError, position, || format!("{} at {position}", path.display()));
         }
         failed.is_some()
     }
@@ -221,15 +221,15 @@ impl Disk {
             return;
         }
         self.content(inode).mark_bad(at / SECTOR_BYTES as u64, count);
-        self.injector.happened(Fault::BadSectors, at, || format!("{} at {at} + {bytes}", path.display()));
+        self.injector.record(Fault::BadSectors, at, || format!("{} at {at} + {bytes}", path.display()));
         self.injector.record_corruption(Fault::BadSectors, path, at, bytes);
     }
 
     /// Whether an open finds no descriptor.
     pub(super) fn open_fails(&self, path: &Path) -> bool {
-        let failed = self.meets(Fault::ExhaustedOpen, |disk| &disk.exhausted_open, Target::Path(path));
+        let failed = self.draw_fault(Fault::ExhaustedOpen, |disk| &disk.exhausted_open, Target::Path(path));
         if let Some(path) = &failed {
-            self.injector.happened(Fault::ExhaustedOpen, 0, || path.display().to_string());
+            self.injector.record(Fault::ExhaustedOpen, 0, || path.display().to_string());
         }
         failed.is_some()
     }
@@ -237,9 +237,9 @@ impl Disk {
     /// Whether a write fails.
     pub(super) fn write_fails(&self, write: &InFlight) -> bool {
         let target = Target::File(write.inode);
-        let failed = self.meets(Fault::WriteError, |disk| &disk.write_error, target);
+        let failed = self.draw_fault(Fault::WriteError, |disk| &disk.write_error, target);
         if let Some(path) = &failed {
-            self.injector.happened(Fault::WriteError, write.position, || {
+            self.injector.record(Fault::WriteError, write.position, || {
                 format!("{} at {} + {}", path.display(), write.position, write.bytes.len())
             });
         }
@@ -249,11 +249,11 @@ impl Disk {
     /// Whether a flush of a file or a directory fails.
     pub(super) fn flush_fails(&self, fault: Fault, target: Target<'_>) -> bool {
         let failed = match fault {
-            Fault::DirFlushError => self.meets(fault, |disk| &disk.dir_flush_error, target),
-            _ => self.meets(fault, |disk| &disk.flush_error, target),
+            Fault::DirFlushError => self.draw_fault(fault, |disk| &disk.dir_flush_error, target),
+            _ => self.draw_fault(fault, |disk| &disk.flush_error, target),
         };
         if let Some(path) = &failed {
-            self.injector.happened(fault, 0, || path.display().to_string());
+            self.injector.record(fault, 0, || path.display().to_string());
         }
         failed.is_some()
     }
@@ -263,12 +263,12 @@ impl Disk {
         let FileRate { rate, paths } = self.injector.faults().disk.vanished_name.clone();
         for (path, inode) in self.tree.files() {
             let size = self.size(inode);
-            if is_among(&path, &paths)
+            if matches_any(&path, &paths)
                 && self.injector.draws(Fault::VanishedName, rate)
                 && self.injector.may_corrupt(&path, 0, size)
             {
                 self.tree.lose(&path);
-                self.injector.happened(Fault::VanishedName, 0, || path.display().to_string());
+                self.injector.record(Fault::VanishedName, 0, || path.display().to_string());
                 self.injector.record_corruption(Fault::VanishedName, path, 0, size);
             }
         }

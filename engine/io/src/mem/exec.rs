@@ -96,7 +96,7 @@ pub(super) struct Exec {
     next_process: Cell<ProcessId>,
     ready: ReadyList,
     over: Cell<bool>,
-    fired: Cell<u64>,
+    events_fired: Cell<u64>,
     time: Rc<Cell<u64>>,
     pub(super) trace: Rc<Trace>,
 }
@@ -113,7 +113,7 @@ impl Exec {
             next_process: Cell::new(0),
             ready: ReadyList::default(),
             over: Cell::new(false),
-            fired: Cell::new(0),
+            events_fired: Cell::new(0),
             time,
             trace,
         })
@@ -129,7 +129,7 @@ impl Exec {
 
     /// Polls, and events that came due: operations of the disk done, bytes arrived, timers.
     pub(super) fn events(&self) -> u64 {
-        self.polls.get() + self.fired.get()
+        self.polls.get() + self.events_fired.get()
     }
 
     pub(super) fn entropy(&self) -> u64 {
@@ -221,7 +221,7 @@ impl Exec {
                 _ => return false,
             }
         };
-        self.fired.set(self.fired.get() + 1);
+        self.events_fired.set(self.events_fired.get() + 1);
         match event.effect {
             Effect::Wake(waker) => waker.wake(),
             Effect::Act(act) => act(),
@@ -250,7 +250,7 @@ impl Exec {
         // A task may be woken after its end; then there is nothing to do.
         let (process, core) =
             self.tasks.borrow().get(&id).map(|task| (Rc::clone(&task.process), task.core))?;
-        if process.puts_aside(core, id) {
+        if process.defers(core, id) {
             return None;
         }
         let (mut future, waker) = {

@@ -10,18 +10,18 @@ pub struct Rate {
     /// Of a million operations, so many are hit. Zero is never, a million always.
     pub per_million: u32,
     /// At most so many in the life of the world; `None` is no bound.
-    pub most: Option<u64>,
+    pub max: Option<u64>,
 }
 
 impl Rate {
     /// Hits so many of a million, without a bound.
     pub fn per_million(per_million: u32) -> Rate {
-        Rate { per_million, most: None }
+        Rate { per_million, max: None }
     }
 
     /// Hits at most so many in the life of the world.
-    pub fn at_most(self, most: u64) -> Rate {
-        Rate { most: Some(most), ..self }
+    pub fn at_most(self, max: u64) -> Rate {
+        Rate { max: Some(max), ..self }
     }
 
     /// Hits only files whose path contains one of these.
@@ -47,22 +47,22 @@ impl From<Rate> for FileRate {
 
 /// How often something happens as simulated time goes by.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Pace {
+pub struct Frequency {
     /// The mean time between two; zero is never. Each wait is drawn from nothing to twice as long.
     pub every: Duration,
     /// At most so many in the life of the world; `None` is no bound.
-    pub most: Option<u64>,
+    pub max: Option<u64>,
 }
 
-impl Pace {
+impl Frequency {
     /// Once in `every` on average, without a bound.
-    pub fn every(every: Duration) -> Pace {
-        Pace { every, most: None }
+    pub fn every(every: Duration) -> Frequency {
+        Frequency { every, max: None }
     }
 
     /// At most so many in the life of the world.
-    pub fn at_most(self, most: u64) -> Pace {
-        Pace { most: Some(most), ..self }
+    pub fn at_most(self, max: u64) -> Frequency {
+        Frequency { max: Some(max), ..self }
     }
 }
 
@@ -96,7 +96,7 @@ pub struct DiskFaults {
     /// A write is acknowledged and never happens. Lasting.
     pub lost_write: FileRate,
     /// Bits of durable sectors flip, one at a time. Lasting.
-    pub bit_rot: Pace,
+    pub bit_rot: Frequency,
     /// Rot hits only files whose path contains one of these; empty is every file.
     pub bit_rot_paths: Vec<String>,
     /// A read fails with `EIO`; the next may succeed.
@@ -120,11 +120,11 @@ pub struct DiskFaults {
     /// An operation takes much longer.
     pub slow: FileRate,
     /// How much longer at most; the time is drawn with a heavy tail from 1 ms on.
-    pub slow_most: Duration,
+    pub slow_max: Duration,
     /// The free space changes: by turns it shrinks to at most [`DiskFaults::squeeze_free_most`] and comes back.
-    pub squeeze: Pace,
+    pub squeeze: Frequency,
     /// How many bytes stay free at most when the space shrinks; drawn from zero to this.
-    pub squeeze_free_most: u64,
+    pub squeeze_free_max: u64,
 }
 
 /// What may go wrong with connections. Each connection draws its luck when it is made: only those that are hit
@@ -144,7 +144,7 @@ pub struct NetFaults {
     /// A send arrives late, and so does everything behind it in the same direction.
     pub stall: Rate,
     /// How late at most; drawn with a heavy tail from 1 ms on.
-    pub stall_most: Duration,
+    pub stall_max: Duration,
     /// At a send, both ends are reset, and the bytes on their way are lost.
     pub reset: Rate,
     /// In the middle of a send, both ends are reset: its beginning arrives, the rest never does.
@@ -165,20 +165,20 @@ pub struct NetFaults {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClockFaults {
     /// The wall clock jumps, forward or back.
-    pub wall_jump: Pace,
+    pub wall_jump: Frequency,
     /// How far the wall clock is wrong at most, and so the longest jump is twice that; drawn with a heavy tail
     /// from 1 ms on.
-    pub wall_error_most: Duration,
+    pub wall_error_max: Duration,
     /// Each core's own monotonic clock is ahead by a constant that is drawn from zero to this when a run begins.
     /// Kinder machines have one clock for all cores ([`crate::Mono`]): use it to find who counts on that.
-    pub core_ahead_most: Duration,
+    pub core_ahead_max: Duration,
     /// Each core's own monotonic clock, and its timers with it, is faster or slower by a constant that is drawn up
     /// to so many parts in a million when a run begins; at most 500,000.
-    pub core_drift_ppm_most: u32,
+    pub core_drift_ppm_max: u32,
     /// A timer fires late.
     pub late_timer: Rate,
     /// How late at most; drawn with a heavy tail from 1 ms on.
-    pub late_timer_most: Duration,
+    pub late_timer_max: Duration,
 }
 
 /// What may go wrong with cores.
@@ -187,11 +187,11 @@ pub struct CoreFaults {
     /// Before a poll, its core stalls: none of its tasks runs while the others go on. Counted over polls.
     pub stall: Rate,
     /// For how long at most; drawn with a heavy tail from 1 ms on.
-    pub stall_most: Duration,
+    pub stall_max: Duration,
     /// A message to another core arrives late, and so does everything behind it in the same channel.
     pub late_message: Rate,
     /// How late at most; drawn with a heavy tail from 1 ms on.
-    pub late_message_most: Duration,
+    pub late_message_max: Duration,
 }
 
 /// Lasting harm that a fault did to what is stored: whoever checks a run may excuse what was lost by this, and

@@ -2,7 +2,7 @@
 //! counts what it let happen and keeps the story. Does no harm itself: disk, network, clocks and cores do.
 
 use super::event_log::EventLog;
-use super::faults::{Corruption, Faults, Pace, Rate};
+use super::faults::{Corruption, Faults, Frequency, Rate};
 use super::rng::Rng;
 use super::trace::{EventKind, Trace};
 use std::cell::{Cell, Ref, RefCell};
@@ -110,7 +110,7 @@ impl Fault {
 #[derive(Debug)]
 struct FaultStream {
     rng: Rng,
-    fired: u64,
+    occurrences: u64,
     due: Option<u64>,
 }
 
@@ -152,7 +152,7 @@ impl FaultInjector {
         event_log: Rc<EventLog>,
     ) -> FaultInjector {
         let streams =
-            NAMES.iter().map(|_| FaultStream { rng: Rng::new(0, 0), fired: 0, due: None }).collect();
+            NAMES.iter().map(|_| FaultStream { rng: Rng::new(0, 0), occurrences: 0, due: None }).collect();
         let injector = FaultInjector {
             faults: RefCell::default(),
             streams: RefCell::new(streams),
@@ -219,12 +219,12 @@ impl FaultInjector {
         }
         let stream = &mut self.streams.borrow_mut()[fault as usize];
         stream.rng.below(1_000_000) < u64::from(rate.per_million)
-            && rate.most.is_none_or(|most| stream.fired < most)
+            && rate.max.is_none_or(|max| stream.occurrences < max)
     }
 
     /// Whether the fault is due by the time that has passed; what was missed before is not made up for.
-    pub(super) fn is_due(&self, fault: Fault, pace: Pace) -> bool {
-        let is_due = self.times_due(fault, pace, 1) == 1;
+    pub(super) fn is_due(&self, fault: Fault, frequency: Frequency) -> bool {
+        let is_due = self.times_due(fault, frequency, 1) == 1;
         if is_due && let Some(due) = &mut self.streams.borrow_mut()[fault as usize].due {
             *due = (*due).max(self.now());
         }
@@ -232,17 +232,17 @@ impl FaultInjector {
     }
 
     /// How often the fault is due by the time that has passed, `most` times at most; the rest stays due.
-    pub(super) fn times_due(&self, fault: Fault, pace: Pace, most: u64) -> u64 {
-        if pace.every.is_zero() {
+    pub(super) fn times_due(&self, fault: Fault, frequency: Frequency, max: u64) -> u64 {
+        if frequency.every.is_zero() {
             return 0;
         }
-        let twice = 2 * pace.every.as_nanos().min(u128::from(u64::MAX / 4)) as u64;
+        let twice = 2 * frequency.every.as_nanos().min(u128::from(u64::MAX / 4)) as u64;
         let stream = &mut self.streams.borrow_mut()[fault as usize];
-        let most = most.min(pace.most.map_or(u64::MAX, |bound| bound.saturating_sub(stream.fired)));
+        let max = max.min(frequency.max.map_or(u64::MAX, |bound| bound.saturating_sub(stream.occurrences)));
         let mut due =
             stream.due.unwrap_or_else(|| self.since.get().saturating_add(1 + stream.rng.below(twice)));
         let mut times = 0;
-        while times < most && due <= self.now() {
+        while times < max && due <= self.now() {
             due = due.saturating_add(1 + stream.rng.below(twice));
             times += 1;
         }
@@ -261,26 +261,26 @@ impl FaultInjector {
     }
 
     /// A time with a heavy tail in nanoseconds: each doubling from 1 ms to `most` is as likely as any other.
-    pub(super) fn tail_nanos(&self, fault: Fault, most: Duration) -> u64 {
-        let most = most.as_nanos().min(u128::from(u64::MAX / 4)) as u64;
-        if most <= TAIL_FROM_NANOS {
-            return most;
+    pub(super) fn tail_nanos(&self, fault: Fault, max: Duration) -> u64 {
+        let max = max.as_nanos().min(u128::from(u64::MAX / 4)) as u64;
+        if max <= TAIL_FROM_NANOS {
+            return max;
         }
-        let doublings = u64::from((most / TAIL_FROM_NANOS).ilog2());
+        let doublings = u64::from((max / TAIL_FROM_NANOS).ilog2());
         let low = TAIL_FROM_NANOS << self.below(fault, doublings + 1);
-        low + self.below(fault, (most - low).min(low) + 1)
+        low + self.below(fault, (max - low).min(low) + 1)
     }
 
     /// A fault happened: counts it, and tells trace and story.
-    pub(super) fn happened<T: Display>(&self, fault: Fault, detail: u64, what: impl FnOnce() -> T) {
-        self.streams.borrow_mut()[fault as usize].fired += 1;
+    pub(super) fn record<T: Display>(&self, fault: Fault, detail: u64, what: impl FnOnce() -> T) {
+        self.streams.borrow_mut()[fault as usize].occurrences += 1;
         self.trace.borrow().event(EventKind::Fault, self.machine.0 << 32 | fault as u64, detail);
         self.log_event(|| format!("FAULT {}: {}", fault.name(), what()));
     }
 
     /// Counts what is no fault that was drawn, but what a power loss or a kill may do anyway.
     pub(super) fn count(&self, fault: Fault, times: u64) {
-        self.streams.borrow_mut()[fault as usize].fired += times;
+        self.streams.borrow_mut()[fault as usize].occurrences += times;
     }
 
     /// Writes a line of the story, if anybody wants one.
@@ -322,7 +322,7 @@ impl FaultInjector {
     }
 
     pub(super) fn counts(&self) -> FaultCounts {
-        NAMES.iter().copied().zip(self.streams.borrow().iter().map(|stream| stream.fired)).collect()
+        NAMES.iter().copied().zip(self.streams.borrow().iter().map(|stream| stream.occurrences)).collect()
     }
 }
 
@@ -332,7 +332,7 @@ pub(super) fn core_name(process: &str, core: usize) -> String {
 }
 
 /// Whether one of `paths` is in `path`; none of them is all.
-pub(super) fn is_among(path: &Path, paths: &[String]) -> bool {
+pub(super) fn matches_any(path: &Path, paths: &[String]) -> bool {
     if paths.is_empty() {
         return true;
     }

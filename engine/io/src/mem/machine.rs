@@ -1,12 +1,12 @@
 //! The simulated machine: several cores on one thread, run by a seed over a [`MemWorld`].
 
-use super::aim::Aim;
 use super::backend::MemBackend;
 use super::channel::{MemRxHalf, MemTxHalf, channel};
 use super::exec::{Bounds, Exec, Outcome};
 use super::process::Process;
 use super::rng::Rng;
 use super::trace::Trace;
+use super::trigger::DiskTrigger;
 use super::world::{MemWorld, RunReport, SCHEDULER_SALT};
 use crate::traits::{Core, Machine};
 use std::future::Future;
@@ -23,13 +23,13 @@ pub struct MemMachine {
     seed: u64,
     stop_after: Option<Duration>,
     bounds: Bounds,
-    aim: Option<Aim>,
+    trigger: Option<DiskTrigger>,
 }
 
 impl MemMachine {
     /// A machine over `world`, every choice of which comes from `seed`.
     pub fn new(world: MemWorld, seed: u64) -> MemMachine {
-        MemMachine { world, seed, stop_after: None, bounds: Bounds::default(), aim: None }
+        MemMachine { world, seed, stop_after: None, bounds: Bounds::default(), trigger: None }
     }
 
     /// Kills the process after so much simulated time: all tasks are dropped, memory is gone, the world stays.
@@ -45,8 +45,8 @@ impl MemMachine {
     }
 
     /// Kills the process soon after a certain change of its disk, if it comes to that.
-    pub fn stop_at_change(mut self, aim: Aim) -> MemMachine {
-        self.aim = Some(aim);
+    pub fn stop_at_change(mut self, trigger: DiskTrigger) -> MemMachine {
+        self.trigger = Some(trigger);
         self
     }
 
@@ -77,8 +77,8 @@ impl Machine for MemMachine {
         let injector = &self.world.0.injector;
         let exec = Exec::new(Rng::new(self.seed, SCHEDULER_SALT), trace, injector.time());
         let process = Process::new(&exec, injector, "");
-        if let Some(aim) = self.aim {
-            process.add_aim(aim, None);
+        if let Some(trigger) = self.trigger {
+            process.add_trigger(trigger, None);
         }
         add_mains(&process, &self.world, mains);
         let stop_at = self.stop_after.map(|time| start.saturating_add(time.as_nanos() as u64));

@@ -5,7 +5,6 @@
 
 #![forbid(unsafe_code)]
 
-mod aim;
 mod backend;
 mod channel;
 mod clock;
@@ -33,21 +32,24 @@ mod stream;
 #[cfg(test)]
 mod tests;
 mod trace;
+mod trigger;
 #[cfg(test)]
 mod unchanged_tests;
 mod wait;
 mod world;
 
-pub use aim::Aim;
 pub use backend::MemBackend;
 pub use channel::{MemReceiver, MemRxHalf, MemSender, MemTxHalf};
 pub use cluster::{ClusterMachine, Link, MemCluster, MemProcess};
 pub use disk::DiskOp;
 pub use exec::Outcome;
-pub use faults::{ClockFaults, CoreFaults, Corruption, DiskFaults, Faults, FileRate, NetFaults, Pace, Rate};
+pub use faults::{
+    ClockFaults, CoreFaults, Corruption, DiskFaults, Faults, FileRate, Frequency, NetFaults, Rate,
+};
 pub use file::{MemBuf, MemFile};
 pub use injector::{CorruptionHook, FaultCounts};
 pub use machine::MemMachine;
 pub use process::Exit;
 pub use stream::{MemListener, MemParts, MemStream};
+pub use trigger::DiskTrigger;
 pub use world::{MemWorld, RunReport};

@@ -70,7 +70,7 @@ impl Net {
         let (healed, cut) = std::mem::take(&mut self.cut).into_iter().partition(|(fault, _)| heals(fault));
         self.cut = cut;
         for (_, pipe) in healed {
-            pipe.let_go(Hold::Fault);
+            pipe.release(Hold::Fault);
         }
     }
 
@@ -81,7 +81,7 @@ impl Net {
         let exposure = Exposure { id: self.connections, draw, port: server.port() };
         if is_hit(&self.injector.faults().net, exposure) {
             let id = exposure.id;
-            self.injector.happened(Fault::HitConnection, id, || format!("connection {id} can be hit"));
+            self.injector.record(Fault::HitConnection, id, || format!("connection {id} can be hit"));
         }
         exposure
     }
@@ -91,7 +91,7 @@ impl Net {
         let faults = self.injector.faults();
         let triggers = is_hit(&faults.net, exposure) && self.injector.draws(fault, rate(&faults.net));
         if triggers {
-            self.injector.happened(fault, exposure.id, || format!("connection {}", exposure.id));
+            self.injector.record(fault, exposure.id, || format!("connection {}", exposure.id));
         }
         triggers
     }
@@ -141,11 +141,8 @@ impl Net {
             return Some((Fault::Dead, SendFault::CutBoth));
         }
         if self.triggers(Fault::NetStall, exposure, |net| net.stall) {
-            let most = self.injector.faults().net.stall_most;
-            return Some((
-                Fault::NetStall,
-                SendFault::Stall(self.injector.tail_nanos(Fault::NetStall, most)),
-            ));
+            let max = self.injector.faults().net.stall_max;
+            return Some((Fault::NetStall, SendFault::Stall(self.injector.tail_nanos(Fault::NetStall, max))));
         }
         None
     }
@@ -163,7 +160,7 @@ impl Net {
     }
 
     /// How much longer it travels on this way.
-    pub(super) fn detour(&mut self, route: Route) -> u64 {
+    pub(super) fn extra_delay(&mut self, route: Route) -> u64 {
         let spread = if route.spread_nanos == 0 { 0 } else { self.rng.below(route.spread_nanos + 1) };
         route.delay_nanos + spread
     }
@@ -216,7 +213,7 @@ impl Net {
     /// Connects within the machine, or is refused.
     pub(super) fn connect(&mut self, server: SocketAddr, exposure: Exposure) -> io::Result<End> {
         let client = self.client_address(server.ip());
-        self.take_in(client, server, exposure).map(|(end, _)| end)
+        self.accept_connect(client, server, exposure).map(|(end, _)| end)
     }
 
     /// The address that the next connect comes from.
@@ -226,7 +223,7 @@ impl Net {
 
     /// Takes a connect, or refuses it. The connection stands before it is accepted. Gives the client's end, and who
     /// has the other one.
-    pub(super) fn take_in(
+    pub(super) fn accept_connect(
         &mut self,
         client: SocketAddr,
         server: SocketAddr,

@@ -80,8 +80,8 @@ impl PipeHandle {
     }
 
     /// When nothing else holds it, what was held back arrives.
-    pub(super) fn let_go(&self, hold: Hold) {
-        self.pipe().into_iter().for_each(|pipe| pipe.set(|state| state.let_go(hold)));
+    pub(super) fn release(&self, hold: Hold) {
+        self.pipe().into_iter().for_each(|pipe| pipe.set(|state| state.release(hold)));
     }
 
     pub(super) fn set_route(&self, route: Route) {
@@ -133,7 +133,7 @@ impl PipeState {
         self.held.contains(&true)
     }
 
-    fn let_go(&mut self, hold: Hold) {
+    fn release(&mut self, hold: Hold) {
         self.held[hold as usize] = false;
         if self.is_held() {
             return;
@@ -325,7 +325,7 @@ impl End {
         if breaks && bytes == 0 {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
-        late += net.detour(self.tx.state().route);
+        late += net.extra_delay(self.tx.state().route);
         let arrives = self.push(chunk.slice(..bytes), now.saturating_add(net.delay() + late));
         self.tx.state().ended |= ends;
         Poll::Ready(Ok(Sent { bytes, arrives: (arrives != NEVER).then_some(arrives) }))

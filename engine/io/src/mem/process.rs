@@ -1,10 +1,10 @@
 //! A process of the simulated executor: its cores' tasks, timers and operations come and go with it. Says when it stands
 //! still and when it ends; what its machine does then is the machine's business.
 
-use super::aim::Aim;
 use super::exec::{Effect, EventKey, Exec, TaskId};
 use super::injector::{Fault, FaultInjector, core_name};
 use super::trace::{EventKind, Trace};
+use super::trigger::DiskTrigger;
 use super::wait::{Op, OpWait};
 use crate::Mono;
 use std::cell::{Cell, RefCell};
@@ -45,7 +45,7 @@ pub(super) struct Process {
     /// It is killed at this poll of its own.
     killed_at: Cell<Option<u64>>,
     /// What waits for a change of the disk; without an act it is a kill.
-    aims: RefCell<Vec<(Aim, Option<Act>)>>,
+    triggers: RefCell<Vec<(DiskTrigger, Option<Act>)>>,
     /// What is done at which of its polls.
     acts: RefCell<Vec<(u64, Act)>>,
     /// The cores that stall, each with its tasks that are ready meanwhile.
@@ -69,7 +69,7 @@ impl Process {
             polls: Cell::new(0),
             mains_left: Cell::new(0),
             killed_at: Cell::new(None),
-            aims: RefCell::default(),
+            triggers: RefCell::default(),
             acts: RefCell::default(),
             stalled: RefCell::default(),
             paused: RefCell::new(None),
@@ -98,21 +98,21 @@ impl Process {
     }
 
     /// Waits for a change of the disk, then acts; without an act it kills the process.
-    pub(super) fn add_aim(&self, aim: Aim, act: Option<Act>) {
-        self.aims.borrow_mut().push((aim, act));
+    pub(super) fn add_trigger(&self, trigger: DiskTrigger, act: Option<Act>) {
+        self.triggers.borrow_mut().push((trigger, act));
     }
 
     /// The disk is asked for a change of this file or name.
     pub(super) fn changes(&self, path: impl FnOnce() -> Option<PathBuf>) {
-        let mut aims = self.aims.borrow_mut();
-        if aims.is_empty() {
+        let mut triggers = self.triggers.borrow_mut();
+        if triggers.is_empty() {
             return;
         }
         let Some(path) = path() else { return };
-        for (aim, act) in aims.extract_if(.., |(aim, _)| aim.is_met(&path)) {
+        for (trigger, act) in triggers.extract_if(.., |(trigger, _)| trigger.fires_on(&path)) {
             match act {
-                Some(act) => self.acts.borrow_mut().push((self.polls.get() + aim.polls, act)),
-                None => self.kill_after(aim.polls),
+                Some(act) => self.acts.borrow_mut().push((self.polls.get() + trigger.polls, act)),
+                None => self.kill_after(trigger.polls),
             }
         }
     }
@@ -151,7 +151,7 @@ impl Process {
     }
 
     /// The same, even when the process is gone by then.
-    pub(super) fn act_anyway(&self, delay_nanos: u64, act: impl FnOnce() + 'static) {
+    pub(super) fn act_even_if_dead(&self, delay_nanos: u64, act: impl FnOnce() + 'static) {
         self.exec.add_event(None, delay_nanos, Effect::Act(Box::new(act)));
     }
 
@@ -191,30 +191,29 @@ impl Process {
     }
 
     /// Puts a ready task aside when the process is paused, or when its core stalls or begins to.
-    pub(super) fn puts_aside(self: &Rc<Process>, core: usize, task: TaskId) -> bool {
-        if let Some(aside) = &mut *self.paused.borrow_mut() {
-            aside.push(task);
+    pub(super) fn defers(self: &Rc<Process>, core: usize, task: TaskId) -> bool {
+        if let Some(deferred) = &mut *self.paused.borrow_mut() {
+            deferred.push(task);
             return true;
         }
         let rate = self.injector.faults().cores.stall;
         if rate.per_million == 0 && self.stalled.borrow().is_empty() {
             return false;
         }
-        if let Some(aside) = self.stalled.borrow_mut().get_mut(&core) {
-            aside.push(task);
+        if let Some(deferred) = self.stalled.borrow_mut().get_mut(&core) {
+            deferred.push(task);
             return true;
         }
         if !self.injector.draws(Fault::CoreStall, rate) {
             return false;
         }
-        let nanos = self.injector.tail_nanos(Fault::CoreStall, self.injector.faults().cores.stall_most);
-        self.injector
-            .happened(Fault::CoreStall, nanos, || format!("core {core} for {} ms", nanos / 1_000_000));
+        let nanos = self.injector.tail_nanos(Fault::CoreStall, self.injector.faults().cores.stall_max);
+        self.injector.record(Fault::CoreStall, nanos, || format!("core {core} for {} ms", nanos / 1_000_000));
         self.stalled.borrow_mut().insert(core, vec![task]);
         let process = Rc::clone(self);
         self.act_after(nanos, move || {
-            let aside = process.stalled.borrow_mut().remove(&core).unwrap_or_default();
-            process.exec.make_ready(aside);
+            let deferred = process.stalled.borrow_mut().remove(&core).unwrap_or_default();
+            process.exec.make_ready(deferred);
         });
         true
     }
@@ -229,8 +228,8 @@ impl Process {
     pub(super) fn resume(&self) {
         self.log_event("goes on");
         self.trace.event(EventKind::Process, self.id, RESUMED);
-        let aside = self.paused.borrow_mut().take();
-        self.exec.make_ready(aside.unwrap_or_default());
+        let deferred = self.paused.borrow_mut().take();
+        self.exec.make_ready(deferred.unwrap_or_default());
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -272,8 +271,8 @@ impl Process {
         if let Some(clean_up) = self.clean_up.take() {
             clean_up();
         }
-        let (aims, acts) = (self.aims.take(), self.acts.take());
-        drop((aims, acts));
+        let (triggers, acts) = (self.triggers.take(), self.acts.take());
+        drop((triggers, acts));
         self.waiters.take().into_iter().for_each(Waker::wake);
     }
 

@@ -92,7 +92,7 @@ impl MemStream {
                 self.log_event(|| format!("sends {} bytes", sent.bytes));
                 if let Some(arrives) = sent.arrives {
                     let travel = arrives.saturating_sub(self.process().now().0);
-                    self.process().act_anyway(travel, self.end.reader_wake());
+                    self.process().act_even_if_dead(travel, self.end.reader_wake());
                 }
                 rest = rest.slice(sent.bytes..);
             }

@@ -1,7 +1,7 @@
 //! Tests of the simulated machine itself: the same seed runs the same, kills and crashes lose what they may
 //! and nothing else, faults come where they were asked for.
 
-use super::{Aim, DiskOp, MemBackend, MemMachine, MemWorld, Outcome};
+use super::{DiskOp, DiskTrigger, MemBackend, MemMachine, MemWorld, Outcome};
 use crate::local::join2;
 use crate::{Access, Buf, Durability, File, IoBackend, Listener, Machine, PathKind, Read, Stream};
 use bytes::{Bytes, BytesMut};
@@ -384,8 +384,8 @@ fn an_aimed_kill_comes_behind_its_change_and_never_without_it() {
     };
     let run = |changes_seen| {
         let world = MemWorld::new();
-        let aim = Aim { path: "/log".into(), changes: changes_seen, polls: 1 };
-        MemMachine::new(world.clone(), 1).stop_at_change(aim).run(vec![changes]).unwrap();
+        let trigger = DiskTrigger { path: "/log".into(), changes: changes_seen, polls: 1 };
+        MemMachine::new(world.clone(), 1).stop_at_change(trigger).run(vec![changes]).unwrap();
         (world.last_run().unwrap().outcome, world.read_file("/other").unwrap().len() as u64 / BLOCK)
     };
     assert_eq!(run(1), (Outcome::Stopped, 1));

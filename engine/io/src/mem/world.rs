@@ -24,7 +24,7 @@ const DISK_SALT: u64 = 2;
 const NET_SALT: u64 = 3;
 const CRASH_SALT: u64 = 4;
 /// How far the monotonic clocks of a machine of a cluster are ahead at most: a day.
-const UPTIME_NANOS_MOST: u64 = 86_400_000_000_000;
+const UPTIME_NANOS_MAX: u64 = 86_400_000_000_000;
 
 /// How the last run went.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,7 +114,7 @@ impl MemWorld {
 
     /// A machine of a cluster is turned on.
     pub(super) fn boot(&self) {
-        self.0.uptime.set(self.0.injector.below(Fault::CoreClock, UPTIME_NANOS_MOST));
+        self.0.uptime.set(self.0.injector.below(Fault::CoreClock, UPTIME_NANOS_MAX));
     }
 
     /// Power loss in the middle of a run, when its processes are gone.
@@ -134,7 +134,7 @@ impl MemWorld {
 
     /// Frees what is on the disk, for good. A killed process has dropped its tasks, but what points at each other in its
     /// memory stays, and would keep the disk with it.
-    pub fn scrap(self) {
+    pub fn release_memory(self) {
         *self.0.disk.borrow_mut() = Disk::new(Rng::new(0, DISK_SALT), Rc::clone(&self.0.injector));
     }
 
@@ -148,7 +148,7 @@ impl MemWorld {
     }
 
     /// How often each fault happened since the world was made.
-    pub fn fired(&self) -> FaultCounts {
+    pub fn fault_counts(&self) -> FaultCounts {
         self.0.injector.counts()
     }
 
@@ -266,7 +266,7 @@ impl MemWorld {
     }
 
     /// Puts a copy of another machine's disk in the place of its own, before anything runs.
-    pub fn take_disk_of(&self, other: &MemWorld) {
+    pub fn copy_disk_from(&self, other: &MemWorld) {
         let copy = other.0.disk.borrow().copy(Rng::new(0, DISK_SALT), Rc::clone(&self.0.injector));
         *self.0.disk.borrow_mut() = copy;
     }

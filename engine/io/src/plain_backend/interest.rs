@@ -29,7 +29,7 @@ impl Interest {
     ) -> Poll<io::Result<()>> {
         let key = match self.key.get() {
             Some(key) => key,
-            None => match self.poller.watch(socket) {
+            None => match self.poller.register(socket) {
                 Ok(key) => key,
                 Err(e) => return Poll::Ready(Err(e)),
             },
@@ -39,15 +39,15 @@ impl Interest {
     }
 
     /// Lets the socket go; who waits must be woken by other means.
-    pub(crate) fn forget(&self) {
+    pub(crate) fn deregister(&self) {
         if let Some(key) = self.key.take() {
-            self.poller.forget(key);
+            self.poller.deregister(key);
         }
     }
 }
 
 impl Drop for Interest {
     fn drop(&mut self) {
-        self.forget();
+        self.deregister();
     }
 }

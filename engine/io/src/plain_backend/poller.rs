@@ -22,17 +22,17 @@ const NO_EVENT: libc::epoll_event = libc::epoll_event { events: 0, u64: 0 };
 #[derive(Default)]
 struct Side {
     /// Something has happened since the last wait began.
-    happened: bool,
+    is_ready: bool,
     waker: Option<Waker>,
 }
 
-struct Watched {
+struct Registration {
     socket: Rc<OwnedFd>,
     input: Side,
     output: Side,
 }
 
-impl Watched {
+impl Registration {
     fn side(&mut self, direction: Direction) -> &mut Side {
         match direction {
             Direction::In => &mut self.input,
@@ -45,7 +45,7 @@ impl Watched {
 pub(crate) struct Poller {
     epoll: OwnedFd,
     events: RefCell<Box<[libc::epoll_event; EVENTS]>>,
-    watched: RefCell<Slab<Watched>>,
+    registrations: RefCell<Slab<Registration>>,
     writer: Helper,
     urgent: Cell<usize>,
 }
@@ -62,7 +62,7 @@ impl Poller {
             // SAFETY: the descriptor is new, and nobody else's.
             epoll: unsafe { OwnedFd::from_raw_fd(epoll) },
             events: RefCell::new(Box::new([NO_EVENT; EVENTS])),
-            watched: RefCell::default(),
+            registrations: RefCell::default(),
             writer,
             urgent: Cell::new(0),
         };
@@ -82,21 +82,25 @@ impl Poller {
     }
 
     /// Watches a socket until [`Poller::forget`]. What is ready already counts as an event.
-    pub(super) fn watch(&self, socket: &Rc<OwnedFd>) -> io::Result<usize> {
-        let mut watched = self.watched.borrow_mut();
-        let entry = watched.vacant_entry();
+    pub(super) fn register(&self, socket: &Rc<OwnedFd>) -> io::Result<usize> {
+        let mut registrations = self.registrations.borrow_mut();
+        let entry = registrations.vacant_entry();
         let key = entry.key();
         let events = libc::EPOLLIN | libc::EPOLLOUT | libc::EPOLLRDHUP;
         self.control(libc::EPOLL_CTL_ADD, socket.as_raw_fd(), events, key as u64)?;
-        entry.insert(Watched { socket: Rc::clone(socket), input: Side::default(), output: Side::default() });
+        entry.insert(Registration {
+            socket: Rc::clone(socket),
+            input: Side::default(),
+            output: Side::default(),
+        });
         Ok(key)
     }
 
     /// Waits for an event of a direction; one that came since the last wait counts.
     pub(super) fn poll(&self, key: usize, direction: Direction, cx: &mut Context<'_>) -> Poll<()> {
-        let mut watched = self.watched.borrow_mut();
-        let side = watched[key].side(direction);
-        if std::mem::take(&mut side.happened) {
+        let mut registrations = self.registrations.borrow_mut();
+        let side = registrations[key].side(direction);
+        if std::mem::take(&mut side.is_ready) {
             return Poll::Ready(());
         }
         match &mut side.waker {
@@ -107,15 +111,15 @@ impl Poller {
     }
 
     /// Lets a socket go. Nobody is woken.
-    pub(super) fn forget(&self, key: usize) {
-        let gone = self.watched.borrow_mut().remove(key);
+    pub(super) fn deregister(&self, key: usize) {
+        let gone = self.registrations.borrow_mut().remove(key);
         // By name: its second descriptor on another core would keep it watched.
         let forgotten = self.control(libc::EPOLL_CTL_DEL, gone.socket.as_raw_fd(), 0, 0);
         debug_assert!(forgotten.is_ok(), "it was watched: {forgotten:?}");
     }
 
     /// Takes what has happened, without waiting; says how many events that were.
-    pub(crate) fn take(&self) -> usize {
+    pub(crate) fn poll_events(&self) -> usize {
         let mut events = self.events.borrow_mut();
         // SAFETY: the kernel writes at most so many events, into an array of that length, which outlives the call.
         let got = unsafe {
@@ -129,26 +133,26 @@ impl Poller {
         for event in &events[..got] {
             let (key, happened) = (event.u64, event.events as libc::c_int);
             if key != WOKEN {
-                self.happened(key as usize, happened);
+                self.dispatch(key as usize, happened);
             }
         }
         got
     }
 
-    fn happened(&self, key: usize, events: libc::c_int) {
+    fn dispatch(&self, key: usize, events: libc::c_int) {
         let either = libc::EPOLLERR | libc::EPOLLHUP;
         let of = [
             (Direction::In, either | libc::EPOLLIN | libc::EPOLLRDHUP),
             (Direction::Out, either | libc::EPOLLOUT),
         ];
         for (direction, _) in of.into_iter().filter(|(_, mask)| events & mask != 0) {
-            let mut watched = self.watched.borrow_mut();
+            let mut registrations = self.registrations.borrow_mut();
             // One that was woken before it in this round may have let it go.
-            let Some(one) = watched.get_mut(key) else { return };
+            let Some(one) = registrations.get_mut(key) else { return };
             let side = one.side(direction);
-            side.happened = true;
+            side.is_ready = true;
             let waker = side.waker.take();
-            drop(watched);
+            drop(registrations);
             if let Some(waker) = waker {
                 waker.wake();
             }
@@ -167,7 +171,7 @@ impl Poller {
         // SAFETY: `epoll` and the time outlive the call; no signal mask is given. Whatever ends the wait, the loop
         // comes again.
         unsafe { libc::ppoll(&raw mut epoll, 1, limit, std::ptr::null()) };
-        self.take();
+        self.poll_events();
     }
 
     /// Whether somebody waits for a durable write.

@@ -31,21 +31,21 @@ fn what_comes_between_a_try_and_its_wait_is_not_lost() {
     near.set_nonblocking(true).unwrap();
     let mut reader = near.try_clone().unwrap();
     let (socket, interest) = (Rc::new(OwnedFd::from(near)), Interest::new(&poller));
-    poller.take();
+    poller.poll_events();
     // Before it is watched, and once more when it is.
     for round in 0..3 {
         assert!(reader.read(&mut [0; 8]).is_err(), "nothing is there yet");
         far.write_all(b"x").unwrap();
         if !is_ready(&interest, &socket, Direction::In) {
-            assert!(poller.take() > 0, "round {round}");
+            assert!(poller.poll_events() > 0, "round {round}");
             assert!(is_ready(&interest, &socket, Direction::In), "round {round}");
         }
         assert_eq!(reader.read(&mut [0; 8]).unwrap(), 1);
-        poller.take();
+        poller.poll_events();
         assert!(!is_ready(&interest, &socket, Direction::In), "one event ends one wait");
     }
     drop(far);
-    poller.take();
+    poller.poll_events();
     assert!(is_ready(&interest, &socket, Direction::In) && is_ready(&interest, &socket, Direction::Out));
 }
 
@@ -60,16 +60,16 @@ fn a_socket_that_was_let_go_is_nobodys_event() {
     drop(interest);
     assert_eq!(Rc::strong_count(&socket), 1);
     drop(socket);
-    poller.take();
+    poller.poll_events();
     far.write_all(b"x").unwrap();
-    assert_eq!(poller.take(), 0);
+    assert_eq!(poller.poll_events(), 0);
     drop(elsewhere);
 }
 
 #[test]
 fn a_sleep_is_never_shorter_than_asked() {
     let (poller, _event) = poller();
-    poller.take();
+    poller.poll_events();
     for micros in [50, 300, 2_500] {
         let (limit, start) = (Duration::from_micros(micros), Instant::now());
         poller.wait(Some(limit));

@@ -61,21 +61,21 @@ pub(crate) fn check(cores: usize, cpus: &[usize], spin: Duration) -> io::Result<
 }
 
 /// No main starts before every core is sound: one that never came up would be waited for by the others.
-pub(crate) struct Gate {
+pub(crate) struct StartBarrier {
     all: Barrier,
     failed: AtomicBool,
 }
 
-impl Gate {
+impl StartBarrier {
     /// Says how this core came up, waits for the others, and gives what it brought; none when another core failed,
     /// which says why itself.
-    pub(crate) fn pass<T>(&self, came_up: io::Result<T>) -> io::Result<Option<T>> {
-        if came_up.is_err() {
+    pub(crate) fn wait<T>(&self, started: io::Result<T>) -> io::Result<Option<T>> {
+        if started.is_err() {
             self.failed.store(true, Ordering::SeqCst);
         }
         self.all.wait();
-        let sound = came_up?;
-        Ok((!self.failed.load(Ordering::SeqCst)).then_some(sound))
+        let value = started?;
+        Ok((!self.failed.load(Ordering::SeqCst)).then_some(value))
     }
 }
 
@@ -83,17 +83,18 @@ impl Gate {
 pub(crate) fn run_all<M, R>(mains: Vec<M>, run: R) -> io::Result<()>
 where
     M: Send + 'static,
-    R: Fn(Core, &Gate, M) -> io::Result<()> + Clone + Send + 'static,
+    R: Fn(Core, &StartBarrier, M) -> io::Result<()> + Clone + Send + 'static,
 {
     end_process_on_core_panic();
-    memory::keep_freed();
-    let gate = Arc::new(Gate { all: Barrier::new(mains.len()), failed: AtomicBool::new(false) });
+    memory::retain_freed_memory();
+    let start_barrier =
+        Arc::new(StartBarrier { all: Barrier::new(mains.len()), failed: AtomicBool::new(false) });
     let mut cores = Vec::with_capacity(mains.len());
     for (core, main) in mains.into_iter().enumerate() {
-        let (run, gate) = (run.clone(), Arc::clone(&gate));
+        let (run, start_barrier) = (run.clone(), Arc::clone(&start_barrier));
         let run = move || {
-            must_not_panic();
-            run(Core(core), &gate, main)
+            abort_on_panic();
+            run(Core(core), &start_barrier, main)
         };
         cores.push(std::thread::Builder::new().name(format!("core-{core}")).spawn(run)?);
     }
@@ -110,7 +111,7 @@ thread_local! {
 }
 
 /// From now on a panic on this thread ends the process.
-pub(crate) fn must_not_panic() {
+pub(crate) fn abort_on_panic() {
     ON_CORE.set(true);
 }
 

@@ -3,7 +3,7 @@
 
 /// Free memory at the top of an arena that is kept.
 #[cfg(target_env = "gnu")]
-const KEPT_BYTES: libc::c_int = 256 << 20;
+const RETAINED_BYTES: libc::c_int = 256 << 20;
 /// Only larger allocations get pages of their own: glibc allows no more.
 #[cfg(target_env = "gnu")]
 const MAPPED_BYTES_MIN: libc::c_int = 32 << 20;
@@ -12,10 +12,10 @@ const MAPPED_BYTES_MIN: libc::c_int = 32 << 20;
 const GROWTH_BYTES: libc::c_int = 16 << 20;
 
 /// Lets the C library keep what is freed. Other libraries than glibc do as they like.
-pub(crate) fn keep_freed() {
+pub(crate) fn retain_freed_memory() {
     #[cfg(target_env = "gnu")]
     for (what, bytes) in [
-        (libc::M_TRIM_THRESHOLD, KEPT_BYTES),
+        (libc::M_TRIM_THRESHOLD, RETAINED_BYTES),
         (libc::M_MMAP_THRESHOLD, MAPPED_BYTES_MIN),
         (libc::M_TOP_PAD, GROWTH_BYTES),
     ] {

@@ -4,9 +4,9 @@
 pub(crate) mod blocking;
 pub(crate) mod clock;
 pub(crate) mod cores;
+pub(crate) mod diagnostics;
 pub(crate) mod filesystem;
 pub(crate) mod memory;
 pub(crate) mod pool;
-pub(crate) mod refusal;
 pub(crate) mod retry;
 pub(crate) mod socket;

@@ -14,7 +14,7 @@ pub(crate) const EXHAUSTED_WAIT: Duration = Duration::from_millis(50);
 /// Slices that one system call sends.
 const SLICES_PER_CALL: usize = 64;
 /// Bytes that are sent before other tasks have a turn: about 50 µs of copying.
-const BYTES_PER_TURN: usize = 256 * 1024;
+const BYTES_PER_YIELD: usize = 256 * 1024;
 
 /// A socket that listens, and its address with the real port.
 pub(crate) fn listen(address: SocketAddr) -> io::Result<(Socket, SocketAddr)> {
@@ -33,7 +33,7 @@ pub(crate) fn is_exhausted(e: &io::Error) -> bool {
 }
 
 /// Errors that accept(2) reports for the connection, not for the socket.
-pub(crate) fn is_of_one_connection(e: &io::Error) -> bool {
+pub(crate) fn is_per_connection_error(e: &io::Error) -> bool {
     let of_connection = [
         libc::ECONNABORTED,
         libc::EINTR,
@@ -66,10 +66,10 @@ pub(crate) async fn send_all(
     fd: RawFd,
     slices: &mut [Bytes],
     mut blocked: impl AsyncFnMut(&Bytes) -> io::Result<usize>,
-    mut turn: impl AsyncFnMut(),
+    mut yield_now: impl AsyncFnMut(),
 ) -> io::Result<()> {
     let mut rest = slices;
-    let mut in_turn = 0;
+    let mut since_yield = 0;
     loop {
         rest = skip_empty(rest);
         if rest.is_empty() {
@@ -78,16 +78,16 @@ pub(crate) async fn send_all(
         let sent = match send(fd, rest) {
             Err(e) if e.kind() == io::ErrorKind::Interrupted => 0,
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
-                in_turn = 0;
+                since_yield = 0;
                 blocked(&rest[0]).await?
             }
             sent => sent?,
         };
         advance(rest, sent);
-        in_turn += sent;
-        if in_turn >= BYTES_PER_TURN {
-            in_turn = 0;
-            turn().await;
+        since_yield += sent;
+        if since_yield >= BYTES_PER_YIELD {
+            since_yield = 0;
+            yield_now().await;
         }
     }
 }
@@ -114,11 +114,11 @@ fn send(fd: RawFd, slices: &[Bytes]) -> io::Result<usize> {
     let mut count = 0;
     let mut bytes = 0;
     for (vector, slice) in vectors.iter_mut().zip(slices) {
-        let len = slice.len().min(BYTES_PER_TURN - bytes);
+        let len = slice.len().min(BYTES_PER_YIELD - bytes);
         *vector = libc::iovec { iov_base: slice.as_ptr().cast_mut().cast(), iov_len: len };
         count += 1;
         bytes += len;
-        if bytes == BYTES_PER_TURN {
+        if bytes == BYTES_PER_YIELD {
             break;
         }
     }

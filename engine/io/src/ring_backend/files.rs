@@ -16,7 +16,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 /// The directory that relative paths begin at.
-const HERE: Fd = Fd(libc::AT_FDCWD);
+const CWD: Fd = Fd(libc::AT_FDCWD);
 /// `IOPRIO_CLASS_IDLE`, which needs no right.
 const IDLE_CLASS: u16 = 3 << 13;
 
@@ -87,7 +87,7 @@ impl Ring {
         to: &Path,
     ) -> io::Result<Operation<(CString, CString)>> {
         let names = (name(from)?, name(to)?);
-        let entry = opcode::RenameAt::new(HERE, names.0.as_ptr(), HERE, names.1.as_ptr()).build();
+        let entry = opcode::RenameAt::new(CWD, names.0.as_ptr(), CWD, names.1.as_ptr()).build();
         // SAFETY: the names go along, and their text stays where it is.
         Ok(unsafe { self.begin(entry, names, Kind::Plain) })
     }
@@ -95,7 +95,7 @@ impl Ring {
     /// Removes a file, or with `AT_REMOVEDIR` a directory.
     pub(crate) fn unlink(self: &Rc<Self>, path: &Path, flags: i32) -> io::Result<Operation<CString>> {
         let name = name(path)?;
-        let entry = opcode::UnlinkAt::new(HERE, name.as_ptr()).flags(flags).build();
+        let entry = opcode::UnlinkAt::new(CWD, name.as_ptr()).flags(flags).build();
         // SAFETY: as in `rename`.
         Ok(unsafe { self.begin(entry, name, Kind::Plain) })
     }

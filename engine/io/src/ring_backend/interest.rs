@@ -48,11 +48,11 @@ impl Interest {
     fn arm(&self, socket: &Rc<OwnedFd>, events: libc::c_short) -> Operation<Rc<OwnedFd>> {
         let entry = opcode::PollAdd::new(types::Fd(socket.as_raw_fd()), events as u32).build();
         // SAFETY: points to nothing, and the descriptor goes along.
-        unsafe { self.ring.begin(entry, Rc::clone(socket), Kind::Endless) }
+        unsafe { self.ring.begin(entry, Rc::clone(socket), Kind::Unbounded) }
     }
 
     /// Lets the socket go; who waits must be woken by other means.
-    pub(crate) fn forget(&self) {
+    pub(crate) fn deregister(&self) {
         let armed = (self.input.borrow_mut().take(), self.output.borrow_mut().take());
         drop(armed);
     }

@@ -1,6 +1,6 @@
 //! What the kernel must offer, tried before a core starts. Says exactly what to allow. Changes nothing.
 
-use crate::real::{refusal, retry::retry_on_enomem};
+use crate::real::{diagnostics, retry::retry_on_enomem};
 use io_uring::{IoUring, Probe, opcode};
 use std::io;
 
@@ -23,18 +23,18 @@ pub struct PreflightReport {
 /// Looks at the kernel, the right to use io_uring and the operations that the host needs. Memory that must be locked
 /// is none of them. The error is one sentence for the operator.
 pub fn preflight() -> Result<PreflightReport, String> {
-    let kernel = refusal::kernel_release();
+    let kernel = diagnostics::kernel_release();
     // A filter may allow to make a ring and forbid to enter it.
     let entered = ring().and_then(|(uring, deferred)| uring.submit().map(|_| (uring, deferred)));
     let (uring, deferred) = entered.map_err(|e| match e.raw_os_error() {
         Some(libc::EINVAL) => format!("kernel {kernel} is too old for this host: use Linux {LINUX} or newer"),
-        _ => refusal::explain(&e, &kernel, LINUX),
+        _ => diagnostics::explain(&e, &kernel, LINUX),
     })?;
     let mut probe = Probe::new();
     uring.submitter().register_probe(&mut probe).map_err(|e| {
         format!("kernel {kernel} does not list its io_uring operations ({e}): use Linux {LINUX} or newer")
     })?;
-    refusal::missing(&probe, &needed(), &kernel, LINUX)?;
+    diagnostics::missing(&probe, &needed(), &kernel, LINUX)?;
     Ok(PreflightReport { kernel, deferred })
 }
 

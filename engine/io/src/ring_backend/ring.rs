@@ -101,7 +101,7 @@ impl Ring {
             let idle = submission.is_empty() && !submission.taskrun() && !submission.cq_overflow();
             drop(submission);
             if !idle {
-                self.tolerate(uring.submit());
+                self.check_enter(uring.submit());
             }
         }
         self.reap_completions();
@@ -111,17 +111,17 @@ impl Ring {
     pub(crate) fn wait(&self, limit: Option<Duration>) {
         let limit = limit.map(Timespec::from);
         let args = limit.as_ref().map_or(SubmitArgs::new(), |limit| SubmitArgs::new().timespec(limit));
-        self.tolerate(self.uring.borrow().submitter().submit_with_args(1, &args));
+        self.check_enter(self.uring.borrow().submitter().submit_with_args(1, &args));
         self.reap_completions();
     }
 
     /// The kernel may have been interrupted, run out of time, or want its answers taken first: the loop comes again.
-    fn tolerate(&self, entered: io::Result<usize>) {
+    fn check_enter(&self, entered: io::Result<usize>) {
         self.enters.set(self.enters.get() + 1);
         if let Err(e) = entered {
-            let passing = [libc::EINTR, libc::ETIME, libc::EAGAIN, libc::EBUSY];
+            let transient = [libc::EINTR, libc::ETIME, libc::EAGAIN, libc::EBUSY];
             assert!(
-                e.raw_os_error().is_some_and(|errno| passing.contains(&errno)),
+                e.raw_os_error().is_some_and(|errno| transient.contains(&errno)),
                 "the ring is broken: {e}"
             );
         }
@@ -159,9 +159,9 @@ impl Ring {
     /// Waits until the kernel has answered everything: what it uses may only then be freed.
     pub(crate) fn drain(&self) {
         // Those of sockets that somebody has leaked.
-        self.slots.endless().into_iter().for_each(|key| self.cancel(key));
+        self.slots.unbounded().into_iter().for_each(|key| self.cancel(key));
         self.submit();
-        while self.slots.is_any_open() {
+        while self.slots.has_in_flight() {
             self.wait(None);
         }
     }

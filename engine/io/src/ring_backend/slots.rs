@@ -16,7 +16,7 @@ pub(super) enum Kind {
     /// finishes it.
     Urgent,
     /// May never end by itself: a dropped wait cancels it.
-    Endless,
+    Unbounded,
 }
 
 enum State {
@@ -54,13 +54,13 @@ impl Slots {
     }
 
     /// Whether the kernel still has something to answer.
-    pub(super) fn is_any_open(&self) -> bool {
+    pub(super) fn has_in_flight(&self) -> bool {
         self.slots.borrow().iter().any(|(_, slot)| !matches!(slot.state, State::Completed(_)))
     }
 
     /// What never ends by itself.
-    pub(super) fn endless(&self) -> Vec<usize> {
-        let endless = |(key, slot): (usize, &Slot)| (slot.kind == Kind::Endless).then_some(key);
+    pub(super) fn unbounded(&self) -> Vec<usize> {
+        let endless = |(key, slot): (usize, &Slot)| (slot.kind == Kind::Unbounded).then_some(key);
         self.slots.borrow().iter().filter_map(endless).collect()
     }
 
@@ -119,7 +119,7 @@ impl Slots {
         let before = mem::replace(&mut slots[key].state, State::Abandoned(held));
         drop(slots);
         drop(before);
-        kind == Kind::Endless
+        kind == Kind::Unbounded
     }
 }
 
@@ -138,7 +138,7 @@ mod tests {
     }
 
     fn begun(slots: &Slots, kind: Kind) -> (usize, CoreBuf, *mut u8) {
-        let mut buffer = CoreBuf::to_fill(BLOCK_BYTES);
+        let mut buffer = CoreBuf::unzeroed(BLOCK_BYTES);
         let at = buffer.bytes_mut().as_mut_ptr();
         (slots.begin(kind), buffer, at)
     }
@@ -159,7 +159,7 @@ mod tests {
         assert!(buffer.as_ref().iter().all(|byte| *byte == 7));
         // The wait is dropped first, polled before or not; the same place is used again meanwhile.
         for is_polled in [false, true] {
-            let (key, buffer, at) = begun(&slots, Kind::Endless);
+            let (key, buffer, at) = begun(&slots, Kind::Unbounded);
             if is_polled {
                 assert_eq!(poll(&slots, key), Poll::Pending);
             }
@@ -173,7 +173,7 @@ mod tests {
             // The answer was there, and nobody took it.
             assert!(!slots.abandon(other, Box::new(others)));
         }
-        assert!(!slots.is_any_open() && slots.endless().is_empty());
+        assert!(!slots.has_in_flight() && slots.unbounded().is_empty());
     }
 
     #[test]
@@ -190,9 +190,9 @@ mod tests {
         let outer = slots.begin(Kind::Plain);
         slots.abandon(outer, Box::new(Holder(Rc::clone(&slots), Some((inner, buffer)))));
         slots.complete(outer, 0);
-        assert!(slots.has_urgent_write() && slots.is_any_open());
+        assert!(slots.has_urgent_write() && slots.has_in_flight());
         kernel_writes(at);
         slots.complete(inner, 0);
-        assert!(!slots.has_urgent_write() && !slots.is_any_open());
+        assert!(!slots.has_urgent_write() && !slots.has_in_flight());
     }
 }

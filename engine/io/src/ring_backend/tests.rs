@@ -90,7 +90,7 @@ fn an_endless_operation_is_cancelled_with_its_wait_in_every_order() {
         let begin = || {
             let poll = opcode::PollAdd::new(Fd(reader.as_raw_fd()), libc::POLLIN as u32).build();
             // SAFETY: points to nothing, and the descriptor goes along.
-            unsafe { ring.begin(poll, (Held(Rc::clone(&seen)), Rc::clone(&reader)), Kind::Endless) }
+            unsafe { ring.begin(poll, (Held(Rc::clone(&seen)), Rc::clone(&reader)), Kind::Unbounded) }
         };
         // Before the kernel knows of it; while it waits; both at once.
         drop(begin());
@@ -104,7 +104,7 @@ fn an_endless_operation_is_cancelled_with_its_wait_in_every_order() {
         assert_eq!(Rc::strong_count(&reader), 1, "no descriptor is left behind");
         // Answered, but nobody looked; and one that is left to the end of the core.
         // SAFETY: points to nothing.
-        let nop = unsafe { ring.begin(opcode::Nop::new().build(), Held(Rc::clone(&seen)), Kind::Endless) };
+        let nop = unsafe { ring.begin(opcode::Nop::new().build(), Held(Rc::clone(&seen)), Kind::Unbounded) };
         core.yield_now().await;
         core.yield_now().await;
         drop(nop);

@@ -13,7 +13,7 @@ use super::frame::FrameKind;
 use super::parse::ParseOutput;
 use super::region::SuspectRegion;
 use super::report::{FileSpan, JournalCorruption, ScanVisitor, ScannedFrame, TornWrite};
-use crate::ways;
+use crate::recovery_paths;
 
 /// The conclusions so far.
 pub(crate) struct ScanClassifier<'v, V> {
@@ -83,7 +83,7 @@ impl<'v, V: ScanVisitor> ScanClassifier<'v, V> {
         self.totals.frames += self.frames_scratch.len() as u64;
         self.totals.bytes += write.len() as u64;
         if found.is_directory_corrupt {
-            ways::take(ways::DIRECTORY_CORRUPT);
+            recovery_paths::record(recovery_paths::DIRECTORY_CORRUPT);
             self.totals.corrupt_directories += 1;
         }
         if !self.frames_scratch.is_empty() {
@@ -112,7 +112,7 @@ impl<'v, V: ScanVisitor> ScanClassifier<'v, V> {
 
     /// A file of the ring is lost whose positions would follow here.
     pub(crate) fn lost_file(&mut self, file: PathBuf, span: FileSpan) {
-        ways::take(ways::FILE_LOST);
+        recovery_paths::record(recovery_paths::FILE_LOST);
         self.region.get_or_insert_with(|| SuspectRegion::new(file, 0, span.first)).lose_file(span.seq);
     }
 
@@ -133,7 +133,7 @@ impl<'v, V: ScanVisitor> ScanClassifier<'v, V> {
         if let Some(region) = self.region.take() {
             self.totals.torn = region.torn(durable);
             if self.totals.torn.is_some() {
-                ways::take(ways::TORN_TAIL);
+                recovery_paths::record(recovery_paths::TORN_TAIL);
             }
             self.report(region.corruption(durable));
         }

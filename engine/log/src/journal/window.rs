@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 
-use crate::{stubborn, ways};
+use crate::{read_retry, recovery_paths};
 
 /// One read. Direct reads of 1 MiB reach nearly the device's bandwidth with two in flight.
 const READ_BYTES: u64 = 1024 * 1024;
@@ -93,10 +93,10 @@ pub(crate) async fn read_or_zeros<B: IoBackend>(file: B::File, position: u64, le
             let mut joined = BytesMut::with_capacity(len);
             for at in (0..len).step_by(BLOCK_BYTES) {
                 let block = BLOCK_BYTES.min(len - at);
-                match stubborn::read_at(&file, position + at as u64, block).await {
+                match read_retry::read_at(&file, position + at as u64, block).await {
                     Ok(bytes) => joined.extend_from_slice(&bytes),
                     Err(error) => {
-                        ways::take(ways::BLOCK_UNREADABLE);
+                        recovery_paths::record(recovery_paths::BLOCK_UNREADABLE);
                         tracing::warn!(position = position + at as u64, %error, "a block of the journal cannot be read")
                     }
                 }

@@ -52,7 +52,7 @@ pub(super) struct State {
     pub(super) queue: Queue,
     /// The journal's shape with the largest append of now: what a file must keep room for at its end.
     shape: JournalSpec,
-    takes_large: bool,
+    allows_large_appends: bool,
     pub(super) ring: Ring,
     pub(super) stats: Stats,
     /// Wakes the writer.
@@ -117,7 +117,7 @@ impl<H: IoBackend> Journal<H> {
         let state = State {
             queue: Queue::default(),
             shape: JournalSpec { append_bytes_max, ..spec.clone() },
-            takes_large: false,
+            allows_large_appends: false,
             ring: Ring::of_report(report, &spec),
             stats: Stats::default(),
             waker: None,
@@ -182,15 +182,15 @@ impl<H: IoBackend> Journal<H> {
 
     /// From now on appends may be as large as [`JournalSpec::append_bytes_max`]. Before, only those with an ordinary batch
     /// are taken, and files are filled further.
-    pub fn take_large(&self) {
+    pub fn allow_large_appends(&self) {
         let state = &mut *self.state.borrow_mut();
         state.shape = self.spec.clone();
-        state.takes_large = true;
+        state.allows_large_appends = true;
     }
 
     /// Whether that was said.
-    pub fn takes_large(&self) -> bool {
-        self.state.borrow().takes_large
+    pub fn allows_large_appends(&self) -> bool {
+        self.state.borrow().allows_large_appends
     }
 
     /// The largest append that it takes now, in bytes of frames.
@@ -295,7 +295,7 @@ impl<H: IoBackend> Journal<H> {
         let measured = scratch.builder.measure(&scratch.frames);
         let bytes = measured.next_multiple_of(BLOCK_BYTES);
         let target = self.state.borrow_mut().ring.allocate(bytes as u64);
-        let mut buf = self.backend.buf_to_fill(bytes);
+        let mut buf = self.backend.buf_unzeroed(bytes);
         scratch.builder.fill(buf.bytes_mut(), &scratch.frames, target.lsn, target.seed);
         let frames = scratch.frames.len() as u64 - u64::from(mark);
         // The payloads are in the buffer: let go of them before the wait.

@@ -6,9 +6,9 @@ use super::references::{FoundReference, References};
 use crate::frames;
 use crate::journal::{FileSpan, Frame, FrameKind, JournalCorruption, ScanVisitor, ScannedFrame};
 use crate::raft_group_state::RaftGroupState;
+use crate::recovery_paths;
 use crate::segment::{OpenFiles, Segments, SegmentsSpec, SegmentsState};
 use crate::shard_log::{ShardLogSpec, join_parts};
-use crate::ways;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Lsn, Offset, RaftGroupId, Result};
@@ -155,7 +155,7 @@ impl<'a, R: Replay> CheckpointScan<'a, R> {
         // A checkpoint whose parts are not all here is none: the one before it counts.
         if pieces.len() == frame.last_offset_delta as usize {
             if !pieces.is_empty() {
-                ways::take(ways::PARTS_JOINED);
+                recovery_paths::record(recovery_paths::PARTS_JOINED);
             }
             let state = join_parts(&pieces, &Bytes::copy_from_slice(&frame.payload));
             self.bases.insert(
@@ -163,7 +163,7 @@ impl<'a, R: Replay> CheckpointScan<'a, R> {
                 BaseCheckpoint { lsn, file_seq, state, log_start: Offset(0), references: Vec::new() },
             );
         } else {
-            ways::take(ways::PARTS_MISSING);
+            recovery_paths::record(recovery_paths::PARTS_MISSING);
         }
     }
 }

@@ -5,7 +5,7 @@ use super::raft_group_replay::RaftGroupReplay;
 use super::replayer::Replayer;
 use crate::journal::{AffectedRaftGroups, DirectoryEntry, FrameKind, JournalCorruption};
 use crate::raft_group_state::CorruptRange;
-use crate::ways;
+use crate::recovery_paths;
 use flumen_io::IoBackend;
 use flumen_model::RaftGroupId;
 use std::collections::BTreeSet;
@@ -19,13 +19,13 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
         for one in corruption {
             match &one.owners {
                 AffectedRaftGroups::Known(owners) => {
-                    ways::take(ways::OWNERS_KNOWN);
+                    recovery_paths::record(recovery_paths::OWNERS_KNOWN);
                     for owner in owners {
                         self.assess_known(one, owner, &mut lost_tails);
                     }
                 }
                 AffectedRaftGroups::Unknown => {
-                    ways::take(ways::OWNERS_UNKNOWN);
+                    recovery_paths::record(recovery_paths::OWNERS_UNKNOWN);
                     self.orphans.lost_unknown();
                     for (id, raft_group) in &self.raft_groups {
                         if raft_group.base < one.to
@@ -52,7 +52,7 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
     ) {
         let (id, had) = (owner.raft_group, |kind: FrameKind| owner.kinds & kind.bit() != 0);
         let Some(raft_group) = self.raft_groups.get(&id) else {
-            ways::take(ways::STATE_LOST);
+            recovery_paths::record(recovery_paths::STATE_LOST);
             tracing::error!(group = id.0, what = corruption.what, "the whole state of a group is lost");
             self.orphans.note_corruption(id);
             return;
@@ -66,12 +66,12 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
         };
         if raft_group.base < corruption.to && (entries_lost || vote_lost || had(FrameKind::Reset)) {
             if vote_lost {
-                ways::take(ways::VOTE_LOST);
+                recovery_paths::record(recovery_paths::VOTE_LOST);
             }
             Self::mark_corrupt(id, raft_group, corruption);
             lost_tails.extend(entries_lost.then_some(id));
         } else {
-            ways::take(ways::CORRUPTION_SUPERSEDED);
+            recovery_paths::record(recovery_paths::CORRUPTION_SUPERSEDED);
         }
     }
 

@@ -5,7 +5,7 @@ use super::replayed_tail::ReplayedTail;
 use super::{RecoveredRaftGroup, Replay};
 use crate::raft_group_log::RaftGroupLog;
 use crate::raft_group_state::{CorruptRange, RaftGroupState};
-use crate::ways;
+use crate::recovery_paths;
 use flumen_io::IoBackend;
 use flumen_model::batch::BatchView;
 use flumen_model::{Lsn, Offset, RaftGroupId, Result};
@@ -90,7 +90,7 @@ impl<B: IoBackend> RaftGroupReplay<B> {
         if entry.index == point.index.next() && first >= end {
             return true;
         }
-        ways::take(ways::GAP);
+        recovery_paths::record(recovery_paths::GAP);
         self.log.note_gap(CorruptRange { from: end, to: first.max(end) });
         let fits = first >= end;
         point.index.0 = entry.index.0 - u64::from(fits);
@@ -103,7 +103,7 @@ impl<B: IoBackend> RaftGroupReplay<B> {
     pub(super) fn apply_durable(&mut self, id: RaftGroupId, replay: &mut impl Replay) -> Result<()> {
         let is_sole = self.log.state().start.conf.is_sole_voter(self.log.state().replica);
         while let Some(entry) = self.pending.pop_front_if(|entry| is_sole && entry.kind != EntryKind::Conf) {
-            ways::take(ways::DURABLE_APPLIED);
+            recovery_paths::record(recovery_paths::DURABLE_APPLIED);
             self.apply(&entry);
             if let Some(to) = replay.apply(id, &entry)? {
                 self.log.move_log_start(to);

@@ -6,9 +6,9 @@ use super::Replay;
 use super::replayer::Replayer;
 use crate::journal::{Frame, FrameKind, ScannedFrame};
 use crate::raft_group_state::CorruptRange;
+use crate::recovery_paths;
 use crate::reference::{BatchLocation, Reference};
 use crate::segment::SegmentCorruption;
-use crate::ways;
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
 use std::collections::BTreeMap;
@@ -71,7 +71,7 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
         {
             match segments.read_back(&self.backend, &decode(&frame)?, Offset(frame.base_offset)).await? {
                 Ok(batch) => {
-                    ways::take(ways::READ_BACK);
+                    recovery_paths::record(recovery_paths::READ_BACK);
                     (frame.kind, frame.payload) = (FrameKind::Batch, batch);
                 }
                 Err(corruption) => self.unread = Some(UnreadableBatch { index: frame.index, corruption }),
@@ -83,7 +83,7 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
     /// An entry whose batch is not there. A sole voter's was committed, and its log goes on behind it; another's may still be
     /// replaced.
     pub(super) fn skip_unreadable(&mut self, frame: &Frame) -> Result<()> {
-        ways::take(ways::NOT_READ_BACK);
+        recovery_paths::record(recovery_paths::NOT_READ_BACK);
         let unread = self.unread.take().expect("it was tried");
         if self.raft_groups[&frame.raft_group].is_sole_voter {
             self.skip_gap(frame)?;

@@ -9,9 +9,9 @@ use crate::frames;
 use crate::journal::{FileSpan, Frame, FrameKind, JournalCorruption, ScanVisitor, ScannedFrame};
 use crate::raft_group_log::RaftGroupLog;
 use crate::raft_group_state::{CorruptRange, RaftGroupState};
+use crate::recovery_paths;
 use crate::segment::OpenFiles;
 use crate::shard_log::{RollLimits, ShardLogSpec};
-use crate::ways;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Lsn, Offset, RaftGroupId, Result};
@@ -117,12 +117,12 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
             return Ok(());
         }
         if self.resets.get(&frame.raft_group).is_some_and(|reset| reset.voids(lsn, frame)) {
-            ways::take(ways::VOID);
+            recovery_paths::record(recovery_paths::VOID);
             return Ok(());
         }
         let Some(raft_group) = self.raft_groups.get_mut(&frame.raft_group) else {
             // No checkpoint of it is left, not even its birth: it was removed long ago, or its state is lost.
-            ways::take(ways::NO_CHECKPOINT);
+            recovery_paths::record(recovery_paths::NO_CHECKPOINT);
             self.orphans.frame(frame);
             return Ok(());
         };
@@ -177,7 +177,7 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
         }
         // A new leader's entry replaces the suffix from its index on.
         while raft_group.pending.back().is_some_and(|last| last.index.0 >= frame.index) {
-            ways::take(ways::REPLACED_SUFFIX);
+            recovery_paths::record(recovery_paths::REPLACED_SUFFIX);
             raft_group.pending.pop_back();
         }
         // A disk that lost writes and said nothing leaves two histories; what came first counts.
@@ -208,7 +208,7 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
     /// Of a sole voter's log entries are missing in front of `frame`, or it does not fit to them: what is intact before the
     /// gap is served, what comes behind it is kept for the day when the loss is accepted.
     pub(super) fn skip_gap(&mut self, frame: &Frame) -> Result<()> {
-        ways::take(ways::GAP);
+        recovery_paths::record(recovery_paths::GAP);
         let raft_group = self.raft_groups.get_mut(&frame.raft_group).expect("the caller has found it");
         raft_group.commit = raft_group.commit.max(raft_group.last_index());
         self.apply_committed(frame.raft_group)?;
@@ -248,7 +248,7 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
         if self.cached_bytes <= self.spec.limits.cache_bytes {
             return Ok(());
         }
-        ways::take(ways::FLUSHED_DURING_REPLAY);
+        recovery_paths::record(recovery_paths::FLUSHED_DURING_REPLAY);
         let roll = RollLimits { segment_bytes: self.spec.limits.segment_bytes, segment_ms: u64::MAX };
         self.cached_bytes = 0;
         for log in self.unflushed.drain(..) {

@@ -18,13 +18,13 @@ pub(crate) struct Cache {
     /// Every stored batch that reaches past this offset is here.
     start: u64,
     /// The Raft index of the newest batch that is not here any more.
-    gone: u64,
+    last_evicted: u64,
 }
 
 impl Cache {
     /// An empty cache of a log of which everything below `start` is in segments, up to the batch of the Raft index `gone`.
-    pub(crate) fn new(start: u64, gone: u64) -> Cache {
-        Cache { start, gone, ..Cache::default() }
+    pub(crate) fn new(start: u64, last_evicted: u64) -> Cache {
+        Cache { start, last_evicted, ..Cache::default() }
     }
 
     /// Takes the next committed batch.
@@ -64,7 +64,7 @@ impl Cache {
             let batch = self.batches.pop_front().expect("there are more than the pending ones");
             freed += batch.bytes.len();
             self.start = self.start.max(batch.last_offset + 1);
-            self.gone = batch.index;
+            self.last_evicted = batch.index;
         }
         self.bytes -= freed;
         if self.batches.is_empty() {
@@ -75,7 +75,7 @@ impl Cache {
 
     /// Forgets everything: the log goes on at `start`.
     pub(crate) fn clear(&mut self, start: u64) {
-        *self = Cache::new(start, self.batches.back().map_or(self.gone, |last| last.index));
+        *self = Cache::new(start, self.batches.back().map_or(self.last_evicted, |last| last.index));
     }
 
     /// Batches up to an offset came to the segments that were never here.
@@ -84,8 +84,8 @@ impl Cache {
     }
 
     /// The Raft index of the newest batch that is not here any more.
-    pub(crate) fn gone(&self) -> u64 {
-        self.gone
+    pub(crate) fn last_evicted(&self) -> u64 {
+        self.last_evicted
     }
 
     /// Whether everything from an offset on is here.

@@ -7,7 +7,7 @@ use super::index_file::{IndexBlock, block_position, check_header};
 use super::seed::SegmentSeed;
 use super::segments::Segments;
 use super::view::{EntryAt, SegmentView};
-use crate::stubborn;
+use crate::read_retry;
 use bytes::Bytes;
 use flumen_io::{Access, IoBackend};
 use flumen_model::node::limits::BLOCK_BYTES;
@@ -74,7 +74,7 @@ impl<B: IoBackend> Segments<B> {
         position: u64,
     ) -> Checked<Bytes> {
         let path = || self.path(base_offset, FileKind::Index);
-        let bytes = stubborn::read_at(file, position, BLOCK_BYTES).await;
+        let bytes = read_retry::read_at(file, position, BLOCK_BYTES).await;
         let bytes = bytes.map_err(|error| ReadFault::read(&path(), position, &error))?;
         if bytes.len() < BLOCK_BYTES {
             return Err(ReadFault::new(&path(), position + bytes.len() as u64, "the file ends too early"));

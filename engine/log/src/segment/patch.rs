@@ -152,7 +152,7 @@ impl<B: IoBackend> Segments<B> {
         let files = &self.spec.open_files;
         let file =
             files.with_descriptor(backend, || backend.open(&new, Access::WRITE)).await.map_err(failed)?;
-        let mut buf = backend.buf_to_fill(index.len());
+        let mut buf = backend.buf_unzeroed(index.len());
         buf.bytes_mut().copy_from_slice(&index);
         file.write_at(buf, 0, Durability::Volatile).await.0.map_err(failed)?;
         files.with_descriptor(backend, || file.truncate(index.len() as u64)).await.map_err(failed)?;

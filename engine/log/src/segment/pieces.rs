@@ -153,7 +153,7 @@ impl<B: IoBackend> VerifiedRead<B> {
     async fn run(self) -> Verified {
         let permit = self.budget.take(self.len).await;
         let read = match self.budget.is_idle {
-            true => self.file.read_idly_at(self.start, self.len).await,
+            true => self.file.read_at_idle_priority(self.start, self.len).await,
             false => self.file.read_at(self.start, self.len).await,
         };
         drop(permit);

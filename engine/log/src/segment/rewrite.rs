@@ -6,7 +6,7 @@ use super::segments::Segments;
 use super::verify::CorruptSegment;
 use super::view::SegmentView;
 use super::{BatchRef, ReadBudget};
-use crate::stubborn;
+use crate::read_retry;
 use flumen_io::{Access, Buf, IoBackend};
 use flumen_model::node::limits::BLOCK_BYTES;
 use flumen_model::{Code, Error, Offset, Result};
@@ -152,7 +152,7 @@ impl<B: IoBackend> Segments<B> {
         let start = position - position % BLOCK;
         let mut bytes = Vec::new();
         if start < position {
-            let shared = stubborn::read_at(&file, start, BLOCK_BYTES).await;
+            let shared = read_retry::read_at(&file, start, BLOCK_BYTES).await;
             let shared = shared.map_err(|error| Error::new(Code::ReadFailed, error.to_string()))?;
             bytes.extend_from_slice(&shared[..shared.len().min((position - start) as usize)]);
             bytes.resize((position - start) as usize, 0);
@@ -162,13 +162,13 @@ impl<B: IoBackend> Segments<B> {
         bytes.resize(end.next_multiple_of(BLOCK_BYTES), 0);
         if let Some(at) = last_shared {
             // Where more is to come this may be damaged too.
-            let shared = stubborn::read_at(&file, at, BLOCK_BYTES).await.unwrap_or_default();
+            let shared = read_retry::read_at(&file, at, BLOCK_BYTES).await.unwrap_or_default();
             let kept = end % BLOCK_BYTES;
             if let Some(behind) = shared.get(kept..) {
                 bytes[end..end + behind.len()].copy_from_slice(behind);
             }
         }
-        let mut buf = backend.buf_to_fill(bytes.len());
+        let mut buf = backend.buf_unzeroed(bytes.len());
         buf.bytes_mut().copy_from_slice(&bytes);
         self.write(&file, buf, start, base_offset, FileKind::Log).await
     }

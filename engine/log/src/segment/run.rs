@@ -8,8 +8,8 @@ use super::files::{FileKind, write_failed};
 use super::segments::{BatchRef, Inner, Segments};
 use super::stream::BatchStream;
 use super::verify::SegmentCorruption;
+use crate::read_retry;
 use crate::reference::{BatchLocation, Reference};
-use crate::stubborn;
 use bytes::Bytes;
 use flumen_io::{Access, Durability, File, IoBackend};
 use flumen_model::node::limits::BLOCK_BYTES;
@@ -162,7 +162,7 @@ impl<B: IoBackend> Segments<B> {
         let (files, bytes) = (&self.spec.open_files, reference.location.referenced_bytes() as usize);
         let read = match files.with_descriptor(backend, || backend.open(&path, Access::READ)).await {
             Ok(file) => {
-                files.with_descriptor(backend, || stubborn::read_at(&file, blocks.start, bytes)).await
+                files.with_descriptor(backend, || read_retry::read_at(&file, blocks.start, bytes)).await
             }
             Err(error) if error.kind() == ErrorKind::NotFound => Err(error),
             Err(error) => {

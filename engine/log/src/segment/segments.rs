@@ -144,8 +144,9 @@ impl<B: IoBackend> Segments<B> {
         let placed_end = state.active.as_ref().map(|active| active.end_offset());
         let placed_end =
             placed_end.or(state.sealed.last().map(|last| last.end_offset)).unwrap_or(state.trimmed_below);
-        let gone = state.pending.first().map_or(state.covered.0, |first| first.index.saturating_sub(1));
-        let mut cache = Cache::new(placed_end, gone);
+        let last_evicted =
+            state.pending.first().map_or(state.covered.0, |first| first.index.saturating_sub(1));
+        let mut cache = Cache::new(placed_end, last_evicted);
         state.pending.iter().for_each(|batch| cache.push(batch.clone()));
         let on_disk =
             !state.sealed.is_empty() || state.active.as_ref().is_some_and(|active| active.flushed_bytes > 0);
@@ -320,8 +321,8 @@ impl<B: IoBackend> Segments<B> {
     }
 
     /// Every batch behind this Raft index is in memory.
-    pub fn cached_behind(&self) -> u64 {
-        self.inner().cache.gone()
+    pub fn cached_after(&self) -> u64 {
+        self.inner().cache.last_evicted()
     }
 
     /// The first offset at or behind this one that was not given up.

@@ -257,7 +257,7 @@ impl<H: IoBackend> Segments<H> {
             OpenOutcome::Broken(what) => tracing::error!(what, "the index of a segment is gone"),
         }
         if let Some(block) = seal.block {
-            let mut buf = backend.buf_to_fill(block.len());
+            let mut buf = backend.buf_unzeroed(block.len());
             buf.bytes_mut().copy_from_slice(&block);
             self.write(&file, buf, seal.position, base_offset, FileKind::Log).await?;
             done.bytes += block.len() as u64;
@@ -409,7 +409,7 @@ impl<H: IoBackend> Segments<H> {
                 broken => return Ok(broken),
             },
         };
-        let mut buf = backend.buf_to_fill(write.blocks.len());
+        let mut buf = backend.buf_unzeroed(write.blocks.len());
         buf.bytes_mut().copy_from_slice(&write.blocks);
         self.write(&file, buf, write.position, base_offset, FileKind::Index).await?;
         Ok(OpenOutcome::Open(file))

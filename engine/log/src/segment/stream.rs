@@ -34,7 +34,7 @@ impl BatchStream {
 
     /// Takes the next whole blocks, as a copy that can be written.
     pub(super) fn fill<B: IoBackend>(&mut self, backend: &B, bytes: u64) -> B::Buf {
-        let mut buf = backend.buf_to_fill(bytes as usize);
+        let mut buf = backend.buf_unzeroed(bytes as usize);
         let mut filled = 0;
         self.consume(bytes, |part| {
             copy(&mut buf.bytes_mut()[filled..filled + part.len()], part);

@@ -12,7 +12,7 @@ use super::seed::SegmentSeed;
 use super::segments::Segments;
 use super::verify::{SegmentCorruption, VerifyVisitor};
 use super::view::{EntryAt, SegmentView};
-use crate::stubborn;
+use crate::read_retry;
 use bytes::Bytes;
 use crc32c::crc32c_append;
 use flumen_io::{Access, IoBackend};
@@ -251,7 +251,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         let start = u64::from(chunk) * CHUNK;
         let len = (self.view.disk_blocks() - start).min(CHUNK) as usize;
         let permit = self.budget.take(len).await;
-        let read = || stubborn::read_at(file, start, len);
+        let read = || read_retry::read_at(file, start, len);
         let read = self.segments.spec.open_files.with_descriptor(self.backend, read).await;
         drop(permit);
         let path = || self.segments.path(self.view.base_offset(), FileKind::Log);

@@ -10,7 +10,7 @@ use flumen_replication::{SnapshotPoint, Write};
 use std::rc::Rc;
 
 /// What one journal append was for.
-pub(super) enum InFlight {
+pub(super) enum AppendPurpose {
     Ready {
         raft_group: RaftGroupId,
         number: u64,
@@ -36,14 +36,14 @@ pub(super) enum InFlight {
     },
 }
 
-impl InFlight {
+impl AppendPurpose {
     pub(super) fn raft_group(&self) -> RaftGroupId {
         match self {
-            InFlight::Ready { raft_group, .. }
-            | InFlight::Part { raft_group }
-            | InFlight::Checkpoint { raft_group, .. }
-            | InFlight::Reset { raft_group, .. }
-            | InFlight::Rewritten { raft_group, .. } => *raft_group,
+            AppendPurpose::Ready { raft_group, .. }
+            | AppendPurpose::Part { raft_group }
+            | AppendPurpose::Checkpoint { raft_group, .. }
+            | AppendPurpose::Reset { raft_group, .. }
+            | AppendPurpose::Rewritten { raft_group, .. } => *raft_group,
         }
     }
 }
@@ -53,14 +53,14 @@ pub(super) struct Append {
     pub(super) frames: Vec<Frame>,
     /// It asks for no write of its own.
     pub(super) is_lazy: bool,
-    pub(super) what: InFlight,
+    pub(super) purpose: AppendPurpose,
     /// What it is for beside that.
-    pub(super) also: Option<InFlight>,
+    pub(super) also: Option<AppendPurpose>,
 }
 
 impl Append {
-    pub(super) fn new(frames: Vec<Frame>, what: InFlight) -> Append {
-        Append { frames, is_lazy: false, what, also: None }
+    pub(super) fn new(frames: Vec<Frame>, purpose: AppendPurpose) -> Append {
+        Append { frames, is_lazy: false, purpose, also: None }
     }
 }
 
@@ -80,7 +80,7 @@ impl<B: IoBackend> ShardLog<B> {
         if let Some(hard_state) = write.hard_state {
             log.set_hard_state(hard_state);
         }
-        let ready = InFlight::Ready { raft_group, number, indexes: indexes(write) };
+        let ready = AppendPurpose::Ready { raft_group, number, indexes: indexes(write) };
         let append =
             Append { is_lazy: !write.must_sync, ..Append::new(frames::of_write(raft_group, write), ready) };
         match self.plan_bypass(log, write) {
@@ -91,7 +91,7 @@ impl<B: IoBackend> ShardLog<B> {
 
     /// Queues an append behind all others of its group.
     pub(super) fn append(&self, append: Append) {
-        if self.bypass.holds(append.what.raft_group()) {
+        if self.bypass.holds(append.purpose.raft_group()) {
             self.bypass.hold(append, false);
         } else {
             self.queue(append);
@@ -99,9 +99,11 @@ impl<B: IoBackend> ShardLog<B> {
     }
 
     /// Gives an append to the journal.
-    pub(super) fn queue(&self, Append { frames, is_lazy, what, also }: Append) {
+    pub(super) fn queue(&self, Append { frames, is_lazy, purpose, also }: Append) {
         let ticket = if is_lazy { self.journal.append_lazy(frames) } else { self.journal.append(frames) };
-        self.in_flight.borrow_mut().extend(std::iter::once(what).chain(also).map(|what| (ticket, what)));
+        self.in_flight
+            .borrow_mut()
+            .extend(std::iter::once(purpose).chain(also).map(|purpose| (ticket, purpose)));
     }
 
     /// Waits until all that is queued now is durable, or the log closes.
@@ -140,17 +142,17 @@ impl<B: IoBackend> ShardLog<B> {
                 in_flight.pop_front().expect("a front was there").1
             };
             match next {
-                InFlight::Ready { raft_group, number, indexes } => {
+                AppendPurpose::Ready { raft_group, number, indexes } => {
                     self.touch(raft_group, durable.file_seq, indexes);
                     readys.push((raft_group, number));
                 }
-                InFlight::Part { raft_group } => {
+                AppendPurpose::Part { raft_group } => {
                     self.touch(raft_group, durable.file_seq, None);
                     if let Some(log) = self.raft_group(raft_group) {
                         log.part_durable(durable.file_seq);
                     }
                 }
-                InFlight::Checkpoint { raft_group, point } => {
+                AppendPurpose::Checkpoint { raft_group, point } => {
                     self.touch(raft_group, durable.file_seq, None);
                     if let Some(log) = self.raft_group(raft_group) {
                         log.checkpointed(durable.file_seq, point.index.0);
@@ -159,7 +161,7 @@ impl<B: IoBackend> ShardLog<B> {
                     events.checkpointed(raft_group, point);
                     self.checkpoint_wake.notify_all();
                 }
-                InFlight::Reset { raft_group, index } => {
+                AppendPurpose::Reset { raft_group, index } => {
                     if let Some(log) = self.raft_group(raft_group) {
                         log.replaced_from(0);
                         self.touch(raft_group, durable.file_seq, None);
@@ -167,7 +169,7 @@ impl<B: IoBackend> ShardLog<B> {
                     }
                     self.checkpoint_wake.notify_all();
                 }
-                InFlight::Rewritten { raft_group, indexes } => {
+                AppendPurpose::Rewritten { raft_group, indexes } => {
                     self.touch(raft_group, durable.file_seq, indexes)
                 }
             }

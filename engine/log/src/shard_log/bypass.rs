@@ -75,7 +75,7 @@ impl Bypass {
         let bytes = append.frames.iter().map(|frame| frame_bytes(frame.payload.len())).sum();
         self.held_bytes.set(self.held_bytes.get() + bytes);
         let mut held = self.held.borrow_mut();
-        held.entry(append.what.raft_group()).or_default().push_back(HeldAppend {
+        held.entry(append.purpose.raft_group()).or_default().push_back(HeldAppend {
             number,
             append,
             bytes,
@@ -168,7 +168,7 @@ impl<B: IoBackend> ShardLog<B> {
 
     /// Writes a run, and its append behind it.
     pub(super) fn begin_bypass(&self, run: BypassWrite<B>, append: Append) {
-        let (raft_group, bypass) = (append.what.raft_group(), &self.bypass);
+        let (raft_group, bypass) = (append.purpose.raft_group(), &self.bypass);
         let log = self.raft_group(raft_group).expect("a group that is written to is here");
         let this = self.this.upgrade().expect("it is borrowed");
         let number = bypass.hold(append, true);

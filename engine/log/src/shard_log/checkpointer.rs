@@ -2,7 +2,7 @@
 //! never frees a file before all that replaces it is durable.
 
 use super::appends::Append;
-use super::{InFlight, LogEvents, ShardLog};
+use super::{AppendPurpose, LogEvents, ShardLog};
 use crate::journal::{Frame, FrameKind, frame_bytes};
 use crate::raft_group_log::RaftGroupLog;
 use crate::raft_group_state::RaftGroupState;
@@ -19,11 +19,11 @@ use std::time::Duration;
 /// A checkpoint that is larger goes in several frames.
 pub(super) const PART_BYTES_MAX: usize = WRITE_GROUP_BYTES_MAX / 2;
 /// So long the oldest journal file waits for entries that others have yet to commit.
-const QUORUM_PATIENCE: Duration = Duration::from_secs(1);
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
 /// So many groups are flushed at once: few beside acks, which would wait behind them, and many when the journal is about to
 /// hold appends up. Flushes that come together share the device's.
-const AT_ONCE: usize = 4;
-const AT_ONCE_PRESSED: usize = 32;
+const CONCURRENCY: usize = 4;
+const CONCURRENCY_UNDER_PRESSURE: usize = 32;
 
 impl<B: IoBackend> ShardLog<B> {
     /// Checkpoints start below this many free files: half the ring, so that spreading keeps ahead of appends.
@@ -75,18 +75,18 @@ impl<B: IoBackend> ShardLog<B> {
         let raft_groups = self.by_file.borrow_mut().remove(&oldest.seq).unwrap_or_default();
         let logs: Vec<_> =
             raft_groups.into_iter().filter_map(|raft_group| self.raft_group(raft_group)).collect();
-        let mut open = logs.clone();
+        let mut unapplied = logs.clone();
         let mut since = self.backend.now();
         while logs.iter().any(|log| log.needs(oldest.seq)) {
             // An entry that is not committed yet is in no checkpoint: its group's comes once it is applied, or replaced.
-            let applied: Vec<_> = open.extract_if(.., |log| log.has_applied(oldest.seq)).collect();
+            let applied: Vec<_> = unapplied.extract_if(.., |log| log.has_applied(oldest.seq)).collect();
             self.checkpoint_all(&applied, oldest.seq, events).await?;
             if self.closing.get() {
                 return Ok(true);
             }
             if applied.is_empty() {
-                self.awaits_commits.set(!open.is_empty());
-                self.wait_for_commits(&open, &mut since, &**events).await?;
+                self.awaits_commits.set(!unapplied.is_empty());
+                self.wait_for_commits(&unapplied, &mut since, &**events).await?;
             }
         }
         self.awaits_commits.set(false);
@@ -100,20 +100,20 @@ impl<B: IoBackend> ShardLog<B> {
     /// Waits until something is committed or durable. What a group without a quorum has open is put aside after a while.
     async fn wait_for_commits(
         &self,
-        open: &[Rc<RaftGroupLog<B>>],
+        unapplied: &[Rc<RaftGroupLog<B>>],
         since: &mut Mono,
         events: &dyn LogEvents,
     ) -> Result<()> {
         let woken = self.checkpoint_wake.notified();
-        if !open.iter().any(|log| Self::has_others(log)) {
+        if !unapplied.iter().any(|log| Self::has_other_voters(log)) {
             woken.await;
             return Ok(());
         }
         // Either will do: under load it is woken all the time.
-        let _ = timeout(&self.backend, QUORUM_PATIENCE, woken).await;
-        if self.backend.now().since(*since) >= QUORUM_PATIENCE && !self.closing.get() {
-            for log in open.iter().filter(|log| Self::has_others(log)) {
-                self.checkpoint_open(log, events).await?;
+        let _ = timeout(&self.backend, QUORUM_TIMEOUT, woken).await;
+        if self.backend.now().since(*since) >= QUORUM_TIMEOUT && !self.closing.get() {
+            for log in unapplied.iter().filter(|log| Self::has_other_voters(log)) {
+                self.checkpoint_uncommitted(log, events).await?;
             }
             *since = self.backend.now();
         }
@@ -133,7 +133,7 @@ impl<B: IoBackend> ShardLog<B> {
             running.push_back(Box::pin(
                 self.backend.spawn(async move { this.checkpoint(&log, &*events).await }),
             ));
-            while running.len() >= self.checkpoints_at_once() {
+            while running.len() >= self.checkpoint_concurrency() {
                 running.pop_front().expect("there are some").await?;
             }
         }
@@ -143,11 +143,11 @@ impl<B: IoBackend> ShardLog<B> {
         Ok(())
     }
 
-    fn checkpoints_at_once(&self) -> usize {
+    fn checkpoint_concurrency(&self) -> usize {
         match self.journal.free_files() <= self.free_files_wanted() / 2 {
             // Each holds a few descriptors, and may wait for one more.
-            true => (self.open_files.allowed() / 4).clamp(AT_ONCE, AT_ONCE_PRESSED),
-            false => AT_ONCE,
+            true => (self.open_files.allowed() / 4).clamp(CONCURRENCY, CONCURRENCY_UNDER_PRESSURE),
+            false => CONCURRENCY,
         }
     }
 
@@ -183,7 +183,10 @@ impl<B: IoBackend> ShardLog<B> {
     /// Queues a checkpoint: whole when it is small, else in parts that let other groups' appends between them.
     pub(super) fn append_state(&self, raft_group: RaftGroupId, state: &RaftGroupState) {
         let last = self.append_parts(raft_group, state);
-        self.append(Append::new(vec![last], InFlight::Checkpoint { raft_group, point: state.start.clone() }));
+        self.append(Append::new(
+            vec![last],
+            AppendPurpose::Checkpoint { raft_group, point: state.start.clone() },
+        ));
     }
 
     /// Queues all parts of a checkpoint but the last, which it returns.
@@ -198,7 +201,7 @@ impl<B: IoBackend> ShardLog<B> {
         for part in 0..parts - 1 {
             let piece = whole.slice(part * part_bytes..(part + 1) * part_bytes);
             let frames = vec![frame(FrameKind::CheckpointPart, part as u32, piece)];
-            self.append(Append::new(frames, InFlight::Part { raft_group }));
+            self.append(Append::new(frames, AppendPurpose::Part { raft_group }));
         }
         frame(FrameKind::Checkpoint, parts as u32 - 1, whole.slice((parts - 1) * part_bytes..))
     }

@@ -2,7 +2,7 @@
 //! point in place of entries that nobody sends any more, and a group comes back to a shard as another replica.
 
 use super::appends::{Append, indexes};
-use super::{InFlight, LogEvents, ShardLog};
+use super::{AppendPurpose, LogEvents, ShardLog};
 use crate::frames;
 use crate::journal::Frame;
 use crate::raft_group_log::RaftGroupLog;
@@ -73,7 +73,7 @@ impl<B: IoBackend> ShardLog<B> {
         let mut state =
             RaftGroupState { start: point, hard_state, log_start, next_offset, epochs, machine, ..state };
         state.note_hole(end, next_offset);
-        let ready = InFlight::Ready { raft_group: log.raft_group(), number, indexes: indexes(write) };
+        let ready = AppendPurpose::Ready { raft_group: log.raft_group(), number, indexes: indexes(write) };
         self.append_reset(log.raft_group(), &state, frames::of_write(log.raft_group(), write), Some(ready));
         log.reset_to(state);
         Ok(())
@@ -86,12 +86,12 @@ impl<B: IoBackend> ShardLog<B> {
         raft_group: RaftGroupId,
         state: &RaftGroupState,
         behind: Vec<Frame>,
-        also: Option<InFlight>,
+        also: Option<AppendPurpose>,
     ) {
         let last = self.append_parts(raft_group, state);
         let reset = frames::of_reset(raft_group, last.base_offset);
         let frames = [reset, last].into_iter().chain(behind).collect();
-        let purpose = InFlight::Reset { raft_group, index: state.start.index.0 };
+        let purpose = AppendPurpose::Reset { raft_group, index: state.start.index.0 };
         self.append(Append { also, ..Append::new(frames, purpose) });
     }
 }

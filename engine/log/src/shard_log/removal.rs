@@ -44,7 +44,7 @@ impl<B: IoBackend> ShardLog<B> {
         }
         let (partition, trash) = (self.spec.partition_dir(topic, partition), self.spec.trash_dir());
         let moved = segment::move_to_trash(&self.backend, &self.open_files, &partition, &trash).await;
-        self.space.note(moved).map(|doomed| doomed.is_some())
+        self.space.note(moved).map(|trashed| trashed.is_some())
     }
 
     /// The topics that have files here.
@@ -64,7 +64,7 @@ impl<B: IoBackend> ShardLog<B> {
     }
 
     /// Removes the directory of a topic that has no partition here any more, if it is there and empty.
-    pub async fn tidy_topic(&self, topic: TopicId) {
+    pub async fn remove_empty_topic_dir(&self, topic: TopicId) {
         let _ = self.backend.remove_dir(&self.spec.topic_dir(topic)).await;
     }
 }

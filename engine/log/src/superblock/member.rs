@@ -26,7 +26,7 @@ pub struct Member {
 
 impl Member {
     /// Whether the cluster was there before this directory, and gave it a number.
-    pub fn is_later(&self) -> bool {
+    pub fn joined_later(&self) -> bool {
         self.known.iter().all(|(node, _)| *node != self.node)
     }
 

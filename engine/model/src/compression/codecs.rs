@@ -1,7 +1,7 @@
 //! The codecs themselves. Every decoder stops at the caller's bound; every encoder writes what Kafka's own clients
 //! read.
 
-use super::broken;
+use super::decompression_failed;
 use crate::batch::Compression;
 use crate::error::{Code, Error, Result};
 use bytes::{BufMut, BytesMut};
@@ -52,44 +52,44 @@ fn snappy(plain: &[u8], out: &mut BytesMut) -> io::Result<()> {
     let mut encoder = snap::raw::Encoder::new();
     out.put_slice(&SNAPPY_HEADER);
     for block in plain.chunks(SNAPPY_BLOCK_BYTES) {
-        let packed = encoder.compress_vec(block).map_err(io::Error::other)?;
-        out.put_slice(U32::new(packed.len() as u32).as_bytes());
-        out.put_slice(&packed);
+        let compressed = encoder.compress_vec(block).map_err(io::Error::other)?;
+        out.put_slice(U32::new(compressed.len() as u32).as_bytes());
+        out.put_slice(&compressed);
     }
     Ok(())
 }
 
 pub(super) fn decompress(
     codec: Compression,
-    packed: &[u8],
+    compressed: &[u8],
     out: &mut Vec<u8>,
     bytes_max: usize,
 ) -> Result<()> {
     match codec {
         Compression::None => unreachable!("nothing to decompress"),
-        Compression::Snappy => unsnappy(packed, out, bytes_max),
-        Compression::Zstd => drain(codec, zstd_reader(packed, ZSTD_WINDOW_LOG_MAX)?, out, bytes_max),
-        _ => drain(codec, reader(codec, packed, bytes_max)?, out, bytes_max),
+        Compression::Snappy => unsnappy(compressed, out, bytes_max),
+        Compression::Zstd => drain(codec, zstd_reader(compressed, ZSTD_WINDOW_LOG_MAX)?, out, bytes_max),
+        _ => drain(codec, reader(codec, compressed, bytes_max)?, out, bytes_max),
     }
 }
 
 pub(super) fn reader(
     codec: Compression,
-    packed: &[u8],
+    compressed: &[u8],
     block_bytes_max: usize,
 ) -> Result<Box<dyn Read + '_>> {
     Ok(match codec {
-        Compression::None => Box::new(packed),
-        Compression::Gzip => Box::new(flate2::read::MultiGzDecoder::new(packed)),
-        Compression::Snappy => Box::new(Unsnappy::new(packed, block_bytes_max)),
-        Compression::Lz4 => Box::new(lz4_flex::frame::FrameDecoder::new(packed)),
-        Compression::Zstd => Box::new(zstd_reader(packed, ZSTD_READER_WINDOW_LOG_MAX)?),
+        Compression::None => Box::new(compressed),
+        Compression::Gzip => Box::new(flate2::read::MultiGzDecoder::new(compressed)),
+        Compression::Snappy => Box::new(Unsnappy::new(compressed, block_bytes_max)),
+        Compression::Lz4 => Box::new(lz4_flex::frame::FrameDecoder::new(compressed)),
+        Compression::Zstd => Box::new(zstd_reader(compressed, ZSTD_READER_WINDOW_LOG_MAX)?),
     })
 }
 
-fn zstd_reader(packed: &[u8], window_log_max: u32) -> Result<impl Read + '_> {
-    let failed = |error| broken(Compression::Zstd, error);
-    let mut decoder = zstd::stream::read::Decoder::with_buffer(packed).map_err(failed)?;
+fn zstd_reader(compressed: &[u8], window_log_max: u32) -> Result<impl Read + '_> {
+    let failed = |error| decompression_failed(Compression::Zstd, error);
+    let mut decoder = zstd::stream::read::Decoder::with_buffer(compressed).map_err(failed)?;
     decoder.window_log_max(window_log_max).map_err(failed)?;
     Ok(decoder)
 }
@@ -97,13 +97,13 @@ fn zstd_reader(packed: &[u8], window_log_max: u32) -> Result<impl Read + '_> {
 /// Reads to the end, or to one byte over the bound.
 fn drain(codec: Compression, reader: impl Read, out: &mut Vec<u8>, bytes_max: usize) -> Result<()> {
     let before = out.len();
-    reader.take(bytes_max as u64 + 1).read_to_end(out).map_err(|e| broken(codec, e))?;
-    check_room(out.len() - before, bytes_max)
+    reader.take(bytes_max as u64 + 1).read_to_end(out).map_err(|e| decompression_failed(codec, e))?;
+    check_size(out.len() - before, bytes_max)
 }
 
-fn unsnappy(packed: &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<()> {
+fn unsnappy(compressed: &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<()> {
     let start = out.len();
-    let mut blocks = SnappyBlocks::new(packed);
+    let mut blocks = SnappyBlocks::new(compressed);
     while let Some(block) = blocks.next()? {
         unsnappy_block(block, out, bytes_max - (out.len() - start))?;
     }
@@ -117,9 +117,9 @@ pub(super) struct SnappyBlocks<'a> {
 }
 
 impl<'a> SnappyBlocks<'a> {
-    pub(super) fn new(packed: &'a [u8]) -> SnappyBlocks<'a> {
-        let framed = strip_snappy_header(packed);
-        SnappyBlocks { rest: framed.unwrap_or(packed), is_framed: framed.is_some() }
+    pub(super) fn new(compressed: &'a [u8]) -> SnappyBlocks<'a> {
+        let framed = strip_snappy_header(compressed);
+        SnappyBlocks { rest: framed.unwrap_or(compressed), is_framed: framed.is_some() }
     }
 
     pub(super) fn next(&mut self) -> Result<Option<&'a [u8]>> {
@@ -132,7 +132,7 @@ impl<'a> SnappyBlocks<'a> {
         if self.rest.is_empty() {
             return Ok(None);
         }
-        let cut = || broken(Compression::Snappy, "cut block");
+        let cut = || decompression_failed(Compression::Snappy, "cut block");
         let (len, rest) = U32::read_from_prefix(self.rest).map_err(|_| cut())?;
         let (block, rest) = rest.split_at_checked(len.get() as usize).ok_or_else(cut)?;
         self.rest = rest;
@@ -141,8 +141,8 @@ impl<'a> SnappyBlocks<'a> {
 }
 
 /// What follows the header of Java's framing, whatever versions it names.
-fn strip_snappy_header(packed: &[u8]) -> Option<&[u8]> {
-    packed.strip_prefix(&SNAPPY_HEADER[..8])?.get(8..)
+fn strip_snappy_header(compressed: &[u8]) -> Option<&[u8]> {
+    compressed.strip_prefix(&SNAPPY_HEADER[..8])?.get(8..)
 }
 
 /// Unpacks one block at a time.
@@ -155,8 +155,8 @@ struct Unsnappy<'a> {
 }
 
 impl<'a> Unsnappy<'a> {
-    fn new(packed: &'a [u8], block_bytes_max: usize) -> Unsnappy<'a> {
-        Unsnappy { blocks: SnappyBlocks::new(packed), block_bytes_max, block: Vec::new(), read: 0 }
+    fn new(compressed: &'a [u8], block_bytes_max: usize) -> Unsnappy<'a> {
+        Unsnappy { blocks: SnappyBlocks::new(compressed), block_bytes_max, block: Vec::new(), read: 0 }
     }
 }
 
@@ -177,20 +177,20 @@ impl Read for Unsnappy<'_> {
 pub(super) fn unsnappy_block(block: &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<()> {
     // The block says its size: believed only up to the bound, and up to what snappy can make of so few bytes
     // (a copy of three bytes gives at most 64).
-    let len = snap::raw::decompress_len(block).map_err(|e| broken(Compression::Snappy, e))?;
-    check_room(len, bytes_max)?;
+    let len = snap::raw::decompress_len(block).map_err(|e| decompression_failed(Compression::Snappy, e))?;
+    check_size(len, bytes_max)?;
     if len > block.len().saturating_mul(64) {
-        return Err(broken(Compression::Snappy, "a block claims more than its bytes can hold"));
+        return Err(decompression_failed(Compression::Snappy, "a block claims more than its bytes can hold"));
     }
     let start = out.len();
     out.resize(start + len, 0);
     snap::raw::Decoder::new()
         .decompress(block, &mut out[start..])
         .map(drop)
-        .map_err(|e| broken(Compression::Snappy, e))
+        .map_err(|e| decompression_failed(Compression::Snappy, e))
 }
 
-fn check_room(bytes: usize, bytes_max: usize) -> Result<()> {
+fn check_size(bytes: usize, bytes_max: usize) -> Result<()> {
     if bytes <= bytes_max {
         return Ok(());
     }

@@ -4,7 +4,7 @@
 use super::Code::{self, *};
 
 /// Another moment or another node will do.
-const PASSING: &[Code] = &[NotReady, Busy, Timeout, NotLeader, WrongShard, LogFailed, Closed];
+const TRANSIENT: &[Code] = &[NotReady, Busy, Timeout, NotLeader, WrongShard, LogFailed, Closed];
 
 /// A partition's leader answers these keys: Produce, Fetch, ListOffsets, DeleteRecords, OffsetForLeaderEpoch,
 /// DescribeProducers, ShareFetch and ShareAcknowledge.
@@ -39,23 +39,23 @@ const BY_API: &[(&[Code], &[i16], i16)] = &[
     // NOT_ENOUGH_REPLICAS: not written, and the leader is the right one. librdkafka does not retry 89.
     (&[Busy], &[PRODUCE], 19),
     // NOT_LEADER_OR_FOLLOWER: all look for the leader and ask again. Java's consumer dies of 5, 7 and 8 in a fetch.
-    (PASSING, LEADER, 6),
+    (TRANSIENT, LEADER, 6),
     // NOT_CONTROLLER: the one word here that makes Java's and Go's admin clients ask again.
-    (PASSING, CONTROLLER, 41),
+    (TRANSIENT, CONTROLLER, 41),
     // NOT_COORDINATOR: all that Java's members understand of a coordinator that cannot answer. They look for it again.
-    (PASSING, MEMBER, 16),
+    (TRANSIENT, MEMBER, 16),
     // COORDINATOR_LOAD_IN_PROGRESS: all ask again. After 15 and 16 some give up, or look for the coordinator and never ask
     // it what they wanted.
-    (PASSING, COORDINATOR, 14),
+    (TRANSIENT, COORDINATOR, 14),
     // GROUP_MAX_SIZE_REACHED and INVALID_COMMIT_OFFSET_SIZE: clients tell their users, and do not try again.
     (&[LimitReached], &[JOIN_GROUP, 12, 13, 14, CONSUMER_HEARTBEAT, SHARE_HEARTBEAT], 81),
     // NOT_COORDINATOR: any word that is not made for this API is a consumer's end.
     (&[DiskFull, Corrupt, RebalanceInProgress], &[CONSUMER_HEARTBEAT, SHARE_HEARTBEAT], 16),
     (&[LimitReached], &[OFFSET_COMMIT], 28),
     // COORDINATOR_LOAD_IN_PROGRESS: for 15 and 16 an idempotent producer would look for a coordinator of transactions.
-    (PASSING, &[INIT_PRODUCER_ID], 14),
+    (TRANSIENT, &[INIT_PRODUCER_ID], 14),
     // LEADER_NOT_AVAILABLE.
-    (PASSING, METADATA, 5),
+    (TRANSIENT, METADATA, 5),
     // CORRUPT_MESSAGE tells the application; with 56 a consumer asks again for ever without a word.
     (&[Corrupt], &[FETCH, SHARE_FETCH], 2),
     (&[ReadFailed, DiskFull], &[FETCH, SHARE_FETCH], 6),
@@ -156,7 +156,7 @@ mod tests {
         &[UnknownTopic, UnknownMember, IllegalGeneration, FencedInstance, InvalidGroup, MetadataTooLarge];
 
     /// Each API by key, what its requests can meet beside [`ALWAYS`], and the numbers that may ever leave.
-    const MAY_LEAVE: &[(i16, &str, &[Code], &[i16])] = &[
+    const EXPECTED_CODES: &[(i16, &str, &[Code], &[i16])] = &[
         (0, "Produce", WRITTEN, &[2, 3, 6, 7, 10, 19, 32, 42, 45, 46, 47, 56, 76, 87]),
         (1, "Fetch", READ, &[-1, 1, 2, 3, 6]),
         (2, "ListOffsets", READ, &[1, 3, 6, 35, 42, 56, 78]),
@@ -196,9 +196,9 @@ mod tests {
 
     #[test]
     fn each_api_says_only_what_its_clients_take_as_it_is_meant() {
-        for (api, name, met, may_leave) in MAY_LEAVE {
+        for (api, name, met, expected) in EXPECTED_CODES {
             let leaves: BTreeSet<i16> = ALWAYS.iter().chain(*met).map(|code| code.kafka_on(*api)).collect();
-            assert_eq!(leaves.into_iter().collect::<Vec<_>>(), *may_leave, "{name}");
+            assert_eq!(leaves.into_iter().collect::<Vec<_>>(), *expected, "{name}");
         }
     }
 
@@ -214,7 +214,7 @@ mod tests {
         // Of these Java's clients make exceptions that are repeated (`RetriableException`).
         const REPEATED: [i16; 11] = [5, 6, 7, 14, 15, 16, 19, 41, 56, 78, 89];
         for api in 0..=93 {
-            for code in PASSING {
+            for code in TRANSIENT {
                 assert!(REPEATED.contains(&code.kafka_on(api)), "{code:?} of API {api}");
             }
         }

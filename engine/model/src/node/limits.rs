@@ -20,27 +20,27 @@ pub use retention::*;
 pub const JOURNAL_BYTES_MAX: u64 =
     JOURNAL_FILES as u64 * (u32::MAX as u64 / BLOCK_BYTES as u64 * BLOCK_BYTES as u64);
 /// Shards of a new directory when nobody says how many. They never change, and each writes a journal at the first start.
-pub const SHARDS_UNSAID_MAX: u16 = 8;
+pub const DEFAULT_SHARDS_MAX: u16 = 8;
 /// All journals of a new directory when nobody says how many or how large: a few seconds of a person's disk.
-pub const JOURNALS_UNSAID_BYTES_MAX: u64 = 4 << 30;
+pub const DEFAULT_JOURNALS_BYTES_MAX: u64 = 4 << 30;
 /// All journals of a new directory take one part in so many of the free disk.
-pub const JOURNALS_DISK_PART: u64 = 4;
+pub const JOURNALS_DISK_DIVISOR: u64 = 4;
 /// On a small disk a warning is logged with less than one part in so many free, of what the journals leave.
-pub const DISK_WARN_PART: u64 = 8;
+pub const DISK_WARN_DIVISOR: u64 = 8;
 /// The same for refusing users' records.
-pub const DISK_REFUSE_PART: u64 = 16;
+pub const DISK_REFUSE_DIVISOR: u64 = 16;
 /// The same for the reserve.
-pub const DISK_RESERVE_PART: u64 = 32;
+pub const DISK_RESERVE_DIVISOR: u64 = 32;
 /// What a disk must have for records beside all that.
 pub const RECORDS_SPACE_BYTES_MIN: u64 = 16 << 20;
 /// The caches of all shards take one part in so many of the memory.
-pub const CACHES_MEMORY_PART: u64 = 4;
+pub const CACHES_MEMORY_DIVISOR: u64 = 4;
 /// Descriptors of a node beside those of shards and connections: listeners, logs, operators, whoever is turned away.
 pub const DESCRIPTORS_OF_NODE: u64 = 64;
 /// Descriptors of a shard beside its open segments: journal, rings, files that are looked at in passing.
 pub const DESCRIPTORS_OF_SHARD: u64 = 32;
 /// However few there are, so many are for connections, and for each shard's segments.
-pub const DESCRIPTORS_PART_MIN: u64 = 16;
+pub const DESCRIPTORS_SHARE_MIN: u64 = 16;
 
 /// What a shard has on its way to the device of runs that are written once: the journal's writes queue behind them.
 pub const BYPASS_BYTES_IN_FLIGHT_MAX: usize = 4 << 20;

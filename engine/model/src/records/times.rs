@@ -3,7 +3,7 @@
 
 use super::invalid;
 use crate::batch::BatchView;
-use crate::compression::{self, broken};
+use crate::compression::{self, decompression_failed};
 use crate::error::{Code, Error, Result};
 use crate::ids::{Offset, UnixMillis};
 use crate::limits::BATCH_BYTES_HARD_MAX;
@@ -94,7 +94,7 @@ impl<'a> TimeWalk<'a> {
         let kept = self.piece.len();
         self.piece.resize(kept + PIECE_BYTES, 0);
         let read = self.reader.read(&mut self.piece[kept..]);
-        let read = read.map_err(|error| broken(self.batch.compression(), error))?;
+        let read = read.map_err(|error| decompression_failed(self.batch.compression(), error))?;
         self.piece.truncate(kept + read);
         self.is_at_end = read == 0;
         self.bytes_left = self.bytes_left.checked_sub(read).ok_or_else(|| {

@@ -310,7 +310,7 @@ impl ClassicGroup {
     }
 
     /// Whether positions in a topic may be forgotten.
-    pub(super) fn check_forget(&self, topic: &str) -> Result<()> {
+    pub(super) fn check_delete_offsets(&self, topic: &str) -> Result<()> {
         let reads =
             |member: &Member| member.metadata(&self.protocol).is_none_or(|sent| subscribes(sent, topic));
         if !self.members.values().any(reads) {
@@ -322,8 +322,10 @@ impl ClassicGroup {
     }
 
     /// Whether all members are consumers, have settled, and do not read the topic.
-    pub(super) fn has_left(&self, topic: &str) -> bool {
-        self.phase == Phase::Stable && &*self.protocol_type == "consumer" && self.check_forget(topic).is_ok()
+    pub(super) fn is_unsubscribed_from(&self, topic: &str) -> bool {
+        self.phase == Phase::Stable
+            && &*self.protocol_type == "consumer"
+            && self.check_delete_offsets(topic).is_ok()
     }
 
     /// The type that all members have; empty when it never had any.
@@ -434,7 +436,7 @@ impl ClassicGroup {
                 false => Ok(()),
             };
         }
-        let known_to_all = |name: &str| self.members.values().all(|member| member.knows(name));
+        let known_to_all = |name: &str| self.members.values().all(|member| member.supports(name));
         if *self.protocol_type != *request.protocol_type {
             let message = format!("the group is one of type {:?}, the member is not", self.protocol_type);
             return Err(inconsistent(&message));

@@ -9,15 +9,15 @@
 mod assignor;
 mod classic;
 mod describe;
+mod durable;
 mod embedded;
-mod kept;
 mod member;
+mod partition_set;
 mod patterns;
 mod re2;
 mod reconcile;
-mod share;
+mod subscription;
 mod target;
-mod wanted;
 
 use super::classic_group::{Context, unknown_member};
 use super::coordinator::Effect;
@@ -26,22 +26,22 @@ use super::requests::{ConsumerHeartbeat, HeartbeatResponse, LeavingMember};
 use crate::offsets::Entry;
 use assignor::Assignor;
 use flumen_model::{Code, Error, Mono, PartitionNumber, Result, TopicId};
-use member::{Held, Member, Waiting};
+use member::{Member, OwnedPartitions, PendingRequest};
+use partition_set::{PartitionCounts, PartitionSet, TopicPartition, Topics, to_partition_set};
 use patterns::Patterns;
-use share::{Partitions, Place, Share, Topics, one_by_one};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use target::Next;
-use wanted::Wanted;
+use subscription::TopicSubscription;
+use target::PendingTarget;
 
 pub(super) use describe::describe_empty;
-pub(super) use kept::is_of_consumers;
+pub(super) use durable::is_consumer_protocol;
+pub use partition_set::Assigned;
 pub(super) use patterns::MatchBudget;
-pub use share::Assigned;
 
 /// The epochs with which a member leaves, for good and for a while.
-const LEAVES: i32 = -1;
-const LEAVES_FOR_A_WHILE: i32 = -2;
+const LEAVE_EPOCH: i32 = -1;
+const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// A group whose coordinator shares its partitions.
 #[derive(Debug)]
@@ -53,22 +53,22 @@ pub(super) struct ConsumerGroup {
     assignor: Assignor,
     members: BTreeMap<Box<str>, Member>,
     /// Static names and the members that hold them.
-    statics: BTreeMap<Box<str>, Box<str>>,
+    static_members: BTreeMap<Box<str>, Box<str>>,
     /// How many members have a partition, surely or perhaps. It is free when there is none.
-    holders: BTreeMap<Place, u32>,
+    holders: BTreeMap<TopicPartition, u32>,
     /// What members had that were dropped. They may come back until it is durable that they are gone.
-    left: Vec<Place>,
+    orphaned: Vec<TopicPartition>,
     /// What members want, and the topics that there are of it.
-    wants: BTreeMap<Rc<Wanted>, Rc<Topics>>,
+    subscriptions: BTreeMap<Rc<TopicSubscription>, Rc<Topics>>,
     patterns: Patterns,
-    partitions: Partitions,
+    partitions: PartitionCounts,
     /// The metadata in which they were looked for, and when that may be done again.
-    seen: u64,
-    look_from: Mono,
+    metadata_version: u64,
+    refresh_not_before: Mono,
     /// The target that is about to be durable.
-    next: Option<Next>,
+    pending_target: Option<PendingTarget>,
     /// When there may be another one.
-    share_from: Mono,
+    assign_not_before: Mono,
     /// Something of it is durable, or is about to be.
     is_stored: bool,
 }
@@ -87,7 +87,7 @@ pub(super) fn check_heartbeat(
     let wrong = [
         (request.member.is_empty() && !is_join, "a member has an id"),
         (request.instance.as_ref().is_some_and(String::is_empty), "a static name is not empty"),
-        (request.epoch < LEAVES_FOR_A_WHILE, "there is no such epoch"),
+        (request.epoch < STATIC_LEAVE_EPOCH, "there is no such epoch"),
         (
             is_join && request.rebalance_timeout_ms.is_none(),
             "whoever joins says how long it may take to give partitions up",
@@ -98,7 +98,7 @@ pub(super) fn check_heartbeat(
             "whoever joins says what it reads",
         ),
         (
-            request.epoch == LEAVES_FOR_A_WHILE && request.instance.is_none(),
+            request.epoch == STATIC_LEAVE_EPOCH && request.instance.is_none(),
             "only static members leave for a while",
         ),
     ];
@@ -122,16 +122,16 @@ impl ConsumerGroup {
             assignment_epoch: number,
             assignor: Assignor::default(),
             members: BTreeMap::new(),
-            statics: BTreeMap::new(),
+            static_members: BTreeMap::new(),
             holders: BTreeMap::new(),
-            left: Vec::new(),
-            wants: BTreeMap::new(),
+            orphaned: Vec::new(),
+            subscriptions: BTreeMap::new(),
             patterns: Patterns::default(),
-            partitions: Partitions::new(),
-            seen: 0,
-            look_from: Mono(0),
-            next: None,
-            share_from: Mono(0),
+            partitions: PartitionCounts::new(),
+            metadata_version: 0,
+            refresh_not_before: Mono(0),
+            pending_target: None,
+            assign_not_before: Mono(0),
             is_stored,
         }
     }
@@ -141,14 +141,14 @@ impl ConsumerGroup {
     }
 
     /// All members by their ids.
-    fn each(&self) -> impl Iterator<Item = (&str, &Member)> {
+    fn members_by_id(&self) -> impl Iterator<Item = (&str, &Member)> {
         self.members.iter().map(|(id, member)| (&**id, member))
     }
 
     /// Whether nothing is known of it that is not durable.
     pub(super) fn is_idle(&self) -> bool {
         let is_settled = !self.is_stored || self.assignment_epoch == self.epoch;
-        self.members.is_empty() && self.next.is_none() && is_settled
+        self.members.is_empty() && self.pending_target.is_none() && is_settled
     }
 
     /// What its members take in memory, about.
@@ -188,11 +188,11 @@ impl ConsumerGroup {
         };
         let is_new = match request.epoch {
             0 => self.join(context, &id, &request)?,
-            LEAVES | LEAVES_FOR_A_WHILE => {
+            LEAVE_EPOCH | STATIC_LEAVE_EPOCH => {
                 self.check_member(&id, request.instance.as_deref())?;
-                let is_back_soon = request.epoch == LEAVES_FOR_A_WHILE;
-                if is_back_soon {
-                    self.go_away(context, &id)
+                let is_temporary = request.epoch == STATIC_LEAVE_EPOCH;
+                if is_temporary {
+                    self.leave_temporarily(context, &id)
                 } else {
                     self.remove(context, &id)
                 }
@@ -203,7 +203,7 @@ impl ConsumerGroup {
                     assigned: None,
                 };
                 context.out.push(Effect::HeartbeatResponse(call, Ok(response)));
-                self.share(context);
+                self.compute_target(context);
                 return Ok(());
             }
             epoch => {
@@ -220,15 +220,19 @@ impl ConsumerGroup {
             self.epoch = next(self.epoch);
             epoch = self.epoch;
         }
-        let waiting =
-            Waiting { call, epoch, owned: request.owned.map(one_by_one), sends_assignment: is_full };
+        let waiting = PendingRequest {
+            call,
+            epoch,
+            owned: request.owned.map(to_partition_set),
+            sends_assignment: is_full,
+        };
         self.wait(context, &id, waiting);
         Ok(())
     }
 
     /// Answers a member's call, once the target that it needs is durable.
-    fn wait(&mut self, context: &mut Context<'_>, id: &str, mut waiting: Waiting) {
-        if self.look(context) {
+    fn wait(&mut self, context: &mut Context<'_>, id: &str, mut waiting: PendingRequest) {
+        if self.check_metadata(context) {
             waiting.epoch = self.epoch;
         }
         let member = self.members.get_mut(id).expect("it was looked at");
@@ -236,36 +240,37 @@ impl ConsumerGroup {
         if let Some(older) = member.waiting.replace(waiting) {
             context.reject(older.call, member.classic.is_some(), replaced());
         }
-        self.share(context);
+        self.compute_target(context);
         self.respond(context, id);
     }
 
     /// A new member, one that was fenced, or one whose answer was lost. Tells whether the group did not know its id.
     fn join(&mut self, context: &mut Context<'_>, id: &str, request: &ConsumerHeartbeat) -> Result<bool> {
         let is_new = !self.members.contains_key(id);
-        let holder = request.instance.as_ref().and_then(|instance| self.statics.get(&**instance)).cloned();
+        let holder =
+            request.instance.as_ref().and_then(|instance| self.static_members.get(&**instance)).cloned();
         if let Some(holder) = holder.filter(|holder| **holder != *id) {
             let old = &self.members[&holder];
             if old.classic.is_none()
-                && old.is_guess
+                && old.is_unconfirmed
                 && context.now < old.first_heartbeat_deadline(context.heartbeat_ms)
             {
                 let message = "whoever has the static name may live: it has a moment to say so";
                 return Err(Error::new(Code::NotReady, message));
             }
-            if old.classic.is_none() && !(old.is_away || old.is_guess) {
+            if old.classic.is_none() && !(old.has_left_temporarily || old.is_unconfirmed) {
                 let message =
                     "another member has the static name: stop it, or wait until its session is over";
                 return Err(Error::new(Code::UnreleasedInstance, message));
             }
-            self.rename(context, &holder, id);
+            self.replace_static_member(context, &holder, id);
         }
         if !self.members.contains_key(id) {
             self.check_capacity(context)?;
             self.add(context, id, request.instance.as_deref(), context.session_ms);
         }
         let member = self.members.get_mut(id).expect("it is there by now");
-        (member.is_away, member.classic) = (false, None);
+        (member.has_left_temporarily, member.classic) = (false, None);
         (member.client_id, member.client_host) =
             (request.client_id.as_str().into(), request.client_host.as_str().into());
         Ok(is_new)
@@ -283,16 +288,16 @@ impl ConsumerGroup {
         }
         let names = match &request.topics {
             Some(topics) => topics.iter().map(|name| name.as_str().into()).collect(),
-            None => member.wanted.names.clone(),
+            None => member.subscription.names.clone(),
         };
-        let pattern = request.pattern.as_deref().or(member.wanted.pattern.as_deref());
-        let wanted = Wanted::new(names, pattern);
-        self.want(context.topics, id, wanted)
+        let pattern = request.pattern.as_deref().or(member.subscription.pattern.as_deref());
+        let subscription = TopicSubscription::new(names, pattern);
+        self.subscribe(context.topics, id, subscription)
     }
 
     /// Refuses a newcomer for whom there is no place.
     pub(super) fn check_join(&self, context: &Context<'_>, request: &ConsumerHeartbeat) -> Result<()> {
-        let has_place = |instance: &String| self.statics.contains_key(&**instance);
+        let has_place = |instance: &String| self.static_members.contains_key(&**instance);
         match request.instance.as_ref().is_some_and(has_place) || self.members.contains_key(&*request.member)
         {
             true => Ok(()),
@@ -315,17 +320,17 @@ impl ConsumerGroup {
             client_host: Box::default(),
             session_ms,
             rebalance_ms: 0,
-            wanted: Rc::default(),
+            subscription: Rc::default(),
             assignor: None,
             epoch: 0,
-            epoch_before: 0,
-            target: Share::new(),
-            assigned: Held::new(),
-            revoking: Held::new(),
-            is_guess: false,
-            is_away: false,
-            alive_until: context.now,
-            moves_until: None,
+            previous_epoch: 0,
+            target: PartitionSet::new(),
+            assigned: OwnedPartitions::new(),
+            revoking: OwnedPartitions::new(),
+            is_unconfirmed: false,
+            has_left_temporarily: false,
+            session_deadline: context.now,
+            rebalance_deadline: None,
             waiting: None,
             classic: None,
         };
@@ -333,41 +338,41 @@ impl ConsumerGroup {
     }
 
     /// A static member is back under a new id, and has what the old one had.
-    fn rename(&mut self, context: &mut Context<'_>, old: &str, id: &str) {
+    fn replace_static_member(&mut self, context: &mut Context<'_>, old: &str, id: &str) {
         let mut member = self.members.remove(old).expect("a static name belongs to a member");
         if let Some(waiting) = member.waiting.take() {
             let error = Error::new(Code::FencedInstance, "another member took over the static name");
             context.reject(waiting.call, member.classic.is_some(), error);
         }
-        (member.epoch, member.epoch_before) = (0, 0);
+        (member.epoch, member.previous_epoch) = (0, 0);
         self.put(id.into(), member);
     }
 
     fn put(&mut self, id: Box<str>, member: Member) {
         if let Some(instance) = &member.instance {
-            self.statics.insert(instance.clone(), id.clone());
+            self.static_members.insert(instance.clone(), id.clone());
         }
         self.members.insert(id, member);
     }
 
     /// A static member stops, to come back within its session. Its successor needs no new target.
-    fn go_away(&mut self, context: &Context<'_>, id: &str) {
+    fn leave_temporarily(&mut self, context: &Context<'_>, id: &str) {
         let member = self.members.get_mut(id).expect("it was checked");
-        (member.is_away, member.moves_until) = (true, None);
+        (member.has_left_temporarily, member.rebalance_deadline) = (true, None);
         member.renew(context.now);
-        let given_up = std::mem::take(&mut member.revoking);
-        self.release(given_up.keys());
+        let revoked = std::mem::take(&mut member.revoking);
+        self.release(revoked.keys());
     }
 
     /// Drops a member; its call is answered.
     fn remove(&mut self, context: &mut Context<'_>, id: &str) {
         let Some(member) = self.members.remove(id) else { return };
-        self.left.extend(member.holds());
+        self.orphaned.extend(member.holds());
         if let Some(waiting) = member.waiting {
             context.reject(waiting.call, member.classic.is_some(), unknown_member());
         }
         if let Some(instance) = &member.instance {
-            self.statics.remove(instance);
+            self.static_members.remove(instance);
         }
         self.epoch = next(self.epoch);
     }
@@ -380,20 +385,21 @@ impl ConsumerGroup {
     ) -> Vec<Result<()>> {
         let leave = |one: LeavingMember| -> Result<()> {
             let instance = one.instance.as_deref();
-            let holder =
-                instance.filter(|_| one.member.is_empty()).and_then(|instance| self.statics.get(instance));
+            let holder = instance
+                .filter(|_| one.member.is_empty())
+                .and_then(|instance| self.static_members.get(instance));
             let id = holder.cloned().unwrap_or_else(|| one.member.as_str().into());
             self.check_member(&id, instance)?;
             self.remove(context, &id);
             Ok(())
         };
         let responses = leaving.into_iter().map(leave).collect();
-        self.share(context);
+        self.compute_target(context);
         responses
     }
 
     fn check_member(&self, id: &str, instance: Option<&str>) -> Result<()> {
-        let holder = instance.map(|instance| self.statics.get(instance));
+        let holder = instance.map(|instance| self.static_members.get(instance));
         match holder {
             Some(None) => Err(unknown_member()),
             Some(Some(holder)) if **holder != *id => {
@@ -411,18 +417,18 @@ impl ConsumerGroup {
         if member.classic.is_some() {
             return Err(unknown_member());
         }
-        if member.is_guess && epoch <= member.epoch {
+        if member.is_unconfirmed && epoch <= member.epoch {
             if request.owned.is_none() {
                 let message = "the group has a new coordinator: say what you have, then go on";
                 return Err(Error::new(Code::NotReady, message));
             }
-            (member.epoch, member.epoch_before) = (epoch, epoch);
+            (member.epoch, member.previous_epoch) = (epoch, epoch);
         }
         let is_had = |(topic, numbers): &(TopicId, Vec<PartitionNumber>)| {
             numbers.iter().all(|number| member.assigned.contains_key(&(*topic, *number)))
         };
         let is_repeated = || {
-            epoch == member.epoch_before
+            epoch == member.previous_epoch
                 && request.owned.as_ref().is_some_and(|owned| owned.iter().all(is_had))
         };
         if epoch == member.epoch || is_repeated() {
@@ -462,23 +468,23 @@ impl ConsumerGroup {
     pub(super) fn tick(&mut self, context: &mut Context<'_>) {
         let now = context.now;
         let is_late = |member: &Member| {
-            let is_silent = member.waiting.is_none() && member.alive_until <= now;
-            is_silent || member.moves_until.is_some_and(|until| until <= now)
+            let is_silent = member.waiting.is_none() && member.session_deadline <= now;
+            is_silent || member.rebalance_deadline.is_some_and(|until| until <= now)
         };
         let late: Vec<_> =
             self.members.iter().filter(|(_, member)| is_late(member)).map(|(id, _)| id.clone()).collect();
         late.iter().for_each(|id| self.remove(context, id));
         self.match_patterns(context.topics, context.matching, now);
-        self.share(context);
+        self.compute_target(context);
     }
 
     /// When [`ConsumerGroup::tick`] has something to do, if nothing else happens.
     pub(super) fn next_wake(&self) -> Option<Mono> {
         let silent = self.members.values().filter(|member| member.waiting.is_none());
-        let moves = self.members.values().filter_map(|member| member.moves_until);
-        let shares = (self.next.is_none() && self.wants_target()).then_some(self.share_from);
+        let moves = self.members.values().filter_map(|member| member.rebalance_deadline);
+        let shares = (self.pending_target.is_none() && self.needs_target()).then_some(self.assign_not_before);
         silent
-            .map(|member| member.alive_until)
+            .map(|member| member.session_deadline)
             .chain(moves)
             .chain(shares)
             .chain(self.patterns.next_wake())

@@ -5,7 +5,7 @@
 mod admin;
 
 use super::classic_group::{ClassicGroup, Context, unknown_member};
-use super::consumer::{ConsumerGroup, MatchBudget, check_heartbeat, is_of_consumers};
+use super::consumer::{ConsumerGroup, MatchBudget, check_heartbeat, is_consumer_protocol};
 use super::consumer_settings::ConsumerSettings;
 use super::member::CallId;
 use super::requests::{
@@ -193,8 +193,8 @@ impl Coordinator {
     /// Takes over a durable generation: its members go on as if nothing had happened if they are heard of within
     /// their session timeouts from now on.
     pub fn restore(&mut self, now: Now, name: &SubscriptionName, stored: &Generation) {
-        let take_over = || ConsumerGroup::taken_over(stored, now.mono, &self.topics, &mut self.matching);
-        let group = match is_of_consumers(stored).then(take_over).flatten() {
+        let take_over = || ConsumerGroup::from_generation(stored, now.mono, &self.topics, &mut self.matching);
+        let group = match is_consumer_protocol(stored).then(take_over).flatten() {
             Some(mut group) => {
                 let session_ms = settings_of(&self.group_settings, name).session_ms();
                 group.restart_sessions(now.mono, session_ms);
@@ -452,9 +452,9 @@ impl Coordinator {
         };
         let response = step(&mut entry.group, &mut context);
         if let GroupKind::Consumer(group) = &mut entry.group
-            && group.is_left_to_classic()
+            && group.has_only_classic_members()
         {
-            let generation = group.left_to_classic(&mut context);
+            let generation = group.downgrade(&mut context);
             entry.group = GroupKind::Classic(ClassicGroup::downgraded(&mut context, &generation));
         }
         self.update_accounting(name);
@@ -498,7 +498,7 @@ fn upgraded(
     }
     let consumers = Some(&generation).filter(|generation| &*generation.protocol_type == "consumer");
     let group = consumers.and_then(|generation| {
-        ConsumerGroup::taken_over(generation, context.now, context.topics, context.matching)
+        ConsumerGroup::from_generation(generation, context.now, context.topics, context.matching)
     });
     let group = group.ok_or_else(|| {
         let message = "the group's members share its partitions in a way of their own: stop them first";

@@ -19,7 +19,7 @@ pub(super) struct Member {
     /// Its sync, until the assignment is durable.
     pub(super) syncing: Option<CallId>,
     /// When it is gone unless it is heard of; `None` once that has passed and it was waiting.
-    pub(super) alive_until: Option<Mono>,
+    pub(super) session_deadline: Option<Mono>,
     /// It never belonged to a generation: waiting does not keep it alive, for its client may be gone.
     pub(super) is_new: bool,
     /// It joined the generation and has not asked for its assignment yet.
@@ -28,7 +28,7 @@ pub(super) struct Member {
 
 impl Member {
     /// A member that never belonged to a generation.
-    pub(super) fn new(id: Box<str>, request: JoinGroup, call: CallId, alive_until: Mono) -> Member {
+    pub(super) fn new(id: Box<str>, request: JoinGroup, call: CallId, session_deadline: Mono) -> Member {
         let durable = GroupMember {
             id,
             instance: request.instance.map(String::into_boxed_str),
@@ -39,15 +39,15 @@ impl Member {
             assignment: Bytes::new(),
             protocols: owned(request.protocols),
         };
-        let mut member = Member::restored(durable, alive_until);
+        let mut member = Member::restored(durable, session_deadline);
         (member.joining, member.is_new) = (Some(call), true);
         member
     }
 
     /// A member of a durable generation.
-    pub(super) fn restored(durable: GroupMember, alive_until: Mono) -> Member {
-        let alive_until = Some(alive_until);
-        Member { durable, joining: None, syncing: None, alive_until, is_new: false, owes_sync: false }
+    pub(super) fn restored(durable: GroupMember, session_deadline: Mono) -> Member {
+        let session_deadline = Some(session_deadline);
+        Member { durable, joining: None, syncing: None, session_deadline, is_new: false, owes_sync: false }
     }
 
     /// Takes over what it says when it joins again.
@@ -59,15 +59,15 @@ impl Member {
 
     /// It was heard of.
     pub(super) fn renew(&mut self, now: Mono) {
-        self.alive_until = Some(now.plus(millis(self.durable.session_timeout_ms)));
+        self.session_deadline = Some(now.plus(millis(self.durable.session_timeout_ms)));
     }
 
     /// Whether its time is over; while it waits for others it is not.
     pub(super) fn expires(&mut self, now: Mono) -> bool {
-        if self.alive_until.is_none_or(|until| until > now) {
+        if self.session_deadline.is_none_or(|until| until > now) {
             return false;
         }
-        self.alive_until = None;
+        self.session_deadline = None;
         self.is_new || (self.joining.is_none() && self.syncing.is_none())
     }
 
@@ -75,7 +75,7 @@ impl Member {
         self.durable.instance.is_some()
     }
 
-    pub(super) fn knows(&self, protocol: &str) -> bool {
+    pub(super) fn supports(&self, protocol: &str) -> bool {
         self.metadata(protocol).is_some()
     }
 

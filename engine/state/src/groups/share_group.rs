@@ -91,9 +91,9 @@ pub struct AlterShareGroup {
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub enum ShareChange {
     /// Partitions of these topics will know of it.
-    Read(Vec<TopicId>),
+    AddTopics(Vec<TopicId>),
     /// They have forgotten it.
-    Forget(Vec<TopicId>),
+    RemoveTopics(Vec<TopicId>),
     /// Its settings, all or none.
     Settings(Vec<(String, Change)>),
 }
@@ -110,7 +110,7 @@ pub struct ShareGroup {
 impl ShareGroup {
     /// The group that a generation stands for, if it does; see `FORMAT.md` beside the crate.
     pub fn of(generation: &Generation) -> Option<ShareGroup> {
-        let mut group = generation.is_of_share_group().then(ShareGroup::default)?;
+        let mut group = generation.is_share_group().then(ShareGroup::default)?;
         for (key, value) in generation.protocol.lines().filter_map(|line| line.split_once('=')) {
             match key {
                 TOPIC => group.topics.extend(value.parse().map(TopicId)),
@@ -129,7 +129,7 @@ impl ShareGroup {
             protocol_type: SHARE.into(),
             leader: SHARE.into(),
             protocol,
-            ..Generation::of_nobody(since)
+            ..Generation::without_members(since)
         }
     }
 
@@ -139,8 +139,8 @@ impl ShareGroup {
     /// [`Code::InvalidSetting`] says what a setting may be.
     pub fn altered(mut self, change: &ShareChange) -> Result<ShareGroup> {
         match change {
-            ShareChange::Read(topics) => self.topics.extend(topics),
-            ShareChange::Forget(topics) => {
+            ShareChange::AddTopics(topics) => self.topics.extend(topics),
+            ShareChange::RemoveTopics(topics) => {
                 let gone = BTreeSet::from_iter(topics);
                 self.topics.retain(|topic| !gone.contains(topic));
             }

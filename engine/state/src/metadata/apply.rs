@@ -39,13 +39,13 @@ impl Metadata {
             Command::AllocateProducers { count } => self.allocate_producers(*count),
             Command::PurgeDone { topic, node, shard } => Ok(self.purge_done(*topic, *node, *shard)),
             Command::FinalizeFeatures { features } => Ok(self.finalize_features(*features)),
-            Command::Announce(said) => self.announce(said),
+            Command::Announce(announcement) => self.announce(announcement),
             Command::SetNodeState { node, state } => self.set_node_state(*node, *state),
             Command::SetOffline { node, offline } => self.set_offline(*node, *offline),
             Command::ReplaceNode(new) => self.replace_node(new),
             Command::NodeRebuilt { node, directory } => self.node_rebuilt(*node, *directory),
             Command::RenewReplica { raft_group, replica } => self.renew_replica(*raft_group, *replica),
-            Command::Reshape(reshape) => self.reshape(reshape),
+            Command::Topology(reshape) => self.change_topology(reshape),
         }
     }
 
@@ -117,7 +117,7 @@ impl Metadata {
             return Err(invalid_partitions(message));
         }
         let replicas = replication.replicas(self.tables.size());
-        let end = |next: u64, more: u64| next.checked_add(more).ok_or_else(ids_used_up);
+        let end = |next: u64, more: u64| next.checked_add(more).ok_or_else(ids_exhausted);
         let raft_group_end = end(self.next_raft_group, partitions.into())?;
         let replica_end = end(self.next_replica, u64::from(partitions) * replicas as u64)?;
         let wanted = PlacementRequest {
@@ -126,7 +126,7 @@ impl Metadata {
             first_raft_group: self.next_raft_group,
             old,
             per_shard_max,
-            minds_racks: self.tables.has_reassignments(),
+            is_rack_aware: self.tables.has_reassignments(),
         };
         let places = self.loads.place(&self.tables.nodes, &wanted)?;
         let mut ids = (self.next_replica..).map(ReplicaId);
@@ -221,7 +221,7 @@ impl Metadata {
             ));
         }
         let first = ProducerId(self.next_producer);
-        self.next_producer = first.0.checked_add(i64::from(count)).ok_or_else(ids_used_up)?;
+        self.next_producer = first.0.checked_add(i64::from(count)).ok_or_else(ids_exhausted)?;
         Ok(Outcome::Producers { first, count })
     }
 
@@ -246,6 +246,6 @@ fn invalid_partitions(message: String) -> Error {
     Error::new(Code::InvalidPartitions, message)
 }
 
-fn ids_used_up() -> Error {
+fn ids_exhausted() -> Error {
     Error::new(Code::LimitReached, "the counter of ids is used up: no more can be given out")
 }

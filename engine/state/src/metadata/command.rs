@@ -5,7 +5,7 @@ use super::FEATURE_CLUSTER;
 use super::factor::ReplicationFactor;
 use super::flat::{ReadContext, Reader, put_count, put_head, put_string};
 use super::node::{Announcement, MEMBER_BYTES, Member, NodeState, put_member, read_flag, read_member};
-use super::reshape::Reshape;
+use super::topology::TopologyChange;
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::node::topic::{TopicName, TopicSettings};
@@ -93,7 +93,7 @@ pub enum Command {
         replica: ReplicaId,
     },
     /// Changes who the nodes are, or where partitions lie.
-    Reshape(Reshape),
+    Topology(TopologyChange),
 }
 
 /// The birth of the metadata.
@@ -207,7 +207,7 @@ impl Init {
     }
 
     /// The one member of a node that is alone, which every release reads.
-    pub(super) fn alone(&self) -> Option<&Member> {
+    pub(super) fn standalone_member(&self) -> Option<&Member> {
         match &self.members[..] {
             [one] if !self.is_cluster() => {
                 Some(one).filter(|one| (one.id, one.batch_bytes_max) == (NodeId::FIRST, 0))
@@ -259,7 +259,7 @@ impl Command {
                 out.put_u32_le(node.0);
                 out.put_u8((*offline).into());
             }
-            Command::Reshape(reshape) => reshape.put(&mut out),
+            Command::Topology(reshape) => reshape.put(&mut out),
             Command::ReplaceNode(member) => put_member(&mut out, member),
             Command::RenewReplica { raft_group, replica } => {
                 out.put_u64_le(raft_group.0);
@@ -310,7 +310,7 @@ impl Command {
                 raft_group: RaftGroupId(reader.u64()?),
                 replica: ReplicaId(reader.u64()?),
             },
-            (_, 1) => Command::Reshape(Reshape::read(&mut reader, kind)?),
+            (_, 1) => Command::Topology(TopologyChange::read(&mut reader, kind)?),
             _ => return Err(reader.unsupported(kind, version)),
         };
         if command.version() != version {
@@ -323,7 +323,7 @@ impl Command {
     /// The lowest that can say it: a node that is alone writes what every release reads.
     fn version(&self) -> u16 {
         let is_newer = match self {
-            Command::Init(init) => init.alone().is_none(),
+            Command::Init(init) => init.standalone_member().is_none(),
             Command::CreateTopic(create) => create.replication != ReplicationFactor::Cluster,
             Command::PurgeDone { node, .. } => *node != NodeId::FIRST,
             _ => false,
@@ -347,14 +347,14 @@ impl Command {
             Command::ReplaceNode(_) => 12,
             Command::NodeRebuilt { .. } => 13,
             Command::RenewReplica { .. } => 14,
-            Command::Reshape(reshape) => reshape.kind(),
+            Command::Topology(reshape) => reshape.kind(),
         }
     }
 }
 
 fn put_init(out: &mut BytesMut, init: &Init) {
     out.put_slice(init.cluster.as_bytes());
-    if let Some(member) = init.alone() {
+    if let Some(member) = init.standalone_member() {
         out.put_slice(member.directory.as_bytes());
         out.put_u16_le(member.shards);
     }
@@ -363,7 +363,7 @@ fn put_init(out: &mut BytesMut, init: &Init) {
     out.put_u64_le(init.next_raft_group.0);
     out.put_i64_le(init.next_producer.0);
     out.put_u64_le(init.next_replica.0);
-    if init.alone().is_none() {
+    if init.standalone_member().is_none() {
         put_count(out, init.members.len());
         init.members.iter().for_each(|member| put_member(out, member));
     }

@@ -11,7 +11,7 @@ pub enum ReplicationFactor {
     #[default]
     Cluster,
     /// So many were asked for: 1 stays 1, whatever the cluster has.
-    Asked(u16),
+    Fixed(u16),
 }
 
 impl ReplicationFactor {
@@ -19,11 +19,11 @@ impl ReplicationFactor {
     ///
     /// # Errors
     /// [`Code::InvalidReplication`] for what they cannot give.
-    pub fn new(asked: i16, nodes: usize) -> Result<ReplicationFactor> {
-        let factor = match u16::try_from(asked) {
-            Ok(asked) => ReplicationFactor::Asked(asked),
-            Err(_) if asked == -1 => ReplicationFactor::Cluster,
-            Err(_) => return Err(refused(asked, nodes)),
+    pub fn new(requested: i16, nodes: usize) -> Result<ReplicationFactor> {
+        let factor = match u16::try_from(requested) {
+            Ok(requested) => ReplicationFactor::Fixed(requested),
+            Err(_) if requested == -1 => ReplicationFactor::Cluster,
+            Err(_) => return Err(refused(requested, nodes)),
         };
         factor.check(nodes).map(|()| factor)
     }
@@ -31,10 +31,10 @@ impl ReplicationFactor {
     /// Refuses what so many nodes cannot give.
     pub(super) fn check(self, nodes: usize) -> Result<()> {
         match self {
-            ReplicationFactor::Asked(asked)
-                if !(1..=REPLICAS_MAX.min(nodes)).contains(&usize::from(asked)) =>
+            ReplicationFactor::Fixed(requested)
+                if !(1..=REPLICAS_MAX.min(nodes)).contains(&usize::from(requested)) =>
             {
-                Err(refused(asked, nodes))
+                Err(refused(requested, nodes))
             }
             _ => Ok(()),
         }
@@ -42,7 +42,7 @@ impl ReplicationFactor {
 
     /// Whether one replica was asked for: the loss of its node is accepted.
     pub fn is_single(self) -> bool {
-        self == ReplicationFactor::Asked(1)
+        self == ReplicationFactor::Fixed(1)
     }
 
     /// How many replicas that are with so many nodes. Two become three where there is a third node: two voters stop when
@@ -55,24 +55,24 @@ impl ReplicationFactor {
     pub(super) fn number(self) -> u16 {
         match self {
             ReplicationFactor::Cluster => 0,
-            ReplicationFactor::Asked(asked) => asked,
+            ReplicationFactor::Fixed(requested) => requested,
         }
     }
 
     pub(super) fn from_number(number: u16) -> ReplicationFactor {
         match number {
             0 => ReplicationFactor::Cluster,
-            asked => ReplicationFactor::Asked(asked),
+            requested => ReplicationFactor::Fixed(requested),
         }
     }
 }
 
-fn refused(asked: impl Display, nodes: usize) -> Error {
+fn refused(requested: impl Display, nodes: usize) -> Error {
     let most = nodes.min(REPLICAS_MAX);
     let have = match nodes {
         1 => "there is one node: ask for a replication factor of 1".to_string(),
         _ => format!("there are {nodes} nodes: ask for a replication factor of 1 to {most}"),
     };
-    let message = format!("{have}, or for -1, which follows the cluster, and not for {asked}");
+    let message = format!("{have}, or for -1, which follows the cluster, and not for {requested}");
     Error::new(Code::InvalidReplication, message)
 }

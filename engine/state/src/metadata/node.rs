@@ -18,7 +18,7 @@ pub struct Node {
     /// The data directory that the number is bound to.
     pub directory: Uuid,
     /// It has joined, or another directory had the number before: what this one has came to it from others.
-    pub is_later: bool,
+    pub joined_later: bool,
     /// It has not yet everything again that was lost with its disk.
     pub is_rebuilding: bool,
     /// The directory's shards, fixed when it is formatted.
@@ -43,7 +43,7 @@ pub struct Node {
 
 /// What a node is to a partition that moves, in Kafka's words.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Side {
+pub enum ThrottleSide {
     /// It gives records.
     Leader = 0,
     /// It fetches them.
@@ -120,7 +120,7 @@ impl Node {
         Node {
             id,
             directory,
-            is_later: false,
+            joined_later: false,
             is_rebuilding: false,
             shards,
             state: NodeState::Active,
@@ -140,13 +140,13 @@ impl Node {
     }
 
     /// Whether it has a number, and has not heard from the cluster yet. Perhaps nobody can reach it.
-    pub fn is_arriving(&self) -> bool {
+    pub fn is_joining(&self) -> bool {
         self.joined_at.is_some() && self.addresses.is_none()
     }
 
     /// Whether it may be given replicas and a vote.
-    pub fn counts(&self) -> bool {
-        self.stays() && !self.is_arriving()
+    pub fn is_eligible(&self) -> bool {
+        self.stays() && !self.is_joining()
     }
 
     /// Where it listens for the others, as it has said last.
@@ -161,7 +161,7 @@ impl Node {
 
     /// Its replica of each state group.
     pub fn state_replica(&self) -> ReplicaId {
-        state_replica(self.id, self.is_later.then_some(self.directory))
+        state_replica(self.id, self.joined_later.then_some(self.directory))
     }
 
     pub(super) fn put(&self, out: &mut BytesMut, version: u16) {
@@ -176,7 +176,7 @@ impl Node {
         );
         out.put_u8(self.state as u8);
         out.put_u8(self.offline.into());
-        out.put_u8(self.is_later.into());
+        out.put_u8(self.joined_later.into());
         out.put_u8(self.is_rebuilding.into());
         out.put_u8(self.addresses.is_some().into());
         if let Some(addresses) = &self.addresses {
@@ -203,7 +203,7 @@ impl Node {
             (node.votes, node.throttles) = (read_flag(reader)?, [reader.u64()?, reader.u64()?]);
             node.joined_at = read_flag(reader)?.then(|| Address::read(reader)).transpose()?;
         }
-        Ok(Node { state, offline, is_later, is_rebuilding, rack, addresses, ..node })
+        Ok(Node { state, offline, joined_later: is_later, is_rebuilding, rack, addresses, ..node })
     }
 }
 
@@ -284,7 +284,7 @@ impl Announcement {
 }
 
 /// Whether others can use what a node says of itself, and it is within the limits.
-pub(super) fn is_sound(batch_bytes_max: u32, rack: &str, addresses: &Addresses) -> bool {
+pub(super) fn is_valid_announcement(batch_bytes_max: u32, rack: &str, addresses: &Addresses) -> bool {
     batch_bytes_max > 0
         && rack.len() <= NAME_BYTES_MAX
         && addresses.kafka.len() <= LISTENERS_MAX

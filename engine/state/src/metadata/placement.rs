@@ -22,7 +22,7 @@ pub(super) struct PlacementRequest<'a> {
     /// The most that a shard may hold.
     pub(super) per_shard_max: u32,
     /// Whether racks count: releases without moves do not look at them.
-    pub(super) minds_racks: bool,
+    pub(super) is_rack_aware: bool,
 }
 
 /// What each shard holds, the deleted ones included that still take room, and how many partitions each node leads first.
@@ -73,7 +73,7 @@ impl Loads {
     pub(super) fn place(&self, nodes: &[Node], request: &PlacementRequest<'_>) -> Result<Vec<Places>> {
         let mut candidates: Vec<_> = nodes
             .iter()
-            .filter(|node| node.counts())
+            .filter(|node| node.is_eligible())
             .map(|node| Candidate::new(self, node, request.old))
             .collect();
         candidates.sort_by_key(|candidate| !candidate.node.votes);
@@ -130,7 +130,7 @@ fn place_one(
         let best = free.min_by_key(|candidate| {
             let beside = taken
                 .iter()
-                .filter(|other: &&&Node| request.minds_racks && candidate.node.shares_rack(other));
+                .filter(|other: &&&Node| request.is_rack_aware && candidate.node.shares_rack(other));
             let rank = if is_first {
                 candidate.rank_to_lead(raft_group)
             } else {

@@ -1,7 +1,7 @@
 //! Group 0's whole state as bytes. Layout: `FORMAT.md` beside the crate. Restoring trusts no length, and refuses
 //! what no history of commands leads to.
 
-mod restoring;
+mod restore;
 mod rows;
 
 use super::Metadata;
@@ -9,7 +9,7 @@ use super::flat::{ReadContext, Reader, put_count, put_fixed, put_list};
 use super::node::{MEMBER_BYTES, Node};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Error, NodeId, Result};
-use restoring::Restoring;
+use restore::Restorer;
 use rows::{TOMBSTONE_BYTES_MIN, TOPIC_BYTES_MIN, put_tombstone, put_topic, read_tombstone, read_topic};
 use zerocopy::little_endian::{I64, U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -75,16 +75,16 @@ impl Metadata {
         }
         let head: &Head = reader.fixed()?;
         let nodes = match version {
-            1 => restoring::alone(head),
+            1 => restore::standalone_nodes(head),
             _ => {
                 let count = reader.count(MEMBER_BYTES)?;
                 (0..count).map(|_| Node::read(&mut reader, version)).collect::<Result<_>>()?
             }
         };
-        let mut restoring = Restoring::new(head, nodes).map_err(|why| reader.malformed(why))?;
+        let mut restoring = Restorer::new(head, nodes).map_err(|why| reader.malformed(why))?;
         if version > 2 {
             let removed = reader.list(|reader| reader.u32().map(NodeId))?;
-            restoring.shape(removed, reader.u64()?, reader.u64()?).map_err(|why| reader.malformed(why))?;
+            restoring.topology(removed, reader.u64()?, reader.u64()?).map_err(|why| reader.malformed(why))?;
         }
         for _ in 0..reader.count(TOPIC_BYTES_MIN)? {
             let topic = read_topic(&mut reader, version)?;

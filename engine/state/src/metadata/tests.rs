@@ -58,7 +58,7 @@ impl Group {
     }
 
     fn apply(&mut self, command: Command) -> Result<Outcome> {
-        let before = self.machine.rehearse(&command);
+        let before = self.machine.validate(&command);
         self.index += 1;
         let after = self.machine.apply(self.index, &command.encode());
         assert_eq!(before, after, "a rehearsal says what will be");

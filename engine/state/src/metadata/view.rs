@@ -56,7 +56,7 @@ impl Tables {
     }
 
     pub(super) fn size(&self) -> usize {
-        self.nodes.iter().filter(|node| node.counts()).count()
+        self.nodes.iter().filter(|node| node.is_eligible()).count()
     }
 
     /// Puts a topic in, or in the place of its older self. Groups never leave a living topic.
@@ -137,7 +137,7 @@ impl MetadataView {
     }
 
     /// Whether some node is to be removed.
-    pub fn has_leavers(&self) -> bool {
+    pub fn has_leaving_nodes(&self) -> bool {
         !self.nodes().iter().all(Node::stays)
     }
 
@@ -181,8 +181,8 @@ impl MetadataView {
     ///
     /// # Errors
     /// [`Code::InvalidReplication`](flumen_model::Code::InvalidReplication) for what the nodes cannot give.
-    pub fn replication_factor(&self, asked: i16) -> Result<ReplicationFactor> {
-        let factor = ReplicationFactor::new(asked, self.size())?;
+    pub fn replication_factor(&self, requested: i16) -> Result<ReplicationFactor> {
+        let factor = ReplicationFactor::new(requested, self.size())?;
         Ok(if self.size() > 1 { factor } else { ReplicationFactor::Cluster })
     }
 
@@ -222,7 +222,7 @@ impl MetadataView {
     }
 
     /// The topics that another view lacks, or may have in another form. Costs little where one view came of the other.
-    pub fn topics_unlike(&self, other: &MetadataView) -> impl Iterator<Item = &Arc<Topic>> {
+    pub fn topics_changed_from(&self, other: &MetadataView) -> impl Iterator<Item = &Arc<Topic>> {
         let topics = self.tables.topics.unshared(&other.tables.topics).map(|(_, topic)| topic);
         topics.filter(|topic| !other.topic_by_id(topic.id).is_some_and(|theirs| Arc::ptr_eq(topic, theirs)))
     }

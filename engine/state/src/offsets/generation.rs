@@ -118,12 +118,12 @@ impl GroupMember {
 
 impl Generation {
     /// Whether it stands for a share group: no other one has a leader and no members.
-    pub fn is_of_share_group(&self) -> bool {
+    pub fn is_share_group(&self) -> bool {
         self.members.is_empty() && &*self.leader == crate::groups::SHARE
     }
 
     /// That of a group whose consumers only commit: it never had members.
-    pub fn of_nobody(since: UnixMillis) -> Generation {
+    pub fn without_members(since: UnixMillis) -> Generation {
         let (protocol_type, protocol, leader) = Default::default();
         Generation { number: 0, since, protocol_type, protocol, leader, members: Vec::new() }
     }

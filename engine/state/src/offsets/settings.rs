@@ -138,7 +138,8 @@ mod tests {
         let bytes = state.snapshot();
         let settings = b"\x01\0\0\0\x01\0\0\0g\x01\0\0\0\x01\0\0\0k\x07\0\0\0";
         assert_eq!(bytes, [&[3, 0, 1, 0, 0, 0, 0, 0, 0, 0][..], &[0; 8], settings].concat());
-        for copy in [Offsets::restore(&bytes).unwrap(), state.alone(UnixMillis(0), &BTreeMap::new())] {
+        for copy in [Offsets::restore(&bytes).unwrap(), state.to_standalone(UnixMillis(0), &BTreeMap::new())]
+        {
             assert_eq!((copy.snapshot(), copy.state_bytes()), (bytes.clone(), state.state_bytes()));
         }
         (0..bytes.len()).for_each(|cut| assert!(Offsets::restore(&bytes[..cut]).is_err()));

@@ -5,7 +5,7 @@ use super::Offsets;
 use super::command::OFFSET_METADATA_BYTES_MAX;
 use super::generation::Generation;
 use super::settings;
-use super::shared::SharedMap;
+use super::shared_map::SharedMap;
 use super::subscription::{
     Key, OFFSET_BYTES, OffsetAndMetadata, SUBSCRIPTION_BYTES, Subscription, SubscriptionName,
     bytes_of_generation,
@@ -161,7 +161,7 @@ fn pieces_of_subscription(
     let offsets = subscription.shared().clone();
     let head = piece(|out| {
         put_string(out, name.as_str());
-        out.put_i64_le(subscription.used().0);
+        out.put_i64_le(subscription.last_commit_time().0);
         put_count(out, offsets.len());
     });
     let offsets = offsets.into_blocks().map(|block| {

@@ -1,7 +1,7 @@
 //! A named subscription and its positions, as values. Nothing here knows limits or commands.
 
 use super::generation::Generation;
-use super::shared::SharedMap;
+use super::shared_map::SharedMap;
 use flumen_model::node::limits::NAME_BYTES_MAX;
 use flumen_model::node::topic::check_name;
 use flumen_model::{Code, Error, Offset, PartitionNumber, Result, TopicId, UnixMillis};
@@ -88,21 +88,25 @@ pub(super) type Key = (TopicId, PartitionNumber);
 /// A subscription's positions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subscription {
-    used: UnixMillis,
+    last_commit_time: UnixMillis,
     generation: Option<Rc<Generation>>,
     offsets: SharedMap<Key, OffsetAndMetadata>,
 }
 
 impl Default for Subscription {
     fn default() -> Subscription {
-        Subscription { used: UnixMillis(i64::MIN), generation: None, offsets: SharedMap::default() }
+        Subscription {
+            last_commit_time: UnixMillis(i64::MIN),
+            generation: None,
+            offsets: SharedMap::default(),
+        }
     }
 }
 
 impl Subscription {
     /// The newest time of a commit.
-    pub fn used(&self) -> UnixMillis {
-        self.used
+    pub fn last_commit_time(&self) -> UnixMillis {
+        self.last_commit_time
     }
 
     /// The newest durable generation of the consumer group, when it had members since it began.
@@ -119,12 +123,12 @@ impl Subscription {
     /// members and positions. A native subscription, which never had a generation, is its owner's to delete; where only the
     /// name can tell, one that no native subscription may have does. A share group stays, too.
     pub fn is_unused(&self, name: &SubscriptionName, now: UnixMillis, unused_ms: u64) -> bool {
-        let is_shared = self.generation().is_some_and(Generation::is_of_share_group);
+        let is_shared = self.generation().is_some_and(Generation::is_share_group);
         if is_shared || self.has_members() || (self.generation.is_none() && name.is_plain()) {
             return false;
         }
-        let emptied = self.generation().map_or(self.used, |generation| generation.since);
-        let is_old = self.used.max(emptied).0 < now.0.saturating_sub_unsigned(unused_ms);
+        let emptied = self.generation().map_or(self.last_commit_time, |generation| generation.since);
+        let is_old = self.last_commit_time.max(emptied).0 < now.0.saturating_sub_unsigned(unused_ms);
         is_old || self.offsets.is_empty()
     }
 
@@ -159,7 +163,7 @@ impl Subscription {
     }
 
     /// Whether there is a position in any partition of the topic.
-    pub(super) fn knows(&self, topic: TopicId) -> bool {
+    pub(super) fn has_topic(&self, topic: TopicId) -> bool {
         self.offsets.first_from(&(topic, PartitionNumber(0))).is_some_and(|(of, _)| *of == topic)
     }
 
@@ -177,7 +181,7 @@ impl Subscription {
 
     /// It was used; a clock that jumped back changes nothing.
     pub(super) fn touch(&mut self, time: UnixMillis) {
-        self.used = self.used.max(time);
+        self.last_commit_time = self.last_commit_time.max(time);
     }
 
     /// Takes the place of the generation before it.

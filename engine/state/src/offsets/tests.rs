@@ -109,7 +109,7 @@ fn a_commit_makes_the_subscription_and_the_last_one_holds() {
     assert_eq!(offsets, [(0, 3, "back"), (1, 8, "bc")], "backwards is allowed, and the later of two holds");
     let committed = subscription.committed_offset(topic(1), PartitionNumber(0)).expect("committed");
     assert_eq!(
-        (committed.leader_epoch, committed.time, subscription.used()),
+        (committed.leader_epoch, committed.time, subscription.last_commit_time()),
         (2, UnixMillis(12), UnixMillis(12))
     );
     assert_eq!(group.machine.subscriptions().map(|(name, _)| name.as_str()).collect::<Vec<_>>(), ["s"]);

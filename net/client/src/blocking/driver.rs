@@ -1,7 +1,7 @@
 //! Runs an engine on the caller's thread: opens its sockets, moves its bytes, and waits on the sockets themselves. One
 //! connection is read with a plain blocking read, so that an answer costs one system call.
 
-use crate::blocking::opening::{Looked, Opening};
+use crate::blocking::connecting::{ConnectState, Connecting};
 use crate::blocking::socket::{failed, gone, read_error, write_all};
 use crate::core::moment::{Moment, earlier};
 use crate::core::session::{Engine, SocketId};
@@ -29,16 +29,16 @@ pub(crate) struct Driver<E> {
     engine: E,
     origin: Instant,
     sockets: BTreeMap<SocketId, Socket>,
-    openings: BTreeMap<SocketId, Opening>,
+    connecting: BTreeMap<SocketId, Connecting>,
     /// Sockets that were given up before anybody answered.
-    silent: usize,
+    timed_out_connects: usize,
 }
 
 impl<E: Engine> Driver<E> {
     pub(crate) fn new(servers: &Servers, mut engine: E) -> Driver<E> {
         engine.session().set_servers(servers);
-        let (sockets, openings) = (BTreeMap::new(), BTreeMap::new());
-        Driver { engine, origin: Instant::now(), sockets, openings, silent: 0 }
+        let (sockets, connecting) = (BTreeMap::new(), BTreeMap::new());
+        Driver { engine, origin: Instant::now(), sockets, connecting, timed_out_connects: 0 }
     }
 
     pub(crate) fn engine(&mut self) -> &mut E {
@@ -55,7 +55,7 @@ impl<E: Engine> Driver<E> {
         until: Option<Moment>,
         mut ready: impl FnMut(&mut E, Moment) -> Option<T>,
     ) -> Option<T> {
-        let mut looked = false;
+        let mut state = false;
         loop {
             let now = self.now();
             self.engine.step(now);
@@ -67,7 +67,7 @@ impl<E: Engine> Driver<E> {
             }
             if until.is_some_and(|until| until <= now) {
                 // Even who waits for nothing gets what is already here.
-                if std::mem::replace(&mut looked, true) || !self.look() {
+                if std::mem::replace(&mut state, true) || !self.poll_ready() {
                     return None;
                 }
             } else if !changed {
@@ -84,15 +84,15 @@ impl<E: Engine> Driver<E> {
 
     /// The same, but all that is here is read before the clock is looked at: an answer that has waited is not late.
     pub(crate) fn catch_up(&mut self) {
-        while self.look() {
+        while self.poll_ready() {
             self.open_and_close(self.now());
         }
         self.turn();
     }
 
     /// Reads what is already here. False when there is nothing.
-    fn look(&mut self) -> bool {
-        if self.sockets.is_empty() && self.openings.is_empty() {
+    fn poll_ready(&mut self) -> bool {
+        if self.sockets.is_empty() && self.connecting.is_empty() {
             return false;
         }
         self.take_ready(Some(Duration::ZERO))
@@ -103,14 +103,14 @@ impl<E: Engine> Driver<E> {
         let mut changed = false;
         while let Some(socket) = self.engine.session().next_given_up() {
             self.sockets.remove(&socket);
-            self.silent += usize::from(self.openings.remove(&socket).is_some());
+            self.timed_out_connects += usize::from(self.connecting.remove(&socket).is_some());
             changed = true;
         }
         while let Some((socket, _)) = self.engine.session().next_connect(now) {
             changed = true;
             let address = self.engine.session().address(socket).expect("the session was told of a server");
-            match Opening::begin(&address, self.silent) {
-                Ok(opening) => drop(self.openings.insert(socket, opening)),
+            match Connecting::begin(&address, self.timed_out_connects) {
+                Ok(connecting) => drop(self.connecting.insert(socket, connecting)),
                 Err(error) => self.lost(socket, error),
             }
         }
@@ -118,18 +118,18 @@ impl<E: Engine> Driver<E> {
     }
 
     /// Something is to be seen of a socket that is being opened.
-    fn look_after(&mut self, socket: SocketId, opening: Opening) {
-        match opening.look().and_then(|looked| self.take_in(socket, looked)) {
+    fn check_connecting(&mut self, socket: SocketId, connecting: Connecting) {
+        match connecting.check().and_then(|state| self.apply_connect_state(socket, state)) {
             Ok(()) => {}
             Err(error) => self.lost(socket, error),
         }
     }
 
-    fn take_in(&mut self, socket: SocketId, looked: Looked) -> Result<()> {
-        let stream = match looked {
-            Looked::Stands(stream) => stream,
-            Looked::GoesOn(opening) => {
-                self.openings.insert(socket, opening);
+    fn apply_connect_state(&mut self, socket: SocketId, state: ConnectState) -> Result<()> {
+        let stream = match state {
+            ConnectState::Connected(stream) => stream,
+            ConnectState::InProgress(connecting) => {
+                self.connecting.insert(socket, connecting);
                 return Ok(());
             }
         };
@@ -163,7 +163,7 @@ impl<E: Engine> Driver<E> {
     /// Waits until something came, or the time is over.
     fn wait(&mut self, wait: Option<Duration>) {
         let wait = wait.map(|wait| wait.max(WAIT_MIN));
-        match (self.sockets.len(), self.openings.is_empty()) {
+        match (self.sockets.len(), self.connecting.is_empty()) {
             (0, true) => std::thread::sleep(wait.unwrap_or(WAIT_MIN)),
             (1, true) => {
                 let id = *self.sockets.keys().next().expect("there is one");
@@ -177,8 +177,8 @@ impl<E: Engine> Driver<E> {
     fn take_ready(&mut self, wait: Option<Duration>) -> bool {
         let ready = self.poll(wait);
         for id in &ready {
-            match self.openings.remove(id) {
-                Some(opening) => self.look_after(*id, opening),
+            match self.connecting.remove(id) {
+                Some(connecting) => self.check_connecting(*id, connecting),
                 None => self.read(*id, None),
             }
         }
@@ -187,9 +187,10 @@ impl<E: Engine> Driver<E> {
 
     /// The sockets of which there is news.
     fn poll(&self, wait: Option<Duration>) -> Vec<SocketId> {
-        let standing = self.sockets.iter().map(|(id, one)| (id, PollFd::new(&one.stream, PollFlags::IN)));
-        let opening = self.openings.iter().map(|(id, one)| (id, PollFd::new(&one.stream, PollFlags::OUT)));
-        let (ids, mut fds): (Vec<&SocketId>, Vec<_>) = standing.chain(opening).unzip();
+        let connected = self.sockets.iter().map(|(id, one)| (id, PollFd::new(&one.stream, PollFlags::IN)));
+        let connecting =
+            self.connecting.iter().map(|(id, one)| (id, PollFd::new(&one.stream, PollFlags::OUT)));
+        let (ids, mut fds): (Vec<&SocketId>, Vec<_>) = connected.chain(connecting).unzip();
         let wait = wait.and_then(|wait| Timespec::try_from(wait).ok());
         // An interrupted wait is a short one.
         let _ = poll(&mut fds, wait.as_ref());

@@ -3,8 +3,8 @@
 
 mod admin;
 mod client;
+mod connecting;
 mod driver;
-mod opening;
 mod producer;
 mod raw;
 mod socket;

@@ -1,6 +1,6 @@
 //! Plain sockets: opening, writing and reading them, and what their errors mean to a client.
 
-use crate::blocking::opening::unreachable;
+use crate::blocking::connecting::unreachable;
 use crate::core::connection::Connection;
 use crate::core::outgoing::Outgoing;
 use bytes::Buf;

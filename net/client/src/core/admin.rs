@@ -21,7 +21,7 @@ pub(crate) struct AdminCall<R> {
 const FIRST: Route = Route::Shard(ShardId(0));
 
 fn idempotent<R: Request>(request: R, route: Route) -> AdminCall<R> {
-    AdminCall { request, route, on_loss: OnLoss::Again }
+    AdminCall { request, route, on_loss: OnLoss::Retry }
 }
 
 pub(crate) fn create_topic(
@@ -30,11 +30,11 @@ pub(crate) fn create_topic(
     settings: &[(&str, &str)],
 ) -> AdminCall<CreateTopicRequest> {
     let request = CreateTopicRequest { name: name.to_string(), partitions, settings: owned(settings) };
-    AdminCall { request, route: FIRST, on_loss: OnLoss::Tell }
+    AdminCall { request, route: FIRST, on_loss: OnLoss::Fail }
 }
 
 pub(crate) fn delete_topic(name: &str) -> AdminCall<DeleteTopicRequest> {
-    AdminCall { request: DeleteTopicRequest { name: name.to_string() }, route: FIRST, on_loss: OnLoss::Tell }
+    AdminCall { request: DeleteTopicRequest { name: name.to_string() }, route: FIRST, on_loss: OnLoss::Fail }
 }
 
 pub(crate) fn alter_topic(name: &str, settings: &[(&str, &str)]) -> AdminCall<AlterTopicRequest> {
@@ -82,7 +82,7 @@ pub(crate) fn delete_subscription(name: &str) -> AdminCall<DeleteSubscriptionReq
     AdminCall {
         request: DeleteSubscriptionRequest { subscription: name.to_string() },
         route: FIRST,
-        on_loss: OnLoss::Tell,
+        on_loss: OnLoss::Fail,
     }
 }
 
@@ -103,7 +103,7 @@ pub(crate) fn acknowledge(
 }
 
 fn owner(topic: &str, raft_group: RaftGroupId) -> Route {
-    Route::Owner { topic: topic.to_string(), raft_group }
+    Route::Leader { topic: topic.to_string(), raft_group }
 }
 
 fn owned(settings: &[(&str, &str)]) -> Vec<(String, String)> {

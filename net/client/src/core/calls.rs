@@ -1,7 +1,7 @@
 //! Requests that get one answer, tried until they have it: routed, sent again after losses and refusals that say so,
 //! and given up at their deadline. Batches and subscriptions have their own rules and never come here.
 
-use crate::core::chance::{Backoff, Chance};
+use crate::core::backoff::{Backoff, Rng};
 use crate::core::connection::Connection;
 use crate::core::link::Endpoint;
 use crate::core::moment::{Moment, earlier};
@@ -22,7 +22,7 @@ pub(crate) enum Route {
     /// To one shard of the node that is asked. Shard 0 answers what any or the first answers.
     Shard(ShardId),
     /// To the owner of a group of a topic; the topic's name is needed to ask who that is.
-    Owner {
+    Leader {
         /// The topic.
         topic: String,
         /// The group.
@@ -34,9 +34,9 @@ pub(crate) enum Route {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OnLoss {
     /// It changes nothing when carried out twice: send it again.
-    Again,
+    Retry,
     /// It may be done already: tell the caller.
-    Tell,
+    Fail,
 }
 
 type Send = Box<dyn Fn(&mut Connection) -> Result<u32> + std::marker::Send>;
@@ -67,22 +67,22 @@ impl fmt::Debug for Call {
 #[derive(Debug, Default)]
 pub(crate) struct Calls {
     calls: BTreeMap<CallId, Call>,
-    flights: BTreeMap<(Endpoint, u32), CallId>,
+    in_flight: BTreeMap<(Endpoint, u32), CallId>,
     last: u64,
 }
 
 /// What an answer means.
 #[derive(Debug)]
-pub(crate) enum Verdict {
+pub(crate) enum CallOutcome {
     /// It is the caller's.
-    Answer(CallId, Result<Bytes>),
+    Complete(CallId, Result<Bytes>),
     /// It is sent again later; `misrouted` when the routes are to blame.
-    Again {
+    Retry {
         /// Whether the routes must be fetched anew.
         misrouted: bool,
     },
     /// No call has asked this.
-    NotMine,
+    Unknown,
 }
 
 impl Calls {
@@ -124,12 +124,12 @@ impl Calls {
     }
 
     /// Sends a call. An error is the caller's: the request is too large.
-    pub(crate) fn send(&mut self, id: CallId, place: Endpoint, connection: &mut Connection) -> Result<()> {
+    pub(crate) fn send(&mut self, id: CallId, endpoint: Endpoint, connection: &mut Connection) -> Result<()> {
         let call = self.calls.get_mut(&id).expect("a due call is there");
         match (call.send)(connection) {
             Ok(correlation) => {
                 call.in_flight = true;
-                self.flights.insert((place, correlation), id);
+                self.in_flight.insert((endpoint, correlation), id);
                 Ok(())
             }
             Err(error) => {
@@ -140,26 +140,26 @@ impl Calls {
     }
 
     /// An answer came.
-    pub(crate) fn answered(
+    pub(crate) fn on_response(
         &mut self,
-        place: Endpoint,
+        endpoint: Endpoint,
         correlation: u32,
         body: &Bytes,
         now: Moment,
-        rng: &mut Chance,
-    ) -> Verdict {
-        let Some(id) = self.flights.remove(&(place, correlation)) else { return Verdict::NotMine };
+        rng: &mut Rng,
+    ) -> CallOutcome {
+        let Some(id) = self.in_flight.remove(&(endpoint, correlation)) else { return CallOutcome::Unknown };
         // Its caller may have given it up.
-        let Some(call) = self.calls.get_mut(&id) else { return Verdict::Again { misrouted: false } };
+        let Some(call) = self.calls.get_mut(&id) else { return CallOutcome::Retry { misrouted: false } };
         match refusal(body) {
-            Some(error) if is_passing(&error) => {
+            Some(error) if is_retriable(&error) => {
                 let misrouted = error.kind() == Kind::NotLeader || error.code == Code::NotReady;
-                call.again(error, now, rng);
-                Verdict::Again { misrouted }
+                call.schedule_retry(error, now, rng);
+                CallOutcome::Retry { misrouted }
             }
             refused => {
                 self.calls.remove(&id);
-                Verdict::Answer(id, refused.map_or_else(|| Ok(body.clone()), Err))
+                CallOutcome::Complete(id, refused.map_or_else(|| Ok(body.clone()), Err))
             }
         }
     }
@@ -167,20 +167,20 @@ impl Calls {
     /// A link went down. Tells the calls that end with it.
     pub(crate) fn lost(
         &mut self,
-        place: Endpoint,
+        endpoint: Endpoint,
         error: &Error,
         now: Moment,
-        rng: &mut Chance,
+        rng: &mut Rng,
     ) -> Vec<(CallId, Error)> {
-        let flights: Vec<_> =
-            self.flights.range((place, 0)..=(place, u32::MAX)).map(|(key, id)| (*key, *id)).collect();
+        let in_flight: Vec<_> =
+            self.in_flight.range((endpoint, 0)..=(endpoint, u32::MAX)).map(|(key, id)| (*key, *id)).collect();
         let mut ended = Vec::new();
-        for (key, id) in flights {
-            self.flights.remove(&key);
+        for (key, id) in in_flight {
+            self.in_flight.remove(&key);
             let Some(call) = self.calls.get_mut(&id) else { continue };
             match call.on_loss {
-                OnLoss::Again => call.again(error.clone(), now, rng),
-                OnLoss::Tell => {
+                OnLoss::Retry => call.schedule_retry(error.clone(), now, rng),
+                OnLoss::Fail => {
                     self.calls.remove(&id);
                     let message = format!(
                         "{error}; the request may be carried out already: look before you send it again"
@@ -208,30 +208,30 @@ impl Calls {
 
     /// Whether a call would fail if its connection were closed now.
     pub(crate) fn has_unrepeatable_in_flight(&self) -> bool {
-        self.calls.values().any(|call| call.in_flight && call.on_loss == OnLoss::Tell)
+        self.calls.values().any(|call| call.in_flight && call.on_loss == OnLoss::Fail)
     }
 
     /// Gives up calls that are out of time.
     pub(crate) fn expire(&mut self, now: Moment) -> Vec<(CallId, Error)> {
         let late: Vec<CallId> =
             self.calls.iter().filter(|(_, call)| now >= call.deadline).map(|(id, _)| *id).collect();
-        let give_up = |id| {
+        let expire = |id| {
             let call = self.calls.remove(&id).expect("it was just there");
             (id, expired("the request was not answered in time", call.last_error.as_ref()))
         };
-        late.into_iter().map(give_up).collect()
+        late.into_iter().map(expire).collect()
     }
 
     /// Ends all calls.
     pub(crate) fn end_all(&mut self) -> Vec<CallId> {
-        self.flights.clear();
+        self.in_flight.clear();
         std::mem::take(&mut self.calls).into_keys().collect()
     }
 
     /// Ends the calls to groups that fresh routes do not have.
-    pub(crate) fn without_owner(&mut self, is_gone: impl Fn(RaftGroupId) -> bool) -> Vec<(CallId, Error)> {
+    pub(crate) fn fail_deleted(&mut self, is_gone: impl Fn(RaftGroupId) -> bool) -> Vec<(CallId, Error)> {
         let is_gone =
-            |call: &Call| matches!(call.route, Route::Owner { raft_group, .. } if is_gone(raft_group));
+            |call: &Call| matches!(call.route, Route::Leader { raft_group, .. } if is_gone(raft_group));
         let gone: Vec<CallId> = self
             .calls
             .iter()
@@ -262,7 +262,7 @@ impl Calls {
 }
 
 impl Call {
-    fn again(&mut self, error: Error, now: Moment, rng: &mut Chance) {
+    fn schedule_retry(&mut self, error: Error, now: Moment, rng: &mut Rng) {
         self.in_flight = false;
         self.not_before = now.plus(self.backoff.wait(rng));
         self.last_error = Some(error);
@@ -270,7 +270,7 @@ impl Call {
 }
 
 /// Whether the same request may succeed later or elsewhere.
-pub(crate) fn is_passing(error: &Error) -> bool {
+pub(crate) fn is_retriable(error: &Error) -> bool {
     matches!(error.kind(), Kind::Retry | Kind::NotLeader | Kind::Closed)
 }
 

@@ -235,7 +235,7 @@ impl Connection {
                 self.led.extend(leader_told(&body));
                 Ok(Some(Event::PushEnd { handle: header.correlation(), error: decode_push_end(&body)? }))
             }
-            _ => Err(nonsense(format!("frame kind {:#06x} is none of a server's", header.kind()))),
+            _ => Err(protocol_violation(format!("frame kind {:#06x} is none of a server's", header.kind()))),
         }
     }
 
@@ -243,7 +243,7 @@ impl Connection {
         // An error is the server's refusal of the connection, at any time.
         let hello = decode_reply::<HelloRequest>(body)?;
         if self.hello.is_some() {
-            return Err(nonsense("a second hello came"));
+            return Err(protocol_violation("a second hello came"));
         }
         self.hello = Some(hello.clone());
         Ok(Event::Opened(hello))
@@ -255,7 +255,10 @@ impl Connection {
         if self.hello.is_none()
             || !asked.is_some_and(|one| one.correlation == correlation && one.kind == kind)
         {
-            return Err(nonsense(format!("an answer to {} {correlation} came out of its turn", kind.name())));
+            return Err(protocol_violation(format!(
+                "an answer to {} {correlation} came out of its turn",
+                kind.name()
+            )));
         }
         self.led.extend(leader_told(&body));
         if kind == FrameKind::Produce {
@@ -267,6 +270,6 @@ impl Connection {
 }
 
 #[cold]
-fn nonsense(what: impl std::fmt::Display) -> Error {
+fn protocol_violation(what: impl std::fmt::Display) -> Error {
     Error::new(Code::InvalidRequest, format!("the server does not keep to the protocol: {what}"))
 }

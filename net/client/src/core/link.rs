@@ -1,6 +1,6 @@
 //! The way to one shard: down, connecting, or up, and when to try again. Decides nothing about what is sent over it.
 
-use crate::core::chance::{Backoff, Chance};
+use crate::core::backoff::{Backoff, Rng};
 use crate::core::connection::Connection;
 use crate::core::moment::Moment;
 use crate::settings::Settings;
@@ -123,7 +123,7 @@ impl Link {
     }
 
     /// The socket is gone, or was never there. The next one may be opened after a pause, or `at_once`.
-    pub(crate) fn went_down(&mut self, error: Error, at_once: bool, now: Moment, rng: &mut Chance) {
+    pub(crate) fn went_down(&mut self, error: Error, at_once: bool, now: Moment, rng: &mut Rng) {
         let address = self.live.take().and_then(|live| live.address);
         if self.last_error.is_none() {
             tracing::warn!(address = address.as_deref(), %error, "waiting for a node, and trying again");

@@ -2,10 +2,9 @@
 //! run the same code. Never a clock, a socket, a thread or a runtime: a test reads these files to keep it so.
 
 pub mod admin;
-mod agenda;
+mod backoff;
 mod bootstrap;
 pub(crate) mod calls;
-mod chance;
 pub mod connection;
 mod link;
 pub mod moment;
@@ -13,6 +12,7 @@ pub mod outgoing;
 pub mod producer;
 mod receive;
 mod routes;
+mod schedule;
 pub mod session;
 mod stall;
 pub mod subscriber;

@@ -2,9 +2,9 @@
 //! refreshed when they prove wrong, and calls. One node is asked; records go straight to the leaders that it names. The face
 //! opens sockets and moves bytes when it is told to. Never knows what a batch or a subscription is for.
 
+use crate::core::backoff::Rng;
 use crate::core::bootstrap::BootstrapNodes;
-use crate::core::calls::{CallId, Calls, OnLoss, Route, Verdict, is_passing};
-use crate::core::chance::Chance;
+use crate::core::calls::{CallId, CallOutcome, Calls, OnLoss, Route, is_retriable};
 use crate::core::connection::{Connection, Event};
 pub use crate::core::link::SocketId;
 use crate::core::link::{BOOTSTRAP, Endpoint, Link};
@@ -59,7 +59,7 @@ pub(crate) enum Notice {
 #[derive(Debug)]
 pub struct Session {
     settings: Settings,
-    rng: Chance,
+    rng: Rng,
     bootstrap: BootstrapNodes,
     links: BTreeMap<Endpoint, Link>,
     last_socket: u64,
@@ -89,7 +89,7 @@ impl Session {
             let message = format!("a client id has at most {CLIENT_ID_BYTES_MAX} bytes; give a shorter one");
             return Err(Error::new(Code::InvalidRequest, message));
         }
-        let rng = Chance::new(settings.seed);
+        let rng = Rng::new(settings.seed);
         Ok(Session {
             settings,
             rng,
@@ -126,7 +126,7 @@ impl Session {
         self.shards
     }
 
-    pub(crate) fn chance(&mut self) -> &mut Chance {
+    pub(crate) fn chance(&mut self) -> &mut Rng {
         &mut self.rng
     }
 
@@ -231,7 +231,7 @@ impl Session {
         on_loss: OnLoss,
         now: Moment,
     ) -> CallId {
-        if let Route::Owner { topic, .. } = &route {
+        if let Route::Leader { topic, .. } = &route {
             // So that refreshes ask for it.
             self.routes.topic(topic);
         }
@@ -371,7 +371,7 @@ impl Session {
             true => connection.send(&routes),
             false => connection.send(&metadata),
         };
-        let call = self.calls.add(send, Route::Shard(ShardId(0)), OnLoss::Again, now, &self.settings);
+        let call = self.calls.add(send, Route::Shard(ShardId(0)), OnLoss::Retry, now, &self.settings);
         self.refresh = Some((call, topics));
     }
 
@@ -379,7 +379,7 @@ impl Session {
         for (id, route) in self.calls.due(now) {
             let place = match &route {
                 Route::Shard(shard) => Some(Endpoint::bootstrap(*shard)),
-                Route::Owner { raft_group, .. } => self.routes.endpoint(*raft_group),
+                Route::Leader { raft_group, .. } => self.routes.endpoint(*raft_group),
             };
             let Some(place) = place else {
                 self.routes.invalidate();
@@ -407,7 +407,7 @@ impl Session {
                 self.reached.extend(metadata.source());
                 self.routes.learn(&requested, metadata);
                 self.check_unreachable_leaders(now);
-                let gone = self.calls.without_owner(|raft_group| !self.routes.has(raft_group));
+                let gone = self.calls.fail_deleted(|raft_group| !self.routes.has(raft_group));
                 let gone =
                     gone.into_iter().map(|(call, error)| Notice::CallCompleted { call, result: Err(error) });
                 self.notices.extend(gone);
@@ -458,7 +458,7 @@ impl Session {
             Event::Reply { kind: FrameKind::Ping, .. } => return,
             Event::Reply { correlation, body, .. } => return self.reply(place, correlation, body, now),
             Event::Appended { correlation, result } => {
-                self.batch_error = result.as_ref().err().filter(|error| is_passing(error)).cloned();
+                self.batch_error = result.as_ref().err().filter(|error| is_retriable(error)).cloned();
                 if self.batch_error.as_ref().is_some_and(|error| error.code == Code::NotReady) {
                     self.routes.invalidate();
                 }
@@ -498,11 +498,11 @@ impl Session {
     }
 
     fn reply(&mut self, place: Endpoint, correlation: u32, body: Bytes, now: Moment) {
-        match self.calls.answered(place, correlation, &body, now, &mut self.rng) {
-            Verdict::Answer(call, result) => self.complete_call(call, result, now),
-            Verdict::Again { misrouted: true } => self.routes.invalidate(),
-            Verdict::Again { misrouted: false } => {}
-            Verdict::NotMine => self.notices.push_back(Notice::Reply { place, correlation, body }),
+        match self.calls.on_response(place, correlation, &body, now, &mut self.rng) {
+            CallOutcome::Complete(call, result) => self.complete_call(call, result, now),
+            CallOutcome::Retry { misrouted: true } => self.routes.invalidate(),
+            CallOutcome::Retry { misrouted: false } => {}
+            CallOutcome::Unknown => self.notices.push_back(Notice::Reply { place, correlation, body }),
         }
     }
 

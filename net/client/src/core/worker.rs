@@ -158,7 +158,7 @@ impl WorkerEngine {
             if is_returning || self.in_flight.values().any(|in_flight| *in_flight == place) {
                 continue;
             }
-            let route = Route::Owner { topic: queue.to_string(), raft_group: raft_groups[0] };
+            let route = Route::Leader { topic: queue.to_string(), raft_group: raft_groups[0] };
             let request = TakeRequest {
                 groups: raft_groups,
                 worker: self.worker,
@@ -166,7 +166,7 @@ impl WorkerEngine {
                 bytes_max: self.settings.bytes_max,
                 wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
             };
-            let call = self.session.call(request, route, OnLoss::Again, now);
+            let call = self.session.call(request, route, OnLoss::Retry, now);
             self.in_flight.insert(call, place);
         }
     }
@@ -201,10 +201,10 @@ impl WorkerEngine {
             return;
         }
         for (raft_group, settlements) in coalesce_ranges(self.buffered(), Verdict::Return) {
-            let route = Route::Owner { topic: self.queue.to_string(), raft_group };
+            let route = Route::Leader { topic: self.queue.to_string(), raft_group };
             let request = SettleRequest { group: raft_group, worker: self.worker, settlements };
             // The leader releases the records of a lost connection by itself.
-            self.returning.insert(self.session.call(request, route, OnLoss::Tell, now), raft_group);
+            self.returning.insert(self.session.call(request, route, OnLoss::Fail, now), raft_group);
         }
         self.acquired.retain(Result::is_err);
         (self.return_at, self.is_wanted) = (None, false);

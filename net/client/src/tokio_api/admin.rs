@@ -48,7 +48,7 @@ impl Admin {
 
     pub(crate) async fn call<R: Request + Send + 'static>(&self, request: AdminCall<R>) -> Result<R::Reply> {
         let (caller, response) = oneshot::channel();
-        self.owner.0.act(|engine, waiters, now| {
+        self.owner.0.update(|engine, waiters, now| {
             let call = engine.call(request, now);
             waiters.calls.insert(call, caller);
         });

@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 const SLICES_MAX: usize = 64;
 
 /// A socket that stands.
-pub(crate) struct Wire {
+pub(crate) struct Socket {
     stream: TcpStream,
     /// It took less than was there: its task waits until it takes more.
     blocked: AtomicBool,
@@ -28,7 +28,7 @@ pub(crate) struct Wire {
     pub(crate) changed: Notify,
 }
 
-impl Wire {
+impl Socket {
     /// Writes as much as the socket takes.
     pub(crate) fn write(&self, out: &mut Outgoing) -> Result<()> {
         while out.has_remaining() {
@@ -83,8 +83,8 @@ impl Wire {
 
 /// Runs one connection from its opening to its end.
 pub(crate) async fn run<E: AsyncEngine>(shared: Arc<Shared<E>>, socket: SocketId) {
-    let wire = match open(&shared, socket).await {
-        Ok(stream) => Arc::new(Wire {
+    let open_socket = match open(&shared, socket).await {
+        Ok(stream) => Arc::new(Socket {
             stream,
             blocked: AtomicBool::new(false),
             over: AtomicBool::new(false),
@@ -92,14 +92,14 @@ pub(crate) async fn run<E: AsyncEngine>(shared: Arc<Shared<E>>, socket: SocketId
         }),
         Err(error) => return shared.lost(socket, error),
     };
-    if !shared.connected(socket, &wire) {
+    if !shared.connected(socket, &open_socket) {
         return;
     }
     loop {
-        if let Err(error) = wire.wait().await {
+        if let Err(error) = open_socket.wait().await {
             return shared.lost(socket, error);
         }
-        if !shared.read(socket, &wire) {
+        if !shared.read(socket, &open_socket) {
             return;
         }
     }

@@ -31,10 +31,10 @@ impl Waiters {
         self.slots.insert(Slot::default())
     }
 
-    fn settle(&mut self, place: usize, result: Result<RecordMetadata>) {
-        let slot = &mut self.slots[place];
+    fn complete(&mut self, slot_key: usize, result: Result<RecordMetadata>) {
+        let slot = &mut self.slots[slot_key];
         if slot.abandoned {
-            self.slots.remove(place);
+            self.slots.remove(slot_key);
             return;
         }
         slot.result = Some(result);
@@ -50,16 +50,20 @@ impl AsyncEngine for ProducerEngine {
     fn deliver(&mut self, waiters: &mut Waiters) {
         while let Some(done) = self.next_done() {
             match done {
-                Done::Record { tag, result } => waiters.settle(tag as usize, result),
-                Done::Flushed { tag } => waiters.settle(tag as usize, Ok(flushed())),
+                Done::Record { tag, result } => waiters.complete(tag as usize, result),
+                Done::Flushed { tag } => waiters.complete(tag as usize, Ok(flushed())),
             }
         }
     }
 
     fn end(waiters: &mut Waiters, error: &Error) {
-        let open: Vec<usize> =
-            waiters.slots.iter().filter(|(_, slot)| slot.result.is_none()).map(|(place, _)| place).collect();
-        open.into_iter().for_each(|place| waiters.settle(place, Err(error.clone())));
+        let open: Vec<usize> = waiters
+            .slots
+            .iter()
+            .filter(|(_, slot)| slot.result.is_none())
+            .map(|(slot_key, _)| slot_key)
+            .collect();
+        open.into_iter().for_each(|slot_key| waiters.complete(slot_key, Err(error.clone())));
     }
 }
 
@@ -78,12 +82,12 @@ fn flushed() -> RecordMetadata {
 #[must_use = "a record's error is only told here"]
 pub struct Delivery {
     shared: Arc<Shared<ProducerEngine>>,
-    place: Option<usize>,
+    slot_key: Option<usize>,
 }
 
 impl Delivery {
-    pub(crate) fn new(shared: Arc<Shared<ProducerEngine>>, place: usize) -> Delivery {
-        Delivery { shared, place: Some(place) }
+    pub(crate) fn new(shared: Arc<Shared<ProducerEngine>>, slot_key: usize) -> Delivery {
+        Delivery { shared, slot_key: Some(slot_key) }
     }
 }
 
@@ -91,20 +95,20 @@ impl Future for Delivery {
     type Output = Result<RecordMetadata>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let place = self.place.expect("a future is not polled after it resolved");
+        let slot_key = self.slot_key.expect("a future is not polled after it resolved");
         let result = {
             let mut state = self.shared.lock();
-            let slot = &mut state.waiters.slots[place];
+            let slot = &mut state.waiters.slots[slot_key];
             let result = slot.result.take();
             match result {
-                Some(_) => drop(state.waiters.slots.remove(place)),
+                Some(_) => drop(state.waiters.slots.remove(slot_key)),
                 None => slot.waker = Some(context.waker().clone()),
             }
             result
         };
         match result {
             Some(result) => {
-                self.place = None;
+                self.slot_key = None;
                 Poll::Ready(result)
             }
             None => Poll::Pending,
@@ -114,18 +118,18 @@ impl Future for Delivery {
 
 impl Drop for Delivery {
     fn drop(&mut self) {
-        let Some(place) = self.place else { return };
+        let Some(slot_key) = self.slot_key else { return };
         let mut state = self.shared.lock();
-        let slot = &mut state.waiters.slots[place];
+        let slot = &mut state.waiters.slots[slot_key];
         slot.abandoned = true;
         if slot.result.is_some() {
-            state.waiters.slots.remove(place);
+            state.waiters.slots.remove(slot_key);
         }
     }
 }
 
 impl std::fmt::Debug for Delivery {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Delivery").field("place", &self.place).finish_non_exhaustive()
+        f.debug_struct("Delivery").field("place", &self.slot_key).finish_non_exhaustive()
     }
 }

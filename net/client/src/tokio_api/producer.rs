@@ -27,7 +27,7 @@ impl Producer {
     /// [`ready`](Producer::ready) first.
     pub fn send(&self, record: NewRecord) -> Delivery {
         let shared = &self.owner.0;
-        let place = shared.act(|engine, waiters, now| {
+        let place = shared.update(|engine, waiters, now| {
             let headers: Vec<_> =
                 record.headers.iter().map(|header| (&header.key[..], header.value.as_deref())).collect();
             let record = RecordRef {
@@ -67,7 +67,7 @@ impl Producer {
     /// bad.
     pub async fn flush(&self) -> Result<()> {
         let shared = &self.owner.0;
-        let place = shared.act(|engine, waiters, _| {
+        let place = shared.update(|engine, waiters, _| {
             let place = waiters.reserve();
             engine.flush(place as u64);
             place

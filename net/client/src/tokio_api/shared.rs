@@ -4,7 +4,7 @@
 use crate::core::moment::Moment;
 use crate::core::session::{Engine, SocketId};
 use crate::servers::Servers;
-use crate::tokio_api::connection::{self, Wire};
+use crate::tokio_api::connection::{self, Socket};
 use flumen_model::{Code, Error, Result};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -32,7 +32,7 @@ pub(crate) trait AsyncEngine: Engine {
 pub(crate) struct State<E: AsyncEngine> {
     pub(crate) engine: E,
     pub(crate) waiters: E::Waiters,
-    sockets: BTreeMap<SocketId, Arc<Wire>>,
+    sockets: BTreeMap<SocketId, Arc<Socket>>,
     /// When the keeper wakes up by itself.
     armed: Option<Moment>,
     closed: bool,
@@ -51,7 +51,7 @@ pub(crate) struct Shared<E: AsyncEngine> {
     origin: Instant,
     runtime: Handle,
     /// Wakes the keeper.
-    keeper: Notify,
+    timer: Notify,
     /// Tells all who wait for a change that they must look for themselves.
     pub(crate) changed: Notify,
 }
@@ -78,10 +78,10 @@ impl<E: AsyncEngine> Shared<E> {
             servers: servers.clone(),
             origin: Instant::now(),
             runtime,
-            keeper: Notify::new(),
+            timer: Notify::new(),
             changed: Notify::new(),
         });
-        shared.runtime.spawn(keep(shared.clone()));
+        shared.runtime.spawn(run_timer(shared.clone()));
         Ok(shared)
     }
 
@@ -96,17 +96,20 @@ impl<E: AsyncEngine> Shared<E> {
     }
 
     /// Does something to the engine, and then everything that follows from it.
-    pub(crate) fn act<T>(self: &Arc<Self>, act: impl FnOnce(&mut E, &mut E::Waiters, Moment) -> T) -> T {
+    pub(crate) fn update<T>(
+        self: &Arc<Self>,
+        update: impl FnOnce(&mut E, &mut E::Waiters, Moment) -> T,
+    ) -> T {
         let mut state = self.lock();
         let now = self.now();
         let State { engine, waiters, .. } = &mut *state;
-        let result = act(engine, waiters, now);
-        self.go_on(&mut state, now);
+        let result = update(engine, waiters, now);
+        self.drive(&mut state, now);
         result
     }
 
     /// Steps the engine until nothing follows any more: sockets, writes, deliveries, time.
-    fn go_on(self: &Arc<Self>, state: &mut State<E>, now: Moment) {
+    fn drive(self: &Arc<Self>, state: &mut State<E>, now: Moment) {
         if state.closed {
             return E::end(&mut state.waiters, &closed());
         }
@@ -123,14 +126,14 @@ impl<E: AsyncEngine> Shared<E> {
         let deadline = state.engine.deadline(now);
         if deadline.is_some_and(|deadline| state.armed.is_none_or(|armed| deadline < armed)) {
             state.armed = deadline;
-            self.keeper.notify_one();
+            self.timer.notify_one();
         }
     }
 
     fn open_and_close(self: &Arc<Self>, state: &mut State<E>, now: Moment) {
         while let Some(socket) = state.engine.session().next_given_up() {
-            if let Some(wire) = state.sockets.remove(&socket) {
-                wire.changed.notify_one();
+            if let Some(open_socket) = state.sockets.remove(&socket) {
+                open_socket.changed.notify_one();
             }
         }
         while let Some((socket, _)) = state.engine.session().next_connect(now) {
@@ -141,16 +144,16 @@ impl<E: AsyncEngine> Shared<E> {
     /// Writes what the engine has queued without a step.
     pub(crate) fn write_now(self: &Arc<Self>, state: &mut State<E>, now: Moment) {
         if self.write(state, now) {
-            self.go_on(state, now);
+            self.drive(state, now);
         }
     }
 
     /// Writes what the sockets take. True when one was lost, so that there is more to do.
     fn write(&self, state: &mut State<E>, now: Moment) -> bool {
         let mut lost = Vec::new();
-        for (socket, wire) in &state.sockets {
+        for (socket, open_socket) in &state.sockets {
             let Some(out) = state.engine.session().outgoing(*socket) else { continue };
-            if let Err(error) = wire.write(out) {
+            if let Err(error) = open_socket.write(out) {
                 lost.push((*socket, error));
             }
         }
@@ -160,14 +163,14 @@ impl<E: AsyncEngine> Shared<E> {
     }
 
     /// A socket stands. False when it is not wanted any more.
-    pub(crate) fn connected(self: &Arc<Self>, socket: SocketId, wire: &Arc<Wire>) -> bool {
+    pub(crate) fn connected(self: &Arc<Self>, socket: SocketId, open_socket: &Arc<Socket>) -> bool {
         let mut state = self.lock();
         let now = self.now();
         if state.closed || !state.engine.session().connected(socket, now) {
             return false;
         }
-        state.sockets.insert(socket, wire.clone());
-        self.go_on(&mut state, now);
+        state.sockets.insert(socket, open_socket.clone());
+        self.drive(&mut state, now);
         true
     }
 
@@ -176,22 +179,22 @@ impl<E: AsyncEngine> Shared<E> {
         let mut state = self.lock();
         let now = self.now();
         drop_socket(&mut state, socket, error, now);
-        self.go_on(&mut state, now);
+        self.drive(&mut state, now);
     }
 
     /// Reads what has come. False when the socket has ended.
-    pub(crate) fn read(self: &Arc<Self>, socket: SocketId, wire: &Wire) -> bool {
+    pub(crate) fn read(self: &Arc<Self>, socket: SocketId, open_socket: &Socket) -> bool {
         let mut state = self.lock();
         let now = self.now();
-        let Some(room) = state.engine.session().room(socket).filter(|_| !wire.is_over()) else {
+        let Some(room) = state.engine.session().room(socket).filter(|_| !open_socket.is_over()) else {
             return false;
         };
-        match wire.read(room) {
+        match open_socket.read(room) {
             Ok(0) => return true,
             Ok(bytes) => state.engine.session().received(socket, bytes, now),
             Err(error) => drop_socket(&mut state, socket, error, now),
         }
-        self.go_on(&mut state, now);
+        self.drive(&mut state, now);
         state.sockets.contains_key(&socket)
     }
 
@@ -199,12 +202,12 @@ impl<E: AsyncEngine> Shared<E> {
     pub(crate) fn close(&self) {
         let mut state = self.lock();
         state.closed = true;
-        for (_, wire) in std::mem::take(&mut state.sockets) {
-            wire.end();
+        for (_, open_socket) in std::mem::take(&mut state.sockets) {
+            open_socket.end();
         }
         E::end(&mut state.waiters, &closed());
         self.changed.notify_waiters();
-        self.keeper.notify_one();
+        self.timer.notify_one();
     }
 }
 
@@ -214,7 +217,7 @@ fn drop_socket<E: AsyncEngine>(state: &mut State<E>, socket: SocketId, error: Er
 }
 
 /// Keeps the time: steps the engine at its deadlines.
-async fn keep<E: AsyncEngine>(shared: Arc<Shared<E>>) {
+async fn run_timer<E: AsyncEngine>(shared: Arc<Shared<E>>) {
     loop {
         let next = {
             let mut state = shared.lock();
@@ -224,7 +227,7 @@ async fn keep<E: AsyncEngine>(shared: Arc<Shared<E>>) {
             let now = shared.now();
             // It is awake: nobody needs to wake it.
             state.armed = Some(Moment::default());
-            shared.go_on(&mut state, now);
+            shared.drive(&mut state, now);
             let deadline = state.engine.deadline(now);
             state.armed = deadline;
             deadline.map(|deadline| deadline.max(now.plus(SLEEP_MIN)))
@@ -234,10 +237,10 @@ async fn keep<E: AsyncEngine>(shared: Arc<Shared<E>>) {
                 let sleep = tokio::time::sleep_until(shared.origin + at.0);
                 tokio::select! {
                     () = sleep => {}
-                    () = shared.keeper.notified() => {}
+                    () = shared.timer.notified() => {}
                 }
             }
-            None => shared.keeper.notified().await,
+            None => shared.timer.notified().await,
         }
     }
 }

@@ -61,12 +61,12 @@ impl Subscriber {
     /// Reads all partitions of a topic too; those that are added later are found within seconds and read from their start.
     /// That there is no such topic is told by [`Subscriber::next`].
     pub fn add_topic(&mut self, topic: &str) {
-        self.owner.0.act(|engine, _, _| engine.add_topic(topic));
+        self.owner.0.update(|engine, _, _| engine.add_topic(topic));
     }
 
     /// Reads a partition too.
     pub fn add_partition(&mut self, topic: &str, partition: u32) {
-        self.owner.0.act(|engine, _, now| engine.add_partition(topic, PartitionNumber(partition), now));
+        self.owner.0.update(|engine, _, now| engine.add_partition(topic, PartitionNumber(partition), now));
     }
 
     /// The next record of any partition; those of one partition come in order. An error ends one partition; others go
@@ -103,7 +103,7 @@ impl Subscriber {
     /// [`Subscriber::next`] has returned counts as read.
     pub async fn commit(&mut self) -> Result<()> {
         let (caller, answer) = oneshot::channel();
-        let begun = self.owner.0.act(|engine, waiters, now| {
+        let begun = self.owner.0.update(|engine, waiters, now| {
             let call = engine.commit(now)?;
             if let Some(call) = call {
                 waiters.commits.insert(call, caller);
@@ -129,7 +129,7 @@ impl Subscriber {
 
     /// Goes on somewhere else in a partition.
     pub fn seek(&mut self, topic: &str, partition: u32, to: Start) -> Result<()> {
-        self.owner.0.act(|engine, _, now| engine.seek(topic, PartitionNumber(partition), to, now))
+        self.owner.0.update(|engine, _, now| engine.seek(topic, PartitionNumber(partition), to, now))
     }
 
     /// Why some partition cannot be read just now, if its node does not answer. It is tried again without end; an end to
@@ -155,7 +155,7 @@ impl futures_core::Stream for Subscriber {
 
 impl Drop for Subscriber {
     fn drop(&mut self) {
-        self.owner.0.act(|engine, _, now| engine.leave(now));
+        self.owner.0.update(|engine, _, now| engine.leave(now));
     }
 }
 

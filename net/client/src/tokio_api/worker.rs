@@ -140,7 +140,7 @@ impl Worker {
         if shared.lock().is_closed() {
             return Poll::Ready(Err(closed()));
         }
-        shared.act(|engine, waiters, _| match engine.next() {
+        shared.update(|engine, waiters, _| match engine.next() {
             Some(next) => Poll::Ready(next),
             None => {
                 waiters.worker = Some(context.waker().clone());
@@ -192,7 +192,7 @@ impl Worker {
 
     /// Ends the worker. What it has taken and not given out yet goes back at once, as if nobody had seen it.
     pub async fn close(self) {
-        let unseen = self.owner.0.act(|engine, _, _| engine.drain_all());
+        let unseen = self.owner.0.update(|engine, _, _| engine.drain_all());
         for (raft_group, acknowledgements) in coalesce_ranges(unseen, Verdict::Return) {
             // If it does not get through, the end of the connection says about the same.
             let _ = self

@@ -1,7 +1,7 @@
 //! The producer's core against a node made of values: nothing is lost, doubled or reordered, whatever breaks.
 
 use crate::node::Node;
-use crate::world::{Dice, Weather, World};
+use crate::world::{NetworkFaults, Rng, World};
 use flumen_client::ProducerSettings;
 use flumen_client::core::producer::{Done, ProducerEngine, RecordRef};
 use flumen_client::core::session::Engine;
@@ -162,10 +162,10 @@ fn lost_acks_are_asked_for_again_and_answered_with_the_first_offsets() {
     run(&mut world, 1);
     (1..=5).for_each(|tag| send(&mut world, "t", 0, tag));
     // The node takes them all, and the next thing is that the connection is lost.
-    world.weather = Weather { drop: 1000, ..Weather::default() };
+    world.faults = NetworkFaults { drop: 1000, ..NetworkFaults::default() };
     world.round();
     assert_eq!(world.node.values("t", 0).len(), 6, "the node has all of them");
-    world.weather = Weather::default();
+    world.faults = NetworkFaults::default();
     let fates = run(&mut world, 5);
     assert_eq!(fates[&5].as_ref().unwrap().offset, Some(Offset(5)));
     check_log(&world, 1, &fates);
@@ -252,7 +252,7 @@ fn a_refused_batch_does_not_stop_those_behind_it() {
 fn passing_refusals_keep_the_order() {
     let settings = ProducerSettings { batch_bytes: 1, ..ProducerSettings::default() };
     let mut world = world(settings, Node::new(1).with_topic("t", 1), 1);
-    let mut dice = Dice(5);
+    let mut dice = Rng(5);
     let codes = [Code::Busy, Code::NotReady, Code::NotLeader, Code::Closed];
     world.node.fault = Box::new(move |_| (dice.roll(3) == 0).then_some(codes[dice.roll(4) as usize]));
     (0..40).for_each(|tag| send(&mut world, "t", 0, tag));
@@ -289,12 +289,12 @@ fn records_are_told_when_their_time_is_up_and_later_ones_go_on() {
     send(&mut world, "t", 0, 0);
     run(&mut world, 1);
     // All that is sent is taken, and no answer ever comes.
-    world.weather = Weather { drop: 1000, ..Weather::default() };
+    world.faults = NetworkFaults { drop: 1000, ..NetworkFaults::default() };
     (1..=8).for_each(|tag| send(&mut world, "t", 0, tag));
     let fates = run(&mut world, 8);
     assert!(fates.values().all(|fate| fate.as_ref().unwrap_err().code == Code::Timeout));
     assert!(fates[&8].as_ref().unwrap_err().message.contains("dropped"), "{:?}", fates[&8]);
-    world.weather = Weather::default();
+    world.faults = NetworkFaults::default();
     (9..=12).for_each(|tag| send(&mut world, "t", 0, tag));
     let fates = run(&mut world, 4);
     assert!(fates.values().all(Result::is_ok), "{fates:?}");
@@ -412,7 +412,7 @@ fn a_connection_that_breaks_under_a_write_is_seen_to_at_once() {
 
 /// A random life: drops, refusals, pieces of bytes, moves, and a random producer.
 fn random_life(seed: u64, permanent: bool, delivery_timeout: Duration) {
-    let mut dice = Dice(seed);
+    let mut dice = Rng(seed);
     let partitions = 1 + dice.roll(3) as usize;
     let producer = ProducerSettings {
         batch_bytes: [1, 40, 200, 10_000][dice.roll(4) as usize],
@@ -430,7 +430,7 @@ fn random_life(seed: u64, permanent: bool, delivery_timeout: Duration) {
         ..Settings::default()
     };
     let mut node = Node::new(1 + dice.roll(3) as u16).with_topic("t", partitions as u32);
-    let (mut faults, refusals) = (Dice(seed ^ 1), dice.roll(300));
+    let (mut faults, refusals) = (Rng(seed ^ 1), dice.roll(300));
     node.fault = Box::new(move |_| {
         if faults.roll(1000) >= refusals {
             return None;
@@ -443,8 +443,8 @@ fn random_life(seed: u64, permanent: bool, delivery_timeout: Duration) {
         })
     });
     let mut world = World::new(ProducerEngine::new(settings, producer).unwrap(), node, seed);
-    world.weather =
-        Weather { drop: dice.roll(100), refuse_connect: dice.roll(300), dribble: dice.roll(2) == 1 };
+    world.faults =
+        NetworkFaults { drop: dice.roll(100), refuse_connect: dice.roll(300), dribble: dice.roll(2) == 1 };
     let total = 150;
     let moves = [3, 100][dice.roll(2) as usize];
     let (mut sent, mut fates) = (0, Fates::new());

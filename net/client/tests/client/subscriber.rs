@@ -1,7 +1,7 @@
 //! The subscriber's core against a node made of values: every record once and in order, whatever breaks.
 
 use crate::node::Node;
-use crate::world::{Dice, Weather, World};
+use crate::world::{NetworkFaults, Rng, World};
 use flumen_client::core::session::Engine;
 use flumen_client::core::subscriber::{Read, SubscriberEngine};
 use flumen_client::model::batch::BatchView;
@@ -431,11 +431,11 @@ fn a_node_that_is_away_is_told_as_trouble_until_every_partition_is_read_again() 
     let mut world = world(SubscriberSettings::default(), node(4, 5), 1);
     (0..20).for_each(|_| drop(read(&mut world)));
     assert_eq!(world.engine.trouble(), None);
-    world.weather.refuse_connect = 1000;
+    world.faults.refuse_connect = 1000;
     world.cut();
     (0..50).for_each(|_| world.round());
     assert!(world.engine.trouble().is_some(), "nothing answers");
-    world.weather.refuse_connect = 0;
+    world.faults.refuse_connect = 0;
     (0..4).for_each(|partition| fill(&mut world.node, partition, 5, 6, 1));
     (0..4).for_each(|_| drop(read(&mut world)));
     assert_eq!(world.engine.trouble(), None);
@@ -443,7 +443,7 @@ fn a_node_that_is_away_is_told_as_trouble_until_every_partition_is_read_again() 
 
 /// A random life: drops, moves, trims never below what was read, appends between.
 fn random_life(seed: u64) {
-    let mut dice = Dice(seed);
+    let mut dice = Rng(seed);
     let partitions = 1 + dice.roll(3);
     let settings = SubscriberSettings {
         credit_bytes: [2, 200, 100_000][dice.roll(3) as usize],
@@ -451,8 +451,8 @@ fn random_life(seed: u64) {
     };
     let mut world =
         world(settings, Node::new(1 + dice.roll(3) as u16).with_topic("t", partitions as u32), seed);
-    world.weather =
-        Weather { drop: 5 + dice.roll(40), refuse_connect: dice.roll(300), dribble: dice.roll(2) == 1 };
+    world.faults =
+        NetworkFaults { drop: 5 + dice.roll(40), refuse_connect: dice.roll(300), dribble: dice.roll(2) == 1 };
     let total = 200;
     let mut appended = vec![0; partitions as usize];
     let mut next = vec![0; partitions as usize];

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Chance for tests: a linear congruence (Knuth's MMIX) with its high bits.
-pub(crate) struct Dice(pub u64);
+pub(crate) struct Rng(pub u64);
 
-impl Dice {
+impl Rng {
     pub(crate) fn roll(&mut self, sides: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % sides
@@ -27,7 +27,7 @@ struct Pipe {
 
 /// How the network behaves, in chances of a thousand a round.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Weather {
+pub(crate) struct NetworkFaults {
     pub(crate) drop: u64,
     pub(crate) refuse_connect: u64,
     /// Bytes come in pieces.
@@ -39,8 +39,8 @@ pub(crate) struct World<E> {
     pub(crate) engine: E,
     pub(crate) node: Node,
     pub(crate) now: Moment,
-    pub(crate) weather: Weather,
-    pub(crate) dice: Dice,
+    pub(crate) faults: NetworkFaults,
+    pub(crate) rng: Rng,
     /// The node hears nothing and says nothing.
     pub(crate) mute: bool,
     /// Connections so far.
@@ -56,8 +56,8 @@ impl<E: Engine> World<E> {
             engine,
             node,
             now: Moment::default(),
-            weather: Weather::default(),
-            dice: Dice(seed),
+            faults: NetworkFaults::default(),
+            rng: Rng(seed),
             mute: false,
             connections: 0,
             pipes: BTreeMap::new(),
@@ -82,7 +82,7 @@ impl<E: Engine> World<E> {
     }
 
     fn connect(&mut self, socket: SocketId) {
-        if self.dice.roll(1000) < self.weather.refuse_connect {
+        if self.rng.roll(1000) < self.faults.refuse_connect {
             return self.engine.session().lost(socket, Error::new(Code::Closed, "refused"), self.now);
         }
         assert!(self.engine.session().connected(socket, self.now));
@@ -102,20 +102,20 @@ impl<E: Engine> World<E> {
         if self.mute {
             return;
         }
-        let piece = |dice: &mut Dice, bytes: &mut Vec<u8>, dribble: bool| -> Vec<u8> {
+        let piece = |rng: &mut Rng, bytes: &mut Vec<u8>, dribble: bool| -> Vec<u8> {
             let all = bytes.len() as u64;
-            let take = if dribble { dice.roll(all + 1).max(all.min(1)) } else { all };
+            let take = if dribble { rng.roll(all + 1).max(all.min(1)) } else { all };
             bytes.drain(..take as usize).collect()
         };
-        let up = piece(&mut self.dice, &mut pipe.to_node, self.weather.dribble);
+        let up = piece(&mut self.rng, &mut pipe.to_node, self.faults.dribble);
         self.node.feed(&mut pipe.peer, &up).expect("the client keeps to the protocol");
         pipe.to_client.extend_from_slice(&pipe.peer.out.split());
-        if self.dice.roll(1000) < self.weather.drop {
+        if self.rng.roll(1000) < self.faults.drop {
             // Whatever the node has done by now, its answers are lost.
             self.pipes.remove(&socket);
             return self.engine.session().lost(socket, Error::new(Code::Closed, "dropped"), self.now);
         }
-        let down = piece(&mut self.dice, &mut pipe.to_client, self.weather.dribble);
+        let down = piece(&mut self.rng, &mut pipe.to_client, self.faults.dribble);
         let mut down = &down[..];
         while !down.is_empty() {
             let Some(room) = self.engine.session().room(socket) else { return };

@@ -40,9 +40,9 @@ use flumen_model::{
 use std::time::Duration;
 
 /// Numbers that look drawn; the same ones for a seed.
-pub(super) struct Chance(pub(super) u64);
+pub(super) struct Rng(pub(super) u64);
 
-impl Chance {
+impl Rng {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -57,13 +57,13 @@ impl Chance {
 
 /// Something that can be drawn.
 pub(super) trait Sample {
-    fn draw(rng: &mut Chance) -> Self;
+    fn draw(rng: &mut Rng) -> Self;
 }
 
 macro_rules! numbers {
     ($($type:ty)*) => { $(
         impl Sample for $type {
-            fn draw(rng: &mut Chance) -> $type {
+            fn draw(rng: &mut Rng) -> $type {
                 rng.next() as $type
             }
         }
@@ -73,7 +73,7 @@ macro_rules! numbers {
 macro_rules! tuples {
     ($(($($type:ident)*))*) => { $(
         impl<$($type: Sample),*> Sample for ($($type,)*) {
-            fn draw(rng: &mut Chance) -> Self {
+            fn draw(rng: &mut Rng) -> Self {
                 ($($type::draw(rng),)*)
             }
         }
@@ -83,7 +83,7 @@ macro_rules! tuples {
 macro_rules! wrappers {
     ($($name:ident)*) => { $(
         impl Sample for $name {
-            fn draw(rng: &mut Chance) -> $name {
+            fn draw(rng: &mut Rng) -> $name {
                 $name(Sample::draw(rng))
             }
         }
@@ -93,7 +93,7 @@ macro_rules! wrappers {
 macro_rules! structs {
     ($($name:ident { $($field:ident)* })*) => { $(
         impl Sample for $name {
-            fn draw(rng: &mut Chance) -> $name {
+            fn draw(rng: &mut Rng) -> $name {
                 $name { $($field: Sample::draw(rng)),* }
             }
         }
@@ -104,8 +104,8 @@ macro_rules! structs {
 macro_rules! one_of {
     ($($type:ty: $rng:ident => $($value:expr,)*;)*) => { $(
         impl Sample for $type {
-            fn draw($rng: &mut Chance) -> $type {
-                let make: &[fn(&mut Chance) -> $type] = &[$(|$rng| { let _ = &$rng; $value }),*];
+            fn draw($rng: &mut Rng) -> $type {
+                let make: &[fn(&mut Rng) -> $type] = &[$(|$rng| { let _ = &$rng; $value }),*];
                 make[$rng.below(make.len() as u64) as usize]($rng)
             }
         }
@@ -214,7 +214,7 @@ one_of! {
         AcknowledgeType::Accept, AcknowledgeType::Release(Sample::draw(rng)), AcknowledgeType::Reject, AcknowledgeType::Renew, AcknowledgeType::Return,;
     Start: rng => Start::Latest, Start::Earliest, Start::Ago(Sample::draw(rng)),;
     ShareChange: rng =>
-        ShareChange::Read(Sample::draw(rng)), ShareChange::Forget(Sample::draw(rng)),
+        ShareChange::AddTopics(Sample::draw(rng)), ShareChange::RemoveTopics(Sample::draw(rng)),
         ShareChange::Settings(Sample::draw(rng)),;
     JoinResponse: rng => JoinResponse::Joined(Sample::draw(rng)), JoinResponse::MemberIdRequired(Sample::draw(rng)),;
     GroupStatus: rng =>
@@ -250,110 +250,110 @@ one_of! {
 }
 
 impl Sample for () {
-    fn draw(_: &mut Chance) {}
+    fn draw(_: &mut Rng) {}
 }
 
 impl Sample for MetadataVersion {
-    fn draw(_: &mut Chance) -> MetadataVersion {
+    fn draw(_: &mut Rng) -> MetadataVersion {
         MetadataVersion
     }
 }
 
 impl Sample for TransferLeadership {
-    fn draw(_: &mut Chance) -> TransferLeadership {
+    fn draw(_: &mut Rng) -> TransferLeadership {
         TransferLeadership
     }
 }
 
 impl Sample for MissingRecords {
-    fn draw(rng: &mut Chance) -> MissingRecords {
+    fn draw(rng: &mut Rng) -> MissingRecords {
         MissingRecords(Sample::draw(rng), Sample::draw(rng))
     }
 }
 
 impl Sample for NewProducer {
-    fn draw(_: &mut Chance) -> NewProducer {
+    fn draw(_: &mut Rng) -> NewProducer {
         NewProducer
     }
 }
 
 /// A number of bytes that may be asked for, of a core, or of anything else that is counted.
 impl Sample for usize {
-    fn draw(rng: &mut Chance) -> usize {
+    fn draw(rng: &mut Rng) -> usize {
         rng.below(PEER_FETCH_BYTES_MAX as u64) as usize
     }
 }
 
 impl Sample for Duration {
-    fn draw(rng: &mut Chance) -> Duration {
+    fn draw(rng: &mut Rng) -> Duration {
         Duration::from_nanos(rng.next())
     }
 }
 
 impl Sample for AppendsDone {
-    fn draw(rng: &mut Chance) -> AppendsDone {
+    fn draw(rng: &mut Rng) -> AppendsDone {
         let accepted = Mono(rng.below(NOW.0));
         AppendsDone { results: Sample::draw(rng), accepted, durable: NOW }
     }
 }
 
 impl Sample for TopicId {
-    fn draw(rng: &mut Chance) -> TopicId {
+    fn draw(rng: &mut Rng) -> TopicId {
         TopicId::from_random(u128::from(rng.next()) << 64 | u128::from(rng.next()))
     }
 }
 
 impl Sample for Code {
-    fn draw(rng: &mut Chance) -> Code {
+    fn draw(rng: &mut Rng) -> Code {
         Code::ALL[rng.below(Code::ALL.len() as u64) as usize]
     }
 }
 
 /// Short, with letters of more than one byte.
 impl Sample for String {
-    fn draw(rng: &mut Chance) -> String {
+    fn draw(rng: &mut Rng) -> String {
         (0..rng.below(12)).map(|_| ['a', 'b', '-', 'ß', '流'][rng.below(5) as usize]).collect()
     }
 }
 
 impl Sample for Box<Command> {
-    fn draw(rng: &mut Chance) -> Box<Command> {
+    fn draw(rng: &mut Rng) -> Box<Command> {
         Box::new(Command::draw(rng))
     }
 }
 
 impl Sample for Box<str> {
-    fn draw(rng: &mut Chance) -> Box<str> {
+    fn draw(rng: &mut Rng) -> Box<str> {
         String::draw(rng).into()
     }
 }
 
 impl Sample for Bytes {
-    fn draw(rng: &mut Chance) -> Bytes {
+    fn draw(rng: &mut Rng) -> Bytes {
         (0..rng.below(40)).map(|_| rng.next() as u8).collect()
     }
 }
 
 impl Sample for BytesMut {
-    fn draw(rng: &mut Chance) -> BytesMut {
+    fn draw(rng: &mut Rng) -> BytesMut {
         BytesMut::from(&Bytes::draw(rng)[..])
     }
 }
 
 impl<T: Sample> Sample for Option<T> {
-    fn draw(rng: &mut Chance) -> Option<T> {
+    fn draw(rng: &mut Rng) -> Option<T> {
         bool::draw(rng).then(|| T::draw(rng))
     }
 }
 
 impl<T: Sample> Sample for Vec<T> {
-    fn draw(rng: &mut Chance) -> Vec<T> {
+    fn draw(rng: &mut Rng) -> Vec<T> {
         (0..rng.below(4)).map(|_| T::draw(rng)).collect()
     }
 }
 
 impl<T: Sample> Sample for Result<T> {
-    fn draw(rng: &mut Chance) -> Result<T> {
+    fn draw(rng: &mut Rng) -> Result<T> {
         if bool::draw(rng) { Ok(T::draw(rng)) } else { Err(Error::draw(rng)) }
     }
 }

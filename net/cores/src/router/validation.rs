@@ -5,9 +5,9 @@
 //! exceeds the time limit of the fast lane starts again in the slow lane, so ordinary batches never queue behind a
 //! decompression bomb for long.
 
-use super::{Router, closing};
+use super::{Router, shutting_down};
 use flumen_engine::Shard;
-use flumen_engine::oneshot::{Giver, oneshot};
+use flumen_engine::oneshot::{Sender, oneshot};
 use flumen_io::IoBackend;
 use flumen_model::batch::{BatchView, CompressedValidator, Compression, check_produced};
 use flumen_model::{Code, Error, RaftGroupId, Result};
@@ -36,7 +36,7 @@ pub(super) struct Validation {
 #[derive(Default)]
 struct Lane {
     is_held: Cell<bool>,
-    waiters: RefCell<VecDeque<Giver<LaneGuard>>>,
+    waiters: RefCell<VecDeque<Sender<LaneGuard>>>,
 }
 
 struct LaneGuard(Rc<Lane>);
@@ -52,7 +52,7 @@ impl Lane {
         }
         let (sender, receiver) = oneshot();
         self.waiters.borrow_mut().push_back(sender);
-        receiver.take().await.ok_or_else(closing)
+        receiver.receive().await.ok_or_else(shutting_down)
     }
 }
 
@@ -61,7 +61,7 @@ impl Drop for LaneGuard {
         // A direct handover: a connection with many batches would otherwise re-enter before any waiter runs.
         let next = self.0.waiters.borrow_mut().pop_front();
         match next {
-            Some(waiter) => waiter.give(LaneGuard(self.0.clone())),
+            Some(waiter) => waiter.send(LaneGuard(self.0.clone())),
             None => self.0.is_held.set(false),
         }
     }
@@ -154,6 +154,6 @@ impl<B: IoBackend> Router<B> {
             self.validation.slice_used.take();
             self.backend.yield_now().await;
         }
-        if self.is_closed() { Err(closing()) } else { Ok(()) }
+        if self.is_closed() { Err(shutting_down()) } else { Ok(()) }
     }
 }

@@ -5,7 +5,7 @@ use crate::reassignment::{ElectPreferred, ForceReconfigure, Reassign};
 use crate::reassignment_manager::PARTITIONS_PER_COMMAND;
 use flumen_engine::metadata::{
     Assignment, Command, Metadata, MetadataView, Node, NodeState, Partition, Place, ReplicationFactor,
-    Reshape,
+    TopologyChange,
 };
 use flumen_io::IoBackend;
 use flumen_model::cluster::{Holding, Order, Progress, Survey, Target};
@@ -68,10 +68,10 @@ impl<B: IoBackend> ShardService<B> {
             .read(|metadata| metadata.validate_with_reassignments(command))??;
         let replaces = matches!(
             command,
-            Command::Reshape(Reshape::Join(_))
+            Command::Topology(TopologyChange::Join(_))
                 | Command::SetNodeState { state: NodeState::Leaving | NodeState::Lost, .. }
         );
-        self.shard.take_on_moves(replaces).await?;
+        self.shard.enable_reassignments(replaces).await?;
         self.shard.commit(command).await.map(drop)
     }
 
@@ -85,13 +85,15 @@ impl<B: IoBackend> ShardService<B> {
         Ok(match operation {
             Order::Look | Order::Finalize | Order::Move(..) => Vec::new(),
             Order::Balance if view.balance_ticket().is_some() => Vec::new(),
-            Order::Balance => vec![Reshape::Balance.into()],
-            Order::StopBalance => {
-                view.balance_ticket().map(|ticket| Reshape::EndBalance(ticket).into()).into_iter().collect()
-            }
+            Order::Balance => vec![TopologyChange::Balance.into()],
+            Order::StopBalance => view
+                .balance_ticket()
+                .map(|ticket| TopologyChange::EndBalance(ticket).into())
+                .into_iter()
+                .collect(),
             Order::Drain(node) => vec![set(node, NodeState::Draining)],
             Order::Undrain(node) if self.shard.limits().auto_balance => {
-                vec![set(node, NodeState::Active), Reshape::Balance.into()]
+                vec![set(node, NodeState::Active), TopologyChange::Balance.into()]
             }
             Order::Undrain(node) => vec![set(node, NodeState::Active)],
             Order::Remove(node, _)
@@ -101,7 +103,8 @@ impl<B: IoBackend> ShardService<B> {
                 Vec::new()
             }
             Order::Remove(node, false)
-                if view.node(node).is_some_and(Node::counts) && (2..=REPLICAS_MAX).contains(&view.size()) =>
+                if view.node(node).is_some_and(Node::is_eligible)
+                    && (2..=REPLICAS_MAX).contains(&view.size()) =>
             {
                 return Err(invalid(format!(
                     "without node {node} an ack would mean one disk, and everything would stop with that one: let another node join first, or say --shrink"
@@ -109,7 +112,7 @@ impl<B: IoBackend> ShardService<B> {
             }
             Order::Remove(node, _) => vec![set(node, NodeState::Leaving)],
             Order::Replicate(topic, replicas) => vec![
-                Reshape::SetReplication(
+                TopologyChange::SetReplication(
                     self.shard.topic(&topic)?.id,
                     ReplicationFactor::new(replicas, view.size())?,
                 )
@@ -166,7 +169,7 @@ impl<B: IoBackend> ShardService<B> {
                 }
             })?;
             if !assignments.is_empty() {
-                self.reshape(&Reshape::Assign(assignments).into()).await?;
+                self.reshape(&TopologyChange::Assign(assignments).into()).await?;
             }
         }
         Ok(results)

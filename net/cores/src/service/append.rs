@@ -1,10 +1,10 @@
 //! Appends on their way into a shard, and the answers of one request gathered again.
 
 use super::ShardService;
-use super::gaps::Gaps;
+use super::sequence_gaps::SequenceGaps;
 use crate::request::{Append, AppendsDone};
 use bytes::BytesMut;
-use flumen_engine::oneshot::{Giver, oneshot};
+use flumen_engine::oneshot::{Sender, oneshot};
 use flumen_engine::producers::BatchSequence;
 use flumen_engine::{Ack, AckSink, Acks, Appended, Shard};
 use flumen_io::{IoBackend, Mono};
@@ -35,11 +35,13 @@ impl Proposal {
         self.batch.len()
     }
 
-    pub(super) fn propose<B: IoBackend>(self, shard: &Shard<B>, gaps: &mut Gaps) {
+    pub(super) fn propose<B: IoBackend>(self, shard: &Shard<B>, gaps: &mut SequenceGaps) {
         let sequence = BatchView::parse(&self.batch).ok().and_then(|batch| BatchSequence::of(&batch));
         // One that takes nothing now refuses for that reason.
         let is_known = |producer| {
-            shard.partition(self.raft_group).is_ok_and(|one| !one.is_serving() || one.knows(producer))
+            shard
+                .partition(self.raft_group)
+                .is_ok_and(|one| !one.is_serving() || one.knows_producer(producer))
         };
         let in_order = sequence.map_or(Ok(()), |sequence| {
             gaps.check(self.raft_group, &sequence, || is_known(sequence.producer))
@@ -48,7 +50,12 @@ impl Proposal {
             let ack = Ack { sink: self.collector.clone(), slot: self.slot };
             let proposed = shard.produce(self.raft_group, self.batch, self.acks, Some(ack));
             if let Some(sequence) = sequence {
-                gaps.note(self.raft_group, &sequence, &proposed, shard.limits().producers_per_partition_max);
+                gaps.record(
+                    self.raft_group,
+                    &sequence,
+                    &proposed,
+                    shard.limits().producers_per_partition_max,
+                );
             }
             proposed
         });
@@ -69,7 +76,7 @@ struct AppendResults {
     accepted: Cell<Mono>,
     results: RefCell<Vec<Option<Result<Appended>>>>,
     missing: Cell<usize>,
-    giver: RefCell<Option<Giver<Completed>>>,
+    sender: RefCell<Option<Sender<Completed>>>,
 }
 
 impl AckSink for AppendResults {
@@ -77,11 +84,11 @@ impl AckSink for AppendResults {
         self.results.borrow_mut()[slot as usize] = Some(result);
         self.missing.set(self.missing.get() - 1);
         if self.missing.get() == 0
-            && let Some(giver) = self.giver.take()
+            && let Some(sender) = self.sender.take()
         {
             let results = self.results.take().into_iter();
             let results = results.map(|result| result.expect("none is missing")).collect();
-            giver.give((results, self.accepted.get()));
+            sender.send((results, self.accepted.get()));
         }
     }
 }
@@ -94,12 +101,12 @@ impl<B: IoBackend> ShardService<B> {
     ) -> impl Future<Output = Result<AppendsDone>> + 'static {
         let Append { batches, acks } = request;
         let (count, backend) = (batches.len(), self.shard.backend().clone());
-        let (giver, taker) = oneshot();
+        let (sender, receiver) = oneshot();
         let collector = Rc::new(AppendResults {
             accepted: Cell::default(),
             results: RefCell::new(vec![None; count]),
             missing: Cell::new(count),
-            giver: RefCell::new(Some(giver)),
+            sender: RefCell::new(Some(sender)),
         });
         for (slot, (raft_group, batch)) in batches.into_iter().enumerate() {
             let (collector, slot) = (collector.clone(), slot as u64);
@@ -109,7 +116,7 @@ impl<B: IoBackend> ShardService<B> {
         drop(collector);
         async move {
             let closing = || Error::new(Code::Closed, "the node is closing");
-            let (results, accepted) = taker.take().await.ok_or_else(closing)?;
+            let (results, accepted) = receiver.receive().await.ok_or_else(closing)?;
             Ok(AppendsDone { results, accepted, durable: backend.now() })
         }
     }

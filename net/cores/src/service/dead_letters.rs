@@ -147,7 +147,7 @@ impl<B: IoBackend> ShardService<B> {
             return Err(Error::new(Code::BatchTooLarge, message));
         }
         let no_leader = || Error::new(Code::NotReady, "the topic of dead letters has no leader now");
-        let (node, shard) = router.place_of(&self.shard.view(), topic.partition).ok_or_else(no_leader)?;
+        let (node, shard) = router.leader_of(&self.shard.view(), topic.partition).ok_or_else(no_leader)?;
         let batches = vec![(topic.partition, BytesMut::from(dead_letter))];
         let done = router.call_node(node, shard, Append { batches, acks: Acks::Quorum }).await?;
         done.results.into_iter().collect::<Result<Vec<_>>>().map(|_| ())

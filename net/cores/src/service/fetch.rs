@@ -94,7 +94,7 @@ impl FetchWaiter {
 }
 
 impl Watcher for FetchWaiter {
-    fn moved(&self, key: u64) {
+    fn on_progress(&self, key: u64) {
         self.advanced.borrow_mut().insert(key as usize);
         self.wake.notify_one();
     }
@@ -238,18 +238,18 @@ impl<B: IoBackend> ShardService<B> {
         }
         if part.bytes_max < usual && !is_first {
             // The others have left too little room to go to the disk for it: this one comes first next time.
-            self.ahead.begin(&self.shard, partition, FetchPart { bytes_max: usual, ..part });
+            self.read_ahead.start(&self.shard, partition, FetchPart { bytes_max: usual, ..part });
             return Ok(records);
         }
-        let records = match self.ahead.take(&part) {
+        let records = match self.read_ahead.take(&part) {
             Some(reading) => reading.await?,
             None => self.shard.read(partition, part.offset, part.bytes_max).await?,
         };
         if bytes_of(&records) > capacity {
-            self.ahead.keep(&self.shard, part, &records);
+            self.read_ahead.cache(&self.shard, part, &records);
         }
         if let Some(offset) = end_of(&records) {
-            self.ahead.begin(&self.shard, partition, FetchPart { offset, bytes_max: usual, ..part });
+            self.read_ahead.start(&self.shard, partition, FetchPart { offset, bytes_max: usual, ..part });
         }
         Ok(records)
     }

@@ -5,7 +5,7 @@ use super::queue::AcquireMode;
 use crate::fetch::single_result;
 use crate::queue::QueueStatus;
 use crate::request::ChangeMetadata;
-use crate::router::closing;
+use crate::router::shutting_down;
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
 use flumen_engine::groups::{Ask, DeleteGroups, DescribeShareGroups};
 use flumen_engine::metadata::Command;
@@ -17,7 +17,7 @@ use std::future::Future;
 use std::rc::Rc;
 
 /// So many partitions have a command under way for one request: they share the journal's writes.
-const AT_ONCE: usize = 256;
+const CONCURRENCY_MAX: usize = 256;
 
 impl<B: IoBackend> ShardService<B> {
     pub(crate) fn acquire_shared(
@@ -36,17 +36,17 @@ impl<B: IoBackend> ShardService<B> {
             async move { shard.open_share(&partition, &share).await }
         });
         // Whoever takes is told what is wrong.
-        self.side_by_side(opening).await;
+        self.run_concurrently(opening).await;
     }
 
-    async fn side_by_side(
+    async fn run_concurrently(
         &self,
         mut work: impl Iterator<Item: Future<Output = Result<()>> + 'static>,
     ) -> Vec<Result<()>> {
         let mut done = Vec::new();
         loop {
             let some: Vec<_> =
-                work.by_ref().take(AT_ONCE).map(|one| self.shard.backend().spawn(one)).collect();
+                work.by_ref().take(CONCURRENCY_MAX).map(|one| self.shard.backend().spawn(one)).collect();
             if some.is_empty() {
                 return done;
             }
@@ -83,13 +83,13 @@ impl<B: IoBackend> ShardService<B> {
             let (this, share) = (self.clone(), request.share.clone());
             async move { this.shard.reset_share(&this.partition(group, None)?, &share, start).await }
         });
-        Ok(self.side_by_side(resets).await)
+        Ok(self.run_concurrently(resets).await)
     }
 
     /// Before a question makes a share group, all nodes must be able to read what follows from that.
     pub(super) async fn allow_share_groups(&self, request: &Ask) -> Result<()> {
         let group = match request {
-            Ask::ShareHeartbeat(request) if request.joins()? => &request.group,
+            Ask::ShareHeartbeat(request) if request.is_join()? => &request.group,
             Ask::AlterShareGroup(request) => &request.group,
             _ => return Ok(()),
         };
@@ -98,10 +98,10 @@ impl<B: IoBackend> ShardService<B> {
             return Ok(());
         }
         if !view.is_cluster() {
-            return Box::pin(self.shard.take_on_everywhere(Feature::ShareGroups)).await;
+            return Box::pin(self.shard.enable_feature(Feature::ShareGroups)).await;
         }
         let finalize = ChangeMetadata(Box::new(Command::FinalizeFeatures { features }));
-        self.router.upgrade().ok_or_else(closing)?.call_controller(finalize).await
+        self.router.upgrade().ok_or_else(shutting_down)?.call_controller(finalize).await
     }
 
     /// Partitions forget a share group before its coordinator does, who alone knows which they are.
@@ -111,7 +111,7 @@ impl<B: IoBackend> ShardService<B> {
             single_result(self.shard.request(DescribeShareGroups { groups: groups.clone() }).await?)
         {
             let (router, topics) =
-                (self.router.upgrade().ok_or_else(closing)?, shared.without_members()?.topics);
+                (self.router.upgrade().ok_or_else(shutting_down)?, shared.without_members()?.topics);
             router.forget_shared(&self.shard.view(), &groups[0], &topics).await?;
         }
         single_result(self.shard.request(DeleteGroups { groups }).await?)

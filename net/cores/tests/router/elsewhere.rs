@@ -16,30 +16,30 @@ const HERE: (NodeId, ShardId) = (NodeId(1), ShardId(0));
 const THERE: (NodeId, ShardId) = (NodeId(2), ShardId(0));
 
 #[derive(Default)]
-struct Elsewhere {
-    asked: RefCell<Vec<(u64, AnyRequest)>>,
+struct RemoteNode {
+    requests: RefCell<Vec<(u64, AnyRequest)>>,
     is_gone: Cell<bool>,
 }
 
-impl Elsewhere {
-    fn connect(node: &Node) -> Rc<Elsewhere> {
-        let there = Rc::new(Elsewhere::default());
-        let far = there.clone();
+impl RemoteNode {
+    fn connect(node: &Node) -> Rc<RemoteNode> {
+        let remote = Rc::new(RemoteNode::default());
+        let far = remote.clone();
         node.router.connect_nodes(HERE.0, move |at, frame| {
             assert_eq!(at, THERE);
             if far.is_gone.get() {
                 return Err(Error::new(Code::NotReady, "nobody is there"));
             }
             let (id, request) = AnyRequest::decode(frame.concat().into())?;
-            far.asked.borrow_mut().push((id, request?));
+            far.requests.borrow_mut().push((id, request?));
             Ok(())
         });
-        there
+        remote
     }
 
     /// An answer to what was asked last.
     fn response(&self, response: AnyResponse) -> Bytes {
-        AnyResponse::encode(Ok(response), self.asked.borrow().last().unwrap().0).concat().into()
+        AnyResponse::encode(Ok(response), self.requests.borrow().last().unwrap().0).concat().into()
     }
 }
 
@@ -61,22 +61,22 @@ fn topic() -> CreateTopic {
 fn what_may_have_been_done_is_only_asked_for_again_where_twice_is_the_same_as_once() {
     run((1, 1, PROMPT), &MemWorld::new(), |node| async move {
         node.lead().await;
-        let there = Elsewhere::connect(&node);
+        let remote = RemoteNode::connect(&node);
         lead(&node, Some(THERE));
         let created = node.router.call_controller(topic());
         let producer = node.router.call_controller(NewProducer);
-        assert_eq!(there.asked.borrow().len(), 2, "both have left, in order");
-        node.router.lose_node(THERE, true);
+        assert_eq!(remote.requests.borrow().len(), 2, "both have left, in order");
+        node.router.fail_calls_to(THERE, true);
         assert_eq!(created.await.unwrap_err().code, Code::Timeout);
         let response = async {
             node.backend.sleep(SECOND).await;
-            let response = there.response(AnyResponse::NewProducer(ProducerId(7)));
+            let response = remote.response(AnyResponse::NewProducer(ProducerId(7)));
             node.router.receive_response(THERE, response).unwrap();
         };
         assert_eq!(join2(producer, response).await.0, Ok(ProducerId(7)));
-        let asked = there.asked.borrow();
-        let creations = asked.iter().filter(|(_, one)| matches!(one, AnyRequest::CreateTopic(_))).count();
-        assert_eq!((creations, asked.len()), (1, 3));
+        let requests = remote.requests.borrow();
+        let creations = requests.iter().filter(|(_, one)| matches!(one, AnyRequest::CreateTopic(_))).count();
+        assert_eq!((creations, requests.len()), (1, 3));
     });
 }
 
@@ -84,8 +84,8 @@ fn what_may_have_been_done_is_only_asked_for_again_where_twice_is_the_same_as_on
 fn what_never_left_is_done_by_the_next_leader() {
     run((1, 1, PROMPT), &MemWorld::new(), |node| async move {
         node.lead().await;
-        let there = Elsewhere::connect(&node);
-        there.is_gone.set(true);
+        let remote = RemoteNode::connect(&node);
+        remote.is_gone.set(true);
         lead(&node, Some(THERE));
         let elect = async {
             node.backend.sleep(SECOND).await;
@@ -100,7 +100,7 @@ fn what_never_left_is_done_by_the_next_leader() {
 fn without_a_leader_a_change_waits_some_seconds_and_is_refused_with_what_clients_repeat() {
     run((1, 1, PROMPT), &MemWorld::new(), |node| async move {
         node.lead().await;
-        Elsewhere::connect(&node);
+        RemoteNode::connect(&node);
         lead(&node, None);
         let began = node.backend.now();
         let refused = node.router.call_controller(topic()).await.unwrap_err();
@@ -112,18 +112,18 @@ fn without_a_leader_a_change_waits_some_seconds_and_is_refused_with_what_clients
 #[test]
 fn only_whoever_was_asked_answers_and_only_what_was_asked() {
     run((1, 1, PROMPT), &MemWorld::new(), |node| async move {
-        let there = Elsewhere::connect(&node);
-        let ask = || node.router.call_node(THERE.0, THERE.1, LeaderEpochs(vec![RaftGroupId(17)]));
-        let asked = ask();
-        let epochs = there.response(AnyResponse::LeaderEpochs(vec![Ok(3)]));
-        let stranger = (NodeId(3), ShardId(0));
-        assert!(node.router.receive_response(stranger, epochs.clone()).is_err());
+        let remote = RemoteNode::connect(&node);
+        let call = || node.router.call_node(THERE.0, THERE.1, LeaderEpochs(vec![RaftGroupId(17)]));
+        let requests = call();
+        let epochs = remote.response(AnyResponse::LeaderEpochs(vec![Ok(3)]));
+        let unknown = (NodeId(3), ShardId(0));
+        assert!(node.router.receive_response(unknown, epochs.clone()).is_err());
         node.router.receive_response(THERE, epochs.clone()).unwrap();
-        assert_eq!(asked.await, Ok(vec![Ok(3)]));
+        assert_eq!(requests.await, Ok(vec![Ok(3)]));
         assert!(node.router.receive_response(THERE, epochs).is_err(), "nobody waits for it any more");
-        let asked = ask();
-        node.router.receive_response(THERE, there.response(AnyResponse::CompleteFetch(()))).unwrap();
-        let refused: Result<_> = asked.await;
+        let requests = call();
+        node.router.receive_response(THERE, remote.response(AnyResponse::CompleteFetch(()))).unwrap();
+        let refused: Result<_> = requests.await;
         assert_eq!(refused.unwrap_err().code, Code::InvalidRequest);
     });
 }

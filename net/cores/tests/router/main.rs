@@ -20,7 +20,7 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 /// More than a line holds.
-const ASKED: u64 = 1_000;
+const REQUESTS: u64 = 1_000;
 /// There from the start.
 const PROMPT: Duration = Duration::ZERO;
 
@@ -28,7 +28,7 @@ const PROMPT: Duration = Duration::ZERO;
 fn late_messages() -> MemWorld {
     let world = MemWorld::new();
     let late_message = Rate::per_million(200_000);
-    let cores = CoreFaults { late_message, late_message_most: SECOND / 20, ..CoreFaults::default() };
+    let cores = CoreFaults { late_message, late_message_max: SECOND / 20, ..CoreFaults::default() };
     world.set_faults(Faults { cores, ..Faults::default() });
     world
 }
@@ -111,9 +111,9 @@ fn an_answer_that_nobody_waits_for_any_more_goes_to_nobody_else() {
         let homes = create(&node, 2).await;
         for round in 0..100 {
             drop(append(&node, homes[1]));
-            let stranger = RaftGroupId(1_000 + round);
-            let refused = epoch(&node, homes[1].0, stranger).await.unwrap_err();
-            assert!(refused.message.contains(&stranger.to_string()), "{refused}");
+            let unknown = RaftGroupId(1_000 + round);
+            let refused = epoch(&node, homes[1].0, unknown).await.unwrap_err();
+            assert!(refused.message.contains(&unknown.to_string()), "{refused}");
         }
         assert_eq!(append(&node, homes[1]).await.unwrap(), Offset(100), "and all was done");
     });
@@ -123,7 +123,7 @@ fn an_answer_that_nobody_waits_for_any_more_goes_to_nobody_else() {
 fn a_core_that_stands_still_holds_up_nobody_else() {
     run((1, 3, 10 * SECOND), &MemWorld::new(), |node| async move {
         let began = node.backend.now();
-        let late: Vec<_> = (0..ASKED).map(|n| epoch(&node, ShardId(2), RaftGroupId(1_000 + n))).collect();
+        let late: Vec<_> = (0..REQUESTS).map(|n| epoch(&node, ShardId(2), RaftGroupId(1_000 + n))).collect();
         while epoch(&node, ShardId(1), RaftGroupId(1)).await.unwrap_err().code == Code::NotReady {
             node.backend.sleep(SECOND / 10).await;
         }
@@ -145,8 +145,8 @@ fn a_core_that_stands_still_holds_up_nobody_else() {
 fn cores_that_ask_each_other_for_more_than_their_lines_hold_all_get_their_answers() {
     run((1, 2, PROMPT), &late_messages(), |node| async move {
         create(&node, 2).await;
-        node.channels.send(1, CoreMessage::Ask(ASKED));
-        node.ask_for_strangers(ShardId(1), ASKED).await;
+        node.channels.send(1, CoreMessage::Request(REQUESTS));
+        node.request_unknown_partitions(ShardId(1), REQUESTS).await;
     });
 }
 

@@ -19,14 +19,14 @@ use uuid::Uuid;
 
 const NODE: Uuid = Uuid::from_u128(7);
 /// Longer than any test takes; a fetch that nobody ends waits for a minute.
-const LIFE: Duration = Duration::from_secs(100);
+const TIME_LIMIT: Duration = Duration::from_secs(100);
 
 /// What these cores say to each other.
 pub enum CoreMessage {
     Follow(MetadataUpdate),
     Report(ShardReport),
     /// Ask the first core's shard for so many partitions that are not there.
-    Ask(u64),
+    Request(u64),
     /// End cleanly.
     Stop,
     /// Be gone, with all that is under way.
@@ -93,7 +93,7 @@ impl Node {
     }
 
     /// Asks a shard for partitions that are not there, all at once.
-    pub async fn ask_for_strangers(&self, shard: ShardId, count: u64) {
+    pub async fn request_unknown_partitions(&self, shard: ShardId, count: u64) {
         let raft_groups = (1_000..1_000 + count).map(RaftGroupId);
         let call: Vec<_> =
             raft_groups.map(|raft_group| self.router.call(shard, LeaderEpochs(vec![raft_group]))).collect();
@@ -107,7 +107,7 @@ impl Node {
             match message {
                 CoreMessage::Follow(follow) => drop(self.inbox.try_push(follow)),
                 CoreMessage::Report(report) => self.shard.handle_report(report),
-                CoreMessage::Ask(count) => self.ask_for_strangers(ShardId(0), count).await,
+                CoreMessage::Request(count) => self.request_unknown_partitions(ShardId(0), count).await,
                 CoreMessage::Stop => break,
                 CoreMessage::Vanish => return,
             }
@@ -116,7 +116,7 @@ impl Node {
         self.router.close();
         self.shard.close();
         self.shard.ended().await;
-        self.router.end();
+        self.router.shut_down();
     }
 }
 
@@ -126,7 +126,7 @@ pub fn run<F: Future<Output = ()> + 'static>(
     world: &MemWorld,
     script: impl FnOnce(Rc<Node>) -> F + Send + 'static,
 ) {
-    let mut machine = MemMachine::new(world.clone(), seed).stop_after(LIFE);
+    let mut machine = MemMachine::new(world.clone(), seed).stop_after(TIME_LIMIT);
     let mut all = create_channels(&mut machine, cores).into_iter();
     let ends = all.next().unwrap();
     let mut mains: Vec<Main> = vec![Box::new(move |backend| {

@@ -52,7 +52,7 @@ pub(super) fn add(mut error: Error) -> Error {
 }
 
 /// Whoever gives --server to a verb that starts a node means where it shall listen.
-pub(super) fn refuse_idle_server(cli: Cli) -> Result<Cli, Error> {
+pub(super) fn reject_server_without_listener(cli: Cli) -> Result<Cli, Error> {
     let has_address = match &cli.command {
         Command::Start(start) => start.config.overrides().iter().any(|given| given.path == "native"),
         Command::Quickstart(quickstart) => quickstart.native.is_some(),

@@ -1,6 +1,6 @@
 //! Flags of the verbs that work on a node's own machine: start, quickstart, config, check, repair, finalize.
 
-use super::values::{Pair, TopicPartition, existing_path, rate};
+use super::values::{KeyValue, TopicPartition, existing_path, rate};
 use crate::config::Override;
 use crate::config::units::{address, path};
 use clap::Args;
@@ -76,7 +76,7 @@ pub(crate) struct ConfigArgs {
     pub(crate) insecure: bool,
     /// Any other key of the configuration, such as limits.connections_max=100. May be given again.
     #[arg(long = "set", value_name = "KEY=VALUE")]
-    pub(crate) set: Vec<Pair>,
+    pub(crate) set: Vec<KeyValue>,
 }
 
 impl ConfigArgs {

@@ -1,6 +1,6 @@
 //! Flags of `flumen queue`.
 
-use super::values::span_ms;
+use super::values::duration_ms;
 use crate::commands::format::Format;
 use clap::{Args, Subcommand};
 
@@ -54,7 +54,7 @@ pub(crate) struct WorkerArgs {
     #[arg(short = 'n', long, value_name = "N")]
     pub(crate) count: Option<u64>,
     /// Stop when nothing has come for so many seconds, or for a span such as 5m.
-    #[arg(long = "idle", value_name = "SECONDS", value_parser = span_ms)]
+    #[arg(long = "idle", value_name = "SECONDS", value_parser = duration_ms)]
     pub(crate) idle_ms: Option<u64>,
     /// Run this command, by the shell, for each record.
     #[arg(long, value_name = "COMMAND")]

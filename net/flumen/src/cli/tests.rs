@@ -1,7 +1,7 @@
 //! The command line: every verb of the plan parses to what was meant, and what is wrong is refused with words.
 
 use super::records::{Acks, Compression};
-use super::values::{OffsetSpec, Pair, Time, TopicPartition};
+use super::values::{KeyValue, OffsetSpec, Time, TopicPartition};
 use super::*;
 use clap::CommandFactory;
 use flumen_model::{Offset, PartitionNumber, UnixMillis};
@@ -158,7 +158,7 @@ fn alter_sets_and_unsets_and_needs_one_of_them() {
 
 #[test]
 fn a_setting_of_a_topic_may_wear_quotes_and_a_unit() {
-    let pair = |key: &str, value: &str| Ok(Pair { key: key.to_owned(), value: value.to_owned() });
+    let pair = |key: &str, value: &str| Ok(KeyValue { key: key.to_owned(), value: value.to_owned() });
     for text in [
         "retention.ms=0",
         "retention.ms=\"0s\"",
@@ -172,7 +172,7 @@ fn a_setting_of_a_topic_may_wear_quotes_and_a_unit() {
     assert_eq!("cleanup.policy=\"delete\"".parse(), pair("cleanup.policy", "delete"));
     assert_eq!("retention.ms=-1".parse(), pair("retention.ms", "-1"));
     assert_eq!("retention.ms=\"\"".parse(), pair("retention.ms", ""), "back to the default");
-    assert!("\"\"=1".parse::<Pair>().is_err());
+    assert!("\"\"=1".parse::<KeyValue>().is_err());
 }
 
 #[test]

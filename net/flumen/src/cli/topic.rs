@@ -1,6 +1,6 @@
 //! Flags of `flumen topic` and `flumen subscription`: the operator's verbs that ask a running node.
 
-use super::values::{OffsetSpec, Pair, offset, partition};
+use super::values::{KeyValue, OffsetSpec, offset, partition};
 use clap::{Args, Subcommand};
 use flumen_model::{Offset, PartitionNumber};
 
@@ -70,7 +70,7 @@ pub(crate) struct CreateTopic {
     pub(crate) queue: bool,
     /// A setting of the topic. May be given again. `flumen topic describe` lists them.
     #[arg(short = 'c', long, aliases = ["config", "topic-config"], value_name = "KEY=VALUE")]
-    pub(crate) set: Vec<Pair>,
+    pub(crate) set: Vec<KeyValue>,
 }
 
 /// `flumen topic alter`
@@ -81,7 +81,7 @@ pub(crate) struct AlterTopic {
     pub(crate) name: String,
     /// A setting and its new value. May be given again.
     #[arg(long, value_name = "KEY=VALUE", group = "change")]
-    pub(crate) set: Vec<Pair>,
+    pub(crate) set: Vec<KeyValue>,
     /// A setting that goes back to its default. May be given again.
     #[arg(long, value_name = "KEY", group = "change")]
     pub(crate) unset: Vec<String>,

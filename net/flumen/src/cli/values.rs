@@ -1,6 +1,6 @@
 //! The values that flags take: positions, settings, partitions, servers. A time without a zone is in this machine's.
 
-use crate::config::{NATIVE_PORT, bare, plain};
+use crate::config::{NATIVE_PORT, to_plain_number, unquoted};
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use flumen_client::Servers;
 use flumen_model::{Code, Error, Offset, PartitionNumber, UnixMillis, units};
@@ -86,7 +86,7 @@ impl FromStr for Time {
         let millis = match text.parse() {
             Ok(seconds @ 0..SECONDS_BELOW) => Some(seconds * 1000),
             Ok(millis) => Timestamp::from_millisecond(millis).ok().map(|_| millis),
-            Err(_) => with_fraction(text).or_else(|| written(text)).map(Timestamp::as_millisecond),
+            Err(_) => with_fraction(text).or_else(|| parse_date_time(text)).map(Timestamp::as_millisecond),
         };
         millis.map(|millis| Time::At(UnixMillis(millis))).ok_or_else(|| {
             "the time behind @ must be a date (2026-03-01, 2026-03-01 12:00, 2026-03-01T12:00:00Z), today, \
@@ -119,7 +119,7 @@ fn with_fraction(text: &str) -> Option<Timestamp> {
 }
 
 /// A date, a time of day or both. An hour may have one digit, and UTC may stand behind.
-fn written(text: &str) -> Option<Timestamp> {
+fn parse_date_time(text: &str) -> Option<Timestamp> {
     let mut text = text.to_owned();
     if let Some(hour) = text.find(':').and_then(|colon| colon.checked_sub(1))
         && let Some(before) = text.get(..hour)
@@ -199,7 +199,7 @@ pub(crate) fn unescaped(text: &str) -> String {
 }
 
 /// Seconds, or a span with its unit, in milliseconds.
-pub(crate) fn span_ms(text: &str) -> Result<u64, String> {
+pub(crate) fn duration_ms(text: &str) -> Result<u64, String> {
     let seconds = text.parse().ok().map(|seconds: u64| seconds.saturating_mul(1000));
     seconds.or(units::millis(text)).ok_or_else(|| "must be seconds, or a span such as 500ms or 5m".to_owned())
 }
@@ -213,22 +213,26 @@ pub(crate) fn rate(text: &str) -> Result<u64, String> {
 
 /// A topic's setting and its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Pair {
+pub(crate) struct KeyValue {
     /// The setting: `retention.ms`.
     pub(crate) key: String,
     /// The value.
     pub(crate) value: String,
 }
 
-impl FromStr for Pair {
+impl FromStr for KeyValue {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Pair, String> {
+    fn from_str(text: &str) -> Result<KeyValue, String> {
         let wrong = || "must be key=value, such as retention.ms=86400000".to_owned();
-        let text = bare(text);
+        let text = unquoted(text);
         let (key, value) = text.split_once('=').ok_or_else(wrong)?;
-        let key = bare(key.trim()).into_owned();
-        if key.is_empty() { Err(wrong()) } else { Ok(Pair { value: plain(&key, &bare(value.trim())), key }) }
+        let key = unquoted(key.trim()).into_owned();
+        if key.is_empty() {
+            Err(wrong())
+        } else {
+            Ok(KeyValue { value: to_plain_number(&key, &unquoted(value.trim())), key })
+        }
     }
 }
 

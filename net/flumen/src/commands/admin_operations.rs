@@ -14,11 +14,11 @@ use serde::Serialize;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-const LOOK_EVERY: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Where there is no terminal for a bar, a line is written so often.
 const NOTE_INTERVAL: Duration = Duration::from_secs(5);
 /// So long no node may answer; and so long leaders may stay where they are when all else is done.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How far the cluster was when the verb ended.
 #[derive(Serialize)]
@@ -103,7 +103,7 @@ fn check_reassigned(args: &ReassignArgs, servers: &Servers) -> Result<()> {
             let message = "the partition was sent elsewhere meanwhile: see `flumen topic describe`";
             return Err(Error::new(Code::InvalidRequest, message));
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }
@@ -117,16 +117,17 @@ pub(super) fn submit_and_wait(
     let mut nodes = VecDeque::from([node_client.server().to_owned()]);
     nodes.extend(cluster::addresses(node_client)?);
     let mut now = call_any_node(&mut nodes, operation)?;
-    let (bar, began) = (progress::share("moving"), Instant::now());
+    let (bar, began) = (progress::fraction("moving"), Instant::now());
     let (mut most, mut noted, mut changed) = ((0, 0), None::<Instant>, began);
     let waits_for_leaders = !matches!(operation, Order::Remove(..));
     let is_running = |now: &Progress, changed: Instant| {
         !is_done(operation, now)
-            || (waits_for_leaders && now.leaders_astray > 0 && changed.elapsed() < PATIENCE)
+            || (waits_for_leaders && now.leaders_astray > 0 && changed.elapsed() < RETRY_TIMEOUT)
     };
     while !wait.no_wait && is_running(&now, changed) {
         let obstacle = now.obstacles.first().map(|(_, why)| why);
-        if let Some(why) = obstacle.filter(|_| !is_done(operation, &now) && changed.elapsed() > PATIENCE) {
+        if let Some(why) = obstacle.filter(|_| !is_done(operation, &now) && changed.elapsed() > RETRY_TIMEOUT)
+        {
             return Err(Error::new(Code::NotReady, format!("{why}; the order stays")));
         }
         most = (now.bytes_left.max(most.0), partitions_left(&now).max(most.1));
@@ -140,9 +141,9 @@ pub(super) fn submit_and_wait(
             print::note(&line);
             noted = Some(Instant::now());
         }
-        bar.set_position((share * progress::SHARE_MAX as f64) as u64);
+        bar.set_position((share * progress::FRACTION_STEPS as f64) as u64);
         bar.set_message(line);
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
         let next = call_any_node(&mut nodes, &Order::Look)?;
         if next.bytes_left < now.bytes_left
             || (&next.moving, next.leaders_astray) != (&now.moving, now.leaders_astray)
@@ -161,10 +162,10 @@ fn call_any_node(nodes: &mut VecDeque<String>, operation: &Order) -> Result<Prog
         match call_once(&nodes[0], &OrderRequest { order: operation.clone() }, &settings()) {
             Err(error)
                 if matches!(error.kind(), Kind::Retry | Kind::NotLeader | Kind::Closed)
-                    && began.elapsed() < PATIENCE =>
+                    && began.elapsed() < RETRY_TIMEOUT =>
             {
                 nodes.rotate_left(1);
-                std::thread::sleep(LOOK_EVERY);
+                std::thread::sleep(POLL_INTERVAL);
             }
             response => return response.map(|reply| reply.progress),
         }
@@ -220,7 +221,7 @@ fn estimate(progress: &Progress, (bytes, partitions): (u64, u64), took: Duration
     let rest = Duration::try_from_secs_f64(took.as_secs_f64() * left as f64 / (all - left) as f64)
         .ok()
         .filter(|_| left > 0);
-    (1.0 - left as f64 / all.max(1) as f64, rest.map(|rest| format!("about {} left", units::span(rest))))
+    (1.0 - left as f64 / all.max(1) as f64, rest.map(|rest| format!("about {} left", units::duration(rest))))
 }
 
 #[cfg(test)]
@@ -233,7 +234,10 @@ mod tests {
             estimate(&Progress { bytes_left, ..Progress::default() }, (4 << 30, 0), Duration::from_secs(10))
         };
         assert_eq!(at(4 << 30), (0.0, None));
-        assert_eq!(at(3 << 30), (0.25, Some(format!("about {} left", units::span(Duration::from_secs(30))))));
+        assert_eq!(
+            at(3 << 30),
+            (0.25, Some(format!("about {} left", units::duration(Duration::from_secs(30)))))
+        );
         assert_eq!(at(0), (1.0, None));
     }
 }

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use flumen_client::Servers;
 use flumen_client::blocking::RawConnection;
 use flumen_engine::Records;
-use flumen_engine::backup::Original;
+use flumen_engine::backup::BackupSource;
 use flumen_model::node::limits::{Limits, PEER_FRAME_BYTES_MAX};
 use flumen_model::{Code, Error, Kind, Offset, RaftGroupId, Result};
 use flumen_node::backup::back_up;
@@ -20,10 +20,10 @@ use serde::Serialize;
 use std::time::{Duration, Instant};
 
 /// An election or a restart is waited for so long.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Once that was in vain, other partitions are not waited for again.
-const PATIENCE_LEFT: Duration = Duration::from_millis(200);
-const AGAIN_AFTER: Duration = Duration::from_millis(100);
+const SHORT_RETRY_TIMEOUT: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Serialize, Default)]
 struct BackupSummary {
@@ -43,7 +43,7 @@ struct RemoteSource {
     servers: Servers,
     hello: HelloReply,
     connection: Option<RawConnection>,
-    patience: Duration,
+    retry_timeout: Duration,
     bytes_per_second: u64,
     /// When the next records may be asked for.
     due: Instant,
@@ -58,11 +58,11 @@ impl RemoteSource {
         loop {
             match self.try_fetch(CopyRequest { group: raft_group, from, to, position: 0 }) {
                 Err(error) if matches!(error.kind(), Kind::Retry | Kind::NotLeader | Kind::Closed) => {
-                    if began.elapsed() >= self.patience {
-                        self.patience = PATIENCE_LEFT;
+                    if began.elapsed() >= self.retry_timeout {
+                        self.retry_timeout = SHORT_RETRY_TIMEOUT;
                         return Err(error);
                     }
-                    std::thread::sleep(AGAIN_AFTER)
+                    std::thread::sleep(RETRY_INTERVAL)
                 }
                 response => return response,
             }
@@ -100,7 +100,7 @@ impl RemoteSource {
 }
 
 // These block, on a core that has nothing else to do.
-impl Original for RemoteSource {
+impl BackupSource for RemoteSource {
     async fn snapshot(&mut self, raft_group: RaftGroupId) -> Result<Bytes> {
         Ok(self.fetch(raft_group, None, Offset(0))?.piece)
     }
@@ -116,7 +116,7 @@ impl Original for RemoteSource {
         Ok(Records { runs: vec![piece], end })
     }
 
-    fn expect(&mut self, records: u64) {
+    fn expect_records(&mut self, records: u64) {
         self.bar.set_length(records);
     }
 }
@@ -128,10 +128,10 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) ->
         servers: servers.clone(),
         hello,
         connection: None,
-        patience: PATIENCE,
+        retry_timeout: RETRY_TIMEOUT,
         bytes_per_second: args.rate,
         due: began,
-        bar: progress::share("copying"),
+        bar: progress::fraction("copying"),
         copied: BackupSummary::default(),
     };
     let journal_bytes = remote.fetch(RaftGroupId::METADATA, None, Offset(0))?.journal_bytes;
@@ -146,7 +146,7 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) ->
         topic_defaults: Default::default(),
         version: env!("CARGO_PKG_VERSION"),
     };
-    let (made, copied) = on_one_core(machine::of_tool(false)?, |backend| async move {
+    let (made, copied) = on_one_core(machine::for_tool(false)?, |backend| async move {
         let made = back_up(&backend, &config, &mut remote).await;
         remote.bar.finish_and_clear();
         made.map(|made| (made, remote.copied))
@@ -169,7 +169,7 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) ->
             units::time(made.moment),
             units::counted(it.records, "record"),
             units::bytes(it.bytes),
-            units::span(began.elapsed())
+            units::duration(began.elapsed())
         )
     });
     for topic in &made.deleted {

@@ -3,7 +3,7 @@
 
 use crate::cli::node::{CheckArgs, FinalizeArgs, RepairArgs};
 use crate::exit::Exit;
-use crate::print::table::{Side, Table};
+use crate::print::table::{Align, Table};
 use crate::print::{OutputFormat, note, units};
 use crate::{logging, machine};
 use flumen_model::node::limits::Limits;
@@ -175,12 +175,12 @@ impl CheckResult {
 
     fn table(&self) -> Table {
         let mut table = Table::new(&[
-            ("TOPIC", Side::Left),
-            ("PARTITION", Side::Right),
-            ("LOG START", Side::Right),
-            ("END", Side::Right),
-            ("BYTES", Side::Right),
-            ("STATE", Side::Left),
+            ("TOPIC", Align::Left),
+            ("PARTITION", Align::Right),
+            ("LOG START", Align::Right),
+            ("END", Align::Right),
+            ("BYTES", Align::Right),
+            ("STATE", Align::Left),
         ]);
         for partition in &self.partitions {
             table.row([
@@ -246,7 +246,7 @@ fn directory(path: &Path) -> Result<&Path> {
 pub(crate) fn check(args: &CheckArgs, output: OutputFormat) -> Result<Exit> {
     let path = directory(&args.directory)?;
     let report =
-        flumen_node::check::check(machine::of_tool(true)?, path.to_path_buf(), Limits::production())?;
+        flumen_node::check::check(machine::for_tool(true)?, path.to_path_buf(), Limits::production())?;
     if report.unlocked {
         note(&format!(
             "{} could not be locked, since its filesystem is read-only: if a node writes to it from elsewhere, what \
@@ -295,7 +295,7 @@ pub(crate) fn repair(args: &RepairArgs, output: OutputFormat) -> Result<Exit> {
     let (mut accepted, mut all_lost) = (Vec::new(), Vec::new());
     for lost in &args.accept_loss {
         let name = format!("{}/{}", lost.topic, lost.partition);
-        let machine = machine::of_tool(false)?;
+        let machine = machine::for_tool(false)?;
         let (topic, limits) = (lost.topic.clone(), Limits::production());
         let ranges =
             flumen_node::repair::accept_loss(machine, path.to_path_buf(), limits, topic, lost.partition)
@@ -323,7 +323,7 @@ struct FinalizeResult {
 /// `flumen finalize`
 pub(crate) fn finalize(args: &FinalizeArgs, output: OutputFormat) -> Result<()> {
     let directory = directory(&args.directory)?.to_path_buf();
-    let changed = flumen_node::finalize(machine::of_tool(false)?, directory.clone())?;
+    let changed = flumen_node::finalize(machine::for_tool(false)?, directory.clone())?;
     output.print(&FinalizeResult { directory, changed }, |done| {
         let what = match done.changed {
             true => "long runs are written once from the next start on; earlier versions no longer open it",

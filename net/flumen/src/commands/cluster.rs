@@ -7,7 +7,7 @@ use crate::cli::cluster::ClusterCheckArgs;
 use crate::exit::Exit;
 use crate::health::snapshot::{self, Cluster, Node};
 use crate::health::{self, Check, Verdict};
-use crate::print::table::{Side, Table};
+use crate::print::table::{Align, Table};
 use crate::print::{OutputFormat, units};
 use flumen_client::Servers;
 use flumen_model::{Code, Error, Result, ShardId};
@@ -79,7 +79,7 @@ impl Status {
             units::counted(cluster.partitions, "partition"),
             cluster.table(),
             findings(problems, warnings),
-            cluster.prospects(*healthy)
+            cluster.fault_tolerance(*healthy)
         )
     }
 }
@@ -87,16 +87,16 @@ impl Status {
 impl Cluster {
     fn table(&self) -> Table {
         let mut table = Table::new(&[
-            ("NODE", Side::Right),
-            ("STATE", Side::Left),
-            ("NATIVE", Side::Left),
-            ("KAFKA", Side::Left),
-            ("LEADS", Side::Right),
-            ("BEHIND", Side::Right),
-            ("ENTRIES", Side::Right),
-            ("REPLICAS", Side::Right),
-            ("VOTES", Side::Left),
-            ("RACK", Side::Left),
+            ("NODE", Align::Right),
+            ("STATE", Align::Left),
+            ("NATIVE", Align::Left),
+            ("KAFKA", Align::Left),
+            ("LEADS", Align::Right),
+            ("BEHIND", Align::Right),
+            ("ENTRIES", Align::Right),
+            ("REPLICAS", Align::Right),
+            ("VOTES", Align::Left),
+            ("RACK", Align::Left),
         ]);
         let is = |node: &Node| match (node.away, node.leads) {
             (true, _) => "away",
@@ -129,19 +129,19 @@ impl Cluster {
     }
 
     /// What stands still, and what one more dead node would mean.
-    fn prospects(&self, is_healthy: bool) -> String {
+    fn fault_tolerance(&self, is_healthy: bool) -> String {
         // One that was just lost is not away yet, but does not answer.
         let voters = || self.nodes.iter().filter(|node| node.votes);
-        let there: Vec<_> = voters().filter(|node| node.is_up()).map(|node| node.node.to_string()).collect();
+        let online: Vec<_> = voters().filter(|node| node.is_up()).map(|node| node.node.to_string()).collect();
         let majority = voters().count() / 2 + 1;
-        if self.controller.is_none() || there.len() < majority {
+        if self.controller.is_none() || online.len() < majority {
             return "most nodes that vote do not answer: nothing can be written; start the others, or see \
                     `flumen cluster recover`\n"
                 .to_owned();
         }
         let mut lines = Vec::new();
-        if there.len() == majority {
-            lines.push(match &there[..] {
+        if online.len() == majority {
+            lines.push(match &online[..] {
                 [only] => format!(
                     "node {only} alone votes, and everything stops without it: from three nodes on any one \
                      may die"
@@ -151,7 +151,7 @@ impl Cluster {
                     .to_owned(),
                 _ => format!(
                     "neither node {} may die: groups and changes would stop; start the one that is away",
-                    there.join(" nor ")
+                    online.join(" nor ")
                 ),
             });
         }
@@ -162,7 +162,7 @@ impl Cluster {
             ));
         }
         let mut stop = self.stop_with.iter().filter(|(_, count)| **count > 0).peekable();
-        if stop.peek().is_none() && there.len() > majority {
+        if stop.peek().is_none() && online.len() > majority {
             lines.push(match is_healthy {
                 true => "any one node more may die: nothing would stop".to_owned(),
                 false => "the loss of another node may stop writes until these problems are over".to_owned(),

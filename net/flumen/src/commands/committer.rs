@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-const AGAIN_AFTER: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long a node that restarts is waited for: hardly, once a signal has asked for the end.
-pub(crate) fn patience(stop: &AtomicBool) -> Duration {
+pub(crate) fn retry_timeout(stop: &AtomicBool) -> Duration {
     Duration::from_secs(if stop.load(Ordering::Relaxed) { 1 } else { 30 })
 }
 
@@ -106,10 +106,10 @@ impl OffsetCommitter {
             match result {
                 Err(error)
                     if matches!(error.kind(), Kind::Closed | Kind::Retry)
-                        && began.elapsed() < patience(stop) =>
+                        && began.elapsed() < retry_timeout(stop) =>
                 {
                     self.node_client = None;
-                    std::thread::sleep(AGAIN_AFTER);
+                    std::thread::sleep(RETRY_INTERVAL);
                 }
                 response => return response,
             }

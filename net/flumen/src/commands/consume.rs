@@ -4,7 +4,7 @@
 mod bounds;
 mod output;
 
-use super::committer::{OffsetCommitter, Offsets, patience};
+use super::committer::{OffsetCommitter, Offsets, retry_timeout};
 use super::format::Format;
 use super::group;
 use super::node_client::{NodeClient, settings};
@@ -350,7 +350,7 @@ impl Consumer<'_> {
     fn print(&mut self, record: Record) -> Result<bool> {
         self.printed += 1;
         self.out.add(record, self.format);
-        self.write_while(Output::has_piece)
+        self.write_while(Output::has_chunk)
     }
 
     /// Whether a record is this reading's; else it is for the next one.
@@ -378,8 +378,8 @@ impl Consumer<'_> {
     /// wait, but not within a record. False when nobody reads any more.
     fn write_while(&mut self, has_more: fn(&Output) -> bool) -> Result<bool> {
         while has_more(&self.out) {
-            match self.out.write_piece(WAIT) {
-                Ok(false) if self.is_stopped() && !self.out.is_within() => break,
+            match self.out.write_chunk(WAIT) {
+                Ok(false) if self.is_stopped() && !self.out.is_mid_record() => break,
                 Ok(_) => self.commit_if_due()?,
                 Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(false),
                 Err(error) => {
@@ -455,7 +455,7 @@ impl Consumer<'_> {
         let written = self.write_while(Output::has_any);
         let began = Instant::now();
         while !matches!(written, Ok(false)) && !self.commit()? {
-            if began.elapsed() >= patience(self.stop) {
+            if began.elapsed() >= retry_timeout(self.stop) {
                 let message =
                     format!("{} has not kept the last positions: these records come again", self.servers);
                 return Err(Error::new(Code::Closed, message));

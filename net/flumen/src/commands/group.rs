@@ -3,10 +3,10 @@
 use super::node_client::{NodeClient, now};
 use super::queue::is_queue;
 use crate::cli::topic::{GroupCommand, ResetOffsets};
-use crate::print::table::{Side, Table};
+use crate::print::table::{Align, Table};
 use crate::print::{self, OutputFormat, escape, units};
 use flumen_client::Servers;
-use flumen_engine::figures::unread;
+use flumen_engine::metrics::unread;
 use flumen_model::batch::Batches;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::node::topic::check_name;
@@ -125,11 +125,11 @@ fn list(node_client: &mut NodeClient, is_long: bool, output: OutputFormat) -> Re
         states.get(&raft_group).map_or(0, |state| unread(offset, state.log_start, state.high_watermark).1)
     };
     let mut table = Table::new(&[
-        ("NAME", Side::Left),
-        ("MEMBERS", Side::Right),
-        ("READERS", Side::Right),
-        ("LAG", Side::Right),
-        ("TOPICS", Side::Left),
+        ("NAME", Align::Left),
+        ("MEMBERS", Align::Right),
+        ("READERS", Align::Right),
+        ("LAG", Align::Right),
+        ("TOPICS", Align::Left),
     ]);
     for name in &list.subscriptions {
         let (committed_offsets, ReadersReply { members, readers, is_group }) =
@@ -329,13 +329,13 @@ fn time_of(
 impl GroupDetails {
     fn text(&self) -> String {
         let mut table = Table::new(&[
-            ("TOPIC", Side::Left),
-            ("PARTITION", Side::Right),
-            ("POSITION", Side::Right),
-            ("END", Side::Right),
-            ("LAG", Side::Right),
-            ("BEHIND", Side::Right),
-            ("COMMITTED", Side::Left),
+            ("TOPIC", Align::Left),
+            ("PARTITION", Align::Right),
+            ("POSITION", Align::Right),
+            ("END", Align::Right),
+            ("LAG", Align::Right),
+            ("BEHIND", Align::Right),
+            ("COMMITTED", Align::Left),
         ]);
         for lag in &self.positions {
             table.row([
@@ -361,7 +361,7 @@ impl GroupDetails {
 }
 
 fn behind(records: u64, seconds: f64) -> String {
-    if records == 0 { "0 s".to_owned() } else { units::span(Duration::from_secs_f64(seconds)) }
+    if records == 0 { "0 s".to_owned() } else { units::duration(Duration::from_secs_f64(seconds)) }
 }
 
 fn reset(node_client: &mut NodeClient, args: &ResetOffsets, output: OutputFormat) -> Result<()> {
@@ -419,7 +419,7 @@ fn reset(node_client: &mut NodeClient, args: &ResetOffsets, output: OutputFormat
     }
     output.print(&result, |result| {
         let mut table =
-            Table::new(&[("TOPIC", Side::Left), ("PARTITION", Side::Right), ("POSITION", Side::Right)]);
+            Table::new(&[("TOPIC", Align::Left), ("PARTITION", Align::Right), ("POSITION", Align::Right)]);
         for to in &result.positions {
             table.row([to.topic.clone(), to.partition.to_string(), to.offset.to_string()]);
         }

@@ -16,19 +16,19 @@ pub(crate) struct Lines<R> {
     number: u64,
     bytes: u64,
     /// The last line was too long, and has not ended yet.
-    is_within: bool,
+    is_mid_line: bool,
 }
 
 impl<R: BufRead> Lines<R> {
     /// The lines of `reader`, which is called `name` in errors.
     pub(crate) fn new(reader: R, name: impl Into<String>) -> Lines<R> {
-        Lines { reader, name: name.into(), line: Vec::new(), number: 0, bytes: 0, is_within: false }
+        Lines { reader, name: name.into(), line: Vec::new(), number: 0, bytes: 0, is_mid_line: false }
     }
 
     /// The next line without its line feed. A last line needs none.
     pub(crate) fn next(&mut self) -> Result<Option<&[u8]>> {
         self.line.clear();
-        if std::mem::take(&mut self.is_within) {
+        if std::mem::take(&mut self.is_mid_line) {
             self.bytes += self.reader.skip_until(b'\n').map_err(|error| self.failed(&error))? as u64;
         }
         let bound = LINE_BYTES_MAX as u64 + 2;
@@ -41,7 +41,7 @@ impl<R: BufRead> Lines<R> {
         self.bytes += read as u64;
         let has_ended = self.line.pop_if(|last| *last == b'\n').is_some();
         if self.line.len() > LINE_BYTES_MAX {
-            self.is_within = !has_ended;
+            self.is_mid_line = !has_ended;
             let message = format!(
                 "{} line {}: the line has more than {LINE_BYTES_MAX} bytes, which no record may have",
                 self.name, self.number
@@ -96,7 +96,7 @@ impl<R: BufRead> Lines<R> {
     }
 
     /// Where that line is, for people.
-    pub(crate) fn place(&self) -> String {
+    pub(crate) fn location(&self) -> String {
         format!("{} line {}", self.name, self.number)
     }
 

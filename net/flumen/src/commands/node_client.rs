@@ -13,10 +13,10 @@ use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::{Duration, Instant, SystemTime};
 
 /// What may pass by itself is asked again for so long.
-const PATIENCE: Duration = Duration::from_secs(10);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this time the user is told the cause.
 const NOTE_AFTER: Duration = Duration::from_secs(2);
-const AGAIN_AFTER: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Groups described at once; a node takes a little more.
 const DESCRIBE_AT_ONCE: usize = 10_000;
 
@@ -57,11 +57,11 @@ fn call_with_retries<R: Request>(connection: &mut RawConnection, request: &R) ->
     let (began, mut is_noted) = (Instant::now(), false);
     loop {
         match connection.call(request) {
-            Err(error) if error.kind() == Kind::Retry && began.elapsed() < PATIENCE => {
+            Err(error) if error.kind() == Kind::Retry && began.elapsed() < RETRY_TIMEOUT => {
                 if began.elapsed() >= NOTE_AFTER && !std::mem::replace(&mut is_noted, true) {
                     crate::print::note(&format!("note: still waiting: {}", error.message));
                 }
-                std::thread::sleep(AGAIN_AFTER);
+                std::thread::sleep(RETRY_INTERVAL);
             }
             response => return response,
         }

@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 /// Read from a file or a pipe at once.
 const READ_BYTES: usize = 256 * 1024;
 /// How often fates are collected and the bar is drawn.
-const LOOK_EVERY_LINES: u64 = 1024;
+const POLL_EVERY_LINES: u64 = 1024;
 /// The most that the two lengths of a header take.
 const HEADER_LENGTHS_BYTES: usize = 10;
 
@@ -83,7 +83,7 @@ impl Input {
     /// Prints a note about the latest line, unless its kind has been printed.
     fn warn_once(&mut self, kind: fn(&mut Warned) -> &mut bool, text: std::fmt::Arguments<'_>) {
         if !self.warned.compressed && !std::mem::replace(kind(&mut self.warned), true) {
-            print::note(&format!("note: {} {text}", self.lines.place()));
+            print::note(&format!("note: {} {text}", self.lines.location()));
         }
     }
 
@@ -208,7 +208,9 @@ impl LineProducer {
             key.is_none() && self.separator.as_ref().is_some_and(|separator| !separator.is_empty());
         let sent = self.send(key, value, args);
         input.warn_of_carriage_return(has_carriage_return);
-        sent.map_err(|error| Error::new(error.code, format!("{}: {}", input.lines.place(), error.message)))?;
+        sent.map_err(|error| {
+            Error::new(error.code, format!("{}: {}", input.lines.location(), error.message))
+        })?;
         if let Some(lost) = lost.filter(|_| !has_carriage_return) {
             let text = format_args!("loses {lost}, as later ones may; --raw keeps every byte");
             input.warn_once(|warned| &mut warned.lost_bytes, text);
@@ -259,7 +261,7 @@ impl LineProducer {
                 }
                 ended => return ended.map(drop),
             }
-            if self.sent.is_multiple_of(LOOK_EVERY_LINES) {
+            if self.sent.is_multiple_of(POLL_EVERY_LINES) {
                 input.bar.set_position(input.lines.bytes());
                 if !self.collect_results() {
                     return Ok(());
@@ -333,7 +335,7 @@ fn summary(written: &ProduceSummary, acks: Acks, took: Duration) -> String {
         units::counted(written.records, "record"),
         written.topic,
         units::bytes(written.bytes),
-        units::span(took),
+        units::duration(took),
         units::count(units::per_second(written.records, took)),
         units::bytes(units::per_second(written.bytes, took)),
     );

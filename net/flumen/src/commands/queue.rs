@@ -11,7 +11,7 @@ use crate::cli::records::ConsumeArgs;
 use crate::cli::values::OffsetSpec;
 use crate::exit::Exit;
 use crate::logging::StallNotes;
-use crate::print::table::{Side, Table};
+use crate::print::table::{Align, Table};
 use crate::print::{OutputFormat, units};
 use flumen_client::Servers;
 use flumen_client::blocking::{Admin, Client};
@@ -108,9 +108,9 @@ fn queue_stats(admin: &mut Admin, topic: &TopicMetadata, now: UnixMillis) -> Res
 }
 
 fn table(stats: &QueueStatsList) -> String {
-    let right = Side::Right;
+    let right = Align::Right;
     let columns =
-        [("queue", Side::Left), ("ready", right), ("lent", right), ("waiting", right), ("dead", right)];
+        [("queue", Align::Left), ("ready", right), ("lent", right), ("waiting", right), ("dead", right)];
     let mut table = Table::new(&[&columns[..], &[("oldest", right)]].concat());
     for queue in &stats.queues {
         if queue.error.is_some() {
@@ -119,7 +119,7 @@ fn table(stats: &QueueStatsList) -> String {
             }));
             continue;
         }
-        let oldest = queue.oldest_ms.map(|age| units::span(Duration::from_millis(age as u64)));
+        let oldest = queue.oldest_ms.map(|age| units::duration(Duration::from_millis(age as u64)));
         let counts = [queue.ready, queue.lent, queue.waiting, queue.dead].map(units::count);
         let [ready, lent, waiting, dead] = counts;
         table.row([queue.name.clone(), ready, lent, waiting, dead, oldest.unwrap_or_default()]);

@@ -1,7 +1,7 @@
 //! `flumen cluster recover`: says what going on without some nodes may lose, and does it when that is accepted.
 
 use super::node_client::{call_once, settings};
-use crate::print::table::{Side, Table};
+use crate::print::table::{Align, Table};
 use crate::print::{self, OutputFormat, units};
 use flumen_client::{Servers, Settings};
 use flumen_model::cluster::Loss;
@@ -112,7 +112,7 @@ impl Recovery {
 }
 
 fn table_of(heading: &'static str, rows: &[&Row]) -> String {
-    let mut table = Table::new(&[("WHAT", Side::Left), ("KEPT BY", Side::Right), (heading, Side::Left)]);
+    let mut table = Table::new(&[("WHAT", Align::Left), ("KEPT BY", Align::Right), (heading, Align::Left)]);
     for Row { what, kept_by, may_lose, .. } in rows {
         table.row([what.clone(), kept_by.map_or("-".to_owned(), |node| node.to_string()), may_lose.clone()]);
     }

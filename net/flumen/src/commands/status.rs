@@ -3,7 +3,7 @@
 use super::cluster::findings;
 use super::node_client::NodeClient;
 use crate::health::{snapshot, warnings};
-use crate::print::table::{Side, Table};
+use crate::print::table::{Align, Table};
 use crate::print::{OutputFormat, units};
 use flumen_client::Servers;
 use flumen_model::{Code, Error, Result, ShardId};
@@ -96,15 +96,15 @@ impl Status {
             number(status, pointer).map_or(units::UNKNOWN.to_owned(), units::bytes)
         };
         let mut table = Table::new(&[
-            ("SHARD", Side::Right),
-            ("PARTITIONS", Side::Right),
-            ("JOURNAL TURNS", Side::Right),
-            ("FREE FILES", Side::Right),
-            ("WRITES", Side::Right),
-            ("WRITTEN", Side::Right),
-            ("SPREAD", Side::Right),
-            ("CACHED", Side::Right),
-            ("DISK", Side::Left),
+            ("SHARD", Align::Right),
+            ("PARTITIONS", Align::Right),
+            ("JOURNAL TURNS", Align::Right),
+            ("FREE FILES", Align::Right),
+            ("WRITES", Align::Right),
+            ("WRITTEN", Align::Right),
+            ("SPREAD", Align::Right),
+            ("CACHED", Align::Right),
+            ("DISK", Align::Left),
         ]);
         for shard in &self.shards {
             let full = shard.get("full").and_then(Value::as_bool);

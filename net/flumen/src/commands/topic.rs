@@ -4,7 +4,7 @@ use super::admin_operations;
 use super::node_client::{self, NodeClient};
 use crate::cli::topic::{AlterTopic, CreateTopic, DeleteTopics, TopicCommand, TrimTopic};
 use crate::cli::values::pattern;
-use crate::print::table::{Side, Table};
+use crate::print::table::{Align, Table};
 use crate::print::{self, OutputFormat, units};
 use flumen_client::Servers;
 use flumen_model::cluster::Order;
@@ -253,11 +253,11 @@ fn list(node_client: &mut NodeClient, output: OutputFormat) -> Result<()> {
     let list = List { topics: topics.into_iter().map(listed).collect() };
     output.print(&list, |list| {
         let mut table = Table::new(&[
-            ("TOPIC", Side::Left),
-            ("PARTITIONS", Side::Right),
-            ("RECORDS", Side::Right),
-            ("BYTES", Side::Right),
-            ("STATE", Side::Left),
+            ("TOPIC", Align::Left),
+            ("PARTITIONS", Align::Right),
+            ("RECORDS", Align::Right),
+            ("BYTES", Align::Right),
+            ("STATE", Align::Left),
         ]);
         for topic in &list.topics {
             table.row([
@@ -386,10 +386,10 @@ impl Partition {
 impl TopicDetails {
     fn text(&self) -> String {
         let mut settings = Table::new(&[
-            ("SETTING", Side::Left),
-            ("VALUE", Side::Left),
-            ("FROM", Side::Left),
-            ("MEANING", Side::Left),
+            ("SETTING", Align::Left),
+            ("VALUE", Align::Left),
+            ("FROM", Align::Left),
+            ("MEANING", Align::Left),
         ]);
         for setting in &self.settings {
             let value = setting.value.clone().unwrap_or_else(|| "the node's limit".to_owned());
@@ -401,14 +401,14 @@ impl TopicDetails {
             ]);
         }
         let mut partitions = Table::new(&[
-            ("PARTITION", Side::Right),
-            ("SHARD", Side::Right),
-            ("GROUP", Side::Right),
-            ("LOG START", Side::Right),
-            ("END", Side::Right),
-            ("RECORDS", Side::Right),
-            ("BYTES", Side::Right),
-            ("STATE", Side::Left),
+            ("PARTITION", Align::Right),
+            ("SHARD", Align::Right),
+            ("GROUP", Align::Right),
+            ("LOG START", Align::Right),
+            ("END", Align::Right),
+            ("RECORDS", Align::Right),
+            ("BYTES", Align::Right),
+            ("STATE", Align::Left),
         ]);
         for partition in &self.partitions {
             let known = |text| units::if_known(partition.state != UNAVAILABLE, text);

@@ -1,7 +1,7 @@
 //! The settings that make a node one of several: their kinds of values, and how they fit each other. Pure.
 
 use super::Config;
-use super::units::{AddressOrOff, Kind, quoted, wrong};
+use super::units::{AddressOrOff, ValueType, invalid_value, quoted};
 use flumen_model::NodeId;
 use flumen_model::node::limits::{NAME_BYTES_MAX, REPLICAS_MAX};
 use flumen_node::{Address, Advertised};
@@ -9,17 +9,17 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 /// A cluster begins with so many nodes: two would stop when either dies.
-const NODES: usize = 3;
-const FORM: &str = "the three nodes with their numbers and peers' addresses, such as \
+const INITIAL_NODES: usize = 3;
+const INITIAL_CLUSTER_SYNTAX: &str = "the three nodes with their numbers and peers' addresses, such as \
                     1=node1:9300,2=node2:9300,3=node3:9300, or off";
 
 /// Nodes by number, each with the host and port where its peers reach it.
 pub(crate) type Members = BTreeMap<u32, (String, u16)>;
 
 /// The nodes that form a cluster.
-pub(super) struct Form;
+pub(super) struct InitialCluster;
 
-impl Kind<Members> for Form {
+impl ValueType<Members> for InitialCluster {
     const NAME: &'static str = "list of NUMBER=HOST:PORT, or \"off\"";
     fn parse(text: &str) -> Result<Members, String> {
         let mut members = Members::new();
@@ -27,16 +27,17 @@ impl Kind<Members> for Form {
             return Ok(members);
         }
         for part in text.split(',') {
-            let (number, at) = part.split_once('=').ok_or_else(|| wrong(text, FORM))?;
-            let number = number.trim().parse().map_err(|_| wrong(text, FORM))?;
-            let at = target(at).ok_or_else(|| wrong(text, FORM))?;
+            let (number, at) =
+                part.split_once('=').ok_or_else(|| invalid_value(text, INITIAL_CLUSTER_SYNTAX))?;
+            let number = number.trim().parse().map_err(|_| invalid_value(text, INITIAL_CLUSTER_SYNTAX))?;
+            let at = host_and_port(at).ok_or_else(|| invalid_value(text, INITIAL_CLUSTER_SYNTAX))?;
             if members.values().any(|known| *known == at) || members.insert(number, at).is_some() {
-                return Err(wrong(text, "three nodes, each with a number and an address of its own"));
+                return Err(invalid_value(text, "three nodes, each with a number and an address of its own"));
             }
         }
-        match members.keys().copied().eq(1..=NODES as u32) {
+        match members.keys().copied().eq(1..=INITIAL_NODES as u32) {
             true => Ok(members),
-            false => Err(wrong(text, FORM)),
+            false => Err(invalid_value(text, INITIAL_CLUSTER_SYNTAX)),
         }
     }
     fn literal(value: &Members) -> String {
@@ -52,15 +53,15 @@ impl Kind<Members> for Form {
 /// Nodes to join.
 pub(super) struct Join;
 
-impl Kind<Vec<Address>> for Join {
+impl ValueType<Vec<Address>> for Join {
     const NAME: &'static str = "list of HOST:PORT, or \"off\"";
 
     fn parse(text: &str) -> Result<Vec<Address>, String> {
         let parts = text.split(',').filter(|_| text.trim() != "off");
         let all: Option<_> =
-            parts.map(|part| target(part).map(|(host, port)| Address { host, port })).collect();
+            parts.map(|part| host_and_port(part).map(|(host, port)| Address { host, port })).collect();
         all.ok_or_else(|| {
-            wrong(text, "the peer addresses of running nodes, such as node1:9300,node2:9300, or off")
+            invalid_value(text, "the peer addresses of running nodes, such as node1:9300,node2:9300, or off")
         })
     }
 
@@ -73,13 +74,13 @@ impl Kind<Vec<Address>> for Join {
 /// The name of a rack.
 pub(super) struct Rack;
 
-impl Kind<String> for Rack {
+impl ValueType<String> for Rack {
     const NAME: &'static str = "name";
 
     fn parse(text: &str) -> Result<String, String> {
         match text.len() <= NAME_BYTES_MAX && !text.contains(char::is_control) {
             true => Ok(text.trim().to_owned()),
-            false => Err(wrong(text, "a short name, such as eu-west-1a")),
+            false => Err(invalid_value(text, "a short name, such as eu-west-1a")),
         }
     }
 
@@ -89,7 +90,7 @@ impl Kind<String> for Rack {
 }
 
 /// A host and a port. This machine's own name means its own address, as it does for listeners.
-fn target(text: &str) -> Option<(String, u16)> {
+fn host_and_port(text: &str) -> Option<(String, u16)> {
     let Ok(Some(Advertised { host, port: Some(port) })) = super::units::AdvertisedOrAuto::parse(text) else {
         return None;
     };
@@ -99,14 +100,14 @@ fn target(text: &str) -> Option<(String, u16)> {
 /// The number of a node, or `auto`.
 pub(super) struct NodeNumber;
 
-impl Kind<Option<u32>> for NodeNumber {
+impl ValueType<Option<u32>> for NodeNumber {
     const NAME: &'static str = "number or \"auto\"";
     fn parse(text: &str) -> Result<Option<u32>, String> {
         match text.trim() {
             "auto" => Ok(None),
             number => match number.parse() {
                 Ok(number @ 1..) => Ok(Some(number)),
-                _ => Err(wrong(text, "a number from 1 on, or auto")),
+                _ => Err(invalid_value(text, "a number from 1 on, or auto")),
             },
         }
     }
@@ -131,21 +132,21 @@ impl Config {
 
     /// What the settings of a cluster have to be together: whether each holds, and what to say if not.
     pub(super) fn cluster_rules(&self) -> [(bool, String); 9] {
-        let (is_cluster, forms) = (self.peer.is_some(), !self.form.is_empty());
+        let (is_cluster, has_initial_cluster) = (self.peer.is_some(), !self.form.is_empty());
         let peer = AddressOrOff::literal(&self.peer);
         [
             (
-                is_cluster || (!forms && self.join.is_empty()),
+                is_cluster || (!has_initial_cluster && self.join.is_empty()),
                 "form and join need peer: where this node listens for the others (--peer HOST:PORT)"
                     .to_owned(),
             ),
             (
-                !forms || self.join.is_empty(),
+                !has_initial_cluster || self.join.is_empty(),
                 "form begins a cluster and join enters one that runs: give one of them".to_owned(),
             ),
             (
                 self.peer.is_none_or(|peer| {
-                    forms
+                    has_initial_cluster
                         || (peer.port() > 0
                             && (self.peer_advertised.is_some() || !peer.ip().is_unspecified()))
                 }),
@@ -163,7 +164,7 @@ impl Config {
                 "limits.fill_bytes_per_second must be at least 1 KiB".to_owned(),
             ),
             (
-                !forms || self.number().is_some(),
+                !has_initial_cluster || self.number().is_some(),
                 format!(
                     "form does not name {peer}, where this node listens: say which one it is with node \
                      (--node 1)"

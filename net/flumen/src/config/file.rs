@@ -33,7 +33,7 @@ pub(super) fn text<'a>(file: &str, bytes: &'a [u8]) -> Result<&'a str> {
 }
 
 /// What a web page or a word processor has left in the line of a mistake, where nobody sees it.
-fn lookalike(text: &str, at: usize) -> Option<String> {
+fn lookalike_character(text: &str, at: usize) -> Option<String> {
     let line = text.get(..at)?.matches('\n').count();
     let (found, what) = text.lines().nth(line)?.chars().find_map(|one| match one {
         '\u{a0}' | '\u{2007}' | '\u{202f}' => Some((one, "a no-break space")),
@@ -48,7 +48,7 @@ fn lookalike(text: &str, at: usize) -> Option<String> {
 pub(super) fn entries(file: &str, text: &str) -> Result<Vec<Entry>> {
     let wrong = |message: String| Error::new(Code::InvalidSetting, format!("{file}: {message}"));
     let table = DeTable::parse(text).map_err(|error| {
-        let hidden = error.span().and_then(|span| lookalike(text, span.start));
+        let hidden = error.span().and_then(|span| lookalike_character(text, span.start));
         wrong(hidden.unwrap_or_else(|| error.to_string().trim_end().to_owned()))
     })?;
     let mut entries = Vec::new();
@@ -59,7 +59,7 @@ pub(super) fn entries(file: &str, text: &str) -> Result<Vec<Entry>> {
 
 /// A value without the quotes and brackets of TOML that a shell, a unit file or another file left on it: `"0s"` is 0s,
 /// and `["a", 'b']` is a,b. Everything else stays as it is.
-pub(crate) fn bare(text: &str) -> Cow<'_, str> {
+pub(crate) fn unquoted(text: &str) -> Cow<'_, str> {
     if !text.trim_start().starts_with(['"', '\'', '[']) {
         return text.into();
     }

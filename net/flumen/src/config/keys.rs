@@ -2,16 +2,16 @@
 //! reader, the flags, `flumen config`, the sample file and the documentation all come from it. Defaults are those
 //! of [`Config::default`].
 
-use super::cluster::{Form, Join, NodeNumber, Rack};
+use super::cluster::{InitialCluster, Join, NodeNumber, Rack};
 use super::units::{
     Address, AddressOrOff, Addresses, AdvertisedList, AdvertisedOrAuto, CoreList, Count, Directory, Duration,
-    Filter, Kind, Micros, OneOf, PathOrAuto, Shards, Size, Switch,
+    Filter, Micros, OneOf, PathOrAuto, Shards, Size, Switch, ValueType,
 };
 use crate::config::Config;
 use flumen_model::node::topic::{SETTINGS, Setting};
 
 /// Settings of a topic whose defaults have keys of their own, so that there is one place for each.
-const ELSEWHERE: [&str; 2] = ["segment.bytes", "max.message.bytes"];
+const NODE_LEVEL_TOPIC_SETTINGS: [&str; 2] = ["segment.bytes", "max.message.bytes"];
 
 /// One key.
 pub(crate) struct Key {
@@ -23,10 +23,10 @@ pub(crate) struct Key {
     pub(crate) kind: &'static str,
     /// What it does and why it is as it is.
     pub(crate) meaning: &'static str,
-    place: Place,
+    storage: Storage,
 }
 
-enum Place {
+enum Storage {
     Own { set: fn(&mut Config, &str) -> Result<(), String>, literal: fn(&Config) -> String },
     Topic(&'static Setting),
 }
@@ -39,10 +39,10 @@ impl Key {
 
     /// Takes a value from text, or says what would be right.
     pub(crate) fn set(&self, config: &mut Config, text: &str) -> Result<(), String> {
-        match self.place {
-            Place::Own { set, .. } => set(config, text),
-            Place::Topic(setting) => {
-                let text = plain(setting.key, text);
+        match self.storage {
+            Storage::Own { set, .. } => set(config, text),
+            Storage::Topic(setting) => {
+                let text = to_plain_number(setting.key, text);
                 // The model's sentence begins with the name of the setting, which the caller says already.
                 config.topic.set(setting.key, &text).map_err(|error| {
                     error
@@ -56,9 +56,9 @@ impl Key {
 
     /// The value that holds, as a TOML literal.
     pub(crate) fn literal(&self, config: &Config) -> String {
-        match self.place {
-            Place::Own { literal, .. } => literal(config),
-            Place::Topic(setting) => {
+        match self.storage {
+            Storage::Own { literal, .. } => literal(config),
+            Storage::Topic(setting) => {
                 let effective = config.topic.effective(&config.limits);
                 let value = effective.into_iter().find(|have| have.key == setting.key);
                 let value = value.expect("every setting has an effective value").value;
@@ -70,7 +70,7 @@ impl Key {
 
 /// The value of a topic's setting as topics take it. They carry their unit in their name and take plain numbers; from a
 /// person `7d` and `1GiB` are fine too.
-pub(crate) fn plain(key: &str, text: &str) -> String {
+pub(crate) fn to_plain_number(key: &str, text: &str) -> String {
     let number = if key.ends_with(".ms") {
         flumen_model::units::millis(text)
     } else if key.ends_with(".bytes") {
@@ -88,7 +88,7 @@ macro_rules! key {
             name: $name,
             kind: kind_name(|config: &Config| &config.$($field).+, |_: $kind| {}),
             meaning: $meaning,
-            place: Place::Own {
+            storage: Storage::Own {
                 set: |config, text| {
                     config.$($field).+ = $kind::parse(text)?;
                     Ok(())
@@ -100,7 +100,7 @@ macro_rules! key {
 }
 
 /// The name of kind `K` for the field's own type, which the compiler finds out from the two closures.
-fn kind_name<T, K: Kind<T>>(_field: fn(&Config) -> &T, _kind: fn(K)) -> &'static str {
+fn kind_name<T, K: ValueType<T>>(_field: fn(&Config) -> &T, _kind: fn(K)) -> &'static str {
     K::NAME
 }
 
@@ -138,7 +138,7 @@ fn node() -> Vec<Key> {
         key!("" "peer", AddressOrOff, peer,
             "Where the other nodes of a cluster are listened to, such as \"10.0.0.1:9300\"; off is a node that is alone. \
              Nothing is encrypted there: keep it in a network of your own."),
-        key!("" "form", Form, form,
+        key!("" "form", InitialCluster, form,
             "The three nodes that form a cluster, each with its number and the address of its peer key, such as \
              \"1=node1:9300,2=node2:9300,3=node3:9300\": the same on all of them, and at every start. Their data \
              directories belong to the cluster from then on."),
@@ -214,14 +214,16 @@ fn machine() -> Vec<Key> {
 fn topic() -> impl Iterator<Item = Key> {
     // Which topics are queues is never the node's to say.
     let here = |setting: &&Setting| {
-        setting.has_effect && !ELSEWHERE.contains(&setting.key) && !setting.key.starts_with("queue")
+        setting.has_effect
+            && !NODE_LEVEL_TOPIC_SETTINGS.contains(&setting.key)
+            && !setting.key.starts_with("queue")
     };
     SETTINGS.iter().filter(here).map(|setting| Key {
         table: "topic",
         name: setting.key,
         kind: topic_kind(setting.key),
         meaning: setting.about,
-        place: Place::Topic(setting),
+        storage: Storage::Topic(setting),
     })
 }
 
@@ -296,14 +298,14 @@ fn limits() -> Vec<Key> {
 
 /// The key whose name is most like `path`; also by its last part alone, for a key in the wrong table.
 pub(crate) fn nearest<'a>(keys: &'a [Key], path: &str) -> Option<&'a Key> {
-    let likeness = |key: &Key| {
+    let similarity = |key: &Key| {
         let own = strsim::jaro_winkler(&key.path(), path);
         let last = path.rsplit_once('.').map_or(path, |(_, last)| last);
         own.max(strsim::jaro_winkler(key.name, last) - 0.01)
     };
-    let best = keys.iter().max_by(|a, b| likeness(a).total_cmp(&likeness(b)))?;
-    (likeness(best) >= LIKENESS_MIN).then_some(best)
+    let best = keys.iter().max_by(|a, b| similarity(a).total_cmp(&similarity(b)))?;
+    (similarity(best) >= SIMILARITY_MIN).then_some(best)
 }
 
 /// Below this a suggestion is noise.
-const LIKENESS_MIN: f64 = 0.75;
+const SIMILARITY_MIN: f64 = 0.75;

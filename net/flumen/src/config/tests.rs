@@ -1,6 +1,6 @@
 //! The configuration: its one table, the file, the flags above it, and what is refused with which words.
 
-use super::units::{Kind, Size};
+use super::units::{Size, ValueType};
 use super::*;
 use flumen_model::NodeId;
 use proptest::prelude::*;
@@ -321,7 +321,7 @@ proptest! {
 
     #[test]
     fn a_size_comes_back_from_its_literal(bytes in any::<u64>()) {
-        let literal = <Size as Kind<u64>>::literal(&bytes);
+        let literal = <Size as ValueType<u64>>::literal(&bytes);
         prop_assert_eq!(flumen_model::units::bytes(literal.trim_matches('"')), Some(bytes));
     }
 }

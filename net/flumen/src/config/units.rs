@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 /// A kind of value: how it is called, read and written. `T` is what the program keeps.
-pub(super) trait Kind<T> {
+pub(super) trait ValueType<T> {
     /// What to write, for a person.
     const NAME: &'static str;
     /// The value of a text, or what would be right.
@@ -22,9 +22,9 @@ pub(super) fn quoted(text: &str) -> String {
     toml::Value::String(text.to_owned()).to_string()
 }
 
-pub(super) fn wrong(text: &str, wanted: &str) -> String {
+pub(super) fn invalid_value(text: &str, expected: &str) -> String {
     let text: String = text.chars().take(64).collect();
-    format!("cannot be {text:?}; it must be {wanted}")
+    format!("cannot be {text:?}; it must be {expected}")
 }
 
 /// The largest unit that divides the value.
@@ -37,45 +37,45 @@ fn in_units(value: u64, units: &[(&str, u64)]) -> Option<String> {
 /// Bytes.
 pub(super) struct Size;
 
-impl Kind<u64> for Size {
+impl ValueType<u64> for Size {
     const NAME: &'static str = "size";
     fn parse(text: &str) -> Result<u64, String> {
-        bytes(text).ok_or_else(|| wrong(text, "bytes, such as 65536, 64KiB, 16MiB or 10GB"))
+        bytes(text).ok_or_else(|| invalid_value(text, "bytes, such as 65536, 64KiB, 16MiB or 10GB"))
     }
     fn literal(value: &u64) -> String {
         quoted(&in_units(*value, &SIZES).unwrap_or_else(|| "0B".to_owned()))
     }
 }
 
-impl Kind<usize> for Size {
+impl ValueType<usize> for Size {
     const NAME: &'static str = "size";
     fn parse(text: &str) -> Result<usize, String> {
         let bytes: u64 = Size::parse(text)?;
-        usize::try_from(bytes).map_err(|_| wrong(text, "a size that fits into memory"))
+        usize::try_from(bytes).map_err(|_| invalid_value(text, "a size that fits into memory"))
     }
     fn literal(value: &usize) -> String {
-        <Size as Kind<u64>>::literal(&(*value as u64))
+        <Size as ValueType<u64>>::literal(&(*value as u64))
     }
 }
 
 /// Milliseconds.
 pub(super) struct Duration;
 
-impl Kind<i32> for Duration {
+impl ValueType<i32> for Duration {
     const NAME: &'static str = "duration";
     fn parse(text: &str) -> Result<i32, String> {
         let short = millis(text).and_then(|ms| i32::try_from(ms).ok());
-        short.ok_or_else(|| wrong(text, "a duration up to 24 days, such as 6s or 30m"))
+        short.ok_or_else(|| invalid_value(text, "a duration up to 24 days, such as 6s or 30m"))
     }
     fn literal(value: &i32) -> String {
-        <Duration as Kind<u64>>::literal(&u64::try_from(*value).unwrap_or(0))
+        <Duration as ValueType<u64>>::literal(&u64::try_from(*value).unwrap_or(0))
     }
 }
 
-impl Kind<u64> for Duration {
+impl ValueType<u64> for Duration {
     const NAME: &'static str = "duration";
     fn parse(text: &str) -> Result<u64, String> {
-        millis(text).ok_or_else(|| wrong(text, "a duration, such as 10ms, 30s, 5m, 12h or 7d"))
+        millis(text).ok_or_else(|| invalid_value(text, "a duration, such as 10ms, 30s, 5m, 12h or 7d"))
     }
     fn literal(value: &u64) -> String {
         quoted(&in_units(*value, &DURATIONS_MS).unwrap_or_else(|| "0ms".to_owned()))
@@ -85,12 +85,12 @@ impl Kind<u64> for Duration {
 /// Microseconds.
 pub(super) struct Micros;
 
-impl Kind<u64> for Micros {
+impl ValueType<u64> for Micros {
     const NAME: &'static str = "microseconds";
     fn parse(text: &str) -> Result<u64, String> {
         let bare = text.trim().trim_end_matches("us").trim_end_matches("µs").trim().replace('_', "");
         let micros = bare.parse().ok().or_else(|| millis(text)?.checked_mul(1000));
-        micros.ok_or_else(|| wrong(text, "microseconds, such as 50"))
+        micros.ok_or_else(|| invalid_value(text, "microseconds, such as 50"))
     }
     fn literal(value: &u64) -> String {
         value.to_string()
@@ -100,20 +100,20 @@ impl Kind<u64> for Micros {
 /// How many.
 pub(super) struct Count;
 
-impl Kind<u32> for Count {
+impl ValueType<u32> for Count {
     const NAME: &'static str = "number";
     fn parse(text: &str) -> Result<u32, String> {
-        text.trim().replace('_', "").parse().map_err(|_| wrong(text, "a whole number"))
+        text.trim().replace('_', "").parse().map_err(|_| invalid_value(text, "a whole number"))
     }
     fn literal(value: &u32) -> String {
         value.to_string()
     }
 }
 
-impl Kind<usize> for Count {
+impl ValueType<usize> for Count {
     const NAME: &'static str = "number";
     fn parse(text: &str) -> Result<usize, String> {
-        text.trim().replace('_', "").parse().map_err(|_| wrong(text, "a whole number"))
+        text.trim().replace('_', "").parse().map_err(|_| invalid_value(text, "a whole number"))
     }
     fn literal(value: &usize) -> String {
         value.to_string()
@@ -123,10 +123,10 @@ impl Kind<usize> for Count {
 /// Yes or no.
 pub(super) struct Switch;
 
-impl Kind<bool> for Switch {
+impl ValueType<bool> for Switch {
     const NAME: &'static str = "true or false";
     fn parse(text: &str) -> Result<bool, String> {
-        text.trim().parse().map_err(|_| wrong(text, "true or false"))
+        text.trim().parse().map_err(|_| invalid_value(text, "true or false"))
     }
     fn literal(value: &bool) -> String {
         value.to_string()
@@ -139,8 +139,10 @@ pub(crate) fn path(text: &str) -> Result<PathBuf, String> {
     match (Path::new(text).strip_prefix("~"), home) {
         // An earlier release took it for a name: a new node elsewhere would look like lost data.
         (Ok(below), Some(home)) if !Path::new(text).exists() => Ok(home.join(below)),
-        _ if text.starts_with('~') => Err(wrong(text, "a path that is written out, or begins with ./")),
-        _ if text.is_empty() => Err(wrong(text, "a path")),
+        _ if text.starts_with('~') => {
+            Err(invalid_value(text, "a path that is written out, or begins with ./"))
+        }
+        _ if text.is_empty() => Err(invalid_value(text, "a path")),
         _ => Ok(text.into()),
     }
 }
@@ -148,7 +150,7 @@ pub(crate) fn path(text: &str) -> Result<PathBuf, String> {
 /// A path.
 pub(super) struct Directory;
 
-impl Kind<PathBuf> for Directory {
+impl ValueType<PathBuf> for Directory {
     const NAME: &'static str = "path";
     fn parse(text: &str) -> Result<PathBuf, String> {
         path(text)
@@ -161,7 +163,7 @@ impl Kind<PathBuf> for Directory {
 /// A path, or `auto`.
 pub(super) struct PathOrAuto;
 
-impl Kind<Option<PathBuf>> for PathOrAuto {
+impl ValueType<Option<PathBuf>> for PathOrAuto {
     const NAME: &'static str = "path or \"auto\"";
     fn parse(text: &str) -> Result<Option<PathBuf>, String> {
         if text == "auto" { Ok(None) } else { Directory::parse(text).map(Some) }
@@ -179,18 +181,16 @@ pub(crate) fn address(text: &str) -> Result<SocketAddr, String> {
 /// Where to listen.
 pub(super) struct Address;
 
-impl Kind<SocketAddr> for Address {
+impl ValueType<SocketAddr> for Address {
     const NAME: &'static str = "address";
     fn parse(text: &str) -> Result<SocketAddr, String> {
         let numeric = text
             .strip_prefix("localhost:")
             .or(text.parse::<u16>().ok().map(|_| text))
             .map(|port| format!("127.0.0.1:{port}"));
-        numeric
-            .as_deref()
-            .unwrap_or(text)
-            .parse()
-            .map_err(|_| wrong(text, "a numeric address and a port, such as 127.0.0.1:9644 or [::1]:9644"))
+        numeric.as_deref().unwrap_or(text).parse().map_err(|_| {
+            invalid_value(text, "a numeric address and a port, such as 127.0.0.1:9644 or [::1]:9644")
+        })
     }
     fn literal(value: &SocketAddr) -> String {
         quoted(&value.to_string())
@@ -200,7 +200,7 @@ impl Kind<SocketAddr> for Address {
 /// Where to listen, or `off`.
 pub(super) struct AddressOrOff;
 
-impl Kind<Option<SocketAddr>> for AddressOrOff {
+impl ValueType<Option<SocketAddr>> for AddressOrOff {
     const NAME: &'static str = "address or \"off\"";
     fn parse(text: &str) -> Result<Option<SocketAddr>, String> {
         if text.trim() == "off" { Ok(None) } else { Address::parse(text).map(Some) }
@@ -211,11 +211,11 @@ impl Kind<Option<SocketAddr>> for AddressOrOff {
 }
 
 /// Values behind commas; a single one stands alone.
-fn list<T, K: Kind<T>>(text: &str) -> Result<Vec<T>, String> {
+fn list<T, K: ValueType<T>>(text: &str) -> Result<Vec<T>, String> {
     text.split(',').map(|part| K::parse(part.trim())).collect()
 }
 
-fn list_literal<T, K: Kind<T>>(values: &[T]) -> String {
+fn list_literal<T, K: ValueType<T>>(values: &[T]) -> String {
     match values {
         [value] => K::literal(value),
         values => format!("[{}]", values.iter().map(K::literal).collect::<Vec<_>>().join(", ")),
@@ -225,7 +225,7 @@ fn list_literal<T, K: Kind<T>>(values: &[T]) -> String {
 /// Where to listen, once or several times, or `off`.
 pub(super) struct Addresses;
 
-impl Kind<Vec<SocketAddr>> for Addresses {
+impl ValueType<Vec<SocketAddr>> for Addresses {
     const NAME: &'static str = "address, list of them, or \"off\"";
     fn parse(text: &str) -> Result<Vec<SocketAddr>, String> {
         if text.trim() == "off" { Ok(Vec::new()) } else { list::<_, Address>(text) }
@@ -238,7 +238,7 @@ impl Kind<Vec<SocketAddr>> for Addresses {
 /// What clients are told, for each address.
 pub(super) struct AdvertisedList;
 
-impl Kind<Vec<Option<Advertised>>> for AdvertisedList {
+impl ValueType<Vec<Option<Advertised>>> for AdvertisedList {
     const NAME: &'static str = "host, host and port, \"auto\", or a list of them";
     fn parse(text: &str) -> Result<Vec<Option<Advertised>>, String> {
         list::<_, AdvertisedOrAuto>(text)
@@ -251,21 +251,22 @@ impl Kind<Vec<Option<Advertised>>> for AdvertisedList {
 /// A host with or without a port, or `auto`.
 pub(super) struct AdvertisedOrAuto;
 
-impl Kind<Option<Advertised>> for AdvertisedOrAuto {
+impl ValueType<Option<Advertised>> for AdvertisedOrAuto {
     const NAME: &'static str = "host, host and port, or \"auto\"";
     fn parse(text: &str) -> Result<Option<Advertised>, String> {
         let text = text.trim();
-        let wrong = || wrong(text, "auto, a host, or a host and a port, such as logs.example.net:9092");
+        let invalid_value =
+            || invalid_value(text, "auto, a host, or a host and a port, such as logs.example.net:9092");
         let (host, port) = match text.rsplit_once(':') {
             // A bare IPv6 address has colons of its own.
             Some((host, port)) if !host.contains(':') || host.ends_with(']') => {
-                (host, Some(port.parse().ok().filter(|&port| port > 0).ok_or_else(wrong)?))
+                (host, Some(port.parse().ok().filter(|&port| port > 0).ok_or_else(invalid_value)?))
             }
             _ => (text, None),
         };
         let host = host.trim_start_matches('[').trim_end_matches(']');
         if host.is_empty() || host.len() > HOST_BYTES_MAX || host.contains(char::is_whitespace) {
-            return Err(wrong());
+            return Err(invalid_value());
         }
         Ok((text != "auto").then(|| Advertised { host: host.to_owned(), port }))
     }
@@ -290,7 +291,7 @@ const CRATES: &str = "_bench _client _cores _engine _io _kafka_server _log _mode
 /// What the log shows.
 pub(super) struct Filter;
 
-impl Kind<String> for Filter {
+impl ValueType<String> for Filter {
     const NAME: &'static str = "level";
     fn parse(text: &str) -> Result<String, String> {
         let is_level = |part: &str| part.parse::<tracing::level_filters::LevelFilter>().is_ok();
@@ -318,7 +319,10 @@ impl Kind<String> for Filter {
         if are_known && tracing_subscriber::EnvFilter::builder().parse(&filter).is_ok() {
             Ok(filter)
         } else {
-            Err(wrong(text, "error, warn, info, debug or trace, or a list such as info,flumen_log=debug"))
+            Err(invalid_value(
+                text,
+                "error, warn, info, debug or trace, or a list such as info,flumen_log=debug",
+            ))
         }
     }
     fn literal(value: &String) -> String {
@@ -329,27 +333,28 @@ impl Kind<String> for Filter {
 /// The processors that run the shards.
 pub(super) struct CoreList;
 
-impl Kind<Cores> for CoreList {
+impl ValueType<Cores> for CoreList {
     const NAME: &'static str = "list or \"auto\"";
     fn parse(text: &str) -> Result<Cores, String> {
         if text.trim() == "auto" {
             return Ok(Cores::Auto);
         }
-        let wrong = || wrong(text, "\"auto\", or processors such as [2, 3] or \"0-3,6\", each once");
+        let invalid_value =
+            || invalid_value(text, "\"auto\", or processors such as [2, 3] or \"0-3,6\", each once");
         let mut list = Vec::new();
         for part in text.split(',') {
             let (from, to) = part.split_once('-').unwrap_or((part, part));
-            let from: usize = from.trim().parse().map_err(|_| wrong())?;
-            let to: usize = to.trim().parse().map_err(|_| wrong())?;
+            let from: usize = from.trim().parse().map_err(|_| invalid_value())?;
+            let to: usize = to.trim().parse().map_err(|_| invalid_value())?;
             if from > to || to >= PROCESSORS_MAX {
-                return Err(wrong());
+                return Err(invalid_value());
             }
             list.extend(from..=to);
         }
         let mut sorted = list.clone();
         sorted.sort_unstable();
         sorted.dedup();
-        if sorted.len() == list.len() { Ok(Cores::List(list)) } else { Err(wrong()) }
+        if sorted.len() == list.len() { Ok(Cores::List(list)) } else { Err(invalid_value()) }
     }
     fn literal(value: &Cores) -> String {
         match value {
@@ -368,14 +373,14 @@ const PROCESSORS_MAX: usize = 8192;
 /// How many shards a new directory gets.
 pub(super) struct Shards;
 
-impl Kind<Option<u16>> for Shards {
+impl ValueType<Option<u16>> for Shards {
     const NAME: &'static str = "number or \"auto\"";
     fn parse(text: &str) -> Result<Option<u16>, String> {
         if text.trim() == "auto" {
             return Ok(None);
         }
         let number = text.trim().parse().ok().filter(|&n| n > 0);
-        number.map(Some).ok_or_else(|| wrong(text, "\"auto\" or a number from 1 to 65535"))
+        number.map(Some).ok_or_else(|| invalid_value(text, "\"auto\" or a number from 1 to 65535"))
     }
     fn literal(value: &Option<u16>) -> String {
         value.map_or_else(|| quoted("auto"), |number| number.to_string())
@@ -383,19 +388,19 @@ impl Kind<Option<u16>> for Shards {
 }
 
 /// One of a few words; the words and values of a type.
-pub(super) trait Words: Copy + PartialEq + Sized + 'static {
+pub(super) trait Enumerated: Copy + PartialEq + Sized + 'static {
     /// The words, for a person.
     const NAME: &'static str;
     /// Each word with its value.
     const ALL: &'static [(&'static str, Self)];
 }
 
-impl Words for LogFormat {
+impl Enumerated for LogFormat {
     const NAME: &'static str = "text or json";
     const ALL: &'static [(&'static str, Self)] = &[("text", LogFormat::Text), ("json", LogFormat::Json)];
 }
 
-impl Words for BackendChoice {
+impl Enumerated for BackendChoice {
     const NAME: &'static str = "auto, ring, glommio or plain";
     const ALL: &'static [(&'static str, Self)] = &[
         ("auto", BackendChoice::Auto),
@@ -405,7 +410,7 @@ impl Words for BackendChoice {
     ];
 }
 
-impl Words for DurableChoice {
+impl Enumerated for DurableChoice {
     const NAME: &'static str = "auto, dsync or flush";
     const ALL: &'static [(&'static str, Self)] =
         &[("auto", DurableChoice::Auto), ("dsync", DurableChoice::Dsync), ("flush", DurableChoice::Flush)];
@@ -414,11 +419,11 @@ impl Words for DurableChoice {
 /// One of a few words.
 pub(super) struct OneOf;
 
-impl<T: Words> Kind<T> for OneOf {
+impl<T: Enumerated> ValueType<T> for OneOf {
     const NAME: &'static str = T::NAME;
     fn parse(text: &str) -> Result<T, String> {
         let found = T::ALL.iter().find(|(word, _)| *word == text.trim());
-        found.map(|(_, value)| *value).ok_or_else(|| wrong(text, T::NAME))
+        found.map(|(_, value)| *value).ok_or_else(|| invalid_value(text, T::NAME))
     }
     fn literal(value: &T) -> String {
         let (word, _) = T::ALL.iter().find(|(_, have)| have == value).expect("every value has its word");

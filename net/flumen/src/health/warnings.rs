@@ -1,7 +1,7 @@
 //! Warnings: risks that come from configuration, clocks or clients. They do not make a restart unsafe, and some need one.
 
 use super::snapshot::{Cluster, held_bytes, number, strings};
-use crate::print::units::{bytes, counted, names, span};
+use crate::print::units::{bytes, counted, duration, names};
 use flumen_engine::HoldReason;
 use flumen_model::node::limits::CLOCK_SKEW_MS_MAX;
 use serde_json::Value;
@@ -44,7 +44,7 @@ fn clock_skew(shard: &Value) -> Option<String> {
     let ms =
         shard["cluster"]["clock_skew_ms"].as_i64().filter(|ms| ms.saturating_abs() > CLOCK_SKEW_MS_MAX)?;
     let (skew, side) =
-        (span(Duration::from_millis(ms.unsigned_abs())), if ms > 0 { "ahead of" } else { "behind" });
+        (duration(Duration::from_millis(ms.unsigned_abs())), if ms > 0 { "ahead of" } else { "behind" });
     Some(format!(
         "the clock of node {} is {skew} {side} the cluster's median: synchronize it",
         shard["node_id"]

@@ -1,7 +1,7 @@
 //! How far consumer groups are behind, in records and in time. When a record came is told by the ends that its
 //! partition had at earlier looks, so that no core reads anything for it. Pure: reports and a moment in, lags out.
 
-use flumen_engine::figures::unread;
+use flumen_engine::metrics::unread;
 use flumen_model::{Offset, PartitionNumber, TopicId};
 use flumen_node::{CoreReport, GroupReport, PartitionEnd};
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use std::time::Duration;
 const ENDS_MAX: usize = 32;
 
 /// A partition of a topic's id.
-type Place = (TopicId, PartitionNumber);
+type PartitionKey = (TopicId, PartitionNumber);
 
 /// How far one group is behind.
 #[derive(Clone, Debug, PartialEq)]
@@ -29,32 +29,32 @@ pub(super) struct Lag {
 
 /// What is remembered from look to look.
 #[derive(Default)]
-pub(super) struct Lags {
+pub(super) struct LagTracker {
     /// Of each partition that a group reads, when it ended where.
-    ends: BTreeMap<Place, Vec<(Duration, Offset)>>,
+    ends: BTreeMap<PartitionKey, Vec<(Duration, Offset)>>,
 }
 
-impl Lags {
+impl LagTracker {
     /// The lag of every group at a moment, counted from any beginning.
-    pub(super) fn look(&mut self, now: Duration, reports: &[CoreReport]) -> Vec<Lag> {
+    pub(super) fn observe(&mut self, now: Duration, reports: &[CoreReport]) -> Vec<Lag> {
         let partitions = reports.iter().flat_map(|core| &core.shards).flat_map(|shard| &shard.partitions);
         let partitions = partitions.chain(reports.iter().flat_map(|core| &core.remote_partitions));
-        let partitions: BTreeMap<Place, &PartitionEnd> =
+        let partitions: BTreeMap<PartitionKey, &PartitionEnd> =
             partitions.map(|partition| ((partition.topic, partition.number), partition)).collect();
         let before = std::mem::take(&mut self.ends);
         let groups = || reports.iter().flat_map(|core| &core.groups);
-        for (place, _) in groups().flat_map(next_offsets) {
-            if let Some(partition) = partitions.get(&place).filter(|_| !self.ends.contains_key(&place)) {
-                let mut known = before.get(&place).cloned().unwrap_or_default();
+        for (key, _) in groups().flat_map(next_offsets) {
+            if let Some(partition) = partitions.get(&key).filter(|_| !self.ends.contains_key(&key)) {
+                let mut known = before.get(&key).cloned().unwrap_or_default();
                 remember(&mut known, now, partition.high_watermark);
-                self.ends.insert(place, known);
+                self.ends.insert(key, known);
             }
         }
         let lag = |group: &GroupReport| {
             let (mut records, mut time, mut measured) = (0, Duration::ZERO, 0);
-            for (place, position) in next_offsets(group) {
+            for (key, position) in next_offsets(group) {
                 // A topic that was deleted meanwhile has no end.
-                let (Some(partition), Some(known)) = (partitions.get(&place), self.ends.get(&place)) else {
+                let (Some(partition), Some(known)) = (partitions.get(&key), self.ends.get(&key)) else {
                     continue;
                 };
                 let (next, waiting) = unread(position, partition.log_start, partition.high_watermark);
@@ -70,10 +70,10 @@ impl Lags {
 }
 
 /// The next offset of each partition that a group reads. Without a commit, all of its records count.
-fn next_offsets(group: &GroupReport) -> impl Iterator<Item = (Place, Offset)> {
+fn next_offsets(group: &GroupReport) -> impl Iterator<Item = (PartitionKey, Offset)> {
     let committed =
         group.committed_offsets.iter().map(|(topic, number, offset)| ((*topic, *number), *offset));
-    committed.chain(group.uncommitted.iter().map(|place| (*place, Offset(0))))
+    committed.chain(group.uncommitted.iter().map(|key| (*key, Offset(0))))
 }
 
 /// Notes where a partition ends now. Of an end that stays only the first and the last moment count.
@@ -86,10 +86,10 @@ fn remember(ends: &mut Vec<(Duration, Offset)>, now: Duration, end: Offset) {
         return;
     }
     if ends.len() == ENDS_MAX {
-        let mut place = 0;
+        let mut key = 0;
         ends.retain(|_| {
-            place += 1;
-            place % 2 == 1
+            key += 1;
+            key % 2 == 1
         });
     }
     ends.push((now, end));
@@ -159,9 +159,9 @@ mod tests {
 
     #[test]
     fn records_that_were_deleted_before_they_were_read_are_no_lag() {
-        let mut lags = Lags::default();
+        let mut lags = LagTracker::default();
         let mut look = |at, log_start, end| {
-            let lag = lags.look(seconds(at), &[report(log_start, end)]).remove(0);
+            let lag = lags.observe(seconds(at), &[report(log_start, end)]).remove(0);
             (lag.records, lag.time)
         };
         assert_eq!(look(10, 0, 100), (0, Duration::ZERO));
@@ -180,7 +180,7 @@ mod tests {
         let (log_start, high_watermark) = (Offset(30), Offset(1030));
         report.remote_partitions =
             vec![PartitionEnd { topic, number: PartitionNumber(1), log_start, high_watermark }];
-        let lag = Lags::default().look(seconds(1), &[report]).remove(0);
+        let lag = LagTracker::default().observe(seconds(1), &[report]).remove(0);
         assert_eq!((lag.records, lag.unknown_partitions), (1000, 1));
     }
 

@@ -6,7 +6,7 @@ mod process;
 
 use super::lag::Lag;
 use flumen_engine::HoldReason;
-use flumen_engine::figures::{BUCKETS, Counts, Stage, Times};
+use flumen_engine::metrics::{BUCKETS, Counts, LatencyHistogram, Stage};
 use flumen_node::{CoreReport, ShardReport};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
@@ -29,8 +29,8 @@ enum Value {
     Gauge(u64),
     Seconds(f64),
     /// Seconds that only become more.
-    Spent(f64),
-    Times(Box<Times>),
+    SecondsCounter(f64),
+    Histogram(Box<LatencyHistogram>),
 }
 
 impl EncodeMetric for Value {
@@ -39,9 +39,10 @@ impl EncodeMetric for Value {
             Value::Counter(count) => encoder.encode_counter::<NoLabelSet, _, u64>(count, None),
             Value::Gauge(value) => encoder.encode_gauge(value),
             Value::Seconds(value) => encoder.encode_gauge(value),
-            Value::Spent(value) => encoder.encode_counter::<NoLabelSet, _, u64>(value, None),
-            Value::Times(times) => {
-                let bound = |bucket| Times::bound_us(bucket).map_or(f64::INFINITY, |us| us as f64 / 1e6);
+            Value::SecondsCounter(value) => encoder.encode_counter::<NoLabelSet, _, u64>(value, None),
+            Value::Histogram(times) => {
+                let bound =
+                    |bucket| LatencyHistogram::bound_us(bucket).map_or(f64::INFINITY, |us| us as f64 / 1e6);
                 let buckets: Vec<(f64, u64)> =
                     (0..BUCKETS).map(|bucket| (bound(bucket), times.buckets[bucket])).collect();
                 let count = times.buckets.iter().sum();
@@ -52,9 +53,9 @@ impl EncodeMetric for Value {
 
     fn metric_type(&self) -> MetricType {
         match self {
-            Value::Counter(_) | Value::Spent(_) => MetricType::Counter,
+            Value::Counter(_) | Value::SecondsCounter(_) => MetricType::Counter,
             Value::Gauge(_) | Value::Seconds(_) => MetricType::Gauge,
-            Value::Times(_) => MetricType::Histogram,
+            Value::Histogram(_) => MetricType::Histogram,
         }
     }
 }
@@ -146,7 +147,7 @@ fn of_clients(cores: &[CoreReport]) -> Vec<Family> {
     // The native protocol's stages are not told apart.
     let stages = Stage::ALL.iter().map(|&(stage, name)| {
         let times = protocols[1].1.stages[stage as usize];
-        (vec![protocol("kafka"), ("stage", name.to_owned())], Value::Times(Box::new(times)))
+        (vec![protocol("kafka"), ("stage", name.to_owned())], Value::Histogram(Box::new(times)))
     });
     let stages = if cores.is_empty() { Vec::new() } else { stages.collect() };
     let errors = protocols.iter().flat_map(|(name, counts)| {
@@ -166,7 +167,7 @@ fn of_clients(cores: &[CoreReport]) -> Vec<Family> {
             name: "append_duration",
             unit: Some(Unit::Seconds),
             help: "From the read that completed an append's request until it was as durable as it was asked to be",
-            rows: each(|counts| Value::Times(Box::new(counts.appends))),
+            rows: each(|counts| Value::Histogram(Box::new(counts.appends))),
         },
         Family {
             name: "append_stage_duration",

@@ -1,20 +1,20 @@
 //! Gathers what the cores report. A core is asked by a flag and answers with its next heartbeat; one that is late is
 //! shown as it was last seen, and nobody waits for it.
 
-use super::lag::{Lag, Lags};
+use super::lag::{Lag, LagTracker};
+use super::late_cores::LateCores;
 use super::metrics::{self, Build, Process};
-use super::pulse::Pulse;
 use flumen_node::{CoreReport, Handle};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 /// How long a core that beats has for its report.
-const PATIENCE: Duration = Duration::from_secs(1);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often it is looked whether the reports are there.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How often the heartbeats are looked at.
-const PULSE_EVERY: Duration = Duration::from_millis(250);
+const HEARTBEAT_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A node that can be asked.
 #[derive(Debug)]
@@ -26,8 +26,8 @@ pub(super) struct Node {
 impl Node {
     /// The node, and what must run beside it to know which cores are late.
     pub(super) fn watched(handle: Arc<Handle>) -> (Node, impl Future<Output = ()>) {
-        let (say, late) = watch::channel(Vec::new());
-        (Node { handle: handle.clone(), late }, watch_cores(handle, say))
+        let (sender, late) = watch::channel(Vec::new());
+        (Node { handle: handle.clone(), late }, watch_cores(handle, sender))
     }
 
     /// Whether somebody waits for one of these cores in vain.
@@ -37,12 +37,12 @@ impl Node {
     }
 }
 
-async fn watch_cores(handle: Arc<Handle>, say: watch::Sender<Vec<usize>>) {
+async fn watch_cores(handle: Arc<Handle>, sender: watch::Sender<Vec<usize>>) {
     let began = Instant::now();
-    let mut pulse = Pulse::new(&handle.heartbeats(), began.elapsed());
-    while !say.is_closed() {
-        tokio::time::sleep(PULSE_EVERY).await;
-        say.send_replace(pulse.look(&handle.heartbeats(), began.elapsed()));
+    let mut detector = LateCores::new(&handle.heartbeats(), began.elapsed());
+    while !sender.is_closed() {
+        tokio::time::sleep(HEARTBEAT_CHECK_INTERVAL).await;
+        sender.send_replace(detector.observe(&handle.heartbeats(), began.elapsed()));
     }
 }
 
@@ -60,8 +60,8 @@ pub(super) struct Scraper {
     began: Instant,
     process: Option<Process>,
     reports: Vec<CoreReport>,
-    lags: Lags,
-    shown: Vec<Lag>,
+    lags: LagTracker,
+    group_lags: Vec<Lag>,
 }
 
 impl Default for Scraper {
@@ -70,24 +70,24 @@ impl Default for Scraper {
             began: Instant::now(),
             process: Process::this().ok(),
             reports: Vec::new(),
-            lags: Lags::default(),
-            shown: Vec::new(),
+            lags: LagTracker::default(),
+            group_lags: Vec::new(),
         }
     }
 }
 
 impl Scraper {
     /// Takes a new report of every core that is not late. A full disk still serves whoever reads.
-    pub(super) async fn look(&mut self, node: &Node) -> Health {
+    pub(super) async fn scrape(&mut self, node: &Node) -> Health {
         let handle = &node.handle;
         let mut missing: Vec<usize> = (0..handle.heartbeats().len()).collect();
         self.reports.resize_with(missing.len(), CoreReport::default);
         // One that came too late for the last look is old.
         missing.iter().for_each(|core| drop(handle.take_report(*core)));
-        handle.want_reports();
-        let until = Instant::now() + PATIENCE;
+        handle.request_reports();
+        let until = Instant::now() + REPORT_TIMEOUT;
         while !node.are_late(&missing) && Instant::now() < until {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             missing.retain(|core| match handle.take_report(*core) {
                 Some(report) => {
                     self.reports[*core] = report;
@@ -96,7 +96,7 @@ impl Scraper {
                 None => true,
             });
         }
-        self.shown = self.lags.look(self.began.elapsed(), &self.reports);
+        self.group_lags = self.lags.observe(self.began.elapsed(), &self.reports);
         let late = missing.iter().map(|core| format!("core {core} does not answer"));
         Health { is_ready: missing.is_empty(), reasons: late.chain(self.problems()).collect() }
     }
@@ -126,7 +126,7 @@ impl Scraper {
             Build { version: env!("CARGO_PKG_VERSION"), commit: env!("FLUMEN_COMMIT") },
             &usage,
             &self.reports,
-            &self.shown,
+            &self.group_lags,
         )
     }
 }
@@ -139,10 +139,10 @@ mod tests {
 
     #[test]
     fn nobody_waits_for_cores_that_are_known_to_be_late_and_each_is_named() {
-        let (_say, late) = watch::channel(vec![0, 1]);
+        let (_sender, late) = watch::channel(vec![0, 1]);
         let node = Node { handle: Arc::new(Handle::new(2)), late };
         let mut scraper = Scraper::default();
-        let mut look = pin!(scraper.look(&node));
+        let mut look = pin!(scraper.scrape(&node));
         let reasons = [0, 1].map(|core| format!("core {core} does not answer")).to_vec();
         let answer = look.as_mut().poll(&mut Context::from_waker(Waker::noop()));
         assert_eq!(answer, Poll::Ready(Health { is_ready: false, reasons }));

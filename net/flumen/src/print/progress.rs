@@ -9,12 +9,12 @@ pub(crate) fn bytes(what: &'static str, total: u64) -> ProgressBar {
 }
 
 /// A bar of a hundredth of a percent each step, with a message.
-pub(crate) fn share(what: &'static str) -> ProgressBar {
-    bar(what, SHARE_MAX, "{prefix} {wide_bar} {percent}% {msg}")
+pub(crate) fn fraction(what: &'static str) -> ProgressBar {
+    bar(what, FRACTION_STEPS, "{prefix} {wide_bar} {percent}% {msg}")
 }
 
 /// The steps of [`share`].
-pub(crate) const SHARE_MAX: u64 = 10_000;
+pub(crate) const FRACTION_STEPS: u64 = 10_000;
 
 fn bar(what: &'static str, total: u64, template: &str) -> ProgressBar {
     if !std::io::stderr().is_terminal() {

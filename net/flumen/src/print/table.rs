@@ -5,7 +5,7 @@ use std::fmt;
 
 /// On which side of its column a cell stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Side {
+pub(crate) enum Align {
     /// Words.
     Left,
     /// Numbers.
@@ -15,13 +15,13 @@ pub(crate) enum Side {
 /// A table being filled.
 #[derive(Clone, Debug)]
 pub(crate) struct Table {
-    columns: Vec<(&'static str, Side)>,
+    columns: Vec<(&'static str, Align)>,
     rows: Vec<Vec<String>>,
 }
 
 impl Table {
     /// Columns by title.
-    pub(crate) fn new(columns: &[(&'static str, Side)]) -> Table {
+    pub(crate) fn new(columns: &[(&'static str, Align)]) -> Table {
         Table { columns: columns.to_vec(), rows: Vec::new() }
     }
 
@@ -41,8 +41,8 @@ impl Table {
         for ((cell, (_, side)), width) in cells.zip(&self.columns).zip(widths) {
             let pad = " ".repeat(width - cell.chars().count());
             match side {
-                Side::Left => line.extend([cell, &pad]),
-                Side::Right => line.extend([&pad, cell]),
+                Align::Left => line.extend([cell, &pad]),
+                Align::Right => line.extend([&pad, cell]),
             }
             line.push_str("  ");
         }
@@ -68,7 +68,8 @@ mod tests {
 
     #[test]
     fn columns_stand_under_their_titles_without_spaces_at_the_end() {
-        let mut table = Table::new(&[("TOPIC", Side::Left), ("BYTES", Side::Right), ("STATE", Side::Left)]);
+        let mut table =
+            Table::new(&[("TOPIC", Align::Left), ("BYTES", Align::Right), ("STATE", Align::Left)]);
         table.row(["a".to_owned(), "1,234,567".to_owned(), "healthy".to_owned()]);
         table.row(["größer".to_owned(), "5".to_owned(), String::new()]);
         let wanted = "TOPIC       BYTES  STATE\na       1,234,567  healthy\ngrößer          5\n";
@@ -77,6 +78,6 @@ mod tests {
 
     #[test]
     fn an_empty_table_is_its_titles() {
-        assert_eq!(Table::new(&[("A", Side::Left), ("B", Side::Right)]).to_string(), "A  B\n");
+        assert_eq!(Table::new(&[("A", Align::Left), ("B", Align::Right)]).to_string(), "A  B\n");
     }
 }

@@ -65,12 +65,12 @@ pub(crate) fn bytes(number: u64) -> String {
 }
 
 /// `85 µs`, `1.24 ms`, `3.50 s`, `2 min 5 s`, `3 h 7 min`, `2 d 5 h`
-pub(crate) fn span(span: Duration) -> String {
-    let seconds = span.as_secs();
+pub(crate) fn duration(duration: Duration) -> String {
+    let seconds = duration.as_secs();
     match seconds {
-        0 if span.as_micros() < 1_000 => format!("{} µs", span.as_micros()),
-        0 => format!("{:.2} ms", span.as_secs_f64() * 1e3),
-        1..60 => format!("{:.2} s", span.as_secs_f64()),
+        0 if duration.as_micros() < 1_000 => format!("{} µs", duration.as_micros()),
+        0 => format!("{:.2} ms", duration.as_secs_f64() * 1e3),
+        1..60 => format!("{:.2} s", duration.as_secs_f64()),
         60..3600 => format!("{} min {} s", seconds / 60, seconds % 60),
         3600..86_400 => format!("{} h {} min", seconds / 3600, seconds / 60 % 60),
         _ => format!("{} d {} h", seconds / 86_400, seconds / 3600 % 24),
@@ -142,7 +142,7 @@ mod tests {
             (11_220_000_000, "3 h 7 min"),
             (190_800_000_000, "2 d 5 h"),
         ] {
-            assert_eq!(span(Duration::from_micros(micros)), text);
+            assert_eq!(duration(Duration::from_micros(micros)), text);
         }
     }
 

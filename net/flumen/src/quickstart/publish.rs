@@ -2,7 +2,7 @@
 //! again and again through the file, until the figures mean something.
 
 use super::source::Source;
-use super::witness::partition_of;
+use super::verifier::partition_of;
 use crate::commands::node_client::settings;
 use crate::start::RunningNode;
 use flumen_bench::baseline::blocking::Blocking;
@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 /// The floor and the single lines take turns, so that a machine that gets busier does so for both.
 const ROUNDS: u64 = 5;
 /// One line in so many is sent alone and waited for.
-const ALONE_ONE_IN: u64 = 40;
+const ONE_BY_ONE_RATIO: u64 = 40;
 /// How long the floor is measured in each round.
 const BASELINE_EVERY_ROUND: Duration = Duration::from_millis(250);
 /// What the floor writes to; the second size is of streams, which are not measured here.
@@ -29,7 +29,7 @@ const BASELINE_FILES: FileSizes = FileSizes { small: 32 << 20, large: 1 << 20 };
 /// Records that wait for their acks, in bytes.
 const BUFFER_BYTES: usize = 8 << 20;
 /// How often acks are collected and the others are told.
-const LOOK_EVERY_LINES: u64 = 512;
+const POLL_EVERY_LINES: u64 = 512;
 /// When there are lines enough, but the journal has not gone round as often as wanted.
 const TIME_MAX: Duration = Duration::from_secs(15);
 /// What a record takes in a batch beside its line, about.
@@ -37,7 +37,7 @@ const RECORD_OVERHEAD_BYTES: u64 = 16;
 
 /// How much is enough.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Enough {
+pub(crate) struct Target {
     /// At least so many lines.
     pub(crate) lines: u64,
     /// And so many bytes, unless that takes too long.
@@ -45,7 +45,7 @@ pub(crate) struct Enough {
 }
 
 /// Everything that was published and acked, and how fast.
-pub(crate) struct Published {
+pub(crate) struct PublishResult {
     /// Lines.
     pub(crate) lines: u64,
     /// Bytes of the lines that were sent as fast as possible.
@@ -89,15 +89,15 @@ impl<'a> Publisher<'a> {
     }
 
     /// Lines one by one, each acked before the next, in turns with the floor of the directory's disk.
-    pub(crate) fn alone(
+    pub(crate) fn one_by_one(
         &mut self,
-        enough: Enough,
+        target: Target,
         directory: &Path,
-        mut tell: impl FnMut(f64, u64),
+        mut report_progress: impl FnMut(f64, u64),
     ) -> Result<(Histogram, Option<Histogram>)> {
         let mut acks = Histogram::new();
         let mut baseline = Baseline::build(directory);
-        let each = (enough.lines / ALONE_ONE_IN / ROUNDS).max(1);
+        let each = (target.lines / ONE_BY_ONE_RATIO / ROUNDS).max(1);
         for round in 1..=ROUNDS {
             if let Some(baseline) = &mut baseline {
                 baseline.measure();
@@ -112,7 +112,7 @@ impl<'a> Publisher<'a> {
                 acks.record(began.elapsed());
                 self.sent = number;
             }
-            tell(round as f64 / ROUNDS as f64, self.sent);
+            report_progress(round as f64 / ROUNDS as f64, self.sent);
         }
         Ok((acks, baseline.and_then(Baseline::into_latencies)))
     }
@@ -120,10 +120,10 @@ impl<'a> Publisher<'a> {
     /// Lines as fast as they go until there are enough. `acked` always tells how many lines are acked.
     pub(crate) fn fast(
         &mut self,
-        enough: Enough,
+        target: Target,
         running: &RunningNode,
         acked: &AtomicU64,
-        mut tell: impl FnMut(f64),
+        mut report_progress: impl FnMut(f64),
     ) -> Result<(u64, Duration)> {
         let began = Instant::now();
         let (mut bytes, mut finished) = (0, self.sent);
@@ -134,16 +134,16 @@ impl<'a> Publisher<'a> {
             self.producer.send(&record)?;
             self.sent = number;
             bytes += line.len() as u64;
-            if !number.is_multiple_of(LOOK_EVERY_LINES) && number != enough.lines {
+            if !number.is_multiple_of(POLL_EVERY_LINES) && number != target.lines {
                 continue;
             }
             finished += self.collect()?;
             acked.store(finished, Ordering::Relaxed);
             running.check()?;
             let gone = began.elapsed();
-            let share = share(enough, number, bytes + number * RECORD_OVERHEAD_BYTES, gone);
-            tell(share);
-            if share >= 1.0 {
+            let fraction_done = fraction_done(target, number, bytes + number * RECORD_OVERHEAD_BYTES, gone);
+            report_progress(fraction_done);
+            if fraction_done >= 1.0 {
                 break;
             }
         }
@@ -170,10 +170,10 @@ impl<'a> Publisher<'a> {
 }
 
 /// How much of enough there is, from 0 to 1.
-fn share(enough: Enough, lines: u64, bytes: u64, gone: Duration) -> f64 {
+fn fraction_done(target: Target, lines: u64, bytes: u64, gone: Duration) -> f64 {
     let of = |have: f64, want: f64| if want > 0.0 { have / want } else { 1.0 };
-    let turned = of(bytes as f64, enough.bytes as f64).max(of(gone.as_secs_f64(), TIME_MAX.as_secs_f64()));
-    of(lines as f64, enough.lines as f64).min(turned).min(1.0)
+    let turned = of(bytes as f64, target.bytes as f64).max(of(gone.as_secs_f64(), TIME_MAX.as_secs_f64()));
+    of(lines as f64, target.lines as f64).min(turned).min(1.0)
 }
 
 /// The machine's floor: a bare blocking server that reads 256 bytes, writes them durably and answers.
@@ -215,13 +215,13 @@ mod tests {
 
     #[test]
     fn enough_is_lines_and_bytes_but_never_more_time_than_that() {
-        let enough = Enough { lines: 1000, bytes: 1_000_000 };
+        let target = Target { lines: 1000, bytes: 1_000_000 };
         let second = Duration::from_secs(1);
-        assert!(share(enough, 999, 2_000_000, second) < 1.0);
-        assert!(share(enough, 5000, 900_000, second) < 1.0);
-        assert!(share(enough, 1000, 1_000_000, second) >= 1.0);
-        assert!(share(enough, 1000, 0, TIME_MAX) >= 1.0);
-        assert!(share(enough, 999, 0, TIME_MAX * 10) < 1.0, "lines are never fewer");
-        assert!(share(Enough { bytes: 0, ..enough }, 1000, 0, Duration::ZERO) >= 1.0);
+        assert!(fraction_done(target, 999, 2_000_000, second) < 1.0);
+        assert!(fraction_done(target, 5000, 900_000, second) < 1.0);
+        assert!(fraction_done(target, 1000, 1_000_000, second) >= 1.0);
+        assert!(fraction_done(target, 1000, 0, TIME_MAX) >= 1.0);
+        assert!(fraction_done(target, 999, 0, TIME_MAX * 10) < 1.0, "lines are never fewer");
+        assert!(fraction_done(Target { bytes: 0, ..target }, 1000, 0, Duration::ZERO) >= 1.0);
     }
 }

@@ -2,7 +2,7 @@
 //! and comparing it as it comes.
 
 use super::source::Source;
-use super::witness::Witness;
+use super::verifier::Verifier;
 use crate::commands::node_client::settings;
 use flumen_client::SubscriberSettings;
 use flumen_client::blocking::Client;
@@ -18,23 +18,27 @@ const UNKNOWN: u64 = u64::MAX;
 /// How long one wait for a record is.
 const WAIT: Duration = Duration::from_millis(50);
 /// When everything is published and nothing comes for so long, the rest is missing.
-const PATIENCE: Duration = Duration::from_secs(30);
+const MISSING_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often the others are told.
-const TELL_EVERY_LINES: u64 = 512;
+const REPORT_EVERY_LINES: u64 = 512;
 
 /// What publisher and subscribers tell each other.
-pub(crate) struct Board {
+pub(crate) struct SharedProgress {
     /// Lines that are acked.
     pub(crate) acked: AtomicU64,
     /// Lines in all, once that is known.
     total: AtomicU64,
     /// Nothing more matters: the publisher failed.
-    over: AtomicBool,
+    aborted: AtomicBool,
 }
 
-impl Board {
-    pub(crate) fn new() -> Board {
-        Board { acked: AtomicU64::new(0), total: AtomicU64::new(UNKNOWN), over: AtomicBool::new(false) }
+impl SharedProgress {
+    pub(crate) fn new() -> SharedProgress {
+        SharedProgress {
+            acked: AtomicU64::new(0),
+            total: AtomicU64::new(UNKNOWN),
+            aborted: AtomicBool::new(false),
+        }
     }
 
     /// Everything is published.
@@ -43,8 +47,8 @@ impl Board {
     }
 
     /// The publisher failed.
-    pub(crate) fn give_up(&self) {
-        self.over.store(true, Ordering::Release);
+    pub(crate) fn abort(&self) {
+        self.aborted.store(true, Ordering::Release);
     }
 
     fn total(&self) -> Option<u64> {
@@ -54,7 +58,7 @@ impl Board {
 
 /// What one subscriber has to say.
 #[derive(Clone, Debug)]
-pub(crate) struct Testimony {
+pub(crate) struct ReadResult {
     /// Lines that came and were right.
     pub(crate) lines: u64,
     /// Their bytes.
@@ -67,12 +71,12 @@ pub(crate) struct Testimony {
 
 /// A subscriber at work.
 pub(crate) struct Reader<'scope> {
-    thread: ScopedJoinHandle<'scope, Testimony>,
+    thread: ScopedJoinHandle<'scope, ReadResult>,
 }
 
 /// What is read, and from where.
 #[derive(Clone, Copy)]
-pub(crate) struct Reading<'a> {
+pub(crate) struct ReadJob<'a> {
     /// What was published.
     pub(crate) source: &'a Source,
     /// The node.
@@ -82,14 +86,14 @@ pub(crate) struct Reading<'a> {
     /// Its partitions.
     pub(crate) partitions: NonZeroU32,
     /// How far the publisher is.
-    pub(crate) board: &'a Board,
+    pub(crate) shared: &'a SharedProgress,
 }
 
 impl<'scope> Reader<'scope> {
     /// Starts one. `lines` always tells how many lines it has got.
     pub(crate) fn start<'env>(
         scope: &'scope Scope<'scope, 'env>,
-        reading: Reading<'env>,
+        reading: ReadJob<'env>,
         lines: &'env AtomicU64,
     ) -> Reader<'scope> {
         Reader { thread: scope.spawn(move || reading.run(lines)) }
@@ -101,21 +105,21 @@ impl<'scope> Reader<'scope> {
     }
 
     /// What it has to say, once it has read everything or something was wrong.
-    pub(crate) fn testimony(self) -> Testimony {
+    pub(crate) fn join(self) -> ReadResult {
         self.thread.join().expect("a panic of a thread ends the process")
     }
 }
 
-impl Reading<'_> {
-    fn run(&self, lines: &AtomicU64) -> Testimony {
+impl ReadJob<'_> {
+    fn run(&self, lines: &AtomicU64) -> ReadResult {
         let began = Instant::now();
-        let mut witness = Witness::new(self.source, self.partitions);
-        let wrong = self.read(&mut witness, lines).err().map(|error| error.message);
-        lines.store(witness.lines(), Ordering::Relaxed);
-        Testimony { lines: witness.lines(), bytes: witness.bytes(), took: began.elapsed(), wrong }
+        let mut verifier = Verifier::new(self.source, self.partitions);
+        let wrong = self.read(&mut verifier, lines).err().map(|error| error.message);
+        lines.store(verifier.lines(), Ordering::Relaxed);
+        ReadResult { lines: verifier.lines(), bytes: verifier.bytes(), took: began.elapsed(), wrong }
     }
 
-    fn read(&self, witness: &mut Witness<'_>, lines: &AtomicU64) -> Result<()> {
+    fn read(&self, verifier: &mut Verifier<'_>, lines: &AtomicU64) -> Result<()> {
         let differs = |what: String| Error::new(Code::Corrupt, what);
         let mut subscriber =
             Client::new(&self.server.to_string(), settings()).subscriber(SubscriberSettings::default())?;
@@ -125,27 +129,27 @@ impl Reading<'_> {
             match subscriber.next(Some(WAIT))? {
                 Some(record) => {
                     let (key, value) = (record.key.as_deref(), record.value.as_deref());
-                    witness.take(record.partition, key, value).map_err(differs)?;
-                    let tell = witness.lines().is_multiple_of(TELL_EVERY_LINES);
-                    if !tell && self.board.total() != Some(witness.lines()) {
+                    verifier.verify(record.partition, key, value).map_err(differs)?;
+                    let should_report = verifier.lines().is_multiple_of(REPORT_EVERY_LINES);
+                    if !should_report && self.shared.total() != Some(verifier.lines()) {
                         continue;
                     }
                 }
-                None if witness.lines() > lines_then => {
-                    (last, lines_then) = (Instant::now(), witness.lines())
+                None if verifier.lines() > lines_then => {
+                    (last, lines_then) = (Instant::now(), verifier.lines())
                 }
                 None => {}
             }
-            lines.store(witness.lines(), Ordering::Relaxed);
-            if self.board.over.load(Ordering::Acquire) {
+            lines.store(verifier.lines(), Ordering::Relaxed);
+            if self.shared.aborted.load(Ordering::Acquire) {
                 return Err(Error::new(Code::Closed, "not everything was published"));
             }
-            let Some(total) = self.board.total() else { continue };
-            if witness.is_complete(total).map_err(differs)? {
+            let Some(total) = self.shared.total() else { continue };
+            if verifier.is_complete(total).map_err(differs)? {
                 return Ok(());
             }
-            if witness.lines() == lines_then && last.elapsed() > PATIENCE {
-                let missing = total - witness.lines();
+            if verifier.lines() == lines_then && last.elapsed() > MISSING_TIMEOUT {
+                let missing = total - verifier.lines();
                 return Err(differs(format!("{missing} of {total} lines never came")));
             }
         }

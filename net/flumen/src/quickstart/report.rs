@@ -1,6 +1,6 @@
 //! What a quickstart shows in the end: figures with the machine's own beside them, and what to try next. Pure.
 
-use super::readers::Testimony;
+use super::readers::ReadResult;
 use crate::print::units;
 use flumen_bench::measure::Histogram;
 use serde::Serialize;
@@ -86,7 +86,7 @@ impl Rate {
             "{} lines, {} in {}: {} lines/s, {}/s",
             units::count(self.lines),
             units::bytes(self.bytes),
-            units::span(self.took),
+            units::duration(self.took),
             units::count(units::per_second(self.lines, self.took)),
             units::bytes(units::per_second(self.bytes, self.took)),
         )
@@ -101,7 +101,7 @@ impl Latency {
     }
 
     fn text(&self) -> String {
-        let micros = |us: f64| units::span(Duration::from_nanos((us * 1e3) as u64));
+        let micros = |us: f64| units::duration(Duration::from_nanos((us * 1e3) as u64));
         format!(
             "p50 {:>9}   p99 {:>9}   p99.9 {:>9}",
             micros(self.p50_us),
@@ -124,9 +124,9 @@ impl Latency {
 
 impl Subscriber {
     /// What it said.
-    pub(crate) fn of(testimony: Testimony, late: bool) -> Subscriber {
-        let rate = Rate::new(testimony.lines, testimony.bytes, testimony.took);
-        Subscriber { late, rate, wrong: testimony.wrong }
+    pub(crate) fn of(result: ReadResult, late: bool) -> Subscriber {
+        let rate = Rate::new(result.lines, result.bytes, result.took);
+        Subscriber { late, rate, wrong: result.wrong }
     }
 
     /// Whether it got every line.

@@ -43,7 +43,7 @@ pub(crate) struct Source {
     /// What it is, for the screen.
     pub(crate) name: String,
     /// Whether the file was longer than what is used of it.
-    pub(crate) cut: bool,
+    pub(crate) truncated: bool,
     text: Vec<u8>,
     lines: Vec<Range<usize>>,
 }
@@ -59,8 +59,8 @@ impl Source {
 
     fn of_machine(logs: &[&str], kernel: &[&str]) -> Result<Source> {
         let readable = logs.iter().filter_map(|path| Source::read(Path::new(path)).ok());
-        let mut enough = readable.filter(|source| source.lines.len() >= LINES_MIN);
-        if let Some(source) = enough.next() {
+        let mut candidates = readable.filter(|source| source.lines.len() >= LINES_MIN);
+        if let Some(source) = candidates.next() {
             return Ok(source);
         }
         let mut text = Vec::new();
@@ -80,18 +80,18 @@ impl Source {
 
     fn read(path: &Path) -> Result<Source> {
         let mut text = Vec::new();
-        let cut = read_bounded(path, &mut text).map_err(|error| {
+        let truncated = read_bounded(path, &mut text).map_err(|error| {
             Error::new(Code::InvalidRequest, format!("{} cannot be read: {error}", path.display()))
         })?;
-        if cut {
+        if truncated {
             // The last line is half a line.
             let whole = text.iter().rposition(|&byte| byte == b'\n').map_or(0, |at| at + 1);
             text.truncate(whole);
         }
-        Source::of_text(path.display().to_string(), cut, text)
+        Source::of_text(path.display().to_string(), truncated, text)
     }
 
-    fn of_text(name: String, cut: bool, text: Vec<u8>) -> Result<Source> {
+    fn of_text(name: String, truncated: bool, text: Vec<u8>) -> Result<Source> {
         let wrong = |what: String| Error::new(Code::InvalidRequest, format!("{name} {what}"));
         let mut lines = Vec::new();
         let mut reader = Lines::new(&text[..], &*name);
@@ -110,7 +110,7 @@ impl Source {
         if lines.is_empty() {
             return Err(wrong("has no line: name a file of text".to_owned()));
         }
-        Ok(Source { name, cut, text, lines })
+        Ok(Source { name, truncated, text, lines })
     }
 
     /// A text without a file.
@@ -144,9 +144,9 @@ fn read_bounded(path: &Path, text: &mut Vec<u8>) -> std::io::Result<bool> {
     }
     let left = TEXT_BYTES_MAX.saturating_sub(text.len() as u64);
     BufReader::new(File::open(path)?).take(left + 1).read_to_end(text)?;
-    let cut = text.len() as u64 > TEXT_BYTES_MAX;
+    let truncated = text.len() as u64 > TEXT_BYTES_MAX;
     text.truncate(TEXT_BYTES_MAX as usize);
-    Ok(cut)
+    Ok(truncated)
 }
 
 #[cfg(test)]
@@ -175,7 +175,7 @@ mod tests {
         let path = directory.path().join("log");
         fs::write(&path, b"one\n\nthree\r\n\xfffour").unwrap();
         let source = Source::choose(Some(&path)).unwrap();
-        assert_eq!((source.len(), source.cut), (4, false));
+        assert_eq!((source.len(), source.truncated), (4, false));
         let lines: Vec<&[u8]> = (0..6).map(|number| source.line(number)).collect();
         assert_eq!(lines, [&b"one"[..], b"", b"three\r", b"\xfffour", b"one", b""]);
     }

@@ -128,8 +128,8 @@ impl Progress {
                 if let Stage::Formatting { done, total } | Stage::Recovering { done, total } = stage
                     && is_time
                 {
-                    let bar = bar.get_or_insert_with(|| progress::share("starting"));
-                    bar.set_position((done as f64 / total as f64 * progress::SHARE_MAX as f64) as u64);
+                    let bar = bar.get_or_insert_with(|| progress::fraction("starting"));
+                    bar.set_position((done as f64 / total as f64 * progress::FRACTION_STEPS as f64) as u64);
                     bar.set_message(stage.to_string());
                 } else if let Some(bar) = bar {
                     bar.set_message(stage.to_string());

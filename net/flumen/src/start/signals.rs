@@ -12,10 +12,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 /// Signals that would end the process and mean nothing to a node. A file that may not grow (SIGXFSZ) shows as a write
 /// that fails; SIGPIPE is ignored from the start.
-const HABITS: [i32; 8] = [SIGHUP, SIGUSR1, SIGUSR2, SIGALRM, SIGVTALRM, SIGPROF, SIGIO, SIGXFSZ];
+const IGNORED_SIGNALS: [i32; 8] = [SIGHUP, SIGUSR1, SIGUSR2, SIGALRM, SIGVTALRM, SIGPROF, SIGIO, SIGXFSZ];
 
 /// The last of them that came; 0 is none.
-static CAME: AtomicUsize = AtomicUsize::new(0);
+static LAST_IGNORED: AtomicUsize = AtomicUsize::new(0);
 
 /// SIGTERM and SIGINT ask for an end; a second one ends at once.
 pub(crate) fn stop_on_signals() -> Result<Arc<AtomicBool>> {
@@ -28,19 +28,19 @@ pub(crate) fn stop_on_signals() -> Result<Arc<AtomicBool>> {
 }
 
 /// From now on signals that mean nothing to a node do not end it.
-pub(super) fn outlive_habits() -> Result<()> {
-    for signal in HABITS {
-        flag::register_usize(signal, &CAME, signal as usize).map_err(unhandled)?;
+pub(super) fn ignore_routine_signals() -> Result<()> {
+    for signal in IGNORED_SIGNALS {
+        flag::register_usize(signal, &LAST_IGNORED, signal as usize).map_err(unhandled)?;
     }
     Ok(())
 }
 
 /// Says so once when one of them came: somebody may have expected something.
-pub(super) fn explain_habits() {
+pub(super) fn log_ignored_signal() {
     static EXPLAINED: AtomicBool = AtomicBool::new(false);
-    let came = CAME.load(Ordering::Relaxed);
-    if came != 0 && !EXPLAINED.swap(true, Ordering::Relaxed) {
-        let signal = signal_hook::low_level::signal_name(came as i32).unwrap_or("a signal");
+    let last = LAST_IGNORED.load(Ordering::Relaxed);
+    if last != 0 && !EXPLAINED.swap(true, Ordering::Relaxed) {
+        let signal = signal_hook::low_level::signal_name(last as i32).unwrap_or("a signal");
         tracing::info!("{signal} changes nothing: the node goes on, and a new configuration needs a restart");
     }
 }

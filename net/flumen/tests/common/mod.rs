@@ -201,9 +201,9 @@ impl Drop for Node {
 }
 
 /// A process that ends however its test ends.
-pub struct Ended(pub Child);
+pub struct ChildGuard(pub Child);
 
-impl Drop for Ended {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         if matches!(self.0.try_wait(), Ok(None)) {
             let _ = self.0.kill();

@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 const MOUNTED_AT: &str = "FLUMEN_TEST_SMALL_DISK";
 
 /// A way to a small filesystem.
-struct Way {
+struct MountMethod {
     what: &'static str,
     /// Arguments of unshare(1).
     namespace: &'static [&'static str],
@@ -20,14 +20,18 @@ struct Way {
 }
 
 /// The nearest to a real disk first.
-const WAYS: [Way; 3] = [
-    Way {
+const MOUNT_METHODS: [MountMethod; 3] = [
+    MountMethod {
         what: "ext4 on a loop device",
         namespace: &["--mount"],
         mount: "truncate -s ${MIB}M \"$IMAGE\" && mkfs.ext4 -q -m 0 \"$IMAGE\" && mount -o loop \"$IMAGE\" \"$DISK\"",
     },
-    Way { what: "tmpfs", namespace: &["--mount"], mount: "mount -t tmpfs -o size=${MIB}m none \"$DISK\"" },
-    Way {
+    MountMethod {
+        what: "tmpfs",
+        namespace: &["--mount"],
+        mount: "mount -t tmpfs -o size=${MIB}m none \"$DISK\"",
+    },
+    MountMethod {
         what: "tmpfs of a user namespace",
         namespace: &["--mount", "--map-root-user"],
         mount: "mount -t tmpfs -o size=${MIB}m none \"$DISK\"",
@@ -38,7 +42,7 @@ const WAYS: [Way; 3] = [
 const DIRECT_IO_WORKS: &str =
     "dd if=/dev/zero of=\"$DISK/probe\" bs=4096 count=1 oflag=direct && rm \"$DISK/probe\"";
 
-impl Way {
+impl MountMethod {
     /// A shell in a namespace of its own that mounts and goes on with `then`.
     fn command(&self, place: &Path, mib: u32, then: &str) -> Command {
         let mut command = Command::new("unshare");
@@ -63,12 +67,12 @@ pub fn on_small_disk(name: &str, mib: u32, body: impl FnOnce(&Path)) {
     let directory = tempfile::tempdir().unwrap();
     let place = directory.path();
     std::fs::create_dir(place.join("disk")).unwrap();
-    let Some(way) = WAYS.iter().find(|way| way.works(place, mib)) else {
+    let Some(method) = MOUNT_METHODS.iter().find(|method| method.works(place, mib)) else {
         eprintln!("left out: {name}: this machine lets the test mount neither a loop device nor a tmpfs");
         return;
     };
-    eprintln!("{name}: on {}", way.what);
-    let mut child = way.command(place, mib, "exec \"$0\" \"$@\"");
+    eprintln!("{name}: on {}", method.what);
+    let mut child = method.command(place, mib, "exec \"$0\" \"$@\"");
     child.arg(std::env::current_exe().unwrap()).args(["--exact", name, "--nocapture"]);
     let output = child.env(MOUNTED_AT, place.join("disk")).output().unwrap();
     let told = super::output_text(&output);

@@ -22,25 +22,25 @@ pub(crate) struct Mark {
 
 /// A number that only rises: as far as it was acked, and as far as it was asked for.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Rising {
+pub(crate) struct Progress {
     pub(crate) acked: u64,
-    pub(crate) asked: u64,
+    pub(crate) requested: u64,
 }
 
-impl Rising {
-    pub(crate) fn ask(&mut self, to: u64) {
-        self.asked = self.asked.max(to);
+impl Progress {
+    pub(crate) fn request(&mut self, to: u64) {
+        self.requested = self.requested.max(to);
     }
 
     pub(crate) fn ack(&mut self, to: u64) {
         self.acked = self.acked.max(to);
-        self.ask(to);
+        self.request(to);
     }
 }
 
 /// One partition.
 #[derive(Debug, Default)]
-pub(crate) struct Part {
+pub(crate) struct PartitionState {
     /// Numbers below were handed to the producer.
     sent: [u64; WRITERS],
     /// Numbers below are acked.
@@ -50,12 +50,12 @@ pub(crate) struct Part {
     /// Behind the highest of these offsets.
     pub(crate) end: u64,
     /// The log start, as trims were asked for.
-    pub(crate) trimmed: Rising,
+    pub(crate) trimmed: Progress,
     /// The named subscription's position.
-    pub(crate) committed_offset: Rising,
+    pub(crate) committed_offset: Progress,
 }
 
-impl Part {
+impl PartitionState {
     fn learn(&mut self, offset: u64, mark: Mark) {
         if offset >= self.trimmed.acked {
             let before = self.known.insert(offset, mark);
@@ -80,7 +80,7 @@ impl Part {
 
 /// What holds of a partition at a moment, and must hold after it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sure {
+pub(crate) struct Snapshot {
     pub(crate) end: u64,
     pub(crate) trimmed: u64,
     pub(crate) committed_offset: u64,
@@ -91,7 +91,7 @@ pub(crate) struct Sure {
 #[derive(Debug)]
 pub(crate) struct Ledger {
     seed: u64,
-    parts: Mutex<Vec<Part>>,
+    parts: Mutex<Vec<PartitionState>>,
     stop: AtomicBool,
     /// Writers wait while more bytes than this are acked, so that a slow verification does not meet ever more.
     allowance: AtomicU64,
@@ -105,7 +105,7 @@ impl Ledger {
     pub(crate) fn new(seed: u64) -> Ledger {
         Ledger {
             seed,
-            parts: Mutex::new((0..PARTITIONS).map(|_| Part::default()).collect()),
+            parts: Mutex::new((0..PARTITIONS).map(|_| PartitionState::default()).collect()),
             stop: AtomicBool::new(false),
             allowance: AtomicU64::new(0),
             records: AtomicU64::new(0),
@@ -114,11 +114,11 @@ impl Ledger {
         }
     }
 
-    pub(crate) fn parts(&self) -> MutexGuard<'_, Vec<Part>> {
+    pub(crate) fn parts(&self) -> MutexGuard<'_, Vec<PartitionState>> {
         self.parts.lock().expect("nobody failed")
     }
 
-    pub(crate) fn goes_on(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         !self.stop.load(Ordering::Acquire)
     }
 
@@ -179,8 +179,8 @@ impl Ledger {
     }
 
     /// What is known now.
-    pub(crate) fn sure(&self) -> Vec<Sure> {
-        let of = |part: &Part| Sure {
+    pub(crate) fn snapshot(&self) -> Vec<Snapshot> {
+        let of = |part: &PartitionState| Snapshot {
             end: part.end,
             trimmed: part.trimmed.acked,
             committed_offset: part.committed_offset.acked,
@@ -197,15 +197,19 @@ impl Ledger {
         log_start: u64,
         read: &[(u64, Mark)],
         end: u64,
-        sure: &Sure,
+        snapshot: &Snapshot,
     ) {
         let part = &mut self.parts()[partition];
-        let trimmed = sure.trimmed..=part.trimmed.asked;
+        let trimmed = snapshot.trimmed..=part.trimmed.requested;
         assert!(
             trimmed.contains(&log_start),
             "partition {partition}: log start {log_start}, not {trimmed:?}"
         );
-        assert!(end >= sure.end, "partition {partition} ends at {end}, and {} were acked or read", sure.end);
+        assert!(
+            end >= snapshot.end,
+            "partition {partition} ends at {end}, and {} were acked or read",
+            snapshot.end
+        );
         let offsets = read.iter().map(|(offset, _)| *offset);
         assert!(
             offsets.eq(log_start..end),
@@ -219,7 +223,7 @@ impl Ledger {
         }
         for (writer, next) in next.into_iter().enumerate() {
             // Where all of its records are trimmed there is nothing to see.
-            let acked = sure.acked[writer];
+            let acked = snapshot.acked[writer];
             assert!(
                 next.is_none_or(|next| next >= acked),
                 "partition {partition}: {acked} of {writer} acked"

@@ -111,7 +111,7 @@ fn wait_for_the_moment(ledger: &Ledger, rng: &mut Chance) {
     let wanted = if any_moment { 0 } else { rng.below(2 * BYTES_A_ROUND) };
     ledger.allow(wanted + BYTES_AHEAD);
     let wanted = bytes() + wanted;
-    while bytes() < wanted && ledger.goes_on() {
+    while bytes() < wanted && ledger.is_running() {
         std::thread::sleep(Duration::from_millis(1));
     }
     std::thread::sleep(rng.millis_below(50));
@@ -123,7 +123,7 @@ fn wait_until_everything_was_done(ledger: &Ledger, operator: &Mutex<Operator>) {
         let done = &operator.lock().unwrap().done;
         done.created.min(done.deleted).min(done.trims).min(ledger.commits.load(Ordering::Relaxed)) == 0
     };
-    while ledger.goes_on() && is_missing() {
+    while ledger.is_running() && is_missing() {
         std::thread::sleep(Duration::from_millis(5));
     }
 }
@@ -139,7 +139,7 @@ fn rounds(
 ) -> Node {
     for round in 0..rounds {
         wait_for_the_moment(ledger, rng);
-        let sure = ledger.sure();
+        let snapshot = ledger.snapshot();
         node.kill();
         victim.kills += 1;
         // Every third round at least once.
@@ -150,8 +150,8 @@ fn rounds(
             assert_checks(victim.data, "a kill leaves no damage");
         }
         node = victim.start();
-        assert!(ledger.goes_on(), "somebody failed");
-        verify::verify(node.addr, ledger, &mut operator.lock().unwrap(), &sure, rng);
+        assert!(ledger.is_running(), "somebody failed");
+        verify::verify(node.addr, ledger, &mut operator.lock().unwrap(), &snapshot, rng);
         if round % 25 == 24 {
             let records = ledger.records.load(Ordering::Relaxed);
             eprintln!("round {}: {} kills, {records} records", round + 1, victim.kills);
@@ -213,13 +213,13 @@ fn campaign(backend: &str, count: u64, mut rng: Chance) {
         node
     });
     let operator = &mut operator.into_inner().unwrap();
-    let sure = ledger.sure();
-    verify::verify(addr, &ledger, operator, &sure, &mut rng);
+    let snapshot = ledger.snapshot();
+    verify::verify(addr, &ledger, operator, &snapshot, &mut rng);
     wait_until_deleted_topics_are_gone(&data, operator.topics.len());
     node.kill();
     assert_checks(&data, "the last kill leaves no damage");
     let node = victim.start();
-    verify::verify(addr, &ledger, operator, &sure, &mut rng);
+    verify::verify(addr, &ledger, operator, &snapshot, &mut rng);
     node.kill();
     report(&victim, &ledger, operator, count);
 }

@@ -18,7 +18,7 @@ const NAMES: [&str; 5] = ["small-a", "small-b", "small-c", "small-d", "small-e"]
 
 /// A small topic that is there.
 #[derive(Debug)]
-pub(crate) struct Small {
+pub(crate) struct SmallTopic {
     pub(crate) id: TopicId,
     /// The values of each partition's records.
     pub(crate) records: Vec<Vec<Vec<u8>>>,
@@ -28,7 +28,7 @@ pub(crate) struct Small {
 
 /// What an operator did.
 #[derive(Debug, Default)]
-pub(crate) struct Done {
+pub(crate) struct OperationCounts {
     pub(crate) created: u64,
     pub(crate) deleted: u64,
     pub(crate) trims: u64,
@@ -41,16 +41,16 @@ pub(crate) struct Operator {
     client: Client,
     rng: Chance,
     /// The small topics that are there; no others are.
-    pub(crate) topics: BTreeMap<String, Small>,
+    pub(crate) topics: BTreeMap<String, SmallTopic>,
     /// Ids that topics had which are no more.
     gone: BTreeSet<TopicId>,
-    lives: u64,
-    pub(crate) done: Done,
+    records_written: u64,
+    pub(crate) done: OperationCounts,
 }
 
 /// Works until it is told to stop, one thing after the other, and lets others look between two of them.
 pub(crate) fn operate(operator: &Mutex<Operator>, ledger: &Ledger, mut rng: Chance) {
-    while ledger.goes_on() {
+    while ledger.is_running() {
         operator.lock().unwrap().something(ledger);
         std::thread::sleep(rng.millis_below(5) + Duration::from_millis(1));
     }
@@ -65,8 +65,8 @@ impl Operator {
             rng,
             topics: BTreeMap::new(),
             gone: BTreeSet::new(),
-            lives: 0,
-            done: Done::default(),
+            records_written: 0,
+            done: OperationCounts::default(),
         }
     }
 
@@ -85,8 +85,8 @@ impl Operator {
         let partition = self.rng.below(PARTITIONS as u64) as usize;
         let before = {
             let part = &mut ledger.parts()[partition];
-            let to = part.trimmed.asked + self.rng.below(part.end - part.trimmed.asked + 1);
-            part.trimmed.ask(to);
+            let to = part.trimmed.requested + self.rng.below(part.end - part.trimmed.requested + 1);
+            part.trimmed.request(to);
             to
         };
         let start = self.admin.trim("load", partition as u32, Offset(before)).unwrap();
@@ -106,7 +106,7 @@ impl Operator {
         assert!(!self.gone.contains(&id), "{name} is a topic that was deleted");
         let records = vec![Vec::new(); partitions as usize];
         let producer = self.client.producer(ProducerSettings::default()).unwrap();
-        self.topics.insert(name.to_owned(), Small { id, records, producer });
+        self.topics.insert(name.to_owned(), SmallTopic { id, records, producer });
         self.done.created += 1;
     }
 
@@ -138,9 +138,9 @@ impl Operator {
     fn fill(&mut self, name: &str) {
         let topic = self.topics.get_mut(name).expect("it is there");
         for _ in 0..=self.rng.below(5) {
-            self.lives += 1;
+            self.records_written += 1;
             let partition = self.rng.below(topic.records.len() as u64) as usize;
-            let mut value = format!("{} {}", self.lives, topic.id).into_bytes();
+            let mut value = format!("{} {}", self.records_written, topic.id).into_bytes();
             value.resize(value.len() + self.rng.below(30_000) as usize, b'.');
             let record = NewRecord::to(name).partition(partition as u32).value(value.clone());
             let acked = topic.producer.send_record(&record).unwrap_or_else(|error| panic!("{name}: {error}"));

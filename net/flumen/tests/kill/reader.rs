@@ -17,7 +17,7 @@ pub(crate) const NAME: &str = "named";
 /// Reads until it is told to stop.
 pub(crate) fn read(addr: SocketAddr, ledger: &Ledger, mut rng: Chance) {
     let client = Client::new(&addr.to_string(), settings(&mut rng));
-    while ledger.goes_on() {
+    while ledger.is_running() {
         let how = SubscriberSettings { name: Some(NAME.to_owned()), ..SubscriberSettings::default() };
         let mut reading = Reading { from: client.subscriber(how).unwrap(), next: [None; PARTITIONS] };
         reading.from.add_topic("load");
@@ -38,7 +38,7 @@ impl Reading {
     /// Reads up to so many records.
     fn some(&mut self, records: u64, ledger: &Ledger) {
         for _ in 0..records {
-            if !ledger.goes_on() {
+            if !ledger.is_running() {
                 return;
             }
             if let Some(record) = self.from.next(Some(Duration::from_millis(50))).unwrap() {
@@ -53,10 +53,10 @@ impl Reading {
         let part = &mut ledger.parts()[partition];
         let wanted = match self.next[partition] {
             Some(next) => next..=next,
-            None => part.committed_offset.acked..=part.committed_offset.asked,
+            None => part.committed_offset.acked..=part.committed_offset.requested,
         };
         // What was trimmed away is left out.
-        let jumped = offset > *wanted.end() && offset <= part.trimmed.asked;
+        let jumped = offset > *wanted.end() && offset <= part.trimmed.requested;
         assert!(jumped || wanted.contains(&offset), "partition {partition}: offset {offset}, not {wanted:?}");
         part.read(offset, mark);
         self.next[partition] = Some(offset + 1);
@@ -69,12 +69,12 @@ impl Reading {
             self.from.positions().iter().map(|(_, n, at)| (n.0 as usize, at.0)).collect();
         for &(partition, at) in &asked {
             let part = &mut ledger.parts()[partition];
-            let delivered = self.next[partition].unwrap_or(part.committed_offset.asked);
+            let delivered = self.next[partition].unwrap_or(part.committed_offset.requested);
             assert!(
-                at <= delivered.max(part.trimmed.asked),
+                at <= delivered.max(part.trimmed.requested),
                 "partition {partition}: {at} was never delivered"
             );
-            part.committed_offset.ask(at);
+            part.committed_offset.request(at);
         }
         self.from.commit().unwrap();
         for (partition, at) in asked {

@@ -2,7 +2,7 @@
 //! and the named reader do not.
 
 use crate::common::chance::Chance;
-use crate::ledger::{Ledger, Sure};
+use crate::ledger::{Ledger, Snapshot};
 use crate::operator::Operator;
 use crate::{PARTITIONS, reader, settings};
 use flumen_client::blocking::{Admin, Client};
@@ -17,18 +17,18 @@ use std::time::Duration;
 const STUCK_AFTER: Duration = Duration::from_secs(60);
 
 /// A partition by topic and number.
-type Place = (String, u32);
+type PartitionKey = (String, u32);
 
 /// Reads everything and compares.
 pub(crate) fn verify(
     addr: SocketAddr,
     ledger: &Ledger,
     operator: &mut Operator,
-    sure: &[Sure],
+    snapshot: &[Snapshot],
     rng: &mut Chance,
 ) {
     topics(operator);
-    positions(&mut operator.admin, ledger, sure);
+    positions(&mut operator.admin, ledger, snapshot);
     let small = operator.topics.iter().map(|(name, topic)| (name.as_str(), topic.records.len()));
     let all: Vec<(String, usize)> =
         small.chain([("load", PARTITIONS)]).map(|(name, count)| (name.to_owned(), count)).collect();
@@ -56,7 +56,7 @@ pub(crate) fn verify(
                     (record.offset.0, ledger.mark_of(number, value))
                 };
                 let records: Vec<_> = records.iter().map(mark).collect();
-                ledger.check(number, start, &records, end, &sure[number]);
+                ledger.check(number, start, &records, end, &snapshot[number]);
             }
         }
     }
@@ -80,7 +80,7 @@ fn topics(operator: &mut Operator) {
 }
 
 /// Positions are where they were acked, or asked for since; never ahead.
-fn positions(admin: &mut Admin, ledger: &Ledger, sure: &[Sure]) {
+fn positions(admin: &mut Admin, ledger: &Ledger, snapshot: &[Snapshot]) {
     let kept = match admin.describe_subscription(reader::NAME) {
         Ok(subscription) => subscription.positions,
         Err(error) if error.code == Code::UnknownSubscription => Vec::new(),
@@ -91,7 +91,8 @@ fn positions(admin: &mut Admin, ledger: &Ledger, sure: &[Sure]) {
     for (partition, part) in ledger.parts().iter().enumerate() {
         let position = kept.get(&partition).copied().unwrap_or_default();
         // A reader that a trim has overtaken commits the log start, also before it knows where that is.
-        let possible = sure[partition].committed_offset..=part.committed_offset.asked.max(part.trimmed.asked);
+        let possible = snapshot[partition].committed_offset
+            ..=part.committed_offset.requested.max(part.trimmed.requested);
         assert!(possible.contains(&position), "partition {partition}: position {position}, not {possible:?}");
     }
 }
@@ -105,12 +106,12 @@ fn bounds(admin: &mut Admin, topic: &str, partition: u32) -> (u64, u64) {
 /// The records of all these partitions, from start to end.
 fn read_back(
     addr: SocketAddr,
-    ends: &BTreeMap<Place, (u64, u64)>,
+    ends: &BTreeMap<PartitionKey, (u64, u64)>,
     rng: &mut Chance,
-) -> BTreeMap<Place, Vec<Record>> {
+) -> BTreeMap<PartitionKey, Vec<Record>> {
     let client = Client::new(&addr.to_string(), settings(rng));
     let mut subscriber = client.subscriber(SubscriberSettings::default()).unwrap();
-    let mut read: BTreeMap<Place, Vec<Record>> =
+    let mut read: BTreeMap<PartitionKey, Vec<Record>> =
         ends.keys().map(|place| (place.clone(), Vec::new())).collect();
     let mut open = 0;
     for ((topic, partition), (start, end)) in ends {

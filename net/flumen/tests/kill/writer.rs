@@ -25,11 +25,11 @@ pub(crate) fn write(writer: usize, addr: SocketAddr, ledger: &Ledger, mut rng: C
     };
     let client = Client::new(&addr.to_string(), settings(&mut rng));
     let mut producer = client.producer(how).unwrap();
-    let mut under_way: BTreeMap<Ticket, Sent> = BTreeMap::new();
-    while ledger.goes_on() {
+    let mut in_flight: BTreeMap<Ticket, Sent> = BTreeMap::new();
+    while ledger.is_running() {
         if ledger.has_enough() {
             producer.flush();
-            take(&mut producer, &mut under_way, ledger);
+            take(&mut producer, &mut in_flight, ledger);
             std::thread::sleep(Duration::from_millis(1));
             continue;
         }
@@ -39,22 +39,22 @@ pub(crate) fn write(writer: usize, addr: SocketAddr, ledger: &Ledger, mut rng: C
             let bytes = value.len() as u64;
             let ticket =
                 producer.send(&NewRecord::to("load").partition(partition as u32).value(value)).unwrap();
-            under_way.insert(ticket, (partition, mark, bytes));
-            take(&mut producer, &mut under_way, ledger);
+            in_flight.insert(ticket, (partition, mark, bytes));
+            take(&mut producer, &mut in_flight, ledger);
         }
         if rng.one_in(4) {
             producer.flush();
         }
     }
     producer.flush();
-    take(&mut producer, &mut under_way, ledger);
-    assert!(under_way.is_empty(), "writer {writer}: {} records have no fate", under_way.len());
+    take(&mut producer, &mut in_flight, ledger);
+    assert!(in_flight.is_empty(), "writer {writer}: {} records have no fate", in_flight.len());
 }
 
 /// Tells the ledger what is acked by now.
-fn take(producer: &mut Producer, under_way: &mut BTreeMap<Ticket, Sent>, ledger: &Ledger) {
+fn take(producer: &mut Producer, in_flight: &mut BTreeMap<Ticket, Sent>, ledger: &Ledger) {
     while let Some((ticket, result)) = producer.next_completed() {
-        let (partition, mark, bytes) = under_way.remove(&ticket).expect("it was sent");
+        let (partition, mark, bytes) = in_flight.remove(&ticket).expect("it was sent");
         let acked = result.unwrap_or_else(|error| panic!("{mark:?} of partition {partition}: {error}"));
         assert_eq!(acked.partition.0 as usize, partition);
         ledger.parts()[partition].acked(mark, acked.offset.map(|offset| offset.0));

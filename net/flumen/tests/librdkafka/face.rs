@@ -13,7 +13,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 /// Longer than anything takes that works.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What a client sends and reads: null and empty are two things.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,19 +42,19 @@ impl Record {
 
 /// The offset or the error of each record, by its number.
 #[derive(Default)]
-struct Fates(Mutex<BTreeMap<usize, Result<i64, KafkaError>>>);
+struct DeliveryReports(Mutex<BTreeMap<usize, Result<i64, KafkaError>>>);
 
-impl ClientContext for Fates {}
+impl ClientContext for DeliveryReports {}
 
-impl ProducerContext for Fates {
+impl ProducerContext for DeliveryReports {
     type DeliveryOpaque = usize;
 
     fn delivery(&self, result: &DeliveryResult<'_>, number: usize) {
-        let fate = match result {
+        let report = match result {
             Ok(message) => Ok(message.offset()),
             Err((error, _)) => Err(error.clone()),
         };
-        let before = self.0.lock().unwrap().insert(number, fate);
+        let before = self.0.lock().unwrap().insert(number, report);
         assert!(before.is_none(), "record {number} has two fates");
     }
 }
@@ -79,8 +79,8 @@ pub fn produce(
     records: &[Record],
     meanwhile: impl FnOnce(),
 ) -> Vec<i64> {
-    let producer: ThreadedProducer<Fates> =
-        config(node, settings).create_with_context(Fates::default()).unwrap();
+    let producer: ThreadedProducer<DeliveryReports> =
+        config(node, settings).create_with_context(DeliveryReports::default()).unwrap();
     for (number, record) in records.iter().enumerate() {
         let mut headers = OwnedHeaders::new();
         for (key, value) in &record.headers {
@@ -91,10 +91,10 @@ pub fn produce(
         producer.send(sent).map_err(|(error, _)| error).unwrap();
     }
     meanwhile();
-    producer.flush(PATIENCE).unwrap();
-    let fates = std::mem::take(&mut *producer.context().0.lock().unwrap());
-    assert_eq!(fates.len(), records.len());
-    fates.into_values().map(|fate| fate.unwrap()).collect()
+    producer.flush(TIMEOUT).unwrap();
+    let reports = std::mem::take(&mut *producer.context().0.lock().unwrap());
+    assert_eq!(reports.len(), records.len());
+    reports.into_values().map(|report| report.unwrap()).collect()
 }
 
 /// Reads so many records of a partition from an offset on. They come without a hole.
@@ -106,7 +106,7 @@ pub fn read(node: &str, (topic, partition): (&str, i32), from: i64, count: usize
     let began = Instant::now();
     let mut records = Vec::new();
     while records.len() < count {
-        assert!(began.elapsed() < PATIENCE, "{} of {count} records came", records.len());
+        assert!(began.elapsed() < TIMEOUT, "{} of {count} records came", records.len());
         if let Some(message) = reader.poll(Duration::from_secs(1)) {
             let message = message.unwrap();
             assert_eq!(message.offset(), from + records.len() as i64);
@@ -121,7 +121,7 @@ pub fn offset_of_time(node: &str, (topic, partition): (&str, i32), millis: i64) 
     let reader: BaseConsumer = config(node, &[("group.id", "nobody")]).create().unwrap();
     let mut times = TopicPartitionList::new();
     times.add_partition_offset(topic, partition, Offset::Offset(millis)).unwrap();
-    let found = reader.offsets_for_times(times, PATIENCE).unwrap();
+    let found = reader.offsets_for_times(times, TIMEOUT).unwrap();
     found.elements()[0].offset()
 }
 
@@ -133,12 +133,12 @@ pub struct Admin {
 
 impl Admin {
     pub fn of(node: &str) -> Admin {
-        let options = AdminOptions::new().request_timeout(Some(PATIENCE));
+        let options = AdminOptions::new().request_timeout(Some(TIMEOUT));
         Admin { client: config(node, &[]).create().unwrap(), options }
     }
 
     /// Waits for an answer.
-    pub fn wait<T>(&self, answer: impl Future<Output = Result<T, KafkaError>>) -> T {
-        tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(answer).unwrap()
+    pub fn wait<T>(&self, response: impl Future<Output = Result<T, KafkaError>>) -> T {
+        tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(response).unwrap()
     }
 }

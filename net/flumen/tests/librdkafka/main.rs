@@ -7,7 +7,7 @@ mod common;
 mod face;
 
 use common::{Node, start_command_with};
-use face::{Admin, PATIENCE, Record, config, offset_of_time, produce, read};
+use face::{Admin, Record, TIMEOUT, config, offset_of_time, produce, read};
 use rdkafka::admin::{AlterConfig, NewPartitions, NewTopic, ResourceSpecifier, TopicReplication};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::message::Message;
@@ -111,7 +111,7 @@ fn until(
 ) -> BTreeSet<(i32, i64)> {
     let (began, mut seen) = (Instant::now(), BTreeSet::new());
     while !holds(&seen) {
-        assert!(began.elapsed() < PATIENCE, "not in time: {} records came", seen.len());
+        assert!(began.elapsed() < TIMEOUT, "not in time: {} records came", seen.len());
         for member in members {
             if let Some(message) = member.poll(Duration::from_millis(10)) {
                 let message = message.unwrap();
@@ -173,7 +173,7 @@ fn an_operator_makes_alters_trims_and_deletes_topics() {
     let trimmed = admin.wait(client.delete_records(&before, options));
     assert_eq!(trimmed.elements()[0].offset(), Offset::Offset(4));
     let reader: BaseConsumer = config(node.kafka(), &[("group.id", "nobody")]).create().unwrap();
-    assert_eq!(reader.fetch_watermarks("t", 2, PATIENCE).unwrap(), (4, 10));
+    assert_eq!(reader.fetch_watermarks("t", 2, TIMEOUT).unwrap(), (4, 10));
 
     admin.wait(client.delete_topics(&["t"], options)).remove(0).unwrap();
     assert_eq!(node.json(&["topic", "list"])["topics"].as_array().unwrap().len(), 0);

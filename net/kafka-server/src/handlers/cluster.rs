@@ -25,14 +25,14 @@ const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 /// `TRANSACTIONAL_ID_AUTHORIZATION_FAILED`: the one word on transactions that ends every client's wait. For any other
 /// librdkafka asks again until its time is over.
-const NOT_ALLOWED: i16 = 53;
+const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: i16 = 53;
 /// Where there is no coordinator, as Kafka has it.
-static NOWHERE: Broker = Broker { id: -1, host: String::new(), port: 0 };
+static NO_BROKER: Broker = Broker { id: -1, host: String::new(), port: 0 };
 /// The endpoints of brokers, not of controllers (KIP-919).
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 /// `MISMATCHED_ENDPOINT_TYPE`: the address that was given for a controller's is a broker's.
-const MISMATCHED: i16 = 114;
+const MISMATCHED_ENDPOINT_TYPE: i16 = 114;
 /// The features by which brokers say that they share partitions among consumers (KIP-848), and have share groups (KIP-932).
 const FEATURES: [&str; 2] = ["group.version", "share.version"];
 /// The longest name that a client's software is logged with.
@@ -44,7 +44,7 @@ impl<B: IoBackend> Connection<B> {
     pub(super) fn versions(&self, request: ApiVersionsRequest, version: i16) -> ApiVersionsResponse {
         let (name, release) = (&request.client_software_name, &request.client_software_version);
         if version >= 3 {
-            if !(is_software(name) && is_software(release)) {
+            if !(is_valid_software_name(name) && is_valid_software_name(release)) {
                 return ApiVersionsResponse::default().with_error_code(codes::INVALID_REQUEST);
             }
             let software = format!("{} {}", name.as_str(), release.as_str());
@@ -60,7 +60,7 @@ impl<B: IoBackend> Connection<B> {
                 .with_max_version_level(1)
         });
         ApiVersionsResponse::default()
-            .with_api_keys(table())
+            .with_api_keys(supported_apis())
             .with_supported_features(supported.into())
             .with_finalized_features_epoch(0)
             .with_finalized_features(finalized.into())
@@ -69,8 +69,9 @@ impl<B: IoBackend> Connection<B> {
     /// The answer to a version of `ApiVersions` that is newer than this node: in version 0, which everybody reads, with
     /// the table, so that the client asks again in a version that is in it (KIP-511).
     pub(crate) fn versions_unsupported(&self, header: Header) -> Result<Bytes> {
-        let response =
-            ApiVersionsResponse::default().with_error_code(codes::UNSUPPORTED_VERSION).with_api_keys(table());
+        let response = ApiVersionsResponse::default()
+            .with_error_code(codes::UNSUPPORTED_VERSION)
+            .with_api_keys(supported_apis());
         encode_reply(header, &response)
     }
 
@@ -84,7 +85,11 @@ impl<B: IoBackend> Connection<B> {
             let message = "there are no controllers to connect to: ask for brokers";
             let is_known = request.endpoint_type == CONTROLLERS;
             return response
-                .with_error_code(if is_known { MISMATCHED } else { codes::UNSUPPORTED_ENDPOINT_TYPE })
+                .with_error_code(if is_known {
+                    MISMATCHED_ENDPOINT_TYPE
+                } else {
+                    codes::UNSUPPORTED_ENDPOINT_TYPE
+                })
                 .with_error_message(Some(StrBytes::from_static_str(message)));
         }
         let known = self.brokers();
@@ -145,10 +150,10 @@ impl<B: IoBackend> Connection<B> {
         let (Broker { id, host, port }, error, message) = match request.key_type {
             GROUP => match known.coordinator() {
                 Some(coordinator) => (coordinator, codes::NONE, None),
-                None => (&NOWHERE, codes::COORDINATOR_NOT_AVAILABLE, Some(NO_COORDINATOR)),
+                None => (&NO_BROKER, codes::COORDINATOR_NOT_AVAILABLE, Some(NO_COORDINATOR)),
             },
-            TRANSACTION => (&NOWHERE, NOT_ALLOWED, Some(NO_TRANSACTIONS)),
-            _ => (&NOWHERE, codes::INVALID_REQUEST, Some("there are only coordinators of groups here")),
+            TRANSACTION => (&NO_BROKER, TRANSACTIONAL_ID_AUTHORIZATION_FAILED, Some(NO_TRANSACTIONS)),
+            _ => (&NO_BROKER, codes::INVALID_REQUEST, Some("there are only coordinators of groups here")),
         };
         let message = message.map(StrBytes::from_static_str);
         if header.version < 4 {
@@ -182,7 +187,7 @@ impl<B: IoBackend> Connection<B> {
         let refused =
             InitProducerIdResponse::default().with_producer_id(ProducerId(-1)).with_producer_epoch(-1);
         if request.transactional_id.is_some() {
-            return refused.with_error_code(NOT_ALLOWED);
+            return refused.with_error_code(TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
         }
         match self.router().call_controller(NewProducer).await {
             Ok(id) => {
@@ -193,7 +198,7 @@ impl<B: IoBackend> Connection<B> {
     }
 }
 
-fn table() -> Vec<ApiVersion> {
+fn supported_apis() -> Vec<ApiVersion> {
     let row = |row: &flumen_kafka::ApiRow| {
         ApiVersion::default()
             .with_api_key(row.key)
@@ -204,7 +209,7 @@ fn table() -> Vec<ApiVersion> {
 }
 
 /// Kafka's rule for the name and the version of a client's software: it stands in logs and metrics.
-fn is_software(word: &str) -> bool {
+fn is_valid_software_name(word: &str) -> bool {
     let edge = |c: char| c.is_ascii_alphanumeric();
     word.starts_with(edge) && word.ends_with(edge) && word.chars().all(|c| edge(c) || c == '-' || c == '.')
 }

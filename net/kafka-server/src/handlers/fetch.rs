@@ -3,9 +3,9 @@
 //! right one.
 
 use crate::connection::Connection;
+use crate::fetch_session::{FetchSession, PartitionResponse};
 use crate::handlers::{known_epoch, partition, signed};
 use crate::kafka_code;
-use crate::session::{FetchSession, PartitionResponse};
 use bytes::Bytes;
 use flumen_cores::{FetchBounds, FetchPart, FetchedPart, REFUSED_WAIT};
 use flumen_io::IoBackend;
@@ -51,10 +51,10 @@ impl<B: IoBackend> Connection<B> {
         let owners: Vec<ShardId> = shard_fetches.keys().copied().collect();
         self.fetch_from_shards(&plan, shard_fetches, &mut fetched).await;
         let bytes = fetched.iter().map(PartitionResponse::bytes).sum();
-        self.was_refused.set(bytes == 0 && fetched.iter().any(|part| part.error != codes::NONE));
-        self.note_owners(owners, bytes);
+        self.last_fetch_failed.set(bytes == 0 && fetched.iter().any(|part| part.error != codes::NONE));
+        self.record_owners(owners, bytes);
         if let Some((session, _)) = &mut *self.session.borrow_mut() {
-            session.tell(topics, &mut fetched);
+            session.record_response(topics, &mut fetched);
         }
         let leaders: Vec<CurrentLeader> = fetched.iter().filter_map(|part| part.leader).collect();
         let reply = reply(header, &plan, fetched);
@@ -78,12 +78,12 @@ impl<B: IoBackend> Connection<B> {
             }
             (SessionMode::Incremental { .. }, None) => Err(codes::FETCH_SESSION_ID_NOT_FOUND),
             (SessionMode::Incremental { id, epoch }, Some((mut session, mut share))) => {
-                session.go_on(id, epoch, version, &request)?;
+                session.advance(id, epoch, version, &request)?;
                 if !share.resize(session.bytes()) {
                     return Err(codes::FETCH_SESSION_ID_NOT_FOUND);
                 }
                 let fetch_order;
-                (request.topics, fetch_order) = session.wanted();
+                (request.topics, fetch_order) = session.partitions_to_fetch();
                 *kept = Some((session, share));
                 Ok(FetchPlan { request, session: id, fetch_order })
             }
@@ -101,10 +101,8 @@ impl<B: IoBackend> Connection<B> {
                     topic.as_ref().map_err(|code| *code).and_then(|topic| partition(topic, part.number));
                 let here = known.and_then(|partition| Ok((self.shard_of(partition)?, partition.raft_group)));
                 match (here, u64::try_from(part.offset)) {
-                    (Err(code), _) => fetched[index] = PartitionResponse::refused(code),
-                    (_, Err(_)) => {
-                        fetched[index] = PartitionResponse::refused(Code::OffsetOutOfRange.kafka())
-                    }
+                    (Err(code), _) => fetched[index] = PartitionResponse::error(code),
+                    (_, Err(_)) => fetched[index] = PartitionResponse::error(Code::OffsetOutOfRange.kafka()),
                     (Ok((shard, raft_group)), Ok(offset)) => {
                         let part = FetchPart {
                             raft_group,
@@ -130,7 +128,7 @@ impl<B: IoBackend> Connection<B> {
         fetched: &mut [PartitionResponse],
     ) {
         let FetchPlan { request, fetch_order, .. } = plan;
-        let was_refused = self.was_refused.get();
+        let was_refused = self.last_fetch_failed.get();
         let wait = Duration::from_millis(request.wait_ms.clamp(0, WAIT_MS_MAX) as u64);
         if shard_fetches.is_empty() && was_refused {
             return self.server.backend().sleep(wait.min(REFUSED_WAIT)).await;
@@ -183,8 +181,8 @@ impl<B: IoBackend> Connection<B> {
                 PartitionResponse { high_watermark, log_start, records, ..PartitionResponse::default() }
             }
             Err(error) => {
-                self.figures().refused(&error);
-                PartitionResponse::refused(kafka_code(Api::Fetch, &error))
+                self.figures().error_sent(&error);
+                PartitionResponse::error(kafka_code(Api::Fetch, &error))
             }
         }
     }
@@ -222,7 +220,7 @@ fn fit(fetched: &mut [PartitionResponse], fetch_order: &[u64], bytes_max: usize)
 fn reply(header: Header, plan: &FetchPlan, fetched: Vec<PartitionResponse>) -> FetchReply {
     let mut fetched = fetched.into_iter();
     let changed = plan.request.topics.iter().map(|requested| {
-        let parts = requested.partitions.iter().zip(&mut fetched).filter(|(_, part)| !part.is_known);
+        let parts = requested.partitions.iter().zip(&mut fetched).filter(|(_, part)| !part.is_unchanged);
         (&requested.topic, parts.collect::<Vec<_>>())
     });
     let changed: Vec<_> = changed.filter(|(_, parts)| !parts.is_empty()).collect();

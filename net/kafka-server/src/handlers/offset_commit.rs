@@ -117,7 +117,7 @@ impl<B: IoBackend> Connection<B> {
     async fn log_start(&self, view: &MetadataView, topic: &Topic, number: PartitionNumber) -> Result<Offset> {
         let retry = || Error::new(Code::NotReady, "the partition has no leader at the moment: retry");
         let group = topic.partitions[number.0 as usize].raft_group;
-        let (node, shard) = self.router().place_of(view, group).ok_or_else(retry)?;
+        let (node, shard) = self.router().leader_of(view, group).ok_or_else(retry)?;
         let described = self
             .router()
             .call_node(node, shard, DescribePartitions(vec![group]))

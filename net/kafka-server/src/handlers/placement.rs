@@ -92,7 +92,7 @@ fn is_valid_assignment(brokers: &[BrokerId], replicas: usize, setup: &Setup, vie
         return matches!((brokers, &setup.brokers[..]), ([replica], [node]) if replica.0 == node.id);
     }
     let is_node =
-        |id: &i32| u32::try_from(*id).is_ok_and(|id| view.node(NodeId(id)).is_some_and(Node::counts));
+        |id: &i32| u32::try_from(*id).is_ok_and(|id| view.node(NodeId(id)).is_some_and(Node::is_eligible));
     brokers.len() == replicas
         && brokers.iter().map(|broker| broker.0).filter(is_node).collect::<BTreeSet<_>>().len() == replicas
 }
@@ -146,7 +146,7 @@ impl<B: IoBackend> Connection<B> {
         let backend = self.server.backend();
         let deadline = backend.now().plus(ARRIVAL_TIMEOUT);
         let is_pending = |view: &MetadataView, partition: &Partition| {
-            let leader = self.router().place_of(view, partition.raft_group).map(|(node, _)| node);
+            let leader = self.router().leader_of(view, partition.raft_group).map(|(node, _)| node);
             let has_arrived = partition.reassignment.is_none() && leader == Some(partition.replicas[0].node);
             !has_arrived && !view.is_any_offline(&partition.places())
         };

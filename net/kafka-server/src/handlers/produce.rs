@@ -8,7 +8,7 @@ use crate::handlers::{partition, signed};
 use crate::kafka_code;
 use bytes::BytesMut;
 use flumen_cores::Append;
-use flumen_engine::figures::Stage;
+use flumen_engine::metrics::Stage;
 use flumen_engine::{Acks, Appended};
 use flumen_io::{IoBackend, Stream};
 use flumen_kafka::produce::{ProducePartition, ProducePartitionResult, ProduceRequest, encode_reply};
@@ -57,8 +57,8 @@ impl<B: IoBackend> Connection<B> {
         let acks = acks.unwrap_or(Acks::Leader);
         match acks {
             // Whoever waits for nothing saves nothing by a shorter way.
-            Acks::None => self.silent.set(self.silent.get() + 1),
-            _ => self.note_owners(appends.keys().copied(), bytes),
+            Acks::None => self.unacked_produces.set(self.unacked_produces.get() + 1),
+            _ => self.record_owners(appends.keys().copied(), bytes),
         }
         let pending: Vec<_> = appends
             .into_iter()
@@ -66,7 +66,7 @@ impl<B: IoBackend> Connection<B> {
                 (indexes, self.router().call(shard, Append { batches, acks }))
             })
             .collect();
-        let slot = (acks != Acks::None).then(|| self.promise());
+        let slot = (acks != Acks::None).then(|| self.reserve_response());
         let this = self.clone();
         drop(self.server.backend().spawn(async move {
             let (mut accepted, mut durable) = (since, since);
@@ -82,7 +82,7 @@ impl<B: IoBackend> Connection<B> {
                 for ((topic, partition, raft_group), result) in indexes.into_iter().zip(results) {
                     let part = &mut response[topic].1[partition];
                     if let Err(error) = &result {
-                        this.figures().refused(error);
+                        this.figures().error_sent(error);
                     }
                     *part = produced(part.number, result);
                     if part.error != codes::NONE {
@@ -103,13 +103,13 @@ impl<B: IoBackend> Connection<B> {
                     } else {
                         let figures = this.figures();
                         figures.appended(this.server.backend().now().since(since));
-                        figures.staged(Stage::Accept, accepted.since(since));
-                        figures.staged(Stage::Commit, durable.since(accepted));
+                        figures.stage_completed(Stage::Accept, accepted.since(since));
+                        figures.stage_completed(Stage::Commit, durable.since(accepted));
                         this.respond_to_produce(slot, response, durable);
                     }
                 }
                 None => {
-                    this.silent.set(this.silent.get() - 1);
+                    this.unacked_produces.set(this.unacked_produces.get() - 1);
                     this.drained.notify_all();
                     if failed {
                         // Nobody reads an answer: that the connection ends is how Kafka tells of a failure.
@@ -179,7 +179,7 @@ impl<B: IoBackend> Connection<B> {
         }
         flumen_model::batch::assign(records, Offset(0), 0);
         self.router().validate_batch(self.shard(), raft_group, records).await.map_err(|error| {
-            self.figures().refused(&error);
+            self.figures().error_sent(&error);
             produced(0, Err(error))
         })
     }

@@ -6,7 +6,7 @@ use crate::handlers::{name_of, outcome, partition};
 use bytes::Bytes;
 use flumen_cores::{ChangeMetadata, ElectPreferred, Reassign};
 use flumen_engine::metadata::{
-    MetadataView, Node, NodeState, Partition, Place, ReplicationFactor, Reshape, Topic,
+    MetadataView, Node, NodeState, Partition, Place, ReplicationFactor, Topic, TopologyChange,
 };
 use flumen_io::IoBackend;
 use flumen_kafka::messages::alter_partition_reassignments_response::{
@@ -50,7 +50,7 @@ const OTHER_FACTOR: StaticError = (
 );
 
 /// The replication factor that is stored with three copies and listed with two.
-const TWO: ReplicationFactor = ReplicationFactor::Asked(2);
+const TWO: ReplicationFactor = ReplicationFactor::Fixed(2);
 
 type Checked<T> = std::result::Result<T, StaticError>;
 
@@ -75,8 +75,11 @@ fn targets(view: &MetadataView, raft_group: RaftGroupId, brokers: &[BrokerId]) -
             let turn = (raft_group.0 + u64::from(node.id.0)) % view.nodes().len() as u64;
             (node.offline, node.state == NodeState::Draining, is_in_one_rack, Reverse(copy), turn)
         };
-        let third =
-            view.nodes().iter().filter(|node| node.counts() && !nodes.contains(&node.id)).min_by_key(rank);
+        let third = view
+            .nodes()
+            .iter()
+            .filter(|node| node.is_eligible() && !nodes.contains(&node.id))
+            .min_by_key(rank);
         nodes.extend(third.map(|node| node.id));
     }
     nodes.into_iter().map(|node| (node, None)).collect()
@@ -84,7 +87,7 @@ fn targets(view: &MetadataView, raft_group: RaftGroupId, brokers: &[BrokerId]) -
 
 /// The topics whose replication factor changes between 2 and 3 when partitions get so many brokers. The factor belongs to the topic,
 /// and setting it makes every partition replicated, so it waits until no partition has a single replica.
-fn factor_changes(view: &MetadataView, counts: &BTreeMap<RaftGroupId, usize>) -> Vec<Reshape> {
+fn factor_changes(view: &MetadataView, counts: &BTreeMap<RaftGroupId, usize>) -> Vec<TopologyChange> {
     let replicated = counts.iter().filter(|(_, count)| **count > 1 && view.size() >= REPLICAS_MAX);
     let by_topic: BTreeMap<_, _> = replicated
         .filter_map(|(raft_group, count)| Some((view.partition_ref(*raft_group)?.topic, *count)))
@@ -95,7 +98,7 @@ fn factor_changes(view: &MetadataView, counts: &BTreeMap<RaftGroupId, usize>) ->
     let changes = by_topic.into_iter().filter_map(|(id, count)| {
         let topic = view.topic_by_id(id)?;
         let is_due = (topic.replication == TWO) != (count == 2) && !topic.partitions.iter().any(is_single);
-        is_due.then_some(Reshape::SetReplication(id, ReplicationFactor::Asked(count as u16)))
+        is_due.then_some(TopologyChange::SetReplication(id, ReplicationFactor::Fixed(count as u16)))
     });
     changes.collect()
 }

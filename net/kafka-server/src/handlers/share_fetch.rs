@@ -7,7 +7,7 @@ use super::fetch::WAIT_MS_MAX;
 use super::{partition, refusal};
 use crate::KafkaResult;
 use crate::connection::Connection;
-use crate::share_session::{ENDS, ShareSession};
+use crate::share_session::{FINAL_EPOCH, ShareSession};
 use bytes::Bytes;
 use flumen_cores::{
     Acknowledge, AcknowledgeShared, AcquiredRecords, LeaveQueue, REFUSED_WAIT, ShareAcquireParams,
@@ -38,7 +38,7 @@ impl<B: IoBackend> Connection<B> {
         let request = ShareRequest::read(header, body)?;
         let reply = self.in_session(request, header.api == Api::ShareFetch).await;
         let mut reply = reply
-            .unwrap_or_else(|code| ShareReply { refusal: KafkaError(code, None), ..ShareReply::default() });
+            .unwrap_or_else(|code| ShareReply { error: KafkaError(code, None), ..ShareReply::default() });
         let (brokers, mut leaders) = (LazyCell::new(|| self.brokers()), Vec::new());
         for (topic, parts) in &mut reply.topics {
             for (number, part) in parts {
@@ -57,7 +57,8 @@ impl<B: IoBackend> Connection<B> {
 
     async fn in_session(&self, request: ShareRequest, is_fetch: bool) -> KafkaResult<ShareReply> {
         let backend = self.server.backend();
-        let mut session = self.share_sessions.borrow_mut().enter(&request, is_fetch, || backend.entropy())?;
+        let mut session =
+            self.share_sessions.borrow_mut().check_out(&request, is_fetch, || backend.entropy())?;
         let bytes = self.share_sessions.borrow().bytes() + session.bytes();
         if !self.share_session_memory.borrow_mut().resize(bytes) {
             self.end_share_session(session).await;
@@ -65,7 +66,7 @@ impl<B: IoBackend> Connection<B> {
             return Err(codes::SHARE_SESSION_LIMIT_REACHED);
         }
         let mut reply = self.acknowledge(&request, &session).await;
-        if request.epoch == ENDS {
+        if request.epoch == FINAL_EPOCH {
             self.end_share_session(session).await;
             return Ok(reply);
         }
@@ -76,7 +77,7 @@ impl<B: IoBackend> Connection<B> {
             backend.sleep(wait_of(&request)).await;
         }
         reply.lock_ms = session.lock_ms;
-        self.share_sessions.borrow_mut().keep(request, session);
+        self.share_sessions.borrow_mut().check_in(request, session);
         Ok(reply)
     }
 
@@ -144,13 +145,13 @@ impl<B: IoBackend> Connection<B> {
                 _ => {}
             }
         }
-        session.turn = session.turn.wrapping_add(1);
+        session.rotation = session.rotation.wrapping_add(1);
         let bytes_max = usize::try_from(request.bytes_max).unwrap_or(0);
         let terms = session.group.terms_at(UnixMillis(self.server.backend().wall_ms()));
         let acquire_request = ShareAcquireParams {
             share: Share { name: request.group.as_str().into(), terms },
             holder: session.holder,
-            raft_groups: rotated(by_shard, session.turn),
+            raft_groups: rotated(by_shard, session.rotation),
             records_max: request.records_max.unsigned_abs(),
             bytes_max: bytes_max.min(self.shard().limits().reply_bytes_per_connection_max),
             whole_batches: request.whole_batches,
@@ -165,9 +166,9 @@ impl<B: IoBackend> Connection<B> {
             .await;
         let is_refused = found.acquired.is_empty() && !(is_whole && found.refused.is_empty());
         let bytes = found.acquired.iter().flat_map(|taken| &taken.records).map(Bytes::len).sum();
-        self.note_owners(acquire_request.raft_groups.iter().map(|(shard, _)| *shard), bytes);
+        self.record_owners(acquire_request.raft_groups.iter().map(|(shard, _)| *shard), bytes);
         for (raft_group, error) in found.refused {
-            self.figures().refused(&error);
+            self.figures().error_sent(&error);
             reply.part(names[&raft_group]).fetched = refusal(Api::ShareFetch, &error);
         }
         for AcquiredRecords { raft_group, acquired, records } in found.acquired {
@@ -178,7 +179,7 @@ impl<B: IoBackend> Connection<B> {
             part.records = records;
         }
         // Clients ask again at once, whatever they were told.
-        if self.was_refused.replace(is_refused) && is_refused {
+        if self.last_fetch_failed.replace(is_refused) && is_refused {
             self.server.backend().sleep(wait_of(request).min(REFUSED_WAIT)).await;
         }
     }
@@ -191,7 +192,8 @@ impl<B: IoBackend> Connection<B> {
         topics.retain(|topic| view.topic_by_id(*topic).is_some());
         let is_new = !topics.iter().all(|topic| session.may_read(*topic));
         if is_new {
-            let read = AlterShareGroup { group: name.to_owned(), change: ShareChange::Read(topics.clone()) };
+            let read =
+                AlterShareGroup { group: name.to_owned(), change: ShareChange::AddTopics(topics.clone()) };
             session.group = self.router().call_coordinator(read).await?;
         } else if backend.now() < session.refresh_at {
             return Ok(false);

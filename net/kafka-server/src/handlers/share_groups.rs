@@ -119,7 +119,7 @@ impl<B: IoBackend> Connection<B> {
                 Ok(topics) => (topics, KafkaError::default()),
                 Err(error) => (Vec::new(), refusal(header.api, &error)),
             };
-            groups.push(GroupOffsets { group: owned(&requested.group_id), refusal, topics });
+            groups.push(GroupOffsets { group: owned(&requested.group_id), error: refusal, topics });
         }
         Ok(share_offsets::reply(header, &groups))
     }
@@ -151,14 +151,14 @@ impl<B: IoBackend> Connection<B> {
             self.router().count_shared(view, &requested.group_id, groups.into_iter()).await,
         )?;
         let offset = |name: &str, number| {
-            let unknown = PartitionOffset { number, start: -1, lag: -1, refusal: KafkaError::default() };
+            let unknown = PartitionOffset { number, start: -1, lag: -1, error: KafkaError::default() };
             match raft_group_of(view, name, number).map(|group| &found[&group]) {
                 Ok(Ok(Some(QueueStatus { counts, first, .. }))) => {
                     let lag = signed(counts.ready + counts.acquired + counts.waiting + counts.dead);
                     PartitionOffset { start: signed(first.0), lag, ..unknown }
                 }
                 Ok(Err(error)) => {
-                    PartitionOffset { refusal: refusal(Api::DescribeShareGroupOffsets, error), ..unknown }
+                    PartitionOffset { error: refusal(Api::DescribeShareGroupOffsets, error), ..unknown }
                 }
                 Ok(Ok(None)) | Err(_) => unknown,
             }
@@ -193,7 +193,7 @@ impl<B: IoBackend> Connection<B> {
         let (name, view) = (request.group_id.as_str(), &self.view());
         or_default(self.share_group(name).await.and_then(ShareGroupDescription::without_members))?;
         let read = request.topics.iter().filter_map(|topic| Some(view.topic(topic.topic_name.as_str())?.id));
-        self.alter_share_group(name, ShareChange::Read(read.collect())).await?;
+        self.alter_share_group(name, ShareChange::AddTopics(read.collect())).await?;
         let starts = request.topics.iter().flat_map(|topic| {
             topic.partitions.iter().filter_map(|part| {
                 let group = raft_group_of(view, &topic.topic_name, part.partition_index).ok()?;
@@ -231,7 +231,7 @@ impl<B: IoBackend> Connection<B> {
             let mut topics = self.share_group(name).await?.without_members()?.topics;
             topics.retain(|topic| named.contains(topic));
             self.router().forget_shared(view, name, &topics).await?;
-            self.alter_share_group(name, ShareChange::Forget(topics)).await
+            self.alter_share_group(name, ShareChange::RemoveTopics(topics)).await
         };
         let forgotten = forgotten.await;
         let mut topics = EncodedList::new(header);

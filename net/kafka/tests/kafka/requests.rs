@@ -4,7 +4,7 @@ use crate::{all_headers, body};
 use flumen_kafka::examples::example;
 use flumen_kafka::fuzz_targets::read_any;
 use flumen_kafka::messages::{ApiVersionsResponse, RequestHeader};
-use flumen_kafka::request::{Frame, ParsedHeader, open};
+use flumen_kafka::request::{Frame, ParsedHeader, parse_header};
 use flumen_kafka::{Api, Header, StrBytes, encode_reply};
 use flumen_model::Code;
 use kafka_protocol::protocol::Encodable;
@@ -32,16 +32,23 @@ fn headers_are_read_in_both_forms() {
         let mut frame = Vec::new();
         written.encode(&mut frame, if header.api.is_flexible(header.version) { 2 } else { 1 }).unwrap();
         let body_at = frame.len();
-        assert_eq!(open(&frame).unwrap(), ParsedHeader::Request { header, client: "clíent", body_at });
+        assert_eq!(
+            parse_header(&frame).unwrap(),
+            ParsedHeader::Request { header, client: "clíent", body_at }
+        );
     }
 }
 
 #[test]
 fn a_newer_api_versions_is_told_apart_and_anything_else_unknown_is_refused() {
     let frame = |key: i16, version: i16| [&key.to_be_bytes()[..], &version.to_be_bytes(), &[0; 6]].concat();
-    assert_eq!(open(&frame(18, 99)).unwrap(), ParsedHeader::VersionsOnly { correlation: 0 });
+    assert_eq!(parse_header(&frame(18, 99)).unwrap(), ParsedHeader::VersionsOnly { correlation: 0 });
     for (key, version) in [(0, 2), (0, 14), (1, 3), (999, 0), (-1, 0), (71, 0)] {
-        assert_eq!(open(&frame(key, version)).unwrap_err().code, Code::Unsupported, "{key} {version}");
+        assert_eq!(
+            parse_header(&frame(key, version)).unwrap_err().code,
+            Code::Unsupported,
+            "{key} {version}"
+        );
     }
 }
 

@@ -77,7 +77,7 @@ async fn remote_ends<B: IoBackend>(
     let mut by_leader: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for topic in topics.iter().filter_map(|id| view.topic_by_id(*id)) {
         for partition in topic.partitions.iter().filter(|one| one.on(shard.node()).is_none()) {
-            if let Some(leader) = router.place_of(&view, partition.raft_group) {
+            if let Some(leader) = router.leader_of(&view, partition.raft_group) {
                 by_leader.entry(leader).or_default().push((partition.raft_group, topic.id, partition.number));
             }
         }

@@ -48,7 +48,7 @@ pub struct Three {
 struct Numbers;
 
 impl Names for Numbers {
-    fn find(&self, host: &str, port: u16) -> Option<SocketAddr> {
+    fn resolve(&self, host: &str, port: u16) -> Option<SocketAddr> {
         Some(SocketAddr::new(host.parse().ok()?, port))
     }
 }
@@ -127,7 +127,7 @@ impl Three {
             peer_advertised: None,
             native_advertised: None,
             secret: Some(Secret::from_file(b"known to all three").unwrap()),
-            names: Arc::new(Numbers),
+            resolver: Arc::new(Numbers),
         };
         let config = NodeConfig {
             native: node.machine.address(NATIVE),

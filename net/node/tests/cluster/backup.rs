@@ -5,11 +5,11 @@ use crate::each;
 use crate::nodes::{Nodes, ms};
 use bytes::Bytes;
 use flumen_engine::Records;
-use flumen_engine::backup::Original;
+use flumen_engine::backup::BackupSource;
 use flumen_engine::metadata::Metadata;
 use flumen_engine::offsets::Offsets;
 use flumen_io::IoBackend;
-use flumen_io::mem::{Aim, Link, MemBackend};
+use flumen_io::mem::{DiskTrigger, Link, MemBackend};
 use flumen_log::RaftGroupState;
 use flumen_model::{Kind, Offset, RaftGroupId, Result};
 use flumen_node::backup::back_up;
@@ -25,7 +25,7 @@ const SPARE: usize = 3;
 
 struct Cluster(Rc<Nodes>);
 
-impl Original for Cluster {
+impl BackupSource for Cluster {
     async fn snapshot(&mut self, raft_group: RaftGroupId) -> Result<Bytes> {
         Ok(self
             .0
@@ -40,7 +40,7 @@ impl Original for Cluster {
         Ok(Records { runs: vec![reply.piece], end: reply.end })
     }
 
-    fn expect(&mut self, _: u64) {}
+    fn expect_records(&mut self, _: u64) {}
 }
 
 /// Backs up until the power goes: at a change, or right behind the end. Tells where the first topic ends on that disk then.
@@ -52,7 +52,9 @@ async fn back_up_until(nodes: &Rc<Nodes>, changes: u64) -> u64 {
             back_up(&backend, &config, &mut original).await.unwrap();
         }]
     });
-    process.at_change(Aim { path: String::new(), changes, polls: changes % 5 }, move || machine.cut_power());
+    process.at_change(DiskTrigger { path: String::new(), changes, polls: changes % 5 }, move || {
+        machine.cut_power()
+    });
     process.ended().await;
     nodes.machine(SPARE).cut_power();
     let (config, end) = (nodes.config(SPARE), Rc::new(Cell::new(0)));

@@ -11,7 +11,9 @@ use flumen_io::mem::{MemBackend, MemProcess};
 use flumen_log::superblock::{FEATURES_BEFORE_JOURNAL_BYPASS, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature};
 use flumen_model::{NodeId, RaftGroupId, Result, ShardId};
 use flumen_node::Secret;
-use flumen_peers::{Audience, Identity, Links, Member, PeerListener, Roster, introduce, recognize};
+use flumen_peers::{
+    Identity, LinkHandler, Links, Member, PeerListener, Roster, introduce, verify_membership,
+};
 use flumen_replication::{Message, ReplicaId};
 use flumen_wire::CreateTopicRequest;
 use std::rc::{Rc, Weak};
@@ -23,16 +25,16 @@ const ALL: u64 = FEATURES_KNOWN & !FEATURES_OF_MEMBERS;
 
 struct Ears(Weak<Router<MemBackend>>);
 
-impl Audience for Ears {
-    fn hear(&self, _: RaftGroupId, _: Message) {}
+impl LinkHandler for Ears {
+    fn on_message(&self, _: RaftGroupId, _: Message) {}
 
-    fn lost(&self, _: RaftGroupId, _: ReplicaId, _: bool) {}
+    fn on_message_dropped(&self, _: RaftGroupId, _: ReplicaId, _: bool) {}
 
-    fn cut(&self, node: NodeId, shard: ShardId, has_left: bool) {
-        self.0.upgrade().iter().for_each(|router| router.lose_node((node, shard), has_left));
+    fn on_disconnect(&self, node: NodeId, shard: ShardId, has_left: bool) {
+        self.0.upgrade().iter().for_each(|router| router.fail_calls_to((node, shard), has_left));
     }
 
-    fn answered(&self, node: NodeId, shard: ShardId, parcel: Bytes) -> Result<()> {
+    fn on_response(&self, node: NodeId, shard: ShardId, parcel: Bytes) -> Result<()> {
         self.0.upgrade().map_or(Ok(()), |router| router.receive_response((node, shard), parcel))
     }
 }
@@ -50,7 +52,9 @@ impl Played {
         roster.set_members([(controller, member)]);
         let router = Router::new(nodes.backend.clone(), 0, 1, |_, _| false);
         let links = Links::new(nodes.backend.clone(), roster.clone(), Rc::new(Ears(Rc::downgrade(&router))));
-        router.connect_nodes(me.node.unwrap(), move |(node, shard), parcel| links.ask(node, shard, parcel));
+        router.connect_nodes(me.node.unwrap(), move |(node, shard), parcel| {
+            links.send_request(node, shard, parcel)
+        });
         Played { roster, router, controller }
     }
 
@@ -161,7 +165,7 @@ fn a_feature_comes_only_when_all_can_read_it_and_then_nobody_gets_in_who_cannot(
         let (there, today) = (who(controller).await, who(third).await);
         assert_eq!((today.features_needed, today.features_known & QUEUES), (MOVES, QUEUES));
         let address = nodes.machine(controller).address(PEERS);
-        let place = Member { directory: there.directory, is_later: false, addresses: vec![address] };
+        let place = Member { directory: there.directory, is_replacement: false, addresses: vec![address] };
         let place = (there.node.unwrap(), place);
 
         nodes.kill(third);
@@ -187,9 +191,10 @@ fn a_feature_comes_only_when_all_can_read_it_and_then_nobody_gets_in_who_cannot(
 
         assert!(old.finalize(QUEUES).await.is_err(), "its connection has ended");
         let cluster = today.cluster.unwrap();
-        let refused = recognize(&nodes.backend, &old.roster, address, cluster).await.unwrap_err().message;
+        let refused =
+            verify_membership(&nodes.backend, &old.roster, address, cluster).await.unwrap_err().message;
         assert_eq!(refused, "the cluster uses features 0x8: upgrade this node, which lacks them");
-        assert_eq!(recognize(&nodes.backend, &new.roster, address, cluster).await, Ok(third != 0));
+        assert_eq!(verify_membership(&nodes.backend, &new.roster, address, cluster).await, Ok(third != 0));
 
         (0..3).for_each(|node| nodes.kill(node));
         (0..3).for_each(|node| nodes.start(node));

@@ -23,7 +23,7 @@ mod retention;
 use client::{commit, committed, create, describe, heartbeat, join, produce, sync};
 use flumen_io::IoBackend;
 use flumen_io::local::{join2, timeout};
-use flumen_io::mem::{Aim, Link, MemCluster};
+use flumen_io::mem::{DiskTrigger, Link, MemCluster};
 use flumen_kafka::messages::*;
 use flumen_kafka::{Api, codes};
 use nodes::{Nodes, PARTITIONS_MAX, WELL_WITHIN, ms};
@@ -61,7 +61,7 @@ fn each_unstarted<F: Future<Output = ()> + 'static>(
         let shared = cluster.clone();
         let run = cluster.run(seed, move |backend| script(Nodes::new(backend, shared)));
         run.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
-        cluster.scrap();
+        cluster.release_memory();
     }
 }
 
@@ -289,7 +289,7 @@ fn a_node_that_begins_again_is_silent_until_it_knows_what_it_knew_and_deletes_no
         let draw = |end: u64| nodes.backend.entropy() % end;
         let node = draw(3) as usize;
         // When the second shard makes partitions, the first may not have written yet that they are committed.
-        let aim = Aim { path: "shard-01/".into(), changes: 1, polls: draw(8) };
+        let aim = DiskTrigger { path: "shard-01/".into(), changes: 1, polls: draw(8) };
         join2(nodes.cut_power_at(node, aim), nodes.create("new", 4, -1)).await;
         let files = nodes.machine(node).world().files();
         nodes.cut_off(node);

@@ -4,7 +4,7 @@ use crate::client::Client;
 use crate::common::config;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
-use flumen_io::mem::{Aim, ClusterMachine, Link, MemBackend, MemCluster, MemProcess};
+use flumen_io::mem::{ClusterMachine, DiskTrigger, Link, MemBackend, MemCluster, MemProcess};
 use flumen_kafka::Api;
 use flumen_model::node::limits::Limits;
 use flumen_model::{Error, NodeId, Offset};
@@ -43,11 +43,11 @@ pub const fn ms(ms: u64) -> Duration {
 struct Literal;
 
 impl Names for Literal {
-    fn find(&self, host: &str, port: u16) -> Option<SocketAddr> {
-        self.find_all(host, port).first().copied()
+    fn resolve(&self, host: &str, port: u16) -> Option<SocketAddr> {
+        self.resolve_all(host, port).first().copied()
     }
 
-    fn find_all(&self, host: &str, port: u16) -> Vec<SocketAddr> {
+    fn resolve_all(&self, host: &str, port: u16) -> Vec<SocketAddr> {
         host.split('+').filter_map(|ip| Some(SocketAddr::new(ip.parse().ok()?, port))).collect()
     }
 }
@@ -105,7 +105,7 @@ fn config_of(machines: &[ClusterMachine], node: usize) -> NodeConfig {
         peer_advertised: None,
         native_advertised: None,
         secret: Some(Secret::from_file(SECRET).unwrap()),
-        names: Arc::new(Literal),
+        resolver: Arc::new(Literal),
     };
     let listener = KafkaListener { listen: machines[node].address(KAFKA), advertised: None };
     let kafka = KafkaConfig {
@@ -176,7 +176,7 @@ impl Nodes {
     }
 
     /// Takes a node's power soon after a certain change of its disk: all that is not durable may be gone.
-    pub async fn cut_power_at(&self, node: usize, aim: Aim) {
+    pub async fn cut_power_at(&self, node: usize, aim: DiskTrigger) {
         let process = self.lives.borrow()[node].as_ref().expect("it runs").process.clone();
         let machine = self.machines[node].clone();
         process.at_change(aim, move || machine.cut_power());
@@ -253,7 +253,7 @@ impl Nodes {
     /// What a node counts.
     async fn report(&self, node: usize) -> CoreReport {
         let handle = self.lives.borrow()[node].as_ref().expect("it runs").handle.clone();
-        handle.want_reports();
+        handle.request_reports();
         loop {
             if let Some(report) = handle.take_report(0) {
                 return report;

@@ -23,7 +23,7 @@ const CORES: usize = 2;
 struct Numbers;
 
 impl Names for Numbers {
-    fn find(&self, host: &str, port: u16) -> Option<SocketAddr> {
+    fn resolve(&self, host: &str, port: u16) -> Option<SocketAddr> {
         Some(SocketAddr::new(host.parse().ok()?, port))
     }
 }
@@ -76,7 +76,7 @@ impl Nodes {
             peer_advertised: None,
             native_advertised: self.told.map(|host| Advertised { host: host.to_owned(), port: None }),
             secret: Some(flumen_node::Secret::from_file(b"known to all three").unwrap()),
-            names: Arc::new(Numbers),
+            resolver: Arc::new(Numbers),
         };
         let native = machine.address(NATIVE);
         let config = NodeConfig { native, cluster: Some(cluster), ..config(CORES as u16) };

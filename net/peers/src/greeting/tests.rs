@@ -56,12 +56,12 @@ fn what_is_no_greeting_is_known_by_its_first_bytes() {
 fn both_sides_agree_on_the_newest_version_that_both_speak() {
     let (old, mut new) = (link(1, 1), link(1, 2));
     (new.version_min, new.version_max) = (1.into(), 7.into());
-    assert_eq!((old.agree(&new), new.agree(&old)), (Ok(1), Ok(1)));
+    assert_eq!((old.negotiate(&new), new.negotiate(&old)), (Ok(1), Ok(1)));
 }
 
 /// What each of both says.
 fn quarrel(one: &Greeting, two: &Greeting) -> [String; 2] {
-    [one.agree(two), two.agree(one)].map(|said| said.expect_err("they cannot get on").message)
+    [one.negotiate(two), two.negotiate(one)].map(|said| said.expect_err("they cannot get on").message)
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn each_side_says_which_one_to_upgrade() {
     let [at_old, at_new] = quarrel(&old, &new);
     assert!(at_old.contains("0x4: upgrade this node") && at_new.contains("0x4: upgrade the other node"));
     new.features_needed = 0.into();
-    assert_eq!(old.agree(&new), Ok(1), "what it can do besides harms nobody");
+    assert_eq!(old.negotiate(&new), Ok(1), "what it can do besides harms nobody");
 }
 
 #[test]
@@ -88,5 +88,5 @@ fn nodes_of_two_clusters_name_both_and_a_newborn_one_only_introduces_itself() {
     }
     assert!(quarrel(&link(0xc1, 1), &link(0, 0)).iter().all(|said| said.contains("no cluster yet")));
     let [one, two] = [0xc1, 0].map(|id| Greeting::new(&identity(id, 0), Purpose::Introduction, [1; 32]));
-    assert_eq!((one.agree(&two), two.agree(&one)), (Ok(1), Ok(1)));
+    assert_eq!((one.negotiate(&two), two.negotiate(&one)), (Ok(1), Ok(1)));
 }

@@ -3,18 +3,19 @@
 
 use super::*;
 use crate::greeting::{Greeting, Purpose};
-use crate::{hello, introduce};
+use crate::{handshake, introduce};
 use flumen_io::{Read, Stream};
 use flumen_model::node::limits::{PEER_HELLO_MS_MAX, PEER_UNAUTHENTICATED_MAX};
 
 /// Why `caller` cannot link to `called`.
 async fn refusal(backend: &MemBackend, caller: &Node<MemBackend>, called: &Node<MemBackend>) -> String {
     let (id, member) = called.as_member();
-    let refused = hello::connect(backend, &caller.roster, id, (&member, member.addresses[0]), SHARD).await;
+    let refused =
+        handshake::connect(backend, &caller.roster, id, (&member, member.addresses[0]), SHARD).await;
     let reason = refused.err().expect("it may not speak").message;
     caller.links.send(id, SHARD, RAFT_GROUP, [heartbeat(1)]);
     backend.sleep(Duration::from_secs(3)).await;
-    assert!(called.ears.heard.borrow().is_empty() && caller.ears.cuts.get() > 0);
+    assert!(called.recorder.messages.borrow().is_empty() && caller.recorder.disconnects.get() > 0);
     reason
 }
 
@@ -25,7 +26,7 @@ fn another_secret_cluster_or_disk_is_refused_with_what_to_do() {
         let foreign = Identity { cluster: Some(Uuid::from_u128(0xc2)), ..identity(2) };
         let wiped = Identity { directory: Uuid::from_u128(0xee), ..identity(2) };
         let newborn = Identity { cluster: None, node: None, ..identity(2) };
-        for (me, secret, why) in [
+        for (me, secret, reason) in [
             (identity(2), secret("other"), "another secret"),
             (identity(2), None, "another secret"),
             (foreign, secret("shared"), "belongs to cluster 00000000-0000-0000-0000-0000000000c1"),
@@ -36,13 +37,13 @@ fn another_secret_cluster_or_disk_is_refused_with_what_to_do() {
             let caller = Node::start(&backend, me, secret).await;
             let second = Member {
                 directory: identity(2).directory,
-                is_later: false,
+                is_replacement: false,
                 addresses: vec![caller.listener.address()],
             };
             called.roster.set_members([called.as_member(), (NodeId(2), second)]);
             caller.roster.set_members([called.as_member()]);
             let said = refusal(&backend, &caller, &called).await;
-            assert!(said.contains(why), "{said}");
+            assert!(said.contains(reason), "{said}");
         }
     });
 }
@@ -55,15 +56,16 @@ fn a_node_that_answers_at_anothers_address_is_not_spoken_to() {
         let (_, member) = two.as_member();
         let third = Member { directory: identity(3).directory, ..member.clone() };
         one.roster.set_members([(NodeId(3), third.clone()), one.as_member()]);
-        let said = hello::connect(&backend, &one.roster, NodeId(3), (&third, third.addresses[0]), SHARD)
+        let said = handshake::connect(&backend, &one.roster, NodeId(3), (&third, third.addresses[0]), SHARD)
             .await
             .err()
             .expect("it is node 2");
         assert!(said.message.starts_with("node 2 with data directory"), "{said}");
-        let said = hello::connect(&backend, &one.roster, two.id, (&member, member.addresses[0]), ShardId(9))
-            .await
-            .err()
-            .expect("there are two");
+        let said =
+            handshake::connect(&backend, &one.roster, two.id, (&member, member.addresses[0]), ShardId(9))
+                .await
+                .err()
+                .expect("there are two");
         assert!(said.message.contains("no shard 9"), "{said}");
     });
 }
@@ -85,7 +87,7 @@ fn a_release_that_is_too_new_or_too_old_hears_whom_to_upgrade() {
             assert!(matches!(read, Ok(Read::Bytes(_))), "the old node still says who it is");
         }
         let theirs = Greeting::read(&received).expect("a greeting");
-        let said = Greeting::read(&greeting).expect("mine").agree(&theirs).expect_err("too old").message;
+        let said = Greeting::read(&greeting).expect("mine").negotiate(&theirs).expect_err("too old").message;
         assert!(said.ends_with("upgrade the other node"), "{said}");
         assert!(hears_the_end(&backend, &stream).await);
     });
@@ -98,7 +100,7 @@ fn a_member_whose_release_lacks_what_the_cluster_takes_on_is_cut_off_both_ways_a
             Node::start(&backend, Identity { features_known: 0, ..identity(1) }, secret("shared")).await;
         let new = Node::start(&backend, identity(2), secret("shared")).await;
         let nodes = [old, new];
-        acquaint(&nodes);
+        share_members(&nodes);
         let [old, new] = &nodes;
         assert_eq!(new.roster.features_of(old.id), None);
         old.send(new, [heartbeat(1)]);
@@ -107,9 +109,12 @@ fn a_member_whose_release_lacks_what_the_cluster_takes_on_is_cut_off_both_ways_a
         new.send(old, [heartbeat(1)]);
         until(&backend, "the old one knows who called", || old.roster.features_of(new.id) == Some(15)).await;
         backend.sleep(Duration::from_secs(1)).await;
-        assert_eq!((old.ears.cuts.get(), new.ears.cuts.get()), (0, 0), "they get on");
-        new.roster.need(8);
-        until(&backend, "both links end", || old.ears.cuts.get() > 0 && new.ears.cuts.get() > 0).await;
+        assert_eq!((old.recorder.disconnects.get(), new.recorder.disconnects.get()), (0, 0), "they get on");
+        new.roster.require_features(8);
+        until(&backend, "both links end", || {
+            old.recorder.disconnects.get() > 0 && new.recorder.disconnects.get() > 0
+        })
+        .await;
         let said =
             refusal(&backend, old, &Node::start(&backend, new.roster.me(), secret("shared")).await).await;
         assert_eq!(said, "the cluster uses features 0x8: upgrade this node, which lacks them");
@@ -161,7 +166,7 @@ fn strangers_are_few_and_members_get_in_when_they_are_gone() {
         );
         until(&backend, "a member gets in", || {
             one.send(two, [heartbeat(1)]);
-            !two.ears.heard.borrow().is_empty()
+            !two.recorder.messages.borrow().is_empty()
         })
         .await;
         assert!(backend.now().since(start) < Duration::from_millis(PEER_HELLO_MS_MAX + 2000));
@@ -219,11 +224,12 @@ fn a_member_that_sends_what_is_no_frame_is_cut_off_and_not_heard() {
         let (id, member) = two.as_member();
         let broken = message(1, 1, 0, &[(1, Bytes::from_static(b"no batch"))]);
         one.send(two, [broken, heartbeat(1)]);
-        until(&backend, "the link ends", || one.ears.cuts.get() > 0).await;
-        assert!(two.ears.heard.borrow().iter().all(|(_, message)| message.is_heartbeat()));
-        let (stream, _) = hello::connect(&backend, &one.roster, id, (&member, member.addresses[0]), SHARD)
-            .await
-            .expect("a member");
+        until(&backend, "the link ends", || one.recorder.disconnects.get() > 0).await;
+        assert!(two.recorder.messages.borrow().iter().all(|(_, message)| message.is_heartbeat()));
+        let (stream, _) =
+            handshake::connect(&backend, &one.roster, id, (&member, member.addresses[0]), SHARD)
+                .await
+                .expect("a member");
         stream.write(vec![Bytes::from_static(&[0xff; 64])]).await.0.expect("sent");
         while !hears_the_end(&backend, &stream).await {}
     });

@@ -5,10 +5,10 @@ use super::*;
 use flumen_io::mem::{Faults, NetFaults, Rate};
 use flumen_model::node::limits::PEER_QUEUE_BYTES_MAX;
 
-const ALWAYS: Rate = Rate { per_million: 1_000_000, most: None };
+const ALWAYS: Rate = Rate { per_million: 1_000_000, max: None };
 
 /// Only connections to this node's port are hit.
-fn harm(backend: &MemBackend, to: &Node<MemBackend>, set: impl FnOnce(&mut NetFaults)) {
+fn inject_faults(backend: &MemBackend, to: &Node<MemBackend>, set: impl FnOnce(&mut NetFaults)) {
     let mut faults = Faults::default();
     (faults.net.hit_per_million, faults.net.ports) = (1_000_000, vec![to.listener.address().port()]);
     set(&mut faults.net);
@@ -25,7 +25,7 @@ fn after_resets_within_frames_messages_come_in_order_or_are_lost() {
         run(seed, |backend| async move {
             let nodes = cluster(&backend, 2).await;
             let [one, two] = &nodes[..] else { panic!("two") };
-            harm(&backend, two, |net| net.reset = Rate::per_million(30_000));
+            inject_faults(&backend, two, |net| net.reset = Rate::per_million(30_000));
             let mut sent = 0;
             for _ in 0..400 {
                 for _ in 0..3 {
@@ -38,14 +38,14 @@ fn after_resets_within_frames_messages_come_in_order_or_are_lost() {
             backend.sleep(Duration::from_secs(2)).await;
             sent += 1;
             one.send(two, [append(sent, Bytes::from_static(b"the last"))]);
-            until(&backend, "the link is back", || two.ears.indexes().last() == Some(&sent)).await;
-            let heard = two.ears.indexes();
-            assert!(heard.is_sorted_by(|one, next| one < next), "each once, in order");
+            until(&backend, "the link is back", || two.recorder.indexes().last() == Some(&sent)).await;
+            let received = two.recorder.indexes();
+            assert!(received.is_sorted_by(|one, next| one < next), "each once, in order");
             assert!(
-                one.ears.cuts.get() > 0 && (heard.len() as u64) < sent,
+                one.recorder.disconnects.get() > 0 && (received.len() as u64) < sent,
                 "some were lost, and it was told"
             );
-            for (_, message) in two.ears.heard.borrow().iter() {
+            for (_, message) in two.recorder.messages.borrow().iter() {
                 let entry = message.entries().next().expect("one");
                 assert!(entry.index.0 == sent || entry.data.iter().all(|byte| *byte == entry.index.0 as u8));
             }
@@ -59,22 +59,22 @@ fn cut_and_heal(seed: u64, set: impl Fn(&mut NetFaults) + Send + 'static) {
         let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
         one.send(two, [heartbeat(1)]);
-        until(&backend, "they speak", || two.ears.heard.borrow().len() == 1).await;
-        harm(&backend, two, set);
+        until(&backend, "they speak", || two.recorder.messages.borrow().len() == 1).await;
+        inject_faults(&backend, two, set);
         let start = backend.now();
         until(&backend, "silence is noticed", || {
             one.send(two, [heartbeat(2)]);
-            one.ears.cuts.get() > 0
+            one.recorder.disconnects.get() > 0
         })
         .await;
         assert!(backend.now().since(start) < Duration::from_secs(6), "{:?}", backend.now().since(start));
         // However long it takes, a node that is back is not waited for.
         backend.sleep(Duration::from_secs(600)).await;
         heal(&backend);
-        let (start, before) = (backend.now(), two.ears.heard.borrow().len());
+        let (start, before) = (backend.now(), two.recorder.messages.borrow().len());
         until(&backend, "it speaks again", || {
             one.send(two, [heartbeat(3)]);
-            two.ears.heard.borrow()[before..].iter().any(|(_, message)| message.from() == ReplicaId(3))
+            two.recorder.messages.borrow()[before..].iter().any(|(_, message)| message.from() == ReplicaId(3))
         })
         .await;
         assert!(backend.now().since(start) < Duration::from_secs(10), "{:?}", backend.now().since(start));
@@ -108,10 +108,10 @@ fn a_node_that_takes_nothing_costs_a_bounded_queue_and_nobody_else_waits() {
         let [one, stuck, good] = &nodes[..] else { panic!("three") };
         [stuck, good].into_iter().for_each(|node| one.send(node, [heartbeat(1)]));
         until(&backend, "they speak", || {
-            !stuck.ears.heard.borrow().is_empty() && !good.ears.heard.borrow().is_empty()
+            !stuck.recorder.messages.borrow().is_empty() && !good.recorder.messages.borrow().is_empty()
         })
         .await;
-        harm(&backend, stuck, |net| net.black_hole = ALWAYS);
+        inject_faults(&backend, stuck, |net| net.black_hole = ALWAYS);
         // Each piece is kept here too, so that whoever else holds it shows.
         let mut pieces = Vec::new();
         for index in 1..=200 {
@@ -124,9 +124,9 @@ fn a_node_that_takes_nothing_costs_a_bounded_queue_and_nobody_else_waits() {
             let held = pieces.iter().filter(|piece| !piece.is_unique()).count();
             assert!(held << 20 <= PEER_QUEUE_BYTES_MAX + (2 << 20), "{held} MiB wait");
         }
-        assert_eq!(good.ears.heard.borrow().len(), 201, "others are spoken to all the time");
+        assert_eq!(good.recorder.messages.borrow().len(), 201, "others are spoken to all the time");
         assert!(
-            one.ears.lost.borrow().contains(&(RAFT_GROUP, ReplicaId(u64::MAX), false)),
+            one.recorder.lost.borrow().contains(&(RAFT_GROUP, ReplicaId(u64::MAX), false)),
             "what is lost is told"
         );
         until(&backend, "the queue is given up", || pieces.iter().all(Bytes::is_unique)).await;

@@ -2,7 +2,7 @@
 //! to them, as long as no feature is on that they lack.
 
 use super::*;
-use crate::frame::{self, Frame, Next};
+use crate::frame::{self, FrameBuilder, Next};
 use crate::greeting::{Greeting, Purpose};
 
 /// The greeting of its node 1 to shard 1.
@@ -43,7 +43,7 @@ fn its_greeting_is_understood_until_the_cluster_needs_more() {
     let says = |features_needed| {
         let me = Identity { cluster, features_needed, ..identity(2) };
         let mine = Greeting::new(&me, Purpose::Link(SHARD), [1; 32]);
-        (mine.agree(&theirs), theirs.agree(&mine))
+        (mine.negotiate(&theirs), theirs.negotiate(&mine))
     };
     assert_eq!(says(0), (Ok(1), Ok(1)));
     let (here, there) = says(8);
@@ -54,8 +54,8 @@ fn its_greeting_is_understood_until_the_cluster_needs_more() {
 #[test]
 fn its_messages_are_read_and_said_again_as_they_were() {
     let sent = bytes(FRAME);
-    let Ok(Next::Whole(received)) = frame::next(&mut BytesMut::from(&sent[..])) else { panic!("a frame") };
-    let (mut again, mut heard) = (Frame::new(Vec::new()), 0);
+    let Ok(Next::Complete(received)) = frame::next(&mut BytesMut::from(&sent[..])) else { panic!("a frame") };
+    let (mut again, mut heard) = (FrameBuilder::new(Vec::new()), 0);
     let hear = |raft_group, message: Message| {
         again.add(raft_group, &message);
         heard += 1;

@@ -1,7 +1,7 @@
 //! Golden bytes of frames, what shares one, and what is refused.
 
 use super::*;
-use crate::frame::{self, Frame, Next};
+use crate::frame::{self, FrameBuilder, Next};
 use crate::outgoing::Outgoing;
 use flumen_model::node::limits::{PEER_FRAME_BYTES_MAX, PEER_QUEUE_BYTES_MAX, PEER_QUEUE_MESSAGES_MAX};
 
@@ -13,7 +13,7 @@ fn read(bytes: &[u8]) -> flumen_model::Result<Vec<(RaftGroupId, Message)>> {
     let mut received = BytesMut::from(bytes);
     let mut heard = Vec::new();
     match frame::next(&mut received)? {
-        Next::Whole(frame) => frame.read(|raft_group, message| heard.push((raft_group, message)))?,
+        Next::Complete(frame) => frame.read(|raft_group, message| heard.push((raft_group, message)))?,
         Next::NeedMore(_) => panic!("a whole frame"),
     }
     assert!(received.is_empty());
@@ -21,7 +21,7 @@ fn read(bytes: &[u8]) -> flumen_model::Result<Vec<(RaftGroupId, Message)>> {
 }
 
 fn frame_of(messages: &[Message]) -> Vec<u8> {
-    let mut frame = Frame::new(Vec::new());
+    let mut frame = FrameBuilder::new(Vec::new());
     messages.iter().for_each(|message| frame.add(RAFT_GROUP, message));
     joined(&frame.finish())
 }
@@ -45,22 +45,22 @@ fn a_frame_has_its_golden_bytes() {
         (&RAFT_GROUP.0.to_le_bytes()[..], &RAFT_GROUP.0.to_le_bytes()[..])
     );
     assert_eq!(&bytes[156..], b"do", "payloads are behind all heads");
-    assert_eq!(frame::sign()[..4], [16, 0, 0, 0]);
-    assert_eq!(frame::sign()[8..], [2, 0, 0, 0, 0, 0, 0, 0]);
+    assert_eq!(frame::keepalive()[..4], [16, 0, 0, 0]);
+    assert_eq!(frame::keepalive()[8..], [2, 0, 0, 0, 0, 0, 0, 0]);
 }
 
 #[test]
 fn payloads_leave_shared_and_only_small_ones_are_copied_when_they_come() {
     let (small, large) = (Bytes::from(vec![1; 100]), Bytes::from(vec![2; 100_000]));
     let [small, large] = [append(1, small), append(2, large)];
-    let mut frame = Frame::new(Vec::new());
+    let mut frame = FrameBuilder::new(Vec::new());
     [&small, &large].into_iter().for_each(|message| frame.add(RAFT_GROUP, message));
     let slices = frame.finish();
     assert_eq!(slices[2].as_ptr(), large.payloads().next().expect("one").as_ptr());
 
     let mut received = BytesMut::from(&joined(&slices)[..]);
     let buffer = received.as_ptr_range();
-    let Ok(Next::Whole(frame)) = frame::next(&mut received) else { panic!("whole") };
+    let Ok(Next::Complete(frame)) = frame::next(&mut received) else { panic!("whole") };
     let mut inside = Vec::new();
     let hear =
         |_, message: Message| inside.extend(message.payloads().map(|data| buffer.contains(&data.as_ptr())));

@@ -2,7 +2,7 @@
 
 use super::*;
 use flumen_io::{Receiver, Sender};
-use flumen_model::node::limits::PEER_SIGN_MS;
+use flumen_model::node::limits::PEER_KEEPALIVE_MS;
 use std::pin::Pin;
 
 #[test]
@@ -19,16 +19,16 @@ fn messages_arrive_whole_in_their_order_and_with_their_groups() {
         }
         two.send(one, [heartbeat(9)]);
         until(&backend, "all are heard", || {
-            two.ears.indexes().len() == 300 && !one.ears.heard.borrow().is_empty()
+            two.recorder.indexes().len() == 300 && !one.recorder.messages.borrow().is_empty()
         })
         .await;
-        assert!(two.ears.indexes().into_iter().eq(1..=300));
-        for (raft_group, message) in two.ears.heard.borrow().iter() {
+        assert!(two.recorder.indexes().into_iter().eq(1..=300));
+        for (raft_group, message) in two.recorder.messages.borrow().iter() {
             let entry = message.entries().next().expect("one");
             assert_eq!((raft_group.0, entry.data.len() as u64), (entry.index.0 % 3, entry.index.0 * 50));
             assert!(entry.data.iter().all(|byte| *byte == entry.index.0 as u8));
         }
-        assert_eq!((one.ears.cuts.get(), two.ears.cuts.get()), (0, 0));
+        assert_eq!((one.recorder.disconnects.get(), two.recorder.disconnects.get()), (0, 0));
     });
 }
 
@@ -40,14 +40,14 @@ fn a_quiet_link_lives_and_one_that_nobody_needs_ends() {
         for beat in 1..=5 {
             one.send(two, [heartbeat(beat)]);
             backend.sleep(Duration::from_secs(20)).await;
-            assert_eq!(two.ears.heard.borrow().len() as u64, beat);
+            assert_eq!(two.recorder.messages.borrow().len() as u64, beat);
         }
         assert!(Rc::strong_count(&two.links) > 2, "a connection is served");
         backend.sleep(Duration::from_secs(100)).await;
         assert_eq!(Rc::strong_count(&two.links), 2, "the door's, and this one");
         one.send(two, [heartbeat(6)]);
-        until(&backend, "it is opened again", || two.ears.heard.borrow().len() == 6).await;
-        assert_eq!(one.ears.cuts.get(), 0, "none of it is a fault");
+        until(&backend, "it is opened again", || two.recorder.messages.borrow().len() == 6).await;
+        assert_eq!(one.recorder.disconnects.get(), 0, "none of it is a fault");
         backend.sleep(Duration::from_secs(100)).await;
         one.close();
         backend.sleep(Duration::from_millis(1)).await;
@@ -61,9 +61,9 @@ fn the_end_of_a_process_is_told_at_once_and_not_of_one_that_still_speaks() {
         let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
         let speak = async || {
-            let heard = |node: &Node<_>| node.ears.heard.borrow().len();
-            let before = (heard(one), heard(two));
-            while heard(one) == before.0 || heard(two) == before.1 {
+            let received = |node: &Node<_>| node.recorder.messages.borrow().len();
+            let before = (received(one), received(two));
+            while received(one) == before.0 || received(two) == before.1 {
                 // A link that rests takes nothing.
                 one.send(two, [heartbeat(1)]);
                 two.send(one, [heartbeat(1)]);
@@ -75,18 +75,18 @@ fn the_end_of_a_process_is_told_at_once_and_not_of_one_that_still_speaks() {
         let (id, member) = two.as_member();
         let refused = SocketAddr::new(member.addresses[0].ip(), 1);
         one.roster.set_members([(id, Member { addresses: vec![refused], ..member })]);
-        until(&backend, "its address is tried in vain", || one.ears.cuts.get() > 3).await;
-        assert!(one.ears.ended.borrow().is_empty(), "its own connection is still there");
-        acquaint(&nodes);
+        until(&backend, "its address is tried in vain", || one.recorder.disconnects.get() > 3).await;
+        assert!(one.recorder.ended.borrow().is_empty(), "its own connection is still there");
+        share_members(&nodes);
         speak().await;
         // Only a link that has held for a while is tried again at once.
         backend.sleep(Duration::from_secs(2)).await;
         let began = backend.now();
         two.close();
-        until(&backend, "the end is told", || *one.ears.ended.borrow() == [id]).await;
+        until(&backend, "the end is told", || *one.recorder.ended.borrow() == [id]).await;
         let took = backend.now().since(began);
         // A node that closes in order ends what it hears with the next sign of life.
-        assert!(took < Duration::from_millis(PEER_SIGN_MS + 100), "{took:?}");
+        assert!(took < Duration::from_millis(PEER_KEEPALIVE_MS + 100), "{took:?}");
     });
 }
 
@@ -101,12 +101,12 @@ fn a_link_tries_every_address_and_only_a_refusal_at_the_working_one_means_that_t
         one.roster.set_members([(id, member)]);
         let is_heard = || {
             one.send(two, [heartbeat(1)]);
-            !two.ears.heard.borrow().is_empty()
+            !two.recorder.messages.borrow().is_empty()
         };
         until(&backend, "the last address is used", is_heard).await;
-        assert!(one.ears.ended.borrow().is_empty() && three.ears.heard.borrow().is_empty());
+        assert!(one.recorder.ended.borrow().is_empty() && three.recorder.messages.borrow().is_empty());
         two.close();
-        until(&backend, "the end is reported", || *one.ears.ended.borrow() == [id]).await;
+        until(&backend, "the end is reported", || *one.recorder.ended.borrow() == [id]).await;
     });
 }
 
@@ -125,10 +125,13 @@ fn a_connection_goes_to_the_core_of_the_shard_that_it_wants() {
             let listener =
                 PeerListener::open(backend.clone(), roster.clone(), LOOPBACK, send).await.expect("free");
             drop(backend.spawn(listener.clone().run()));
-            let member =
-                Member { directory: me.directory, is_later: false, addresses: vec![listener.address()] };
+            let member = Member {
+                directory: me.directory,
+                is_replacement: false,
+                addresses: vec![listener.address()],
+            };
             roster.set_members([(NodeId(1), member)]);
-            let links = Links::new(backend.clone(), roster, Rc::new(Ears::default()));
+            let links = Links::new(backend.clone(), roster, Rc::new(Recorder::default()));
             links.send(NodeId(1), ShardId(1), RAFT_GROUP, [append(1, Bytes::from_static(b"over there"))]);
             wait.recv().await;
         })
@@ -137,10 +140,10 @@ fn a_connection_goes_to_the_core_of_the_shard_that_it_wants() {
         Box::pin(async move {
             let from_listener = backend.receiver(from_listener).await;
             let done = backend.sender(done).await;
-            let (roster, ears) = (Rc::new(Roster::new(me, None)), Rc::new(Ears::default()));
+            let (roster, ears) = (Rc::new(Roster::new(me, None)), Rc::new(Recorder::default()));
             roster.set_members([(
                 NodeId(1),
-                Member { directory: me.directory, is_later: false, addresses: vec![LOOPBACK] },
+                Member { directory: me.directory, is_replacement: false, addresses: vec![LOOPBACK] },
             )]);
             let links = Links::new(backend.clone(), roster, ears.clone());
             let handoff: crate::Handoff<_> = from_listener.recv().await.expect("a connection");
@@ -160,19 +163,19 @@ fn a_member_that_is_replaced_is_neither_heard_nor_spoken_to() {
         let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
         one.send(two, [heartbeat(1)]);
-        until(&backend, "they speak", || two.ears.heard.borrow().len() == 1).await;
+        until(&backend, "they speak", || two.recorder.messages.borrow().len() == 1).await;
         // The disk of node 1 is lost, and the cluster has given its number to another.
         let (id, member) = one.as_member();
         two.roster
             .set_members([(id, Member { directory: Uuid::from_u128(0xdd), ..member }), two.as_member()]);
-        until(&backend, "the old one is shut out", || one.ears.cuts.get() > 0).await;
-        let before = two.ears.heard.borrow().len();
+        until(&backend, "the old one is shut out", || one.recorder.disconnects.get() > 0).await;
+        let before = two.recorder.messages.borrow().len();
         for _ in 0..100 {
             one.send(two, [heartbeat(2)]);
             two.send(one, [heartbeat(3)]);
             backend.sleep(Duration::from_millis(50)).await;
         }
-        assert_eq!((two.ears.heard.borrow().len(), one.ears.heard.borrow().len()), (before, 0));
+        assert_eq!((two.recorder.messages.borrow().len(), one.recorder.messages.borrow().len()), (before, 0));
     });
 }
 
@@ -182,14 +185,18 @@ fn links_that_are_closed_end_both_ways_and_stay_silent() {
         let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
         one.send(two, [heartbeat(1)]);
-        until(&backend, "they speak", || two.ears.heard.borrow().len() == 1).await;
+        until(&backend, "they speak", || two.recorder.messages.borrow().len() == 1).await;
         // A leader that goes hands over first.
         (1..=40).for_each(|index| one.send(two, [append(index, Bytes::from(vec![0; 100_000]))]));
         one.close();
         one.send(two, [heartbeat(1)]);
         backend.sleep(Duration::from_secs(5)).await;
-        assert!(two.ears.indexes().into_iter().eq(1..=40), "what was sent before the end arrives");
-        assert_eq!((two.ears.heard.borrow().len(), one.ears.cuts.get()), (41, 0), "and nothing behind it");
+        assert!(two.recorder.indexes().into_iter().eq(1..=40), "what was sent before the end arrives");
+        assert_eq!(
+            (two.recorder.messages.borrow().len(), one.recorder.disconnects.get()),
+            (41, 0),
+            "and nothing behind it"
+        );
         assert_eq!(Rc::strong_count(&one.links), 2, "the door's, and this one: no task is left");
     });
 }

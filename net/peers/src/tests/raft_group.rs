@@ -14,17 +14,17 @@ struct Replica {
     cut: RefCell<Vec<ReplicaId>>,
 }
 
-impl Audience for Replica {
-    fn hear(&self, raft_group: RaftGroupId, message: Message) {
+impl LinkHandler for Replica {
+    fn on_message(&self, raft_group: RaftGroupId, message: Message) {
         assert_eq!(raft_group, RAFT_GROUP);
         self.inbox.borrow_mut().push(message);
     }
 
-    fn lost(&self, _: RaftGroupId, to: ReplicaId, _: bool) {
+    fn on_message_dropped(&self, _: RaftGroupId, to: ReplicaId, _: bool) {
         self.cut.borrow_mut().push(to);
     }
 
-    fn cut(&self, node: NodeId, _: ShardId, _: bool) {
+    fn on_disconnect(&self, node: NodeId, _: ShardId, _: bool) {
         self.cut.borrow_mut().push(ReplicaId(node.0.into()));
     }
 }
@@ -85,7 +85,7 @@ fn three_nodes_elect_commit_and_agree_after_resets_and_cuts() {
                         NodeId(node),
                         Member {
                             directory: roster.me().directory,
-                            is_later: false,
+                            is_replacement: false,
                             addresses: vec![listener.address()],
                         },
                     )

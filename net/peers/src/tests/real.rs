@@ -7,22 +7,22 @@ use flumen_io::plain_backend::PlainMachine;
 #[test]
 fn two_nodes_speak_over_loopback_and_a_node_that_went_is_found_again() {
     let cpus = cpus_allowed().expect("some");
-    let config = CoreConfig { cpus, spin: Duration::ZERO, dsync: DsyncMethod::ODsync, reads_only: false };
+    let config = CoreConfig { cpus, spin: Duration::ZERO, dsync: DsyncMethod::ODsync, read_only: false };
     let main = |backend: CoreBackend| async move {
         let mut nodes = cluster(&backend, 2).await;
         let data = batch(3 << 20);
         let message = message(1, 1, 0, &[(1, data.clone())]);
         nodes[0].send(&nodes[1], [message.clone(), heartbeat(1)]);
-        until(&backend, "both are heard", || nodes[1].ears.heard.borrow().len() == 2).await;
-        assert!(nodes[1].ears.heard.borrow().iter().any(|(_, heard)| *heard == message));
+        until(&backend, "both are heard", || nodes[1].recorder.messages.borrow().len() == 2).await;
+        assert!(nodes[1].recorder.messages.borrow().iter().any(|(_, received)| *received == message));
 
         nodes[1].close();
-        until(&backend, "the end is noticed", || nodes[0].ears.cuts.get() > 0).await;
+        until(&backend, "the end is noticed", || nodes[0].recorder.disconnects.get() > 0).await;
         nodes[1] = Node::start(&backend, identity(2), secret("shared")).await;
-        acquaint(&nodes);
+        share_members(&nodes);
         until(&backend, "it is found again", || {
             nodes[0].send(&nodes[1], [heartbeat(2)]);
-            !nodes[1].ears.heard.borrow().is_empty()
+            !nodes[1].recorder.messages.borrow().is_empty()
         })
         .await;
         nodes.iter().for_each(Node::close);

@@ -8,7 +8,7 @@ use flumen_model::node::limits::{PEER_QUEUE_BYTES_MAX, PEER_RPC_BYTES_MAX};
 
 const MIB: usize = 1 << 20;
 
-fn harm(backend: &MemBackend, to: &Node<MemBackend>, set: impl FnOnce(&mut NetFaults)) {
+fn inject_faults(backend: &MemBackend, to: &Node<MemBackend>, set: impl FnOnce(&mut NetFaults)) {
     let mut faults = Faults::default();
     (faults.net.hit_per_million, faults.net.ports) = (1_000_000, vec![to.listener.address().port()]);
     set(&mut faults.net);
@@ -27,14 +27,14 @@ fn requests_come_in_their_order_and_answers_of_any_size_go_back() {
         let [one, two] = &nodes[..] else { panic!("two") };
         for number in 0..300_u64 {
             let padding = vec![0; if number == 150 { PEER_RPC_BYTES_MAX - 8 } else { 100 }];
-            while one.ask(two, [&number.to_le_bytes()[..], &padding].concat()).is_err() {
+            while one.request(two, [&number.to_le_bytes()[..], &padding].concat()).is_err() {
                 backend.sleep(Duration::from_millis(1)).await;
             }
         }
-        until(&backend, "all are answered", || one.ears.answered.borrow().len() == 300).await;
-        assert!(numbers(&two.ears.asked).into_iter().eq(0..300));
-        assert_eq!(one.ears.answered, two.ears.asked);
-        assert_eq!(one.ears.cuts.get(), 0);
+        until(&backend, "all are answered", || one.recorder.responses.borrow().len() == 300).await;
+        assert!(numbers(&two.recorder.requests).into_iter().eq(0..300));
+        assert_eq!(one.recorder.responses, two.recorder.requests);
+        assert_eq!(one.recorder.disconnects.get(), 0);
     });
 }
 
@@ -44,31 +44,34 @@ fn each_request_is_answered_or_its_asker_hears_that_the_link_broke() {
         run(seed, |backend| async move {
             let nodes = cluster(&backend, 2).await;
             let [one, two] = &nodes[..] else { panic!("two") };
-            harm(&backend, two, |net| net.reset = Rate::per_million(30_000));
+            inject_faults(&backend, two, |net| net.reset = Rate::per_million(30_000));
             let (mut open, mut lost, mut seen) = (Vec::new(), 0, (0, 0));
             for number in 0..600_u64 {
                 if number == 500 {
                     backend.world().set_faults(Faults::default());
                 }
-                if one.ask(two, number.to_le_bytes().to_vec()).is_ok() {
+                if one.request(two, number.to_le_bytes().to_vec()).is_ok() {
                     open.push(number);
                 }
                 backend.sleep(Duration::from_millis(5)).await;
-                let answered = numbers(&one.ears.answered);
+                let answered = numbers(&one.recorder.responses);
                 open.retain(|number| !answered[seen.0..].contains(number));
-                if one.ears.cuts.get() > seen.1 {
+                if one.recorder.disconnects.get() > seen.1 {
                     lost += open.len();
                     open.clear();
                 }
-                seen = (answered.len(), one.ears.cuts.get());
+                seen = (answered.len(), one.recorder.disconnects.get());
             }
             until(&backend, "nobody waits any more", || {
-                let answered = numbers(&one.ears.answered);
+                let answered = numbers(&one.recorder.responses);
                 open.iter().all(|number| answered.contains(number))
             })
             .await;
-            assert!(lost > 0 && one.ears.cuts.get() > 0, "links broke under requests");
-            assert!(numbers(&two.ears.asked).is_sorted_by(|one, next| one < next), "none is done twice");
+            assert!(lost > 0 && one.recorder.disconnects.get() > 0, "links broke under requests");
+            assert!(
+                numbers(&two.recorder.requests).is_sorted_by(|one, next| one < next),
+                "none is done twice"
+            );
         });
     }
 }
@@ -78,15 +81,15 @@ fn a_node_that_is_not_there_is_told_from_one_that_went_away() {
     run(3, |backend| async move {
         let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
-        two.ears.keeps_askers.set(true);
-        one.ask(two, "a").unwrap();
-        until(&backend, "it is there", || two.ears.asked.borrow().len() == 1).await;
+        two.recorder.holds_responses.set(true);
+        one.request(two, "a").unwrap();
+        until(&backend, "it is there", || two.recorder.requests.borrow().len() == 1).await;
         two.close();
-        until(&backend, "it went away", || one.ears.cuts.get() == 1).await;
-        assert_eq!(one.ask(two, "b").unwrap_err().code, Code::NotReady, "for a moment nobody tries");
-        until(&backend, "a new try", || one.ask(two, "c").is_ok()).await;
-        until(&backend, "it fails", || one.ears.cuts.get() == 2).await;
-        assert_eq!(*one.ears.had_left.borrow(), [true, false]);
+        until(&backend, "it went away", || one.recorder.disconnects.get() == 1).await;
+        assert_eq!(one.request(two, "b").unwrap_err().code, Code::NotReady, "for a moment nobody tries");
+        until(&backend, "a new try", || one.request(two, "c").is_ok()).await;
+        until(&backend, "it fails", || one.recorder.disconnects.get() == 2).await;
+        assert_eq!(*one.recorder.was_sent.borrow(), [true, false]);
     });
 }
 
@@ -95,25 +98,25 @@ fn whoever_asks_for_more_than_there_is_room_for_waits_and_is_refused_in_the_end(
     run(4, |backend| async move {
         let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
-        two.ears.keeps_askers.set(true);
+        two.recorder.holds_responses.set(true);
         let mut taken = 0;
         let mut refused = None;
         for _ in 0..100 {
-            match one.ask(two, vec![0; MIB]) {
+            match one.request(two, vec![0; MIB]) {
                 Ok(()) => taken += 1,
                 Err(error) => refused = Some(error.code),
             }
             backend.sleep(Duration::from_millis(200)).await;
         }
         assert_eq!(refused, Some(Code::Busy));
-        let inside = two.ears.asked.borrow().len();
+        let inside = two.recorder.requests.borrow().len();
         assert!((inside - 1) * MIB <= PEER_QUEUE_BYTES_MAX, "{inside} are being done");
-        assert!(taken * MIB <= 3 * PEER_QUEUE_BYTES_MAX && one.ears.cuts.get() == 0, "{taken}");
-        two.ears.keeps_askers.set(false);
-        for asker in two.ears.askers.take() {
-            asker.answer(vec![Bytes::from_static(b"done")]);
+        assert!(taken * MIB <= 3 * PEER_QUEUE_BYTES_MAX && one.recorder.disconnects.get() == 0, "{taken}");
+        two.recorder.holds_responses.set(false);
+        for responder in two.recorder.responders.take() {
+            responder.respond(vec![Bytes::from_static(b"done")]);
         }
-        until(&backend, "the others are done too", || one.ears.answered.borrow().len() == taken).await;
+        until(&backend, "the others are done too", || one.recorder.responses.borrow().len() == taken).await;
     });
 }
 

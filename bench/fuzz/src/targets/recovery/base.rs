@@ -51,11 +51,11 @@ impl Replay for NoMachine {
 
 /// Counts what became durable.
 #[derive(Default)]
-struct Ears {
+struct DurableCounter {
     readys: Cell<u64>,
 }
 
-impl LogEvents for Ears {
+impl LogEvents for DurableCounter {
     fn durable(&self, readys: &[(RaftGroupId, u64)]) {
         self.readys.set(self.readys.get() + readys.len() as u64);
     }
@@ -92,8 +92,8 @@ pub(super) fn written() -> Base {
 async fn write(backend: &MemBackend, spec: ShardLogSpec) -> BTreeMap<RaftGroupId, Vec<Bytes>> {
     journal::format(backend, &spec.journal_spec(), |_, _| {}).await.expect("a fresh directory is formatted");
     let log = recover(backend, spec, &mut NoMachine).await.expect("nothing is there yet").log;
-    let ears = Rc::new(Ears::default());
-    let events: Rc<dyn LogEvents> = ears.clone();
+    let counter = Rc::new(DurableCounter::default());
+    let events: Rc<dyn LogEvents> = counter.clone();
     let (writing, of_writer) = (log.clone(), events.clone());
     let writer = backend.spawn(async move { writing.run_writer(of_writer).await });
     let logs = GROUPS.map(|(raft_group, _)| create_group(&log, raft_group));
@@ -103,7 +103,7 @@ async fn write(backend: &MemBackend, spec: ShardLogSpec) -> BTreeMap<RaftGroupId
             let batch = append(&log, group_log, number, *value_bytes);
             written.entry(*raft_group).or_insert_with(Vec::new).push(batch);
         }
-        while ears.readys.get() < (number + 1) * GROUPS.len() as u64 {
+        while counter.readys.get() < (number + 1) * GROUPS.len() as u64 {
             backend.sleep(Duration::from_micros(100)).await;
         }
         for (group_log, batches) in logs.iter().zip(written.values()) {

@@ -20,15 +20,15 @@ pub(in crate::cluster) type BatchName = (i64, i32);
 
 /// What each machine's journals were given.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct Disks(BTreeMap<usize, Shelf>);
+pub(in crate::cluster) struct Disks(BTreeMap<usize, JournalIndex>);
 
 #[derive(Debug, Default)]
-struct Shelf {
+struct JournalIndex {
     writes: u64,
     places: BTreeMap<BatchName, Vec<(PathBuf, Range<u64>)>>,
 }
 
-impl Shelf {
+impl JournalIndex {
     fn note(&mut self, path: &Path, position: u64, write: &[u8]) {
         for (name, at) in batches(write) {
             let place = position + at.start as u64..position + at.end as u64;
@@ -40,27 +40,27 @@ impl Shelf {
 impl Disks {
     /// Takes in what was written since the last look. A machine remembers its last few hundred writes: look often.
     pub(in crate::cluster) fn look(&mut self, machine: usize, world: &MemWorld) {
-        let shelf = self.0.entry(machine).or_default();
-        let (writes, fresh) = world.written_since(shelf.writes);
-        shelf.writes = writes;
+        let index = self.0.entry(machine).or_default();
+        let (writes, fresh) = world.written_since(index.writes);
+        index.writes = writes;
         for (path, place) in fresh.into_iter().filter(|(path, _)| is_journal(path)) {
             let Ok(bytes) = world.read_range(&path, place.clone()) else { continue };
-            shelf.note(&path, place.start, &bytes);
+            index.note(&path, place.start, &bytes);
         }
     }
 
     /// Reads a machine's journals whole: nobody is told of the writes that were under way when its process was killed.
     pub(in crate::cluster) fn search(&mut self, machine: usize, world: &MemWorld) {
-        let shelf = self.0.entry(machine).or_default();
+        let index = self.0.entry(machine).or_default();
         for (path, size) in world.files().into_iter().filter(|(path, _)| is_journal(path)) {
             let Ok(bytes) = world.read_range(&path, 0..size) else { continue };
-            (0..bytes.len()).step_by(BLOCK_BYTES).for_each(|at| shelf.note(&path, at as u64, &bytes[at..]));
+            (0..bytes.len()).step_by(BLOCK_BYTES).for_each(|at| index.note(&path, at as u64, &bytes[at..]));
         }
     }
 
     /// Whether a machine has the batch, whatever happens to its power.
     pub(in crate::cluster) fn has(&self, machine: usize, world: &MemWorld, name: BatchName) -> bool {
-        let places = self.0.get(&machine).and_then(|shelf| shelf.places.get(&name));
+        let places = self.0.get(&machine).and_then(|index| index.places.get(&name));
         places.into_iter().flatten().any(|(path, place)| {
             let is_there = || {
                 let bytes = world.read_range(path, place.clone()).ok()?;

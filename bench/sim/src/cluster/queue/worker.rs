@@ -1,9 +1,9 @@
 //! A member of the queue's share group: takes records, and accepts, releases, rejects or renews them, falls silent or dies.
 
-use super::{LOCK, QUEUE, Queue, guide};
+use super::{LOCK, QUEUE, Queue, partition_client};
 use crate::chance::Chance;
 use crate::cluster::checks::{AckType, Delivery};
-use crate::cluster::guide::Guide;
+use crate::cluster::partition_client::PartitionClient;
 use crate::oracle::Invariant;
 use flumen_io::{IoBackend, Mono};
 use flumen_kafka::messages::share_acknowledge_request::{
@@ -25,7 +25,7 @@ const WAIT_MS: i32 = 200;
 pub(super) struct Worker {
     queue: Rc<Queue>,
     number: u32,
-    guide: Guide,
+    partition_client: PartitionClient,
     rng: Chance,
     /// Of its next request; 0 without a session.
     epoch: i32,
@@ -38,13 +38,15 @@ pub(super) struct Worker {
 
 impl Worker {
     pub(super) fn new(queue: &Rc<Queue>, number: u32) -> Worker {
-        let scene = &queue.scene;
-        let (guide, rng) = (guide(scene, QUEUE), Chance::of(scene.plan.seed, 0x7100 + u64::from(number)));
-        let guide = guide.with_request_timeout(scene.plan.request_timeout(number).max(LOCK));
+        let context = &queue.context;
+        let (partition_client, rng) =
+            (partition_client(context, QUEUE), Chance::of(context.plan.seed, 0x7100 + u64::from(number)));
+        let partition_client =
+            partition_client.with_request_timeout(context.plan.request_timeout(number).max(LOCK));
         Worker {
             queue: queue.clone(),
             number,
-            guide,
+            partition_client,
             rng,
             epoch: 0,
             sessions: 0,
@@ -54,22 +56,22 @@ impl Worker {
     }
 
     pub(super) async fn run(mut self) {
-        let scene = self.queue.scene.clone();
-        while !scene.is_over() {
+        let context = self.queue.context.clone();
+        while !context.is_over() {
             if self.held.is_empty() {
                 let records_max = self.rng.skewed(1, 12);
                 self.acquire(records_max as i32).await;
                 continue;
             }
-            scene.backend.sleep(Duration::from_millis(self.rng.skewed(1, 30))).await;
+            context.backend.sleep(Duration::from_millis(self.rng.skewed(1, 30))).await;
             let some = self.rng.between(1, self.held.len() as u64) as usize;
             match self.rng.below(60) {
                 0..2 => self.disconnect(),
-                2 => scene.backend.sleep(LOCK * 3 / 2).await,
+                2 => context.backend.sleep(LOCK * 3 / 2).await,
                 3 => {
-                    scene.backend.sleep(LOCK * 3 / 4).await;
+                    context.backend.sleep(LOCK * 3 / 4).await;
                     self.acknowledge(self.held.len(), AckType::Renew).await;
-                    scene.backend.sleep(LOCK * 3 / 4).await;
+                    context.backend.sleep(LOCK * 3 / 4).await;
                 }
                 4..10 => self.acknowledge(some, AckType::Reject).await,
                 10..30 => self.acknowledge(some, AckType::Release).await,
@@ -83,7 +85,7 @@ impl Worker {
     /// Does all that there is to do now.
     pub(super) async fn accept_all(&mut self) {
         self.acquire(100).await;
-        while !self.held.is_empty() && !self.queue.scene.book.has_violation() {
+        while !self.held.is_empty() && !self.queue.context.observed.has_violation() {
             self.acknowledge(self.held.len(), AckType::Accept).await;
             self.acquire(100).await;
         }
@@ -94,7 +96,7 @@ impl Worker {
         self.acquire(1).await;
         let Some(had) = self.held.first().copied() else { return false };
         self.disconnect();
-        self.queue.scene.backend.sleep(LOCK / 10).await;
+        self.queue.context.backend.sleep(LOCK / 10).await;
         self.acquire(1).await;
         let is_back = self.held.iter().any(|new| (new.offset, new.term) == (had.offset, had.term));
         let is_early = self.now() < had.requested_at.plus(LOCK);
@@ -103,26 +105,26 @@ impl Worker {
     }
 
     fn now(&self) -> Mono {
-        self.queue.scene.backend.now()
+        self.queue.context.backend.now()
     }
 
     fn disconnect(&mut self) {
         self.held.drain(..).for_each(|one| self.queue.acquisitions.borrow_mut().released(&one));
-        self.guide.disconnect();
+        self.partition_client.disconnect();
         (self.epoch, self.sessions) = (0, self.sessions + 1);
     }
 
-    async fn look_elsewhere(&mut self) {
+    async fn find_leader(&mut self) {
         self.disconnect();
-        self.guide.look_elsewhere().await;
+        self.partition_client.find_leader().await;
     }
 
     /// The term in which the node says that it leads.
     async fn term_now(&mut self) -> Option<i32> {
-        self.guide
+        self.partition_client
             .leader_in_metadata()
             .await
-            .filter(|(node, _)| *node == self.guide.node())
+            .filter(|(node, _)| *node == self.partition_client.node())
             .map(|(_, term)| term)
     }
 
@@ -144,18 +146,18 @@ impl Worker {
             ShareFetchRequest::default().with_max_wait_ms(WAIT_MS).with_max_records(records_max);
         (request.group_id, request.member_id, request.share_session_epoch) = self.next_in_session();
         let response: Option<ShareFetchResponse> =
-            self.guide.request(Api::ShareFetch, &request.with_topics(vec![topic])).await;
+            self.partition_client.request(Api::ShareFetch, &request.with_topics(vec![topic])).await;
         let part = response.and_then(|mut response| response.responses.pop()?.partitions.pop());
         if part.is_none() {
             queue.acquisitions.borrow_mut().unanswered();
         }
         let Some(part) = part.filter(|part| part.error_code == codes::NONE) else {
-            return self.look_elsewhere().await;
+            return self.find_leader().await;
         };
         if part.acquired_records.is_empty() {
             return;
         }
-        queue.scene.queue_leader.set(self.guide.node());
+        queue.context.queue_leader.set(self.partition_client.node());
         let (term, batches) =
             (self.term_now().await.filter(|term| Some(*term) == self.term), part.records.unwrap_or_default());
         for run in part.acquired_records {
@@ -167,14 +169,16 @@ impl Worker {
                     term,
                     requested_at,
                 };
-                queue.scene.log_verbose(|| format!("node {} lends {delivery:?}", self.guide.node() + 1));
+                queue
+                    .context
+                    .log_verbose(|| format!("node {} lends {delivery:?}", self.partition_client.node() + 1));
                 queue.check(queue.acquisitions.borrow_mut().delivered(delivery, self.now()));
                 self.held.push(delivery);
                 // Kafka's clients would call it a gap, and have it deleted.
                 if !Batches::new(&batches)
                     .any(|batch| (batch.base_offset().0..batch.next_offset().0).contains(&offset))
                 {
-                    queue.scene.report(
+                    queue.context.report(
                         Invariant::QueueLosesNothing,
                         format!("{QUEUE}: {offset} is lent without its record"),
                     );
@@ -201,17 +205,17 @@ impl Worker {
         let mut request = ShareAcknowledgeRequest::default().with_topics(vec![topic]);
         (request.group_id, request.member_id, request.share_session_epoch) = self.next_in_session();
         let response: Option<ShareAcknowledgeResponse> =
-            self.guide.request(Api::ShareAcknowledge, &request).await;
+            self.partition_client.request(Api::ShareAcknowledge, &request).await;
         let code =
             response.and_then(|mut response| Some(response.responses.pop()?.partitions.pop()?.error_code));
-        queue.scene.log_verbose(|| format!("{ack_type:?} of {deliveries:?}: {code:?}"));
-        queue.scene.count(&format!("queue: {ack_type:?}: {code:?}"), count as u64);
+        queue.context.log_verbose(|| format!("{ack_type:?} of {deliveries:?}: {code:?}"));
+        queue.context.count(&format!("queue: {ack_type:?}: {code:?}"), count as u64);
         if code == Some(Code::NotLent.kafka()) {
             return;
         }
         deliveries.iter().for_each(|one| queue.acquisitions.borrow_mut().acknowledge_sent(one, ack_type));
         if code != Some(codes::NONE) {
-            return self.look_elsewhere().await;
+            return self.find_leader().await;
         }
         deliveries.iter().for_each(|one| {
             queue.acquisitions.borrow_mut().acknowledge_succeeded(one, ack_type, sent_at, self.now())

@@ -3,8 +3,8 @@
 //! what overlapped leads to it.
 
 use super::super::invariant::{Findings, Invariant};
-use super::super::part::PartKey;
-use super::Named;
+use super::super::partition::PartitionKey;
+use super::PartitionName;
 use std::collections::BTreeMap;
 
 /// No question for positions is under way for longer, in nanoseconds.
@@ -21,15 +21,15 @@ struct Commit {
     offset: u64,
     requested_at: u64,
     /// When it was acked, and of which life of the topic, where that is certain.
-    acked: Option<(PartKey, u64)>,
+    acked: Option<(PartitionKey, u64)>,
     /// It has been carried out by then, or never is.
     over_at: Option<u64>,
 }
 
 /// A partition of one life of its topic's name.
 pub(super) struct Part {
-    pub(super) key: PartKey,
-    pub(super) name: Named,
+    pub(super) key: PartitionKey,
+    pub(super) name: PartitionName,
     pub(super) created_at: u64,
 }
 
@@ -39,11 +39,11 @@ pub(super) struct Commits {
     count: u64,
     /// When anything was last asked or acked.
     latest: u64,
-    of: BTreeMap<Named, Vec<Commit>>,
+    of: BTreeMap<PartitionName, Vec<Commit>>,
 }
 
 impl Commits {
-    pub(super) fn requested(&mut self, offsets: &[(Named, u64)], now: u64) -> CommitId {
+    pub(super) fn requested(&mut self, offsets: &[(PartitionName, u64)], now: u64) -> CommitId {
         (self.count, self.latest) = (self.count + 1, now);
         let id = CommitId(self.count);
         for (name, offset) in offsets {
@@ -57,7 +57,12 @@ impl Commits {
         self.of.values_mut().for_each(|commits| commits.retain(|commit| commit.id != id));
     }
 
-    pub(super) fn acked(&mut self, id: CommitId, now: u64, incarnation: impl Fn(&Named) -> Option<PartKey>) {
+    pub(super) fn acked(
+        &mut self,
+        id: CommitId,
+        now: u64,
+        incarnation: impl Fn(&PartitionName) -> Option<PartitionKey>,
+    ) {
         self.latest = now;
         for (name, commits) in &mut self.of {
             if let Some(commit) = commits.iter_mut().find(|commit| commit.id == id) {

@@ -9,7 +9,7 @@ mod rebalances;
 
 pub use committed::CommitId;
 
-use super::{Oracle, PartKey, TopicState};
+use super::{Oracle, PartitionKey, TopicState};
 use committed::Commits;
 use fenced::Fences;
 use owner::Owners;
@@ -17,7 +17,7 @@ use rebalances::RebalanceCauses;
 use std::collections::BTreeMap;
 
 /// A partition as groups name it, whatever life its topic's name is in.
-pub type Named = (String, u32);
+pub type PartitionName = (String, u32);
 
 /// Who speaks for a member.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -116,7 +116,7 @@ impl Groups {
     }
 
     /// Positions are to be committed.
-    pub fn commits(&mut self, group: &str, offsets: &[(Named, u64)], now: u64) -> CommitId {
+    pub fn commits(&mut self, group: &str, offsets: &[(PartitionName, u64)], now: u64) -> CommitId {
         self.group(group).commits.requested(offsets, now)
     }
 
@@ -132,7 +132,7 @@ impl Oracle {
         &mut self,
         group: &str,
         to: &Credentials,
-        partitions: &[Named],
+        partitions: &[PartitionName],
         (requested_at, now): (u64, u64),
         session: u64,
     ) {
@@ -143,8 +143,8 @@ impl Oracle {
     }
 
     /// A living member was told that it must join again, or that it is none.
-    pub fn turned_away(&mut self, group: &str, member: &Credentials, now: u64) {
-        self.groups.group(group).rebalances.turned_away(group, member, now, &mut self.findings);
+    pub fn told_to_rejoin(&mut self, group: &str, member: &Credentials, now: u64) {
+        self.groups.group(group).rebalances.told_to_rejoin(group, member, now, &mut self.findings);
     }
 
     /// Positions that were asked for at `asked_at` are committed.
@@ -164,7 +164,7 @@ impl Oracle {
     pub fn committed_found(
         &mut self,
         group: &str,
-        key: PartKey,
+        key: PartitionKey,
         found: Option<u64>,
         (requested_at, now): (u64, u64),
     ) {

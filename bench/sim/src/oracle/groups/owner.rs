@@ -1,7 +1,7 @@
 //! A partition has one owner in a generation, and a member one assignment, however often it asks.
 
 use super::super::invariant::{Findings, Invariant};
-use super::{Credentials, Named};
+use super::{Credentials, PartitionName};
 use std::collections::BTreeMap;
 
 /// Older generations have nothing to say any more.
@@ -9,14 +9,14 @@ const GENERATIONS_KEPT: usize = 4;
 
 /// By generation: what its members were told.
 #[derive(Debug, Default)]
-pub(super) struct Owners(BTreeMap<i32, BTreeMap<String, Vec<Named>>>);
+pub(super) struct Owners(BTreeMap<i32, BTreeMap<String, Vec<PartitionName>>>);
 
 impl Owners {
     pub(super) fn assigned(
         &mut self,
         group: &str,
         to: &Credentials,
-        partitions: &[Named],
+        partitions: &[PartitionName],
         findings: &mut Findings,
     ) {
         let (generation, who) = (to.generation, to.who());

@@ -91,7 +91,13 @@ impl RebalanceCauses {
         }
     }
 
-    pub(super) fn turned_away(&self, group: &str, member: &Credentials, now: u64, findings: &mut Findings) {
+    pub(super) fn told_to_rejoin(
+        &self,
+        group: &str,
+        member: &Credentials,
+        now: u64,
+        findings: &mut Findings,
+    ) {
         let has_cause = self.open > 0
             || self.may_rebalance
             || self.has_lost_response

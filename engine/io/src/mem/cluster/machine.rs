@@ -1,10 +1,10 @@
 //! A machine of a cluster and the processes on it, as the script has them in hand.
 
 use super::MemCluster;
-use crate::mem::aim::Aim;
 use crate::mem::backend::MemBackend;
 use crate::mem::machine::{MemMachine, add_mains};
 use crate::mem::process::{Exit, Process};
+use crate::mem::trigger::DiskTrigger;
 use crate::mem::world::MemWorld;
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
@@ -118,14 +118,14 @@ impl MemProcess {
     }
 
     /// Kills it soon after a certain change of its disk, if it comes to that.
-    pub fn kill_at_change(&self, aim: Aim) {
-        self.0.add_aim(aim, None);
+    pub fn kill_at_change(&self, trigger: DiskTrigger) {
+        self.0.add_trigger(trigger, None);
     }
 
     /// Acts soon after a certain change of its disk, if it comes to that while the process is there: cuts a link, takes the
     /// power.
-    pub fn at_change(&self, aim: Aim, act: impl FnOnce() + 'static) {
-        self.0.add_aim(aim, Some(Box::new(act)));
+    pub fn at_change(&self, trigger: DiskTrigger, act: impl FnOnce() + 'static) {
+        self.0.add_trigger(trigger, Some(Box::new(act)));
     }
 
     /// Its tasks and timers stand still, as with `SIGSTOP`. The kernel goes on: operations are done, bytes and connections

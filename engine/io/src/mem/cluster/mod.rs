@@ -36,7 +36,7 @@ const OUTSIDE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 /// Lines of the story for each machine.
 const EVENT_LOG_LINES: usize = 400;
 /// How often a condition is looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// What there is while a run goes on.
 struct Run {
@@ -222,16 +222,19 @@ impl MemCluster {
             if script.now().0 >= end {
                 return false;
             }
-            Sleep::new(Rc::clone(&script), LOOK_EVERY.as_nanos() as u64).await;
+            Sleep::new(Rc::clone(&script), POLL_INTERVAL.as_nanos() as u64).await;
         }
         true
     }
 
     /// How often each fault happened, on all machines.
-    pub fn fired(&self) -> FaultCounts {
+    pub fn fault_counts(&self) -> FaultCounts {
         let mut all = FaultCounts::new();
         for world in &*self.0.machines.borrow() {
-            world.fired().into_iter().for_each(|(fault, times)| *all.entry(fault).or_default() += times);
+            world
+                .fault_counts()
+                .into_iter()
+                .for_each(|(fault, times)| *all.entry(fault).or_default() += times);
         }
         all
     }
@@ -248,8 +251,8 @@ impl MemCluster {
     }
 
     /// Frees what is on the disks, for good: see [`MemWorld::scrap`].
-    pub fn scrap(self) {
-        self.0.machines.take().into_iter().for_each(MemWorld::scrap);
+    pub fn release_memory(self) {
+        self.0.machines.take().into_iter().for_each(MemWorld::release_memory);
     }
 }
 

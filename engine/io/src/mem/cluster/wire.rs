@@ -55,7 +55,7 @@ impl Link {
 
     fn apply(self, pipe: &PipeHandle) {
         pipe.set_route(self.route());
-        if self.cut { pipe.hold(Hold::Wire) } else { pipe.let_go(Hold::Wire) }
+        if self.cut { pipe.hold(Hold::Wire) } else { pipe.release(Hold::Wire) }
     }
 }
 
@@ -150,7 +150,7 @@ impl Wire {
     }
 
     /// How much longer than usual a connect takes, there and back.
-    fn detour(&self, client: usize, ip: IpAddr) -> u64 {
+    fn extra_delay(&self, client: usize, ip: IpAddr) -> u64 {
         let delay = |from, to| self.link(from, to).delay.as_nanos() as u64;
         match self.server(client, ip) {
             Some(server) if server != client => delay(client, server) + delay(server, client),
@@ -171,7 +171,7 @@ impl Wire {
         let is_local = machine == client.machine;
         let ip = if is_local { address.ip() } else { self.ip(client.machine) };
         let from = self.with_net(client.machine, |net| net.client_address(ip))?;
-        let taken = self.with_net(machine, |net| net.take_in(from, address, exposure))?;
+        let taken = self.with_net(machine, |net| net.accept_connect(from, address, exposure))?;
         Some(taken.map(|(end, process)| {
             let (up, down) = end.pipes();
             there.apply(&up);
@@ -266,7 +266,7 @@ impl Attachment {
         let end = process.now().0.saturating_add(limit.as_nanos() as u64);
         let mut wait = RETRY_NANOS;
         loop {
-            Sleep::new(Rc::clone(process), self.wire.detour(self.machine, address.ip())).await;
+            Sleep::new(Rc::clone(process), self.wire.extra_delay(self.machine, address.ip())).await;
             if let Some(answer) = self.wire.connect(client, address, exposure) {
                 return answer;
             }

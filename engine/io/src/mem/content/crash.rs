@@ -123,7 +123,7 @@ impl Content {
         self.live_size = size;
         self.durable_size = size;
         drop(self.durable.split_off(&size.div_ceil(PAGE_BYTES as u64)));
-        self.give_space_from(size);
+        self.free_space_from(size);
         tally.loss()
     }
 }

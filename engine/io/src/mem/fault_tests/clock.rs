@@ -2,7 +2,7 @@
 
 use super::{ALWAYS, run, world};
 use crate::IoBackend;
-use crate::mem::{Faults, MemBackend, MemMachine, Pace};
+use crate::mem::{Faults, Frequency, MemBackend, MemMachine};
 use crate::{Machine, Mono};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,8 +11,8 @@ use std::time::Duration;
 fn the_wall_clock_jumps_both_ways_within_its_bound_and_the_other_clock_does_not() {
     let bound = Duration::from_secs(7200);
     let world = world(|faults| {
-        faults.clock.wall_jump = Pace::every(Duration::from_secs(60));
-        faults.clock.wall_error_most = bound;
+        faults.clock.wall_jump = Frequency::every(Duration::from_secs(60));
+        faults.clock.wall_error_max = bound;
     });
     run(&world, 3, move |backend| async move {
         let (start, mono) = (backend.wall_ms(), backend.now());
@@ -27,15 +27,15 @@ fn the_wall_clock_jumps_both_ways_within_its_bound_and_the_other_clock_does_not(
             assert!(error.unsigned_abs() <= bound.as_millis() as u64 + 1, "{error} ms wrong");
         }
         assert!(back > 20 && ahead > 20, "{back} back, {ahead} ahead");
-        assert!((100..300).contains(&backend.world().fired()["wall_jump"]));
+        assert!((100..300).contains(&backend.world().fault_counts()["wall_jump"]));
     });
 }
 
 #[test]
 fn each_core_has_a_clock_of_its_own_whose_timers_are_never_early() {
     let world = world(|faults| {
-        faults.clock.core_ahead_most = Duration::from_millis(50);
-        faults.clock.core_drift_ppm_most = 200;
+        faults.clock.core_ahead_max = Duration::from_millis(50);
+        faults.clock.core_drift_ppm_max = 200;
     });
     let shown: Arc<Mutex<Vec<(Mono, Mono)>>> = Arc::default();
     let main = || {
@@ -55,7 +55,7 @@ fn each_core_has_a_clock_of_its_own_whose_timers_are_never_early() {
     };
     let apart = spread(&|(start, _)| start.0);
     assert!((100_000..=51_000_000).contains(&apart), "{apart} ns apart at the start");
-    assert_eq!(world.fired()["core_clock"], 3);
+    assert_eq!(world.fault_counts()["core_clock"], 3);
     // Each waited the same by its own clock, so by the true time they did not end together.
     let elapsed = world.last_run().unwrap().elapsed;
     assert!(elapsed > Duration::from_millis(1_000_010), "somebody's clock was slow: {elapsed:?}");
@@ -65,7 +65,7 @@ fn each_core_has_a_clock_of_its_own_whose_timers_are_never_early() {
 fn timers_fire_late_with_a_tail_and_never_early() {
     let world = world(|faults| {
         faults.clock.late_timer = ALWAYS;
-        faults.clock.late_timer_most = Duration::from_secs(2);
+        faults.clock.late_timer_max = Duration::from_secs(2);
     });
     run(&world, 2, |backend| async move {
         let mut late = Vec::new();
@@ -77,7 +77,7 @@ fn timers_fire_late_with_a_tail_and_never_early() {
         late.sort();
         assert!(late[0] >= Duration::from_millis(1) && late[49] <= Duration::from_millis(2001));
         assert!(late[25] < Duration::from_millis(200) && late[49] > Duration::from_millis(500), "{late:?}");
-        assert_eq!(backend.world().fired()["late_timer"], 50);
+        assert_eq!(backend.world().fault_counts()["late_timer"], 50);
         backend.world().set_faults(Faults::default());
         let start = backend.now();
         backend.sleep(Duration::from_millis(10)).await;

@@ -14,7 +14,7 @@ use std::time::Duration;
 fn a_core_that_stalls_runs_nothing_while_the_others_go_on() {
     let world = world(|faults| {
         faults.cores.stall = super::Rate::per_million(2_000);
-        faults.cores.stall_most = Duration::from_secs(1);
+        faults.cores.stall_max = Duration::from_secs(1);
     });
     let turns = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);
     let main = || {
@@ -47,14 +47,14 @@ fn a_core_that_stalls_runs_nothing_while_the_others_go_on() {
         }
     };
     MemMachine::new(world.clone(), 5).run(vec![main(), main()]).unwrap();
-    assert!(world.fired()["core_stall"] > 20);
+    assert!(world.fault_counts()["core_stall"] > 20);
 }
 
 #[test]
 fn late_messages_stay_in_order_and_none_is_lost() {
     let world = world(|faults| {
         faults.cores.late_message = super::Rate::per_million(100_000);
-        faults.cores.late_message_most = Duration::from_millis(100);
+        faults.cores.late_message_max = Duration::from_millis(100);
     });
     let mut machine = MemMachine::new(world.clone(), 5);
     let (tx, rx) = machine.channel::<(u64, u64)>(8);
@@ -83,14 +83,14 @@ fn late_messages_stay_in_order_and_none_is_lost() {
         }
     };
     machine.run(vec![main(), main()]).unwrap();
-    assert!(world.fired()["late_message"] > 20);
+    assert!(world.fault_counts()["late_message"] > 20);
 }
 
 #[test]
 fn a_stalled_machine_heals_and_a_stall_of_everybody_ends() {
     let world = world(|faults| {
         faults.cores.stall = ALWAYS.at_most(2);
-        faults.cores.stall_most = Duration::from_secs(3);
+        faults.cores.stall_max = Duration::from_secs(3);
     });
     let main = |backend: MemBackend| async move {
         backend.world().set_faults(Faults::default());
@@ -98,7 +98,7 @@ fn a_stalled_machine_heals_and_a_stall_of_everybody_ends() {
     };
     MemMachine::new(world.clone(), 1).run(vec![main, main]).unwrap();
     assert_eq!(world.last_run().unwrap().outcome, Outcome::Finished);
-    assert!(world.fired()["core_stall"] >= 1);
+    assert!(world.fault_counts()["core_stall"] >= 1);
 }
 
 /// Reads what is there, as a recovery does, and goes on behind it; tells how far it was sure.
@@ -129,7 +129,7 @@ fn killing_all_cores_with_power_loss_again_and_again_while_they_recover_loses_no
         let world = world(|faults| {
             faults.disk.shaped_crashes = true;
             faults.cores.stall = super::Rate::per_million(10_000);
-            faults.cores.stall_most = Duration::from_millis(20);
+            faults.cores.stall_max = Duration::from_millis(20);
         });
         let sure = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);
         let main = || {
@@ -148,7 +148,7 @@ fn killing_all_cores_with_power_loss_again_and_again_while_they_recover_loses_no
             world.crash(seed * 1000 + round);
             round += 1;
         }
-        assert!(round > 3 && world.fired()["crash"] == round, "{round} power losses");
+        assert!(round > 3 && world.fault_counts()["crash"] == round, "{round} power losses");
         assert_eq!(sure[0].load(Ordering::Relaxed), 250);
     }
 }

@@ -1,7 +1,7 @@
 //! Faults of the disk: errors, lies, rot, slowness and what a power loss may do on top.
 
 use super::{ALWAYS, BLOCK, always, errno, filled, half, open, run, world, write};
-use crate::mem::{Faults, MemWorld, Pace, Rate};
+use crate::mem::{Faults, Frequency, MemWorld, Rate};
 use crate::{Access, Durability, File, IoBackend};
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::path::Path;
@@ -22,7 +22,7 @@ fn a_read_error_passes_and_hits_only_the_named_files() {
             assert!(read.map_or_else(|e| e.raw_os_error() == Some(libc::EIO), |bytes| bytes[0] == 1));
         }
         assert!((10..60).contains(&failed), "{failed} of 100");
-        assert_eq!(backend.world().fired()["read_error"], failed);
+        assert_eq!(backend.world().fault_counts()["read_error"], failed);
     });
 }
 
@@ -36,7 +36,7 @@ fn an_open_without_a_descriptor_changes_nothing_and_may_succeed_later() {
             assert!(backend.path_kind(path).await.is_err(), "no file was made");
         }
         open(&backend, "/new").await;
-        assert_eq!(backend.world().fired()["exhausted_open"], 2);
+        assert_eq!(backend.world().fault_counts()["exhausted_open"], 2);
     });
 }
 
@@ -54,8 +54,8 @@ fn bad_sectors_stay_bad_until_they_are_written_again() {
         write(&backend, &file, 1, 9, Durability::Durable).await.unwrap();
         assert_eq!(file.read_at(BLOCK, BLOCK_BYTES).await.unwrap(), [9; BLOCK_BYTES][..]);
     });
-    let (fired, corruptions) = (world.fired(), world.corruptions());
-    assert_eq!((fired["bad_sectors"], fired["bad_sector_read"]), (1, 10));
+    let (fault_counts, corruptions) = (world.fault_counts(), world.corruptions());
+    assert_eq!((fault_counts["bad_sectors"], fault_counts["bad_sector_read"]), (1, 10));
     assert_eq!(
         (corruptions.len(), corruptions[0].fault, corruptions[0].path.as_path()),
         (1, "bad_sectors", Path::new("/f"))
@@ -93,7 +93,7 @@ fn a_failed_write_has_written_some_sectors_and_none_durably() {
         world.crash(seed);
         some += usize::from((1..8).contains(&written));
         undone += written - count(&world);
-        assert_eq!(world.fired()["write_error"], 1);
+        assert_eq!(world.fault_counts()["write_error"], 1);
     }
     assert!(some > 15 && undone > 10, "{some} writes of 20 were torn, {undone} sectors were undone");
 }
@@ -130,7 +130,7 @@ fn a_failed_flush_of_a_directory_leaves_its_names_unsure_until_one_succeeds() {
                     backend.sync_dir(Path::new("/")).await.unwrap();
                 }
             });
-            assert_eq!(world.fired()["dir_flush_error"], 1);
+            assert_eq!(world.fault_counts()["dir_flush_error"], 1);
             world.crash(*seed);
             world.read_file("/f").is_err()
         })
@@ -155,7 +155,7 @@ fn a_misdirected_write_lands_whole_somewhere_else_and_is_told() {
         });
         world.crash(seed);
         let corruptions = world.corruptions();
-        assert_eq!((corruptions.len(), world.fired()["misdirected_write"]), (2, 1), "seed {seed}");
+        assert_eq!((corruptions.len(), world.fault_counts()["misdirected_write"]), (2, 1), "seed {seed}");
         assert!(corruptions[0].path == Path::new("/J0") && corruptions[0].position < 3 * BLOCK);
         let at = (corruptions[1].position / BLOCK) as usize;
         for path in ["/J0", "/J1", "/K"] {
@@ -193,7 +193,7 @@ fn a_lost_write_is_acked_and_never_happens() {
 #[test]
 fn rot_flips_single_durable_bits_of_the_named_files_as_time_goes_by() {
     let world = world(|faults| {
-        faults.disk.bit_rot = Pace::every(Duration::from_secs(10)).at_most(20);
+        faults.disk.bit_rot = Frequency::every(Duration::from_secs(10)).at_most(20);
         faults.disk.bit_rot_paths = vec!["/log".into()];
     });
     filled(&world, "/log", 8);
@@ -216,7 +216,7 @@ fn rot_flips_single_durable_bits_of_the_named_files_as_time_goes_by() {
     let some = wrong_bits("/log");
     assert!((2..20).contains(&some), "{some} bits in 100 s");
     wait(10_000);
-    assert_eq!(world.fired()["rot"], 20, "and no more");
+    assert_eq!(world.fault_counts()["rot"], 20, "and no more");
     assert_eq!(world.corruptions().len(), 20);
     assert!((10..=20).contains(&wrong_bits("/log")));
     assert_eq!(wrong_bits("/other"), 0);
@@ -231,7 +231,7 @@ fn the_simulator_decides_what_may_be_harmed_for_good() {
         faults.disk.misdirected_write = always();
         faults.disk.bad_sectors = always();
         faults.disk.vanished_name = always();
-        faults.disk.bit_rot = Pace::every(Duration::from_millis(1));
+        faults.disk.bit_rot = Frequency::every(Duration::from_millis(1));
     });
     filled(&world, "/f", 4);
     filled(&world, "/poor", 4);
@@ -258,14 +258,14 @@ fn the_simulator_decides_what_may_be_harmed_for_good() {
             .iter()
             .all(|corruption| corruption.path == Path::new("/poor") && inside(corruption.position))
     );
-    assert!(world.fired()["rot"] > 0 && world.fired()["lost_write"] > 0);
+    assert!(world.fault_counts()["rot"] > 0 && world.fault_counts()["lost_write"] > 0);
 }
 
 #[test]
 fn a_slow_operation_takes_its_time_and_others_overtake_it() {
     let world = world(|faults| {
         faults.disk.slow = ALWAYS.on(&["slow"]);
-        faults.disk.slow_most = Duration::from_secs(5);
+        faults.disk.slow_max = Duration::from_secs(5);
     });
     run(&world, 3, |backend| async move {
         let fast = backend.open(Path::new("/fast"), Access::DURABLE).await.unwrap();
@@ -282,7 +282,7 @@ fn a_slow_operation_takes_its_time_and_others_overtake_it() {
         waits.sort();
         assert!(waits[0] >= Duration::from_millis(1) && waits[59] <= Duration::from_millis(5001));
         assert!(waits[30] < Duration::from_millis(300) && waits[59] > Duration::from_secs(1), "{waits:?}");
-        assert_eq!(backend.world().fired()["slow"], 61);
+        assert_eq!(backend.world().fault_counts()["slow"], 61);
     });
 }
 
@@ -316,9 +316,9 @@ fn shaped_crashes_keep_any_version_whole_writes_a_prefix_all_or_nothing() {
         reordered += u64::from(early_lost && whole(second, 14));
         let is_torn = !(1..15).any(|byte| whole(first, byte));
         torn += u64::from(is_torn);
-        assert!(!is_torn || world.fired()["torn_write"] > 0);
-        old += u64::from(world.fired()["crash_old_version"] > 0);
-        assert_eq!(world.fired()["crash"], 1);
+        assert!(!is_torn || world.fault_counts()["torn_write"] > 0);
+        old += u64::from(world.fault_counts()["crash_old_version"] > 0);
+        assert_eq!(world.fault_counts()["crash"], 1);
     }
     let seen = [all, nothing, prefix, reordered, torn, old];
     assert!(seen.iter().all(|count| *count > 5), "{seen:?}");
@@ -330,7 +330,7 @@ fn a_later_write_may_be_kept_while_an_earlier_one_of_the_file_is_lost() {
         let (bytes, world) = left_after_crash(false, *seed);
         let earlier_lost = bytes[..BLOCK_BYTES].contains(&1);
         let later_kept = bytes[BLOCK_BYTES..].contains(&14);
-        assert_eq!(world.fired()["crash_reordered"], u64::from(earlier_lost && later_kept));
+        assert_eq!(world.fault_counts()["crash_reordered"], u64::from(earlier_lost && later_kept));
         earlier_lost && later_kept
     });
     assert!(reordered.count() > 20);
@@ -338,7 +338,7 @@ fn a_later_write_may_be_kept_while_an_earlier_one_of_the_file_is_lost() {
 
 #[test]
 fn a_durable_name_may_vanish_at_a_power_loss_and_no_oftener_than_allowed() {
-    let world = world(|faults| faults.disk.vanished_name = half_at_most_two());
+    let world = world(|faults| faults.disk.vanished_name = half_at_max_two());
     for path in ["/a-log", "/b-log", "/c-log", "/d-log", "/other"] {
         filled(&world, path, 1);
     }
@@ -348,15 +348,15 @@ fn a_durable_name_may_vanish_at_a_power_loss_and_no_oftener_than_allowed() {
     let names: Vec<_> = world.files().into_iter().map(|(path, _)| path).collect();
     assert_eq!(names.len(), 3, "{names:?}");
     assert!(names.contains(&"/other".into()), "not among the named");
-    assert_eq!((world.fired()["vanished_name"], world.corruptions().len()), (2, 2));
+    assert_eq!((world.fault_counts()["vanished_name"], world.corruptions().len()), (2, 2));
     run(&world, 9, |backend| async move {
         backend.open(Path::new("/a-log"), Access::WRITE).await.unwrap();
     });
 }
 
-fn half_at_most_two() -> crate::mem::FileRate {
+fn half_at_max_two() -> crate::mem::FileRate {
     let mut rate = half();
-    rate.rate.most = Some(2);
+    rate.rate.max = Some(2);
     rate.paths = vec!["-log".into()];
     rate
 }

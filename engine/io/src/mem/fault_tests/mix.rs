@@ -4,7 +4,7 @@
 use super::{ALWAYS, BLOCK, always, filled, open, run, world, write};
 use crate::local::{join2, timeout};
 use crate::mem::unchanged_tests::{disk_hash, three_runs};
-use crate::mem::{Faults, FileRate, MemBackend, MemMachine, MemWorld, Outcome, Pace, Rate};
+use crate::mem::{Faults, FileRate, Frequency, MemBackend, MemMachine, MemWorld, Outcome, Rate};
 use crate::{Access, Durability, File, IoBackend, Listener, Machine, Read, Stream};
 use bytes::{Bytes, BytesMut};
 use flumen_model::node::limits::BLOCK_BYTES;
@@ -21,12 +21,12 @@ fn disk(faults: &mut Faults) {
     disk.vanished_name = Rate::per_million(100_000).at_most(2).into();
     disk.misdirected_write = Rate::per_million(50_000).at_most(5).into();
     disk.lost_write = Rate::per_million(50_000).at_most(5).into();
-    disk.bit_rot = Pace::every(Duration::from_millis(5)).at_most(50);
+    disk.bit_rot = Frequency::every(Duration::from_millis(5)).at_most(50);
     (disk.read_error, disk.write_error, disk.flush_error, disk.dir_flush_error) =
         (often(), often(), often(), often());
     disk.bad_sectors = Rate::per_million(50_000).at_most(3).into();
-    (disk.slow, disk.slow_most) = (often(), Duration::from_millis(500));
-    (disk.squeeze, disk.squeeze_free_most) = (Pace::every(Duration::from_millis(20)), 2 * BLOCK);
+    (disk.slow, disk.slow_max) = (often(), Duration::from_millis(500));
+    (disk.squeeze, disk.squeeze_free_max) = (Frequency::every(Duration::from_millis(20)), 2 * BLOCK);
 }
 
 fn net(faults: &mut Faults) {
@@ -36,21 +36,21 @@ fn net(faults: &mut Faults) {
     (net.refused_connect, net.lost_connect, net.stall) = (often, often, often);
     (net.reset, net.half_close, net.one_way_cut, net.black_hole, net.dead) =
         (often, often, often, often, often);
-    net.stall_most = Duration::from_millis(200);
+    net.stall_max = Duration::from_millis(200);
 }
 
 fn clock(faults: &mut Faults) {
     let clock = &mut faults.clock;
-    (clock.wall_jump, clock.wall_error_most) =
-        (Pace::every(Duration::from_millis(50)), Duration::from_secs(9000));
-    (clock.core_ahead_most, clock.core_drift_ppm_most) = (Duration::from_millis(3), 300);
-    (clock.late_timer, clock.late_timer_most) = (Rate::per_million(100_000), Duration::from_millis(300));
+    (clock.wall_jump, clock.wall_error_max) =
+        (Frequency::every(Duration::from_millis(50)), Duration::from_secs(9000));
+    (clock.core_ahead_max, clock.core_drift_ppm_max) = (Duration::from_millis(3), 300);
+    (clock.late_timer, clock.late_timer_max) = (Rate::per_million(100_000), Duration::from_millis(300));
 }
 
 fn cores(faults: &mut Faults) {
     let cores = &mut faults.cores;
-    (cores.stall, cores.stall_most) = (Rate::per_million(5_000), Duration::from_millis(100));
-    (cores.late_message, cores.late_message_most) = (Rate::per_million(50_000), Duration::from_millis(50));
+    (cores.stall, cores.stall_max) = (Rate::per_million(5_000), Duration::from_millis(100));
+    (cores.late_message, cores.late_message_max) = (Rate::per_million(50_000), Duration::from_millis(50));
 }
 
 fn everything(faults: &mut Faults) {
@@ -61,7 +61,7 @@ fn everything(faults: &mut Faults) {
 }
 
 /// Files and connections, come what may.
-async fn come_what_may(backend: MemBackend) {
+async fn ignore_errors_workload(backend: MemBackend) {
     let path = PathBuf::from(format!("/log-{}", backend.core().0));
     let address = ([127, 0, 0, 1], 9000 + backend.core().0 as u16).into();
     let listener = backend.listen(address).await.unwrap();
@@ -113,7 +113,7 @@ fn run_three_times(seed: u64, set: fn(&mut Faults)) -> (Vec<u64>, MemWorld) {
     for run in 0..3 {
         let machine = MemMachine::new(world.clone(), seed * 10 + run).poll_budget(1_000_000);
         let machine = if run < 2 { machine.stop_after_polls(1500 + seed * 50) } else { machine };
-        machine.run(vec![come_what_may, come_what_may]).unwrap();
+        machine.run(vec![ignore_errors_workload, ignore_errors_workload]).unwrap();
         let report = world.last_run().unwrap();
         prints.extend([report.trace, report.polls, report.events, report.elapsed.as_nanos() as u64]);
         world.crash(seed * 10 + run);
@@ -128,7 +128,7 @@ fn the_same_seed_and_the_same_faults_are_the_same_run() {
         for seed in 0..2 {
             let ((first, one), (second, other)) = (run_three_times(seed, set), run_three_times(seed, set));
             assert_eq!(first, second, "seed {seed}");
-            assert_eq!(one.fired(), other.fired());
+            assert_eq!(one.fault_counts(), other.fault_counts());
             assert_eq!(one.corruptions(), other.corruptions());
             assert_ne!(first, run_three_times(seed + 100, set).0);
             assert_ne!(first, run_three_times(seed, |_| {}).0, "the faults were there");
@@ -141,7 +141,7 @@ fn the_same_seed_and_the_same_faults_are_the_same_run() {
 #[test]
 fn every_build_runs_a_mix_alike() {
     let (prints, world) = run_three_times(7, everything);
-    let mut counts = world.fired();
+    let mut counts = world.fault_counts();
     // It is newer than the number, and off here.
     assert_eq!(counts.remove("broken_send"), Some(0));
     let all = prints.into_iter().chain(counts.into_values()).fold(0u64, |sum, n| sum.rotate_left(7) ^ n);
@@ -152,7 +152,7 @@ fn every_build_runs_a_mix_alike() {
 fn a_mix_of_everything_fires_everything() {
     let mut sum = crate::mem::FaultCounts::new();
     for seed in 0..12 {
-        for (name, count) in run_three_times(seed, everything).1.fired() {
+        for (name, count) in run_three_times(seed, everything).1.fault_counts() {
             *sum.entry(name).or_default() += count;
         }
     }
@@ -165,11 +165,11 @@ fn a_mix_of_everything_fires_everything() {
 #[test]
 fn faults_that_never_hit_leave_trace_and_disk_as_they_were() {
     let bounds_only = |faults: &mut Faults| {
-        faults.disk.slow_most = Duration::from_secs(1);
-        faults.disk.bit_rot = Pace { every: Duration::ZERO, most: Some(9) };
+        faults.disk.slow_max = Duration::from_secs(1);
+        faults.disk.bit_rot = Frequency { every: Duration::ZERO, max: Some(9) };
         faults.disk.read_error = FileRate { rate: Rate::default().at_most(7), paths: vec!["log".into()] };
-        faults.clock.wall_error_most = Duration::from_secs(1);
-        faults.cores.stall_most = Duration::from_secs(1);
+        faults.clock.wall_error_max = Duration::from_secs(1);
+        faults.cores.stall_max = Duration::from_secs(1);
         faults.net.hit_per_million = 0;
         faults.net.reset = ALWAYS;
     };
@@ -178,7 +178,7 @@ fn faults_that_never_hit_leave_trace_and_disk_as_they_were() {
         faults.disk.write_error = ALWAYS.on(&["/nowhere"]);
         faults.disk.flush_error = ALWAYS.on(&["/nowhere"]);
         faults.disk.slow = ALWAYS.on(&["/nowhere"]);
-        faults.disk.slow_most = Duration::from_secs(1);
+        faults.disk.slow_max = Duration::from_secs(1);
         faults.cores.stall = ALWAYS.at_most(0);
     };
     for seed in 0..3 {
@@ -208,7 +208,7 @@ fn one_fault_more_does_not_move_the_draws_of_another() {
     let alone = failed(|faults| faults.disk.read_error = often());
     let beside = failed(|faults| {
         faults.disk.read_error = often();
-        (faults.disk.slow, faults.disk.slow_most) = (always(), Duration::from_millis(3));
+        (faults.disk.slow, faults.disk.slow_max) = (always(), Duration::from_millis(3));
         clock(faults);
         cores(faults);
     });

@@ -17,7 +17,7 @@ use std::path::Path;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 /// Hits everything.
-const ALWAYS: Rate = Rate { per_million: 1_000_000, most: None };
+const ALWAYS: Rate = Rate { per_million: 1_000_000, max: None };
 
 fn always() -> FileRate {
     ALWAYS.into()

@@ -54,7 +54,7 @@ fn kind<T>(result: io::Result<T>) -> Option<io::ErrorKind> {
 fn a_stall_delays_one_direction_and_keeps_its_order() {
     let world = net(|net| {
         net.stall = ALWAYS.at_most(1);
-        net.stall_most = Duration::from_secs(4);
+        net.stall_max = Duration::from_secs(4);
     });
     run(&world, 11, |backend| async move {
         let (near, far) = pair(&backend).await;
@@ -68,7 +68,7 @@ fn a_stall_delays_one_direction_and_keeps_its_order() {
         let late = backend.now().since(start);
         assert!(late >= Duration::from_millis(1) && late < Duration::from_millis(4001), "{late:?}");
     });
-    assert_eq!(world.fired()["net_stall"], 1);
+    assert_eq!(world.fault_counts()["net_stall"], 1);
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn a_reset_reaches_both_ends_and_loses_what_was_on_its_way() {
         assert_eq!(kind(receive(&far, 1).await), Some(io::ErrorKind::ConnectionReset));
         assert_eq!(kind(send(&far, b"x").await), Some(io::ErrorKind::ConnectionReset));
     });
-    assert_eq!(world.fired()["reset"], 1);
+    assert_eq!(world.fault_counts()["reset"], 1);
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn a_broken_send_arrives_in_part_and_resets_both_ends() {
         let arrived = arrived.lock().unwrap();
         assert!(arrived.len() < FRAME.len() && FRAME.starts_with(&arrived));
         longest = longest.max(arrived.len());
-        assert_eq!(world.fired()["broken_send"], 1);
+        assert_eq!(world.fault_counts()["broken_send"], 1);
     }
     assert!(longest > 5);
 }
@@ -128,7 +128,7 @@ fn a_half_close_ends_one_direction_behind_what_was_sent() {
         assert_eq!(receive(&far, 100).await.unwrap(), b"last words");
         drop(receive(&far, 1).await.unwrap());
     });
-    assert_eq!(world.fired()["half_close"], 1);
+    assert_eq!(world.fault_counts()["half_close"], 1);
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn a_one_way_cut_brings_nothing_until_it_heals() {
         backend.world().set_faults(Faults::default());
         assert_eq!(receive(&far, 100).await.unwrap(), b"held back");
     });
-    assert_eq!(world.fired()["one_way_cut"], 1);
+    assert_eq!(world.fault_counts()["one_way_cut"], 1);
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn a_black_hole_takes_bytes_until_the_buffers_are_full_and_tells_nobody() {
         assert_eq!(receive(&near, 1).await.unwrap(), b"y");
         assert_eq!(receive(&far, 5).await.unwrap(), b"x\x07\x07\x07\x07");
     });
-    assert_eq!(world.fired()["black_hole"], 1);
+    assert_eq!(world.fault_counts()["black_hole"], 1);
 }
 
 #[test]
@@ -212,7 +212,7 @@ fn a_dead_connection_stays_dead_after_the_healing() {
         send(&far, b"y").await.unwrap();
         assert!(receives_nothing(&backend, &near).await);
     });
-    assert_eq!(world.fired()["dead"], 1);
+    assert_eq!(world.fault_counts()["dead"], 1);
 }
 
 #[test]
@@ -241,8 +241,8 @@ fn connects_are_refused_or_lost_by_chance() {
             }
         }
         assert!(refused > 10 && lost > 10 && made > 10, "{refused} refused, {lost} lost, {made} made");
-        let fired = backend.world().fired();
-        assert_eq!((fired["refused_connect"], fired["lost_connect"]), (refused, lost));
+        let fault_counts = backend.world().fault_counts();
+        assert_eq!((fault_counts["refused_connect"], fault_counts["lost_connect"]), (refused, lost));
     });
 }
 
@@ -267,9 +267,9 @@ fn connections_reset(net: impl Fn(&mut NetFaults)) -> usize {
             }
         }
     });
-    let fired = world.fired();
-    assert_eq!(fired["reset"], fired["hit_connection"]);
-    fired["reset"] as usize
+    let fault_counts = world.fault_counts();
+    assert_eq!(fault_counts["reset"], fault_counts["hit_connection"]);
+    fault_counts["reset"] as usize
 }
 
 #[test]

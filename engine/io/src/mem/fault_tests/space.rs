@@ -1,7 +1,7 @@
 //! Space that comes and goes: writes that need more fail, rewriting goes on, and all is well when it is back.
 
 use super::{BLOCK, errno, open, run, world, write};
-use crate::mem::{Faults, Pace};
+use crate::mem::{Faults, Frequency};
 use crate::{Durability, File, IoBackend};
 use std::path::Path;
 use std::time::Duration;
@@ -9,8 +9,8 @@ use std::time::Duration;
 #[test]
 fn space_shrinks_and_comes_back_by_chance() {
     let world = world(|faults| {
-        faults.disk.squeeze = Pace::every(Duration::from_secs(1));
-        faults.disk.squeeze_free_most = 3 * BLOCK;
+        faults.disk.squeeze = Frequency::every(Duration::from_secs(1));
+        faults.disk.squeeze_free_max = 3 * BLOCK;
     });
     run(&world, 4, |backend| async move {
         let file = open(&backend, "/f").await;
@@ -28,20 +28,20 @@ fn space_shrinks_and_comes_back_by_chance() {
             }
         }
         assert!(full > 20 && fine > 20, "{full} full, {fine} fine");
-        let fired = backend.world().fired();
-        assert!(fired["no_space"] == full && fired["squeeze"] > 10, "{fired:?}");
+        let fault_counts = backend.world().fault_counts();
+        assert!(fault_counts["no_space"] == full && fault_counts["squeeze"] > 10, "{fault_counts:?}");
     });
 }
 
 #[test]
 fn a_squeeze_lets_written_blocks_be_rewritten_and_ends_with_the_healing() {
-    let world = world(|faults| faults.disk.squeeze = Pace::every(Duration::from_millis(1)).at_most(1));
+    let world = world(|faults| faults.disk.squeeze = Frequency::every(Duration::from_millis(1)).at_most(1));
     run(&world, 4, |backend| async move {
         let file = open(&backend, "/f").await;
         backend.world().set_faults(Faults::default());
         write(&backend, &file, 0, 1, Durability::Durable).await.unwrap();
         let mut faults = Faults::default();
-        faults.disk.squeeze = Pace::every(Duration::from_millis(1)).at_most(1);
+        faults.disk.squeeze = Frequency::every(Duration::from_millis(1)).at_most(1);
         backend.world().set_faults(faults);
         backend.space(Path::new("/")).await.unwrap();
         backend.sleep(Duration::from_secs(1)).await;

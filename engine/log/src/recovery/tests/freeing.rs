@@ -125,7 +125,7 @@ impl LogEvents for NoQuorum {
         Quiet.machine_snapshot(raft_group)
     }
 
-    fn open_entries(&self, raft_group: RaftGroupId) -> Option<Vec<Entry>> {
+    fn unapplied_entries(&self, raft_group: RaftGroupId) -> Option<Vec<Entry>> {
         (raft_group == RAFT_GROUP).then(|| self.0.borrow().clone())
     }
 

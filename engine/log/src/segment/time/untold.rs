@@ -17,22 +17,22 @@ use flumen_model::node::limits::CHUNK_BYTES;
 use std::rc::Rc;
 
 /// The largest timestamp of what nobody has looked at.
-const UNTOLD: i64 = -1;
+const UNKNOWN_TIMESTAMP: i64 = -1;
 /// Of what was looked at and has none.
-const NONE: i64 = -2;
+const NO_TIMESTAMP: i64 = -2;
 
 /// Whether a chunk or segment with this largest timestamp may have a matching batch.
 pub(super) fn may_match(max_timestamp: i64, matches: super::Matches<'_>) -> bool {
-    matches(max_timestamp) || max_timestamp == UNTOLD
+    matches(max_timestamp) || max_timestamp == UNKNOWN_TIMESTAMP
 }
 
 impl<B: IoBackend> Segments<B> {
     /// Whether there is a segment without a time that nobody has looked at.
-    pub fn has_untold_times(&self) -> bool {
+    pub fn has_unknown_timestamps(&self) -> bool {
         let inner = self.inner();
-        let is_untold = |max_timestamp: i64| max_timestamp == UNTOLD;
-        inner.sealed.iter().any(|segment| is_untold(segment.max_timestamp))
-            || inner.active.as_ref().is_some_and(|active| is_untold(active.first_timestamp))
+        let is_unknown = |max_timestamp: i64| max_timestamp == UNKNOWN_TIMESTAMP;
+        inner.sealed.iter().any(|segment| is_unknown(segment.max_timestamp))
+            || inner.active.as_ref().is_some_and(|active| is_unknown(active.first_timestamp))
     }
 
     /// Looks at them. What it finds is in force at once and durable with the next checkpoint; the indexes are made to fit
@@ -40,41 +40,46 @@ impl<B: IoBackend> Segments<B> {
     ///
     /// # Errors
     /// `Corrupt` when a segment is damaged, or what the disk says. It may be tried again.
-    pub async fn learn_times(&self, backend: &B, budget: &ReadBudget) -> Result<()> {
-        self.end_untold(backend).await?;
-        let untold: Vec<SealedSegment> = {
+    pub async fn index_timestamps(&self, backend: &B, budget: &ReadBudget) -> Result<()> {
+        self.index_active_timestamps(backend).await?;
+        let unknown: Vec<SealedSegment> = {
             let inner = self.inner();
-            inner.sealed.iter().filter(|segment| segment.max_timestamp == UNTOLD).copied().collect()
+            inner
+                .sealed
+                .iter()
+                .filter(|segment| segment.max_timestamp == UNKNOWN_TIMESTAMP)
+                .copied()
+                .collect()
         };
-        for segment in untold {
+        for segment in unknown {
             let view = SegmentView::Sealed(segment);
             let times = match self.times(backend, budget, &view).await {
                 // It was trimmed meanwhile.
                 Err(_) if self.view_of(segment.base_offset).is_none() => continue,
                 times => times?,
             };
-            self.tell_times(backend, segment, &times).await?;
+            self.store_timestamps(backend, segment, &times).await?;
         }
         Ok(())
     }
 
     /// The active segment, when its first batch has no time: it would never be closed for its age. With blocks on disk it is
     /// sealed, and looked at like the others; without, all of it is here.
-    async fn end_untold(&self, backend: &B) -> Result<()> {
+    async fn index_active_timestamps(&self, backend: &B) -> Result<()> {
         let _write_lock = self.write_lock.acquire(1).await;
         self.check_failed()?;
-        let active = self.inner().active.clone().filter(|active| active.first_timestamp == UNTOLD);
+        let active = self.inner().active.clone().filter(|active| active.first_timestamp == UNKNOWN_TIMESTAMP);
         let Some(mut active) = active.filter(|_| !self.inner().retired) else { return Ok(()) };
         if active.flushed_bytes > 0 {
             self.seal_active(backend).await?;
             // What other producers told is not the latest time of all.
             if let Some(sealed) = self.inner_mut().sealed.last_mut() {
-                sealed.max_timestamp = UNTOLD;
+                sealed.max_timestamp = UNKNOWN_TIMESTAMP;
             }
             return Ok(());
         }
         let mut times = Batches::new(&active.tail).map(|batch| batch.max_timestamp().0);
-        let first = times.next().unwrap_or(UNTOLD);
+        let first = times.next().unwrap_or(UNKNOWN_TIMESTAMP);
         let newest = times.fold(first, i64::max);
         let next = Rc::make_mut(&mut active);
         (next.first_timestamp, next.max_timestamp, next.metas[0].max_timestamp) = (first, newest, newest);
@@ -100,9 +105,9 @@ impl<B: IoBackend> Segments<B> {
         Ok(times)
     }
 
-    async fn tell_times(&self, backend: &B, segment: SealedSegment, times: &[i64]) -> Result<()> {
-        let told = |time: i64| if time == UNTOLD { NONE } else { time };
-        let max_timestamp = times.iter().copied().max().map_or(NONE, told);
+    async fn store_timestamps(&self, backend: &B, segment: SealedSegment, times: &[i64]) -> Result<()> {
+        let known = |time: i64| if time == UNKNOWN_TIMESTAMP { NO_TIMESTAMP } else { time };
+        let max_timestamp = times.iter().copied().max().map_or(NO_TIMESTAMP, known);
         let _write_lock = self.write_lock.acquire(1).await;
         self.check_failed()?;
         let place = self.inner().sealed.iter().position(|one| *one == segment);
@@ -111,7 +116,7 @@ impl<B: IoBackend> Segments<B> {
         let mut rebuild = IndexRebuild::new(segment.base_offset);
         for (chunk, &time) in (0..).zip(times) {
             let entry = self.entry(backend, &SegmentView::Sealed(segment), chunk).await?;
-            rebuild.entries.push(Some(entry.with_max_timestamp(seed, told(time))));
+            rebuild.entries.push(Some(entry.with_max_timestamp(seed, known(time))));
         }
         let segment = SealedSegment { max_timestamp, ..segment };
         self.write_rebuilt_index(backend, &segment, &rebuild).await?;
@@ -139,20 +144,20 @@ mod tests {
     }
 
     /// Batch `number` as sarama sent it and the first versions kept it: its one record has the time 1,000 × `number`.
-    fn untold(number: u64) -> BatchRef {
+    fn unknown(number: u64) -> BatchRef {
         let mut builder = BatchBuilder::new(1 << 20, Compression::None).expect("no codec is needed");
         let time = UnixMillis(1_000 * number as i64);
         builder.append(time, None, Some(&[number as u8; 40_000]), &[]).expect("it fits");
         let mut bytes = builder.finish().to_vec();
         assign(&mut bytes, Offset(number), 1);
-        correct_max_timestamp(&mut bytes, UnixMillis(UNTOLD));
+        correct_max_timestamp(&mut bytes, UnixMillis(UNKNOWN_TIMESTAMP));
         let bytes = Bytes::from(bytes);
         BatchRef {
             index: number + 1,
             term: 1,
             base_offset: number,
             last_offset: number,
-            max_timestamp: UNTOLD,
+            max_timestamp: UNKNOWN_TIMESTAMP,
             bytes,
         }
     }
@@ -170,9 +175,9 @@ mod tests {
         let main = |backend: MemBackend| async move {
             let budget = ReadBudget::new(512 * 1024, 128 * 1024);
             let old = Segments::empty(spec());
-            (1..=COUNT).for_each(|number| old.push(untold(number)));
+            (1..=COUNT).for_each(|number| old.push(unknown(number)));
             old.flush(&backend, true, ROLL).await.expect("a sound disk");
-            assert!(old.segments() > 3 && old.has_untold_times() && old.max_timestamp().is_none());
+            assert!(old.segments() > 3 && old.has_unknown_timestamps() && old.max_timestamp().is_none());
             let (cutoff, all) = (UnixMillis(1_000 * COUNT as i64 - 5_000), Offset(u64::MAX));
             assert_eq!(old.expired_by_age(cutoff, all), None, "that is the fault");
             // Without a lookup into the batches nothing says where a time is, and still it is found.
@@ -184,8 +189,8 @@ mod tests {
             assert_eq!(find(&old, 1_000 * COUNT as i64 + 1).await, None);
 
             let segments = Segments::restore(spec(), &old.state());
-            segments.learn_times(&backend, &budget).await.expect("a sound disk");
-            assert!(!segments.has_untold_times());
+            segments.index_timestamps(&backend, &budget).await.expect("a sound disk");
+            assert!(!segments.has_unknown_timestamps());
             assert_eq!(segments.max_timestamp(), Some(UnixMillis(1_000 * COUNT as i64)));
             assert_eq!(find(&segments, 12_500).await, Some((13, 13_000)));
             let expired = segments.expired_by_age(cutoff, all).expect("the oldest are over ten seconds old");
@@ -202,15 +207,15 @@ mod tests {
     fn an_active_segment_that_began_without_a_time_is_looked_at_whatever_others_told_since() {
         let main = |backend: MemBackend| async move {
             let mixed = Segments::empty(spec());
-            let told = BatchRef { max_timestamp: 2_000, ..untold(2) };
-            [untold(1), told, untold(3)].into_iter().for_each(|batch| mixed.push(batch));
+            let known = BatchRef { max_timestamp: 2_000, ..unknown(2) };
+            [unknown(1), known, unknown(3)].into_iter().for_each(|batch| mixed.push(batch));
             mixed.flush(&backend, true, ROLL).await.expect("a sound disk");
             assert_eq!((mixed.segments(), mixed.max_timestamp()), (1, Some(UnixMillis(2_000))));
-            assert!(mixed.has_untold_times());
+            assert!(mixed.has_unknown_timestamps());
             let budget = ReadBudget::new(512 * 1024, 128 * 1024);
-            mixed.learn_times(&backend, &budget).await.expect("a sound disk");
+            mixed.index_timestamps(&backend, &budget).await.expect("a sound disk");
             assert_eq!((mixed.segments(), mixed.max_timestamp()), (1, Some(UnixMillis(3_000))));
-            assert!(!mixed.has_untold_times());
+            assert!(!mixed.has_unknown_timestamps());
             mixed.verify(&backend, &budget, &mut Intact).await;
         };
         MemMachine::new(MemWorld::new(), 5).run(vec![main]).expect("the run ends");
@@ -228,12 +233,12 @@ mod tests {
                 term: 1,
                 base_offset: 0,
                 last_offset: 0,
-                max_timestamp: UNTOLD,
+                max_timestamp: UNKNOWN_TIMESTAMP,
                 bytes,
             });
             small.flush(&backend, true, ROLL).await.expect("a sound disk");
             small
-                .learn_times(&backend, &ReadBudget::new(512 * 1024, 128 * 1024))
+                .index_timestamps(&backend, &ReadBudget::new(512 * 1024, 128 * 1024))
                 .await
                 .expect("nothing to read");
             assert_eq!(small.max_timestamp(), Some(UnixMillis(9_000)));

@@ -2,7 +2,7 @@
 
 use super::{Decoder, STEP_BYTES};
 use crate::batch::Compression;
-use crate::compression::broken;
+use crate::compression::decompression_failed;
 use crate::error::Result;
 use flate2::bufread::MultiGzDecoder;
 use std::io::{self, BufRead, ErrorKind, Read};
@@ -30,7 +30,7 @@ impl Decoder for Gzip<'_> {
             Ok(0) => return Ok(false),
             Ok(bytes) => bytes,
             Err(error) if error.kind() == ErrorKind::WouldBlock => 0,
-            Err(error) => return Err(broken(Compression::Gzip, error)),
+            Err(error) => return Err(decompression_failed(Compression::Gzip, error)),
         };
         Ok(true)
     }

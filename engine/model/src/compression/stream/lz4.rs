@@ -11,7 +11,7 @@
 
 use super::Decoder;
 use crate::batch::Compression;
-use crate::compression::broken;
+use crate::compression::decompression_failed;
 use crate::error::{Error, Result};
 use lz4_flex::block::{DecompressError, decompress_into, decompress_into_with_dict};
 use std::hash::Hasher;
@@ -165,5 +165,5 @@ fn truncated() -> Error {
 }
 
 fn corrupt(cause: impl std::fmt::Display) -> Error {
-    broken(Compression::Lz4, cause)
+    decompression_failed(Compression::Lz4, cause)
 }

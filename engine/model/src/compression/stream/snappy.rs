@@ -5,8 +5,8 @@
 
 use super::{Decoder, STEP_BYTES};
 use crate::batch::Compression;
-use crate::compression::broken;
 use crate::compression::codecs::{SnappyBlocks, unsnappy_block};
+use crate::compression::decompression_failed;
 use crate::error::{Error, Result};
 
 /// The largest block that is decoded in one step: LZ4's largest.
@@ -139,5 +139,5 @@ fn truncated() -> Error {
 }
 
 fn corrupt(cause: impl std::fmt::Display) -> Error {
-    broken(Compression::Snappy, cause)
+    decompression_failed(Compression::Snappy, cause)
 }

@@ -2,8 +2,8 @@
 
 use super::{Decoder, STEP_BYTES};
 use crate::batch::Compression;
-use crate::compression::broken;
 use crate::compression::codecs::ZSTD_WINDOW_LOG_MAX;
+use crate::compression::decompression_failed;
 use crate::error::{Code, Error, Result};
 use zstd::zstd_safe::zstd_sys::ZSTD_ErrorCode;
 use zstd::zstd_safe::{DCtx, DParameter, ErrorCode, InBuffer, OutBuffer, get_error_name};
@@ -37,7 +37,7 @@ impl Decoder for Zstd<'_> {
         let expected = self.context.decompress_stream(&mut output, &mut input).map_err(error_of)?;
         self.is_between_frames = expected == 0;
         if self.rest.is_empty() && self.output.is_empty() && !self.is_between_frames {
-            return Err(broken(Compression::Zstd, "the frame is truncated"));
+            return Err(decompression_failed(Compression::Zstd, "the frame is truncated"));
         }
         self.rest = &self.rest[input.pos()..];
         Ok(true)
@@ -52,7 +52,7 @@ impl Decoder for Zstd<'_> {
 fn error_of(code: ErrorCode) -> Error {
     match code.wrapping_neg() == ZSTD_ErrorCode::ZSTD_error_memory_allocation as usize {
         true => out_of_memory(),
-        false => broken(Compression::Zstd, get_error_name(code)),
+        false => decompression_failed(Compression::Zstd, get_error_name(code)),
     }
 }
 

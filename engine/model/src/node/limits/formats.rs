@@ -15,7 +15,7 @@ pub const BATCH_BYTES_HARD_MAX: usize = 16 * 1024 * 1024;
 pub const ORDINARY_BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// So much of a compressed batch is unpacked, piece by piece, to find a record by its time; one that goes on answers as a
 /// whole.
-pub const UNPACKED_BYTES_MAX: usize = 16 * BATCH_BYTES_HARD_MAX;
+pub const DECOMPRESSED_BYTES_MAX: usize = 16 * BATCH_BYTES_HARD_MAX;
 /// Room beside the batch in a native frame: header, client id, names.
 pub const FRAME_OVERHEAD_BYTES_MAX: usize = 64 * 1024;
 /// The largest native frame, either way: clients have it burnt in.

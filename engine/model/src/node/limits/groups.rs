@@ -37,9 +37,9 @@ pub const CONSUMER_WAITING_MS_MIN: i32 = 200;
 /// All such consumers together send one heartbeat in so many ms.
 pub const CONSUMER_HEARTBEAT_EVERY_MS: i32 = 2;
 /// Between two targets of a group lies so much for each member: thousands that start at once get some ten targets a second.
-pub const GROUP_SHARE_PAUSE: Duration = Duration::from_micros(50);
+pub const GROUP_ASSIGNMENT_DELAY_PER_MEMBER: Duration = Duration::from_micros(50);
 /// The topics that a group wants are looked for again no sooner than this.
-pub const GROUP_LOOK_AGAIN: Duration = Duration::from_secs(1);
+pub const GROUP_TOPIC_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest subscription pattern: a list of about 10,000 topic names.
 pub const GROUP_PATTERN_BYTES_MAX: usize = 256 * 1024;
 /// The memory that a compiled subscription pattern may take: a base, and an amount for each byte of the pattern.

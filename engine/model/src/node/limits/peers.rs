@@ -28,15 +28,15 @@ pub const PEER_UNAUTHENTICATED_MAX: usize = 64;
 /// A hello takes two round trips; slower ones are dropped.
 pub const PEER_HELLO_MS_MAX: u64 = 5_000;
 /// Both ends of a link give a sign of life this often.
-pub const PEER_SIGN_MS: u64 = 500;
+pub const PEER_KEEPALIVE_MS: u64 = 500;
 /// A link is given up when so many signs in a row did not come. Counted, not timed: a core that stood still has heard nobody.
-pub const PEER_SIGNS_MISSED_MAX: u32 = 6;
+pub const PEER_KEEPALIVES_MISSED_MAX: u32 = 6;
 /// A link that has nothing to say for so long is closed: no group is shared any more.
 pub const PEER_IDLE_MS_MAX: u64 = 60_000;
 /// The first pause before a broken link is tried again; it doubles with every failure.
-pub const PEER_PAUSE_MS_MIN: u64 = 50;
+pub const PEER_BACKOFF_MS_MIN: u64 = 50;
 /// The longest such pause. A node that is back must not be waited for.
-pub const PEER_PAUSE_MS_MAX: u64 = 1_000;
+pub const PEER_BACKOFF_MS_MAX: u64 = 1_000;
 /// The shortest secret of a cluster.
 pub const PEER_SECRET_BYTES_MIN: usize = 16;
 /// The longest reason that a node gives when it turns another one away.

@@ -69,7 +69,7 @@ impl TopicSettings {
     fn restore(&mut self, pair: &Pair) -> Result<()> {
         let index = SETTINGS.iter().position(|setting| setting.number == pair.number);
         let index = index.ok_or_else(|| newer(format!("setting number {}", pair.number)))?;
-        if !SETTINGS[index].knows(pair.value.get()) {
+        if !SETTINGS[index].is_known_value(pair.value.get()) {
             return Err(newer(format!("{}={}", SETTINGS[index].key, pair.value)));
         }
         self.set[index] = Some(pair.value.get());

@@ -69,7 +69,7 @@ pub struct Setting {
     /// Its number in stored bytes.
     pub(super) number: u8,
     values: Values,
-    preset: Preset,
+    default_value: DefaultValue,
 }
 
 #[derive(Debug)]
@@ -81,14 +81,14 @@ enum Values {
     /// Kept as the place in the list.
     OneOf(&'static [&'static str]),
     /// A share of 1, kept in millionths.
-    Share,
+    Ratio,
     /// Kafka's ways of cleaning up, of which there is one here.
     Policies,
     /// Replicas of partitions, or all of them. The only values that are kept as text.
     Replicas,
 }
 
-const WHOLE: f64 = 1e6;
+const RATIO_SCALE: f64 = 1e6;
 const SWITCH: Values = Values::OneOf(&["false", "true"]);
 const ANY: Values = Values::Number { min: NUMBER_MIN, max: i64::MAX };
 const LEVEL: Values = Values::Number { min: i32::MIN as i64, max: i32::MAX as i64 };
@@ -97,13 +97,20 @@ const LEVEL: Values = Values::Number { min: i32::MIN as i64, max: i32::MAX as i6
 const WIDE_INTS: [&str; 2] = ["index.interval.bytes", "segment.index.bytes"];
 
 /// A row of Kafka's that changes nothing here.
-const fn kept(number: u8, key: &'static str, values: Values, preset: i64) -> Setting {
+const fn ignored(number: u8, key: &'static str, values: Values, default_value: i64) -> Setting {
     let about = "Kept and shown for Kafka's clients; it changes nothing here.";
-    Setting { key, about, has_effect: false, number, values, preset: Preset::Fixed(preset) }
+    Setting {
+        key,
+        about,
+        has_effect: false,
+        number,
+        values,
+        default_value: DefaultValue::Fixed(default_value),
+    }
 }
 
 #[derive(Debug)]
-enum Preset {
+enum DefaultValue {
     Fixed(i64),
     Node(fn(&Limits) -> i64),
 }
@@ -116,7 +123,7 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
         has_effect: true,
         number: 1,
         values: Values::Number { min: -1, max: i64::MAX },
-        preset: Preset::Fixed(WEEK_MS),
+        default_value: DefaultValue::Fixed(WEEK_MS),
     },
     Setting {
         key: "retention.bytes",
@@ -124,7 +131,7 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
         has_effect: true,
         number: 2,
         values: Values::Number { min: -1, max: i64::MAX },
-        preset: Preset::Fixed(-1),
+        default_value: DefaultValue::Fixed(-1),
     },
     Setting {
         key: "segment.bytes",
@@ -132,7 +139,7 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
         has_effect: true,
         number: 3,
         values: Values::Number { min: SEGMENT_BYTES_MIN as i64, max: i32::MAX as i64 },
-        preset: Preset::Node(|limits| limits.segment_bytes as i64),
+        default_value: DefaultValue::Node(|limits| limits.segment_bytes as i64),
     },
     Setting {
         key: "segment.ms",
@@ -140,7 +147,7 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
         has_effect: true,
         number: 4,
         values: Values::Number { min: 1, max: i64::MAX },
-        preset: Preset::Fixed(WEEK_MS),
+        default_value: DefaultValue::Fixed(WEEK_MS),
     },
     Setting {
         key: "max.message.bytes",
@@ -148,7 +155,7 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
         has_effect: true,
         number: 5,
         values: Values::Number { min: BATCH_BYTES_MAX_MIN as i64, max: BATCH_BYTES_HARD_MAX as i64 },
-        preset: Preset::Node(|limits| limits.batch_bytes_max as i64),
+        default_value: DefaultValue::Node(|limits| limits.batch_bytes_max as i64),
     },
     Setting {
         key: "message.timestamp.type",
@@ -156,7 +163,7 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
         has_effect: true,
         number: 6,
         values: Values::OneOf(&["CreateTime", "LogAppendTime"]),
-        preset: Preset::Fixed(0),
+        default_value: DefaultValue::Fixed(0),
     },
     Setting {
         key: "cleanup.policy",
@@ -164,7 +171,7 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
         has_effect: true,
         number: 7,
         values: Values::Policies,
-        preset: Preset::Fixed(0),
+        default_value: DefaultValue::Fixed(0),
     },
     Setting {
         key: "durability",
@@ -172,7 +179,7 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
         has_effect: true,
         number: 8,
         values: Values::OneOf(&["quorum-durable", "quorum-memory"]),
-        preset: Preset::Fixed(0),
+        default_value: DefaultValue::Fixed(0),
     },
     Setting {
         key: "min.insync.replicas",
@@ -180,32 +187,32 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
         has_effect: true,
         number: 9,
         values: Values::Number { min: 1, max: i32::MAX as i64 },
-        preset: Preset::Fixed(1),
+        default_value: DefaultValue::Fixed(1),
     },
-    kept(
+    ignored(
         20,
         "compression.type",
         Values::OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]),
         0,
     ),
-    kept(21, "compression.gzip.level", LEVEL, -1),
-    kept(22, "compression.lz4.level", LEVEL, 9),
-    kept(23, "compression.zstd.level", LEVEL, 3),
-    kept(24, "delete.retention.ms", ANY, 24 * 3600 * 1000),
-    kept(25, "file.delete.delay.ms", ANY, 60_000),
-    kept(26, "flush.messages", ANY, i64::MAX),
-    kept(27, "flush.ms", ANY, i64::MAX),
-    kept(28, "index.interval.bytes", ANY, 4096),
-    kept(29, "local.retention.bytes", ANY, -2),
-    kept(30, "local.retention.ms", ANY, -2),
-    kept(31, "max.compaction.lag.ms", ANY, i64::MAX),
+    ignored(21, "compression.gzip.level", LEVEL, -1),
+    ignored(22, "compression.lz4.level", LEVEL, 9),
+    ignored(23, "compression.zstd.level", LEVEL, 3),
+    ignored(24, "delete.retention.ms", ANY, 24 * 3600 * 1000),
+    ignored(25, "file.delete.delay.ms", ANY, 60_000),
+    ignored(26, "flush.messages", ANY, i64::MAX),
+    ignored(27, "flush.ms", ANY, i64::MAX),
+    ignored(28, "index.interval.bytes", ANY, 4096),
+    ignored(29, "local.retention.bytes", ANY, -2),
+    ignored(30, "local.retention.ms", ANY, -2),
+    ignored(31, "max.compaction.lag.ms", ANY, i64::MAX),
     Setting {
         key: "message.timestamp.after.max.ms",
         about: "A record whose producer's time is further than this ahead of the node's clock is refused; -1 has no bound.",
         has_effect: true,
         number: 32,
         values: ANY,
-        preset: Preset::Fixed(i64::MAX),
+        default_value: DefaultValue::Fixed(i64::MAX),
     },
     Setting {
         key: "message.timestamp.before.max.ms",
@@ -213,26 +220,26 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
         has_effect: true,
         number: 33,
         values: ANY,
-        preset: Preset::Fixed(i64::MAX),
+        default_value: DefaultValue::Fixed(i64::MAX),
     },
-    kept(34, "min.cleanable.dirty.ratio", Values::Share, 500_000),
-    kept(35, "min.compaction.lag.ms", ANY, 0),
-    kept(36, "preallocate", SWITCH, 0),
-    kept(37, "remote.log.copy.disable", SWITCH, 0),
-    kept(38, "remote.log.delete.on.disable", SWITCH, 0),
-    kept(39, "remote.storage.enable", Values::OneOf(&["false"]), 0),
-    kept(40, "segment.index.bytes", ANY, 10 << 20),
-    kept(41, "segment.jitter.ms", ANY, 0),
-    kept(42, "unclean.leader.election.enable", SWITCH, 0),
-    kept(43, "leader.replication.throttled.replicas", Values::Replicas, 0),
-    kept(44, "follower.replication.throttled.replicas", Values::Replicas, 0),
+    ignored(34, "min.cleanable.dirty.ratio", Values::Ratio, 500_000),
+    ignored(35, "min.compaction.lag.ms", ANY, 0),
+    ignored(36, "preallocate", SWITCH, 0),
+    ignored(37, "remote.log.copy.disable", SWITCH, 0),
+    ignored(38, "remote.log.delete.on.disable", SWITCH, 0),
+    ignored(39, "remote.storage.enable", Values::OneOf(&["false"]), 0),
+    ignored(40, "segment.index.bytes", ANY, 10 << 20),
+    ignored(41, "segment.jitter.ms", ANY, 0),
+    ignored(42, "unclean.leader.election.enable", SWITCH, 0),
+    ignored(43, "leader.replication.throttled.replicas", Values::Replicas, 0),
+    ignored(44, "follower.replication.throttled.replicas", Values::Replicas, 0),
     Setting {
         key: "queue",
         about: "Records are deleted once they are taken: by workers, or by the consumer group with the topic's name.",
         has_effect: true,
         number: 45,
         values: SWITCH,
-        preset: Preset::Fixed(0),
+        default_value: DefaultValue::Fixed(0),
     },
     Setting {
         key: "queue.deliveries.max",
@@ -240,7 +247,7 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
         has_effect: true,
         number: 46,
         values: Values::Number { min: 1, max: 255 },
-        preset: Preset::Fixed(5),
+        default_value: DefaultValue::Fixed(5),
     },
     Setting {
         key: "queue.retry.ms",
@@ -248,7 +255,7 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
         has_effect: true,
         number: 47,
         values: Values::Number { min: 0, max: DAY_MS },
-        preset: Preset::Fixed(1000),
+        default_value: DefaultValue::Fixed(1000),
     },
     Setting {
         key: "queue.lock.ms",
@@ -256,7 +263,7 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
         has_effect: true,
         number: 48,
         values: Values::Number { min: 100, max: DAY_MS / 2 },
-        preset: Preset::Fixed(30_000),
+        default_value: DefaultValue::Fixed(30_000),
     },
     Setting {
         key: "queue.delay.ms",
@@ -264,7 +271,7 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
         has_effect: true,
         number: 49,
         values: Values::Number { min: 0, max: 366 * DAY_MS },
-        preset: Preset::Fixed(0),
+        default_value: DefaultValue::Fixed(0),
     },
     Setting {
         key: "compression.validation.enable",
@@ -273,7 +280,7 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
         has_effect: true,
         number: 50,
         values: SWITCH,
-        preset: Preset::Fixed(1),
+        default_value: DefaultValue::Fixed(1),
     },
 ];
 
@@ -283,7 +290,7 @@ impl Setting {
         match self.values {
             Values::Number { min, max } => {
                 let number = text.trim().parse().ok().filter(|number| (min..=max).contains(number));
-                number.ok_or_else(|| self.refuse(text, format!("a whole number from {min} to {max}")))
+                number.ok_or_else(|| self.invalid_value(text, format!("a whole number from {min} to {max}")))
             }
             Values::Policies if items(text).any(|policy| policy == "compact") => {
                 Err(advice("compaction is not available; use cleanup.policy=delete"))
@@ -292,16 +299,16 @@ impl Setting {
                 Err(advice("cleanup.policy cannot be empty: retention.ms=-1 keeps records for ever"))
             }
             Values::Policies if items(text).all(|policy| policy == "delete") => Ok(0),
-            Values::Policies => Err(self.refuse(text, "delete".to_string())),
+            Values::Policies => Err(self.invalid_value(text, "delete".to_string())),
             Values::Replicas => self.parse_list(text).map(|_| 0),
-            Values::Share => {
-                let share = text.trim().parse::<f64>().ok().filter(|share| (0.0..=1.0).contains(share));
-                let share = share.map(|share| (share * WHOLE).round() as i64);
-                share.ok_or_else(|| self.refuse(text, "a share from 0 to 1".to_string()))
+            Values::Ratio => {
+                let ratio = text.trim().parse::<f64>().ok().filter(|ratio| (0.0..=1.0).contains(ratio));
+                let ratio = ratio.map(|ratio| (ratio * RATIO_SCALE).round() as i64);
+                ratio.ok_or_else(|| self.invalid_value(text, "a share from 0 to 1".to_string()))
             }
             Values::OneOf(names) => {
-                let place = names.iter().position(|&name| name == text.trim());
-                place.map(|place| place as i64).ok_or_else(|| self.refuse(text, names.join(" or ")))
+                let index = names.iter().position(|&name| name == text.trim());
+                index.map(|index| index as i64).ok_or_else(|| self.invalid_value(text, names.join(" or ")))
             }
         }
     }
@@ -315,7 +322,9 @@ impl Setting {
         self.check_list_bytes(text)?;
         match text.trim() == "*" || items(text).all(is_replica) {
             true => Ok(items(text).collect::<Vec<_>>().join(",").into()),
-            false => Err(self.refuse(text, "* or a list of partition:broker, such as 0:1,1:1".to_string())),
+            false => {
+                Err(self.invalid_value(text, "* or a list of partition:broker, such as 0:1,1:1".to_string()))
+            }
         }
     }
 
@@ -342,7 +351,7 @@ impl Setting {
             Values::Number { .. } => SettingType::Long,
             Values::OneOf(["false", ..]) => SettingType::Boolean,
             Values::OneOf(_) => SettingType::String,
-            Values::Share => SettingType::Double,
+            Values::Ratio => SettingType::Double,
             Values::Policies | Values::Replicas => SettingType::List,
         }
     }
@@ -354,32 +363,34 @@ impl Setting {
             Values::Replicas => String::new(),
             Values::Number { .. } => value.to_string(),
             Values::OneOf(names) => names[value as usize].to_string(),
-            Values::Share => (value as f64 / WHOLE).to_string(),
+            Values::Ratio => (value as f64 / RATIO_SCALE).to_string(),
         }
     }
 
     /// Whether a stored value has a meaning here. Ranges are not asked: what was accepted once stays.
-    pub(super) fn knows(&self, value: i64) -> bool {
+    pub(super) fn is_known_value(&self, value: i64) -> bool {
         match self.values {
             Values::Number { min, .. } => value >= min.min(NUMBER_MIN),
             Values::Policies => value == 0,
             Values::Replicas => false,
-            Values::Share => (0..=WHOLE as i64).contains(&value),
-            Values::OneOf(names) => usize::try_from(value).is_ok_and(|place| place < names.len()),
+            Values::Ratio => (0..=RATIO_SCALE as i64).contains(&value),
+            Values::OneOf(names) => usize::try_from(value).is_ok_and(|index| index < names.len()),
         }
     }
 
     /// The value where nothing was set.
     pub(super) fn default(&self, limits: Option<&Limits>) -> i64 {
-        match self.preset {
-            Preset::Fixed(value) => value,
-            Preset::Node(of) => of(limits.expect("a setting with a node's default is asked with its limits")),
+        match self.default_value {
+            DefaultValue::Fixed(value) => value,
+            DefaultValue::Node(of) => {
+                of(limits.expect("a setting with a node's default is asked with its limits"))
+            }
         }
     }
 
-    fn refuse(&self, text: &str, wanted: String) -> Error {
+    fn invalid_value(&self, text: &str, expected: String) -> Error {
         let text: String = text.chars().take(64).collect();
-        Error::new(Code::InvalidSetting, format!("{} cannot be {text:?}; it must be {wanted}", self.key))
+        Error::new(Code::InvalidSetting, format!("{} cannot be {text:?}; it must be {expected}", self.key))
     }
 }
 
@@ -400,9 +411,9 @@ pub(super) fn find(key: &str) -> Result<(usize, &'static Setting)> {
 fn unknown(key: &str) -> Error {
     // Bounded before it is compared or shown: it may be a stranger's.
     let key: String = key.chars().take(64).collect();
-    let likeness = |setting: &&Setting| strsim::jaro_winkler(setting.key, &key);
+    let similarity = |setting: &&Setting| strsim::jaro_winkler(setting.key, &key);
     let nearest =
-        SETTINGS.iter().max_by(|a, b| likeness(a).total_cmp(&likeness(b))).expect("there are settings");
+        SETTINGS.iter().max_by(|a, b| similarity(a).total_cmp(&similarity(b))).expect("there are settings");
     Error::new(
         Code::InvalidSetting,
         format!("there is no topic setting {key:?}; did you mean {}?", nearest.key),

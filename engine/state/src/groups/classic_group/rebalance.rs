@@ -334,7 +334,7 @@ impl ClassicGroup {
             Phase::Preparing { until, .. } => Some(until),
             _ => None,
         };
-        let members = self.members.values().filter_map(|member| member.alive_until);
+        let members = self.members.values().filter_map(|member| member.session_deadline);
         members
             .chain(self.pending_members.values().copied())
             .chain(round)
@@ -353,7 +353,7 @@ impl ClassicGroup {
     fn choose_protocol(&self) -> Box<str> {
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         let first = self.members.values().next().expect("an empty group chooses nothing");
-        let known_to_all = |name: &str| self.members.values().all(|member| member.knows(name));
+        let known_to_all = |name: &str| self.members.values().all(|member| member.supports(name));
         let common: Vec<&str> = first
             .durable
             .protocols

@@ -6,7 +6,7 @@ mod range;
 mod tests;
 mod uniform;
 
-use super::share::{Partitions, Place, Share, Topics};
+use super::partition_set::{PartitionCounts, PartitionSet, TopicPartition, Topics};
 
 /// A way to share partitions. The first one that most members name holds, and this order decides between equals.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,13 +19,13 @@ pub(in crate::groups) enum Assignor {
 }
 
 /// A member as assignors see it.
-pub(super) struct Wish<'a> {
+pub(super) struct MemberSpec<'a> {
     pub(super) id: &'a str,
     pub(super) instance: Option<&'a str>,
     /// What it reads; all of it is among the partitions.
     pub(super) topics: &'a Topics,
     /// Its share until now.
-    pub(super) before: &'a Share,
+    pub(super) previous: &'a PartitionSet,
 }
 
 impl Assignor {
@@ -53,7 +53,11 @@ impl Assignor {
     }
 
     /// Everybody's share, in the order of the members.
-    pub(super) fn share(self, members: &[Wish<'_>], partitions: &Partitions) -> Vec<Share> {
+    pub(super) fn assign(
+        self,
+        members: &[MemberSpec<'_>],
+        partitions: &PartitionCounts,
+    ) -> Vec<PartitionSet> {
         match self {
             Assignor::Uniform => uniform::share(members, partitions),
             Assignor::Range => range::share(members, partitions),
@@ -61,9 +65,9 @@ impl Assignor {
     }
 }
 
-impl Wish<'_> {
+impl MemberSpec<'_> {
     /// Whether it wants the partition, and there is one.
-    fn wants(&self, (topic, number): &Place, partitions: &Partitions) -> bool {
+    fn is_subscribed_to(&self, (topic, number): &TopicPartition, partitions: &PartitionCounts) -> bool {
         self.topics.contains(topic) && partitions.get(topic).is_some_and(|count| number.0 < *count)
     }
 }

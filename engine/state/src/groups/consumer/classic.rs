@@ -2,10 +2,10 @@
 //! wait for nobody and assign nothing: their generation is their epoch, and a heartbeat sends them to join again when there is
 //! something to give up or to take. When only they are left, the group is theirs again.
 
+use super::durable::{CONSUMER, with_topic_ids, with_topic_names};
 use super::embedded::EmbeddedAssignment;
-use super::kept::{CONSUMER, found, named};
-use super::member::{Member, Waiting, embedded_subscription};
-use super::wanted::Wanted;
+use super::member::{Member, PendingRequest, embedded_subscription};
+use super::subscription::TopicSubscription;
 use super::{ConsumerGroup, next};
 use crate::groups::classic_group::{Context, inconsistent, rebalancing, unknown_member, uuid};
 use crate::groups::coordinator::Effect;
@@ -29,10 +29,11 @@ impl ConsumerGroup {
             .ok_or_else(|| inconsistent("the group's members are consumers, and this one is not"))?;
         let others =
             || self.members.iter().filter(|(id, _)| ***id != *request.member).map(|(_, member)| member);
-        if !request.protocols.iter().any(|protocol| others().all(|member| member.knows(&protocol.name))) {
+        if !request.protocols.iter().any(|protocol| others().all(|member| member.supports(&protocol.name))) {
             return Err(inconsistent("no protocol is known to the member and to all of the group"));
         }
-        let holder = request.instance.as_ref().and_then(|instance| self.statics.get(&**instance)).cloned();
+        let holder =
+            request.instance.as_ref().and_then(|instance| self.static_members.get(&**instance)).cloned();
         let id: Box<str> = match request.member.as_str() {
             "" => {
                 format!("{}-{}", request.instance.as_ref().unwrap_or(&request.client_id), uuid(chance)).into()
@@ -45,7 +46,7 @@ impl ConsumerGroup {
         }
         let is_new = !self.members.contains_key(&id);
         match holder.filter(|holder| *holder != id) {
-            Some(holder) if request.member.is_empty() => self.rename(context, &holder, &id),
+            Some(holder) if request.member.is_empty() => self.replace_static_member(context, &holder, &id),
             Some(_) => {
                 return Err(Error::new(Code::FencedInstance, "another member took over the static name"));
             }
@@ -58,12 +59,13 @@ impl ConsumerGroup {
         let member = self.members.get_mut(&id).expect("it is there by now");
         (member.session_ms, member.rebalance_ms) = (request.session_timeout_ms, request.rebalance_timeout_ms);
         (member.client_id, member.client_host) = (request.client_id.into(), request.client_host.into());
-        (member.is_away, member.assignor, member.classic) = (false, None, Some(owned(request.protocols)));
-        if self.want(context.topics, &id, Wanted::new(subscription.topics, None)) || is_new {
+        (member.has_left_temporarily, member.assignor, member.classic) =
+            (false, None, Some(owned(request.protocols)));
+        if self.subscribe(context.topics, &id, TopicSubscription::new(subscription.topics, None)) || is_new {
             self.epoch = next(self.epoch);
         }
-        let owned = Some(found(&subscription.owned, context.topics));
-        self.wait(context, &id, Waiting { call, epoch: self.epoch, owned, sends_assignment: true });
+        let owned = Some(with_topic_ids(&subscription.owned, context.topics));
+        self.wait(context, &id, PendingRequest { call, epoch: self.epoch, owned, sends_assignment: true });
         Ok(())
     }
 
@@ -91,15 +93,18 @@ impl ConsumerGroup {
     ) -> Result<()> {
         let (epoch, now) = (self.epoch, context.now);
         let member = self.classic_member(&request.member, request.instance.as_deref(), request.generation)?;
-        if member.is_guess || (member.epoch != epoch && member.revoking.is_empty()) {
-            return Err(member.call_back(now));
+        if member.is_unconfirmed || (member.epoch != epoch && member.revoking.is_empty()) {
+            return Err(member.require_rejoin(now));
         }
         member.renew(now);
         let member = &self.members[&*request.member];
         let synced = SyncResponse {
             protocol_type: CONSUMER.into(),
             protocol: request.protocol.as_deref().unwrap_or_default().into(),
-            assignment: EmbeddedAssignment::write(&named(member.assigned.keys(), context.topics), &[]),
+            assignment: EmbeddedAssignment::write(
+                &with_topic_names(member.assigned.keys(), context.topics),
+                &[],
+            ),
         };
         context.out.push(Effect::Synced(call, Ok(synced)));
         Ok(())
@@ -110,10 +115,10 @@ impl ConsumerGroup {
         let epoch = self.epoch;
         let member = self.classic_member(&request.member, request.instance.as_deref(), request.generation)?;
         member.renew(now);
-        let is_behind = member.is_guess || member.epoch != epoch || !member.revoking.is_empty();
-        if is_behind || self.can_take(&self.members[&*request.member]) {
+        let is_behind = member.is_unconfirmed || member.epoch != epoch || !member.revoking.is_empty();
+        if is_behind || self.has_free_partitions(&self.members[&*request.member]) {
             let member = self.members.get_mut(&*request.member).expect("it was looked at");
-            return Err(member.call_back(now));
+            return Err(member.require_rejoin(now));
         }
         Ok(())
     }
@@ -122,7 +127,7 @@ impl ConsumerGroup {
         self.check_member(id, instance)?;
         let member = self.members.get_mut(id).filter(|member| member.classic.is_some());
         let member = member.ok_or_else(unknown_member)?;
-        if generation != member.epoch && !member.is_guess {
+        if generation != member.epoch && !member.is_unconfirmed {
             let message =
                 format!("the member is at generation {}, not {generation}: join again", member.epoch);
             return Err(Error::new(Code::IllegalGeneration, message));
@@ -131,17 +136,18 @@ impl ConsumerGroup {
     }
 
     /// Whether all that is left is classic.
-    pub(in crate::groups) fn is_left_to_classic(&self) -> bool {
+    pub(in crate::groups) fn has_only_classic_members(&self) -> bool {
         !self.members.is_empty() && self.members.values().all(|member| member.classic.is_some())
     }
 
     /// The group as one that shares its partitions itself. Whoever waits joins again.
-    pub(in crate::groups) fn left_to_classic(&mut self, context: &mut Context<'_>) -> Generation {
+    pub(in crate::groups) fn downgrade(&mut self, context: &mut Context<'_>) -> Generation {
         let protocol = self.common_protocols().into_iter().next().unwrap_or_default();
         let calls = self.members.values_mut().filter_map(|member| member.waiting.take());
         calls.for_each(|waiting| context.reject(waiting.call, true, rebalancing()));
         let member = |(id, member): (&str, &Member)| {
-            let assignment = EmbeddedAssignment::write(&named(member.assigned.keys(), context.topics), &[]);
+            let assignment =
+                EmbeddedAssignment::write(&with_topic_names(member.assigned.keys(), context.topics), &[]);
             member.stored(id, assignment, member.classic.clone().unwrap_or_default())
         };
         Generation {
@@ -151,16 +157,16 @@ impl ConsumerGroup {
             protocol_type: CONSUMER.into(),
             protocol,
             leader: self.members.keys().next().cloned().unwrap_or_default(),
-            members: self.each().map(member).collect(),
+            members: self.members_by_id().map(member).collect(),
         }
     }
 }
 
 impl Member {
     /// It must join again, and has so long as a rebalance may take.
-    fn call_back(&mut self, now: Mono) -> Error {
+    fn require_rejoin(&mut self, now: Mono) -> Error {
         let until = now.plus(millis(self.rebalance_ms));
-        self.moves_until.get_or_insert(until);
+        self.rebalance_deadline.get_or_insert(until);
         rebalancing()
     }
 }

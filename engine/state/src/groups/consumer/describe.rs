@@ -1,10 +1,10 @@
 //! A group as it stands, for people and tools: in the words of this protocol, and in those of the classic one.
 
 use super::ConsumerGroup;
+use super::durable::{CONSUMER, with_topic_names};
 use super::embedded::{EmbeddedAssignment, EmbeddedSubscription};
-use super::kept::{CONSUMER, named};
 use super::member::Member;
-use super::share::by_topic;
+use super::partition_set::by_topic;
 use crate::groups::requests::{
     ConsumerDescription, ConsumerGroupDescription, ConsumerStatus, GroupDescription, GroupStatus,
     MemberDescription,
@@ -34,8 +34,8 @@ impl ConsumerGroup {
             epoch: member.epoch,
             client_id: member.client_id.clone(),
             client_host: member.client_host.clone(),
-            topics: member.wanted.names.clone(),
-            pattern: member.wanted.pattern.clone(),
+            topics: member.subscription.names.clone(),
+            pattern: member.subscription.pattern.clone(),
             assigned: by_topic(member.assigned.keys()),
             target: by_topic(member.target.iter()),
             is_classic: member.classic.is_some(),
@@ -45,7 +45,7 @@ impl ConsumerGroup {
             epoch: self.epoch,
             assignment_epoch: self.assignment_epoch,
             assignor: self.assignor.name().into(),
-            members: self.each().map(member).collect(),
+            members: self.members_by_id().map(member).collect(),
         }
     }
 
@@ -56,24 +56,24 @@ impl ConsumerGroup {
             instance: member.instance.clone(),
             client_id: member.client_id.clone(),
             client_host: member.client_host.clone(),
-            metadata: EmbeddedSubscription::write(member.wanted.names.iter(), &[]),
-            assignment: EmbeddedAssignment::write(&named(member.assigned.keys(), topics), &[]),
+            metadata: EmbeddedSubscription::write(member.subscription.names.iter(), &[]),
+            assignment: EmbeddedAssignment::write(&with_topic_names(member.assigned.keys(), topics), &[]),
         };
         GroupDescription {
             status: self.status().as_classic(),
             protocol_type: CONSUMER.into(),
             protocol: self.assignor.name().into(),
-            members: self.each().map(member).collect(),
+            members: self.members_by_id().map(member).collect(),
         }
     }
 
     /// Whether positions in a topic may be forgotten.
-    pub(in crate::groups) fn check_forget(&self, topic: &str, topics: &MetadataView) -> Result<()> {
+    pub(in crate::groups) fn check_delete_offsets(&self, topic: &str, topics: &MetadataView) -> Result<()> {
         let id = topics.topic(topic).map(|topic| topic.id);
         let is_read = self.members.values().any(|member| {
-            let found = self.wants.get(&member.wanted);
+            let found = self.subscriptions.get(&member.subscription);
             let is_found = id.is_some_and(|id| found.is_some_and(|found| found.contains(&id)));
-            is_found || member.wanted.names.binary_search_by(|name| (**name).cmp(topic)).is_ok()
+            is_found || member.subscription.names.binary_search_by(|name| (**name).cmp(topic)).is_ok()
         });
         if !is_read && self.patterns.are_resolved() {
             return Ok(());
@@ -84,8 +84,8 @@ impl ConsumerGroup {
     }
 
     /// Whether the members have settled, and do not read the topic.
-    pub(in crate::groups) fn has_left(&self, topic: &str, topics: &MetadataView) -> bool {
-        self.epoch == self.assignment_epoch && self.check_forget(topic, topics).is_ok()
+    pub(in crate::groups) fn is_unsubscribed_from(&self, topic: &str, topics: &MetadataView) -> bool {
+        self.epoch == self.assignment_epoch && self.check_delete_offsets(topic, topics).is_ok()
     }
 }
 

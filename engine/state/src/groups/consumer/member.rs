@@ -3,8 +3,8 @@
 
 use super::assignor::Assignor;
 use super::embedded::EmbeddedSubscription;
-use super::share::{Place, Share};
-use super::wanted::Wanted;
+use super::partition_set::{PartitionSet, TopicPartition};
+use super::subscription::TopicSubscription;
 use crate::groups::member::{CallId, millis};
 use crate::offsets::{GroupMember, Protocol};
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// Partitions, and the epoch of the member since which it has each.
-pub(super) type Held = BTreeMap<Place, i32>;
+pub(super) type OwnedPartitions = BTreeMap<TopicPartition, i32>;
 
 #[derive(Clone, Debug)]
 pub(super) struct Member {
@@ -23,41 +23,41 @@ pub(super) struct Member {
     pub(super) client_host: Box<str>,
     pub(super) session_ms: i32,
     pub(super) rebalance_ms: i32,
-    pub(super) wanted: Rc<Wanted>,
+    pub(super) subscription: Rc<TopicSubscription>,
     /// The assignor that it would like.
     pub(super) assignor: Option<Assignor>,
     /// The epoch that it was told last; 0 before the first.
     pub(super) epoch: i32,
     /// The one before that: a lost answer is asked for again with it.
-    pub(super) epoch_before: i32,
+    pub(super) previous_epoch: i32,
     /// What it shall have.
-    pub(super) target: Share,
+    pub(super) target: PartitionSet,
     /// What it has, or is told to take.
-    pub(super) assigned: Held,
+    pub(super) assigned: OwnedPartitions,
     /// What it has been told to give up and has not yet.
-    pub(super) revoking: Held,
+    pub(super) revoking: OwnedPartitions,
     /// What it has is a guess of a coordinator that took over, and more than it can have, until it says so itself.
-    pub(super) is_guess: bool,
+    pub(super) is_unconfirmed: bool,
     /// A static member that said it would come back. Its successor takes over.
-    pub(super) is_away: bool,
+    pub(super) has_left_temporarily: bool,
     /// It is gone unless it is heard of until then.
-    pub(super) alive_until: Mono,
+    pub(super) session_deadline: Mono,
     /// It is gone unless it has given up, or joined again, what it was told to until then.
-    pub(super) moves_until: Option<Mono>,
+    pub(super) rebalance_deadline: Option<Mono>,
     /// Its call, until the target that it needs is durable.
-    pub(super) waiting: Option<Waiting>,
+    pub(super) waiting: Option<PendingRequest>,
     /// What it said as a member of the classic protocol, if it is one.
     pub(super) classic: Option<Vec<Protocol>>,
 }
 
 /// A call that waits for its answer.
 #[derive(Clone, Debug)]
-pub(super) struct Waiting {
+pub(super) struct PendingRequest {
     pub(super) call: CallId,
     /// The epoch whose target it needs.
     pub(super) epoch: i32,
     /// What the member says it has.
-    pub(super) owned: Option<Share>,
+    pub(super) owned: Option<PartitionSet>,
     /// Whether it is told its partitions even if they are the same.
     pub(super) sends_assignment: bool,
 }
@@ -65,12 +65,12 @@ pub(super) struct Waiting {
 impl Member {
     /// It was heard of.
     pub(super) fn renew(&mut self, now: Mono) {
-        self.alive_until = now.plus(millis(self.session_ms));
+        self.session_deadline = now.plus(millis(self.session_ms));
     }
 
     /// When a member that was taken over has been heard of, if it lives.
     pub(super) fn first_heartbeat_deadline(&self, heartbeat_ms: i32) -> Mono {
-        let since = self.alive_until.0.saturating_sub(millis(self.session_ms).as_nanos() as u64);
+        let since = self.session_deadline.0.saturating_sub(millis(self.session_ms).as_nanos() as u64);
         Mono(since).plus(millis(heartbeat_ms))
     }
 
@@ -80,18 +80,18 @@ impl Member {
     }
 
     /// Whether it may commit a position in the partition, as of an epoch of its own: it had it then, and no other since.
-    pub(super) fn has_since(&self, place: &Place, epoch: i32) -> bool {
+    pub(super) fn has_since(&self, place: &TopicPartition, epoch: i32) -> bool {
         let since = self.assigned.get(place).or_else(|| self.revoking.get(place));
         since.is_some_and(|since| *since <= epoch)
     }
 
     /// What it has, surely or perhaps.
-    pub(super) fn holds(&self) -> impl Iterator<Item = &Place> {
+    pub(super) fn holds(&self) -> impl Iterator<Item = &TopicPartition> {
         self.assigned.keys().chain(self.revoking.keys())
     }
 
     /// Whether a member of the classic protocol knows a way to share.
-    pub(super) fn knows(&self, protocol: &str) -> bool {
+    pub(super) fn supports(&self, protocol: &str) -> bool {
         self.classic.as_ref().is_none_or(|known| known.iter().any(|one| &*one.name == protocol))
     }
 
@@ -120,7 +120,7 @@ impl Member {
 
     /// The same of what it has said.
     pub(super) fn subscription_bytes(&self) -> u64 {
-        self.wanted.bytes + self.classic.iter().flatten().map(Protocol::bytes).sum::<u64>()
+        self.subscription.bytes + self.classic.iter().flatten().map(Protocol::bytes).sum::<u64>()
     }
 }
 

@@ -1,8 +1,8 @@
 //! The subscription patterns of a consumer group and the topics that they match. Matching is done in slices of bounded work, so
 //! that neither a large pattern nor many topics stall the coordinator. In the usual case the first slice does all of it.
 
+use super::partition_set::Topics;
 use super::re2::translate;
-use super::share::Topics;
 use crate::metadata::{MetadataView, Topic};
 use flumen_model::node::limits::{
     GROUP_MATCH_STEPS_MAX, GROUP_PATTERN_BYTES_MAX, GROUP_PATTERN_COMPILED_BYTES,

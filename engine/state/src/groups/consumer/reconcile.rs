@@ -2,8 +2,8 @@
 //! partition is given to a member while another one has it, or may have it.
 
 use super::ConsumerGroup;
-use super::member::{Held, Member};
-use super::share::{Place, Share, by_topic};
+use super::member::{Member, OwnedPartitions};
+use super::partition_set::{PartitionSet, TopicPartition, by_topic};
 use crate::groups::classic_group::Context;
 use crate::groups::coordinator::Effect;
 use crate::groups::member::millis;
@@ -34,66 +34,67 @@ impl ConsumerGroup {
     }
 
     /// Takes a member one step towards its target, by what it says it has, and tells whether its partitions changed.
-    pub(super) fn reconcile(&mut self, id: &str, owned: Option<&Share>, now: Mono) -> bool {
+    pub(super) fn reconcile(&mut self, id: &str, owned: Option<&PartitionSet>, now: Mono) -> bool {
         let mut member = self.members.remove(id).expect("it was looked at");
         let is_changed = self.step(&mut member, owned, now);
         self.members.insert(id.into(), member);
         is_changed
     }
 
-    fn step(&mut self, member: &mut Member, owned: Option<&Share>, now: Mono) -> bool {
-        let has = |place: &Place| owned.is_none_or(|owned| owned.contains(place));
+    fn step(&mut self, member: &mut Member, owned: Option<&PartitionSet>, now: Mono) -> bool {
+        let has = |place: &TopicPartition| owned.is_none_or(|owned| owned.contains(place));
         let is_contradicted =
-            owned.filter(|_| member.is_guess).is_some_and(|owned| !self.believe(member, owned));
+            owned.filter(|_| member.is_unconfirmed).is_some_and(|owned| !self.confirm_owned(member, owned));
         if member.revoking.keys().any(has) {
             return false;
         }
-        let given_up = std::mem::take(&mut member.revoking);
-        self.release(given_up.keys());
+        let released = std::mem::take(&mut member.revoking);
+        self.release(released.keys());
         let kept = member.assigned.len();
-        let (assigned, revoked): (Held, Held) = std::mem::take(&mut member.assigned)
+        let (assigned, revoked): (OwnedPartitions, OwnedPartitions) = std::mem::take(&mut member.assigned)
             .into_iter()
             .partition(|(place, _)| member.target.contains(place));
         member.assigned = assigned;
         let is_changed = is_contradicted || !revoked.is_empty();
         if revoked.keys().any(has) {
             member.revoking = revoked;
-            member.moves_until = Some(now.plus(millis(member.rebalance_ms)));
+            member.rebalance_deadline = Some(now.plus(millis(member.rebalance_ms)));
             return true;
         }
         self.release(revoked.keys());
-        member.moves_until = None;
+        member.rebalance_deadline = None;
         if member.epoch != self.assignment_epoch {
-            (member.epoch_before, member.epoch) = (member.epoch, self.assignment_epoch);
+            (member.previous_epoch, member.epoch) = (member.epoch, self.assignment_epoch);
         }
-        let is_free = |place: &&Place| !self.holders.contains_key(*place);
-        let free: Vec<Place> = member.target.iter().filter(is_free).copied().collect();
+        let is_free = |place: &&TopicPartition| !self.holders.contains_key(*place);
+        let free: Vec<TopicPartition> = member.target.iter().filter(is_free).copied().collect();
         self.hold(free.iter());
         member.assigned.extend(free.into_iter().map(|place| (place, member.epoch)));
         is_changed || member.assigned.len() != kept
     }
 
     /// A member that was taken over says what it has: that holds, but for what another one has too. Tells whether all of it does.
-    fn believe(&mut self, member: &mut Member, owned: &Share) -> bool {
-        member.is_guess = false;
-        let guessed: Held = std::mem::take(&mut member.assigned)
+    fn confirm_owned(&mut self, member: &mut Member, owned: &PartitionSet) -> bool {
+        member.is_unconfirmed = false;
+        let guessed: OwnedPartitions = std::mem::take(&mut member.assigned)
             .into_iter()
             .chain(std::mem::take(&mut member.revoking))
             .collect();
         self.release(guessed.keys());
-        let has = |place: &&Place| guessed.contains_key(*place) || !self.holders.contains_key(*place);
+        let has =
+            |place: &&TopicPartition| guessed.contains_key(*place) || !self.holders.contains_key(*place);
         member.assigned = owned.iter().filter(has).map(|place| (*place, 0)).collect();
         self.hold(member.assigned.keys());
         member.assigned.len() == owned.len()
     }
 
     /// Somebody has these partitions.
-    pub(super) fn hold<'a>(&mut self, places: impl Iterator<Item = &'a Place>) {
+    pub(super) fn hold<'a>(&mut self, places: impl Iterator<Item = &'a TopicPartition>) {
         places.for_each(|place| *self.holders.entry(*place).or_default() += 1);
     }
 
     /// Somebody has them no more.
-    pub(super) fn release<'a>(&mut self, places: impl Iterator<Item = &'a Place>) {
+    pub(super) fn release<'a>(&mut self, places: impl Iterator<Item = &'a TopicPartition>) {
         for place in places {
             if let Some(count) = self.holders.get_mut(place) {
                 *count -= 1;
@@ -105,8 +106,8 @@ impl ConsumerGroup {
     }
 
     /// Whether a member would be given more than it has if it asked now.
-    pub(super) fn can_take(&self, member: &Member) -> bool {
-        let lacks = |place: &&Place| !member.assigned.contains_key(*place);
+    pub(super) fn has_free_partitions(&self, member: &Member) -> bool {
+        let lacks = |place: &&TopicPartition| !member.assigned.contains_key(*place);
         member.target.iter().filter(lacks).any(|place| !self.holders.contains_key(place))
     }
 }

@@ -2,50 +2,55 @@
 //! is durable. What changes meanwhile waits for the next one.
 
 use super::ConsumerGroup;
-use super::assignor::{Assignor, Wish};
+use super::assignor::{Assignor, MemberSpec};
+use super::partition_set::{PartitionCounts, PartitionSet, TopicPartition, Topics};
 use super::patterns::MatchBudget;
-use super::share::{Partitions, Place, Share, Topics};
-use super::wanted::Wanted;
+use super::subscription::TopicSubscription;
 use crate::groups::classic_group::Context;
 use crate::groups::coordinator::{Effect, StoreReason};
 use crate::metadata::MetadataView;
-use flumen_model::node::limits::{GROUP_LOOK_AGAIN, GROUP_SHARE_PAUSE};
+use flumen_model::node::limits::{GROUP_ASSIGNMENT_DELAY_PER_MEMBER, GROUP_TOPIC_REFRESH_INTERVAL};
 use flumen_model::{Code, Error, Mono, Result};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
 /// A target that could not be stored is tried again after this long.
-const AGAIN: Duration = Duration::from_secs(1);
+const STORE_RETRY: Duration = Duration::from_secs(1);
 
 /// A target that is about to be durable.
 #[derive(Debug)]
-pub(super) struct Next {
+pub(super) struct PendingTarget {
     pub(super) epoch: i32,
     pub(super) assignor: Assignor,
-    pub(super) shares: BTreeMap<Box<str>, Share>,
+    pub(super) assignments: BTreeMap<Box<str>, PartitionSet>,
     /// What is free once it is durable.
-    left: Vec<Place>,
+    orphaned: Vec<TopicPartition>,
     /// Whether anything of the group was durable before.
     was_stored: bool,
 }
 
 impl ConsumerGroup {
     /// A member wants something; tells whether that is new.
-    pub(super) fn want(&mut self, topics: &MetadataView, id: &str, wanted: Wanted) -> bool {
+    pub(super) fn subscribe(
+        &mut self,
+        topics: &MetadataView,
+        id: &str,
+        subscription: TopicSubscription,
+    ) -> bool {
         let member = self.members.get_mut(id).expect("it was looked at");
-        if *member.wanted == wanted && self.wants.contains_key(&member.wanted) {
+        if *member.subscription == subscription && self.subscriptions.contains_key(&member.subscription) {
             return false;
         }
-        member.wanted = match self.wants.get_key_value(&wanted) {
+        member.subscription = match self.subscriptions.get_key_value(&subscription) {
             Some((known, _)) => known.clone(),
             None => {
-                wanted.pattern.iter().for_each(|pattern| self.patterns.add(pattern));
-                let found = wanted.find(topics, &self.patterns);
-                let wanted = Rc::new(wanted);
-                self.partitions.extend(counted(&found, topics));
-                self.wants.insert(wanted.clone(), Rc::new(found));
-                wanted
+                subscription.pattern.iter().for_each(|pattern| self.patterns.add(pattern));
+                let found = subscription.resolve(topics, &self.patterns);
+                let subscription = Rc::new(subscription);
+                self.partitions.extend(partition_counts(&found, topics));
+                self.subscriptions.insert(subscription.clone(), Rc::new(found));
+                subscription
             }
         };
         true
@@ -53,25 +58,28 @@ impl ConsumerGroup {
 
     /// Drops the subscriptions that no member has any more.
     fn drop_unused(&mut self) {
-        let count = self.wants.len();
-        self.wants.retain(|wanted, _| Rc::strong_count(wanted) > 1);
-        if self.wants.len() < count {
-            let used: BTreeSet<&str> =
-                self.wants.keys().filter_map(|wanted| wanted.pattern.as_deref()).collect();
+        let count = self.subscriptions.len();
+        self.subscriptions.retain(|subscription, _| Rc::strong_count(subscription) > 1);
+        if self.subscriptions.len() < count {
+            let used: BTreeSet<&str> = self
+                .subscriptions
+                .keys()
+                .filter_map(|subscription| subscription.pattern.as_deref())
+                .collect();
             self.patterns.retain(|pattern| used.contains(pattern));
         }
     }
 
     /// Looks for the wanted topics again when there may be others, and tells whether there are.
-    pub(super) fn look(&mut self, context: &mut Context<'_>) -> bool {
-        if context.topics.version() == self.seen || context.now < self.look_from {
+    pub(super) fn check_metadata(&mut self, context: &mut Context<'_>) -> bool {
+        if context.topics.version() == self.metadata_version || context.now < self.refresh_not_before {
             self.match_patterns(context.topics, context.matching, context.now);
             return false;
         }
-        self.look_from = context.now.plus(GROUP_LOOK_AGAIN);
-        self.seen = context.topics.version();
+        self.refresh_not_before = context.now.plus(GROUP_TOPIC_REFRESH_INTERVAL);
+        self.metadata_version = context.topics.version();
         self.drop_unused();
-        self.patterns.invalidate(self.seen);
+        self.patterns.invalidate(self.metadata_version);
         self.patterns.advance(context.topics, context.matching, context.now);
         self.refresh(context.topics)
     }
@@ -86,16 +94,17 @@ impl ConsumerGroup {
 
     /// Resolves all subscriptions to topics again. Returns whether that needs a new target.
     fn refresh(&mut self, topics: &MetadataView) -> bool {
-        let (mut partitions, mut is_changed) = (Partitions::new(), false);
-        for (wanted, known) in &mut self.wants {
-            let found = wanted.find(topics, &self.patterns);
-            partitions.extend(counted(&found, topics));
+        let (mut partitions, mut is_changed) = (PartitionCounts::new(), false);
+        for (subscription, known) in &mut self.subscriptions {
+            let found = subscription.resolve(topics, &self.patterns);
+            partitions.extend(partition_counts(&found, topics));
             if found != **known {
                 (*known, is_changed) = (Rc::new(found), true);
             }
         }
         is_changed |= partitions.iter().any(|(topic, count)| self.partitions.get(topic) != Some(count));
-        let has_target = self.next.as_ref().map_or(self.assignment_epoch, |next| next.epoch) == self.epoch;
+        let has_target =
+            self.pending_target.as_ref().map_or(self.assignment_epoch, |next| next.epoch) == self.epoch;
         if is_changed && has_target {
             self.epoch = super::next(self.epoch);
         }
@@ -104,7 +113,7 @@ impl ConsumerGroup {
     }
 
     /// Whether the group needs a new target, and one can be computed.
-    pub(super) fn wants_target(&self) -> bool {
+    pub(super) fn needs_target(&self) -> bool {
         // Before its pattern is matched, a member would lose all of its partitions.
         self.epoch != self.assignment_epoch
             && (self.is_stored || !self.members.is_empty())
@@ -112,50 +121,51 @@ impl ConsumerGroup {
     }
 
     /// Shares the partitions anew if that is needed and can be now, and has it stored.
-    pub(super) fn share(&mut self, context: &mut Context<'_>) {
-        if self.next.is_some() || !self.wants_target() || context.now < self.share_from {
+    pub(super) fn compute_target(&mut self, context: &mut Context<'_>) {
+        if self.pending_target.is_some() || !self.needs_target() || context.now < self.assign_not_before {
             return;
         }
-        let members = self.members.iter().map(|(id, member)| Wish {
+        let members = self.members.iter().map(|(id, member)| MemberSpec {
             id,
             instance: member.instance.as_deref(),
-            topics: self.wants.get(&member.wanted).map_or(&NOTHING, |topics| &**topics),
-            before: &member.target,
+            topics: self.subscriptions.get(&member.subscription).map_or(&NO_TOPICS, |topics| &**topics),
+            previous: &member.target,
         });
-        let members: Vec<Wish<'_>> = members.collect();
+        let members: Vec<MemberSpec<'_>> = members.collect();
         let assignor = Assignor::chosen(self.members.values().filter_map(|member| member.assignor));
-        let shares = assignor.share(&members, &self.partitions);
-        let shares = self.members.keys().cloned().zip(shares).collect();
-        let (left, was_stored) = (std::mem::take(&mut self.left), self.is_stored);
-        let next = Next { epoch: self.epoch, assignor, shares, left, was_stored };
-        let generation = self.kept(&next, context);
+        let assignments = assignor.assign(&members, &self.partitions);
+        let assignments = self.members.keys().cloned().zip(assignments).collect();
+        let (left, was_stored) = (std::mem::take(&mut self.orphaned), self.is_stored);
+        let next = PendingTarget { epoch: self.epoch, assignor, assignments, orphaned: left, was_stored };
+        let generation = self.to_generation(&next, context);
         // A large group takes in many members at once.
-        self.share_from = context.now.plus(GROUP_SHARE_PAUSE * self.members.len() as u32);
-        (self.next, self.is_stored) = (Some(next), true);
-        let why = StoreReason::TargetComputed { epoch: self.epoch };
-        context.out.push(Effect::Store { group: context.name.clone(), generation, reason: why });
+        self.assign_not_before =
+            context.now.plus(GROUP_ASSIGNMENT_DELAY_PER_MEMBER * self.members.len() as u32);
+        (self.pending_target, self.is_stored) = (Some(next), true);
+        let reason = StoreReason::TargetComputed { epoch: self.epoch };
+        context.out.push(Effect::Store { group: context.name.clone(), generation, reason });
     }
 
     /// A target is durable, or cannot be.
     pub(in crate::groups) fn stored(&mut self, context: &mut Context<'_>, epoch: i32, result: Result<()>) {
-        let Some(next) = self.next.take_if(|next| next.epoch == epoch) else { return };
+        let Some(next) = self.pending_target.take_if(|next| next.epoch == epoch) else { return };
         match result {
-            Ok(()) => self.hold_to(context, next),
+            Ok(()) => self.install_target(context, next),
             Err(error) => {
-                self.left.extend(next.left);
+                self.orphaned.extend(next.orphaned);
                 self.is_stored = next.was_stored;
                 self.fail(context, &error);
             }
         }
-        self.share(context);
+        self.compute_target(context);
     }
 
-    fn hold_to(&mut self, context: &mut Context<'_>, mut next: Next) {
+    fn install_target(&mut self, context: &mut Context<'_>, mut next: PendingTarget) {
         (self.assignment_epoch, self.assignor) = (next.epoch, next.assignor);
-        self.release(next.left.iter());
+        self.release(next.orphaned.iter());
         for (id, member) in &mut self.members {
             // Whoever came since is in the next one.
-            member.target = next.shares.remove(id).unwrap_or_default();
+            member.target = next.assignments.remove(id).unwrap_or_default();
         }
         let waiting = self.members.iter().filter(|(_, member)| member.waiting.is_some());
         let waiting: Vec<Box<str>> = waiting.map(|(id, _)| id.clone()).collect();
@@ -165,15 +175,15 @@ impl ConsumerGroup {
     /// The old target holds. Whoever waits for the new one is told why there is none; a new member is none yet. Where only room
     /// lacks, which ends a client, members go on with what they have.
     fn fail(&mut self, context: &mut Context<'_>, error: &Error) {
-        self.share_from = context.now.plus(AGAIN);
-        let (mut refused, mut go_on) = (Vec::new(), Vec::new());
+        self.assign_not_before = context.now.plus(STORE_RETRY);
+        let (mut refused, mut continuing) = (Vec::new(), Vec::new());
         for (id, member) in &mut self.members {
             if let Some(waiting) = &mut member.waiting
                 && error.code == Code::LimitReached
                 && member.epoch > 0
             {
                 waiting.epoch = self.assignment_epoch;
-                go_on.push(id.clone());
+                continuing.push(id.clone());
             } else if let Some(waiting) = member.waiting.take() {
                 context.reject(waiting.call, member.classic.is_some(), error.clone());
                 member.renew(context.now);
@@ -181,14 +191,14 @@ impl ConsumerGroup {
             }
         }
         refused.iter().for_each(|id| self.remove(context, id));
-        go_on.iter().for_each(|id| self.respond(context, id));
+        continuing.iter().for_each(|id| self.respond(context, id));
     }
 }
 
-static NOTHING: Topics = Topics::new();
+static NO_TOPICS: Topics = Topics::new();
 
 /// How many partitions these topics have.
-fn counted(found: &Topics, topics: &MetadataView) -> Vec<(flumen_model::TopicId, u32)> {
-    let counted = found.iter().filter_map(|topic| topics.topic_by_id(*topic));
-    counted.map(|topic| (topic.id, topic.partitions.len() as u32)).collect()
+fn partition_counts(found: &Topics, topics: &MetadataView) -> Vec<(flumen_model::TopicId, u32)> {
+    let partition_counts = found.iter().filter_map(|topic| topics.topic_by_id(*topic));
+    partition_counts.map(|topic| (topic.id, topic.partitions.len() as u32)).collect()
 }

@@ -1,7 +1,7 @@
 //! What people and tools may do with groups, and what they see of them.
 
 use super::{Coordinator, GroupKind, unknown_group};
-use crate::groups::consumer::{describe_empty, is_of_consumers};
+use crate::groups::consumer::{describe_empty, is_consumer_protocol};
 use crate::groups::requests::{ConsumerGroupDescription, ConsumerStatus, GroupDescription, GroupListing};
 use crate::offsets::Generation;
 use flumen_model::{Code, Error, Result};
@@ -25,7 +25,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// [`Code::GroupNotEmpty`] of a group whose members are no consumers: nobody knows what they read.
-    pub fn check_forget<'a>(
+    pub fn check_delete_offsets<'a>(
         &self,
         group: &str,
         topics: impl Iterator<Item = &'a str>,
@@ -33,22 +33,22 @@ impl Coordinator {
         match self.groups.get(group).map(|entry| &entry.group) {
             None => Ok(topics.map(|_| Ok(())).collect()),
             Some(GroupKind::Consumer(entry_group)) => {
-                Ok(topics.map(|topic| entry_group.check_forget(topic, &self.topics)).collect())
+                Ok(topics.map(|topic| entry_group.check_delete_offsets(topic, &self.topics)).collect())
             }
             Some(GroupKind::Classic(entry_group)) => {
                 if !entry_group.is_empty() && entry_group.protocol_type() != "consumer" {
                     self.check_delete(group)?;
                 }
-                Ok(topics.map(|topic| entry_group.check_forget(topic)).collect())
+                Ok(topics.map(|topic| entry_group.check_delete_offsets(topic)).collect())
             }
         }
     }
 
     /// Whether the group's members are consumers that read a topic no more, in which it has positions.
-    pub fn has_left(&self, group: &str, topic: &str) -> bool {
+    pub fn is_unsubscribed_from(&self, group: &str, topic: &str) -> bool {
         self.groups.get(group).is_some_and(|entry| match &entry.group {
-            GroupKind::Classic(group) => group.has_left(topic),
-            GroupKind::Consumer(group) => group.has_left(topic, &self.topics),
+            GroupKind::Classic(group) => group.is_unsubscribed_from(topic),
+            GroupKind::Consumer(group) => group.is_unsubscribed_from(topic, &self.topics),
         })
     }
 
@@ -76,7 +76,9 @@ impl Coordinator {
     ) -> Result<ConsumerGroupDescription> {
         match self.groups.get(group).map(|entry| &entry.group) {
             Some(GroupKind::Consumer(group)) => Ok(group.describe()),
-            None if last.is_some_and(is_of_consumers) => Ok(last.map(describe_empty).expect("it is there")),
+            None if last.is_some_and(is_consumer_protocol) => {
+                Ok(last.map(describe_empty).expect("it is there"))
+            }
             _ => Err(unknown_group(group)),
         }
     }
@@ -86,7 +88,7 @@ impl Coordinator {
         match self.groups.get(group).map(|entry| &entry.group) {
             Some(GroupKind::Consumer(group)) => Some(group.status()),
             Some(GroupKind::Classic(_)) => None,
-            None => last.filter(|last| is_of_consumers(last)).map(|_| ConsumerStatus::Empty),
+            None => last.filter(|last| is_consumer_protocol(last)).map(|_| ConsumerStatus::Empty),
         }
     }
 

@@ -15,8 +15,8 @@ use flumen_model::{Code, Error, Mono, PartitionNumber, Result, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-const JOINS: i32 = 0;
-const LEAVES: i32 = -1;
+const JOIN_EPOCH: i32 = 0;
+const LEAVE_EPOCH: i32 = -1;
 /// How often it is looked who is silent.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 /// What a member takes in memory beside its words, and each of its topics.
@@ -41,7 +41,7 @@ struct Member {
     stripes: Vec<Stripe>,
     /// The group's epoch and the version of the metadata of which the stripes are.
     as_of: (i32, u64),
-    gone_at: Mono,
+    session_deadline: Mono,
     bytes: u64,
 }
 
@@ -103,13 +103,15 @@ impl ShareHeartbeat {
     ///
     /// # Errors
     /// [`Code::InvalidRequest`] of one that can never be taken.
-    pub fn joins(&self) -> Result<bool> {
+    pub fn is_join(&self) -> Result<bool> {
         let wrong = match self.epoch {
             _ if self.group.is_empty() => "the group id is empty: name the group",
             _ if self.member.is_empty() => "a member makes its own id",
-            JOINS if self.topics.as_ref().is_none_or(Vec::is_empty) => "a member that joins names its topics",
-            epoch if epoch < LEAVES => "a member's epoch is -1 or more",
-            epoch => return Ok(epoch == JOINS),
+            JOIN_EPOCH if self.topics.as_ref().is_none_or(Vec::is_empty) => {
+                "a member that joins names its topics"
+            }
+            epoch if epoch < LEAVE_EPOCH => "a member's epoch is -1 or more",
+            epoch => return Ok(epoch == JOIN_EPOCH),
         };
         Err(Error::new(Code::InvalidRequest, wrong))
     }
@@ -124,7 +126,7 @@ impl ShareMembers {
         self.swept_at = now;
         let mut gone = Vec::new();
         for (name, group) in &self.groups {
-            let silent = group.members.iter().filter(|(_, member)| member.gone_at <= now);
+            let silent = group.members.iter().filter(|(_, member)| member.session_deadline <= now);
             gone.extend(silent.map(|(id, _)| (name.clone(), id.clone())));
         }
         gone.iter().for_each(|(group, id)| self.remove(group, id));
@@ -152,12 +154,12 @@ impl ShareMembers {
         topics: &MetadataView,
         bounds: &Settings,
     ) -> Result<HeartbeatResponse> {
-        let (joins, id) = (request.joins()?, request.member.as_str());
-        if request.epoch == LEAVES {
+        let (joins, id) = (request.is_join()?, request.member.as_str());
+        if request.epoch == LEAVE_EPOCH {
             self.remove(&request.group, id);
             return Ok(HeartbeatResponse {
                 member: id.into(),
-                epoch: LEAVES,
+                epoch: LEAVE_EPOCH,
                 heartbeat_interval_ms: 0,
                 assigned: None,
             });
@@ -175,10 +177,12 @@ impl ShareMembers {
         let as_of = (group.epoch, topics.version());
         let stripes = (group.members[id].as_of != as_of).then(|| group.stripes_of(id, topics));
         let member = group.members.get_mut(id).expect("it was there, or has joined");
-        if let Some(stripes) = stripes.filter(|stripes| member.epoch == JOINS || *stripes != member.stripes) {
+        if let Some(stripes) =
+            stripes.filter(|stripes| member.epoch == JOIN_EPOCH || *stripes != member.stripes)
+        {
             (member.stripes, member.epoch) = (stripes, member.epoch.saturating_add(1).max(group.epoch));
         }
-        (member.as_of, member.gone_at) = (as_of, now.plus(millis(stored.session_ms())));
+        (member.as_of, member.session_deadline) = (as_of, now.plus(millis(stored.session_ms())));
         // An older epoch says that an answer was lost.
         let sends_assignment = request.epoch != member.epoch || request.topics.is_some();
         let heartbeat_interval_ms =

@@ -33,7 +33,7 @@ enum Values {
     Number {
         min: u64,
         max: u64,
-        preset: u64,
+        default_value: u64,
     },
     /// The first is the default.
     Words(&'static [&'static str]),
@@ -45,7 +45,7 @@ pub static SHARE_SETTINGS: [ShareSetting; 9] = [
     ShareSetting {
         key: "share.assignment.interval.ms",
         about: "Changes nothing: members get their partitions at once.",
-        values: Values::Number { min: 0, max: HOUR_MS, preset: 0 },
+        values: Values::Number { min: 0, max: HOUR_MS, default_value: 0 },
     },
     ShareSetting {
         key: START,
@@ -55,12 +55,16 @@ pub static SHARE_SETTINGS: [ShareSetting; 9] = [
     ShareSetting {
         key: DELIVERIES,
         about: "So often a record is delivered before it is given up. Without it a queue's own group follows queue.deliveries.max.",
-        values: Values::Number { min: 1, max: u8::MAX as u64, preset: Rules::KAFKA.deliveries_max as u64 },
+        values: Values::Number {
+            min: 1,
+            max: u8::MAX as u64,
+            default_value: Rules::KAFKA.deliveries_max as u64,
+        },
     },
     ShareSetting {
         key: HEARTBEAT,
         about: "Members are to be heard of at least once in this many milliseconds.",
-        values: Values::Number { min: 100, max: HOUR_MS, preset: CONSUMER_HEARTBEAT_MS.1 as u64 },
+        values: Values::Number { min: 100, max: HOUR_MS, default_value: CONSUMER_HEARTBEAT_MS.1 as u64 },
     },
     ShareSetting {
         key: "share.isolation.level",
@@ -70,12 +74,20 @@ pub static SHARE_SETTINGS: [ShareSetting; 9] = [
     ShareSetting {
         key: WINDOW,
         about: "Offsets from the first record of a partition that is not settled to the last that is lent.",
-        values: Values::Number { min: 1, max: SHARE_GROUP_WINDOW_RECORDS.1, preset: Rules::KAFKA.window },
+        values: Values::Number {
+            min: 1,
+            max: SHARE_GROUP_WINDOW_RECORDS.1,
+            default_value: Rules::KAFKA.window,
+        },
     },
     ShareSetting {
         key: LOCK,
         about: "A member has a record for this many milliseconds. Without it a queue's own group follows queue.lock.ms.",
-        values: Values::Number { min: 100, max: 12 * HOUR_MS, preset: Rules::KAFKA.lock.as_millis() as u64 },
+        values: Values::Number {
+            min: 100,
+            max: 12 * HOUR_MS,
+            default_value: Rules::KAFKA.lock.as_millis() as u64,
+        },
     },
     ShareSetting {
         key: RENEW,
@@ -85,15 +97,15 @@ pub static SHARE_SETTINGS: [ShareSetting; 9] = [
     ShareSetting {
         key: SESSION,
         about: "A member is gone when it was not heard of for this many milliseconds.",
-        values: Values::Number { min: 1_000, max: HOUR_MS, preset: CONSUMER_SESSION_MS as u64 },
+        values: Values::Number { min: 1_000, max: HOUR_MS, default_value: CONSUMER_SESSION_MS as u64 },
     },
 ];
 
 impl ShareSetting {
     /// What holds when nothing is set, and its type.
-    pub fn preset(&self) -> (String, SettingType) {
+    pub fn default_value(&self) -> (String, SettingType) {
         match self.values {
-            Values::Number { preset, .. } => (preset.to_string(), SettingType::Int),
+            Values::Number { default_value, .. } => (default_value.to_string(), SettingType::Int),
             Values::Words(["true", ..]) => (true.to_string(), SettingType::Boolean),
             Values::Words(words) => (words[0].to_owned(), SettingType::String),
             Values::Start => ("latest".to_owned(), SettingType::String),

@@ -103,7 +103,7 @@ fn a_start_is_taken_as_kafka_writes_it() {
 
 #[test]
 fn a_group_is_stored_as_lines_of_a_generation_that_no_other_group_has() {
-    let read = ShareChange::Read(vec![TopicId(Uuid::from_u128(7))]);
+    let read = ShareChange::AddTopics(vec![TopicId(Uuid::from_u128(7))]);
     let group = starting("earliest").unwrap().altered(&read).unwrap();
     let stored = group.generation(UnixMillis(1));
     assert_eq!(

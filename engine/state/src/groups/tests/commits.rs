@@ -90,12 +90,12 @@ fn a_group_with_members_is_not_deleted_nor_its_positions_in_what_it_reads() {
     let topics = || ["orders", "others"].into_iter();
     let (_, ids) = node.form(1);
     assert_eq!(node.coordinator.check_delete("g").expect_err("it has members").code, Code::GroupNotEmpty);
-    let responses = node.coordinator.check_forget("g", topics()).expect("a consumer's");
+    let responses = node.coordinator.check_delete_offsets("g", topics()).expect("a consumer's");
     assert_eq!(responses[0].as_ref().expect_err("it reads that").code, Code::GroupSubscribed);
     assert_eq!(responses[1], Ok(()));
     node.leave(&ids[0], None).expect("it is there");
     assert_eq!(node.coordinator.check_delete("g"), Ok(()));
-    assert_eq!(node.coordinator.check_forget("g", topics()), Ok(vec![Ok(()), Ok(())]));
+    assert_eq!(node.coordinator.check_delete_offsets("g", topics()), Ok(vec![Ok(()), Ok(())]));
 }
 
 #[test]
@@ -111,9 +111,9 @@ fn nobody_knows_what_members_that_are_no_consumers_read() {
     node.join(unreadable("consumer"));
     node.pass(FIRST_MS);
     let topics = || ["orders"].into_iter();
-    let refused = node.coordinator.check_forget("connect", topics()).expect_err("not at all");
+    let refused = node.coordinator.check_delete_offsets("connect", topics()).expect_err("not at all");
     assert_eq!(refused.code, Code::GroupNotEmpty);
-    let responses = node.coordinator.check_forget("consumer", topics()).expect("a consumer's");
+    let responses = node.coordinator.check_delete_offsets("consumer", topics()).expect("a consumer's");
     assert_eq!(responses[0].as_ref().expect_err("it may read that").code, Code::GroupSubscribed);
 }
 

@@ -2,7 +2,7 @@
 
 use super::{Metadata, Outcome, invalid};
 use crate::metadata::node::Node;
-use crate::metadata::reshape::{Join, Reshape};
+use crate::metadata::topology::{JoinNode, TopologyChange};
 use flumen_model::node::limits::{NODE_NUMBER_MAX, NODES_MAX, REPLICAS_MAX};
 use flumen_model::{Code, Error, NodeId, Result};
 use std::sync::Arc;
@@ -15,24 +15,24 @@ impl Metadata {
         }
     }
 
-    pub(super) fn reshape(&mut self, reshape: &Reshape) -> Result<Outcome> {
+    pub(super) fn change_topology(&mut self, reshape: &TopologyChange) -> Result<Outcome> {
         self.check_reassignments()?;
         match reshape {
-            Reshape::Join(join) => self.join(join),
-            Reshape::RemoveNode(node) => self.remove_node(*node),
-            Reshape::SetVoters(voters) => self.set_voters(voters),
-            Reshape::Assign(assignments) => self.assign(assignments),
-            Reshape::FinishReassignments(done) => self.finish_reassignments(done),
-            Reshape::Discarded(replicas) => self.discarded(replicas),
-            Reshape::SetReplication(topic, factor) => self.set_replication(*topic, *factor),
-            Reshape::BeginAgain(places) => self.begin_again(places),
-            Reshape::Balance => Ok(self.ask_for_balance()),
-            Reshape::EndBalance(ticket) if self.view().balance_ticket() == Some(*ticket) => {
+            TopologyChange::Join(join) => self.join(join),
+            TopologyChange::RemoveNode(node) => self.remove_node(*node),
+            TopologyChange::SetVoters(voters) => self.set_voters(voters),
+            TopologyChange::Assign(assignments) => self.assign(assignments),
+            TopologyChange::FinishReassignments(done) => self.finish_reassignments(done),
+            TopologyChange::Discarded(replicas) => self.discarded(replicas),
+            TopologyChange::SetReplication(topic, factor) => self.set_replication(*topic, *factor),
+            TopologyChange::RecreateEmpty(places) => self.recreate_empty(places),
+            TopologyChange::Balance => Ok(self.request_balance()),
+            TopologyChange::EndBalance(ticket) if self.view().balance_ticket() == Some(*ticket) => {
                 self.tables_mut().balance_ticket = 0;
-                Ok(Outcome::Reshaped)
+                Ok(Outcome::TopologyChanged)
             }
-            Reshape::EndBalance(_) => Ok(Outcome::Unchanged),
-            Reshape::Throttle(node, side, bytes_per_second) => {
+            TopologyChange::EndBalance(_) => Ok(Outcome::Unchanged),
+            TopologyChange::Throttle(node, side, bytes_per_second) => {
                 let mut node = self.node(*node)?.clone();
                 node.throttles[*side as usize] = *bytes_per_second;
                 Ok(self.put_node(node))
@@ -40,13 +40,13 @@ impl Metadata {
         }
     }
 
-    fn ask_for_balance(&mut self) -> Outcome {
+    fn request_balance(&mut self) -> Outcome {
         let tables = self.tables_mut();
         tables.balance_ticket = tables.version;
-        Outcome::Reshaped
+        Outcome::TopologyChanged
     }
 
-    fn join(&mut self, Join { member, peers, takes_share }: &Join) -> Result<Outcome> {
+    fn join(&mut self, JoinNode { member, peers, rebalances }: &JoinNode) -> Result<Outcome> {
         if !peers.is_reachable() {
             return Err(invalid("a node names a host and a port where the others reach it"));
         }
@@ -68,26 +68,29 @@ impl Metadata {
         }
         self.put_node(Node {
             id,
-            is_later: true,
+            joined_later: true,
             offline: true,
             votes: false,
             joined_at,
             ..Node::from_member(member)
         });
-        Ok(if *takes_share { self.ask_for_balance() } else { Outcome::Reshaped })
+        Ok(if *rebalances { self.request_balance() } else { Outcome::TopologyChanged })
     }
 
     /// The number that is asked for, or for 0 the next one.
-    fn free_number(&self, asked: NodeId) -> Result<NodeId> {
+    fn free_number(&self, requested: NodeId) -> Result<NodeId> {
         let given =
             || self.tables.nodes.iter().map(|node| node.id).chain(self.tables.removed.iter().copied());
-        if given().any(|number| number == asked) {
+        if given().any(|number| number == requested) {
             return Err(invalid(format!(
-                "another directory is or was node {asked}, and no number is given twice: leave --node out, and this one gets a new one"
+                "another directory is or was node {requested}, and no number is given twice: leave --node out, and this one gets a new one"
             )));
         }
-        let number =
-            if asked.0 == 0 { given().max().unwrap_or_default().0.saturating_add(1) } else { asked.0 };
+        let number = if requested.0 == 0 {
+            given().max().unwrap_or_default().0.saturating_add(1)
+        } else {
+            requested.0
+        };
         if self.tables.nodes.len() >= NODES_MAX || number > NODE_NUMBER_MAX {
             let message = format!(
                 "a cluster has at most {NODES_MAX} nodes, numbered up to {NODE_NUMBER_MAX}: remove one, or name a lower number with --node"
@@ -117,7 +120,7 @@ impl Metadata {
         Arc::make_mut(&mut tables.nodes).retain(|node| node.id != id);
         let removed = Arc::make_mut(&mut tables.removed);
         removed.insert(removed.partition_point(|other| *other < id), id);
-        Ok(Outcome::Reshaped)
+        Ok(Outcome::TopologyChanged)
     }
 
     fn set_voters(&mut self, voters: &[NodeId]) -> Result<Outcome> {
@@ -134,6 +137,6 @@ impl Metadata {
         let tables = self.tables_mut();
         Arc::make_mut(&mut tables.nodes).iter_mut().for_each(|node| node.votes = voters.contains(&node.id));
         tables.voters_ticket = tables.version;
-        Ok(Outcome::Reshaped)
+        Ok(Outcome::TopologyChanged)
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{Metadata, Outcome, invalid};
 use crate::metadata::command::{FIRST_DATA_REPLICA, Init};
-use crate::metadata::node::{Announcement, Member, Node, NodeState, are_members, is_sound};
+use crate::metadata::node::{Announcement, Member, Node, NodeState, are_members, is_valid_announcement};
 use crate::metadata::view::ClusterIdentity;
 use flumen_model::node::limits::NODES_MAX;
 use flumen_model::{Code, Error, NodeId, RaftGroupId, Result};
@@ -21,7 +21,7 @@ impl Metadata {
         let members = init.members.iter().map(|member| (member.id, member.directory, member.shards));
         let sound = (1..=NODES_MAX).contains(&members.len())
             && are_members(members, false)
-            && (init.alone().is_some() || init.is_cluster())
+            && (init.standalone_member().is_some() || init.is_cluster())
             && init.next_raft_group >= RaftGroupId::FIRST_DATA
             && init.next_producer.0 >= 0
             && init.next_replica >= FIRST_DATA_REPLICA;
@@ -41,21 +41,21 @@ impl Metadata {
         Ok(Outcome::Initialized)
     }
 
-    pub(super) fn announce(&mut self, said: &Announcement) -> Result<Outcome> {
-        let node = self.node(said.node)?;
-        if node.directory != said.directory {
-            let (id, known) = (said.node, node.directory);
+    pub(super) fn announce(&mut self, announcement: &Announcement) -> Result<Outcome> {
+        let node = self.node(announcement.node)?;
+        if node.directory != announcement.directory {
+            let (id, known) = (announcement.node, node.directory);
             return Err(invalid(format!(
                 "node {id} has directory {known}, and this is {}: another disk does not take over a number by itself",
-                said.directory
+                announcement.directory
             )));
         }
-        if !is_sound(said.batch_bytes_max, &said.rack, &said.addresses) {
+        if !is_valid_announcement(announcement.batch_bytes_max, &announcement.rack, &announcement.addresses) {
             return Err(invalid(
                 "a node names a host and a port for each of its listeners, and the largest batch that its journal takes",
             ));
         }
-        let Announcement { batch_bytes_max, rack, addresses, .. } = said.clone();
+        let Announcement { batch_bytes_max, rack, addresses, .. } = announcement.clone();
         Ok(self.put_node(Node {
             batch_bytes_max,
             rack,
@@ -75,7 +75,7 @@ impl Metadata {
         let node = Node { state, offline: old.offline || state == NodeState::Lost, ..old.clone() };
         if !node.stays() {
             self.check_reassignments()?;
-            if old.counts() && self.tables.size() == 1 {
+            if old.is_eligible() && self.tables.size() == 1 {
                 return Err(invalid(format!("node {} is the last one: let another one join first", node.id)));
             }
         }

@@ -1,11 +1,11 @@
 //! Partitions that go to other replicas. An aim only ever adds replicas; those that leave are retired when it is reached, and
 //! forgotten when their files are gone. So an aim may be changed or taken back at any moment.
 
-use super::replace::begin_again;
-use super::{Metadata, Outcome, ids_used_up};
+use super::replace::recreate_empty;
+use super::{Metadata, Outcome, ids_exhausted};
 use crate::metadata::factor::ReplicationFactor;
-use crate::metadata::reshape::Assignment;
 use crate::metadata::topic::{Move, Partition, Place, Replica, Replicas, Topic};
+use crate::metadata::topology::Assignment;
 use crate::metadata::view::MetadataView;
 use flumen_model::node::limits::{REASSIGNMENT_REPLICAS_MAX, REPLICAS_MAX};
 use flumen_model::{Code, Error, RaftGroupId, Result, TopicId};
@@ -23,7 +23,7 @@ pub(super) struct IdAllocator {
 impl IdAllocator {
     pub(super) fn replica(&mut self, (node, shard): Place) -> Result<Replica> {
         let id = ReplicaId(self.next_replica);
-        self.next_replica = id.0.checked_add(1).ok_or_else(ids_used_up)?;
+        self.next_replica = id.0.checked_add(1).ok_or_else(ids_exhausted)?;
         Ok(Replica { id, node, shard })
     }
 }
@@ -54,7 +54,7 @@ impl MetadataView {
                     node.shards - 1
                 ));
             }
-            if node.is_arriving() {
+            if node.is_joining() {
                 return refused(format!(
                     "node {id} has not heard from the others yet: do they reach its --peer?"
                 ));
@@ -81,14 +81,14 @@ impl Metadata {
         change: impl Fn(&mut Partition, &T, &mut IdAllocator) -> Result<()>,
     ) -> Result<Outcome> {
         let view = self.view();
-        let mut giver = IdAllocator { next_replica: self.next_replica, ticket: view.version() + 1 };
+        let mut ids = IdAllocator { next_replica: self.next_replica, ticket: view.version() + 1 };
         let mut topics: BTreeMap<TopicId, (&Topic, Topic)> = BTreeMap::new();
         for (raft_group, how) in changes {
             let Some((old, partition)) = view.partition(*raft_group) else { continue };
             let (_, new) = topics.entry(old.id).or_insert_with(|| (old, Topic::clone(old)));
-            change(&mut new.partitions[partition.number.0 as usize], how, &mut giver)?;
+            change(&mut new.partitions[partition.number.0 as usize], how, &mut ids)?;
         }
-        self.next_replica = giver.next_replica;
+        self.next_replica = ids.next_replica;
         let mut outcome = Outcome::Unchanged;
         for (old, mut new) in topics.into_values().filter(|(old, new)| *old != new) {
             let changed = old.partitions.iter().zip(&new.partitions).filter(|(old, new)| old != new);
@@ -96,19 +96,19 @@ impl Metadata {
             // Kafka's tools change a topic's factor partition by partition.
             let was_single = old.replication.is_single();
             if new.partitions.iter().all(|partition| partition.is_single != was_single) {
-                new.replication = ReplicationFactor::Asked(if was_single { REPLICAS_MAX as u16 } else { 1 });
+                new.replication = ReplicationFactor::Fixed(if was_single { REPLICAS_MAX as u16 } else { 1 });
             }
             self.tables_mut().put(Arc::new(new));
-            outcome = Outcome::Reshaped;
+            outcome = Outcome::TopologyChanged;
         }
         Ok(outcome)
     }
 
     pub(super) fn assign(&mut self, assignments: &[(RaftGroupId, Assignment)]) -> Result<Outcome> {
         let view = self.view();
-        self.edit(assignments, |partition, Assignment { places, is_single }, giver| {
+        self.edit(assignments, |partition, Assignment { places, is_single }, ids| {
             view.check_places(partition, places)?;
-            set_target(partition, places, giver)?;
+            set_target(partition, places, ids)?;
             partition.is_single = is_single.unwrap_or(partition.is_single);
             Ok(())
         })
@@ -139,27 +139,27 @@ impl Metadata {
         Ok(if **self.topic(id)? == topic { Outcome::Unchanged } else { self.put(topic) })
     }
 
-    pub(super) fn begin_again(&mut self, places: &[(RaftGroupId, Place)]) -> Result<Outcome> {
+    pub(super) fn recreate_empty(&mut self, places: &[(RaftGroupId, Place)]) -> Result<Outcome> {
         let view = self.view();
-        self.edit(places, |partition, place, giver| {
+        self.edit(places, |partition, place, ids| {
             view.check_places(partition, &[*place])?;
             partition.retired.extend(partition.replicas.drain(..));
             partition.retired.retain(|replica| replica.place() != *place);
-            partition.replicas.push(giver.replica(*place)?);
-            begin_again(partition);
+            partition.replicas.push(ids.replica(*place)?);
+            recreate_empty(partition);
             Ok(())
         })
     }
 }
 
 /// Has a partition want its replicas there. Another order of the same voters is no move: only another one shall lead.
-fn set_target(partition: &mut Partition, places: &[Place], giver: &mut IdAllocator) -> Result<()> {
+fn set_target(partition: &mut Partition, places: &[Place], ids: &mut IdAllocator) -> Result<()> {
     let old = partition.places();
     let is_same = old.len() == places.len()
         && places.iter().all(|place| old.contains(place))
         && (places.len() == REPLICAS_MAX || places[0] == old[0]);
     let replica =
-        |place: &Place| partition.at(*place).map_or_else(|| giver.replica(*place), |known| Ok(*known));
+        |place: &Place| partition.at(*place).map_or_else(|| ids.replica(*place), |known| Ok(*known));
     let mut replicas: Replicas = places.iter().map(replica).collect::<Result<_>>()?;
     let is_elsewhere = |replica: &Replica| !places.contains(&replica.place());
     replicas.extend(partition.replicas.iter().copied().filter(is_elsewhere));
@@ -172,7 +172,7 @@ fn set_target(partition: &mut Partition, places: &[Place], giver: &mut IdAllocat
                 (reassignment.original, reassignment.was_single)
             });
         partition.reassignment = Some(Box::new(Move {
-            ticket: giver.ticket,
+            ticket: ids.ticket,
             target_len: places.len(),
             original: before,
             was_single,

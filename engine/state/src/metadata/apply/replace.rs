@@ -3,7 +3,7 @@
 //! a single replica whose log is damaged.
 
 use super::reassignments::IdAllocator;
-use super::{Metadata, Outcome, ids_used_up, invalid};
+use super::{Metadata, Outcome, ids_exhausted, invalid};
 use crate::metadata::node::{Member, Node};
 use crate::metadata::topic::{InitialReplicas, Partition, Topic};
 use flumen_model::{Code, Error, NodeId, RaftGroupId, Result, ShardId, TopicId};
@@ -23,14 +23,14 @@ impl Metadata {
         }
         self.check_new_directory(&old, new)?;
         let lost = self.stored_on(new.id);
-        self.edit(&lost, |partition, (), giver| replace_replica(partition, new, giver))?;
+        self.edit(&lost, |partition, (), ids| replace_replica(partition, new, ids))?;
         self.forget_purges(new.id);
         let Member { directory, shards, batch_bytes_max, .. } = *new;
         Ok(self.put_node(Node {
             directory,
             shards,
             batch_bytes_max,
-            is_later: true,
+            joined_later: true,
             is_rebuilding: true,
             ..old
         }))
@@ -59,7 +59,7 @@ impl Metadata {
             return Err(Error::new(Code::Busy, message));
         }
         replica.id = ReplicaId(self.next_replica);
-        self.next_replica = self.next_replica.checked_add(1).ok_or_else(ids_used_up)?;
+        self.next_replica = self.next_replica.checked_add(1).ok_or_else(ids_exhausted)?;
         let topic = Arc::new(topic);
         self.tables_mut().put(topic.clone());
         Ok(Outcome::Topic(topic))
@@ -126,24 +126,24 @@ impl Metadata {
 }
 
 /// Puts a new replica in the place of the lost one, if that was wanted.
-fn replace_replica(partition: &mut Partition, new: &Member, giver: &mut IdAllocator) -> Result<()> {
+fn replace_replica(partition: &mut Partition, new: &Member, ids: &mut IdAllocator) -> Result<()> {
     partition.retired.retain(|replica| replica.node != new.id);
     let wanted = partition.places();
     partition.replicas.retain(|replica| replica.node != new.id || wanted.contains(&replica.place()));
     let is_only = partition.replicas.len() == 1;
-    partition.reassignment.iter_mut().for_each(|reassignment| reassignment.ticket = giver.ticket);
+    partition.reassignment.iter_mut().for_each(|reassignment| reassignment.ticket = ids.ticket);
     let Some(replica) = partition.replicas.iter_mut().find(|replica| replica.node == new.id) else {
         return Ok(());
     };
-    *replica = giver.replica((new.id, ShardId(replica.shard.0 % new.shards)))?;
+    *replica = ids.replica((new.id, ShardId(replica.shard.0 % new.shards)))?;
     if is_only {
-        begin_again(partition);
+        recreate_empty(partition);
     }
     Ok(())
 }
 
 /// Has a partition begin with nothing, on the one replica that it has.
-pub(super) fn begin_again(partition: &mut Partition) {
+pub(super) fn recreate_empty(partition: &mut Partition) {
     partition.initial_replicas = InitialReplicas { lowest: partition.replicas[0].id, count: 1 };
     partition.leader_epoch_base = partition.leader_epoch_base.saturating_add(EPOCHS_PER_INCARNATION);
     partition.reassignment = None;

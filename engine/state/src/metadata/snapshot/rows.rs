@@ -3,10 +3,10 @@
 use crate::metadata::factor::ReplicationFactor;
 use crate::metadata::flat::{Reader, put_count, put_fixed, put_list, put_string};
 use crate::metadata::node::read_flag;
-use crate::metadata::reshape::{put_place, read_place};
 use crate::metadata::topic::{
     InitialReplicas, Move, Partition, Replica, Replicas, Tombstone, Topic, Unpurged,
 };
+use crate::metadata::topology::{put_place, read_place};
 use bytes::{BufMut, BytesMut};
 use flumen_model::node::limits::TOPIC_PARTITIONS_MAX;
 use flumen_model::node::topic::{TopicName, TopicSettings};

@@ -20,7 +20,7 @@ fn golden() -> Vec<(Command, &'static str)> {
 /// What only a cluster writes.
 fn clustered() -> Vec<(Command, &'static str)> {
     let init = Init::cluster(DIRECTORY, members(2, 3), UnixMillis(5));
-    let create = CreateTopic { replication: ReplicationFactor::Asked(2), ..create("ab", 3) };
+    let create = CreateTopic { replication: ReplicationFactor::Fixed(2), ..create("ab", 3) };
     let purge = Command::PurgeDone { topic: id(), node: NodeId(3), shard: ShardId(0x0102) };
     vec![
         (

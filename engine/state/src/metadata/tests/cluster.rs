@@ -47,9 +47,9 @@ impl Group {
         &mut self,
         topic: &str,
         partitions: u32,
-        asked: i16,
+        requested: i16,
     ) -> Result<Arc<Topic>> {
-        let replication = self.machine.view().replication_factor(asked)?;
+        let replication = self.machine.view().replication_factor(requested)?;
         let command = CreateTopic { replication, ..create(topic, partitions) };
         self.apply(Command::CreateTopic(command)).map(topic_of)
     }
@@ -168,10 +168,10 @@ fn a_node_that_is_alone_is_asked_for_nothing_that_older_releases_cannot_read() {
     let mut raft_group = Group::born(1);
     let factor = raft_group.machine.view().replication_factor(1);
     assert_eq!(factor, Ok(ReplicationFactor::Cluster), "it keeps no difference between 1 and -1");
-    let asked = CreateTopic { replication: ReplicationFactor::Asked(1), ..create("orders", 1) };
+    let requested = CreateTopic { replication: ReplicationFactor::Fixed(1), ..create("orders", 1) };
     let draining = Command::SetNodeState { node: NodeId::FIRST, state: NodeState::Draining };
     let announced = Announcement { directory: DIRECTORY, ..announcement(1) };
-    for newer in [Command::CreateTopic(asked), draining, Command::Announce(announced)] {
+    for newer in [Command::CreateTopic(requested), draining, Command::Announce(announced)] {
         assert_eq!(raft_group.refused(newer).code, Code::InvalidRequest);
     }
     assert_eq!(raft_group.machine.snapshot()[..2], [1, 0]);

@@ -11,7 +11,7 @@ const NODES_MAX: u32 = 5;
 
 #[derive(Clone, Debug)]
 enum Step {
-    Create { name: u8, partitions: u32, random: u64, asked: i16 },
+    Create { name: u8, partitions: u32, random: u64, requested: i16 },
     Delete { topic: usize },
     Alter { topic: usize, value: u8 },
     Add { topic: usize, partitions: u32 },
@@ -29,7 +29,7 @@ fn step() -> impl Strategy<Value = Step> {
     let (topic, node) = (0..20_usize, 0..NODES_MAX + 2);
     prop_oneof![
         6 => (0..12_u8, 0..5_u32, any::<u64>(), -1..4_i16)
-            .prop_map(|(name, partitions, random, asked)| Step::Create { name, partitions, random, asked }),
+            .prop_map(|(name, partitions, random, requested)| Step::Create { name, partitions, random, requested }),
         2 => topic.clone().prop_map(|topic| Step::Delete { topic }),
         2 => (topic.clone(), 0..4_u8).prop_map(|(topic, value)| Step::Alter { topic, value }),
         2 => (topic.clone(), 0..8_u32).prop_map(|(topic, partitions)| Step::Add { topic, partitions }),
@@ -52,8 +52,10 @@ fn command(state: &Metadata, step: &Step) -> Option<Command> {
     let alive = |place: usize| view.topics().nth(place).map_or(TopicId::from_random(1), |topic| topic.id);
     let dead = |place: usize| view.tombstones().nth(place).map_or(TopicId::from_random(1), |tomb| tomb.topic);
     Some(match *step {
-        Step::Create { name, partitions, random, asked } => Command::CreateTopic(CreateTopic {
-            replication: view.replication_factor(asked).unwrap_or(ReplicationFactor::Asked(asked as u16)),
+        Step::Create { name, partitions, random, requested } => Command::CreateTopic(CreateTopic {
+            replication: view
+                .replication_factor(requested)
+                .unwrap_or(ReplicationFactor::Fixed(requested as u16)),
             id_bits: u128::from(random),
             partitions_per_shard_max: 9,
             ..create(&format!("topic-{name}"), partitions)
@@ -115,7 +117,7 @@ fn check(state: &Metadata, next: RaftGroupId) {
             let held = held.remove(&(node.id, shard)).unwrap_or(0) + unpurged;
             assert_eq!(state.held_by(node.id, shard) as usize, held);
             // A new disk with fewer shards takes all that the old one had.
-            assert!(held <= 9 || node.is_later, "the limit holds");
+            assert!(held <= 9 || node.joined_later, "the limit holds");
         }
     }
     assert!(held.is_empty(), "replicas lie on shards that are there");

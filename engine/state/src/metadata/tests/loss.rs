@@ -61,8 +61,8 @@ proptest! {
         offline in prop::collection::vec(1..7_u32, 0..4),
     ) {
         let mut raft_group = Group::cluster(nodes, 2);
-        for (number, (partitions, asked)) in topics.into_iter().enumerate() {
-            raft_group.create_replicated(&format!("t{number}"), partitions, asked).expect("room");
+        for (number, (partitions, requested)) in topics.into_iter().enumerate() {
+            raft_group.create_replicated(&format!("t{number}"), partitions, requested).expect("room");
         }
         let now = standing(&raft_group, &offline);
         for (node, partitions) in stop_with(&now) {

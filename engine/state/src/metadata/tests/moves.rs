@@ -4,14 +4,14 @@ use super::cluster::{address, announcement, member};
 use super::*;
 use proptest::prelude::*;
 
-fn join(machine: u32, number: u32, shards: u16) -> Reshape {
+fn join(machine: u32, number: u32, shards: u16) -> TopologyChange {
     let member = Member { id: NodeId(number), ..member(machine, shards) };
-    Reshape::Join(Join { member, peers: address("new", machine as u16), takes_share: true })
+    TopologyChange::Join(JoinNode { member, peers: address("new", machine as u16), rebalances: true })
 }
 
-fn assign(raft_group: RaftGroupId, nodes: &[u32]) -> Reshape {
+fn assign(raft_group: RaftGroupId, nodes: &[u32]) -> TopologyChange {
     let places = nodes.iter().map(|node| (NodeId(*node), ShardId(0))).collect();
-    Reshape::Assign(vec![(raft_group, Assignment { places, is_single: Some(nodes.len() == 1) })])
+    TopologyChange::Assign(vec![(raft_group, Assignment { places, is_single: Some(nodes.len() == 1) })])
 }
 
 fn nodes(replicas: &[Replica]) -> Vec<u32> {
@@ -48,7 +48,7 @@ impl Group {
     /// What ends the moves that are under way now.
     fn finish(&self) -> Command {
         let view = self.machine.view();
-        Reshape::FinishReassignments(
+        TopologyChange::FinishReassignments(
             view.partitions()
                 .filter_map(|one| Some((one.raft_group, one.reassignment.as_ref()?.ticket)))
                 .collect(),
@@ -75,7 +75,8 @@ fn a_replica_that_leaves_is_retired_only_by_the_end_of_the_newest_aim() {
     assert!(raft_group.partition(id).replicas[0].id > retired[1].id);
     raft_group.run(assign(id, &[5, 1, 3]).into());
     raft_group.run(raft_group.finish());
-    raft_group.run(Reshape::Discarded(retired.iter().map(|replica| (id, replica.id)).collect()).into());
+    raft_group
+        .run(TopologyChange::Discarded(retired.iter().map(|replica| (id, replica.id)).collect()).into());
     assert_eq!(nodes(&raft_group.partition(id).retired), [2]);
 }
 
@@ -95,25 +96,28 @@ fn a_topic_that_is_deleted_on_its_way_is_purged_wherever_it_was() {
 #[test]
 fn a_node_goes_only_without_replicas_and_vote_and_its_number_is_never_given_again() {
     let (mut raft_group, id) = Group::with_partition();
-    let remove = || Reshape::RemoveNode(NodeId(3)).into();
+    let remove = || TopologyChange::RemoveNode(NodeId(3)).into();
     raft_group.run(set(3, NodeState::Leaving));
     raft_group.run(assign(id, &[1, 2, 4]).into());
-    raft_group.run(Reshape::SetVoters([1, 2, 4].map(NodeId).into()).into());
+    raft_group.run(TopologyChange::SetVoters([1, 2, 4].map(NodeId).into()).into());
     assert!(raft_group.refused(remove()).message.contains("still needed"));
     raft_group.run(raft_group.finish());
     assert!(raft_group.refused(assign(id, &[1, 2, 3]).into()).message.contains("is leaving"));
-    assert_eq!((raft_group.run(remove()), raft_group.run(remove())), (Outcome::Reshaped, Outcome::Unchanged));
+    assert_eq!(
+        (raft_group.run(remove()), raft_group.run(remove())),
+        (Outcome::TopologyChanged, Outcome::Unchanged)
+    );
     for taken in [3, 4] {
         assert!(raft_group.refused(join(9, taken, 1).into()).message.contains("no number is given twice"));
     }
     assert_eq!(
         (raft_group.run(join(9, 0, 1).into()), raft_group.run(join(9, 0, 1).into())),
-        (Outcome::Reshaped, Outcome::Unchanged)
+        (Outcome::TopologyChanged, Outcome::Unchanged)
     );
     assert!(raft_group.machine.view().nodes().iter().map(|node| node.id.0).eq([1, 2, 4, 5, 6]));
     assert!(
         raft_group
-            .refused(Reshape::SetVoters([1, 2].map(NodeId).into()).into())
+            .refused(TopologyChange::SetVoters([1, 2].map(NodeId).into()).into())
             .message
             .contains("two would stop")
     );
@@ -133,7 +137,7 @@ fn nodes_that_the_others_never_reach_get_no_replica() {
 #[test]
 fn nothing_changes_its_shape_before_all_nodes_can_read_that() {
     let mut raft_group = Group::cluster(3, 1);
-    for command in [join(4, 0, 1).into(), Reshape::Balance.into(), set(1, NodeState::Leaving)] {
+    for command in [join(4, 0, 1).into(), TopologyChange::Balance.into(), set(1, NodeState::Leaving)] {
         assert!(raft_group.refused(command).message.contains("finalize"));
     }
 }
@@ -144,17 +148,17 @@ fn the_bytes_of_moves_never_change() {
     let topic = raft_group.machine.view().partition_ref(id).expect("it is there").topic;
     let commands = [
         join(6, 300, 2),
-        Reshape::SetVoters(vec![NodeId(2)]),
+        TopologyChange::SetVoters(vec![NodeId(2)]),
         assign(id, &[4]),
-        Reshape::FinishReassignments(vec![(id, 7)]),
-        Reshape::BeginAgain(vec![(id, (NodeId(2), ShardId(0)))]),
-        Reshape::Discarded(vec![(id, ReplicaId(19))]),
-        Reshape::SetReplication(topic, ReplicationFactor::Asked(3)),
+        TopologyChange::FinishReassignments(vec![(id, 7)]),
+        TopologyChange::RecreateEmpty(vec![(id, (NodeId(2), ShardId(0)))]),
+        TopologyChange::Discarded(vec![(id, ReplicaId(19))]),
+        TopologyChange::SetReplication(topic, ReplicationFactor::Fixed(3)),
         assign(id, &[2, 3, 4]),
-        Reshape::Balance,
-        Reshape::EndBalance(1),
-        Reshape::Throttle(NodeId(1), Side::Follower, 9),
-        Reshape::RemoveNode(NodeId(5)),
+        TopologyChange::Balance,
+        TopologyChange::EndBalance(1),
+        TopologyChange::Throttle(NodeId(1), ThrottleSide::Follower, 9),
+        TopologyChange::RemoveNode(NodeId(5)),
     ]
     .map(Command::from);
     raft_group.run(set(5, NodeState::Lost));
@@ -189,9 +193,9 @@ fn drawn(raft_group: &Group, (turn, kind, node): (u32, u8, u32), places: Places)
     match kind {
         0 => join(turn, 0, 2).into(),
         1 => set(node, [NodeState::Active, NodeState::Leaving, NodeState::Lost][places.len() - 1]),
-        2 => Reshape::RemoveNode(NodeId(node)).into(),
+        2 => TopologyChange::RemoveNode(NodeId(node)).into(),
         3 => raft_group.finish(),
-        4 => Reshape::BeginAgain(vec![(id, places[0])]).into(),
+        4 => TopologyChange::RecreateEmpty(vec![(id, places[0])]).into(),
         5 => Command::ReplaceNode(Member { id: NodeId(node), ..member(turn, 1) }),
         7 => Command::Announce(Announcement {
             directory: view.node(NodeId(node)).map(|known| known.directory).unwrap_or_default(),
@@ -199,6 +203,7 @@ fn drawn(raft_group: &Group, (turn, kind, node): (u32, u8, u32), places: Places)
             ..announcement(node)
         }),
         6 if node == 1 => Command::DeleteTopic { topic: topic.id },
-        _ => Reshape::Assign(vec![(id, Assignment { is_single: Some(places.len() == 1), places })]).into(),
+        _ => TopologyChange::Assign(vec![(id, Assignment { is_single: Some(places.len() == 1), places })])
+            .into(),
     }
 }

@@ -33,12 +33,14 @@ fn the_number_of_replicas_is_what_the_cluster_can_give() {
         (5, [(-1, 3), (1, 1), (2, 3), (3, 3), (5, 0)]),
     ];
     for (nodes, row) in table {
-        for (asked, replicas) in row {
+        for (requested, replicas) in row {
             let mut raft_group = Group::cluster(nodes, 1);
-            match raft_group.create_replicated("orders", 1, asked) {
-                Ok(topic) => assert_eq!(topic.partitions[0].replicas.len(), replicas, "{asked} of {nodes}"),
+            match raft_group.create_replicated("orders", 1, requested) {
+                Ok(topic) => {
+                    assert_eq!(topic.partitions[0].replicas.len(), replicas, "{requested} of {nodes}")
+                }
                 Err(error) => {
-                    assert_eq!((error.code.kafka(), replicas), (38, 0), "{asked} of {nodes}: {error}");
+                    assert_eq!((error.code.kafka(), replicas), (38, 0), "{requested} of {nodes}: {error}");
                 }
             }
             for never in [0, -2, i16::MIN, i16::MAX] {
@@ -70,28 +72,28 @@ fn a_node_that_is_alone_takes_1_and_the_clusters_number_and_refuses_more() {
 #[test]
 fn a_committed_number_of_replicas_is_checked_again() {
     let mut raft_group = Group::cluster(2, 1);
-    let command = CreateTopic { replication: ReplicationFactor::Asked(3), ..create("orders", 1) };
+    let command = CreateTopic { replication: ReplicationFactor::Fixed(3), ..create("orders", 1) };
     assert_eq!(raft_group.refused(Command::CreateTopic(command)).code, Code::InvalidReplication);
 }
 
 #[test]
 fn a_topic_remembers_whether_it_follows_the_cluster() {
     let mut raft_group = Group::cluster(3, 1);
-    let asked = |raft_group: &mut Group, name: &str, number| {
+    let requested = |raft_group: &mut Group, name: &str, number| {
         raft_group.create_replicated(name, 1, number).expect("three nodes give it").replication
     };
-    assert_eq!(asked(&mut raft_group, "follows", -1), ReplicationFactor::Cluster);
-    assert_eq!(asked(&mut raft_group, "one", 1), ReplicationFactor::Asked(1));
+    assert_eq!(requested(&mut raft_group, "follows", -1), ReplicationFactor::Cluster);
+    assert_eq!(requested(&mut raft_group, "one", 1), ReplicationFactor::Fixed(1));
     let again = Metadata::restore(&raft_group.machine.snapshot()).expect("its own bytes").view();
     let of = |name| again.topic(name).expect("there").replication;
-    assert_eq!((of("follows"), of("one")), (ReplicationFactor::Cluster, ReplicationFactor::Asked(1)));
+    assert_eq!((of("follows"), of("one")), (ReplicationFactor::Cluster, ReplicationFactor::Fixed(1)));
 }
 
 #[test]
 fn new_partitions_have_as_many_replicas_as_the_topic_asked_for() {
     let mut raft_group = Group::cluster(3, 1);
-    for (name, asked, replicas) in [("one", 1, 1), ("all", -1, 3)] {
-        let topic = raft_group.create_replicated(name, 1, asked).expect("three nodes give it");
+    for (name, requested, replicas) in [("one", 1, 1), ("all", -1, 3)] {
+        let topic = raft_group.create_replicated(name, 1, requested).expect("three nodes give it");
         let grown = topic_of(raft_group.run(Group::add(topic.id, 4)));
         assert!(grown.partitions.iter().all(|partition| partition.replicas.len() == replicas));
     }
@@ -100,8 +102,8 @@ fn new_partitions_have_as_many_replicas_as_the_topic_asked_for() {
 #[test]
 fn of_two_nodes_the_first_votes_and_leads_and_the_other_has_copies() {
     let mut raft_group = Group::cluster(2, 1);
-    for (name, asked) in [("one", 1), ("two", 2)] {
-        let topic = raft_group.create_replicated(name, 5, asked).expect("two nodes give it");
+    for (name, requested) in [("one", 1), ("two", 2)] {
+        let topic = raft_group.create_replicated(name, 5, requested).expect("two nodes give it");
         assert!(topic.partitions.iter().all(|partition| match partition.voters() {
             [voter] => voter.node == NodeId::FIRST,
             _ => false,
@@ -234,15 +236,15 @@ proptest! {
     fn leaders_are_spread_within_one_and_replicas_within_two(
         nodes in 3..9_u32,
         shards in 1..4_u16,
-        asked in prop_oneof![Just(1_i16), Just(-1)],
+        requested in prop_oneof![Just(1_i16), Just(-1)],
         topics in prop::collection::vec(1..12_u32, 1..12),
     ) {
         let mut raft_group = Group::cluster(nodes, shards);
         // With more nodes than replicas, an even spread of the leaders comes first.
-        let apart = if nodes == 3 || asked == 1 { 1 } else { 2 };
+        let apart = if nodes == 3 || requested == 1 { 1 } else { 2 };
         let mut all = Vec::new();
         for (number, partitions) in topics.into_iter().enumerate() {
-            let topic = raft_group.create_replicated(&format!("t{number}"), partitions, asked).expect("room");
+            let topic = raft_group.create_replicated(&format!("t{number}"), partitions, requested).expect("room");
             let (leads, held) = counts(&topic.partitions, nodes);
             prop_assert!(spread(&leads) <= 1 && spread(&held) <= apart, "of a topic: {leads:?} {held:?}");
             all.extend(topic.partitions.clone());

@@ -1,9 +1,8 @@
 //! The producer's engine: places records in lines, sends lines' batches to the shards that lead them, and reports each
 //! record's fate. The order of records of a partition is the order of calls. Never loses a record without a word.
 
-use crate::core::agenda::Agenda;
-use crate::core::calls::{CallId, OnLoss, Route, expired, is_passing};
-use crate::core::chance::Backoff;
+use crate::core::backoff::Backoff;
+use crate::core::calls::{CallId, OnLoss, Route, expired, is_retriable};
 use crate::core::link::Endpoint;
 use crate::core::moment::{Moment, earlier};
 use crate::core::producer::flushes::Flushes;
@@ -11,6 +10,7 @@ use crate::core::producer::send_queue::{Finished, Identity, SendQueue};
 use crate::core::producer::settings::ProducerSettings;
 use crate::core::producer::values::{Done, RecordRef};
 use crate::core::routes::Lookup;
+use crate::core::schedule::Schedule;
 use crate::core::session::{Engine, Notice, Session};
 use crate::record::{NewRecord, RecordMetadata};
 use crate::settings::Settings;
@@ -57,7 +57,7 @@ pub struct ProducerEngine {
     session: Session,
     settings: ProducerSettings,
     queues: BTreeMap<RaftGroupId, PartitionQueue>,
-    agenda: Agenda<RaftGroupId>,
+    schedule: Schedule<RaftGroupId>,
     /// Batches in flight on each shard's connection, in order.
     flights: BTreeMap<Endpoint, VecDeque<(u32, RaftGroupId)>>,
     waiting: VecDeque<Waiting>,
@@ -85,7 +85,7 @@ impl ProducerEngine {
             session: Session::new(settings)?,
             settings: producer,
             queues: BTreeMap::new(),
-            agenda: Agenda::default(),
+            schedule: Schedule::default(),
             flights: BTreeMap::new(),
             waiting: VecDeque::new(),
             stickies: BTreeMap::new(),
@@ -157,7 +157,7 @@ impl ProducerEngine {
         let appended = queue.send_queue.append(record, tag, now, &mut self.next_batch);
         self.flushes.batches_closed(batches_before..self.next_batch);
         self.buffered_bytes += appended.map_err(Obstacle::Never)?;
-        self.agenda.schedule(raft_group, now);
+        self.schedule.schedule(raft_group, now);
         Ok(())
     }
 
@@ -207,12 +207,12 @@ impl ProducerEngine {
     fn request_identity(&mut self, now: Moment) {
         if self.identity_call.is_none() {
             let route = Route::Shard(ShardId(0));
-            self.identity_call = Some(self.session.call(InitProducerRequest {}, route, OnLoss::Again, now));
+            self.identity_call = Some(self.session.call(InitProducerRequest {}, route, OnLoss::Retry, now));
         }
     }
 
     fn schedule_all(&mut self, now: Moment) {
-        self.queues.keys().for_each(|raft_group| self.agenda.schedule(*raft_group, now));
+        self.queues.keys().for_each(|raft_group| self.schedule.schedule(*raft_group, now));
     }
 
     fn handle_notice(&mut self, notice: Notice, now: Moment) {
@@ -283,7 +283,7 @@ impl ProducerEngine {
 
     fn fail_queue(&mut self, raft_group: RaftGroupId) {
         let Some(mut queue) = self.queues.remove(&raft_group) else { return };
-        self.agenda.remove(raft_group);
+        self.schedule.remove(raft_group);
         let mut finished = Vec::new();
         let again = self.session.routes().known(&queue.topic).is_some_and(|topic| topic.id != queue.topic_id);
         let error = if again { another_topic(&queue.topic) } else { no_topic(&queue.topic) };
@@ -307,7 +307,7 @@ impl ProducerEngine {
         if misrouted {
             self.session.routes().invalidate();
         }
-        self.agenda.schedule(raft_group, now);
+        self.schedule.schedule(raft_group, now);
     }
 
     fn identified(&mut self, result: Result<Bytes>, now: Moment) {
@@ -319,7 +319,7 @@ impl ProducerEngine {
                 self.schedule_all(now);
             }
             // Whoever waits has a deadline of its own.
-            Err(error) if is_passing(&error) => self.request_identity(now),
+            Err(error) if is_retriable(&error) => self.request_identity(now),
             Err(error) => self.refuse_waiting(&error),
         }
     }
@@ -381,8 +381,8 @@ impl ProducerEngine {
         self.enqueue(&record, tag, now)
     }
 
-    fn run_agenda(&mut self, now: Moment) {
-        while let Some(raft_group) = self.agenda.take_due(now) {
+    fn run_schedule(&mut self, now: Moment) {
+        while let Some(raft_group) = self.schedule.take_due(now) {
             self.run_queue(raft_group, now);
         }
     }
@@ -393,7 +393,7 @@ impl ProducerEngine {
         self.renew(raft_group, now);
         while self.send_one(raft_group, now) {}
         if let Some(next) = self.queues[&raft_group].send_queue.deadline(now, timeout) {
-            self.agenda.schedule(raft_group, next);
+            self.schedule.schedule(raft_group, next);
         }
     }
 
@@ -477,7 +477,7 @@ impl Engine for ProducerEngine {
             let before = (self.enqueued, self.buffered_bytes);
             self.enqueue_waiting(now);
             self.run_flushes(now);
-            self.run_agenda(now);
+            self.run_schedule(now);
             // What was just finished may have made room for more.
             if self.waiting.is_empty() || before == (self.enqueued, self.buffered_bytes) {
                 break;
@@ -490,7 +490,7 @@ impl Engine for ProducerEngine {
     }
 
     fn deadline(&self, now: Moment) -> Option<Moment> {
-        let queues = self.agenda.first();
+        let queues = self.schedule.first();
         let timeout = self.session.settings().delivery_timeout;
         let waiting = self.waiting.front().map(|first| first.since.plus(timeout));
         earlier(earlier(queues, waiting), self.session.deadline(now))

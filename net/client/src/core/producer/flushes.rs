@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 struct Flush {
     tag: u64,
     /// Records taken before it; all of them must be in a batch first.
-    taken: u64,
+    accepted: u64,
     /// Then all batches below this must be finished.
     below: Option<u64>,
 }
@@ -20,8 +20,8 @@ pub(crate) struct Flushes {
 }
 
 impl Flushes {
-    pub(crate) fn begin(&mut self, tag: u64, taken: u64) {
-        self.waiting.push(Flush { tag, taken, below: None });
+    pub(crate) fn begin(&mut self, tag: u64, accepted: u64) {
+        self.waiting.push(Flush { tag, accepted, below: None });
     }
 
     pub(crate) fn batch_finished(&mut self, batch: u64) {
@@ -33,13 +33,13 @@ impl Flushes {
     }
 
     /// Whether open batches must be closed now, because a flush has all its records in batches.
-    pub(crate) fn must_close(&self, placed: u64) -> bool {
-        self.waiting.iter().any(|flush| flush.below.is_none() && flush.taken <= placed)
+    pub(crate) fn must_close(&self, enqueued: u64) -> bool {
+        self.waiting.iter().any(|flush| flush.below.is_none() && flush.accepted <= enqueued)
     }
 
     /// All open batches were closed; batches from `next_batch` on are later ones.
-    pub(crate) fn closed(&mut self, placed: u64, next_batch: u64) {
-        let due = self.waiting.iter_mut().filter(|flush| flush.below.is_none() && flush.taken <= placed);
+    pub(crate) fn closed(&mut self, enqueued: u64, next_batch: u64) {
+        let due = self.waiting.iter_mut().filter(|flush| flush.below.is_none() && flush.accepted <= enqueued);
         due.for_each(|flush| flush.below = Some(next_batch));
     }
 

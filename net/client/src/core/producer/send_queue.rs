@@ -13,8 +13,8 @@
 //!
 //! Never a socket or a route.
 
-use crate::core::calls::{expired, is_passing};
-use crate::core::chance::{Backoff, Chance};
+use crate::core::backoff::{Backoff, Rng};
+use crate::core::calls::{expired, is_retriable};
 use crate::core::moment::{Moment, earlier};
 use crate::core::producer::settings::ProducerSettings;
 use crate::core::producer::stamp::{ahead, restamp};
@@ -284,7 +284,7 @@ impl SendQueue {
         correlation: u32,
         result: Result<ProduceReply>,
         now: Moment,
-        rng: &mut Chance,
+        rng: &mut Rng,
     ) -> (Option<Finished>, bool) {
         let index = self.batches.iter().position(|batch| batch.in_flight == Some(correlation));
         let Some(index) = index else { return (None, false) };
@@ -299,7 +299,7 @@ impl SendQueue {
             Err(error) if error.code == Code::DuplicateSequence => {
                 (self.appended(index, AppendLocation { base_offset: None, append_time: None }), false)
             }
-            Err(error) if is_passing(&error) || error.code == Code::UnknownTopic => {
+            Err(error) if is_retriable(&error) || error.code == Code::UnknownTopic => {
                 let misrouted = error.kind() == Kind::NotLeader || error.code == Code::UnknownTopic;
                 self.on_retriable_error(index, error, now, rng);
                 (None, misrouted)
@@ -324,7 +324,7 @@ impl SendQueue {
         self.finish(index, Ok(found))
     }
 
-    fn on_retriable_error(&mut self, index: usize, error: Error, now: Moment, rng: &mut Chance) {
+    fn on_retriable_error(&mut self, index: usize, error: Error, now: Moment, rng: &mut Rng) {
         let batch = &mut self.batches[index];
         // Its wait may have run out, or it was a repeat that was refused before anybody looked whether it is one.
         batch.maybe_appended = true;

@@ -4,16 +4,16 @@
 mod committing;
 mod discovery;
 mod member;
-mod placing;
+mod startup;
 
-use crate::core::agenda::Agenda;
-use crate::core::calls::{CallId, is_passing};
-use crate::core::chance::Backoff;
+use crate::core::backoff::Backoff;
+use crate::core::calls::{CallId, is_retriable};
 use crate::core::link::Endpoint;
 use crate::core::moment::{Moment, earlier};
+use crate::core::schedule::Schedule;
 use crate::core::session::{Engine, Notice, Session};
 use crate::core::subscriber::open;
-use crate::core::subscriber::part::{Part, Phase};
+use crate::core::subscriber::part::{PartitionState, Phase};
 use crate::core::subscriber::settings::{OutOfRange, Start, SubscriberSettings, Target};
 use crate::record::Record;
 use crate::settings::Settings;
@@ -47,12 +47,12 @@ pub struct SubscriberEngine {
     pending_topics: Vec<Arc<str>>,
     whole_topics: BTreeMap<Arc<str>, WholeTopic>,
     refresh_at: Option<Moment>,
-    parts: Vec<Part>,
-    agenda: Agenda<PartId>,
+    parts: Vec<PartitionState>,
+    schedule: Schedule<PartId>,
     handles: BTreeMap<u32, PartId>,
     last_handle: u32,
     /// Subscribe requests without an answer.
-    asked: BTreeMap<(Endpoint, u32), u32>,
+    subscribe_requests: BTreeMap<(Endpoint, u32), u32>,
     offset_calls: BTreeMap<CallId, PartId>,
     /// Requests for a log start, with the handle of the subscription that they are for.
     log_start_calls: BTreeMap<CallId, u32>,
@@ -85,10 +85,10 @@ impl SubscriberEngine {
             whole_topics: BTreeMap::new(),
             refresh_at: None,
             parts: Vec::new(),
-            agenda: Agenda::default(),
+            schedule: Schedule::default(),
             handles: BTreeMap::new(),
             last_handle: 0,
-            asked: BTreeMap::new(),
+            subscribe_requests: BTreeMap::new(),
             offset_calls: BTreeMap::new(),
             log_start_calls: BTreeMap::new(),
             gaps: BTreeMap::new(),
@@ -125,8 +125,8 @@ impl SubscriberEngine {
     fn part_of(&mut self, topic: &str, number: PartitionNumber, now: Moment) -> PartId {
         self.find(topic, number).unwrap_or_else(|| {
             let backoff = Backoff::new(self.session.settings());
-            self.parts.push(Part::new(topic.into(), number, backoff));
-            self.agenda.schedule(self.parts.len() - 1, now);
+            self.parts.push(PartitionState::new(topic.into(), number, backoff));
+            self.schedule.schedule(self.parts.len() - 1, now);
             self.parts.len() - 1
         })
     }
@@ -144,7 +144,7 @@ impl SubscriberEngine {
 
     /// The next record to read of each partition of which that is known.
     pub fn positions(&self) -> Vec<(Arc<str>, PartitionNumber, Offset)> {
-        let position = |part: &Part| Some((part.topic.clone(), part.number, part.position?));
+        let position = |part: &PartitionState| Some((part.topic.clone(), part.number, part.position?));
         self.parts.iter().filter_map(position).collect()
     }
 
@@ -171,8 +171,8 @@ impl SubscriberEngine {
     /// The next record, if one is here. It may allow the node to push more: write what is queued afterwards.
     pub fn next_read(&mut self, now: Moment) -> Option<Read> {
         if let Some(member) = &mut self.member {
-            member.has_lent = false;
-            self.settle_member(now);
+            member.is_processing = false;
+            self.check_session(now);
         }
         loop {
             if let Some(record) = self.records.pop_front() {
@@ -180,7 +180,7 @@ impl SubscriberEngine {
                 let position = if self.records.is_empty() { behind } else { record.offset.plus(1) };
                 let wanted = self.parts[id].position.replace(position);
                 self.note_gap(id, wanted, record.offset);
-                self.member.iter_mut().for_each(|member| member.has_lent = true);
+                self.member.iter_mut().for_each(|member| member.is_processing = true);
                 return Some(Read::Record(record));
             }
             if let Some(error) = self.errors.pop_front() {
@@ -199,9 +199,9 @@ impl SubscriberEngine {
     }
 
     fn connection_error(&mut self) -> Option<Error> {
-        let cut_off = |part: &&Part| !matches!(part.phase, Phase::Live { .. } | Phase::Ended);
+        let cut_off = |part: &&PartitionState| !matches!(part.phase, Phase::Live { .. } | Phase::Ended);
         for part in self.parts.iter().filter(cut_off) {
-            let leader = part.home.and_then(|(_, raft_group)| self.session.routes().endpoint(raft_group));
+            let leader = part.route.and_then(|(_, raft_group)| self.session.routes().endpoint(raft_group));
             // Shard 0 tells where everything is.
             for place in [Some(Endpoint::bootstrap(ShardId(0))), leader].into_iter().flatten() {
                 if let Some(error) = self.session.trouble_at(place) {
@@ -229,7 +229,7 @@ impl SubscriberEngine {
         }
     }
 
-    fn take_readers(&mut self, body: &Bytes) {
+    fn on_readers(&mut self, body: &Bytes) {
         if let (None, Ok(reply)) = (self.others, decode_reply::<ReadersRequest>(body))
             && *self.others.insert(reply.readers + reply.members.len() as u32) > 0
         {
@@ -249,7 +249,7 @@ impl SubscriberEngine {
         let part = &mut self.parts[id];
         let Some(run) = part.queue.front_mut() else {
             // Everything received has been read, so only a skipped range can be left.
-            let (from, to) = (part.position, part.wanted);
+            let (from, to) = (part.position, part.fetch_offset);
             part.position = from.map(|from| from.max(to));
             return self.note_gap(id, from, to);
         };
@@ -272,7 +272,7 @@ impl SubscriberEngine {
             part.position = Some(opened.next.max(from));
         }
         let credit = part.spend(opened.bytes, self.settings.credit_bytes);
-        if !part.queue.is_empty() || opened.next < part.wanted {
+        if !part.queue.is_empty() || opened.next < part.fetch_offset {
             self.ready.push_back(id);
         }
         if let (Some(credit_bytes), Phase::Live { place, handle }) = (credit, part.phase)
@@ -296,8 +296,8 @@ impl SubscriberEngine {
     /// Begins a part anew, somewhere else.
     fn move_to(&mut self, id: PartId, target: Target, now: Moment) {
         self.drop_open(id);
-        self.parts[id].go_to(target);
-        self.agenda.schedule(id, now);
+        self.parts[id].seek(target);
+        self.schedule.schedule(id, now);
     }
 
     fn drop_open(&mut self, id: PartId) {
@@ -326,7 +326,7 @@ impl SubscriberEngine {
         self.errors.push_back(Error::new(error.code, message));
     }
 
-    fn take_notice(&mut self, notice: Notice, now: Moment) {
+    fn handle_notice(&mut self, notice: Notice, now: Moment) {
         match notice {
             Notice::Up => {
                 self.announce(now);
@@ -339,12 +339,12 @@ impl SubscriberEngine {
             }
             Notice::Routes => {
                 self.add_new_partitions(now);
-                self.check_homes(now);
+                self.check_routes(now);
             }
             Notice::Reply { place, correlation, body }
                 if place == Endpoint::bootstrap(ShardId(0)) && self.announced == Some(correlation) =>
             {
-                self.take_readers(&body)
+                self.on_readers(&body)
             }
             Notice::Reply { place, correlation, body } => self.subscribed(place, correlation, &body, now),
             Notice::Push { handle, push } => self.pushed(handle, push, now),
@@ -354,19 +354,19 @@ impl SubscriberEngine {
                     self.refused(id, error, now);
                 }
             }
-            Notice::CallCompleted { call, result } => self.answered(call, result, now),
+            Notice::CallCompleted { call, result } => self.on_call_completed(call, result, now),
             // A subscriber sends no batches.
             Notice::Appended { .. } => {}
         }
     }
 
     pub(super) fn schedule_all(&mut self, now: Moment) {
-        (0..self.parts.len()).for_each(|id| self.agenda.schedule(id, now));
+        (0..self.parts.len()).for_each(|id| self.schedule.schedule(id, now));
     }
 
     fn lost(&mut self, lost: Endpoint, now: Moment) {
         self.announced.take_if(|_| lost == Endpoint::bootstrap(ShardId(0)));
-        self.asked.retain(|(asked, _), _| *asked != lost);
+        self.subscribe_requests.retain(|(subscribe_requests, _), _| *subscribe_requests != lost);
         for part in &mut self.parts {
             if let Phase::Live { place, handle } = part.phase
                 && place == lost
@@ -379,16 +379,16 @@ impl SubscriberEngine {
     }
 
     /// The routes are new: parts whose topic is gone end.
-    fn check_homes(&mut self, now: Moment) {
+    fn check_routes(&mut self, now: Moment) {
         for id in 0..self.parts.len() {
             let part = &self.parts[id];
-            let Some((topic_id, _)) = part.home.filter(|_| part.phase != Phase::Ended) else { continue };
+            let Some((topic_id, _)) = part.route.filter(|_| part.phase != Phase::Ended) else { continue };
             let lives = self.session.routes().known(&part.topic).is_some_and(|topic| topic.id == topic_id);
             if lives {
                 self.follow_leader(id, now);
             } else {
                 self.end(id, Error::new(Code::UnknownTopic, "the topic was deleted"), now);
-                self.parts[id].home = None;
+                self.parts[id].route = None;
             }
         }
         self.schedule_all(now);
@@ -397,7 +397,7 @@ impl SubscriberEngine {
     /// A part that is led elsewhere now goes on there behind what it has.
     fn follow_leader(&mut self, id: PartId, now: Moment) {
         let part = &self.parts[id];
-        let (Phase::Live { place, .. }, Some((_, raft_group))) = (part.phase, part.home) else { return };
+        let (Phase::Live { place, .. }, Some((_, raft_group))) = (part.phase, part.route) else { return };
         if self.session.routes().endpoint(raft_group).is_some_and(|leader| leader != place) {
             self.unsubscribe(id, now);
             self.parts[id].phase = Phase::Ready;
@@ -405,7 +405,7 @@ impl SubscriberEngine {
     }
 
     fn subscribed(&mut self, place: Endpoint, correlation: u32, body: &Bytes, now: Moment) {
-        let Some(handle) = self.asked.remove(&(place, correlation)) else { return };
+        let Some(handle) = self.subscribe_requests.remove(&(place, correlation)) else { return };
         let Some(&id) = self.handles.get(&handle) else { return };
         match decode_reply::<SubscribeRequest>(body) {
             Ok(reply) => {
@@ -426,14 +426,14 @@ impl SubscriberEngine {
             // What is queued was received in order and is still good.
             return self.out_of_range(id, error, now);
         }
-        if is_passing(&error) || error.code == Code::UnknownTopic {
+        if is_retriable(&error) || error.code == Code::UnknownTopic {
             if error.kind() != Kind::Retry {
                 self.session.routes().invalidate();
             }
-            return self.try_later(id, now);
+            return self.retry_later(id, now);
         }
         if self.has_unread(id) {
-            return self.try_later(id, now);
+            return self.retry_later(id, now);
         }
         self.end(id, error, now);
     }
@@ -446,7 +446,7 @@ impl SubscriberEngine {
 
     fn out_of_range(&mut self, id: PartId, error: Error, now: Moment) {
         if self.has_unread(id) {
-            return self.try_later(id, now);
+            return self.retry_later(id, now);
         }
         let of = match self.settings.out_of_range {
             OutOfRange::Earliest => OffsetOf::Earliest,
@@ -455,13 +455,13 @@ impl SubscriberEngine {
         };
         let position = self.parts[id].position;
         self.move_to(id, Target::Of(of), now);
-        self.parts[id].overtaken = position;
+        self.parts[id].reset_from = position;
     }
 
-    pub(super) fn try_later(&mut self, id: PartId, now: Moment) {
+    pub(super) fn retry_later(&mut self, id: PartId, now: Moment) {
         let part = &mut self.parts[id];
         part.not_before = now.plus(part.backoff.wait(self.session.chance()));
-        self.agenda.schedule(id, part.not_before);
+        self.schedule.schedule(id, part.not_before);
     }
 
     fn pushed(&mut self, handle: u32, push: Push, now: Moment) {
@@ -471,7 +471,7 @@ impl SubscriberEngine {
             Err(error) => return self.end(id, error, now),
         };
         let part = &mut self.parts[id];
-        part.wanted = part.wanted.max(behind);
+        part.fetch_offset = part.fetch_offset.max(behind);
         part.high_watermark = push.high_watermark;
         part.queued_bytes += push.batches.len();
         if part.queue.is_empty() {
@@ -484,25 +484,25 @@ impl SubscriberEngine {
     fn skip(&mut self, handle: u32, offset: Offset) {
         let Some(&id) = self.handles.get(&handle) else { return };
         let part = &mut self.parts[id];
-        if offset > part.wanted {
-            part.wanted = offset;
+        if offset > part.fetch_offset {
+            part.fetch_offset = offset;
             if part.queue.is_empty() {
                 self.ready.push_back(id);
             }
         }
     }
 
-    fn answered(&mut self, call: CallId, result: Result<Bytes>, now: Moment) {
+    fn on_call_completed(&mut self, call: CallId, result: Result<Bytes>, now: Moment) {
         if self.fetch_offsets_call == Some(call) {
             self.fetch_offsets_call = None;
             return self.on_committed_offsets(result, now);
         }
         if let Some(id) = self.offset_calls.remove(&call) {
-            return self.take_offset(id, call, result, now);
+            return self.on_list_offsets(id, call, result, now);
         }
         self.take_log_start(call, &result);
-        self.take_beat(call, &result, now);
-        self.take_committed(call, result, now);
+        self.on_heartbeat_response(call, &result, now);
+        self.on_commit_response(call, result, now);
     }
 }
 
@@ -513,12 +513,12 @@ impl Engine for SubscriberEngine {
 
     fn work(&mut self, now: Moment) {
         while let Some(notice) = self.session.next_notice(now) {
-            self.take_notice(notice, now);
+            self.handle_notice(notice, now);
         }
         self.run_member(now);
         self.expand_topics(now);
         self.refresh_if_due(now);
-        while let Some(id) = self.agenda.take_due(now) {
+        while let Some(id) = self.schedule.take_due(now) {
             self.run_part(id, now);
         }
         self.send_commits(now);
@@ -526,7 +526,7 @@ impl Engine for SubscriberEngine {
     }
 
     fn deadline(&self, now: Moment) -> Option<Moment> {
-        let own = earlier(earlier(self.agenda.first(), self.refresh_at), self.commits.deadline());
+        let own = earlier(earlier(self.schedule.first(), self.refresh_at), self.commits.deadline());
         let own = earlier(own, self.member.as_ref().and_then(member::Member::deadline));
         earlier(own, self.session.deadline(now))
     }

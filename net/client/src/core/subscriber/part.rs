@@ -1,8 +1,8 @@
 //! One partition's state in a subscriber: where it is, what is queued, and how much more may come. Values only; the
 //! engine moves it.
 
+use crate::core::backoff::Backoff;
 use crate::core::calls::CallId;
-use crate::core::chance::Backoff;
 use crate::core::link::Endpoint;
 use crate::core::moment::Moment;
 use crate::core::subscriber::settings::Target;
@@ -17,9 +17,9 @@ pub(crate) enum Phase {
     /// Its group is not known.
     Unrouted,
     /// Its first offset is not known.
-    Unplaced,
+    NeedsOffset,
     /// The node was asked for its first offset.
-    Asking(CallId),
+    ListingOffset(CallId),
     /// It knows what it wants and has no subscription.
     Ready,
     /// It has a subscription, or has asked for one.
@@ -30,16 +30,16 @@ pub(crate) enum Phase {
 
 /// One partition.
 #[derive(Debug)]
-pub(crate) struct Part {
+pub(crate) struct PartitionState {
     pub(crate) topic: Arc<str>,
     pub(crate) number: PartitionNumber,
-    pub(crate) home: Option<(TopicId, RaftGroupId)>,
+    pub(crate) route: Option<(TopicId, RaftGroupId)>,
     pub(crate) phase: Phase,
     pub(crate) target: Target,
     /// It was moved and has not found its new place yet.
     seeking: bool,
     /// The next offset that is not received; everything below is queued or read.
-    pub(crate) wanted: Offset,
+    pub(crate) fetch_offset: Offset,
     /// The latest high watermark that the node has sent.
     pub(crate) high_watermark: Offset,
     /// The next offset to read, once it is known where that is.
@@ -47,7 +47,7 @@ pub(crate) struct Part {
     /// The position that the node keeps.
     pub(crate) committed: Option<Offset>,
     /// Where it was when the node said that this is gone, until its new place is known.
-    pub(crate) overtaken: Option<Offset>,
+    pub(crate) reset_from: Option<Offset>,
     /// Of the last batch read.
     pub(crate) leader_epoch: u32,
     pub(crate) not_before: Moment,
@@ -59,20 +59,20 @@ pub(crate) struct Part {
     spent_bytes: u32,
 }
 
-impl Part {
-    pub(crate) fn new(topic: Arc<str>, number: PartitionNumber, backoff: Backoff) -> Part {
-        Part {
+impl PartitionState {
+    pub(crate) fn new(topic: Arc<str>, number: PartitionNumber, backoff: Backoff) -> PartitionState {
+        PartitionState {
             topic,
             number,
-            home: None,
+            route: None,
             phase: Phase::Unrouted,
             target: Target::Committed,
             seeking: false,
-            wanted: Offset(0),
+            fetch_offset: Offset(0),
             high_watermark: Offset(0),
             position: None,
             committed: None,
-            overtaken: None,
+            reset_from: None,
             leader_epoch: 0,
             not_before: Moment::default(),
             backoff,
@@ -84,20 +84,20 @@ impl Part {
 
     /// It is known where to begin.
     pub(crate) fn begin_at(&mut self, offset: Offset) {
-        self.wanted = offset;
+        self.fetch_offset = offset;
         self.position = Some(offset);
         self.phase = Phase::Ready;
         self.seeking = false;
     }
 
     /// Forgets what is queued and begins somewhere else.
-    pub(crate) fn go_to(&mut self, target: Target) {
+    pub(crate) fn seek(&mut self, target: Target) {
         self.queue.clear();
         self.queued_bytes = 0;
         self.target = target;
         self.seeking = true;
-        (self.position, self.overtaken) = (None, None);
-        self.phase = if self.home.is_some() { Phase::Unplaced } else { Phase::Unrouted };
+        (self.position, self.reset_from) = (None, None);
+        self.phase = if self.route.is_some() { Phase::NeedsOffset } else { Phase::Unrouted };
         self.not_before = Moment::default();
     }
 

@@ -41,10 +41,11 @@ impl Members for Processes {
         // All nodes share the machine with the load.
         command.args(["--set", "spin_us=0"]);
         command.args(self.backend.iter().flat_map(|backend| ["--host", backend]));
-        let form: Vec<String> = member.form.iter().map(|(number, at)| format!("{number}={at}")).collect();
+        let initial_cluster: Vec<String> =
+            member.form.iter().map(|(number, at)| format!("{number}={at}")).collect();
         let join: Vec<String> = member.join.iter().map(ToString::to_string).collect();
-        if !form.is_empty() {
-            command.args(["--node", &member.number.to_string(), "--form", &form.join(",")]);
+        if !initial_cluster.is_empty() {
+            command.args(["--node", &member.number.to_string(), "--form", &initial_cluster.join(",")]);
         } else if !join.is_empty() {
             command.args(["--join", &join.join(",")]);
         }
@@ -55,18 +56,18 @@ impl Members for Processes {
         command
     }
 
-    fn read(&self, data: &Path, take: &mut dyn FnMut(&str, u32, &[u8])) -> Result<()> {
-        let (machine, data) = (machine::of_tool(true)?, data.to_path_buf());
-        let (say, hear) = sync_channel(RUNS_MAX);
+    fn read(&self, data: &Path, visit: &mut dyn FnMut(&str, u32, &[u8])) -> Result<()> {
+        let (machine, data) = (machine::for_tool(true)?, data.to_path_buf());
+        let (sender, receiver) = sync_channel(RUNS_MAX);
         let main = move |backend| async move {
-            if let Err(error) = hand_out(&backend, &data, &say).await {
-                let _ = say.send(Err(error));
+            if let Err(error) = send_batches(&backend, &data, &sender).await {
+                let _ = sender.send(Err(error));
             }
         };
         let reading = thread::spawn(move || machine.run(vec![main]));
-        for run in hear {
+        for run in receiver {
             let (topic, partition, batches): Run = run?;
-            take(&topic, partition, &batches);
+            visit(&topic, partition, &batches);
         }
         let ended =
             reading.join().map_err(|_| Error::new(Code::LogFailed, "a directory's reader panicked"))?;
@@ -75,7 +76,11 @@ impl Members for Processes {
 }
 
 /// Reads what a directory has of every partition, from the log start up to what is known to be committed.
-async fn hand_out<B: IoBackend>(backend: &B, data: &Path, say: &SyncSender<Result<Run>>) -> Result<()> {
+async fn send_batches<B: IoBackend>(
+    backend: &B,
+    data: &Path,
+    sender: &SyncSender<Result<Run>>,
+) -> Result<()> {
     let nothing = || Error::new(Code::InvalidRequest, format!("{} holds no node", data.display()));
     let (superblock, _) = Superblock::read(backend, data).await?.ok_or_else(nothing)?;
     let limits = Limits::production();
@@ -100,7 +105,7 @@ async fn hand_out<B: IoBackend>(backend: &B, data: &Path, say: &SyncSender<Resul
                 from = last.next_offset();
                 for run in runs {
                     // Whoever takes them may have had enough.
-                    let _ = say.send(Ok((topic.name.to_string(), partition.number.0, run)));
+                    let _ = sender.send(Ok((topic.name.to_string(), partition.number.0, run)));
                 }
             }
         }

@@ -9,29 +9,29 @@ use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
 
-const PIECE_BYTES: usize = 64 * 1024;
+const CHUNK_BYTES: usize = 64 * 1024;
 /// PIPE_BUF: a pipe that has room takes so much at once, and without blocking.
 const ATOMIC_BYTES: usize = 4096;
 
 /// See the head of this file.
 pub(super) struct Output {
-    piece_bytes: usize,
+    chunk_bytes: usize,
     bytes: BytesMut,
     /// Whose these bytes are, and how many each has left.
     records: VecDeque<Record>,
     left_bytes: VecDeque<usize>,
-    is_within: bool,
+    is_mid_record: bool,
 }
 
 impl Output {
     /// One that `may_block` needs fewer system calls.
     pub(super) fn new(may_block: bool) -> Output {
         Output {
-            piece_bytes: if may_block { PIECE_BYTES } else { ATOMIC_BYTES },
+            chunk_bytes: if may_block { CHUNK_BYTES } else { ATOMIC_BYTES },
             bytes: BytesMut::new(),
             records: VecDeque::new(),
             left_bytes: VecDeque::new(),
-            is_within: false,
+            is_mid_record: false,
         }
     }
 
@@ -46,13 +46,13 @@ impl Output {
         !self.records.is_empty()
     }
 
-    pub(super) fn has_piece(&self) -> bool {
-        self.bytes.len() >= self.piece_bytes
+    pub(super) fn has_chunk(&self) -> bool {
+        self.bytes.len() >= self.chunk_bytes
     }
 
     /// Whether a record is written in part.
-    pub(super) fn is_within(&self) -> bool {
-        self.is_within
+    pub(super) fn is_mid_record(&self) -> bool {
+        self.is_mid_record
     }
 
     /// The records that are not written to their end.
@@ -61,12 +61,12 @@ impl Output {
     }
 
     /// Writes a piece, of whole records where they fit. False when there was no room in this time.
-    pub(super) fn write_piece(&mut self, wait: Duration) -> io::Result<bool> {
+    pub(super) fn write_chunk(&mut self, wait: Duration) -> io::Result<bool> {
         let ends = self.left_bytes.iter().scan(0, |end, bytes| {
             *end += bytes;
             Some(*end)
         });
-        let end = ends.take_while(|end| *end <= self.piece_bytes).last().unwrap_or(self.piece_bytes);
+        let end = ends.take_while(|end| *end <= self.chunk_bytes).last().unwrap_or(self.chunk_bytes);
         let (out, wait) = (io::stdout(), Timespec::try_from(wait).ok());
         let written =
             poll(&mut [PollFd::new(&out, PollFlags::OUT)], wait.as_ref()).and_then(|ready| match ready {
@@ -74,20 +74,20 @@ impl Output {
                 _ => rustix::io::write(&out, &self.bytes[..end]),
             });
         match written {
-            Ok(bytes) => self.pass(bytes),
+            Ok(bytes) => self.advance(bytes),
             Err(Errno::AGAIN | Errno::INTR) => return Ok(false),
             Err(error) => return Err(error.into()),
         }
         Ok(true)
     }
 
-    fn pass(&mut self, mut bytes: usize) {
+    fn advance(&mut self, mut bytes: usize) {
         self.bytes.advance(bytes);
         while let Some(left) = self.left_bytes.pop_front_if(|left| *left <= bytes) {
             bytes -= left;
             self.records.pop_front();
         }
         self.left_bytes.front_mut().into_iter().for_each(|left| *left -= bytes);
-        self.is_within = bytes > 0;
+        self.is_mid_record = bytes > 0;
     }
 }

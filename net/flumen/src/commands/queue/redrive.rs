@@ -11,7 +11,7 @@ use flumen_client::Servers;
 use flumen_client::blocking::RawConnection;
 use flumen_client::core::connection::Event;
 use flumen_model::batch::{BatchBuilder, Batches, Compression, Sequence};
-use flumen_model::node::limits::{ORDINARY_BATCH_BYTES_MAX, UNPACKED_BYTES_MAX};
+use flumen_model::node::limits::{DECOMPRESSED_BYTES_MAX, ORDINARY_BATCH_BYTES_MAX};
 use flumen_model::node::topic::DEAD_LETTERS_BEFORE;
 use flumen_model::records::{self, Record};
 use flumen_model::{Code, Error, Kind, Offset, ProducerId, RaftGroupId, Result, ShardId};
@@ -214,7 +214,7 @@ impl Redrive {
             }
             for batch in Batches::new(&run) {
                 batch.check_crc()?;
-                for record in records::open(&batch, &mut scratch, UNPACKED_BYTES_MAX)? {
+                for record in records::open(&batch, &mut scratch, DECOMPRESSED_BYTES_MAX)? {
                     let record = record?;
                     if !(start..end).contains(&record.offset) {
                         continue;
@@ -307,7 +307,7 @@ impl Job {
 
 /// The jobs get the current time, so that the queue's time to live and delay start again.
 fn encode(jobs: &[Job], transfer: Transfer, compression: Compression) -> Result<Bytes> {
-    let mut builder = BatchBuilder::new(0, compression)?.with_uncompressed_limit(UNPACKED_BYTES_MAX);
+    let mut builder = BatchBuilder::new(0, compression)?.with_uncompressed_limit(DECOMPRESSED_BYTES_MAX);
     let (producer_id, time) = (ProducerId(transfer.producer), now());
     builder.set_sequence(Sequence { producer_id, producer_epoch: 0, base_sequence: transfer.sequence });
     for job in jobs {

@@ -45,7 +45,7 @@ impl Process {
             stat: File::open("/proc/self/stat")?,
             status: File::open("/proc/self/status")?,
             limits: File::open("/proc/self/limits")?,
-            boot_seconds: number_behind(&machine, "btime").unwrap_or_default() as f64,
+            boot_seconds: number_after(&machine, "btime").unwrap_or_default() as f64,
         })
     }
 
@@ -56,15 +56,15 @@ impl Process {
         let fields: Vec<&str> =
             stat.rsplit_once(')').map_or_else(Vec::new, |(_, rest)| rest.split_whitespace().collect());
         let seconds = |field: usize| Some(fields.get(field)?.parse::<f64>().ok()? / TICKS_PER_SECOND);
-        let bytes = |name| number_behind(&status, name).map(|kib| kib * 1024);
+        let bytes = |name| number_after(&status, name).map(|kib| kib * 1024);
         Usage {
             cpu_seconds: seconds(11).zip(seconds(12)).map(|(user, system)| user + system),
             open_fds: open_fds(),
-            max_fds: number_behind(&limits, "Max open files"),
+            max_fds: number_after(&limits, "Max open files"),
             virtual_bytes: bytes("VmSize:"),
             resident_bytes: bytes("VmRSS:"),
             start_seconds: seconds(19).map(|since_boot| self.boot_seconds + since_boot),
-            threads: number_behind(&status, "Threads:"),
+            threads: number_after(&status, "Threads:"),
         }
     }
 }
@@ -77,7 +77,7 @@ fn text(file: &File) -> String {
 }
 
 /// The first number behind a name at the start of a line.
-fn number_behind(text: &str, name: &str) -> Option<u64> {
+fn number_after(text: &str, name: &str) -> Option<u64> {
     let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
     rest.split_whitespace().next()?.parse().ok()
 }
@@ -103,7 +103,7 @@ pub(super) fn families(usage: &Usage) -> Vec<Family> {
             "process_cpu",
             Some(Unit::Seconds),
             "Total user and system CPU time",
-            usage.cpu_seconds.map(Value::Spent),
+            usage.cpu_seconds.map(Value::SecondsCounter),
         ),
         one("process_open_fds", None, "Open file descriptors", usage.open_fds.map(Value::Gauge)),
         one("process_max_fds", None, "File descriptors that may be open", usage.max_fds.map(Value::Gauge)),
@@ -151,7 +151,7 @@ mod tests {
     fn limits_are_read_by_their_soft_value() {
         let limits = "Limit                     Soft Limit           Hard Limit           Units     \n\
                       Max open files            1024                 524288               files     \n";
-        assert_eq!(number_behind(limits, "Max open files"), Some(1024));
-        assert_eq!(number_behind("Max open files unlimited unlimited files", "Max open files"), None);
+        assert_eq!(number_after(limits, "Max open files"), Some(1024));
+        assert_eq!(number_after("Max open files unlimited unlimited files", "Max open files"), None);
     }
 }

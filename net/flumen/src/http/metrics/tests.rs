@@ -15,14 +15,14 @@ const ALERTS: &str = include_str!("../../../../../systemd/prometheus-alerts.yml"
 const DASHBOARD: &str = include_str!("../../../../../systemd/grafana-dashboard.json");
 
 fn shard(number: u16) -> ShardReport {
-    let figures = flumen_engine::figures::Figures::default();
+    let figures = flumen_engine::metrics::ConnectionMetrics::default();
     figures.native.received(100);
     figures.native.appended(Duration::from_micros(300));
     figures.kafka.sent(7);
     figures.kafka.appended(Duration::from_millis(2));
-    figures.kafka.staged(Stage::Commit, Duration::from_micros(40));
-    figures.kafka.turned_away();
-    figures.kafka.refused(&Error::new(Code::DiskFull, "full"));
+    figures.kafka.stage_completed(Stage::Commit, Duration::from_micros(40));
+    figures.kafka.connection_refused();
+    figures.kafka.error_sent(&Error::new(Code::DiskFull, "full"));
     figures.kafka.closed("a \"client\" 1.0", Code::InvalidRequest);
     ShardReport {
         shard: ShardId(number),

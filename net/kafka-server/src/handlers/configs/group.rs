@@ -39,7 +39,7 @@ impl<B: IoBackend> Connection<B> {
             config_entry(
                 setting.key,
                 share.setting(setting.key).map(str::to_owned),
-                setting.preset(),
+                setting.default_value(),
                 setting.about,
             )
         });

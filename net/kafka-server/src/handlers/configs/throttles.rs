@@ -4,14 +4,14 @@
 use super::{ConfigChange, ConfigEntry};
 use crate::connection::Connection;
 use flumen_cores::ChangeMetadata;
-use flumen_engine::metadata::{Node, Reshape, Side};
+use flumen_engine::metadata::{Node, ThrottleSide, TopologyChange};
 use flumen_io::IoBackend;
 use flumen_model::node::topic::{Change, SettingType, Source};
 use flumen_model::{Code, Error, NodeId, Result};
 
-const RATES: [(&str, Side); 2] = [
-    ("leader.replication.throttled.rate", Side::Leader),
-    ("follower.replication.throttled.rate", Side::Follower),
+const RATES: [(&str, ThrottleSide); 2] = [
+    ("leader.replication.throttled.rate", ThrottleSide::Leader),
+    ("follower.replication.throttled.rate", ThrottleSide::Follower),
 ];
 /// The tools take it back with the others. A node has one directory.
 const BETWEEN_DIRECTORIES: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
@@ -57,7 +57,7 @@ impl<B: IoBackend> Connection<B> {
         for (_, side) in RATES.into_iter().filter(|(_, side)| {
             !requested.validate_only && rates[*side as usize] != node.throttles[*side as usize]
         }) {
-            let throttle = Reshape::Throttle(node.id, side, rates[side as usize]);
+            let throttle = TopologyChange::Throttle(node.id, side, rates[side as usize]);
             self.router().call_controller(ChangeMetadata(Box::new(throttle.into()))).await?;
         }
         self.router().catch_up(self.shard()).await;

@@ -74,7 +74,7 @@ fn each_machine_has_clocks_of_its_own() {
     let cluster = MemCluster::new();
     let [a, b, c] = three(&cluster);
     let mut faults = crate::mem::Faults::default();
-    faults.clock.core_drift_ppm_most = 100_000;
+    faults.clock.core_drift_ppm_max = 100_000;
     c.world().set_faults(faults);
     cluster
         .run(3, move |backend| async move {

@@ -5,7 +5,7 @@
 use super::{BLOCK, PORT, ms, open, receive, start, three, write};
 use crate::local::timeout;
 use crate::mem::{
-    Aim, ClusterMachine, Faults, Link, MemBackend, MemCluster, MemFile, MemProcess, MemStream, Rate,
+    ClusterMachine, DiskTrigger, Faults, Link, MemBackend, MemCluster, MemFile, MemProcess, MemStream, Rate,
 };
 use crate::{Durability, IoBackend, Listener, Read, Stream};
 use bytes::{Bytes, BytesMut};
@@ -15,7 +15,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// How long a machine may need, from the end of all troubles to its next ack.
-const HEALING_MOST: Duration = Duration::from_secs(5);
+const RECOVERY_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Keeps each byte that it is sent in a block of its own, and sends it back when it is durable.
 async fn node(backend: MemBackend) {
@@ -87,7 +87,7 @@ fn inject_fault(backend: &MemBackend, cluster: &MemCluster, nodes: &[Rc<Node>]) 
     match draw(10) {
         0 => process.kill(),
         1 => machine.cut_power(),
-        2 => process.kill_at_change(Aim {
+        2 => process.kill_at_change(DiskTrigger {
             path: "/log".into(),
             changes: 1 + draw(5) as u64,
             polls: draw(3) as u64,
@@ -104,7 +104,7 @@ fn inject_fault(backend: &MemBackend, cluster: &MemCluster, nodes: &[Rc<Node>]) 
         8 => {
             let mut faults = Faults::default();
             faults.disk.slow = Rate::per_million(200_000).on(&["/log"]);
-            faults.disk.slow_most = ms(200);
+            faults.disk.slow_max = ms(200);
             machine.world().set_faults(faults);
         }
         _ => cluster.reset_connections(&cluster.outside(), machine),
@@ -148,7 +148,10 @@ async fn script(backend: MemBackend, cluster: MemCluster, machines: [ClusterMach
     let before = nodes.each_ref().map(|node| node.acked.get());
     let is_well =
         || nodes.iter().zip(before).all(|(node, before)| node.acked.get() > before.min(u8::MAX - 1));
-    assert!(cluster.until(HEALING_MOST, is_well).await, "somebody is not well after {HEALING_MOST:?}");
+    assert!(
+        cluster.until(RECOVERY_TIME_MAX, is_well).await,
+        "somebody is not well after {RECOVERY_TIME_MAX:?}"
+    );
     for node in &nodes {
         (1..=node.acked.get()).for_each(|byte| node.check_ack(byte));
     }

@@ -1,7 +1,7 @@
 //! Processes that are killed, paused and started again, and machines that lose their power, while others go on.
 
 use super::{BLOCK, PORT, echo, is_silent, ms, open, receive, send, start, three, write};
-use crate::mem::{Aim, Exit, MemBackend, MemCluster, MemFile, MemListener, MemStream};
+use crate::mem::{DiskTrigger, Exit, MemBackend, MemCluster, MemFile, MemListener, MemStream};
 use crate::{Durability, IoBackend, Listener};
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -247,11 +247,11 @@ fn aims_hit_behind_the_change_that_they_name() {
                 }
                 pending::<()>().await;
             };
-            let aim = |changes| Aim { path: "/log".into(), changes, polls: 0 };
+            let trigger = |changes| DiskTrigger { path: "/log".into(), changes, polls: 0 };
             let processes = [&a, &b, &c].map(|machine| start(machine, main));
-            processes[0].kill_at_change(aim(3));
+            processes[0].kill_at_change(trigger(3));
             let off = b.clone();
-            processes[1].at_change(aim(5), move || off.cut_power());
+            processes[1].at_change(trigger(5), move || off.cut_power());
             backend.sleep(ms(100)).await;
             assert_eq!(
                 processes.map(|process| process.exit()),

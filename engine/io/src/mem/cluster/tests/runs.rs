@@ -19,7 +19,7 @@ fn trace(seed: u64) -> u64 {
     faults.net.hit_per_million = 500_000;
     faults.net.broken_send = Rate::per_million(100_000);
     faults.net.stall = Rate::per_million(100_000);
-    faults.net.stall_most = ms(20);
+    faults.net.stall_max = ms(20);
     machines[1].world().set_faults(faults);
     let wire = cluster.clone();
     cluster

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::shard_log::SnapshotState;
-use flumen_io::mem::{Aim, DiskOp};
+use flumen_io::mem::{DiskOp, DiskTrigger};
 use flumen_model::Code;
 
 /// A directory that has batches 0 to 2, and a life that is cut off so many polls behind the first change of a path that batch 3
@@ -19,11 +19,11 @@ fn cut_off(path: &'static str, polls: u64, seed: u64) -> (bool, bool, u64) {
     };
     // Other lives say how many changes come before.
     let changes = (1..).find(|changes| {
-        let aim = Aim { path: path.to_owned(), changes: *changes, polls: 0 };
+        let aim = DiskTrigger { path: path.to_owned(), changes: *changes, polls: 0 };
         MemMachine::new(MemWorld::new(), 1).stop_at_change(aim).run(vec![main.clone()]).expect("it ends");
         acked.try_iter().count() > 0
     });
-    let aim = Aim { path: path.to_owned(), changes: changes.expect("it gets there"), polls };
+    let aim = DiskTrigger { path: path.to_owned(), changes: changes.expect("it gets there"), polls };
     MemMachine::new(world.clone(), 1).stop_at_change(aim).run(vec![main]).expect("it ends");
     world.crash(seed);
     let is_acked = acked.try_iter().any(|is_acked| is_acked);

@@ -1,25 +1,25 @@
 //! Kafka's `range`: each topic is cut into ranges, which go to its subscribers in one order. What was before does not count.
 
-use super::Wish;
-use crate::groups::consumer::share::{Partitions, Share};
+use super::MemberSpec;
+use crate::groups::consumer::partition_set::{PartitionCounts, PartitionSet};
 use flumen_model::PartitionNumber;
 
 /// Everybody's share, in the order of the members.
-pub(super) fn share(members: &[Wish<'_>], partitions: &Partitions) -> Vec<Share> {
+pub(super) fn share(members: &[MemberSpec<'_>], partitions: &PartitionCounts) -> Vec<PartitionSet> {
     // Static members first, by their names: so ranges stay where they are when one comes back under a new id.
     let mut order: Vec<usize> = (0..members.len()).collect();
     order.sort_by_key(|&at| (members[at].instance.is_none(), members[at].instance, members[at].id));
-    let mut shares = vec![Share::new(); members.len()];
+    let mut assignments = vec![PartitionSet::new(); members.len()];
     for (topic, count) in partitions {
-        let readers: Vec<usize> =
+        let subscribers: Vec<usize> =
             order.iter().copied().filter(|&at| members[at].topics.contains(topic)).collect();
-        let Some(each) = (*count as usize).checked_div(readers.len()) else { continue };
-        let (larger, mut next) = (*count as usize % readers.len(), 0);
-        for (place, at) in readers.into_iter().enumerate() {
+        let Some(each) = (*count as usize).checked_div(subscribers.len()) else { continue };
+        let (larger, mut next) = (*count as usize % subscribers.len(), 0);
+        for (place, at) in subscribers.into_iter().enumerate() {
             let end = next + each + usize::from(place < larger);
-            shares[at].extend((next..end).map(|number| (*topic, PartitionNumber(number as u32))));
+            assignments[at].extend((next..end).map(|number| (*topic, PartitionNumber(number as u32))));
             next = end;
         }
     }
-    shares
+    assignments
 }

@@ -12,44 +12,44 @@ fn topic(number: u32) -> TopicId {
 /// A member's topics, and what it had of the first one.
 type Case<'a> = (&'a [u32], &'a [u32]);
 
-fn shares(assignor: Assignor, counts: &[u32], members: &[Case<'_>]) -> Vec<Vec<(u32, u32)>> {
+fn assignments(assignor: Assignor, counts: &[u32], members: &[Case<'_>]) -> Vec<Vec<(u32, u32)>> {
     let partitions = counts.iter().enumerate().map(|(at, count)| (topic(at as u32 + 1), *count)).collect();
     let topics: Vec<Topics> =
         members.iter().map(|(topics, _)| topics.iter().map(|at| topic(*at)).collect()).collect();
-    let before: Vec<Share> = members
+    let before: Vec<PartitionSet> = members
         .iter()
         .map(|(_, before)| before.iter().map(|number| (topic(1), PartitionNumber(*number))).collect())
         .collect();
     let ids = ["a", "b", "c", "d"];
-    let wishes = (0..members.len()).map(|at| Wish {
+    let specs = (0..members.len()).map(|at| MemberSpec {
         id: ids[at],
         instance: None,
         topics: &topics[at],
-        before: &before[at],
+        previous: &before[at],
     });
-    let shares = assignor.share(&wishes.collect::<Vec<_>>(), &partitions);
-    let plain = |(topic, number): &Place| (topic.0.as_u128() as u32, number.0);
-    shares.iter().map(|share| share.iter().map(plain).collect()).collect()
+    let assignments = assignor.assign(&specs.collect::<Vec<_>>(), &partitions);
+    let plain = |(topic, number): &TopicPartition| (topic.0.as_u128() as u32, number.0);
+    assignments.iter().map(|share| share.iter().map(plain).collect()).collect()
 }
 
 /// Shares of the first topic alone.
 fn first(assignor: Assignor, counts: &[u32], members: &[Case<'_>]) -> Vec<Vec<u32>> {
-    let shares = shares(assignor, counts, members);
-    shares.into_iter().map(|share| share.into_iter().map(|(_, number)| number).collect()).collect()
+    let assignments = assignments(assignor, counts, members);
+    assignments.into_iter().map(|share| share.into_iter().map(|(_, number)| number).collect()).collect()
 }
 
 #[test]
 fn ranges_are_those_of_kafka() {
     let (both, second) = (&[1, 2][..], &[2][..]);
     assert_eq!(
-        shares(Assignor::Range, &[3, 3], &[(both, &[]), (both, &[])]),
+        assignments(Assignor::Range, &[3, 3], &[(both, &[]), (both, &[])]),
         [vec![(1, 0), (1, 1), (2, 0), (2, 1)], vec![(1, 2), (2, 2)]]
     );
     let one = (&[1][..], &[][..]);
     assert_eq!(first(Assignor::Range, &[7], &[one, one, one]), [vec![0, 1, 2], vec![3, 4], vec![5, 6]]);
     assert_eq!(first(Assignor::Range, &[2], &[one, one, one]), [vec![0], vec![1], vec![]]);
     assert_eq!(
-        shares(Assignor::Range, &[3, 3], &[(both, &[]), (second, &[])]),
+        assignments(Assignor::Range, &[3, 3], &[(both, &[]), (second, &[])]),
         [vec![(1, 0), (1, 1), (1, 2), (2, 0), (2, 1)], vec![(2, 2)]]
     );
 }
@@ -57,11 +57,11 @@ fn ranges_are_those_of_kafka() {
 #[test]
 fn static_members_come_first_by_their_names_whatever_their_ids_are() {
     let topics = Topics::from([topic(1)]);
-    let before = Share::new();
-    let wish = |id, instance| Wish { id, instance, topics: &topics, before: &before };
-    let members = [wish("a", None), wish("b", Some("z")), wish("c", Some("y"))];
-    let shares = Assignor::Range.share(&members, &Partitions::from([(topic(1), 3)]));
-    let numbers: Vec<u32> = shares.iter().map(|share| share.first().expect("one each").1.0).collect();
+    let before = PartitionSet::new();
+    let spec = |id, instance| MemberSpec { id, instance, topics: &topics, previous: &before };
+    let members = [spec("a", None), spec("b", Some("z")), spec("c", Some("y"))];
+    let assignments = Assignor::Range.assign(&members, &PartitionCounts::from([(topic(1), 3)]));
+    let numbers: Vec<u32> = assignments.iter().map(|share| share.first().expect("one each").1.0).collect();
     assert_eq!(numbers, [2, 1, 0]);
 }
 
@@ -78,7 +78,7 @@ fn uniform_shares_are_those_of_kafka() {
     assert_eq!(share(&[6], &[&[0, 1], &[2, 3]]), [vec![0, 1, 4], vec![2, 3, 5]]);
     assert_eq!(share(&[2], &[&[], &[], &[]]), [vec![], vec![0], vec![1]]);
     let both = (&[1, 2][..], &[][..]);
-    let apart = shares(Assignor::Uniform, &[3, 3], &[both, both]);
+    let apart = assignments(Assignor::Uniform, &[3, 3], &[both, both]);
     assert_eq!(apart, [vec![(1, 0), (1, 1), (1, 2)], vec![(2, 0), (2, 1), (2, 2)]], "no co-partitioning");
 }
 
@@ -107,34 +107,34 @@ proptest! {
         is_range: bool,
     ) {
         let assignor = if is_range { Assignor::Range } else { Assignor::Uniform };
-        let partitions: Partitions = counts.iter().enumerate().map(|(at, count)| (topic(at as u32), *count)).collect();
+        let partitions: PartitionCounts = counts.iter().enumerate().map(|(at, count)| (topic(at as u32), *count)).collect();
         let topics: Vec<Topics> = members
             .iter()
             .map(|(topics, _)| topics.iter().map(|at| topic(*at)).filter(|topic| partitions.contains_key(topic)).collect())
             .collect();
-        let before: Vec<Share> = members
+        let before: Vec<PartitionSet> = members
             .iter()
             .map(|(_, before)| before.iter().map(|(at, number)| (topic(*at), PartitionNumber(*number))).collect())
             .collect();
         let ids: Vec<String> = (0..members.len()).map(|at| format!("m{at}")).collect();
-        let share = |before: &[Share]| {
-            let wishes = (0..members.len()).map(|at| Wish { id: &ids[at], instance: None, topics: &topics[at], before: &before[at] });
-            assignor.share(&wishes.collect::<Vec<_>>(), &partitions)
+        let share = |before: &[PartitionSet]| {
+            let specs = (0..members.len()).map(|at| MemberSpec { id: &ids[at], instance: None, topics: &topics[at], previous: &before[at] });
+            assignor.assign(&specs.collect::<Vec<_>>(), &partitions)
         };
-        let shares = share(&before);
-        let all: Vec<&Place> = shares.iter().flatten().collect();
-        let wanted = |place: &Place| topics.iter().any(|topics| topics.contains(&place.0));
-        let there = partitions.iter().flat_map(|(topic, count)| crate::groups::consumer::share::places(*topic, *count));
-        let there: Share = there.filter(wanted).collect();
+        let assignments = share(&before);
+        let all: Vec<&TopicPartition> = assignments.iter().flatten().collect();
+        let wanted = |place: &TopicPartition| topics.iter().any(|topics| topics.contains(&place.0));
+        let there = partitions.iter().flat_map(|(topic, count)| crate::groups::consumer::partition_set::partitions_of(*topic, *count));
+        let there: PartitionSet = there.filter(wanted).collect();
         prop_assert_eq!(all.len(), there.len(), "each once");
-        prop_assert_eq!(all.into_iter().copied().collect::<Share>(), there);
-        for (at, share) in shares.iter().enumerate() {
+        prop_assert_eq!(all.into_iter().copied().collect::<PartitionSet>(), there);
+        for (at, share) in assignments.iter().enumerate() {
             prop_assert!(share.iter().all(|(topic, _)| topics[at].contains(topic)));
-            for (other, smaller) in shares.iter().enumerate().filter(|(_, smaller)| smaller.len() + 1 < share.len()) {
+            for (other, smaller) in assignments.iter().enumerate().filter(|(_, smaller)| smaller.len() + 1 < share.len()) {
                 let could_move = share.iter().any(|(topic, _)| topics[other].contains(topic));
                 prop_assert!(is_range || !could_move, "{} and {} can be levelled", share.len(), smaller.len());
             }
         }
-        prop_assert_eq!(share(&shares), shares);
+        prop_assert_eq!(share(&assignments), assignments);
     }
 }

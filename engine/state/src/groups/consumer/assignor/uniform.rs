@@ -1,34 +1,38 @@
 //! Kafka's `uniform`: shares differ by one partition at most where all members read the same, and by as little as can be where
 //! they do not. As few partitions move as that allows, so a group in which nothing changed stays as it is.
 
-use super::Wish;
-use crate::groups::consumer::share::{Partitions, Place, Share, places};
+use super::MemberSpec;
+use crate::groups::consumer::partition_set::{PartitionCounts, PartitionSet, TopicPartition, partitions_of};
 use flumen_model::{PartitionNumber, TopicId};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 /// Everybody's share, in the order of the members.
-pub(super) fn share(members: &[Wish<'_>], partitions: &Partitions) -> Vec<Share> {
+pub(super) fn share(members: &[MemberSpec<'_>], partitions: &PartitionCounts) -> Vec<PartitionSet> {
     let Some((first, others)) = members.split_first() else { return Vec::new() };
-    let is_same = |other: &Wish<'_>| std::ptr::eq(first.topics, other.topics) || first.topics == other.topics;
+    let is_same =
+        |other: &MemberSpec<'_>| std::ptr::eq(first.topics, other.topics) || first.topics == other.topics;
     match others.iter().all(is_same) {
-        true => share_alike(members, partitions),
-        false => share_unlike(members, partitions),
+        true => assign_homogeneous(members, partitions),
+        false => assign_heterogeneous(members, partitions),
     }
 }
 
 /// What each member had and still wants. A partition that two had belongs to the first.
-fn kept(members: &[Wish<'_>], partitions: &Partitions) -> (Vec<Vec<Place>>, BTreeSet<Place>) {
+fn kept(
+    members: &[MemberSpec<'_>],
+    partitions: &PartitionCounts,
+) -> (Vec<Vec<TopicPartition>>, BTreeSet<TopicPartition>) {
     let mut taken = BTreeSet::new();
     let kept = members.iter().map(|member| {
-        let wanted = member.before.iter().filter(|place| member.wants(place, partitions));
+        let wanted = member.previous.iter().filter(|place| member.is_subscribed_to(place, partitions));
         wanted.copied().filter(|place| taken.insert(*place)).collect()
     });
     (kept.collect(), taken)
 }
 
 /// All read the same topics.
-fn share_alike(members: &[Wish<'_>], partitions: &Partitions) -> Vec<Share> {
+fn assign_homogeneous(members: &[MemberSpec<'_>], partitions: &PartitionCounts) -> Vec<PartitionSet> {
     let topics = members[0].topics.iter().filter_map(|topic| partitions.get_key_value(topic));
     let total: usize = topics.clone().map(|(_, count)| *count as usize).sum();
     let (each, mut larger) = (total / members.len(), total % members.len());
@@ -43,62 +47,68 @@ fn share_alike(members: &[Wish<'_>], partitions: &Partitions) -> Vec<Share> {
     for size in sizes.iter_mut().rev().filter(|size| **size == each).take(larger) {
         *size += 1;
     }
-    let mut given_up = Vec::new();
-    let mut shares = Vec::with_capacity(members.len());
+    let mut revoked = Vec::new();
+    let mut assignments = Vec::with_capacity(members.len());
     for (size, mut kept) in sizes.iter().zip(kept) {
-        given_up.extend(kept.drain(kept.len().min(*size)..));
-        shares.push(Share::from_iter(kept));
+        revoked.extend(kept.drain(kept.len().min(*size)..));
+        assignments.push(PartitionSet::from_iter(kept));
     }
-    let free = topics.flat_map(|(topic, count)| places(*topic, *count));
-    let mut free = free.filter(|place| !taken.contains(place)).chain(given_up);
-    for (size, share) in sizes.into_iter().zip(&mut shares) {
+    let free = topics.flat_map(|(topic, count)| partitions_of(*topic, *count));
+    let mut free = free.filter(|place| !taken.contains(place)).chain(revoked);
+    for (size, share) in sizes.into_iter().zip(&mut assignments) {
         share.extend(free.by_ref().take(size - share.len()));
     }
-    shares
+    assignments
 }
 
 /// Members read different topics.
-fn share_unlike(members: &[Wish<'_>], partitions: &Partitions) -> Vec<Share> {
-    let mut readers: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
+fn assign_heterogeneous(members: &[MemberSpec<'_>], partitions: &PartitionCounts) -> Vec<PartitionSet> {
+    let mut subscribers: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
     for (at, member) in members.iter().enumerate() {
-        member.topics.iter().for_each(|topic| readers.entry(*topic).or_default().push(at));
+        member.topics.iter().for_each(|topic| subscribers.entry(*topic).or_default().push(at));
     }
-    let known =
-        readers.iter().filter_map(|(topic, readers)| Some((*topic, *partitions.get(topic)?, readers)));
+    let known = subscribers
+        .iter()
+        .filter_map(|(topic, subscribers)| Some((*topic, *partitions.get(topic)?, subscribers)));
     let mut topics: Vec<(TopicId, u32, &Vec<usize>)> = known.collect();
     // Where there is the least choice comes first: the others make up for it.
-    topics.sort_by_key(|(_, count, readers)| Reverse(u64::from(*count) * (1 << 20) / readers.len() as u64));
+    topics.sort_by_key(|(_, count, subscribers)| {
+        Reverse(u64::from(*count) * (1 << 20) / subscribers.len() as u64)
+    });
     let (kept, taken) = kept(members, partitions);
-    let mut shares: Vec<Share> = kept.into_iter().map(Share::from_iter).collect();
-    for (topic, count, readers) in &topics {
-        let mut smallest: BinaryHeap<_> = readers.iter().map(|&at| Reverse((shares[at].len(), at))).collect();
-        for place in places(*topic, *count).filter(|place| !taken.contains(place)) {
+    let mut assignments: Vec<PartitionSet> = kept.into_iter().map(PartitionSet::from_iter).collect();
+    for (topic, count, subscribers) in &topics {
+        let mut smallest: BinaryHeap<_> =
+            subscribers.iter().map(|&at| Reverse((assignments[at].len(), at))).collect();
+        for place in partitions_of(*topic, *count).filter(|place| !taken.contains(place)) {
             let Reverse((size, at)) = smallest.pop().expect("somebody reads the topic");
-            shares[at].insert(place);
+            assignments[at].insert(place);
             smallest.push(Reverse((size + 1, at)));
         }
     }
     // Each move makes the squares of all sizes smaller in sum: so it ends.
     while topics
         .iter()
-        .fold(false, |moved, (topic, _, readers)| balance(*topic, readers, &mut shares) || moved)
-    {}
-    shares
+        .fold(false, |moved, (topic, _, subscribers)| balance(*topic, subscribers, &mut assignments) || moved)
+    {
+    }
+    assignments
 }
 
 /// Moves partitions of one topic from large shares to small ones, and says whether any moved.
-fn balance(topic: TopicId, readers: &[usize], shares: &mut [Share]) -> bool {
+fn balance(topic: TopicId, subscribers: &[usize], assignments: &mut [PartitionSet]) -> bool {
     let all = (topic, PartitionNumber(0))..=(topic, PartitionNumber(u32::MAX));
-    let last = |share: &Share| share.range(all.clone()).next_back().copied();
+    let last = |share: &PartitionSet| share.range(all.clone()).next_back().copied();
     let mut moved = false;
-    let mut sizes: BTreeSet<(usize, usize)> = readers.iter().map(|&at| (shares[at].len(), at)).collect();
+    let mut sizes: BTreeSet<(usize, usize)> =
+        subscribers.iter().map(|&at| (assignments[at].len(), at)).collect();
     loop {
         let Some(&(smallest, to)) = sizes.first() else { return moved };
         let larger = sizes.iter().rev().take_while(|(size, _)| *size > smallest + 1);
-        let found = larger.copied().find_map(|(size, from)| Some((size, from, last(&shares[from])?)));
+        let found = larger.copied().find_map(|(size, from)| Some((size, from, last(&assignments[from])?)));
         let Some((size, from, place)) = found else { return moved };
-        shares[from].remove(&place);
-        shares[to].insert(place);
+        assignments[from].remove(&place);
+        assignments[to].insert(place);
         sizes.remove(&(smallest, to));
         sizes.remove(&(size, from));
         sizes.extend([(smallest + 1, to), (size - 1, from)]);

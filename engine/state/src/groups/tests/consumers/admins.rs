@@ -84,10 +84,15 @@ fn a_group_is_described_in_both_protocols_words_and_not_deleted_while_it_has_mem
     let said = [&[0, 0], &reads(&["orders"])[2..], &[255; 4]].concat();
     assert_eq!(older.members[0].metadata, said, "as a classic member of version 0 says it");
     assert_eq!(node.coordinator.check_delete("g").expect_err("it has members").code, Code::GroupNotEmpty);
-    let responses =
-        node.coordinator.check_forget("g", ["orders", "mail", "x"].into_iter()).expect("a consumer's");
+    let responses = node
+        .coordinator
+        .check_delete_offsets("g", ["orders", "mail", "x"].into_iter())
+        .expect("a consumer's");
     assert_eq!(responses.iter().map(Result::is_ok).collect::<Vec<_>>(), [false, false, true]);
-    assert!(node.coordinator.has_left("g", "x") && !node.coordinator.has_left("g", "mail"));
+    assert!(
+        node.coordinator.is_unsubscribed_from("g", "x")
+            && !node.coordinator.is_unsubscribed_from("g", "mail")
+    );
     node.step(lives("a", -1));
     let last = node.offsets.subscription("g").and_then(Subscription::generation);
     let empty = node.coordinator.describe_consumers("g", last).expect("it is kept");

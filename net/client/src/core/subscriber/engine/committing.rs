@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 
 /// A commit that is not sent yet.
 #[derive(Debug)]
-struct Waiting {
+struct PendingCommit {
     /// What the caller knows it by.
     id: CallId,
     positions: Vec<(PartId, Offset)>,
@@ -23,20 +23,20 @@ struct Waiting {
 
 /// A commit that is sent.
 #[derive(Debug)]
-struct Sent {
+struct InFlightCommit {
     id: CallId,
     call: CallId,
-    moved: Vec<(PartId, Offset)>,
+    changed: Vec<(PartId, Offset)>,
 }
 
 /// All commits that have not ended, and those whose end nobody has looked at.
 #[derive(Debug, Default)]
 pub(super) struct Commits {
-    waiting: VecDeque<Waiting>,
-    sent: Option<Sent>,
+    waiting: VecDeque<PendingCommit>,
+    sent: Option<InFlightCommit>,
     ended: VecDeque<(CallId, Result<()>)>,
     /// The last one that a member began by itself: nobody looks at its end.
-    unasked: Option<CallId>,
+    auto_commit: Option<CallId>,
 }
 
 impl Commits {
@@ -74,7 +74,7 @@ impl Commits {
     pub(super) fn forget(&mut self, part: PartId) {
         let waiting = self.waiting.iter_mut().map(|waiting| &mut waiting.positions);
         waiting
-            .chain(self.sent.iter_mut().map(|sent| &mut sent.moved))
+            .chain(self.sent.iter_mut().map(|sent| &mut sent.changed))
             .for_each(|all| all.retain(|(id, _)| *id != part));
     }
 
@@ -106,7 +106,7 @@ impl SubscriberEngine {
         }
         let (mut positions, mut missing) = (Vec::new(), Vec::new());
         for (id, part) in self.parts.iter().enumerate() {
-            match (part.position, part.home) {
+            match (part.position, part.route) {
                 _ if part.is_seeking() => missing.push(id),
                 (Some(offset), Some(_)) => positions.push((id, offset)),
                 _ => {}
@@ -124,14 +124,14 @@ impl SubscriberEngine {
         }
         let id = self.session.reserve_call();
         let deadline = now.plus(self.session.settings().delivery_timeout);
-        self.commits.waiting.push_back(Waiting { id, positions, missing, deadline });
+        self.commits.waiting.push_back(PendingCommit { id, positions, missing, deadline });
         self.send_commits(now);
         Ok(Some(id))
     }
 
-    pub(super) fn commit_unasked(&mut self, now: Moment) {
-        self.commits.ended.retain(|(id, _)| Some(*id) != self.commits.unasked);
-        self.commits.unasked = self.commit(now).ok().flatten();
+    pub(super) fn auto_commit(&mut self, now: Moment) {
+        self.commits.ended.retain(|(id, _)| Some(*id) != self.commits.auto_commit);
+        self.commits.auto_commit = self.commit(now).ok().flatten();
     }
 
     /// A commit that has ended.
@@ -143,7 +143,7 @@ impl SubscriberEngine {
     pub(super) fn send_commits(&mut self, now: Moment) {
         self.commits.expire(now);
         while self.commits.sent.is_none()
-            && let Some(Waiting { id, positions, .. }) =
+            && let Some(PendingCommit { id, positions, .. }) =
                 self.commits.waiting.pop_front_if(|waiting| waiting.missing.is_empty())
         {
             self.send_commit(id, positions, now);
@@ -151,17 +151,17 @@ impl SubscriberEngine {
     }
 
     fn send_commit(&mut self, id: CallId, wanted: Vec<(PartId, Offset)>, now: Moment) {
-        let (mut moved, mut positions) = (Vec::new(), Vec::new());
+        let (mut changed, mut positions) = (Vec::new(), Vec::new());
         for (part_id, offset) in wanted {
             let part = &self.parts[part_id];
-            let Some((_, raft_group)) = part.home.filter(|_| part.committed != Some(offset)) else {
+            let Some((_, raft_group)) = part.route.filter(|_| part.committed != Some(offset)) else {
                 continue;
             };
-            moved.push((part_id, offset));
+            changed.push((part_id, offset));
             let leader_epoch = part.leader_epoch;
             positions.push(Position { group: raft_group, offset, leader_epoch, metadata: String::new() });
         }
-        if moved.is_empty() {
+        if changed.is_empty() {
             return self.commits.ended.push_back((id, Ok(())));
         }
         let subscription = self.settings.name.clone().expect("only a named subscriber commits");
@@ -170,7 +170,7 @@ impl SubscriberEngine {
             None => self.session.call(
                 CommitPositionsRequest { subscription, positions },
                 route,
-                OnLoss::Again,
+                OnLoss::Retry,
                 now,
             ),
             Some(member) => {
@@ -180,22 +180,23 @@ impl SubscriberEngine {
                     epoch: member.epoch,
                     positions,
                 };
-                self.session.call(request, route, OnLoss::Again, now)
+                self.session.call(request, route, OnLoss::Retry, now)
             }
         };
-        self.commits.sent = Some(Sent { id, call, moved });
+        self.commits.sent = Some(InFlightCommit { id, call, changed });
     }
 
     /// Takes the answer to a call if it is a commit's.
-    pub(super) fn take_committed(&mut self, call: CallId, result: Result<Bytes>, now: Moment) {
-        let Some(Sent { id, moved, .. }) = self.commits.sent.take_if(|sent| sent.call == call) else {
+    pub(super) fn on_commit_response(&mut self, call: CallId, result: Result<Bytes>, now: Moment) {
+        let Some(InFlightCommit { id, changed, .. }) = self.commits.sent.take_if(|sent| sent.call == call)
+        else {
             return;
         };
         let result = result.and_then(|body| decode_reply::<CommitPositionsRequest>(&body)).map(drop);
         if let Err(error) = &result {
             tracing::warn!(subscription = self.settings.name, %error, "positions are not kept");
         }
-        for (part, offset) in moved {
+        for (part, offset) in changed {
             // What the node keeps after a failure is not known.
             self.parts[part].committed = result.is_ok().then_some(offset);
         }

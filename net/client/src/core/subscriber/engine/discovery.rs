@@ -79,19 +79,19 @@ impl SubscriberEngine {
     /// Asks a node that sends no Skip frames for the log start, if the partition waits for records below the high watermark.
     fn poll_log_start(&mut self, id: PartId, now: Moment) {
         let part = &self.parts[id];
-        let (Phase::Live { place, handle }, Some((_, raft_group))) = (part.phase, part.home) else { return };
-        if part.wanted >= part.high_watermark
+        let (Phase::Live { place, handle }, Some((_, raft_group))) = (part.phase, part.route) else { return };
+        if part.fetch_offset >= part.high_watermark
             || self.has_unread(id)
             || self.session.reports_gaps(place)
             || self.log_start_calls.values().any(|polled| *polled == handle)
         {
             return;
         }
-        let route = Route::Owner { topic: part.topic.to_string(), raft_group };
+        let route = Route::Leader { topic: part.topic.to_string(), raft_group };
         let call = self.session.call(
             ListOffsetsRequest { group: raft_group, of: OffsetOf::Earliest },
             route,
-            OnLoss::Again,
+            OnLoss::Retry,
             now,
         );
         self.log_start_calls.insert(call, handle);

@@ -2,11 +2,11 @@
 //! its position is kept, so the next member goes on exactly there. Only what a member had read when it died comes twice.
 
 use super::{PartId, SubscriberEngine};
-use crate::core::calls::{CallId, OnLoss, Route, is_passing};
-use crate::core::chance::Backoff;
+use crate::core::backoff::Backoff;
+use crate::core::calls::{CallId, OnLoss, Route, is_retriable};
 use crate::core::moment::Moment;
 use crate::core::routes::Lookup;
-use crate::core::subscriber::part::Part;
+use crate::core::subscriber::part::PartitionState;
 use crate::core::subscriber::settings::{GroupSettings, SubscriberSettings};
 use crate::settings::Settings;
 use bytes::Bytes;
@@ -19,11 +19,11 @@ use uuid::Uuid;
 
 const SESSION: Duration = Duration::from_millis(CONSUMER_SESSION_MS as u64);
 /// A partition waits for its commit so long.
-const GIVEN_UP_WITHIN: Duration = Duration::from_secs(10);
+const REVOKE_TIMEOUT: Duration = Duration::from_secs(10);
 const COMMIT_EVERY: Duration = Duration::from_secs(1);
 /// After a heartbeat that was refused.
-const AGAIN_AFTER: Duration = Duration::from_secs(1);
-const LEAVES: i32 = -1;
+const HEARTBEAT_RETRY_DELAY: Duration = Duration::from_secs(1);
+const LEAVE_EPOCH: i32 = -1;
 
 type Partition = (TopicId, PartitionNumber);
 
@@ -36,14 +36,14 @@ pub(super) struct Member {
     /// Those of them that it shall give up, and until when.
     revoked: BTreeMap<Partition, Moment>,
     /// The heartbeat under way, and when it was begun.
-    beat: Option<(CallId, Moment)>,
-    beat_at: Moment,
+    heartbeat: Option<(CallId, Moment)>,
+    heartbeat_at: Moment,
     /// From then on the coordinator may have given its partitions to others.
-    sure_until: Moment,
+    session_expires_at: Moment,
     /// When it commits by itself, if it does.
     commit_at: Option<Moment>,
     /// The caller has a record, and has not asked for the next one.
-    pub(super) has_lent: bool,
+    pub(super) is_processing: bool,
 }
 
 impl Member {
@@ -53,7 +53,7 @@ impl Member {
     }
 
     pub(super) fn deadline(&self) -> Option<Moment> {
-        (self.beat.is_none() && self.epoch != LEAVES).then_some(self.beat_at)
+        (self.heartbeat.is_none() && self.epoch != LEAVE_EPOCH).then_some(self.heartbeat_at)
     }
 }
 
@@ -84,54 +84,57 @@ impl SubscriberEngine {
 
     /// Leaves the group, if it is in one, and commits nothing. Step afterwards.
     pub fn leave(&mut self, now: Moment) {
-        let Some(member) = self.member.as_mut().filter(|member| member.epoch != LEAVES) else { return };
-        member.epoch = LEAVES;
+        let Some(member) = self.member.as_mut().filter(|member| member.epoch != LEAVE_EPOCH) else { return };
+        member.epoch = LEAVE_EPOCH;
         self.lose_all(now);
-        self.beat(now);
+        self.heartbeat(now);
     }
 
     /// Whether a member has something to say or to hear: then it needs steps, however many records are here.
     pub fn is_due(&self, now: Moment) -> bool {
         self.member.as_ref().is_some_and(|member| {
-            member.beat.is_some() || member.deadline().is_some_and(|at| at <= now) || !self.commits.is_idle()
+            member.heartbeat.is_some()
+                || member.deadline().is_some_and(|at| at <= now)
+                || !self.commits.is_idle()
         })
     }
 
     /// What must be done before another record is handed out.
-    pub(super) fn settle_member(&mut self, now: Moment) {
+    pub(super) fn check_session(&mut self, now: Moment) {
         let Some(member) = self.member.as_mut().filter(|member| !member.owned.is_empty()) else { return };
-        if now >= member.sure_until {
+        if now >= member.session_expires_at {
             tracing::warn!(
                 group = self.settings.name,
                 "the coordinator has not heard this member in time: others get its partitions"
             );
-            (member.epoch, member.beat) = (0, None);
+            (member.epoch, member.heartbeat) = (0, None);
             return self.lose_all(now);
         }
-        if !member.has_lent && member.commit_at.is_some_and(|at| at <= now) && self.commits.is_idle() {
+        if !member.is_processing && member.commit_at.is_some_and(|at| at <= now) && self.commits.is_idle() {
             member.commit_at = Some(now.plus(COMMIT_EVERY));
-            self.commit_unasked(now);
+            self.auto_commit(now);
         }
     }
 
     pub(super) fn run_member(&mut self, now: Moment) {
-        self.settle_member(now);
+        self.check_session(now);
         let Some(member) = &mut self.member else { return };
-        let is_committed =
-            |part: &Part| part.home.is_none() || part.position.is_none_or(|at| part.committed == Some(at));
+        let is_committed = |part: &PartitionState| {
+            part.route.is_none() || part.position.is_none_or(|at| part.committed == Some(at))
+        };
         let over = member.revoked.extract_if(.., |partition, until| {
             now >= *until || is_committed(&self.parts[member.owned[partition]])
         });
         let over: Vec<_> = over.map(|(partition, _)| partition).collect();
         let parts: Vec<_> = over.iter().filter_map(|partition| member.owned.remove(partition)).collect();
         let is_due = member.deadline().is_some_and(|at| at <= now || !over.is_empty());
-        parts.into_iter().for_each(|id| self.give_up(id, now));
+        parts.into_iter().for_each(|id| self.release_partition(id, now));
         if is_due {
-            self.beat(now);
+            self.heartbeat(now);
         }
     }
 
-    fn beat(&mut self, now: Moment) {
+    fn heartbeat(&mut self, now: Moment) {
         let Some(member) = &mut self.member else { return };
         let request = HeartbeatRequest {
             subscription: self.settings.name.clone().unwrap_or_default(),
@@ -141,33 +144,34 @@ impl SubscriberEngine {
             topics: member.topics.clone(),
             owned: member.owned.keys().copied().collect(),
         };
-        member.beat = Some((self.session.call(request, Route::Shard(ShardId(0)), OnLoss::Again, now), now));
+        member.heartbeat =
+            Some((self.session.call(request, Route::Shard(ShardId(0)), OnLoss::Retry, now), now));
     }
 
     /// Takes the answer to a call if it is the heartbeat's.
-    pub(super) fn take_beat(&mut self, call: CallId, result: &Result<Bytes>, now: Moment) {
+    pub(super) fn on_heartbeat_response(&mut self, call: CallId, result: &Result<Bytes>, now: Moment) {
         let Some(member) = &mut self.member else { return };
-        let Some((_, began)) = member.beat.take_if(|(beat, _)| *beat == call) else { return };
-        member.beat_at = now.plus(AGAIN_AFTER);
+        let Some((_, began)) = member.heartbeat.take_if(|(heartbeat, _)| *heartbeat == call) else { return };
+        member.heartbeat_at = now.plus(HEARTBEAT_RETRY_DELAY);
         match result.clone().and_then(|body| decode_reply::<HeartbeatRequest>(&body)) {
-            _ if member.epoch == LEAVES => {}
+            _ if member.epoch == LEAVE_EPOCH => {}
             Ok(reply) => {
-                (member.epoch, member.sure_until) = (reply.epoch, began.plus(SESSION));
+                (member.epoch, member.session_expires_at) = (reply.epoch, began.plus(SESSION));
                 // A blocking member reads this answer one call late, and must not lose another one before its next heartbeat.
-                member.beat_at = began.plus(Duration::from_millis(reply.again_ms.into()));
-                self.take_assigned(&reply, now);
+                member.heartbeat_at = began.plus(Duration::from_millis(reply.again_ms.into()));
+                self.apply_assignment(&reply, now);
             }
             Err(error) if matches!(error.code, Code::UnknownMember | Code::FencedMemberEpoch) => {
                 tracing::warn!(group = self.settings.name, %error, "this member was dropped, and joins again");
                 member.epoch = 0;
                 self.lose_all(now);
             }
-            Err(error) if is_passing(&error) || self.errors.contains(&error) => {}
+            Err(error) if is_retriable(&error) || self.errors.contains(&error) => {}
             Err(error) => self.errors.push_back(error),
         }
     }
 
-    fn take_assigned(&mut self, reply: &HeartbeatReply, now: Moment) {
+    fn apply_assignment(&mut self, reply: &HeartbeatReply, now: Moment) {
         let Some(mut member) = self.member.take() else { return };
         let each = reply
             .assigned
@@ -176,7 +180,7 @@ impl SubscriberEngine {
         let mut assigned: BTreeMap<_, _> = each.collect();
         for (partition, id) in &member.owned {
             if assigned.remove(partition).is_none() && !member.revoked.contains_key(partition) {
-                member.revoked.insert(*partition, now.plus(GIVEN_UP_WITHIN));
+                member.revoked.insert(*partition, now.plus(REVOKE_TIMEOUT));
                 member.commit_at = member.commit_at.and(Some(now));
                 self.stop(*id, now);
             }
@@ -185,8 +189,8 @@ impl SubscriberEngine {
         for (partition, name) in assigned.into_iter().filter(|_| member.revoked.is_empty()) {
             let id = self.part_of(name, partition.1, now);
             self.parts[id] =
-                Part::new(name.as_str().into(), partition.1, Backoff::new(self.session.settings()));
-            self.agenda.schedule(id, now);
+                PartitionState::new(name.as_str().into(), partition.1, Backoff::new(self.session.settings()));
+            self.schedule.schedule(id, now);
             member.owned.insert(partition, id);
             // Others have read there since the positions were asked for.
             (self.committed_offsets, self.fetch_offsets_call) = (None, None);
@@ -197,13 +201,13 @@ impl SubscriberEngine {
     fn lose_all(&mut self, now: Moment) {
         let Some(member) = &mut self.member else { return };
         member.revoked.clear();
-        std::mem::take(&mut member.owned).into_values().for_each(|id| self.give_up(id, now));
+        std::mem::take(&mut member.owned).into_values().for_each(|id| self.release_partition(id, now));
     }
 
-    fn give_up(&mut self, id: PartId, now: Moment) {
+    fn release_partition(&mut self, id: PartId, now: Moment) {
         self.stop(id, now);
         self.commits.forget(id);
-        (self.parts[id].home, self.parts[id].position) = (None, None);
+        (self.parts[id].route, self.parts[id].position) = (None, None);
     }
 
     /// Whether a part is this subscriber's to read.

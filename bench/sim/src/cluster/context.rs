@@ -1,0 +1,397 @@
+//! What all who take part in a cluster's seed share: the machines, the judges, the counts and the story. What is known outlives
+//! the run.
+
+use super::checks::{Disks, Terms};
+use super::plan::ClusterPlan;
+use super::sim_node::SimNode;
+use super::{REPLICAS, TOPIC};
+use crate::oracle::{Invariant, Oracle, PartitionKey, ProducerKind, SentRecord, TopicConfig, TopicKey};
+use crate::payload::{RecordId, value};
+use crate::report::{EventLog, Stats};
+use flumen_io::IoBackend;
+use flumen_io::mem::{Link, MemBackend, MemCluster};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Whoever is silent for so long does not count as a replica that keeps up: an election timeout, and what is under way.
+const OUT_OF_SYNC_AFTER: Duration = Duration::from_secs(3);
+
+/// What is known, and what came of it.
+pub(super) struct Observations {
+    pub(super) oracle: RefCell<Oracle>,
+    pub(super) terms: RefCell<Terms>,
+    pub(super) disks: RefCell<Disks>,
+    pub(super) stats: RefCell<Stats>,
+    pub(super) event_log: RefCell<EventLog>,
+    /// Machines that are no part of the cluster in the end.
+    pub(super) unused: RefCell<Vec<usize>>,
+    /// Promises that are known to be broken, and not looked at.
+    except: Vec<Invariant>,
+}
+
+impl Observations {
+    pub(super) fn new(event_log: EventLog, except: &[Invariant]) -> Observations {
+        Observations {
+            except: except.to_vec(),
+            oracle: RefCell::default(),
+            terms: RefCell::default(),
+            disks: RefCell::default(),
+            stats: RefCell::default(),
+            event_log: RefCell::new(event_log),
+            unused: RefCell::default(),
+        }
+    }
+
+    pub(super) fn has_violation(&self) -> bool {
+        self.oracle.borrow().violation().is_some()
+    }
+}
+
+/// An ack as a client got it.
+pub(super) struct Ack {
+    pub(super) part: u32,
+    /// Its records, in the order of their offsets.
+    pub(super) ids: Vec<RecordId>,
+    /// Where they begin, unless the node has forgotten it.
+    pub(super) base: Option<u64>,
+    /// The producer's id and the first sequence.
+    pub(super) sequence: (i64, i32),
+    /// The node that said so.
+    pub(super) node: usize,
+    /// When it was packed.
+    pub(super) since: u64,
+    /// It was sent once, so that this node has taken it itself.
+    pub(super) is_first: bool,
+    /// All earlier tries were refused as not written. If that was true, the batch bears a term of this node.
+    pub(super) is_first_write: bool,
+}
+
+/// A run under way.
+pub(super) struct ClusterContext {
+    pub(super) plan: ClusterPlan,
+    pub(super) backend: MemBackend,
+    pub(super) cluster: MemCluster,
+    pub(super) sim_nodes: Vec<Rc<SimNode>>,
+    pub(super) observed: Rc<Observations>,
+    topic: TopicKey,
+    /// The newest log start and end of each partition that a client was told.
+    bounds: RefCell<BTreeMap<PartitionKey, (u64, u64)>>,
+    /// Who acked last.
+    leader: Cell<usize>,
+    /// Who lent records of the queue last.
+    pub(super) queue_leader: Cell<usize>,
+    /// Who coordinates the groups, as clients are told.
+    coordinator: Cell<usize>,
+    /// What troubles wait for: what an operator has asked for so far, or members were told.
+    sync_points: Cell<u64>,
+    /// The nodes are as near to each other as they can be.
+    is_near: Cell<bool>,
+    /// Since when the topic has three voters; before, an ack may mean one disk.
+    pub(super) replicated_since: Cell<Option<u64>>,
+    /// Nobody sends anything new.
+    is_over: Cell<bool>,
+    began_at: u64,
+}
+
+impl ClusterContext {
+    pub(super) fn new(
+        plan: ClusterPlan,
+        backend: MemBackend,
+        cluster: MemCluster,
+        sim_nodes: Vec<Rc<SimNode>>,
+        observed: Rc<Observations>,
+    ) -> ClusterContext {
+        let config = TopicConfig { partitions: plan.partitions, ..TopicConfig::default() };
+        let topic = observed.oracle.borrow_mut().topics.requested(TOPIC, config, backend.now().0);
+        let began_at = backend.now().0;
+        ClusterContext {
+            replicated_since: Cell::new((plan.first_nodes() >= REPLICAS).then_some(0)),
+            plan,
+            backend,
+            cluster,
+            sim_nodes,
+            observed,
+            topic,
+            bounds: RefCell::default(),
+            leader: Cell::new(0),
+            queue_leader: Cell::new(0),
+            coordinator: Cell::new(0),
+            sync_points: Cell::new(0),
+            is_near: Cell::new(false),
+            is_over: Cell::new(false),
+            began_at,
+        }
+    }
+
+    pub(super) fn key(&self, number: u32) -> PartitionKey {
+        PartitionKey { topic: self.topic, number }
+    }
+
+    /// The topic that everything is about.
+    pub(super) fn topic(&self) -> TopicKey {
+        self.topic
+    }
+
+    /// The name of a partition's topic.
+    pub(super) fn name_of(&self, key: PartitionKey) -> String {
+        self.observed.oracle.borrow().topics.run(key.topic).name.clone()
+    }
+
+    /// A partition in words.
+    pub(super) fn describe(&self, key: PartitionKey) -> String {
+        format!("{} {}", self.name_of(key), key.number)
+    }
+
+    /// The newest log start of a partition that a client was told: no node may name an older one from then on.
+    pub(super) fn start_of(&self, key: PartitionKey) -> u64 {
+        self.bounds.borrow().get(&key).map_or(0, |bounds| bounds.0)
+    }
+
+    pub(super) fn note_start(&self, key: PartitionKey, start: u64) {
+        let mut bounds = self.bounds.borrow_mut();
+        let known = bounds.entry(key).or_default();
+        known.0 = start.max(known.0);
+    }
+
+    /// What is acked, read or was told to be the end lies before the end from then on.
+    pub(super) fn end_of(&self, key: PartitionKey) -> u64 {
+        let bounds = self.bounds.borrow().get(&key).map_or(0, |bounds| bounds.1);
+        bounds.max(self.observed.oracle.borrow().topics.part(key).end)
+    }
+
+    pub(super) fn note_end(&self, key: PartitionKey, end: u64) {
+        let mut bounds = self.bounds.borrow_mut();
+        let known = bounds.entry(key).or_default();
+        known.1 = end.max(known.1);
+    }
+
+    /// A record that is about to be sent: its name and its value.
+    pub(super) fn record(
+        &self,
+        producer: u32,
+        kind: ProducerKind,
+        key: PartitionKey,
+        len: usize,
+    ) -> (RecordId, Vec<u8>) {
+        let (topic, at) = (self.name_of(key), self.backend.now().0);
+        let mut oracle = self.observed.oracle.borrow_mut();
+        let id = oracle.ledger.next_id();
+        let number = Some(key.number);
+        oracle.ledger.sending(SentRecord {
+            id,
+            producer,
+            kind,
+            topic,
+            number,
+            at,
+            settled_at: None,
+            home: None,
+        });
+        (id, value(id, len))
+    }
+
+    /// The machines that the cluster has now.
+    pub(super) fn used(&self) -> impl Iterator<Item = &Rc<SimNode>> {
+        self.sim_nodes.iter().filter(|sim_node| sim_node.is_used())
+    }
+
+    pub(super) fn leader(&self) -> usize {
+        self.leader.get()
+    }
+
+    pub(super) fn coordinator(&self) -> usize {
+        self.coordinator.get()
+    }
+
+    pub(super) fn coordinates(&self, node: usize) {
+        if self.coordinator.replace(node) != node {
+            self.log(|| format!("node {} coordinates groups", node + 1));
+        }
+    }
+
+    /// An operator asks for something now, or a member was told its share.
+    pub(super) fn mark_sync_point(&self) {
+        self.sync_points.set(self.sync_points.get() + 1);
+    }
+
+    pub(super) fn sync_points(&self) -> u64 {
+        self.sync_points.get()
+    }
+
+    /// What lies between two nodes when nothing is wrong there.
+    pub(super) fn link(&self) -> Link {
+        let link_delay = if self.is_near.get() { Duration::ZERO } else { self.plan.link_delay };
+        Link { delay: link_delay, spread: link_delay / 4, ..Link::default() }
+    }
+
+    /// Puts the nodes as far from each other as the plan wants.
+    pub(super) fn apply_link_delay(&self) {
+        for (at, sim_node) in self.sim_nodes.iter().enumerate() {
+            let others = self.sim_nodes.iter().skip(at + 1);
+            others.for_each(|other| self.cluster.set_links(&sim_node.machine, &other.machine, self.link()));
+        }
+    }
+
+    /// Every link is good from now on.
+    pub(super) fn heal_links(&self) {
+        self.is_near.set(true);
+        self.cluster.heal_links();
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.is_over.get() || self.observed.has_violation()
+    }
+
+    /// Lets producers end what they have begun.
+    pub(super) fn end(&self) {
+        self.is_over.set(true);
+    }
+
+    pub(super) fn log(&self, what: impl FnOnce() -> String) {
+        self.observed.event_log.borrow_mut().log(self.backend.now().0 - self.began_at, what);
+    }
+
+    /// What fills a story without telling much: for whoever wants to hear everything.
+    pub(super) fn log_verbose(&self, what: impl FnOnce() -> String) {
+        if self.observed.event_log.borrow().is_verbose() {
+            self.log(what);
+        }
+    }
+
+    pub(super) fn count(&self, what: &str, times: u64) {
+        self.observed.stats.borrow_mut().count(what, times);
+    }
+
+    pub(super) fn report(&self, invariant: Invariant, what: String) {
+        if self.observed.except.contains(&invariant) {
+            return self.count(&format!("known: {invariant}"), 1);
+        }
+        self.log(|| format!("BROKEN {invariant}: {what}"));
+        self.observed.oracle.borrow_mut().report(invariant, what);
+    }
+
+    /// Waits; false when a promise was broken meanwhile.
+    pub(super) async fn wait(&self, time: Duration) -> bool {
+        const POLL_INTERVAL: Duration = Duration::from_millis(20);
+        let until = self.backend.now().plus(time);
+        while self.backend.now() < until && !self.observed.has_violation() {
+            self.backend.sleep(POLL_INTERVAL.min(until.since(self.backend.now()))).await;
+        }
+        !self.observed.has_violation()
+    }
+
+    /// Waits until something holds, at most so long, and as long as no promise is broken.
+    pub(super) async fn until(&self, within: Duration, mut is_so: impl FnMut() -> bool) -> bool {
+        let until = self.backend.now().plus(within);
+        while !is_so() {
+            if self.backend.now() >= until || !self.wait(Duration::from_millis(20)).await {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Looks at what the disks were given since the last look.
+    pub(super) fn look_at_disks(&self) {
+        let mut disks = self.observed.disks.borrow_mut();
+        for sim_node in &self.sim_nodes {
+            disks.look(sim_node.number, sim_node.machine.world());
+        }
+    }
+
+    /// Judges an ack at the moment when it comes.
+    pub(super) fn acked(&self, acked: &Ack) {
+        let now = self.backend.now().0;
+        if self.leader.replace(acked.node) != acked.node {
+            self.log(|| format!("node {} acks {TOPIC} {}", acked.node + 1, acked.part));
+        }
+        self.log_verbose(|| format!("{:?} are acked at {TOPIC} {} {:?}", acked.ids, acked.part, acked.base));
+        self.count("records acked", acked.ids.len() as u64);
+        for (place, id) in (0..).zip(&acked.ids) {
+            let offset = acked.base.map(|base| base + place);
+            self.observed.oracle.borrow_mut().acked(*id, TOPIC, acked.part, offset, now);
+        }
+        if let Some(base) = acked.base.filter(|_| acked.is_first_write) {
+            self.observed.terms.borrow_mut().acked(self.key(acked.part), base, acked.node);
+        }
+        if !(acked.is_first || self.is_fresh(acked)) {
+            return;
+        }
+        self.check_durability(acked);
+        if !acked.is_first {
+            return;
+        }
+        let gone = self
+            .sim_nodes
+            .iter()
+            .filter(|sim_node| sim_node.was_silent_for(OUT_OF_SYNC_AFTER, acked.since))
+            .count();
+        if self.plan.nodes - gone < self.plan.replicas_min as usize {
+            let (node, wanted) = (acked.node + 1, self.plan.replicas_min);
+            let what = format!(
+                "node {node} acked {} while {gone} nodes were away, and the topic wants {wanted} replicas",
+                acked.ids[0]
+            );
+            self.report(Invariant::MinInSync, what);
+        }
+    }
+
+    /// Whether it is known where a batch lies that was sent several times: no node has begun again since, of whose last writes
+    /// nobody was told, and no journal file is used again so soon.
+    fn is_fresh(&self, acked: &Ack) -> bool {
+        const REMEMBERED: Duration = Duration::from_secs(5);
+        let is_young = self.backend.now().0 - acked.since < REMEMBERED.as_nanos() as u64;
+        is_young
+            && !self.plan.is_heavy
+            && self.sim_nodes.iter().all(|sim_node| sim_node.runs_since(acked.since))
+    }
+
+    /// Whoever acks a batch says that most of its replicas have it for good.
+    fn check_durability(&self, acked: &Ack) {
+        self.look_at_disks();
+        let has = |sim_node: &&Rc<SimNode>| {
+            // The ack may have been on its way when the disk went.
+            sim_node.has_lost_disk_since(acked.since)
+                || self.observed.disks.borrow_mut().has(
+                    sim_node.number,
+                    sim_node.machine.world(),
+                    acked.sequence,
+                )
+        };
+        let voters =
+            if self.replicated_since.get().is_some_and(|since| since < acked.since) { REPLICAS } else { 1 };
+        if 2 * self.sim_nodes.iter().filter(has).count() <= voters {
+            self.sim_nodes.iter().for_each(|sim_node| {
+                self.observed.disks.borrow_mut().search(sim_node.number, sim_node.machine.world())
+            });
+        }
+        let having: Vec<_> = self.sim_nodes.iter().filter(has).map(|sim_node| sim_node.number + 1).collect();
+        if 2 * having.len() <= voters {
+            let what = format!(
+                "node {} acked {} at {TOPIC} {} {:?}, and it is durable on {having:?} alone",
+                acked.node + 1,
+                acked.ids[0],
+                acked.part,
+                acked.base
+            );
+            self.report(Invariant::DurableOnMajority, what);
+        }
+    }
+
+    /// Somebody said, or showed, that a node leads in a term.
+    pub(super) fn leads(&self, key: PartitionKey, epoch: i32, node: usize) {
+        // A topic that comes again under an old name has other terms, and metadata by name do not tell which it is.
+        if key.topic != self.topic {
+            return;
+        }
+        let other = self.observed.terms.borrow_mut().leads(key, epoch, node);
+        if let Some(other) = other {
+            let describe = self.describe(key);
+            let what =
+                format!("{describe} has two leaders in term {epoch}: nodes {} and {}", other + 1, node + 1);
+            self.report(Invariant::OneLeaderPerTerm, what);
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! What a long run has done, in a file that lets it go on after an interruption: a line for each seed that has ended. A seed that
+//! broke a promise stays open, and is run again first.
+
+use std::collections::BTreeSet;
+use std::fs::{File, OpenOptions};
+use std::io::{self, Read, Write};
+use std::path::Path;
+use std::time::Duration;
+
+/// See the head of this file.
+#[derive(Debug, Default)]
+pub(super) struct ResumeFile {
+    file: Option<File>,
+    /// The first seed of the run.
+    pub(super) first: u64,
+    /// Seeds that kept every promise.
+    pub(super) clean: BTreeSet<u64>,
+    /// Seeds that broke one when they ran last.
+    pub(super) broken: BTreeSet<u64>,
+    /// How long the run has lasted.
+    pub(super) spent: Duration,
+}
+
+impl ResumeFile {
+    /// One that is written nowhere.
+    pub(super) fn new(first: u64) -> ResumeFile {
+        ResumeFile { first, ..ResumeFile::default() }
+    }
+
+    /// Goes on with the run in a file, or begins one there at `first`. `about` is all else that decides what a seed does.
+    pub(super) fn open(path: &Path, about: &str, first: u64) -> io::Result<ResumeFile> {
+        let mut file = OpenOptions::new().read(true).append(true).create(true).open(path)?;
+        let (head, mut text) = (format!("flumen-sim {about}, from seed "), String::new());
+        if file.read_to_string(&mut text)? == 0 {
+            text = format!("{head}{first}\n");
+            file.write_all(text.as_bytes())?;
+        }
+        // A line without an end was being written when the run was killed.
+        let whole = &text[..text.rfind('\n').map_or(0, |end| end + 1)];
+        let other = || io::Error::other(format!("it is not of a run with {about}: name another file"));
+        let resumed = ResumeFile::parse(whole, &head).ok_or_else(other)?;
+        file.set_len(whole.len() as u64)?;
+        Ok(ResumeFile { file: Some(file), ..resumed })
+    }
+
+    fn parse(text: &str, head: &str) -> Option<ResumeFile> {
+        let mut lines = text.lines();
+        let mut resumed = ResumeFile::new(lines.next()?.strip_prefix(head)?.parse().ok()?);
+        for line in lines {
+            let mut words = line.split(' ');
+            let (spent_ms, seed) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+            resumed.take(seed, words.next()? == "clean", Duration::from_millis(spent_ms));
+        }
+        Some(resumed)
+    }
+
+    fn take(&mut self, seed: u64, is_clean: bool, spent: Duration) {
+        self.spent = spent;
+        self.broken.remove(&seed);
+        let set = if is_clean { &mut self.clean } else { &mut self.broken };
+        set.insert(seed);
+    }
+
+    /// A seed has ended when the run had lasted so long.
+    pub(super) fn note(&mut self, seed: u64, is_clean: bool, spent: Duration) -> io::Result<()> {
+        self.take(seed, is_clean, spent);
+        let line = format!("{} {seed} {}\n", spent.as_millis(), if is_clean { "clean" } else { "broken" });
+        self.file.as_mut().map_or(Ok(()), |file| file.write_all(line.as_bytes()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_that_was_killed_within_a_line_goes_on_with_what_is_open() {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        let mut resumed = ResumeFile::open(file.path(), "all", 7).unwrap();
+        for (seed, is_clean) in [(7, true), (9, false), (10, false), (9, true)] {
+            resumed.note(seed, is_clean, Duration::from_secs(seed)).unwrap();
+        }
+        io::Seek::seek(&mut file, io::SeekFrom::End(0)).unwrap();
+        file.write_all(b"12000 8 cle").unwrap();
+        ResumeFile::open(file.path(), "all", 99).unwrap().note(11, true, Duration::from_secs(20)).unwrap();
+        let resumed = ResumeFile::open(file.path(), "all", 99).unwrap();
+        assert_eq!((resumed.first, resumed.spent), (7, Duration::from_secs(20)));
+        assert_eq!((resumed.clean, resumed.broken), ([7, 9, 11].into(), [10].into()));
+    }
+
+    #[test]
+    fn a_file_of_something_else_is_refused_and_left_as_it_is() {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        file.write_all(b"notes\nand more").unwrap();
+        assert!(ResumeFile::open(file.path(), "all", 1).is_err());
+        assert_eq!(std::fs::read_to_string(file.path()).unwrap(), "notes\nand more");
+    }
+}

@@ -1,0 +1,371 @@
+//! A machine with the shipped node on it, which is started again whenever it is gone, as a supervisor would.
+
+use super::TOPIC;
+use super::context::ClusterContext;
+use super::plan::{ClusterPlan, Slowness};
+use crate::oracle::Invariant;
+use crate::run::DATA;
+use flumen_io::IoBackend;
+use flumen_io::mem::{ClusterMachine, DiskTrigger, Faults, MemBackend, MemProcess, Rate};
+use flumen_model::node::limits::Limits;
+use flumen_model::node::topic::TopicSettings;
+use flumen_model::{Error, NodeId};
+use flumen_node::simulated::mains;
+use flumen_node::{
+    Address, ClusterConfig, CoreReport, Handle, KafkaConfig, KafkaListener, Listening, Names, NodeConfig,
+    Observer, Secret,
+};
+use std::cell::{Cell, RefCell};
+use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// Where a node listens, on its own machine.
+const NATIVE_PORT: u16 = 9644;
+const KAFKA_PORT: u16 = 9092;
+const PEERS_PORT: u16 = 9555;
+/// A supervisor starts a node again after this long at the earliest.
+const RESTART_DELAY: Duration = Duration::from_millis(50);
+/// A shard's journal: small, so that its files are used again.
+const JOURNAL_BYTES: u64 = 16 << 20;
+
+/// A machine and what runs on it now.
+pub(super) struct SimNode {
+    /// From 0.
+    pub(super) number: usize,
+    pub(super) machine: ClusterMachine,
+    config: NodeConfig,
+    backend: MemBackend,
+    running: RefCell<Running>,
+    /// It is a part of the cluster, or shall become one.
+    is_used: Cell<bool>,
+    /// It is not started again before this.
+    down_until: Cell<u64>,
+    /// Its node may give up: its disk does not do what it must.
+    may_fail: Cell<bool>,
+    /// Bits of its disk have flipped.
+    has_bit_rot: Cell<bool>,
+    /// When it last got an empty disk.
+    disk_lost_at: Cell<Option<u64>>,
+    faults: RefCell<Faults>,
+    slowness: Slowness,
+    /// Since when nothing runs there.
+    silent_since: Cell<Option<u64>>,
+    /// When its process began.
+    began_at: Cell<u64>,
+}
+
+#[derive(Clone)]
+struct Running {
+    process: MemProcess,
+    handle: Arc<Handle>,
+    seen: Arc<NodeObserver>,
+}
+
+/// What the node tells.
+#[derive(Default)]
+pub(super) struct NodeObserver {
+    pub(super) ready: OnceLock<()>,
+    failed: OnceLock<Error>,
+}
+
+impl Observer for NodeObserver {
+    fn formatting(&self, _: u64, _: u64) {}
+
+    fn ready(&self, _: Listening) {
+        let _ = self.ready.set(());
+    }
+
+    fn failed(&self, error: Error) {
+        let _ = self.failed.set(error);
+    }
+}
+
+/// Machines have addresses and no names.
+#[derive(Debug)]
+struct Addresses;
+
+impl Names for Addresses {
+    fn resolve(&self, backend: &str, port: u16) -> Option<SocketAddr> {
+        backend.parse().ok().map(|ip| SocketAddr::new(ip, port))
+    }
+}
+
+/// The address of a machine, by its number from 0.
+pub(super) fn ip(number: usize) -> IpAddr {
+    [10, 0, 0, number as u8 + 1].into()
+}
+
+/// Where the Kafka clients of a node go.
+pub(super) fn kafka(number: usize) -> SocketAddr {
+    SocketAddr::new(ip(number), KAFKA_PORT)
+}
+
+/// The limits of each node.
+pub(super) fn limits() -> Limits {
+    Limits { journal_bytes: JOURNAL_BYTES, ..Limits::simulation() }
+}
+
+/// Where the native clients of a node go.
+pub(super) fn native(number: usize) -> SocketAddr {
+    SocketAddr::new(ip(number), NATIVE_PORT)
+}
+
+/// What a node is started with, in a cluster that begins with so many.
+pub(super) fn config(number: usize, nodes: usize, cores: usize) -> NodeConfig {
+    let own = |port| SocketAddr::new(ip(number), port);
+    let member = |number: usize| {
+        (NodeId(number as u32 + 1), Address { host: ip(number).to_string(), port: PEERS_PORT })
+    };
+    let cluster = ClusterConfig {
+        node: Some(member(number).0),
+        join: (0..number).filter(|_| number >= nodes).map(|other| member(other).1).collect(),
+        rack: ["a", "b", "c"][number % 3].to_owned(),
+        listen: own(PEERS_PORT),
+        members: (0..nodes).filter(|_| number < nodes && nodes > 1).map(member).collect(),
+        peer_advertised: None,
+        native_advertised: None,
+        secret: Some(Secret::from_file(&[b'x'; 64]).expect("it is long enough")),
+        resolver: Arc::new(Addresses),
+    };
+    let kafka = KafkaConfig {
+        listeners: vec![KafkaListener { listen: own(KAFKA_PORT), advertised: None }],
+        broker_per_core: false,
+        auto_create_topics: false,
+        default_partitions: 1,
+    };
+    NodeConfig {
+        data: DATA.into(),
+        require_existing: false,
+        native: native(number),
+        kafka: Some(kafka),
+        cluster: Some(cluster),
+        shards: cores as u16,
+        limits: limits(),
+        topic_defaults: TopicSettings::default(),
+        version: "simulated",
+    }
+}
+
+/// The configuration of a node in a plan. Where the cluster keeps its three nodes, one of them has a default that would delete
+/// every record at once.
+fn planned_config(number: usize, plan: &ClusterPlan) -> NodeConfig {
+    let mut config = config(number, plan.first_nodes(), plan.cores);
+    if number == 1 && plan.changes.is_empty() {
+        config.topic_defaults.set("retention.ms", "1").expect("a valid setting");
+    }
+    config
+}
+
+fn start(machine: &ClusterMachine, config: &NodeConfig) -> Running {
+    let cores = usize::from(config.shards);
+    let (seen, handle) = (Arc::new(NodeObserver::default()), Arc::new(Handle::new(cores)));
+    let process =
+        machine.start(|machine| mains(machine, cores, config.clone(), seen.clone(), handle.clone()));
+    Running { process, handle, seen }
+}
+
+impl SimNode {
+    /// Starts the node for the first time, unless it is to join later.
+    pub(super) fn new(
+        backend: &MemBackend,
+        machine: ClusterMachine,
+        number: usize,
+        plan: &ClusterPlan,
+    ) -> SimNode {
+        let config = planned_config(number, plan);
+        let running = RefCell::new(start(&machine, &config));
+        let is_used = Cell::new(number < plan.first_nodes());
+        if !is_used.get() {
+            running.borrow().process.kill();
+        }
+        SimNode {
+            number,
+            machine,
+            config,
+            is_used,
+            backend: backend.clone(),
+            running,
+            down_until: Cell::new(0),
+            may_fail: Cell::new(false),
+            has_bit_rot: Cell::new(false),
+            disk_lost_at: Cell::new(None),
+            faults: RefCell::default(),
+            slowness: plan.slowness,
+            silent_since: Cell::new(None),
+            began_at: Cell::new(backend.now().0),
+        }
+    }
+
+    /// What may go wrong on its machine from now on.
+    pub(super) fn change_faults(&self, change: impl FnOnce(&mut Faults)) {
+        let mut faults = self.faults.borrow_mut();
+        change(&mut faults);
+        self.machine.world().set_faults(faults.clone());
+    }
+
+    /// Whether much that it is asked for takes long.
+    pub(super) fn set_slow(&self, is_slow: bool) {
+        self.change_faults(|faults| {
+            let Slowness { files, per_million, most } = self.slowness;
+            faults.disk.slow = Rate::per_million(if is_slow { per_million } else { 0 }).on(&[files]);
+            faults.disk.slow_max = most;
+        });
+    }
+
+    /// Its disk rots from now on: what is on it may be refused for ever.
+    pub(super) fn inject_bit_rot(&self) {
+        self.has_bit_rot.set(true);
+        self.may_fail.set(true);
+    }
+
+    pub(super) fn is_used(&self) -> bool {
+        self.is_used.get()
+    }
+
+    /// Whether its node is started, and started again.
+    pub(super) fn set_used(&self, is_used: bool) {
+        self.is_used.set(is_used);
+    }
+
+    /// Whether its node has heard that it was removed.
+    pub(super) fn is_removed(&self) -> bool {
+        self.running.borrow().seen.failed.get().is_some_and(|error| error.message.contains("was removed"))
+    }
+
+    pub(super) fn has_bit_rot(&self) -> bool {
+        self.has_bit_rot.get()
+    }
+
+    pub(super) fn set_silent(&self, is_silent: bool) {
+        self.silent_since.set(is_silent.then(|| self.backend.now().0));
+    }
+
+    /// Whether nothing had run there for so long, at some moment, nor has since.
+    pub(super) fn was_silent_for(&self, time: Duration, at: u64) -> bool {
+        self.silent_since.get().is_some_and(|since| since + time.as_nanos() as u64 <= at)
+    }
+
+    /// Whether one process has run there since, and runs.
+    pub(super) fn runs_since(&self, time: u64) -> bool {
+        self.began_at.get() < time && self.process().exit().is_none()
+    }
+
+    pub(super) fn process(&self) -> MemProcess {
+        self.running.borrow().process.clone()
+    }
+
+    /// It stays away for so long.
+    fn keep_down(&self, time: Duration) {
+        self.down_until.set(self.backend.now().plus(time).0);
+    }
+
+    pub(super) fn kill(&self, downtime: Duration) {
+        self.keep_down(downtime);
+        self.process().kill();
+    }
+
+    pub(super) fn cut_power(&self, downtime: Duration) {
+        self.keep_down(downtime);
+        self.machine.cut_power();
+    }
+
+    /// Its disk is lost, and an empty one takes its place.
+    pub(super) fn replace_disk(&self, downtime: Duration) {
+        self.disk_lost_at.set(Some(self.backend.now().0));
+        self.keep_down(downtime);
+        self.machine.replace_disk();
+    }
+
+    pub(super) fn has_new_disk(&self) -> bool {
+        self.has_lost_disk_since(0)
+    }
+
+    pub(super) fn has_lost_disk_since(&self, time: u64) -> bool {
+        self.disk_lost_at.get() >= Some(time)
+    }
+
+    /// Kills it, or takes its power, soon after a change of its disk, if it comes to that in this life.
+    pub(super) fn at_change(self: &Rc<SimNode>, trigger: DiskTrigger, downtime: Duration, power: bool) {
+        let sim_node = self.clone();
+        self.process().at_change(trigger, move || match power {
+            true => sim_node.cut_power(downtime),
+            false => sim_node.kill(downtime),
+        });
+    }
+
+    /// Tells it to end.
+    pub(super) fn stop(&self, downtime: Duration) {
+        self.keep_down(downtime);
+        self.running.borrow().handle.stop();
+    }
+
+    pub(super) fn set_may_fail(&self, may_fail: bool) {
+        self.may_fail.set(may_fail || self.has_bit_rot());
+    }
+
+    /// Ends what troubles leave behind.
+    pub(super) fn heal(&self) {
+        self.process().resume();
+        self.down_until.set(0);
+        self.change_faults(|faults| *faults = Faults::default());
+        self.machine.world().set_free_space(None);
+        self.machine.world().set_wall_clock(0, 0);
+    }
+
+    /// Starts the node again whenever it is gone.
+    pub(super) async fn keep_running(self: Rc<SimNode>, context: Rc<ClusterContext>) {
+        loop {
+            let running = self.running.borrow().clone();
+            running.process.ended().await;
+            self.set_silent(true);
+            let node = self.number + 1;
+            if let Some(error) = running.seen.failed.get() {
+                context.log(|| format!("node {node} gives up: {:?} {error}", error.code));
+                if !self.may_fail.get() && !self.is_removed() {
+                    context.report(
+                        Invariant::NodeServes,
+                        format!("node {node} gave up: {:?} {error}", error.code),
+                    );
+                }
+            }
+            self.backend.sleep(RESTART_DELAY).await;
+            while self.backend.now().0 < self.down_until.get() || !self.is_used() {
+                self.backend.sleep(Duration::from_millis(10)).await;
+            }
+            context.log(|| format!("node {node} is started again"));
+            *self.running.borrow_mut() = start(&self.machine, &self.config);
+            self.set_silent(false);
+            self.began_at.set(self.backend.now().0);
+        }
+    }
+
+    /// Whether it says that it serves.
+    pub(super) fn is_ready(&self) -> bool {
+        self.running.borrow().seen.ready.get().is_some()
+    }
+
+    /// What each of its cores says of itself; fewer when it does not answer in time.
+    pub(super) async fn reports(&self) -> Vec<CoreReport> {
+        const BEATS: usize = 20;
+        let handle = self.running.borrow().handle.clone();
+        handle.request_reports();
+        let mut reports: Vec<Option<CoreReport>> = vec![None; self.config.shards.into()];
+        for _ in 0..BEATS {
+            self.backend.sleep(Duration::from_millis(10)).await;
+            for (core, report) in reports.iter_mut().enumerate() {
+                *report = report.take().or_else(|| handle.take_report(core));
+            }
+            if reports.iter().all(Option::is_some) {
+                break;
+            }
+        }
+        reports.into_iter().flatten().collect()
+    }
+}
+
+/// The topic's name as a client says it.
+pub(super) fn topic() -> flumen_kafka::messages::TopicName {
+    flumen_kafka::messages::TopicName(flumen_kafka::StrBytes::from_static_str(TOPIC))
+}

@@ -1,0 +1,391 @@
+//! Failures that others of this trade have had, each as a scenario of its own: what must come together for them is there in
+//! every seed, and the rest is drawn.
+
+use super::NODES;
+use super::fault::{ClusterFault, FaultKind, Target};
+use super::plan::{ClusterPlan, ClusterScenario, Slowness};
+use crate::chance::Chance;
+use std::time::Duration;
+
+/// While one node is in trouble for so long, it shows whether the others go on.
+const LONG: Duration = Duration::from_secs(10);
+
+/// What a story wants other than a seed would draw it.
+pub(super) type AdjustPlan = fn(&mut Chance, &mut ClusterPlan);
+
+pub(super) const fn targeted(
+    name: &'static str,
+    about: &'static str,
+    kinds: &'static [FaultKind],
+    targeted: AdjustPlan,
+) -> ClusterScenario {
+    ClusterScenario { name, about, kinds, adjust: Some(targeted) }
+}
+
+/// All of them.
+pub(super) const TARGETED: [ClusterScenario; 22] = [
+    targeted(
+        "deposed",
+        "A leader that others do not hear goes on taking batches; what it took is cut off later, and it may lead again.",
+        &[
+            FaultKind::DropOutbound,
+            FaultKind::DropInbound,
+            FaultKind::CutFromPeers,
+            FaultKind::Isolate,
+            FaultKind::Stop,
+        ],
+        |rng, plan| {
+            (plan.partitions, plan.producers, plan.cores) = (1, 2, 1);
+            (plan.has_aggressive_clients, plan.has_operator, plan.members) = (true, false, 0);
+            in_turn(rng, plan, Target::Leader);
+        },
+    ),
+    targeted(
+        "deposed-coordinator",
+        "The same, and the leader is the one that coordinates the consumer groups.",
+        &[FaultKind::DropOutbound, FaultKind::CutFromPeers, FaultKind::Pause, FaultKind::Stop],
+        |rng, plan| {
+            plan.committers = if rng.one_in(1, 2) { 1 } else { 5 };
+            (plan.partitions, plan.producers, plan.cores) = (1, 1, 1);
+            (plan.has_aggressive_clients, plan.has_operator, plan.members) = (true, false, 0);
+            in_turn(rng, plan, Target::Coordinator);
+        },
+    ),
+    targeted(
+        "starved",
+        "A deposed leader gets so little CPU that its timers run slow, and clients still read from it.",
+        &[FaultKind::Starve],
+        |rng, plan| {
+            (plan.partitions, plan.producers, plan.cores, plan.replicas_min) = (1, 2, 1, 1);
+            (plan.has_aggressive_clients, plan.has_operator, plan.members) = (true, false, 0);
+            plan.faults.truncate(1);
+            target_leader(rng, plan, (4_000, 5_000));
+        },
+    ),
+    targeted(
+        "deaf-leader",
+        "A leader's batches reach its followers and their acks do not come back: its successor commits what it gave up on.",
+        &[FaultKind::DropInbound],
+        |rng, plan| {
+            (plan.partitions, plan.producers, plan.cores, plan.replicas_min) = (1, 2, 1, 1);
+            (plan.has_aggressive_clients, plan.has_operator, plan.members) = (true, false, 0);
+            plan.faults.truncate(1);
+            target_leader(rng, plan, (4_000, 5_000));
+        },
+    ),
+    targeted(
+        "far-apart",
+        "Nodes are far from each other: whoever takes over needs long to learn what the others knew.",
+        &[FaultKind::Kill, FaultKind::Stop, FaultKind::Power, FaultKind::CutFromPeers],
+        |rng, plan| {
+            plan.link_delay = Duration::from_millis(rng.between(10, 60));
+            (plan.has_aggressive_clients, plan.has_slow_disks, plan.cores) = (true, rng.one_in(1, 2), 1);
+            (plan.members, plan.committers, plan.has_operator) = (3, 2, true);
+            target_leader(rng, plan, (300, 2_500));
+            plan.faults.truncate(3);
+            if rng.one_in(1, 2) {
+                plan.sync_with_members = true;
+                plan.faults.iter_mut().for_each(|fault| fault.target = Target::Coordinator);
+            }
+        },
+    ),
+    targeted(
+        "just-elected",
+        "A leader has votes and nothing else yet: whoever gave them has a disk that hangs, or dies, and the leader is cut off.",
+        &[FaultKind::Kill, FaultKind::HangingDisk, FaultKind::CutFromPeers],
+        |rng, plan| {
+            (plan.partitions, plan.producers, plan.cores, plan.replicas_min) = (1, 2, 1, 1);
+            (plan.has_aggressive_clients, plan.has_operator) = (rng.one_in(1, 2), false);
+            plan.link_delay = Duration::from_millis(rng.between(5, 40));
+            let first = plan.faults[0].clone();
+            let mut next = |kind, target, least, most| ClusterFault {
+                after: Duration::ZERO,
+                kind,
+                target,
+                duration: Duration::from_millis(rng.between(least, most)),
+                ..first.clone()
+            };
+            let hangs = vec![
+                next(FaultKind::Kill, Target::Leader, 2_500, 4_000),
+                next(FaultKind::HangingDisk, Target::Voter, 1_200, 1_900),
+            ];
+            let dies = vec![
+                next(FaultKind::Kill, Target::Leader, 50, 300),
+                next(FaultKind::CutFromPeers, Target::Next, 1_500, 3_000),
+                next(FaultKind::Kill, Target::Voter, 20, 50),
+            ];
+            plan.faults = if rng.one_in(1, 2) { hangs } else { dies };
+            plan.faults[0].after = first.after;
+        },
+    ),
+    targeted(
+        "quick-leaders",
+        "Leaders come and go so quickly that nodes have entries that nobody else knows of.",
+        &[FaultKind::KillAtChange, FaultKind::PowerAtChange, FaultKind::CutFromPeers],
+        |rng, plan| {
+            target_leader(rng, plan, (100, 1_800));
+            plan.faults
+                .iter_mut()
+                .for_each(|fault| fault.after = fault.after.min(Duration::from_millis(700)));
+        },
+    ),
+    targeted(
+        "quiet-partition",
+        "One partition is hardly written to while others fill the journals that they share with it.",
+        &[FaultKind::Cut, FaultKind::Kill, FaultKind::SlowDisk],
+        |_, plan| {
+            (plan.is_heavy, plan.partitions, plan.producers, plan.cores) = (true, 3, 1, 1);
+            plan.faults.truncate(3);
+        },
+    ),
+    targeted(
+        "old-metadata",
+        "Nodes die while topics come and go, and begin again with older metadata.",
+        &[FaultKind::KillAtChange, FaultKind::PowerAtChange, FaultKind::Power, FaultKind::Blackout],
+        |rng, plan| {
+            (plan.has_operator, plan.sync_with_operator) = (true, true);
+            // What one shard has written the metadata's may not know yet: theirs is slow.
+            (plan.cores, plan.partitions, plan.producers) = (2, 1, 1);
+            plan.has_slow_disks = rng.one_in(3, 4);
+            plan.slowness =
+                Slowness { files: "/shard-00/journal/", per_million: 500_000, most: Duration::from_secs(1) };
+            for fault in &mut plan.faults {
+                fault.trigger.path =
+                    if rng.one_in(1, 2) { "/shard-01/journal/" } else { "/journal/" }.to_string();
+                fault.trigger.changes = rng.skewed(1, 20);
+                fault.trigger.polls = fault.trigger.polls.min(40);
+            }
+            if rng.one_in(1, 2) {
+                (plan.sync_with_first_records, plan.has_slow_disks, plan.members) = (true, true, 0);
+                plan.faults.truncate(2);
+                for fault in &mut plan.faults {
+                    (fault.kind, fault.after) = (FaultKind::Blackout, Duration::ZERO);
+                }
+            }
+        },
+    ),
+    targeted(
+        "away",
+        "A node is away under full load, for longer than others remember what it lacks.",
+        &[FaultKind::Kill, FaultKind::Isolate, FaultKind::Power],
+        |_, plan| {
+            (plan.is_heavy, plan.partitions, plan.producers) = (true, 2, 1);
+            plan.faults.truncate(2);
+            plan.faults[0].duration = LONG;
+        },
+    ),
+    targeted(
+        "new-beginning",
+        "A node that was away begins anew with the state of another one; it dies meanwhile, or leads soon after.",
+        &[FaultKind::Power, FaultKind::PowerAtChange, FaultKind::Stop],
+        |rng, plan| {
+            (plan.is_heavy, plan.has_idle_producers, plan.has_operator) = (true, true, false);
+            (plan.partitions, plan.producers, plan.cores) = (1, 2, 1);
+            let node = Target::Node(rng.below(NODES as u64) as usize);
+            let first = plan.faults[0].clone();
+            let away = Duration::from_millis(rng.between(1_500, 3_000));
+            let next = |kind, target, after, duration| ClusterFault {
+                kind,
+                target,
+                after,
+                duration,
+                ..first.clone()
+            };
+            let again = Duration::from_millis(rng.between(50, 600));
+            let mut trigger = first.trigger.clone();
+            (trigger.path, trigger.changes) = ("/journal/".to_string(), trigger.changes.min(40));
+            plan.faults = vec![next(FaultKind::Power, node, first.after, away)];
+            if rng.one_in(1, 3) {
+                plan.has_slow_disks = true;
+                let dies = next(FaultKind::PowerAtChange, node, away + Duration::from_millis(60), again);
+                return plan.faults.push(ClusterFault { trigger, ..dies });
+            }
+            // When it has all of its records again it leads soon.
+            let soon = Duration::from_millis(rng.between(600, 1_600));
+            plan.faults.push(next(FaultKind::Stop, Target::Leader, away + soon, again));
+            for _ in 0..2 {
+                plan.faults.push(next(FaultKind::Stop, Target::Leader, again + soon / 4, again));
+            }
+        },
+    ),
+    targeted(
+        "between-write-and-ack",
+        "The leader dies between writing batches and acking them, five in flight.",
+        &[FaultKind::KillAtChange, FaultKind::PowerAtChange],
+        |rng, plan| {
+            plan.producers = 2;
+            target_leader(rng, plan, (50, 2_500));
+            for fault in &mut plan.faults {
+                fault.trigger.path = "/journal/".to_string();
+                fault.trigger.polls = fault.trigger.polls.min(20);
+            }
+        },
+    ),
+    targeted(
+        "too-few",
+        "A topic wants all replicas, and one is away: nothing is acked meanwhile.",
+        &[FaultKind::Kill, FaultKind::Power, FaultKind::Pause],
+        |rng, plan| {
+            (plan.replicas_min, plan.cores) = (3, 1);
+            plan.faults.truncate(2);
+            for fault in &mut plan.faults {
+                fault.duration = Duration::from_millis(rng.between(4_000, 6_000));
+            }
+        },
+    ),
+    targeted(
+        "one-slow-disk",
+        "One disk hangs, is full or is slow: the others go on without it.",
+        &[FaultKind::HangingDisk, FaultKind::FullDisk, FaultKind::SlowDisk],
+        |_, plan| one_by_one(plan),
+    ),
+    targeted(
+        "one-node",
+        "One node is cut off, dead or paused for long: the others go on without it.",
+        &[
+            FaultKind::Kill,
+            FaultKind::Pause,
+            FaultKind::Isolate,
+            FaultKind::CutFromPeers,
+            FaultKind::DropInbound,
+            FaultKind::DropOutbound,
+            FaultKind::Cut,
+        ],
+        |_, plan| one_by_one(plan),
+    ),
+    targeted(
+        "at-the-end",
+        "Readers wait at the very end of partitions while leaders die, end and stand still.",
+        &[FaultKind::Kill, FaultKind::Stop, FaultKind::Pause],
+        |rng, plan| target_leader(rng, plan, (50, 2_500)),
+    ),
+    targeted(
+        "rot",
+        "Bits of one disk flip while it is read and written.",
+        &[FaultKind::BitRot, FaultKind::Kill, FaultKind::Stop],
+        |_, plan| plan.faults[0].kind = FaultKind::BitRot,
+    ),
+    targeted(
+        "rotten-leader",
+        "Bits of one disk flip, and everything on it is read again and again while its node leads.",
+        &[FaultKind::BitRot, FaultKind::Stop],
+        |_, plan| {
+            (plan.partitions, plan.producers, plan.cores, plan.large) = (3, 1, 1, 100);
+            (plan.has_rereader, plan.has_operator) = (true, false);
+            plan.faults.truncate(3);
+            // What others have is asked for meanwhile.
+            plan.faults.iter_mut().for_each(|one| one.duration = one.duration.min(Duration::from_secs(1)));
+            (plan.faults[0].kind, plan.faults[0].trigger.path) = (FaultKind::BitRot, "/t/".to_string());
+            // By then there is more than a cache holds.
+            (plan.faults[0].after, plan.faults[0].duration) =
+                (Duration::from_secs(1), Duration::from_secs(2));
+        },
+    ),
+    targeted(
+        "new-disk",
+        "A disk is lost, and its node begins again with an empty one while others die and are cut off.",
+        &[FaultKind::NewDisk, FaultKind::Kill, FaultKind::CutFromPeers, FaultKind::Power],
+        |_, plan| {
+            plan.cores = plan.cores.min(2);
+            plan.faults.truncate(4);
+            // Another one may be lost when everything is there three times again.
+            plan.faults
+                .iter_mut()
+                .filter(|one| one.kind == FaultKind::NewDisk)
+                .for_each(|one| one.kind = FaultKind::Kill);
+            plan.faults[0].kind = FaultKind::NewDisk;
+        },
+    ),
+    targeted(
+        "five-nodes",
+        "Two of five nodes are in trouble at once.",
+        &[
+            FaultKind::Kill,
+            FaultKind::Power,
+            FaultKind::Isolate,
+            FaultKind::CutFromPeers,
+            FaultKind::Pause,
+            FaultKind::Stop,
+        ],
+        |rng, plan| {
+            (plan.nodes, plan.cores) = (5, 1);
+            for fault in &mut plan.faults {
+                if matches!(fault.target, Target::Node(_)) {
+                    fault.target = Target::Node(rng.below(5) as usize);
+                }
+            }
+        },
+    ),
+    targeted(
+        "back-again",
+        "A leader whose last batches were cut off leads again, and only then their producers send them again.",
+        &[FaultKind::CutFromPeers],
+        |rng, plan| {
+            (plan.partitions, plan.cores, plan.has_sticky_producers) = (1, 1, true);
+            (plan.has_operator, plan.members, plan.replicas_min) = (false, 0, 1);
+            plan.faults.truncate(1);
+            target_leader(rng, plan, (2_000, 3_000));
+        },
+    ),
+    targeted(
+        "queue",
+        "Workers accept, release, reject, renew, fall silent and die, while the leaders of their queue come and go.",
+        &[
+            FaultKind::Kill,
+            FaultKind::KillAtChange,
+            FaultKind::Stop,
+            FaultKind::Pause,
+            FaultKind::Power,
+            FaultKind::PowerAtChange,
+            FaultKind::Blackout,
+            FaultKind::CutFromPeers,
+            FaultKind::DropOutbound,
+            FaultKind::Isolate,
+            FaultKind::SlowDisk,
+            FaultKind::HangingDisk,
+        ],
+        |rng, plan| {
+            (plan.partitions, plan.producers, plan.cores, plan.large) = (1, 1, plan.cores.min(2), 0);
+            (plan.has_operator, plan.members, plan.workers) = (false, 0, rng.between(2, 5) as u32);
+            plan.link_delay = Duration::from_millis(rng.below(3) * rng.below(10));
+            for fault in &mut plan.faults {
+                fault.after += Duration::from_millis(rng.between(200, 1_500));
+                fault.target =
+                    if fault.target == Target::Leader { Target::QueueLeader } else { fault.target };
+            }
+        },
+    ),
+];
+
+/// By turns a leader is cut off and one ends, so that the first one may lead again.
+fn in_turn(rng: &mut Chance, plan: &mut ClusterPlan, target: Target) {
+    plan.faults.truncate(2);
+    let mut before = Duration::ZERO;
+    for (turn, fault) in plan.faults.iter_mut().enumerate() {
+        let (least, most) = if turn % 2 == 0 { (1_200, 3_000) } else { (100, 600) };
+        fault.target = target;
+        fault.duration = Duration::from_millis(rng.between(least, most));
+        match turn % 2 {
+            // Clients reach it, and no other node does: it knows of nobody who has taken over.
+            0 if fault.kind == FaultKind::Stop || rng.one_in(1, 2) => fault.kind = FaultKind::CutFromPeers,
+            0 => {}
+            _ => fault.kind = FaultKind::Stop,
+        }
+        fault.after = before + Duration::from_millis(rng.between(100, 900));
+        before = fault.duration;
+    }
+}
+
+/// Each trouble meets whoever leads then, for a time between two bounds in milliseconds.
+fn target_leader(rng: &mut Chance, plan: &mut ClusterPlan, (least, most): (u64, u64)) {
+    for fault in &mut plan.faults {
+        fault.target = Target::Leader;
+        fault.duration = Duration::from_millis(rng.between(least, most));
+    }
+}
+
+fn one_by_one(plan: &mut ClusterPlan) {
+    (plan.is_one_by_one, plan.cores) = (true, plan.cores.min(2));
+    plan.faults.truncate(1);
+    plan.faults.iter_mut().for_each(|fault| fault.duration = LONG);
+}

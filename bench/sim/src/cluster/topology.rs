@@ -1,0 +1,295 @@
+//! A cluster that changes its shape while everything else goes on, troubles included: nodes join, are emptied, leave and die for
+//! good, partitions move and turn back. Somebody gives the orders that `flumen cluster` gives, often before the last one is done.
+
+use super::context::ClusterContext;
+use super::fault::{ClusterFault, FaultKind, Target};
+use super::plan::{ClusterPlan, ClusterScenario, OUTAGE_MAX, trouble};
+use super::targeted::targeted;
+use super::{REPLICAS, TOPIC, sim_node};
+use crate::chance::Chance;
+use crate::oracle::Invariant;
+use crate::transport::{NativeClient, Response};
+use flumen_io::IoBackend;
+use flumen_model::cluster::{Order, Progress};
+use flumen_model::{NodeId, ShardId};
+use flumen_wire::{MetadataRequest, OrderRequest, ReplicasRequest, Request};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Whatever is ordered is done after so long, the troubles' time included.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// What may happen meanwhile.
+const KINDS: [FaultKind; 17] = [
+    FaultKind::Kill,
+    FaultKind::KillAtChange,
+    FaultKind::Stop,
+    FaultKind::Pause,
+    FaultKind::Power,
+    FaultKind::PowerAtChange,
+    FaultKind::Blackout,
+    FaultKind::CutFromPeers,
+    FaultKind::DropInbound,
+    FaultKind::DropOutbound,
+    FaultKind::Cut,
+    FaultKind::SlowLink,
+    FaultKind::SlowDisk,
+    FaultKind::Isolate,
+    FaultKind::Reset,
+    FaultKind::HangingDisk,
+    FaultKind::FullDisk,
+];
+
+/// Something that is done to a cluster. Whom it meets is drawn then.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// One more machine joins.
+    Join,
+    /// A node is removed, even if fewer than three are left.
+    Remove,
+    /// A node loses its power until it has been replaced and removed.
+    Die,
+    /// A node is drained, and that is taken back at any moment.
+    Drain,
+    /// A partition goes to other nodes and cores; then perhaps elsewhere, or back.
+    Move,
+    /// The topic gets one replica, which moves.
+    Single,
+}
+
+/// The scenarios.
+pub(super) const TOPOLOGY_SCENARIOS: [ClusterScenario; 4] = [
+    targeted("growing", "One node becomes three, four or five.", &KINDS, |rng, plan| {
+        let joins = vec![Change::Join; rng.between(2, 4) as usize];
+        reshape(rng, plan, 1, joins);
+    }),
+    targeted(
+        "moving",
+        "Partitions move, change their aim, turn back, and have one replica for a while.",
+        &KINDS,
+        |rng, plan| {
+            let drawn = (0..3)
+                .map(|_| [Change::Move, Change::Move, Change::Single, Change::Drain][rng.below(4) as usize]);
+            let changes = [Change::Join, Change::Join].into_iter().chain(drawn).collect();
+            reshape(rng, plan, REPLICAS, changes);
+        },
+    ),
+    targeted("replacing", "Machine after machine leaves or dies, and new ones join.", &KINDS, |rng, plan| {
+        let changes = (0..rng.between(1, 3))
+            .flat_map(|_| [Change::Join, if rng.one_in(1, 2) { Change::Die } else { Change::Remove }])
+            .collect();
+        reshape(rng, plan, REPLICAS, changes);
+    }),
+    targeted("shrinking", "Three nodes become two or one, and three again.", &KINDS, |rng, plan| {
+        let fewer = rng.between(1, 2) as usize;
+        reshape(rng, plan, REPLICAS, [vec![Change::Remove; fewer], vec![Change::Join; fewer]].concat());
+    }),
+];
+
+fn reshape(rng: &mut Chance, plan: &mut ClusterPlan, initial_nodes: usize, changes: Vec<Change>) {
+    plan.nodes = initial_nodes + changes.iter().filter(|change| **change == Change::Join).count();
+    (plan.cores, plan.producers, plan.replicas_min, plan.large) =
+        (plan.cores.min(2), 1, 1, plan.large.min(5));
+    plan.workers = if rng.one_in(1, 6) { 2 } else { 0 };
+    let spread = |_| {
+        let drawn = trouble(rng, &KINDS, OUTAGE_MAX);
+        let target = if matches!(drawn.target, Target::Node(_)) {
+            Target::Node(rng.below(plan.nodes as u64) as usize)
+        } else {
+            drawn.target
+        };
+        ClusterFault { after: Duration::from_millis(rng.between(100, 3_000)), target, ..drawn }
+    };
+    plan.faults = (0..3 * changes.len()).map(spread).collect();
+    (plan.initial_nodes, plan.changes) = (Some(initial_nodes), changes);
+}
+
+/// Who gives the orders.
+pub(super) struct TopologyChanger {
+    context: Rc<ClusterContext>,
+    rng: Chance,
+    /// The machine that joins next.
+    next: usize,
+}
+
+fn node(sim_node: usize) -> NodeId {
+    NodeId(sim_node as u32 + 1)
+}
+
+fn is_idle(progress: &Progress) -> bool {
+    progress.moving.is_empty()
+        && progress.waiting == 0
+        && !progress.is_balancing
+        && progress.leaving.is_empty()
+}
+
+impl TopologyChanger {
+    pub(super) fn new(context: &Rc<ClusterContext>) -> TopologyChanger {
+        TopologyChanger {
+            context: context.clone(),
+            rng: Chance::of(context.plan.seed, 0xa5c1),
+            next: context.plan.first_nodes(),
+        }
+    }
+
+    /// Makes all changes of the plan, and leaves a cluster that is balanced.
+    pub(super) async fn run(mut self) {
+        if !self.context.plan.changes.is_empty() {
+            self.reshape().await;
+            let unused = self.context.sim_nodes.iter().filter(|sim_node| !sim_node.is_used());
+            self.context.observed.unused.replace(unused.map(|sim_node| sim_node.number).collect());
+        }
+    }
+
+    /// None when a promise is broken.
+    async fn reshape(&mut self) -> Option<()> {
+        for change in self.context.plan.changes.clone() {
+            self.context.log(|| format!("CHANGE: {change:?}"));
+            self.context.count(&format!("change: {change:?}"), 1);
+            self.make(change).await?;
+            self.linger().await;
+        }
+        self.order(Order::Finalize).await?;
+        self.order(Order::Balance).await?;
+        self.settle().await
+    }
+
+    async fn linger(&mut self) {
+        self.context.wait(Duration::from_millis(self.rng.between(0, 2_500))).await;
+    }
+
+    fn random_node(&mut self) -> usize {
+        let used: Vec<usize> = self.context.used().map(|sim_node| sim_node.number).collect();
+        used[self.rng.below(used.len() as u64) as usize]
+    }
+
+    async fn make(&mut self, change: Change) -> Option<()> {
+        let (context, at) = (self.context.clone(), self.random_node());
+        match change {
+            Change::Join => {
+                let sim_node = &context.sim_nodes[self.next];
+                self.next += 1;
+                sim_node.set_used(true);
+                self.expect("a node does not join", || sim_node.is_ready()).await
+            }
+            Change::Remove => self.remove(at).await,
+            Change::Die => {
+                context.log(|| format!("node {} dies", at + 1));
+                context.sim_nodes[at].set_used(false);
+                context.sim_nodes[at].cut_power(Duration::ZERO);
+                self.until_replicated(Some(node(at))).await?;
+                self.remove(at).await
+            }
+            Change::Drain => {
+                self.order(Order::Drain(node(at))).await?;
+                self.linger().await;
+                self.order(Order::Undrain(node(at))).await
+            }
+            Change::Move => self.reassign_randomly(REPLICAS).await,
+            Change::Single => {
+                context.replicated_since.set(None);
+                self.order(Order::Replicate(TOPIC.to_owned(), 1)).await?;
+                self.linger().await;
+                self.reassign_randomly(1).await?;
+                self.order(Order::Replicate(TOPIC.to_owned(), -1)).await
+            }
+        }
+    }
+
+    async fn remove(&mut self, at: usize) -> Option<()> {
+        let sim_node = self.context.sim_nodes[at].clone();
+        if self.context.used().filter(|other| other.number != at).count() < REPLICAS {
+            self.context.replicated_since.set(None);
+        }
+        self.order(Order::Remove(node(at), true)).await?;
+        self.until(&OrderRequest { order: Order::Look }, |reply| reply.progress.leaving.is_empty()).await?;
+        // One that was dead comes back with all that it had.
+        sim_node.set_used(true);
+        self.expect("a node does not hear that it was removed", || sim_node.is_removed()).await?;
+        sim_node.set_used(false);
+        sim_node.kill(Duration::ZERO);
+        Some(())
+    }
+
+    async fn reassign_randomly(&mut self, replicas: usize) -> Option<()> {
+        let metadata = self
+            .until(&MetadataRequest { topics: vec![TOPIC.to_owned()] }, |metadata| {
+                !metadata.topics.is_empty()
+            })
+            .await?;
+        let raft_group = self.rng.pick(&metadata.topics[0].partitions)?.group;
+        for turn in 0..self.rng.between(1, 3) {
+            let (mut to, turns_back) = (Vec::new(), turn > 0 && self.rng.one_in(1, 2));
+            while to.len() < replicas && !turns_back {
+                let (id, shard) = (
+                    node(self.random_node()),
+                    ShardId(self.rng.below(self.context.plan.cores as u64) as u16),
+                );
+                to.retain(|(other, _)| *other != id);
+                to.push((id, Some(shard)));
+            }
+            self.order(Order::Move(raft_group, to)).await?;
+            self.linger().await;
+        }
+        Some(())
+    }
+
+    /// Waits until nothing moves, and the topic has three voters.
+    async fn settle(&mut self) -> Option<()> {
+        self.order(Order::Replicate(TOPIC.to_owned(), -1)).await?;
+        self.until_replicated(None).await?;
+        self.until(&OrderRequest { order: Order::Look }, |reply| is_idle(&reply.progress)).await.map(drop)
+    }
+
+    async fn until_replicated(&mut self, without: Option<NodeId>) -> Option<()> {
+        let is_whole = |places: &[(NodeId, ShardId)]| {
+            places.len() == REPLICAS && places.iter().all(|(node, _)| Some(*node) != without)
+        };
+        let requested = ReplicasRequest { topic: TOPIC.to_owned() };
+        self.until(&requested, |reply| {
+            reply.partitions.iter().all(|one| one.before.is_empty() && is_whole(&one.wanted))
+        })
+        .await
+        .map(drop)
+    }
+
+    async fn order(&mut self, order: Order) -> Option<()> {
+        self.context.log(|| format!("ORDER: {order:?}"));
+        self.until(&OrderRequest { order }, |_| true).await.map(drop)
+    }
+
+    /// Asks any node, until the answer is good.
+    async fn until<R: Request<Reply: std::fmt::Debug>>(
+        &mut self,
+        request: &R,
+        is_good: impl Fn(&R::Reply) -> bool,
+    ) -> Option<R::Reply> {
+        let (context, mut last) = (self.context.clone(), String::new());
+        let until = context.backend.now().plus(CHANGE_TIMEOUT);
+        while context.backend.now() < until {
+            match NativeClient::at(&context.backend, "architect", sim_node::native(self.random_node()))
+                .request(ShardId(0), request)
+                .await
+            {
+                Response::Ok(reply) if is_good(&reply) => return Some(reply),
+                Response::Lost => {}
+                other => last = format!("{other:?}"),
+            }
+            context.wait(POLL_INTERVAL).await.then_some(())?;
+        }
+        context.report(
+            Invariant::RecoversAfterFaults,
+            format!("the cluster does not come to its new shape within {CHANGE_TIMEOUT:?}: {last}"),
+        );
+        None
+    }
+
+    async fn expect(&self, wrong: &str, is_so: impl Fn() -> bool) -> Option<()> {
+        let holds = self.context.until(CHANGE_TIMEOUT, is_so).await;
+        if !holds {
+            self.context.report(Invariant::RecoversAfterFaults, format!("{wrong} within {CHANGE_TIMEOUT:?}"));
+        }
+        holds.then_some(())
+    }
+}

@@ -1,0 +1,149 @@
+//! A reader that asks instead of being pushed to: fetches anywhere, waits for more, looks records up by
+//! time, and sets positions by hand.
+
+use super::{PartitionRef, random_partition};
+use crate::chance::Chance;
+use crate::oracle::Invariant;
+use crate::payload::{FetchedBatches, open};
+use crate::sim::Shared;
+use crate::transport::{NativeClient, Response};
+use flumen_io::IoBackend;
+use flumen_io::mem::MemBackend;
+use flumen_model::{Code, Offset, ShardId, UnixMillis};
+use flumen_wire::*;
+use std::time::Duration;
+
+/// The subscription whose positions are set by hand.
+const BY_HAND: &str = "by-hand";
+
+/// A fetcher in one life of its node.
+pub(crate) struct Fetcher {
+    backend: MemBackend,
+    shared: Shared,
+    rpc: NativeClient,
+    rng: Chance,
+}
+
+impl Fetcher {
+    pub(crate) fn new(backend: &MemBackend, shared: &Shared, incarnation: u64) -> Fetcher {
+        let rng = Chance::of(shared.lock().plan.seed, (incarnation << 8) + 0xfe);
+        Fetcher {
+            backend: backend.clone(),
+            shared: shared.clone(),
+            rpc: NativeClient::new(backend, "fetcher"),
+            rng,
+        }
+    }
+
+    pub(crate) async fn run(&mut self) {
+        while self.shared.step() {
+            if let Some(place) = random_partition(&self.shared, &mut self.rng) {
+                match self.rng.below(7) {
+                    0 => self.seek_by_time(&place).await,
+                    1 => self.commit_by_hand(&place).await,
+                    _ => self.fetch_somewhere(&place).await,
+                }
+            }
+            let wait = self.rng.skewed(1, 60);
+            self.backend.sleep(Duration::from_millis(wait)).await;
+        }
+    }
+
+    async fn fetch_somewhere(&mut self, place: &PartitionRef) {
+        let end = self.shared.lock().oracle.topics.part(place.key).end;
+        let offset = self.rng.below(end + 3);
+        let bytes_max = self.rng.skewed(1, 1 << 20) as u32;
+        let wait_ms = if self.rng.one_in(1, 4) { self.rng.below(2_000) as u32 } else { 0 };
+        drop(self.fetch(place, offset, bytes_max, wait_ms).await);
+    }
+
+    async fn fetch(
+        &mut self,
+        place: &PartitionRef,
+        offset: u64,
+        bytes_max: u32,
+        wait_ms: u32,
+    ) -> Option<FetchedBatches> {
+        let bytes_min = u32::from(wait_ms > 0);
+        let request =
+            FetchRequest { group: place.raft_group, offset: Offset(offset), bytes_max, wait_ms, bytes_min };
+        match self.rpc.request(place.shard, &request).await {
+            Response::Ok(reply) => {
+                let reading = open(&reply.batches);
+                let now = self.backend.now().0;
+                let mut sim = self.shared.lock();
+                sim.stats.count("fetches", 1);
+                sim.stats.count("records fetched", reading.records.len() as u64);
+                sim.oracle.fetched(place.key, offset, reply.high_watermark.0, &reading, now);
+                sim.event_log.log(now, || {
+                    format!("{} {offset} is fetched: {} records", place.key, reading.records.len())
+                });
+                Some(reading)
+            }
+            Response::Refused(error) => {
+                self.shared.count(&format!("fetches refused: {:?}", error.code), 1);
+                None
+            }
+            Response::Lost => None,
+        }
+    }
+
+    /// Puts a position anywhere, behind the one that is kept as well as ahead of it, for a subscription that nobody reads
+    /// under.
+    async fn commit_by_hand(&mut self, place: &PartitionRef) {
+        let to = {
+            let mut sim = self.shared.lock();
+            let to = self.rng.below(sim.oracle.topics.part(place.key).end + 1);
+            // Whoever sets it by hand may set it anywhere.
+            sim.oracle.subscriptions.delivered(BY_HAND, place.key, to);
+            sim.oracle.subscriptions.requested(BY_HAND, place.key, to);
+            to
+        };
+        let position = Position {
+            group: place.raft_group,
+            offset: Offset(to),
+            leader_epoch: 0,
+            metadata: String::new(),
+        };
+        let request = CommitPositionsRequest { subscription: BY_HAND.into(), positions: vec![position] };
+        if self.rpc.request(ShardId(0), &request).await.ok().is_some() {
+            self.shared.count("positions set by hand", 1);
+            self.shared.lock().oracle.subscriptions.acked(BY_HAND, place.key, to);
+        }
+    }
+
+    /// The first batch that has a record of a time or later: it has one, and what lies before it is older. The node
+    /// names the record itself.
+    async fn seek_by_time(&mut self, place: &PartitionRef) {
+        let time = self.backend.wall_ms() - self.rng.skewed(1, 60_000) as i64;
+        let before = self.shared.lock().oracle.topics.part(place.key).end;
+        let request = ListOffsetsRequest { group: place.raft_group, of: OffsetOf::Time(UnixMillis(time)) };
+        let Response::Ok(reply) = self.rpc.request(place.shard, &request).await else { return };
+        self.shared.count("lookups by time", 1);
+        // What is not there was looked for in everything that was committed when it was asked.
+        let offset = reply.offset.map_or(before, |offset| offset.0);
+        if reply.offset.is_some()
+            && let Some(batch) = self.fetch(place, offset, 1, 0).await
+            && batch.records.last().is_some_and(|last| last.offset >= offset)
+            && batch.records.iter().all(|seen| seen.timestamp < time)
+        {
+            let seen = batch.records.last();
+            let what =
+                format!("{} names offset {offset} for {time}, and its batch is older: {seen:?}", place.key);
+            self.shared.report(Invariant::SeekByTime, what);
+        }
+        if offset > 0
+            && let Some(batch) = self.fetch(place, offset - 1, 1, 0).await
+            && let Some(seen) = batch.records.iter().find(|seen| seen.offset == offset - 1)
+            && seen.timestamp >= time
+        {
+            let what = format!("{} names offset {offset} for {time}, and {seen:?} is before it", place.key);
+            self.shared.report(Invariant::SeekByTime, what);
+        }
+    }
+}
+
+/// Whether a refusal says that acked data is damaged.
+pub(super) fn reports_corruption(code: Code) -> bool {
+    code == Code::Corrupt
+}

@@ -1,0 +1,308 @@
+//! How a member joins its group, is assigned partitions, and leaves: the requests of Kafka's classic protocol in the order
+//! in which clients send them. A leader shares the partitions out, each time in another way.
+
+use super::member::{GROUP, MemberTask, SESSION};
+use super::{REQUEST_TIMEOUT, text, topic_name};
+use crate::oracle::{Credentials, PartitionName};
+use crate::transport::Dialect;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use flumen_io::IoBackend;
+use flumen_kafka::client::{Decodable, Encodable};
+use flumen_kafka::messages::consumer_protocol_assignment::TopicPartition;
+use flumen_kafka::messages::join_group_request::JoinGroupRequestProtocol;
+use flumen_kafka::messages::leave_group_request::MemberIdentity;
+use flumen_kafka::messages::sync_group_request::SyncGroupRequestAssignment;
+use flumen_kafka::messages::*;
+use flumen_kafka::{Api, StrBytes, codes};
+use flumen_model::Code;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long a rebalance waits for a member.
+const REBALANCE: Duration = Duration::from_secs(2);
+/// A join waits for all members, and for those that are gone.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(12);
+/// The version of the consumer protocol that all members speak.
+const CONSUMER_VERSION: i16 = 1;
+
+/// What a member is in a generation of its group.
+#[derive(Clone, Debug)]
+pub(super) struct Membership {
+    pub(super) by: Credentials,
+    /// Its partitions, and where it reads next once it knows.
+    pub(super) owned: BTreeMap<PartitionName, Option<u64>>,
+    /// The partitions that there were for whoever shared them out, in words. A static leader that comes back at once is
+    /// not asked to do it again, and may have missed some.
+    pub(super) seen: Bytes,
+}
+
+impl Membership {
+    /// How far it has read.
+    pub(super) fn offsets(&self) -> Vec<(PartitionName, u64)> {
+        self.owned.iter().filter_map(|(name, next)| Some((name.clone(), (*next)?))).collect()
+    }
+}
+
+pub(super) fn group_id() -> GroupId {
+    GroupId(StrBytes::from_static_str(GROUP))
+}
+
+pub(crate) fn consumer(message: &impl Encodable) -> Bytes {
+    let mut out = BytesMut::new();
+    out.put_i16(CONSUMER_VERSION);
+    message.encode(&mut out, CONSUMER_VERSION).expect("the version has these fields");
+    out.freeze()
+}
+
+/// Whether somebody must ask for a new id: the group does not know the old one any more.
+pub(crate) fn is_unknown_member(code: i16) -> bool {
+    [Code::UnknownMember, Code::FencedInstance].iter().any(|known| known.kafka() == code)
+}
+
+/// Whether a member is turned away: it is none any more, or must join again.
+pub(crate) fn must_rejoin(code: i16) -> bool {
+    is_unknown_member(code)
+        || [Code::IllegalGeneration, Code::RebalanceInProgress].map(Code::kafka).contains(&code)
+}
+
+impl MemberTask {
+    /// Joins the group, or joins it again, and asks for its assignment.
+    pub(super) async fn join(&mut self) {
+        self.has_returned = false;
+        self.end_membership();
+        self.refresh_metadata().await;
+        self.find_coordinator().await;
+        let is_new = self.own.lock().id.is_empty();
+        let instance = self.own.instance.clone();
+        let returning = instance.as_deref().filter(|_| is_new);
+        self.shared.lock().oracle.groups.membership_request(GROUP, returning);
+        let joined = self.request_join().await;
+        let now = self.backend.now().0;
+        self.shared.lock().event_log.log(now, || {
+            let response = joined.as_ref().map(|joined| (joined.error_code, joined.generation_id));
+            format!("member {} asks {GROUP} to join: {response:?}", self.own.number)
+        });
+        if let Some((joined, leads)) = self.note_joined(joined, returning) {
+            self.own.lock().id = joined.member_id.to_string();
+            self.sync(&joined, leads).await;
+        }
+    }
+
+    /// Takes note of what came of a wish to join; gives the answer back when the member is in, and whether it leads.
+    fn note_joined(
+        &self,
+        joined: Option<JoinGroupResponse>,
+        returning: Option<&str>,
+    ) -> Option<(JoinGroupResponse, bool)> {
+        let now = self.backend.now().0;
+        let mut sim = self.shared.lock();
+        let groups = &mut sim.oracle.groups;
+        let Some(joined) = joined else {
+            groups.membership_response(GROUP, returning, None);
+            groups.membership_response_lost(GROUP);
+            return None;
+        };
+        if joined.error_code != codes::NONE {
+            groups.membership_response(GROUP, returning, None);
+            if is_unknown_member(joined.error_code) {
+                self.own.lock().id.clear();
+            }
+            sim.stats.count(&format!("joins refused: {}", joined.error_code), 1);
+            return None;
+        }
+        let leads = joined.leader == joined.member_id && !joined.skip_assignment;
+        if leads {
+            let who = |member: &join_group_response::JoinGroupResponseMember| {
+                member.group_instance_id.as_ref().unwrap_or(&member.member_id).to_string()
+            };
+            groups.formed(GROUP, joined.generation_id, joined.members.iter().map(who), now);
+        }
+        groups.membership_response(GROUP, returning, Some(joined.generation_id));
+        sim.stats.count("joins", 1);
+        Some((joined, leads))
+    }
+
+    /// Asks for membership; a new member is given an id first and joins with it (KIP-394).
+    async fn request_join(&mut self) -> Option<JoinGroupResponse> {
+        let mut topics: Vec<_> = self.catalog.names.iter().map(|(topic, _)| text(topic)).collect();
+        topics.dedup();
+        // Who sees other partitions says something else, so that a group whose leader is away shares them anew too.
+        let seen = Some(self.catalog.in_words());
+        let subscription = ConsumerProtocolSubscription::default().with_topics(topics).with_user_data(seen);
+        let protocol = JoinGroupRequestProtocol::default()
+            .with_name(text("range"))
+            .with_metadata(consumer(&subscription));
+        let mut request = JoinGroupRequest::default()
+            .with_group_id(group_id())
+            .with_group_instance_id(self.own.instance.as_deref().map(text))
+            .with_session_timeout_ms(SESSION.as_millis() as i32)
+            .with_rebalance_timeout_ms(REBALANCE.as_millis() as i32)
+            .with_protocol_type(text("consumer"))
+            .with_protocols(vec![protocol])
+            .with_member_id(text(&self.own.lock().id));
+        let response: JoinGroupResponse =
+            self.coordinator.request(Api::JoinGroup, &request, JOIN_TIMEOUT).await?;
+        if response.error_code != codes::MEMBER_ID_REQUIRED {
+            return Some(response);
+        }
+        request.member_id = response.member_id;
+        self.coordinator.request(Api::JoinGroup, &request, JOIN_TIMEOUT).await
+    }
+
+    async fn sync(&mut self, joined: &JoinGroupResponse, leads: bool) {
+        let by = Credentials {
+            generation: joined.generation_id,
+            member: joined.member_id.to_string(),
+            instance: self.own.instance.clone(),
+        };
+        let is_newer = self.coordinator.dialect == Dialect::Java;
+        let request = SyncGroupRequest::default()
+            .with_group_id(group_id())
+            .with_generation_id(by.generation)
+            .with_member_id(joined.member_id.clone())
+            .with_group_instance_id(by.instance.as_deref().map(text))
+            .with_protocol_type(joined.protocol_type.clone().filter(|_| is_newer))
+            .with_protocol_name(joined.protocol_name.clone().filter(|_| is_newer))
+            .with_assignments(if leads { self.assign_partitions(joined) } else { Vec::new() });
+        let requested_at = self.backend.now().0;
+        let synced = self.coordinator.request(Api::SyncGroup, &request, JOIN_TIMEOUT).await;
+        let Some(synced): Option<SyncGroupResponse> = synced else { return };
+        if synced.error_code != codes::NONE {
+            if is_unknown_member(synced.error_code) {
+                self.own.lock().id.clear();
+            }
+            return self.shared.count(&format!("assignments refused: {}", synced.error_code), 1);
+        }
+        let (partitions, seen) = read_assignment(synced.assignment);
+        let now = self.backend.now().0;
+        let mut sim = self.shared.lock();
+        sim.stats.count("assignments", 1);
+        sim.event_log.log(now, || format!("{by:?} of {GROUP} has {partitions:?}"));
+        sim.oracle.assigned(GROUP, &by, &partitions, (requested_at, now), SESSION.as_nanos() as u64);
+        let owned = partitions.into_iter().map(|name| (name, None)).collect();
+        self.own.lock().membership = Some(Membership { by, owned, seen });
+    }
+
+    /// Every partition for one member.
+    fn assign_partitions(&mut self, joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
+        let turn = self.rng.below(joined.members.len() as u64) as usize;
+        let share = |(place, member): (usize, &join_group_response::JoinGroupResponseMember)| {
+            let is_its = |at: &usize| (at + turn) % joined.members.len() == place;
+            let names = self.catalog.names.iter().enumerate().filter(|(at, _)| is_its(at));
+            let one = |(_, (topic, number)): (usize, &PartitionName)| {
+                TopicPartition::default().with_topic(topic_name(topic)).with_partitions(vec![*number as i32])
+            };
+            let assignment = ConsumerProtocolAssignment::default()
+                .with_assigned_partitions(names.map(one).collect())
+                .with_user_data(Some(self.catalog.in_words()));
+            SyncGroupRequestAssignment::default()
+                .with_member_id(member.member_id.clone())
+                .with_assignment(consumer(&assignment))
+        };
+        joined.members.iter().enumerate().map(share).collect()
+    }
+
+    /// Tells the group that it lives.
+    pub(super) async fn heartbeat(&mut self) {
+        let Some(by) = self.own.lock().membership.as_ref().map(|membership| membership.by.clone()) else {
+            return;
+        };
+        let request = HeartbeatRequest::default()
+            .with_group_id(group_id())
+            .with_generation_id(by.generation)
+            .with_member_id(text(&by.member))
+            .with_group_instance_id(by.instance.as_deref().map(text));
+        let requested_at = self.backend.now().0;
+        let response = self.coordinator.request(Api::Heartbeat, &request, REQUEST_TIMEOUT).await;
+        let Some(response): Option<HeartbeatResponse> = response else { return };
+        self.handle_code(&by, response.error_code, requested_at);
+    }
+
+    /// What the node says to a member of a generation.
+    pub(super) fn handle_code(&mut self, by: &Credentials, code: i16, requested_at: u64) {
+        if code == codes::NONE {
+            let mut sim = self.shared.lock();
+            if std::mem::take(&mut self.has_returned) {
+                sim.stats.count("members that a restart did not disturb", 1);
+            }
+            return sim.oracle.groups.contact(GROUP, by, requested_at);
+        }
+        if !must_rejoin(code) {
+            return;
+        }
+        self.shared.count(&format!("members turned away: {code}"), 1);
+        let now = self.backend.now().0;
+        self.shared.lock().oracle.told_to_rejoin(GROUP, by, now);
+        self.end_membership();
+        if is_unknown_member(code) {
+            self.own.lock().id.clear();
+        }
+    }
+
+    /// Leaves as clients do that are closed; static members never do.
+    pub(super) async fn leave(&mut self) {
+        if self.own.instance.is_some() {
+            return;
+        }
+        self.end_membership();
+        let member = std::mem::take(&mut self.own.lock().id);
+        let request = LeaveGroupRequest::default().with_group_id(group_id());
+        let request = match self.coordinator.dialect {
+            Dialect::Librdkafka => request.with_member_id(text(&member)),
+            Dialect::Java => {
+                request.with_members(vec![MemberIdentity::default().with_member_id(text(&member))])
+            }
+        };
+        self.shared.lock().oracle.groups.membership_request(GROUP, None);
+        let response = self.coordinator.request(Api::LeaveGroup, &request, REQUEST_TIMEOUT).await;
+        let response: Option<LeaveGroupResponse> = response;
+        let now = self.backend.now().0;
+        let mut sim = self.shared.lock();
+        sim.stats.count("members that left", 1);
+        let groups = &mut sim.oracle.groups;
+        groups.membership_response(GROUP, None, None);
+        let single =
+            |response: &LeaveGroupResponse| response.members.iter().all(|one| one.error_code == codes::NONE);
+        match response {
+            None => groups.membership_response_lost(GROUP),
+            Some(response) if response.error_code == codes::NONE && single(&response) => {
+                groups.left(GROUP, &member, now);
+            }
+            Some(_) => {}
+        }
+    }
+
+    /// Every broker coordinates every group; a client asks all the same.
+    async fn find_coordinator(&mut self) {
+        let request = FindCoordinatorRequest::default();
+        let request = match self.coordinator.dialect {
+            Dialect::Librdkafka => request.with_key(text(GROUP)),
+            Dialect::Java => request.with_coordinator_keys(vec![text(GROUP)]),
+        };
+        let response = self.coordinator.request(Api::FindCoordinator, &request, REQUEST_TIMEOUT).await;
+        let response: Option<FindCoordinatorResponse> = response;
+        let found = response.is_some_and(|response| {
+            response.error_code == codes::NONE
+                && response.coordinators.iter().all(|one| one.error_code == codes::NONE)
+        });
+        self.shared.count("coordinators found", u64::from(found));
+    }
+}
+
+/// The partitions of an assignment, and which there were when it was made; nothing for whoever the leader left out.
+pub(crate) fn read_assignment(mut bytes: Bytes) -> (Vec<PartitionName>, Bytes) {
+    if bytes.is_empty() {
+        return Default::default();
+    }
+    let version = bytes.get_i16();
+    let response = ConsumerProtocolAssignment::decode(&mut bytes, version);
+    let response =
+        response.unwrap_or_else(|error| panic!("an assignment is not what the leader wrote: {error}"));
+    let of = |topic: TopicPartition| {
+        let name = topic.topic.to_string();
+        topic.partitions.into_iter().map(move |number| (name.clone(), number as u32))
+    };
+    let mut partitions: Vec<_> = response.assigned_partitions.into_iter().flat_map(of).collect();
+    partitions.sort();
+    (partitions, response.user_data.unwrap_or_default())
+}

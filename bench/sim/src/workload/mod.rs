@@ -1,0 +1,68 @@
+//! What the clients do: each a stream of steps drawn from its own chance. They ask, send and read as programs would,
+//! and tell the oracle everything; they judge nothing.
+
+mod clients;
+mod fetcher;
+pub(crate) mod kafka;
+pub mod leftovers;
+mod operator;
+mod producer;
+mod raw_producer;
+mod subscriber;
+pub mod verify;
+
+pub use clients::{Clients, Leave};
+
+use crate::chance::Chance;
+use crate::oracle::{PartitionKey, TopicKey};
+use crate::sim::Shared;
+use flumen_client::Settings;
+use flumen_model::{RaftGroupId, ShardId};
+use std::time::Duration;
+
+/// A partition as a client chooses it.
+#[derive(Clone, Debug)]
+pub(crate) struct PartitionRef {
+    pub(crate) key: PartitionKey,
+    pub(crate) topic: String,
+    pub(crate) raft_group: RaftGroupId,
+    pub(crate) shard: ShardId,
+}
+
+/// Whether hardly anybody writes to a topic: every third one lives from what was written long ago.
+pub(crate) fn is_quiet(topic: TopicKey) -> bool {
+    topic.0 % 3 == 2
+}
+
+/// All partitions of topics that are there for certain.
+pub(crate) fn live_partitions(shared: &Shared) -> Vec<PartitionRef> {
+    let sim = shared.lock();
+    let mut live_partitions = Vec::new();
+    for run in sim.oracle.topics.live() {
+        for (key, (raft_group, shard)) in run.keys().zip(&run.raft_groups) {
+            let (raft_group, shard) = (RaftGroupId(*raft_group), ShardId(*shard));
+            live_partitions.push(PartitionRef { key, topic: run.name.clone(), raft_group, shard });
+        }
+    }
+    live_partitions
+}
+
+/// One of them.
+pub(crate) fn random_partition(shared: &Shared, rng: &mut Chance) -> Option<PartitionRef> {
+    let live_partitions = live_partitions(shared);
+    rng.pick(&live_partitions).cloned()
+}
+
+/// How clients behave: as the defaults, with waits that fit simulated lives.
+pub(crate) fn settings(name: &str, seed: u64) -> Settings {
+    Settings {
+        client_id: name.to_string(),
+        connect_timeout: Duration::from_secs(2),
+        request_timeout: Duration::from_secs(4),
+        // Some give up while their node is away for a moment, and must not lose count over that.
+        delivery_timeout: Duration::from_secs([40, 40, 9, 4][(seed >> 17) as usize % 4]),
+        backoff_min: Duration::from_millis(10),
+        backoff_max: Duration::from_millis(500),
+        seed,
+    }
+}

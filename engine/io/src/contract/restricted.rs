@@ -1,0 +1,101 @@
+//! The contract where something is missing: filesystems without direct I/O or without the reservation of space, a kernel
+//! that refuses `pwritev2` and io_uring. These tests run this program again, in a mount namespace or under a seccomp
+//! filter of its own. Where the machine does not allow that, they say so and are left out.
+
+#![allow(clippy::print_stderr)]
+
+use std::io;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, Stdio};
+
+/// Mounts at `$DISK`; `$IMAGE` is a file to use.
+const WITHOUT_RESERVATION: &str =
+    "truncate -s 256M \"$IMAGE\" && mkfs.ext3 -q \"$IMAGE\" && mount -o loop \"$IMAGE\" \"$DISK\"";
+const WITHOUT_BOTH: &str = "mount -t ramfs none \"$DISK\"";
+
+/// Runs the promises about files and names on each real host, with their directories on what `mount` mounts.
+fn files_hold_on(mount: &str) {
+    let place = tempfile::tempdir().unwrap();
+    std::fs::create_dir(place.path().join("disk")).unwrap();
+    let run = |then: &str| {
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "--propagation", "private", "sh", "-c", &format!("{mount} && {then}")]);
+        command.env("DISK", place.path().join("disk")).env("IMAGE", place.path().join("image"));
+        command.arg(std::env::current_exe().unwrap());
+        for backend in ["on_ring", "on_plain", "on_glommio"] {
+            command.args([format!("contract::{backend}::files"), format!("contract::{backend}::names::a")]);
+        }
+        command.stdin(Stdio::null()).output()
+    };
+    if !run("true").is_ok_and(|mounted| mounted.status.success()) {
+        return eprintln!("left out: this machine does not let the test do this: {mount}");
+    }
+    passes(&run("TMPDIR=\"$DISK\" exec \"$0\" \"$@\"").unwrap());
+}
+
+fn passes(output: &std::process::Output) {
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && !said.contains(" 0 passed"), "{said}");
+}
+
+#[test]
+fn files_keep_their_promises_where_no_space_can_be_reserved() {
+    files_hold_on(WITHOUT_RESERVATION);
+}
+
+#[test]
+fn files_keep_their_promises_without_direct_io() {
+    files_hold_on(WITHOUT_BOTH);
+}
+
+/// A step of a filter; a comparison that fails leaves out `jf` steps.
+const fn step(code: u32, k: u32, jf: u8) -> libc::sock_filter {
+    libc::sock_filter { code: code as u16, jt: 0, jf, k }
+}
+
+/// Lets these system calls fail with their errors, in the program that `command` starts.
+fn forbid(command: &mut Command, calls: &[(libc::c_long, libc::c_int)]) {
+    const NONE: libc::c_ulong = 0;
+    // The number of the call is the first word of what a filter sees.
+    let mut steps = vec![step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0)];
+    for (call, errno) in calls {
+        steps.push(step(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, *call as u32, 1));
+        steps.push(step(libc::BPF_RET | libc::BPF_K, libc::SECCOMP_RET_ERRNO | *errno as u32, 0));
+    }
+    steps.push(step(libc::BPF_RET | libc::BPF_K, libc::SECCOMP_RET_ALLOW, 0));
+    let install = move || {
+        let filter = libc::sock_fprog { len: steps.len() as u16, filter: steps.as_ptr().cast_mut() };
+        // SAFETY: the kernel only reads the filter and its steps, which outlive the calls.
+        let failed = unsafe {
+            libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1 as libc::c_ulong, NONE, NONE, NONE) != 0
+                || libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &raw const filter) != 0
+        };
+        if failed { Err(io::Error::last_os_error()) } else { Ok(()) }
+    };
+    // SAFETY: between fork and exec the closure makes two system calls; it takes no lock and allocates nothing.
+    unsafe { command.pre_exec(install) };
+}
+
+#[test]
+fn a_ring_that_may_be_made_but_not_entered_is_refused_before_a_core_starts() {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    forbid(&mut command, &[(libc::SYS_io_uring_enter, libc::EPERM)]);
+    command.args(["--exact", "contract::elsewhere::child_without_entry", "--ignored"]);
+    passes(&command.output().unwrap());
+}
+
+#[test]
+#[ignore = "the test above runs it, under its filter"]
+fn child_without_entry() {
+    for refusal in [crate::ring_backend::preflight().err(), crate::glommio_backend::preflight().err()] {
+        assert!(refusal.unwrap().contains("io_uring_enter"));
+    }
+    assert!(crate::io_uring_unavailable_reason().is_some());
+}
+
+#[test]
+fn the_plain_host_needs_neither_io_uring_nor_durable_writes_in_one_call() {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    forbid(&mut command, &[(libc::SYS_io_uring_setup, libc::EPERM), (libc::SYS_pwritev2, libc::EOPNOTSUPP)]);
+    passes(&command.arg("contract::on_plain::").output().unwrap());
+}

@@ -1,0 +1,61 @@
+//! Checkpoints of a large state machine, written while it goes on: part by part, each durable before the next is made, so
+//! that neither the node's memory nor the appends of others pay for the size of the whole.
+
+use super::checkpointer::part_frame;
+use super::{AppendPurpose, ShardLog};
+use crate::frames;
+use crate::journal::{FrameKind, Ticket};
+use crate::raft_group_log::RaftGroupLog;
+use bytes::{BufMut, BytesMut};
+use flumen_io::IoBackend;
+use flumen_model::Pieces;
+use flumen_replication::Write;
+
+/// One part: making and writing it keeps the core busy for some 50 µs.
+const PART_BYTES: usize = 64 * 1024;
+
+impl<B: IoBackend> ShardLog<B> {
+    /// Queues the checkpoint of a group without segments; the applied point is that of this call. A crash or the node's end
+    /// in the middle leaves the one before.
+    pub(super) async fn checkpoint_in_parts(&self, log: &RaftGroupLog<B>, machine: Pieces) {
+        log.forget_machine();
+        let (state, incarnation) = (log.state().clone(), log.incarnation());
+        let (raft_group, point, sequence) = (log.raft_group(), state.start.clone(), self.next_checkpoint());
+        // The machine comes last: its length, and its bytes.
+        let mut ready = BytesMut::from(&state.encode()[..]);
+        ready.truncate(ready.len() - size_of::<u32>());
+        ready.put_u32_le(u32::try_from(machine.bytes).expect("a checkpoint stays under 4 GiB"));
+        let mut left = ready.len() + machine.bytes;
+        let mut number = 0;
+        for piece in machine.pieces {
+            ready.put_slice(&piece);
+            while ready.len() >= PART_BYTES && left > PART_BYTES {
+                let part = ready.split_to(PART_BYTES).freeze();
+                left -= PART_BYTES;
+                let frame = part_frame(FrameKind::CheckpointPart, raft_group, &point, sequence, number, part);
+                let ticket = self.journal.append(vec![frame]);
+                self.in_flight.borrow_mut().push_back((ticket, AppendPurpose::Part { raft_group }));
+                number += 1;
+                if !self.is_written(ticket).await || log.is_removed() || log.incarnation() != incarnation {
+                    return;
+                }
+            }
+        }
+        assert_eq!(ready.len(), left, "a snapshot has as many bytes as it says");
+        let last = part_frame(FrameKind::Checkpoint, raft_group, &point, sequence, number, ready.freeze());
+        // What was voted meanwhile lies before the end of this checkpoint, which says less: so it is said again behind it.
+        let vote = Write { hard_state: Some(log.state().hard_state), ..Write::default() };
+        let frames = std::iter::once(last).chain(frames::of_write(raft_group, &vote));
+        let ticket = self.journal.append(frames);
+        self.in_flight.borrow_mut().push_back((ticket, AppendPurpose::Checkpoint { raft_group, point }));
+    }
+
+    /// Waits until an append is durable; false when the log closes before.
+    async fn is_written(&self, ticket: Ticket) -> bool {
+        let waits = || self.in_flight.borrow().front().is_some_and(|(oldest, _)| *oldest <= ticket);
+        while waits() && !self.closing.get() {
+            self.capacity_freed.notified().await;
+        }
+        !waits()
+    }
+}

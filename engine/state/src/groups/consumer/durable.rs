@@ -1,0 +1,179 @@
+//! What is durable of a group: its target, in the form of a generation of the classic protocol, so that every release reads it.
+//! One without a leader is this protocol's. A member's first protocol is then `consumer`, with what it wants, its assignor and
+//! its expression; beside it stand those that all classic members know, so that an older coordinator finds one for all. Behind a
+//! member's partitions stands what it had beyond them when they were shared: it may have that still.
+
+use super::ConsumerGroup;
+use super::assignor::Assignor;
+use super::embedded::{EmbeddedAssignment, EmbeddedSubscription, NamedPartitions};
+use super::member::{Member, OwnedPartitions, embedded_subscription};
+use super::partition_set::{PartitionSet, TopicPartition, by_topic};
+use super::patterns::MatchBudget;
+use super::subscription::TopicSubscription;
+use super::target::PendingTarget;
+use crate::groups::classic_group::Context;
+use crate::groups::member::millis;
+use crate::metadata::MetadataView;
+use crate::offsets::{Generation, Protocol};
+use bytes::Bytes;
+use flumen_model::Mono;
+use std::rc::Rc;
+
+/// The type of all members.
+pub(super) const CONSUMER: &str = "consumer";
+
+/// Whether a generation is a target of this protocol, and not one that a member assigned.
+pub(in crate::groups) fn is_consumer_protocol(generation: &Generation) -> bool {
+    generation.leader.is_empty() && !generation.protocol.is_empty()
+}
+
+impl ConsumerGroup {
+    /// The group with a new target, as it is stored.
+    pub(super) fn to_generation(&self, next: &PendingTarget, context: &Context<'_>) -> Generation {
+        let common = self.common_protocols();
+        let member = |(id, member): (&str, &Member)| {
+            let target = &next.assignments[id];
+            // It may be given all of its old target until this one is durable.
+            let before = member.holds().chain(&member.target);
+            let beyond: PartitionSet = before.filter(|place| !target.contains(*place)).copied().collect();
+            let beyond = match beyond.is_empty() {
+                true => Bytes::new(),
+                false => EmbeddedAssignment::write(&with_topic_names(beyond.iter(), context.topics), &[]),
+            };
+            let assignment =
+                EmbeddedAssignment::write(&with_topic_names(target.iter(), context.topics), &beyond);
+            let subscription = member.classic.clone().unwrap_or_else(|| protocols(member, &common));
+            member.stored(id, assignment, subscription)
+        };
+        Generation {
+            number: next.epoch,
+            since: context.wall,
+            protocol_type: CONSUMER.into(),
+            protocol: next.assignor.name().into(),
+            leader: Box::default(),
+            members: self.members_by_id().map(member).collect(),
+        }
+    }
+
+    /// The protocols that all classic members know.
+    pub(super) fn common_protocols(&self) -> Vec<Box<str>> {
+        let Some(first) = self.members.values().find_map(|member| member.classic.as_ref()) else {
+            return Vec::new();
+        };
+        let names = first.iter().map(|protocol| &protocol.name);
+        names.filter(|name| self.members.values().all(|member| member.supports(name))).cloned().collect()
+    }
+
+    /// A group that another coordinator had, or one whose members have assigned partitions themselves until now. What they
+    /// have is a guess until they say so. `None` when what classic members say is not Kafka's.
+    pub(in crate::groups) fn from_generation(
+        generation: &Generation,
+        now: Mono,
+        topics: &MetadataView,
+        matching: &mut MatchBudget,
+    ) -> Option<ConsumerGroup> {
+        let mut group = ConsumerGroup::new(generation.number, true);
+        group.assignor = Assignor::of_name(&generation.protocol).unwrap_or_default();
+        for stored in &generation.members {
+            let (subscription, assignment) =
+                (embedded_subscription(&stored.protocols)?, EmbeddedAssignment::read(&stored.assignment)?);
+            // An assignor of the clients' own has something to say that nobody here understands.
+            if !(assignment.user_data.is_empty() || is_consumer_protocol(generation)) {
+                return None;
+            }
+            let is_own = is_consumer_protocol(generation) && &*stored.protocols[0].name == CONSUMER;
+            let (assignor, pattern) =
+                if is_own { preferences(&subscription.user_data) } else { (None, None) };
+            let target = with_topic_ids(&assignment.partitions, topics);
+            let beyond = if is_consumer_protocol(generation) {
+                EmbeddedAssignment::read(&assignment.user_data)?.partitions
+            } else {
+                subscription.owned
+            };
+            let beyond = with_topic_ids(&beyond, topics).into_iter().filter(|place| !target.contains(place));
+            let member = Member {
+                instance: stored.instance.clone(),
+                client_id: stored.client_id.clone(),
+                client_host: stored.client_host.clone(),
+                session_ms: stored.session_timeout_ms,
+                rebalance_ms: stored.rebalance_timeout_ms,
+                subscription: Rc::default(),
+                assignor,
+                epoch: generation.number,
+                previous_epoch: generation.number,
+                assigned: target.iter().map(|place| (*place, 0)).collect(),
+                revoking: beyond.map(|place| (place, 0)).collect::<OwnedPartitions>(),
+                target,
+                is_unconfirmed: true,
+                has_left_temporarily: false,
+                session_deadline: now.plus(millis(stored.session_timeout_ms)),
+                rebalance_deadline: None,
+                waiting: None,
+                classic: (!is_own).then(|| stored.protocols.clone()),
+            };
+            group.hold(member.holds());
+            group.put(stored.id.clone(), member);
+            group.subscribe(
+                topics,
+                &stored.id,
+                TopicSubscription::new(subscription.topics, pattern.as_deref()),
+            );
+        }
+        group.metadata_version = topics.version();
+        group.match_patterns(topics, matching, now);
+        // The stored target was computed with these matches; the comparison below finds a real difference.
+        group.epoch = generation.number;
+        // Partitions may have come that nobody had seen.
+        let shared: PartitionSet =
+            group.members.values().flat_map(|member| &member.target).copied().collect();
+        if shared.len() != group.partitions.values().map(|count| *count as usize).sum::<usize>() {
+            group.epoch = super::next(group.epoch);
+        }
+        Some(group)
+    }
+}
+
+/// What a member of this protocol would say in those that others know.
+fn protocols(member: &Member, common: &[Box<str>]) -> Vec<Protocol> {
+    let mut preferences = vec![member.assignor.map_or(0, |assignor| 1 + assignor as u8)];
+    preferences.extend(member.subscription.pattern.as_deref().unwrap_or_default().bytes());
+    let own = Protocol {
+        name: CONSUMER.into(),
+        metadata: EmbeddedSubscription::write(member.subscription.names.iter(), &preferences),
+    };
+    let subscription = EmbeddedSubscription::write(member.subscription.names.iter(), &[]);
+    let others = common.iter().filter(|name| &***name != CONSUMER);
+    let others = others.map(|name| Protocol { name: name.clone(), metadata: subscription.clone() });
+    std::iter::once(own).chain(others).collect()
+}
+
+/// A member's assignor and its expression.
+fn preferences(bytes: &[u8]) -> (Option<Assignor>, Option<String>) {
+    let Some((assignor, pattern)) = bytes.split_first() else { return (None, None) };
+    let assignor = match assignor {
+        1 => Some(Assignor::Uniform),
+        2 => Some(Assignor::Range),
+        _ => None,
+    };
+    (assignor, String::from_utf8(pattern.to_vec()).ok())
+}
+
+/// Partitions by the names of their topics, without those that are deleted.
+pub(super) fn with_topic_names<'a>(
+    places: impl Iterator<Item = &'a TopicPartition>,
+    topics: &MetadataView,
+) -> NamedPartitions {
+    let known = by_topic(places).into_iter();
+    let known =
+        known.filter_map(|(topic, numbers)| Some((topics.topic_by_id(topic)?.name.as_str().into(), numbers)));
+    known.collect()
+}
+
+/// The partitions that there are of those that are named.
+pub(super) fn with_topic_ids(with_topic_names: &NamedPartitions, topics: &MetadataView) -> PartitionSet {
+    let known = with_topic_names.iter().filter_map(|(name, numbers)| Some((topics.topic(name)?, numbers)));
+    let each = known.flat_map(|(topic, numbers)| numbers.iter().map(move |number| (topic, *number)));
+    each.filter(|(topic, number)| topic.partition(*number).is_some())
+        .map(|(topic, number)| (topic.id, number))
+        .collect()
+}

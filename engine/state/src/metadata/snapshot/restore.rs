@@ -1,0 +1,171 @@
+//! A state that is put together from a snapshot and checked, part by part.
+
+use super::Head;
+use crate::metadata::command::FIRST_DATA_REPLICA;
+use crate::metadata::node::{Member, Node, are_members, is_valid_announcement};
+use crate::metadata::topic::{Replica, Tombstone, Topic};
+use crate::metadata::view::{ClusterIdentity, Tables};
+use crate::metadata::{FEATURE_REASSIGNMENTS, Metadata};
+use flumen_model::node::limits::{NODES_MAX, REPLICAS_MAX};
+use flumen_model::{NodeId, RaftGroupId, ShardId, UnixMillis};
+use flumen_replication::ReplicaId;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use uuid::Uuid;
+
+/// The right thing, or why there can be none.
+pub(super) type Checked<T> = std::result::Result<T, &'static str>;
+
+pub(super) struct Restorer {
+    state: Metadata,
+    tables: Tables,
+    raft_groups: BTreeSet<RaftGroupId>,
+}
+
+/// The nodes of version 1: the first one has everything; none before birth.
+pub(super) fn standalone_nodes(head: &Head) -> Vec<Node> {
+    let directory = Uuid::from_bytes(head.directory);
+    let member = Member { id: NodeId::FIRST, directory, shards: head.shards.get(), batch_bytes_max: 0 };
+    (member.shards > 0).then(|| Node::from_member(&member)).into_iter().collect()
+}
+
+impl Restorer {
+    pub(super) fn new(head: &Head, nodes: Vec<Node>) -> Checked<Restorer> {
+        let members = nodes.iter().map(|node| (node.id, node.directory, node.shards));
+        let announcement = |node: &Node| {
+            node.addresses
+                .as_ref()
+                .is_none_or(|told| is_valid_announcement(node.batch_bytes_max, &node.rack, told))
+        };
+        let has_reassignments = head.features.get() & FEATURE_REASSIGNMENTS != 0;
+        let is_deserted = !nodes.is_empty() && !nodes.iter().any(Node::stays);
+        if nodes.len() > NODES_MAX
+            || is_deserted
+            || !are_members(members, has_reassignments)
+            || !nodes.iter().all(announcement)
+        {
+            return Err("its nodes cannot be");
+        }
+        let birth =
+            ClusterIdentity { cluster: Uuid::from_bytes(head.cluster), time: UnixMillis(head.created.get()) };
+        let state = Metadata {
+            applied: head.applied.get(),
+            next_raft_group: head.next_raft_group.get(),
+            next_producer: head.next_producer.get(),
+            next_replica: head.next_replica.get(),
+            ..Metadata::default()
+        };
+        let tables = Tables {
+            version: head.version.get(),
+            identity: (!nodes.is_empty()).then_some(birth),
+            features: head.features.get(),
+            nodes: Arc::new(nodes),
+            ..Tables::default()
+        };
+        Ok(Restorer { state, tables, raft_groups: BTreeSet::new() })
+    }
+
+    pub(super) fn topology(
+        &mut self,
+        removed: Vec<NodeId>,
+        voters_ticket: u64,
+        balance_ticket: u64,
+    ) -> Checked<()> {
+        if !removed.is_sorted_by(|one, next| one < next)
+            || removed.iter().any(|id| self.tables.node(*id).is_some())
+        {
+            return Err("its removed nodes are out of order, or there");
+        }
+        let tables = &mut self.tables;
+        (tables.removed, tables.voters_ticket, tables.balance_ticket) =
+            (Arc::new(removed), voters_ticket, balance_ticket);
+        Ok(())
+    }
+
+    /// A group is given once, by the counter, and has its replicas on different shards that are there; the first `wanted` on
+    /// different nodes.
+    fn raft_group(
+        &mut self,
+        raft_group: RaftGroupId,
+        places: &[(NodeId, ShardId)],
+        wanted: usize,
+    ) -> Checked<()> {
+        let given = raft_group >= RaftGroupId::FIRST_DATA && raft_group.0 < self.state.next_raft_group;
+        if !given || !self.raft_groups.insert(raft_group) {
+            return Err("a group was given twice or never");
+        }
+        let is_there = |&(node, shard): &_| {
+            self.tables.node(node).is_some_and(|node: &Node| ShardId(node.shards) > shard)
+        };
+        let is_alone = |at: usize| places[..at].iter().all(|(node, _)| *node != places[at].0);
+        let right = (1..=REPLICAS_MAX).contains(&wanted)
+            && places.iter().all(is_there)
+            && (0..wanted).all(is_alone)
+            && BTreeSet::from_iter(places).len() == places.len();
+        if right {
+            Ok(())
+        } else {
+            Err("a group has no replicas, two on one node, or one on a shard that is not there")
+        }
+    }
+
+    pub(super) fn topic(&mut self, topic: Topic) -> Checked<()> {
+        for partition in &topic.partitions {
+            let given = |id: ReplicaId| (FIRST_DATA_REPLICA.0..self.state.next_replica).contains(&id.0);
+            let born = (1..=REPLICAS_MAX).contains(&partition.initial_replicas.count.into());
+            let mut ids =
+                partition.stored().map(|replica| replica.id).chain(partition.initial_replicas.ids());
+            if !born || !ids.all(given) {
+                return Err("a partition has a replica that was never given");
+            }
+            let places: Vec<_> = partition.stored().map(Replica::place).collect();
+            self.raft_group(partition.raft_group, &places, partition.target_replicas().len())?;
+            self.state.loads.add(partition);
+        }
+        if self.tables.topics.last_key() >= Some(&topic.id) || self.tables.names.get(&topic.name).is_some() {
+            return Err("its topics are not in the order of their ids, or two have one name");
+        }
+        self.tables.put(Arc::new(topic));
+        Ok(())
+    }
+
+    pub(super) fn tombstone(&mut self, tombstone: Tombstone) -> Checked<()> {
+        // The replicas of a group stand together, as they did in the partition.
+        for replicas in tombstone.replicas.chunk_by(|one, next| one.raft_group == next.raft_group) {
+            let places: Vec<_> = replicas.iter().map(|replica| (replica.node, replica.shard)).collect();
+            self.raft_group(
+                replicas[0].raft_group,
+                &places,
+                if self.tables.has_reassignments() { 1 } else { places.len() },
+            )?;
+            places.into_iter().for_each(|(node, shard)| self.state.loads.hold(node, shard));
+        }
+        let newest = self.tables.tombstones.last_key();
+        let alive = self.tables.topics.get(&tombstone.topic).is_some();
+        if alive || newest >= Some(&tombstone.topic) || tombstone.replicas.is_empty() {
+            return Err("a tombstone is empty, out of order, or of a topic that lives");
+        }
+        self.tables.tombstones.insert(tombstone.topic, Arc::new(tombstone));
+        Ok(())
+    }
+
+    pub(super) fn finish(self) -> Checked<Metadata> {
+        let Restorer { mut state, tables, .. } = self;
+        let sound = match tables.identity {
+            Some(_) => {
+                state.next_raft_group >= RaftGroupId::FIRST_DATA.0
+                    && state.next_producer >= 0
+                    && state.next_replica >= FIRST_DATA_REPLICA.0
+            }
+            None => {
+                (state.next_raft_group, state.next_producer, state.next_replica, tables.version)
+                    == (0, 0, 0, 0)
+            }
+        };
+        if !sound {
+            return Err("its counters cannot be");
+        }
+        state.tables = Arc::new(tables);
+        Ok(state)
+    }
+}

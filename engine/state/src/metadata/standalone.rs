@@ -1,0 +1,64 @@
+//! The metadata of a backup: the same topics and groups, all on one node that knows no other.
+
+use super::node::{Member, Node};
+use super::topic::{InitialReplicas, Partition, Replica, Topic};
+use super::view::{ClusterIdentity, Tables};
+use super::{Metadata, ReplicationFactor};
+use flumen_model::{NodeId, ShardId};
+use flumen_replication::ReplicaId;
+use std::sync::Arc;
+use uuid::Uuid;
+
+/// The original goes on giving ids to producers, who may come to the copy one day: it leaves so many out.
+const PRODUCER_IDS_SKIPPED: i64 = 1 << 40;
+
+impl Metadata {
+    /// These metadata for a directory of its own. A group has the same shard and replica each time.
+    pub fn to_standalone(&self, directory: Uuid, shards: u16) -> Metadata {
+        let mut standalone = Metadata {
+            applied: self.applied,
+            next_raft_group: self.next_raft_group,
+            next_replica: self.next_raft_group,
+            next_producer: self.next_producer.saturating_add(PRODUCER_IDS_SKIPPED),
+            ..Metadata::default()
+        };
+        let mut tables = Tables {
+            version: self.tables.version,
+            identity: self.tables.identity.map(|birth| ClusterIdentity { cluster: directory, ..birth }),
+            nodes: Arc::new(vec![Node::from_member(&Member {
+                id: NodeId::FIRST,
+                directory,
+                shards,
+                batch_bytes_max: 0,
+            })]),
+            ..Tables::default()
+        };
+        let place = |&Partition { number, raft_group, leader_epoch_base, .. }: &Partition| {
+            let replica = Replica {
+                id: ReplicaId(raft_group.0),
+                node: NodeId::FIRST,
+                shard: ShardId((raft_group.0 % u64::from(shards)) as u16),
+            };
+            Partition {
+                number,
+                raft_group,
+                leader_epoch_base,
+                initial_replicas: InitialReplicas { lowest: replica.id, count: 1 },
+                replicas: [replica].into_iter().collect(),
+                is_single: false,
+                reassignment: None,
+                retired: Vec::new(),
+            }
+        };
+        for (_, topic) in self.tables.topics.iter() {
+            let partitions: Vec<_> = topic.partitions.iter().map(place).collect();
+            partitions.iter().for_each(|partition| standalone.loads.add(partition));
+            tables.put(Arc::new(Topic {
+                partitions,
+                replication: ReplicationFactor::Cluster,
+                ..Topic::clone(topic)
+            }));
+        }
+        Metadata { tables: Arc::new(tables), ..standalone }
+    }
+}

@@ -1,0 +1,45 @@
+//! The positions of a backup: the same groups without their members, and none beyond the records that were copied.
+
+use super::{Generation, OffsetAndMetadata, Offsets};
+use flumen_model::{Offset, PartitionNumber, TopicId, UnixMillis};
+use std::collections::BTreeMap;
+
+impl Offsets {
+    /// These positions for a directory of its own. `ends` has the partitions that were not copied in full.
+    pub fn to_standalone(
+        &self,
+        now: UnixMillis,
+        ends: &BTreeMap<(TopicId, PartitionNumber), Offset>,
+    ) -> Offsets {
+        let mut standalone = Offsets { applied: self.applied, ..Offsets::default() };
+        standalone.set_all_settings(self.settings.clone());
+        for (name, original) in self.subscriptions() {
+            let mut copy = original.clone();
+            if let Some(generation) = original.generation().filter(|_| original.has_members()) {
+                copy.set_generation(emptied(generation, now));
+            }
+            for (topic, number, committed) in original.offsets() {
+                if let Some(&offset) = ends.get(&(topic, number)).filter(|end| **end < committed.offset) {
+                    copy.set(
+                        (topic, number),
+                        OffsetAndMetadata { offset, leader_epoch: -1, ..committed.clone() },
+                    );
+                }
+            }
+            standalone.bytes += copy.bytes(name);
+            standalone.subscriptions.insert(name.clone(), copy);
+        }
+        standalone
+    }
+}
+
+/// What is stored when the last member has left.
+fn emptied(generation: &Generation, now: UnixMillis) -> Generation {
+    Generation {
+        number: generation.number.saturating_add(1),
+        protocol_type: generation.protocol_type.clone(),
+        // A protocol without a leader says that the coordinator shares the partitions.
+        protocol: if generation.leader.is_empty() { generation.protocol.clone() } else { Box::default() },
+        ..Generation::without_members(now)
+    }
+}

@@ -1,0 +1,193 @@
+//! The wire between the nodes: messages arrive late, in another order, or not at all. It also knows who is there.
+
+use bytes::Bytes;
+use flumen_engine::{CatchUpSource, Peers, Records, ResponseFuture, Shard};
+use flumen_io::IoBackend;
+use flumen_io::mem::MemBackend;
+use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
+use flumen_replication::Message;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// What a message needs at most, and one in how many is lost.
+const DELAY_MICROS: u64 = 2000;
+const LOST_ONE_IN: u64 = 50;
+
+/// Chance, from the machine's seed.
+#[derive(Clone)]
+pub struct Rng(pub MemBackend);
+
+impl Rng {
+    pub fn draw<T>(&self, of: impl FnOnce(u64) -> T) -> T {
+        of(self.0.entropy())
+    }
+}
+
+/// One end: its shard, while it is there, and its cuts: nothing leaves, nothing arrives.
+#[derive(Default)]
+struct End {
+    shard: RefCell<Option<Rc<Shard<MemBackend>>>>,
+    incarnations: Cell<u64>,
+    out: Cell<bool>,
+    inward: Cell<bool>,
+}
+
+pub struct Network {
+    rng: Rng,
+    ends: Vec<End>,
+    is_lossless: Cell<bool>,
+    /// A group whose replicas do not hear each other.
+    silent: Cell<Option<RaftGroupId>>,
+    /// Nobody gives records to others.
+    withholds_records: Cell<bool>,
+    sent: Cell<u64>,
+}
+
+impl Network {
+    pub fn new(rng: Rng, nodes: usize) -> Rc<Network> {
+        let ends = (0..nodes).map(|_| End::default()).collect();
+        Rc::new(Network {
+            rng,
+            ends,
+            is_lossless: Cell::new(false),
+            silent: Cell::new(None),
+            withholds_records: Cell::new(false),
+            sent: Cell::new(0),
+        })
+    }
+
+    pub fn join(self: &Rc<Self>, node: usize, shard: &Rc<Shard<MemBackend>>) {
+        let port = Rc::new(Port { network: self.clone(), from: node });
+        shard.connect_peers(port.clone());
+        shard.connect_sources(port);
+        *self.ends[node].shard.borrow_mut() = Some(shard.clone());
+        self.ends[node].incarnations.set(self.ends[node].incarnations.get() + 1);
+    }
+
+    /// A node is gone.
+    pub fn leave(&self, node: usize) {
+        self.ends[node].incarnations.set(self.ends[node].incarnations.get() + 1);
+        drop(self.ends[node].shard.take());
+    }
+
+    /// Changes whenever a node comes or goes.
+    pub fn incarnation(&self, node: usize) -> u64 {
+        self.ends[node].incarnations.get()
+    }
+
+    /// A node's shard, if it is there.
+    pub fn shard(&self, node: usize) -> Option<Rc<Shard<MemBackend>>> {
+        self.ends[node].shard.borrow().clone()
+    }
+
+    /// The shards that are there.
+    pub fn shards(&self) -> Vec<Rc<Shard<MemBackend>>> {
+        (0..self.ends.len()).filter_map(|node| self.shard(node)).collect()
+    }
+
+    /// Cuts a node off: what it sends, what it is sent, or both.
+    pub fn cut(&self, node: usize, out: bool, inward: bool) {
+        self.ends[node].out.set(out);
+        self.ends[node].inward.set(inward);
+    }
+
+    /// From now on the replicas of one group do not hear each other.
+    pub fn silence(&self, raft_group: Option<RaftGroupId>) {
+        self.silent.set(raft_group);
+    }
+
+    /// How many messages the replicas have sent.
+    pub fn sent(&self) -> u64 {
+        self.sent.get()
+    }
+
+    /// Whether nobody gives records that others lack.
+    pub fn hold_records(&self, held: bool) {
+        self.withholds_records.set(held);
+    }
+
+    pub fn heal(&self) {
+        (0..self.ends.len()).for_each(|node| self.cut(node, false, false));
+    }
+
+    /// From now on nothing is lost by chance.
+    pub fn stop_dropping(&self) {
+        self.is_lossless.set(true);
+    }
+
+    fn is_cut(&self, from: usize, to: usize) -> bool {
+        self.ends[from].out.get() || self.ends[to].inward.get()
+    }
+
+    /// Where something arrives, if it does.
+    async fn carry(&self, from: usize, to: usize) -> Option<Rc<Shard<MemBackend>>> {
+        let (is_lost, micros) = self.rng.draw(|rng| (rng % LOST_ONE_IN == 0, rng / 64 % DELAY_MICROS));
+        if self.is_cut(from, to) || (is_lost && !self.is_lossless.get()) {
+            return None;
+        }
+        self.rng.0.sleep(Duration::from_micros(micros)).await;
+        self.shard(to).filter(|_| !self.is_cut(from, to))
+    }
+}
+
+/// One node's end.
+struct Port {
+    network: Rc<Network>,
+    from: usize,
+}
+
+impl Peers for Port {
+    fn send(&self, (node, shard): (NodeId, ShardId), raft_group: RaftGroupId, message: Message) {
+        assert_eq!(shard, ShardId(0), "each node has one shard here");
+        let (network, from, to) = (self.network.clone(), self.from, node.0 as usize - 1);
+        network.sent.set(network.sent.get() + 1);
+        if network.silent.get() == Some(raft_group) {
+            return;
+        }
+        drop(self.network.rng.0.spawn(async move {
+            if let Some(shard) = network.carry(from, to).await {
+                shard.receive(raft_group, message);
+                shard.flush();
+            }
+        }));
+    }
+}
+
+impl Port {
+    /// A question and its answer; either may be lost.
+    fn ask<T: 'static, F: Future<Output = Result<T>> + 'static>(
+        &self,
+        node: NodeId,
+        ask: impl FnOnce(Rc<Shard<MemBackend>>) -> F + 'static,
+    ) -> ResponseFuture<T> {
+        let (network, from, to) = (self.network.clone(), self.from, node.0 as usize - 1);
+        Box::pin(async move {
+            let lost = || Error::new(Code::NotReady, "the link is broken");
+            let shard = network.carry(from, to).await.ok_or_else(lost)?;
+            let answer = ask(shard).await?;
+            network.carry(to, from).await.map(|_| answer).ok_or_else(lost)
+        })
+    }
+}
+
+impl CatchUpSource for Port {
+    fn snapshot(&self, (node, _): (NodeId, ShardId), raft_group: RaftGroupId) -> ResponseFuture<Bytes> {
+        self.ask(node, move |shard| async move { shard.snapshot(raft_group).await })
+    }
+
+    fn records(
+        &self,
+        (node, _): (NodeId, ShardId),
+        raft_group: RaftGroupId,
+        range: (Offset, Offset),
+    ) -> ResponseFuture<Records> {
+        let withholds_records = self.network.withholds_records.get();
+        self.ask(node, move |shard| async move {
+            match withholds_records {
+                true => Err(Error::new(Code::NotReady, "not now")),
+                false => shard.records(raft_group, range).await,
+            }
+        })
+    }
+}

@@ -1,0 +1,75 @@
+//! Sockets on their way. Several may be under way at once, and one that leads nowhere holds up none that stands; only the
+//! system's look-up of a name does.
+
+use crate::blocking::socket::failed;
+use flumen_model::{Code, Error, Result};
+use rustix::fd::OwnedFd;
+use rustix::io::Errno;
+use rustix::net::{AddressFamily, SocketFlags, SocketType, connect, socket_with};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::vec::IntoIter;
+
+/// A socket that is being opened.
+#[derive(Debug)]
+pub(crate) struct Connecting {
+    pub(crate) stream: TcpStream,
+    at: SocketAddr,
+    /// What else the name stands for.
+    rest: IntoIter<SocketAddr>,
+}
+
+impl Connecting {
+    /// Begins with one of the addresses that `host:port` stands for: another one after each that was `silent`.
+    pub(crate) fn begin(address: &str, silent: usize) -> Result<Connecting> {
+        let found = address.to_socket_addrs().map_err(|error| failed("resolved", &error))?;
+        let none = Error::new(Code::InvalidRequest, format!("{address} names no host; give host:port"));
+        let mut found: Vec<_> = found.collect();
+        let first = silent % found.len().max(1);
+        found.rotate_left(first);
+        Connecting::first_of(found.into_iter(), none)
+    }
+
+    fn first_of(mut rest: IntoIter<SocketAddr>, mut last: Error) -> Result<Connecting> {
+        while let Some(at) = rest.next() {
+            match begin(at) {
+                Ok(fd) => return Ok(Connecting { stream: TcpStream::from(fd), at, rest }),
+                Err(error) => last = unreachable(at, &error.into()),
+            }
+        }
+        Err(last)
+    }
+
+    /// Looks what became of it, once there is something to see. An address that does not answer is followed by the next.
+    pub(crate) fn check(self) -> Result<ConnectState> {
+        match self.stream.take_error().and_then(|error| error.map_or(Ok(()), Err)) {
+            Ok(()) => {
+                let ready = self.stream.set_nonblocking(false).and_then(|()| self.stream.set_nodelay(true));
+                ready.map(|()| ConnectState::Connected(self.stream)).map_err(|error| failed("set up", &error))
+            }
+            Err(error) => {
+                Connecting::first_of(self.rest, unreachable(self.at, &error)).map(ConnectState::InProgress)
+            }
+        }
+    }
+}
+
+/// What became of a socket.
+pub(crate) enum ConnectState {
+    Connected(TcpStream),
+    InProgress(Connecting),
+}
+
+fn begin(at: SocketAddr) -> rustix::io::Result<OwnedFd> {
+    let family = if at.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+    let fd = socket_with(family, SocketType::STREAM, flags, None)?;
+    match connect(&fd, &at) {
+        Ok(()) | Err(Errno::INPROGRESS) => Ok(fd),
+        Err(error) => Err(error),
+    }
+}
+
+#[cold]
+pub(crate) fn unreachable(at: SocketAddr, error: &std::io::Error) -> Error {
+    Error::new(Code::Closed, format!("no connection to {at}: {error}; is the node running?"))
+}

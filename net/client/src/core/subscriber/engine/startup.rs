@@ -1,0 +1,191 @@
+//! How a part comes to its subscription: its group, its first offset, its owner. Each step asks the node at most once
+//! and goes on when the answer is there.
+
+use super::discovery::WholeTopic;
+use super::{PartId, SubscriberEngine};
+use crate::core::calls::{CallId, OnLoss, Route, is_retriable};
+use crate::core::moment::Moment;
+use crate::core::routes::Lookup;
+use crate::core::subscriber::part::Phase;
+use crate::core::subscriber::settings::Target;
+use bytes::Bytes;
+use flumen_model::{Code, Error, Offset, PartitionNumber, Result, ShardId};
+use flumen_wire::*;
+use std::collections::BTreeMap;
+
+impl SubscriberEngine {
+    pub(super) fn expand_topics(&mut self, now: Moment) {
+        for name in std::mem::take(&mut self.pending_topics) {
+            let count = match self.session.routes().topic(&name) {
+                Lookup::Known(topic) => {
+                    self.whole_topics.insert(name.clone(), WholeTopic::new(topic));
+                    topic.partitions.len()
+                }
+                Lookup::Pending => {
+                    self.pending_topics.push(name);
+                    continue;
+                }
+                Lookup::Absent => {
+                    self.errors.push_back(no_topic(&name));
+                    continue;
+                }
+            };
+            (0..count as u32).for_each(|number| self.add_partition(&name, PartitionNumber(number), now));
+        }
+    }
+
+    pub(super) fn run_part(&mut self, id: PartId, now: Moment) {
+        if now < self.parts[id].not_before {
+            return self.schedule.schedule(id, self.parts[id].not_before);
+        }
+        if self.parts[id].phase == Phase::Unrouted {
+            self.route(id, now);
+        }
+        if self.parts[id].phase == Phase::NeedsOffset {
+            self.resolve_offset(id, now);
+        }
+        if self.parts[id].phase == Phase::Ready {
+            self.subscribe(id, now);
+        }
+    }
+
+    fn route(&mut self, id: PartId, now: Moment) {
+        let part = &mut self.parts[id];
+        let missing = match self.session.routes().topic(&part.topic) {
+            Lookup::Pending => return,
+            // The coordinator knows of a new topic, or of new partitions, before these routes do.
+            found if self.member.as_ref().is_some_and(|member| !member.is_routed(&found, part.number)) => {
+                self.session.routes().invalidate();
+                return self.retry_later(id, now);
+            }
+            Lookup::Absent => no_topic(&part.topic),
+            Lookup::Known(topic) => match topic.raft_group(part.number) {
+                Some(raft_group) => {
+                    if self.member.is_some() {
+                        self.whole_topics.entry(topic.name.clone()).or_insert_with(|| WholeTopic::new(topic));
+                    }
+                    part.route = Some((topic.id, raft_group));
+                    part.phase = Phase::NeedsOffset;
+                    return;
+                }
+                None => Error::new(Code::UnknownTopic, "the topic has no such partition"),
+            },
+        };
+        self.end(id, missing, now);
+    }
+
+    fn resolve_offset(&mut self, id: PartId, now: Moment) {
+        let (_, raft_group) = self.parts[id].route.expect("a routed part has a home");
+        if self.parts[id].target == Target::Committed {
+            if let (Some(name), None) = (&self.settings.name, &self.committed_offsets) {
+                if self.fetch_offsets_call.is_none() {
+                    let request = FetchPositionsRequest { subscription: name.clone() };
+                    let route = Route::Shard(ShardId(0));
+                    self.fetch_offsets_call = Some(self.session.call(request, route, OnLoss::Retry, now));
+                }
+                return;
+            }
+            self.parts[id].target = match self
+                .committed_offsets
+                .as_ref()
+                .and_then(|committed_offsets| committed_offsets.get(&raft_group))
+                .copied()
+            {
+                Some(offset) => {
+                    self.parts[id].committed = Some(offset);
+                    Target::Offset(offset)
+                }
+                None if self.is_added_partition(id) => Target::Of(OffsetOf::Earliest),
+                None => self.settings.start.into(),
+            };
+        }
+        let part = &mut self.parts[id];
+        match part.target {
+            Target::Offset(offset) => self.begin_at(id, offset),
+            Target::Of(of) => {
+                let route = Route::Leader { topic: part.topic.to_string(), raft_group };
+                let call = self.session.call(
+                    ListOffsetsRequest { group: raft_group, of },
+                    route,
+                    OnLoss::Retry,
+                    now,
+                );
+                self.offset_calls.insert(call, id);
+                part.phase = Phase::ListingOffset(call);
+            }
+            Target::Committed => unreachable!("it was just looked up"),
+        }
+    }
+
+    /// It is known where the part begins.
+    fn begin_at(&mut self, id: PartId, offset: Offset) {
+        let overtaken = self.parts[id].reset_from.take();
+        self.note_gap(id, overtaken, offset);
+        self.parts[id].begin_at(offset);
+        self.commits.placed(id, offset);
+    }
+
+    fn subscribe(&mut self, id: PartId, now: Moment) {
+        let part = &mut self.parts[id];
+        let (_, raft_group) = part.route.expect("a routed part has a home");
+        let Some(place) = self.session.routes().endpoint(raft_group) else {
+            return self.session.routes().invalidate();
+        };
+        let Some(connection) = self.session.link(place, now) else { return };
+        self.last_handle = self.last_handle.wrapping_add(1);
+        let handle = self.last_handle;
+        let credit_bytes = part.first_credit(self.settings.credit_bytes);
+        let request = SubscribeRequest { group: raft_group, handle, offset: part.fetch_offset, credit_bytes };
+        let correlation = connection.send(&request).expect("a request is far below the frame limit");
+        self.subscribe_requests.insert((place, correlation), handle);
+        self.handles.insert(handle, id);
+        part.phase = Phase::Live { place, handle };
+    }
+
+    pub(super) fn on_committed_offsets(&mut self, result: Result<Bytes>, now: Moment) {
+        match result.and_then(|body| decode_reply::<FetchPositionsRequest>(&body)) {
+            Ok(reply) => {
+                let committed_offsets =
+                    reply.positions.into_iter().map(|position| (position.group, position.offset));
+                self.committed_offsets = Some(committed_offsets.collect());
+            }
+            // It begins with its first commit.
+            Err(error) if error.code == Code::UnknownSubscription => {
+                self.committed_offsets = Some(BTreeMap::new())
+            }
+            Err(error) if is_retriable(&error) => {}
+            Err(error) => {
+                let waits = |id: &PartId| self.parts[*id].phase == Phase::NeedsOffset;
+                let waiting: Vec<PartId> = (0..self.parts.len()).filter(waits).collect();
+                waiting.into_iter().for_each(|id| self.end(id, error.clone(), now));
+            }
+        }
+        self.schedule_all(now);
+    }
+
+    pub(super) fn on_list_offsets(&mut self, id: PartId, call: CallId, result: Result<Bytes>, now: Moment) {
+        let part = &mut self.parts[id];
+        if part.phase != Phase::ListingOffset(call) {
+            return;
+        }
+        part.phase = Phase::NeedsOffset;
+        match result.and_then(|body| decode_reply::<ListOffsetsRequest>(&body)).map(|reply| reply.offset) {
+            Ok(Some(offset)) => self.begin_at(id, offset),
+            // No record is that late: what comes next is.
+            Ok(None) => part.target = Target::Of(OffsetOf::Latest),
+            Err(error) if is_retriable(&error) => return self.retry_later(id, now),
+            // The leader of an added partition may not know it yet. The refreshed metadata shows whether the topic was deleted.
+            Err(error) if error.code == Code::UnknownTopic => {
+                self.session.routes().invalidate();
+                return self.retry_later(id, now);
+            }
+            Err(error) => return self.end(id, error, now),
+        }
+        self.schedule.schedule(id, now);
+    }
+}
+
+#[cold]
+fn no_topic(topic: &str) -> Error {
+    Error::new(Code::UnknownTopic, format!("there is no topic {topic}: create it first"))
+}

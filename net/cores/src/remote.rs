@@ -1,0 +1,354 @@
+//! From any core to any shard of other nodes, and to the leaders of the cluster's own groups, wherever they are. A request
+//! and its answer share one connection: when that breaks, whoever waits hears so at once. Nothing is asked twice that is not
+//! the same when it is done twice.
+
+use crate::codec::malformed;
+use crate::request::{AnyRequest, AnyResponse, MetadataVersion, Request};
+use crate::router::{CONTROLLER, Router, shutting_down};
+use bytes::Bytes;
+use flumen_engine::Shard;
+use flumen_engine::groups::{Ask, GroupRequest};
+use flumen_engine::oneshot::{Receiver, Sender, oneshot};
+use flumen_io::IoBackend;
+use flumen_io::local::{Either, timeout};
+use flumen_model::node::limits::PEER_LEADER_MS_MAX;
+use flumen_model::{Code, Error, NodeId, RaftGroupId, Result, ShardId};
+use slab::Slab;
+use std::cell::RefCell;
+use std::future::Future;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// A leader that could not do it is asked again after this long, or when there is another one.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// How often it is looked whether this node knows a change of the metadata that another one has made.
+const METADATA_POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// A node that does not hear of changes does not hold up its clients for longer.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A shard of another node.
+type Place = (NodeId, ShardId);
+
+/// What became of a request to another node.
+enum CallOutcome {
+    Response(Result<AnyResponse>),
+    /// It never left, or nobody knows whether it was done.
+    Lost {
+        error: Error,
+        was_sent: bool,
+    },
+}
+
+struct PendingCall {
+    at: Place,
+    kind: u16,
+    sender: Sender<CallOutcome>,
+}
+
+/// One core's way to other nodes.
+pub(crate) struct RemoteCalls {
+    me: NodeId,
+    send: Box<dyn Fn(Place, Vec<Bytes>) -> Result<()>>,
+    pending: RefCell<Slab<PendingCall>>,
+}
+
+impl RemoteCalls {
+    fn call(&self, at: Place, request: AnyRequest) -> Receiver<CallOutcome> {
+        let (sender, receiver) = oneshot();
+        let id = self.pending.borrow_mut().insert(PendingCall { at, kind: request.kind(), sender });
+        let sent = request.encode(id as u64).and_then(|frame| (self.send)(at, frame));
+        if let Err(error) = sent {
+            let pending = self.pending.borrow_mut().remove(id);
+            pending.sender.send(CallOutcome::Lost { error, was_sent: false });
+        }
+        receiver
+    }
+}
+
+/// Asked of a leader, here or elsewhere.
+enum Call {
+    Local(Receiver<Result<AnyResponse>>),
+    Remote(Receiver<CallOutcome>),
+}
+
+impl Call {
+    async fn outcome(self) -> CallOutcome {
+        match self {
+            Call::Local(receiver) => {
+                CallOutcome::Response(receiver.receive().await.unwrap_or_else(|| Err(shutting_down())))
+            }
+            Call::Remote(receiver) => {
+                receiver.receive().await.unwrap_or_else(|| CallOutcome::Response(Err(shutting_down())))
+            }
+        }
+    }
+}
+
+impl<B: IoBackend> Router<B> {
+    /// Lets this core ask other nodes; this one is `me`. `send` takes a parcel to a shard elsewhere, in order, or says why it cannot
+    /// leave. What comes is for [`Router::hear_answer`] and [`Router::serve`].
+    ///
+    /// # Panics
+    /// When it was called before.
+    pub fn connect_nodes(
+        &self,
+        me: NodeId,
+        send: impl Fn((NodeId, ShardId), Vec<Bytes>) -> Result<()> + 'static,
+    ) {
+        let remote = RemoteCalls { me, send: Box::new(send), pending: RefCell::default() };
+        assert!(self.remote.set(remote).is_ok(), "a core has one way to other nodes");
+        let backend = self.backend().clone();
+        self.leaders().set_clock(move || backend.now());
+    }
+
+    /// Whether there are no other nodes to ask.
+    pub fn is_alone(&self) -> bool {
+        self.remote.get().is_none()
+    }
+
+    /// This node.
+    pub(crate) fn node(&self) -> NodeId {
+        self.remote.get().map_or(NodeId::FIRST, |remote| remote.me)
+    }
+
+    /// Has a request done by a shard of any node. As [`Router::ask`], requests of this core come there in order.
+    ///
+    /// # Errors
+    /// As [`Router::ask`]. [`Code::NotReady`] when the node cannot be reached, [`Code::Busy`] when too much waits for it, and
+    /// [`Code::Timeout`] when it went away meanwhile: then nobody knows whether it was done.
+    pub fn call_node<R: Request>(
+        &self,
+        node: NodeId,
+        shard: ShardId,
+        request: R,
+    ) -> impl Future<Output = Result<R::Response>> + use<R, B> {
+        let call = match self.remote.get().filter(|remote| remote.me != node) {
+            Some(remote) => Either::Right(Call::Remote(remote.call((node, shard), request.into()))),
+            None => Either::Left(self.call(shard, request)),
+        };
+        async move {
+            match call {
+                Either::Left(local) => local.await,
+                Either::Right(there) => match there.outcome().await {
+                    CallOutcome::Response(response) => response.map(R::from_any),
+                    CallOutcome::Lost { error, .. } => Err(error),
+                },
+            }
+        }
+    }
+
+    /// Asks the controller, who makes changes of the metadata, wherever it is. While there is none this waits some seconds.
+    ///
+    /// # Errors
+    /// As [`Router::ask_at`]; [`Code::NotReady`] while there is no controller.
+    pub fn call_controller<R: Request>(
+        self: &Rc<Self>,
+        request: R,
+    ) -> impl Future<Output = Result<R::Response>> + use<R, B> {
+        self.call_leader(RaftGroupId::METADATA, request)
+    }
+
+    /// Waits until a shard of this core knows all changes of the metadata that were made so far, but not for long: they are made,
+    /// whatever becomes of this.
+    pub async fn catch_up(self: &Rc<Self>, shard: &Shard<B>) {
+        if !self.is_alone()
+            && let Ok(version) = self.call_controller(MetadataVersion).await
+        {
+            let until = self.backend().now().plus(CATCH_UP_TIMEOUT);
+            while shard.view().version() < version && self.backend().now() < until {
+                self.backend().sleep(METADATA_POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Asks the coordinator of the consumer groups, as [`Router::ask_controller`].
+    ///
+    /// # Errors
+    /// As [`Router::ask_controller`].
+    pub fn call_coordinator<Q: GroupRequest>(
+        self: &Rc<Self>,
+        request: Q,
+    ) -> impl Future<Output = Result<Q::Response>> + use<Q, B> {
+        let call = self.call_leader(RaftGroupId::POSITIONS, request.into());
+        async move { call.await.map(Q::from_response) }
+    }
+
+    fn call_leader<R: Request>(
+        self: &Rc<Self>,
+        raft_group: RaftGroupId,
+        request: R,
+    ) -> impl Future<Output = Result<R::Response>> + use<R, B> {
+        let call = match self.remote.get() {
+            Some(remote) => Either::Right(self.call_with_retries(remote, raft_group, request.into())),
+            // Large and rare: it would be a part of every connection.
+            None => Either::Left(Box::pin(self.call(CONTROLLER, request))),
+        };
+        async move {
+            match call {
+                Either::Left(alone) => alone.await,
+                Either::Right(led) => led.await.map(R::from_any),
+            }
+        }
+    }
+
+    fn call_with_retries(
+        self: &Rc<Self>,
+        remote: &RemoteCalls,
+        raft_group: RaftGroupId,
+        request: AnyRequest,
+    ) -> Pin<Box<dyn Future<Output = Result<AnyResponse>>>> {
+        // What is asked for one behind the other comes there so.
+        let mut call = self.try_leader(remote, raft_group, &request);
+        let this = self.clone();
+        Box::pin(async move {
+            let mut until = this.backend().now().plus(Duration::from_millis(PEER_LEADER_MS_MAX));
+            loop {
+                let error = match call {
+                    None => no_leader(),
+                    Some(call) => match call.outcome().await {
+                        CallOutcome::Response(Err(error))
+                            if is_retriable(&error) && is_idempotent(&request) =>
+                        {
+                            error
+                        }
+                        CallOutcome::Response(response) => return response,
+                        CallOutcome::Lost { error, was_sent: true } if !is_idempotent(&request) => {
+                            return Err(error);
+                        }
+                        CallOutcome::Lost { error, .. } => error,
+                    },
+                };
+                if this.leaders().is_unreachable(raft_group) {
+                    // The client had better try another node. One short wait keeps a retrying caller from spinning.
+                    until = until.min(this.backend().now().plus(RETRY_INTERVAL));
+                }
+                let left = until.since(this.backend().now());
+                let may_wait = !(left.is_zero() || this.is_closed() || must_not_wait(&request));
+                let Some(remote) = this.remote.get().filter(|_| may_wait) else {
+                    return Err(error);
+                };
+                let _ = timeout(this.backend(), left.min(RETRY_INTERVAL), this.leaders().changed()).await;
+                call = this.try_leader(remote, raft_group, &request);
+            }
+        })
+    }
+
+    /// Asks whoever leads a group now, as far as this core knows.
+    fn try_leader(
+        &self,
+        remote: &RemoteCalls,
+        raft_group: RaftGroupId,
+        request: &AnyRequest,
+    ) -> Option<Call> {
+        let (node, shard) = self.leaders().of(raft_group)?.leader?;
+        Some(match node == remote.me {
+            true => Call::Local(self.call_any(shard, request.clone())),
+            false => Call::Remote(remote.call((node, shard), request.clone())),
+        })
+    }
+
+    /// Has a request of another node done by a shard of this core; `answer` takes the answer back.
+    ///
+    /// # Errors
+    /// What came is no request, nor can it be refused.
+    pub fn serve_remote(
+        &self,
+        shard: ShardId,
+        frame: Bytes,
+        response: impl FnOnce(Vec<Bytes>) + 'static,
+    ) -> Result<()> {
+        let (id, request) = AnyRequest::decode(frame)?;
+        let response = move |done| response(AnyResponse::encode(done, id));
+        match request.and_then(|request| Ok((self.service(shard)?, request))) {
+            Ok((service, request)) => request.serve_in_background(service, response),
+            Err(error) => response(Err(error)),
+        }
+        Ok(())
+    }
+
+    /// Takes in what a shard elsewhere has answered.
+    ///
+    /// # Errors
+    /// It is no answer to anything that was asked there.
+    pub fn receive_response(&self, at: (NodeId, ShardId), frame: Bytes) -> Result<()> {
+        let remote = self.remote.get().ok_or_else(malformed)?;
+        let (id, response) = AnyResponse::decode(frame, self.backend().now(), |id| {
+            let pending = remote.pending.borrow();
+            pending.get(usize::try_from(id).ok()?).filter(|one| one.at == at).map(|one| one.kind)
+        })?;
+        let pending = remote.pending.borrow_mut().remove(id as usize);
+        pending.sender.send(CallOutcome::Response(response));
+        Ok(())
+    }
+
+    /// The connection to a shard elsewhere broke or could not be made: whoever waits for it is told so. Without a connection
+    /// nothing `has_left`.
+    pub fn fail_calls_to(&self, at: (NodeId, ShardId), was_sent: bool) {
+        let Some(remote) = self.remote.get() else { return };
+        let mut pending = remote.pending.borrow_mut();
+        let ids: Vec<usize> = pending.iter().filter(|(_, one)| one.at == at).map(|(id, _)| id).collect();
+        let lost: Vec<PendingCall> = ids.into_iter().map(|id| pending.remove(id)).collect();
+        drop(pending);
+        for one in lost {
+            one.sender.send(CallOutcome::Lost { error: connection_lost(at.0, was_sent), was_sent });
+        }
+    }
+
+    /// Nobody waits for other nodes any more.
+    pub(crate) fn drop_remote_calls(&self) {
+        drop(self.remote.get().map(|remote| remote.pending.take()));
+    }
+}
+
+/// Whether another moment, or another leader, will do.
+pub(crate) fn is_retriable(error: &Error) -> bool {
+    matches!(error.code, Code::NotReady | Code::NotLeader | Code::Timeout)
+}
+
+/// Whether doing it twice is the same as doing it once.
+fn is_idempotent(request: &AnyRequest) -> bool {
+    match request {
+        AnyRequest::NewProducer(_)
+        | AnyRequest::ChangeMetadata(_)
+        | AnyRequest::MetadataVersion(_)
+        | AnyRequest::Order(_)
+        | AnyRequest::NoteReader(_)
+        | AnyRequest::Reassign(_) => true,
+        AnyRequest::Groups(ask) => matches!(
+            ask,
+            Ask::Heartbeat(_)
+                | Ask::FetchOffsets(_)
+                | Ask::ListGroups(_)
+                | Ask::DescribeGroups(_)
+                | Ask::ListConsumerGroups(_)
+                | Ask::DescribeConsumerGroups(_)
+                | Ask::DescribeShareGroups(_)
+                | Ask::AlterShareGroup(_)
+                | Ask::ListGroupSettings(_)
+                | Ask::AlterGroupSettings(_)
+        ),
+        _ => false,
+    }
+}
+
+/// Whether it must not be done long after it was asked for: its client may be gone, and have committed newer offsets elsewhere.
+fn must_not_wait(request: &AnyRequest) -> bool {
+    matches!(request, AnyRequest::Groups(Ask::CommitOffsets(_) | Ask::ClearOffsets(_)))
+}
+
+fn no_leader() -> Error {
+    Error::new(Code::NotReady, "the cluster is choosing a leader for this: try again after a moment")
+}
+
+fn connection_lost(node: NodeId, was_sent: bool) -> Error {
+    match was_sent {
+        true => Error::new(
+            Code::Timeout,
+            format!("node {node} went away before it answered: look whether it was done, or ask again"),
+        ),
+        false => {
+            Error::new(Code::NotReady, format!("node {node} cannot be reached: try again after a moment"))
+        }
+    }
+}

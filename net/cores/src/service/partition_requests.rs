@@ -1,0 +1,188 @@
+//! What is asked of a shard beside appends and fetches: each is done by the shard, one partition after the other.
+
+use super::ShardService;
+use crate::request::{
+    AlterTopic, ChangeMetadata, CreateTopic, DeleteRecords, DeleteTopic, DescribePartitions, DiskBytes,
+    EpochEnds, EpochsAt, FetchSnapshot, GrowTopic, LeaderEpochs, MetadataVersion, MissingRecords,
+    NewProducer, OffsetsByTime, PartitionDescription, Producers, TransferLeadership,
+};
+use bytes::Bytes;
+use flumen_engine::metadata::Command;
+use flumen_engine::producers::ProducerState;
+use flumen_engine::{Records, groups};
+use flumen_io::IoBackend;
+use flumen_model::{Offset, ProducerId, Result, UnixMillis};
+use std::rc::Rc;
+
+/// Other tasks run after this many questions of one request.
+const YIELD_EVERY: usize = 256;
+
+impl<B: IoBackend> ShardService<B> {
+    /// The answers of questions, one by one. That one is refused harms no other.
+    async fn each<Q, A>(
+        &self,
+        requests: Vec<Q>,
+        handle: impl AsyncFn(Q) -> Result<A>,
+    ) -> Result<Vec<Result<A>>> {
+        let mut responses = Vec::with_capacity(requests.len());
+        for request in requests {
+            responses.push(handle(request).await);
+            if responses.len() % YIELD_EVERY == 0 {
+                self.shard.backend().yield_now().await;
+            }
+        }
+        Ok(responses)
+    }
+
+    pub(crate) async fn offsets_by_time(
+        self: Rc<Self>,
+        request: OffsetsByTime,
+    ) -> Result<Vec<Result<(Option<Offset>, UnixMillis)>>> {
+        self.each(request.0, async |(raft_group, leader_epoch, time)| {
+            let partition = self.partition(raft_group, leader_epoch)?;
+            let found = self.shard.offset_for_time(&partition, time).await?;
+            Ok((found.offset, found.timestamp))
+        })
+        .await
+    }
+
+    pub(crate) async fn epochs_at(self: Rc<Self>, request: EpochsAt) -> Result<Vec<Result<Option<u32>>>> {
+        self.each(request.0, async |(raft_group, offset)| {
+            self.shard.epoch_at(&self.partition(raft_group, None)?, offset).await
+        })
+        .await
+    }
+
+    pub(crate) async fn epoch_ends(
+        self: Rc<Self>,
+        request: EpochEnds,
+    ) -> Result<Vec<Result<Option<(u32, Offset)>>>> {
+        self.each(request.0, async |(raft_group, leader_epoch, epoch)| {
+            let partition = self.partition(raft_group, leader_epoch)?;
+            self.shard.epoch_end(&partition, epoch).await
+        })
+        .await
+    }
+
+    pub(crate) async fn delete_records(
+        self: Rc<Self>,
+        request: DeleteRecords,
+    ) -> Result<Vec<Result<Offset>>> {
+        self.each(request.0, async |(raft_group, before)| {
+            let readable = self.shard.partition(raft_group)?.high_watermark();
+            self.shard.trim(raft_group, before.unwrap_or(readable)).await
+        })
+        .await
+    }
+
+    pub(crate) async fn leader_epochs(self: Rc<Self>, request: LeaderEpochs) -> Result<Vec<Result<u32>>> {
+        let epoch = |raft_group| Ok(self.shard.partition(raft_group)?.leader_epoch().0);
+        Ok(request.0.into_iter().map(epoch).collect())
+    }
+
+    pub(crate) async fn disk_bytes(self: Rc<Self>, request: DiskBytes) -> Result<Vec<Result<u64>>> {
+        Ok(request.0.into_iter().map(|raft_group| Ok(self.shard.partition(raft_group)?.bytes())).collect())
+    }
+
+    pub(crate) async fn producers(
+        self: Rc<Self>,
+        request: Producers,
+    ) -> Result<Vec<Result<Vec<ProducerState>>>> {
+        let producers = |raft_group| {
+            let partition = self.shard.partition(raft_group)?;
+            // A follower's may be older.
+            partition.readable_end().map(|_| partition.producers())
+        };
+        Ok(request.0.into_iter().map(producers).collect())
+    }
+
+    pub(crate) async fn describe(
+        self: Rc<Self>,
+        request: DescribePartitions,
+    ) -> Result<Vec<Result<PartitionDescription>>> {
+        let is_full = self.shard.log().is_full();
+        let describe = |raft_group| {
+            let partition = self.shard.partition(raft_group)?;
+            Ok(PartitionDescription {
+                log_start: partition.log_start(),
+                high_watermark: partition.readable_end()?,
+                log_end: partition.log_end(),
+                bytes: partition.bytes(),
+                leader_epoch: partition.leader_epoch().0,
+                is_full,
+                corrupt_from: partition.corruption().map(|corrupt| corrupt.from),
+            })
+        };
+        Ok(request.0.into_iter().map(describe).collect())
+    }
+
+    pub(crate) async fn fetch_snapshot(self: Rc<Self>, request: FetchSnapshot) -> Result<Bytes> {
+        self.shard.snapshot(request.0).await
+    }
+
+    pub(crate) async fn missing_records(self: Rc<Self>, request: MissingRecords) -> Result<Records> {
+        self.shard.records(request.0, request.1).await
+    }
+
+    pub(crate) async fn transfer_leadership(self: Rc<Self>, _: TransferLeadership) -> Result<()> {
+        self.shard.transfer_all_leaderships().await;
+        Ok(())
+    }
+
+    pub(crate) async fn create_topic(self: Rc<Self>, request: CreateTopic) -> Result<()> {
+        let settings = request.settings.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+        match request.validate_only {
+            true => {
+                self.shard.validate_new_topic(&request.name, request.partitions, request.replicas, settings)
+            }
+            false => self
+                .shard
+                .create_topic(&request.name, request.partitions, request.replicas, settings)
+                .await
+                .map(|_| ()),
+        }
+    }
+
+    pub(crate) async fn grow_topic(self: Rc<Self>, request: GrowTopic) -> Result<()> {
+        self.shard.add_partitions(&request.name, request.partitions, request.validate_only).await
+    }
+
+    pub(crate) async fn alter_topic(self: Rc<Self>, request: AlterTopic) -> Result<()> {
+        self.shard.change_topic(&request.name, &request.changes, request.replace, request.validate_only).await
+    }
+
+    pub(crate) async fn delete_topic(self: Rc<Self>, request: DeleteTopic) -> Result<()> {
+        self.shard.delete_topic(&request.0).await
+    }
+
+    pub(crate) async fn new_producer(self: Rc<Self>, _: NewProducer) -> Result<ProducerId> {
+        self.shard.allocate_producer_id().await
+    }
+
+    pub(crate) async fn change_metadata(self: Rc<Self>, request: ChangeMetadata) -> Result<()> {
+        match &*request.0 {
+            // A node that cannot read what comes then would stop.
+            Command::FinalizeFeatures { features } => self.shard.finalize(*features).await,
+            command @ (Command::Topology(_) | Command::SetNodeState { .. }) => self.reshape(command).await,
+            Command::DeleteTopic { topic } => self.shard.delete_topic_by_id(*topic).await,
+            command => self.shard.commit(command).await.map(|_| ()),
+        }
+    }
+
+    pub(crate) async fn metadata_version(self: Rc<Self>, _: MetadataVersion) -> Result<u64> {
+        self.shard.latest_metadata_version().await
+    }
+
+    pub(crate) async fn coordinator_request(self: Rc<Self>, request: groups::Ask) -> Result<groups::Answer> {
+        self.allow_share_groups(&request).await?;
+        match request {
+            groups::Ask::DeleteGroups(request) => {
+                let deleted = self
+                    .each(request.groups, async |raft_group| Box::pin(self.delete_group(raft_group)).await)
+                    .await;
+                deleted.map(groups::Answer::DeleteGroups)
+            }
+            request => self.shard.handle_request(request).await,
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! From the configuration and the facts to the configuration that holds. Pure. What somebody set stays as it is; every
+//! other value is a bound that may be lowered and is never raised.
+
+use super::disk;
+use super::resources::{Directory, Resources};
+use crate::config::{Config, Cores, differences};
+use crate::print::units::{bytes, count, counted};
+use flumen_model::Result;
+use flumen_model::node::limits::{
+    CACHES_MEMORY_DIVISOR, DEFAULT_SHARDS_MAX, DESCRIPTORS_OF_NODE, DESCRIPTORS_OF_SHARD,
+    DESCRIPTORS_SHARE_MIN, JOURNAL_BYTES_MIN, JOURNALS_DISK_DIVISOR,
+};
+
+const MIB: u64 = 1 << 20;
+
+/// What a node takes, and how that is told.
+#[derive(Debug)]
+pub(super) struct Plan {
+    /// The configuration that holds.
+    pub(super) config: Config,
+    /// What there is, and what was chosen for it: a line each.
+    pub(super) lines: [String; 2],
+    /// What somebody should know or change.
+    pub(super) warnings: Vec<String>,
+}
+
+impl Plan {
+    /// The choice for a machine.
+    ///
+    /// # Errors
+    /// A new node could not take a single record.
+    pub(super) fn of(config: &Config, resources: &Resources) -> Result<Plan> {
+        let mut fitted = config.clone();
+        let shards = shards(config, resources);
+        fitted.shards = Some(shards);
+        if config.cores == Cores::Auto {
+            let mut cpus = adjacent_cpus(resources, cores(config, resources).min(shards.into()));
+            // The first shard has the groups' commits and the first partition: its acks come soonest where the disk answers.
+            cpus.sort_by_key(|cpu| Some(*cpu) != resources.cpu_of_disk);
+            fitted.cores = Cores::List(cpus);
+        }
+        // Whose time on its CPUs is rationed must not spend it on waiting awake.
+        let is_throttled =
+            resources.cpu_milli.is_some_and(|milli| milli < 1000 * resources.cpus.len() as u64);
+        if is_throttled && !config.is_set("spin_us") {
+            fitted.spin_us = 0;
+        }
+        fit_caches(&mut fitted, resources, shards.into());
+        fit_descriptors(&mut fitted, resources, shards.into());
+        let mut warnings = Vec::from_iter(disk::fit(&mut fitted, resources, shards.into())?);
+        if let Some(name) = &resources.memory_disk {
+            let data = config.data.display();
+            warnings.push(format!(
+                "{data} lies in memory ({name}): an ack means memory there, and a reboot takes all records"
+            ));
+        }
+        Ok(Plan {
+            lines: [describe_resources(resources), describe_plan(config, &fitted, resources)],
+            config: fitted,
+            warnings,
+        })
+    }
+}
+
+/// How many CPUs there is time for.
+fn cores(config: &Config, resources: &Resources) -> usize {
+    let time = resources.cpu_milli.filter(|_| config.cores == Cores::Auto).map(|milli| milli.div_ceil(1000));
+    time.map_or(usize::MAX, |time| time as usize).clamp(1, resources.cpus.len().max(1))
+}
+
+/// A directory keeps its shards, also on fewer cores; a core without one would only spin.
+fn shards(config: &Config, resources: &Resources) -> u16 {
+    let most = match (resources.directory, config.shards) {
+        (Directory::Formatted { shards, .. }, _) => return shards,
+        (_, Some(shards)) if config.is_set("shards") => return shards,
+        (_, Some(most)) => most,
+        (_, None) if config.cores == Cores::Auto => DEFAULT_SHARDS_MAX,
+        (_, None) => u16::MAX,
+    };
+    let journal =
+        if config.is_set("journal_bytes") { config.limits.journal_bytes } else { JOURNAL_BYTES_MIN };
+    let on_disk = resources.space.map_or(u64::MAX, |space| space.free / JOURNALS_DISK_DIVISOR / journal);
+    u64::from(most).min(cores(config, resources) as u64).min(on_disk).max(1) as u16
+}
+
+/// CPUs beside each other, about where the scheduler has put this process: if all containers of a machine took its first
+/// CPUs, they would crowd there.
+fn adjacent_cpus(resources: &Resources, count: usize) -> Vec<usize> {
+    let here = resources.cpus.iter().position(|cpu| Some(*cpu) == resources.cpu_here).unwrap_or(0);
+    let first = (here - here % count).min(resources.cpus.len() - count);
+    resources.cpus[first..first + count].to_vec()
+}
+
+fn fit_caches(config: &mut Config, resources: &Resources, shards: u64) {
+    if let Some(memory) = resources.memory_bytes.filter(|_| !config.is_set("cache_bytes")) {
+        let part = memory / CACHES_MEMORY_DIVISOR / shards;
+        let cache = &mut config.limits.cache_bytes;
+        *cache = (*cache).min((part - part % MIB).max(MIB) as usize);
+    }
+}
+
+/// Segments get half of the descriptors at most, unless connections leave more.
+fn fit_descriptors(config: &mut Config, resources: &Resources, shards: u64) {
+    let (_, all) = resources.descriptors;
+    let available = all.saturating_sub(DESCRIPTORS_OF_NODE + DESCRIPTORS_OF_SHARD * shards);
+    let lowered = |most: usize, part: u64| most.min(part.max(DESCRIPTORS_SHARE_MIN) as usize);
+    if !config.is_set("limits.open_segments_max") {
+        let part =
+            (available / 2).max(available.saturating_sub(config.limits.connections_max as u64)) / shards;
+        config.limits.open_segments_max = lowered(config.limits.open_segments_max, part);
+    }
+    if !config.is_set("limits.connections_max") {
+        let part = available.saturating_sub((config.limits.open_segments_max as u64).saturating_mul(shards));
+        config.limits.connections_max = lowered(config.limits.connections_max, part);
+    }
+}
+
+/// What the machine gives.
+fn describe_resources(resources: &Resources) -> String {
+    let cpus = counted(resources.cpus.len() as u64, "CPU");
+    let time = resources.cpu_milli.map(|milli| format!(" with time for {}", milli as f64 / 1000.0));
+    let memory = resources.memory_bytes.map(|memory| format!(", {} of memory", bytes(memory)));
+    let (before, now) = resources.descriptors;
+    let raised = if before == now { String::new() } else { format!(" (raised from {})", count(before)) };
+    let disk = resources
+        .space
+        .map(|space| format!(", a disk of {} with {} free", bytes(space.total), bytes(space.free)));
+    let [time, memory, disk] = [time, memory, disk].map(Option::unwrap_or_default);
+    format!("this machine gives {cpus}{time}{memory}, {} open files{raised}{disk}", count(now))
+}
+
+/// What was chosen, and how to choose otherwise.
+fn describe_plan(config: &Config, fitted: &Config, resources: &Resources) -> String {
+    let shards = u64::from(fitted.shards.unwrap_or(1));
+    let caches = bytes(fitted.limits.cache_bytes as u64 * shards);
+    let keys = differences(config, fitted);
+    let fixed = match resources.directory {
+        Directory::Formatted { .. } => "",
+        _ => "; shards and journal_bytes stay with this directory, so set them for a new one to have others",
+    };
+    format!("chosen for it, where nothing is set: {keys}; all caches take {caches}{fixed}")
+}

@@ -1,0 +1,90 @@
+//! Where a node is to live: its data directory and its addresses, looked at before a core starts. An error says what to
+//! allow, also where systemd is in the way.
+
+use crate::config::Config;
+use flumen_model::{Code, Error, Result};
+use flumen_node::code_of;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::path::Path;
+
+/// Makes the data directory if it may, and sees that the node can write to it.
+pub(super) fn prepare_data_directory(config: &Config) -> Result<()> {
+    let data = &config.data;
+    if fs::symlink_metadata(data).is_ok() && !data.exists() {
+        let message = format!("{} leads to a place that is not there: is its disk mounted?", data.display());
+        return Err(Error::new(Code::NotReady, message));
+    }
+    if !config.require_existing {
+        fs::create_dir_all(data).map_err(|error| refused("cannot create", data, &error))?;
+    } else if is_empty(data) {
+        let message = format!(
+            "{} holds no node, and require_existing is set: is its disk mounted? Clear the setting to format it",
+            data.display()
+        );
+        return Err(Error::new(Code::NotReady, message));
+    }
+    let probe = data.join(format!(".flumen-probe-{}", std::process::id()));
+    match fs::File::create(&probe).and_then(|_| fs::remove_file(&probe)) {
+        // A full disk is no reason: a node that is there gives room again.
+        Err(error) if code_of(&error) == Code::LimitReached => Err(refused("cannot write to", data, &error)),
+        _ => Ok(()),
+    }
+}
+
+/// What a missing mount looks like. It must not be written to: that may fail, and would mean nothing.
+fn is_empty(data: &Path) -> bool {
+    match fs::read_dir(data) {
+        Ok(mut entries) => entries.next().is_none(),
+        Err(error) => error.kind() == ErrorKind::NotFound,
+    }
+}
+
+fn refused(doing: &str, data: &Path, error: &io::Error) -> Error {
+    let code = match error.kind() {
+        ErrorKind::AlreadyExists | ErrorKind::NotADirectory => Code::InvalidSetting,
+        _ => code_of(error),
+    };
+    let data = data.display();
+    let hint = if code == Code::LimitReached && is_service() {
+        format!(
+            "; the unit's user must own it, and the unit must allow it: RequiresMountsFor={data} and \
+             ReadWritePaths={data} in a drop-in, as in systemd/data-directory.conf"
+        )
+    } else {
+        String::new()
+    };
+    Error::new(code, format!("{doing} {data}: {error}{hint}"))
+}
+
+/// Whether systemd runs this process.
+fn is_service() -> bool {
+    ["INVOCATION_ID", "NOTIFY_SOCKET"].into_iter().any(|name| std::env::var_os(name).is_some())
+}
+
+/// Refuses one address for two purposes: no time mends that. With `broker_per_core` each core has a port of its own.
+pub(super) fn check_addresses(config: &Config, cores: usize) -> Result<()> {
+    let brokers = if config.broker_per_core { cores as u16 } else { 1 };
+    let kafka = config.kafka.iter().filter(|first| first.port() != 0).flat_map(|first| {
+        (0..brokers).map(move |broker| SocketAddr::new(first.ip(), first.port().saturating_add(broker)))
+    });
+    let all = [config.native].into_iter().chain(kafka).chain(config.http).chain(config.peer);
+    let mut taken: Vec<SocketAddr> = Vec::new();
+    for address in all.filter(|address| address.port() != 0) {
+        if taken.iter().any(|other| is_same_port(*other, address)) {
+            let message = format!(
+                "{address} is given twice: native, kafka, http and peer need a port of their own each"
+            );
+            return Err(Error::new(Code::InvalidSetting, message));
+        }
+        taken.push(address);
+    }
+    Ok(())
+}
+
+/// Whether only one of them can be listened on: 0.0.0.0 takes the port of every address.
+fn is_same_port(one: SocketAddr, other: SocketAddr) -> bool {
+    let is_any = one.ip().is_unspecified() || other.ip().is_unspecified();
+    one.port() == other.port() && one.is_ipv4() == other.is_ipv4() && (one.ip() == other.ip() || is_any)
+}

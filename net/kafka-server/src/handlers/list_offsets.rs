@@ -1,0 +1,167 @@
+//! Offsets by time, of the ends of a log, and of the ends of its leaders' epochs.
+
+use crate::connection::Connection;
+use crate::handlers::{known_epoch, signed};
+use crate::{KafkaResult, kafka_code};
+use flumen_cores::{EpochEnds, EpochsAt, OffsetsByTime};
+use flumen_io::IoBackend;
+use flumen_kafka::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
+use flumen_kafka::messages::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
+use flumen_kafka::messages::{
+    ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
+};
+use flumen_kafka::{Api, codes};
+use flumen_model::{RaftGroupId, ShardId};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// The start of what is stored here, which without tiered storage is the log's (KIP-405).
+const EARLIEST_LOCAL: i64 = -4;
+/// The record with the highest timestamp (KIP-734).
+const MAX_TIMESTAMP: i64 = -3;
+const EARLIEST: i64 = -2;
+const LATEST: i64 = -1;
+/// The end of what is stored elsewhere (KIP-1005): nothing.
+const LATEST_TIERED: i64 = -5;
+/// The version from which an offset carries its leader epoch.
+const EPOCHS_FROM: i16 = 4;
+/// The version from which clients know that a leader may have no end yet.
+const OFFSET_NOT_AVAILABLE_FROM: i16 = 5;
+/// How often one request may name a partition. Each lookup may read from disk; Kafka refuses the second one.
+const LOOKUPS_MAX: usize = 16;
+
+/// The lookups of one request, counted by partition.
+#[derive(Default)]
+struct Lookups(BTreeMap<RaftGroupId, usize>);
+
+impl Lookups {
+    fn admit(&mut self, (shard, raft_group): (ShardId, RaftGroupId)) -> KafkaResult<(ShardId, RaftGroupId)> {
+        let count = self.0.entry(raft_group).or_default();
+        *count += 1;
+        if *count <= LOOKUPS_MAX { Ok((shard, raft_group)) } else { Err(codes::INVALID_REQUEST) }
+    }
+}
+
+impl<B: IoBackend> Connection<B> {
+    pub(super) async fn list_offsets(
+        self: &Rc<Self>,
+        request: ListOffsetsRequest,
+        version: i16,
+    ) -> ListOffsetsResponse {
+        let (mut requested, mut times, mut lookups) = (Vec::new(), Vec::new(), Lookups::default());
+        let mut topics = Vec::with_capacity(request.topics.len());
+        for topic in request.topics {
+            let mut partitions = Vec::with_capacity(topic.partitions.len());
+            for part in topic.partitions {
+                let mut response = ListOffsetsPartitionResponse::default()
+                    .with_partition_index(part.partition_index)
+                    .with_timestamp(-1)
+                    .with_offset(-1);
+                match self.locate(&topic.name, part.partition_index).and_then(|at| lookups.admit(at)) {
+                    Ok(_) if !is_valid_timestamp(part.timestamp, version) => {
+                        response.error_code = codes::UNSUPPORTED_VERSION;
+                    }
+                    Ok((shard, raft_group)) => {
+                        let known = known_epoch(part.current_leader_epoch);
+                        requested.push((shard, (raft_group, known, without_tiering(part.timestamp))));
+                        times.push((part.timestamp, shard, raft_group));
+                    }
+                    Err(code) => response.error_code = code,
+                }
+                partitions.push(response);
+            }
+            topics
+                .push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions));
+        }
+        let mut found = times.into_iter().zip(self.call_shards(requested, OffsetsByTime).await);
+        let (mut offsets, mut epochs) = (Vec::new(), Vec::new());
+        for part in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+            if part.error_code != codes::NONE {
+                continue;
+            }
+            match found.next().expect("every known partition was asked for") {
+                ((LATEST_TIERED, ..), Ok(_)) => {}
+                ((_, shard, raft_group), Ok((offset, timestamp))) => {
+                    part.offset = offset.map_or(-1, |offset| signed(offset.0));
+                    part.timestamp = timestamp.0;
+                    if let Some(offset) = offset.filter(|_| version >= EPOCHS_FROM) {
+                        offsets.push((shard, (raft_group, offset)));
+                        epochs.push(&mut part.leader_epoch);
+                    }
+                }
+                (_, Err(error)) => {
+                    part.error_code = match kafka_code(Api::ListOffsets, &error) {
+                        codes::OFFSET_NOT_AVAILABLE if version < OFFSET_NOT_AVAILABLE_FROM => {
+                            codes::LEADER_NOT_AVAILABLE
+                        }
+                        code => code,
+                    }
+                }
+            }
+        }
+        for (epoch, found) in epochs.into_iter().zip(self.call_shards(offsets, EpochsAt).await) {
+            // The offset is valid without an epoch too.
+            *epoch = found.ok().flatten().map_or(-1, |found| found as i32);
+        }
+        ListOffsetsResponse::default().with_topics(topics)
+    }
+
+    pub(super) async fn epoch_ends(
+        self: &Rc<Self>,
+        request: OffsetForLeaderEpochRequest,
+        _version: i16,
+    ) -> OffsetForLeaderEpochResponse {
+        let (mut requested, mut lookups) = (Vec::new(), Lookups::default());
+        let mut topics = Vec::with_capacity(request.topics.len());
+        for topic in request.topics {
+            let mut partitions = Vec::with_capacity(topic.partitions.len());
+            for part in topic.partitions {
+                let mut response = EpochEndOffset::default().with_partition(part.partition);
+                match self.locate(&topic.topic, part.partition).and_then(|at| lookups.admit(at)) {
+                    Ok((shard, raft_group)) => {
+                        // A negative one is later than any: there never was such a leader.
+                        let epoch = part.leader_epoch as u32;
+                        requested.push((shard, (raft_group, known_epoch(part.current_leader_epoch), epoch)));
+                    }
+                    Err(code) => response.error_code = code,
+                }
+                partitions.push(response);
+            }
+            let result = OffsetForLeaderTopicResult::default().with_topic(topic.topic);
+            topics.push(result.with_partitions(partitions));
+        }
+        let mut found = self.call_shards(requested, EpochEnds).await.into_iter();
+        for part in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+            if part.error_code != codes::NONE {
+                continue;
+            }
+            match found.next().expect("every known partition was asked for") {
+                Ok(end) => {
+                    let end = end.map_or((-1, -1), |(epoch, offset)| (epoch as i32, signed(offset.0)));
+                    (part.leader_epoch, part.end_offset) = end;
+                }
+                Err(error) => part.error_code = kafka_code(Api::OffsetForLeaderEpoch, &error),
+            }
+        }
+        OffsetForLeaderEpochResponse::default().with_topics(topics)
+    }
+}
+
+/// A time as it is asked for here, where all that there is is stored.
+fn without_tiering(time: i64) -> i64 {
+    match time {
+        EARLIEST_LOCAL => EARLIEST,
+        LATEST_TIERED => LATEST,
+        time => time,
+    }
+}
+
+/// Whether a number is a time that this version may ask for: the special ones came one by one.
+fn is_valid_timestamp(time: i64, version: i16) -> bool {
+    match time {
+        MAX_TIMESTAMP => version >= 7,
+        EARLIEST_LOCAL => version >= 8,
+        LATEST_TIERED => version >= 9,
+        time => time >= EARLIEST,
+    }
+}

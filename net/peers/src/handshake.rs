@@ -1,0 +1,322 @@
+//! The hello of a connection, on both sides: greetings, proofs, and a last word. Until it is over the other side is a
+//! stranger, who gets a fixed buffer and a fixed time.
+//!
+//! ```text
+//! caller ── greeting ──► called
+//!        ◄── greeting ──
+//!        ─── proof ────►            both prove the secret over both greetings
+//!        ◄── proof, or the reason
+//! ```
+
+use crate::connection::PROCESS_EXITED;
+use crate::greeting::{GREETING_BYTES, Greeting, Purpose, refused};
+use crate::roster::{Identity, Member, Roster};
+use crate::secret::{PROOF_BYTES, Side, is_proven, prove};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use flumen_io::local::timeout;
+use flumen_io::{IoBackend, Read, Stream};
+use flumen_model::node::limits::{PEER_HELLO_MS_MAX, PEER_INQUIRY_BYTES_MAX, PEER_REASON_BYTES_MAX};
+use flumen_model::{Code, Error, NodeId, Result, ShardId};
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::time::Duration;
+use uuid::Uuid;
+
+/// The first byte of the last word.
+const ACCEPTED: u8 = 1;
+/// As that, to a directory that took its number over from a lost one.
+const ACCEPTED_REPLACEMENT: u8 = 2;
+const REFUSED: u8 = 0;
+/// All that is ever read before the end of a hello.
+const BUFFER_BYTES: usize = 1024;
+
+const _: () =
+    assert!(GREETING_BYTES + PROOF_BYTES <= BUFFER_BYTES && 3 + PEER_REASON_BYTES_MAX <= BUFFER_BYTES);
+
+/// Asks the node at an address who it is: before there is a cluster, or when this node has lost its disk. Both have to
+/// know the secret.
+///
+/// # Errors
+/// Nobody answers in time, or it is no node, or it does not know the secret.
+pub async fn introduce<B: IoBackend>(backend: &B, roster: &Roster, address: SocketAddr) -> Result<Identity> {
+    let established = call(backend, roster, &roster.me(), address, Purpose::Introduction).await?;
+    let _ = established.stream.shutdown(std::net::Shutdown::Both);
+    Ok(established.identity)
+}
+
+/// Asks a node of a cluster whether this one is the member that it says it is, before it says so to anybody else; and whether its
+/// directory came later than the cluster.
+///
+/// # Errors
+/// As [`introduce`], or the number belongs to another directory there.
+pub async fn verify_membership<B: IoBackend>(
+    backend: &B,
+    roster: &Roster,
+    address: SocketAddr,
+    cluster: Uuid,
+) -> Result<bool> {
+    let me = Identity { cluster: Some(cluster), ..roster.me() };
+    let established = call(backend, roster, &me, address, Purpose::Link(ShardId(0))).await?;
+    let _ = established.stream.shutdown(std::net::Shutdown::Both);
+    Ok(established.is_replacement)
+}
+
+/// Puts a question to the clerk of the node at an address, whatever cluster that is in: see [`crate::Door::connect_clerk`].
+/// Returns which node answered, and its response.
+///
+/// # Errors
+/// As [`introduce`]; [`Code::Closed`] while it has no clerk.
+pub async fn inquire<B: IoBackend>(
+    backend: &B,
+    roster: &Roster,
+    address: SocketAddr,
+    request: &[u8],
+) -> Result<(Identity, Bytes)> {
+    let Established { stream, identity, unread, .. } =
+        call(backend, roster, &roster.me(), address, Purpose::Inquiry).await?;
+    let accept = with_inquiry_timeout(backend, async {
+        write_message(&stream, request).await?;
+        read_message(&stream, unread).await
+    })
+    .await;
+    let _ = stream.shutdown(std::net::Shutdown::Both);
+    Ok((identity, accept?))
+}
+
+/// Gives up an inquiry that takes too long.
+pub(crate) async fn with_inquiry_timeout<B: IoBackend, T>(
+    backend: &B,
+    inquiry: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    let late = |_| Err(Error::new(Code::Timeout, "the other node does not answer in time"));
+    timeout(backend, Duration::from_millis(2 * PEER_HELLO_MS_MAX), inquiry).await.unwrap_or_else(late)
+}
+
+/// Writes a question or an answer.
+pub(crate) async fn write_message<S: Stream>(stream: &S, transcript: &[u8]) -> Result<()> {
+    write(stream, [&(transcript.len() as u32).to_le_bytes(), transcript].concat().into()).await
+}
+
+/// Reads one, of somebody who has proven the secret.
+pub(crate) async fn read_message<S: Stream>(stream: &S, unread: BytesMut) -> Result<Bytes> {
+    let mut received = HandshakeBuffer(unread);
+    let bytes = received.take(stream, size_of::<u32>()).await?.get_u32_le() as usize;
+    if bytes > PEER_INQUIRY_BYTES_MAX {
+        return Err(refused(format!(
+            "the other node says {bytes} bytes, where {PEER_INQUIRY_BYTES_MAX} is the most"
+        )));
+    }
+    received.0.reserve(bytes);
+    received.take(stream, bytes).await
+}
+
+/// Connects to the shard of a member at one of its addresses; after a failure, the next attempt uses another one. Beside the stream
+/// comes what the other end has said behind its hello.
+pub(crate) async fn connect<B: IoBackend>(
+    backend: &B,
+    roster: &Roster,
+    node: NodeId,
+    (member, address): (&Member, SocketAddr),
+    shard: ShardId,
+) -> Result<(B::Stream, BytesMut)> {
+    let error = match call(backend, roster, &roster.me(), address, Purpose::Link(shard)).await {
+        Ok(Established { stream, identity, unread, .. })
+            if identity.node == Some(node) && identity.directory == member.directory =>
+        {
+            return Ok((stream, unread));
+        }
+        Ok(Established { identity: found, .. }) => {
+            let who = found.node.map_or("a node without a number".into(), |node| format!("node {node}"));
+            refused(format!(
+                "{who} with data directory {} answers at {address}, where node {node} with {} should be: check its peers' address",
+                found.directory, member.directory
+            ))
+        }
+        Err(error) => error,
+    };
+    let is_in_use = roster.note_unreached(node, address);
+    // A refusal at an address that the node may never have used does not show that its process has ended.
+    Err(if error.code == PROCESS_EXITED && !is_in_use { closed(error.message) } else { error })
+}
+
+/// Who answers a call.
+struct Established<S> {
+    stream: S,
+    identity: Identity,
+    /// It knows this node with a directory that came later than the cluster.
+    is_replacement: bool,
+    /// What came behind its hello.
+    unread: BytesMut,
+}
+
+async fn call<B: IoBackend>(
+    backend: &B,
+    roster: &Roster,
+    me: &Identity,
+    address: SocketAddr,
+    purpose: Purpose,
+) -> Result<Established<B::Stream>> {
+    roster.check_address(address)?;
+    let handshake = async {
+        let stream = backend.connect(address).await.map_err(|error| match error.kind() {
+            ErrorKind::ConnectionRefused => {
+                Error::new(PROCESS_EXITED, format!("nothing listens at {address}"))
+            }
+            _ => closed(format!("{address}: {error}")),
+        })?;
+        let (identity, is_replacement, unread) = greet(backend, roster, me, &stream, purpose).await?;
+        roster.note_features(&identity);
+        roster.note_reached(&identity, address);
+        Ok(Established { stream, identity, is_replacement, unread })
+    };
+    let limit = Duration::from_millis(PEER_HELLO_MS_MAX);
+    let late = |_| Err(Error::new(Code::Timeout, format!("nobody answers at {address} in time")));
+    timeout(backend, limit, handshake).await.unwrap_or_else(late)
+}
+
+async fn greet<B: IoBackend>(
+    backend: &B,
+    roster: &Roster,
+    me: &Identity,
+    stream: &B::Stream,
+    purpose: Purpose,
+) -> Result<(Identity, bool, BytesMut)> {
+    let mine = Greeting::new(me, purpose, nonce(backend));
+    write(stream, Bytes::copy_from_slice(mine.bytes())).await?;
+    let mut received = HandshakeBuffer::default();
+    let theirs = Greeting::read(&received.take(stream, GREETING_BYTES).await?)?;
+    mine.negotiate(&theirs)?;
+    if purpose == Purpose::Inquiry && theirs.purpose()? != purpose {
+        return Err(refused("the other node runs a release that nobody can join: upgrade all nodes first"));
+    }
+    let transcript = [mine.bytes(), theirs.bytes()];
+    write(stream, Bytes::copy_from_slice(&prove(roster.secret(), Side::Initiator, transcript))).await?;
+    let status = received.take(stream, 1).await?.get_u8();
+    if status == REFUSED {
+        let bytes = usize::from(received.take(stream, 2).await?.get_u16_le()).min(PEER_REASON_BYTES_MAX);
+        return Err(refused(printable(&received.take(stream, bytes).await?)));
+    }
+    let proof = received.take(stream, PROOF_BYTES).await?;
+    match is_proven(roster.secret(), Side::Acceptor, transcript, &proof) {
+        true => Ok((theirs.identity(), status == ACCEPTED_REPLACEMENT, received.0)),
+        false => Err(wrong_secret()),
+    }
+}
+
+/// Who called, and what for.
+pub(crate) struct Caller {
+    pub(crate) identity: Identity,
+    pub(crate) purpose: Purpose,
+    /// What came behind its hello.
+    pub(crate) unread: BytesMut,
+}
+
+/// Hears who calls. Whoever cannot prove the secret learns nothing but who this node says it is.
+pub(crate) async fn accept<B: IoBackend>(backend: &B, roster: &Roster, stream: &B::Stream) -> Result<Caller> {
+    let mut received = HandshakeBuffer::default();
+    let theirs = Greeting::read(&received.take_greeting(stream).await?)?;
+    let purpose = theirs.purpose();
+    let mine = Greeting::new(&roster.me(), purpose.clone().unwrap_or(Purpose::Introduction), nonce(backend));
+    write(stream, Bytes::copy_from_slice(mine.bytes())).await?;
+    // The caller comes to the same end by itself, and knows why.
+    mine.negotiate(&theirs)?;
+    let purpose = purpose?;
+    let transcript = [theirs.bytes(), mine.bytes()];
+    let proof = received.take(stream, PROOF_BYTES).await?;
+    let allowed = match is_proven(roster.secret(), Side::Initiator, transcript, &proof) {
+        true => authorize(roster, &theirs.identity(), purpose),
+        false => Err(wrong_secret()),
+    };
+    let mut verdict = BytesMut::new();
+    match &allowed {
+        Ok(is_replacement) => {
+            verdict.put_u8(if *is_replacement { ACCEPTED_REPLACEMENT } else { ACCEPTED });
+            verdict.put_slice(&prove(roster.secret(), Side::Acceptor, transcript));
+        }
+        Err(error) => {
+            let reason = &error.message.as_bytes()[..error.message.len().min(PEER_REASON_BYTES_MAX)];
+            verdict.put_u8(REFUSED);
+            verdict.put_u16_le(reason.len() as u16);
+            verdict.put_slice(reason);
+        }
+    }
+    write(stream, verdict.freeze()).await?;
+    allowed?;
+    let identity = theirs.identity();
+    roster.note_features(&identity);
+    Ok(Caller { identity, purpose, unread: received.0 })
+}
+
+/// Whether somebody may speak here; and whether he came later than the cluster.
+fn authorize(roster: &Roster, identity: &Identity, purpose: Purpose) -> Result<bool> {
+    match purpose {
+        Purpose::Introduction | Purpose::Inquiry => Ok(false),
+        Purpose::Link(shard) if shard.0 >= roster.me().shards => {
+            Err(refused(format!("there is no shard {shard} here: this node has {}", roster.me().shards)))
+        }
+        Purpose::Link(_) => roster.check_member(identity).map(|member| member.is_replacement),
+    }
+}
+
+/// What a stranger has sent. Never grows.
+struct HandshakeBuffer(BytesMut);
+
+impl Default for HandshakeBuffer {
+    fn default() -> HandshakeBuffer {
+        HandshakeBuffer(BytesMut::with_capacity(BUFFER_BYTES))
+    }
+}
+
+impl HandshakeBuffer {
+    async fn take<S: Stream>(&mut self, stream: &S, bytes: usize) -> Result<Bytes> {
+        while self.0.len() < bytes {
+            self.read(stream).await?;
+        }
+        Ok(Bytes::copy_from_slice(&self.0.split_to(bytes)))
+    }
+
+    /// Whoever says anything else is shown out before it is done.
+    async fn take_greeting<S: Stream>(&mut self, stream: &S) -> Result<Bytes> {
+        while self.0.len() < GREETING_BYTES && Greeting::may_begin(&self.0) {
+            self.read(stream).await?;
+        }
+        let bytes = GREETING_BYTES.min(self.0.len());
+        self.take(stream, bytes).await
+    }
+
+    async fn read<S: Stream>(&mut self, stream: &S) -> Result<()> {
+        // Takes back the room of what was split off.
+        self.0.reserve(1);
+        let (read, received) = stream.read(std::mem::take(&mut self.0)).await;
+        self.0 = received;
+        match read {
+            Ok(Read::Bytes(_)) => Ok(()),
+            Ok(Read::End) => Err(closed("the other node left before the hello was over".into())),
+            Err(error) => Err(closed(format!("the connection broke before the hello was over: {error}"))),
+        }
+    }
+}
+
+async fn write<S: Stream>(stream: &S, bytes: Bytes) -> Result<()> {
+    let (written, _) = stream.write(vec![bytes]).await;
+    written.map_err(|error| closed(format!("the connection broke before the hello was over: {error}")))
+}
+
+fn nonce<B: IoBackend>(backend: &B) -> [u8; 32] {
+    let mut nonce = [0; 32];
+    nonce.chunks_exact_mut(8).for_each(|bits| bits.copy_from_slice(&backend.entropy().to_le_bytes()));
+    nonce
+}
+
+/// A reason from outside, as it may stand in a log.
+fn printable(reason: &[u8]) -> String {
+    String::from_utf8_lossy(reason).chars().map(|char| if char.is_control() { ' ' } else { char }).collect()
+}
+
+fn wrong_secret() -> Error {
+    refused("the other node has another secret, or none: give all nodes of the cluster the same file")
+}
+
+fn closed(message: String) -> Error {
+    Error::new(Code::Closed, message)
+}

@@ -1,0 +1,173 @@
+//! What another node says to a shard here: a connection that the door let in, on the core that owns the shard. Signs of life
+//! and answers go back. Whoever asks for more than there is room for is not read for a while.
+
+use crate::connection::{Connection, closed};
+use crate::frame::{self, HEADER_BYTES, RECEIVE_BYTES};
+use crate::links::Links;
+use crate::listener::Handoff;
+use bytes::Bytes;
+use flumen_io::local::{LocalQueue, Notify};
+use flumen_io::{IoBackend, Stream};
+use flumen_model::Code;
+use flumen_model::node::limits::{
+    PEER_KEEPALIVE_MS, PEER_KEEPALIVES_MISSED_MAX, PEER_QUEUE_BYTES_MAX, PEER_REQUEST_BYTES,
+};
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// What is being done for a caller, and what goes back.
+struct ResponseQueue {
+    frames: LocalQueue<Vec<Bytes>>,
+    /// Bytes of requests that are not answered yet.
+    request_bytes: Cell<usize>,
+    /// Bytes of what has not left yet.
+    unsent: Cell<usize>,
+    drained: Notify,
+}
+
+impl ResponseQueue {
+    fn send(&self, frame: Vec<Bytes>) {
+        let bytes = bytes_of(&frame);
+        if self.frames.try_push(frame).is_ok() {
+            self.unsent.set(self.unsent.get() + bytes);
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.request_bytes.get() + self.unsent.get() > PEER_QUEUE_BYTES_MAX && !self.frames.is_closed()
+    }
+
+    fn end(&self) {
+        self.frames.close();
+        while self.frames.try_pop().is_some() {}
+        self.drained.notify_one();
+    }
+}
+
+/// Somebody on another node who waits for an answer.
+pub struct Responder {
+    queue: Rc<ResponseQueue>,
+    bytes: usize,
+}
+
+impl Responder {
+    fn new(queue: &Rc<ResponseQueue>, request: &Bytes) -> Responder {
+        let bytes = request.len() + PEER_REQUEST_BYTES;
+        queue.request_bytes.set(queue.request_bytes.get() + bytes);
+        Responder { queue: queue.clone(), bytes }
+    }
+
+    /// Sends the answer, unless he is gone.
+    pub fn respond(self, rpc_frame: Vec<Bytes>) {
+        self.queue.send(frame::rpc_frame(rpc_frame));
+    }
+}
+
+impl Drop for Responder {
+    fn drop(&mut self) {
+        self.queue.request_bytes.set(self.queue.request_bytes.get() - self.bytes);
+        self.queue.drained.notify_one();
+    }
+}
+
+/// Three tasks serve it: one reads, one writes, and one gives signs and notices silence.
+pub(crate) fn open<B: IoBackend>(links: &Rc<Links<B>>, handoff: Handoff<B::Parts>) {
+    let Handoff { parts, caller, unread, .. } = handoff;
+    let connection = match links.backend.adopt(parts) {
+        Ok(stream) => Connection::new(stream),
+        Err(error) => return tracing::warn!(%error, "a peer's connection was lost between two cores"),
+    };
+    let queue = Rc::new(ResponseQueue {
+        frames: LocalQueue::unbounded(),
+        request_bytes: Cell::new(0),
+        unsent: Cell::new(0),
+        drained: Notify::new(),
+    });
+
+    let (owner, socket, responses) = (links.clone(), connection.clone(), queue.clone());
+    drop(links.backend.spawn(async move {
+        // A node that has lost its number, or its place, speaks no longer; nor does one that cannot follow.
+        let is_authorized = || {
+            let roster = &owner.roster;
+            !owner.is_closed()
+                && roster.check_member(&caller).is_ok()
+                && roster.supports_required_features(caller.features_known)
+        };
+        run_keepalive(&owner.backend, &socket, &responses, is_authorized).await;
+        socket.end(closed("the other node is silent, or no member any more"));
+        responses.end();
+    }));
+
+    let (socket, responses) = (connection.clone(), queue.clone());
+    drop(links.backend.spawn(async move {
+        while let Some(slices) = responses.frames.pop().await {
+            let bytes = bytes_of(&slices);
+            if socket.stream.write(slices).await.0.is_err() {
+                break;
+            }
+            // A sign of life is a header alone.
+            if bytes > HEADER_BYTES {
+                // He takes answers: nobody is heard while they leave.
+                socket.note_activity();
+            }
+            responses.unsent.set(responses.unsent.get() - bytes);
+            responses.drained.notify_one();
+        }
+        responses.end();
+    }));
+
+    let (owner, node) = (links.clone(), caller.node.unwrap_or_default());
+    links.add_inbound(node);
+    drop(links.backend.spawn(async move {
+        let on_frame = |frame: frame::ReceivedFrame| {
+            if owner.is_closed() {
+                return Err(closed("this node ends"));
+            }
+            match frame.into_rpc() {
+                Ok(rpc_frame) => {
+                    let responder = Responder::new(&queue, &rpc_frame);
+                    owner.handler.on_request(rpc_frame, responder)
+                }
+                Err(frame) => frame.read(|raft_group, message| owner.handler.on_message(raft_group, message)),
+            }
+        };
+        let before_wait = async || {
+            owner.handler.on_batch_end();
+            while queue.is_full() {
+                queue.drained.notified().await;
+            }
+        };
+        let reason = connection.read(unread, RECEIVE_BYTES, on_frame, before_wait).await;
+        if reason.code != Code::Closed {
+            tracing::warn!(node = node.0, error = %reason, "a peer's connection ends: what came cannot be read");
+        }
+        owner.remove_inbound(node);
+        connection.end(reason);
+        queue.end();
+    }));
+}
+
+async fn run_keepalive<B: IoBackend>(
+    backend: &B,
+    connection: &Connection<B::Stream>,
+    queue: &ResponseQueue,
+    is_authorized: impl Fn() -> bool,
+) {
+    let mut missed = 0;
+    while connection.ended().is_none() && is_authorized() && missed < PEER_KEEPALIVES_MISSED_MAX {
+        missed += 1;
+        // Nobody can be heard while this node is busy with what he asked before.
+        let is_busy = queue.is_full() && queue.unsent.get() == 0;
+        // A connection that is cut one way must look so at the other end: whoever hears nothing says nothing.
+        if connection.take_activity() || is_busy {
+            missed = 0;
+            queue.send(vec![frame::keepalive()]);
+        }
+        backend.sleep(Duration::from_millis(PEER_KEEPALIVE_MS)).await;
+    }
+}
+
+fn bytes_of(slices: &[Bytes]) -> usize {
+    slices.iter().map(Bytes::len).sum()
+}

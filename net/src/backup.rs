@@ -1,0 +1,118 @@
+//! What a backup is made of: the state of a group and its records, as another replica would get them, in pieces that fit a frame.
+//! All of it comes from leaders that have confirmed their leadership: this node's own replicas may lag.
+
+use crate::connection::Connection;
+use crate::forward::ShardAddress;
+use bytes::Bytes;
+use flumen_cores::{DescribePartitions, FetchSnapshot, MetadataVersion, MissingRecords, single_result};
+use flumen_engine::groups::{Ask, FetchOffsets};
+use flumen_io::IoBackend;
+use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
+use flumen_wire::{CopyReply, CopyRequest};
+
+pub(crate) const CHUNK_BYTES_MAX: usize = ORDINARY_BATCH_BYTES_MAX / 2;
+
+impl<B: IoBackend> Connection<B> {
+    pub(crate) async fn copy(&self, request: CopyRequest) -> Result<CopyReply> {
+        self.shard.require_controller()?;
+        let out_of_order = || {
+            Error::new(
+                Code::InvalidRequest,
+                "ask for one piece of a copy after the other, from position 0 on",
+            )
+        };
+        // Taken out meanwhile: a connection never has two in memory.
+        let last = self.backup_copy.take().ok_or_else(out_of_order)?;
+        let taken = if request.position == 0 { self.new_copy(&request).await } else { Ok(last) };
+        self.backup_copy.set(Some(Default::default()));
+        let (whole, end) = taken?;
+        let rest = whole.get(request.position as usize..).ok_or_else(out_of_order)?;
+        let piece = whole.slice_ref(&rest[..rest.len().min(CHUNK_BYTES_MAX)]);
+        if piece.len() < rest.len() {
+            self.backup_copy.set(Some((whole.clone(), end)));
+        }
+        Ok(CopyReply {
+            journal_bytes: self.shard.log().journal_bytes(),
+            end,
+            bytes: whole.len() as u64,
+            piece,
+        })
+    }
+
+    async fn new_copy(&self, request: &CopyRequest) -> Result<(Bytes, Offset)> {
+        if request.group.is_state() {
+            let (node, shard) = self.confirmed_leader(request.group).await?;
+            return Ok((self.router.call_node(node, shard, FetchSnapshot(request.group)).await?, request.to));
+        }
+        match self.copy_partition(request).await {
+            // A backup reports the topic as deleted and succeeds without it, so a lagging node must not say this.
+            Err(error) if error.code == Code::UnknownTopic && !self.is_deleted(request.group).await? => {
+                Err(Error::new(Code::NotReady, "a node does not know the new topic yet; retry"))
+            }
+            copied => copied,
+        }
+    }
+
+    /// The leader of the metadata or of the committed offsets, once it has applied all that was acked before this call.
+    async fn confirmed_leader(&self, raft_group: RaftGroupId) -> Result<ShardAddress> {
+        if self.router.is_alone() {
+            return Ok((self.shard.node(), self.shard.id()));
+        }
+        let (node, shard) =
+            self.router.leaders().of(raft_group).and_then(|known| known.leader).ok_or_else(|| {
+                Error::new(
+                    Code::NotReady,
+                    "no controller or coordinator is known; a backup needs a majority of the nodes",
+                )
+            })?;
+        // The leader answers each of these only after it has committed an entry.
+        if raft_group == RaftGroupId::METADATA {
+            self.router.call_node(node, shard, MetadataVersion).await?;
+        } else {
+            let barrier = Ask::from(FetchOffsets { group: String::new(), partitions: None });
+            self.router.call_node(node, shard, barrier).await?;
+        }
+        Ok((node, shard))
+    }
+
+    /// Whether it is certain that the cluster has no such partition.
+    async fn is_deleted(&self, raft_group: RaftGroupId) -> Result<bool> {
+        let newest = match self.router.is_alone() {
+            true => 0,
+            false => self.router.call_controller(MetadataVersion).await?,
+        };
+        let view = self.shard.view();
+        Ok(view.version() >= newest && view.partition(raft_group).is_none())
+    }
+
+    async fn copy_partition(
+        &self,
+        &CopyRequest { group: raft_group, from, to, .. }: &CopyRequest,
+    ) -> Result<(Bytes, Offset)> {
+        let home = self.shard.view().partition(raft_group).map(|(_, placed)| placed.replicas[0].place());
+        let home = home.ok_or_else(|| Error::new(Code::UnknownTopic, "the topic was deleted"))?;
+        let own = if self.router.is_alone() { home } else { (self.shard.node(), self.shard.id()) };
+        let (node, shard) = self.remote_leader(raft_group).unwrap_or(Ok(own))?;
+        // Whoever answers this has all that was acked.
+        let described =
+            single_result(self.router.call_node(node, shard, DescribePartitions(vec![raft_group])).await?)?;
+        if let Some(from) = from {
+            if from < described.log_start {
+                return Err(Error::new(
+                    Code::OffsetOutOfRange,
+                    format!("offset {from} is deleted: go on at the log start"),
+                ));
+            }
+            let records = self.router.call_node(node, shard, MissingRecords(raft_group, (from, to))).await?;
+            return Ok((records.runs.concat().into(), records.end));
+        }
+        if let Some(offset) = described.corrupt_from {
+            return Err(Error::new(
+                Code::Corrupt,
+                format!("it is damaged from offset {offset} on: see `flumen check`"),
+            ));
+        }
+        Ok((self.router.call_node(node, shard, FetchSnapshot(raft_group)).await?, to))
+    }
+}

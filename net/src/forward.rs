@@ -1,0 +1,118 @@
+//! What another node has to do: clients may ask any node for anything, and the one that is asked passes it on to the partition's
+//! leader, or to the cluster's. That is slower, and the client need not know. Those that follow leaders take their records there
+//! themselves.
+
+use crate::connection::Connection;
+use bytes::BytesMut;
+use flumen_cores::{Append, FetchBounds, FetchPart, FetchedPart, Request, single_result};
+use flumen_engine::{AckSink, Acks, Leadership};
+use flumen_io::IoBackend;
+use flumen_io::local::{Either, select2};
+use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Batches that one connection has under way to other nodes; beyond it the connection is not read.
+const FORWARDED_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+/// A shard of a node.
+pub(crate) type ShardAddress = (NodeId, ShardId);
+
+impl<B: IoBackend> Connection<B> {
+    /// Where a partition is led, if that is not this shard. Nowhere is where nobody leads it now.
+    pub(crate) fn remote_leader(&self, raft_group: RaftGroupId) -> Option<Result<ShardAddress>> {
+        if self.router.is_alone() {
+            return None;
+        }
+        let here = (self.shard.node(), self.shard.id());
+        let leader = match self.router.leaders().of(raft_group) {
+            Some(Leadership { leader, .. }) => leader,
+            // This node has no replica: whoever shall lead it knows more.
+            None => self.shard.view().first_place(raft_group)?.filter(|(node, _)| *node != here.0),
+        };
+        match leader {
+            Some(place) if place == here => None,
+            Some(place) => Some(Ok(place)),
+            None => Some(Err(Error::new(
+                Code::NotReady,
+                format!("group {raft_group} is choosing a leader: try again after a moment"),
+            ))),
+        }
+    }
+
+    /// As [`Connection::elsewhere`] for records: clients that follow leaders are sent there.
+    pub(crate) fn remote_leader_or_redirect(&self, raft_group: RaftGroupId) -> Option<Result<ShardAddress>> {
+        let place = self.remote_leader(raft_group)?;
+        Some(place.and_then(|(node, shard)| match self.follows_leaders() {
+            false => Ok((node, shard)),
+            true => {
+                let message = format!("shard {shard} of node {node} leads group {raft_group}: send it there");
+                Err(Error::new(Code::NotLeader, message))
+            }
+        }))
+    }
+
+    /// Asks a partition's leader, here or elsewhere.
+    pub(crate) async fn call_leader<R: Request>(
+        &self,
+        raft_group: RaftGroupId,
+        request: R,
+    ) -> Result<R::Response> {
+        let here = (self.shard.node(), self.shard.id());
+        let (node, shard) = self.remote_leader(raft_group).unwrap_or(Ok(here))?;
+        self.router.call_node(node, shard, request).await
+    }
+
+    /// Has the controller change the metadata, and waits until this shard knows it.
+    pub(crate) async fn change_metadata<R: Request>(&self, change: R) -> Result<R::Response> {
+        self.shard.require_controller()?;
+        let response = self.router.call_controller(change).await?;
+        self.router.catch_up(&self.shard).await;
+        Ok(response)
+    }
+
+    /// Waits until a connection that appends elsewhere may pass on more.
+    pub(crate) async fn wait_for_forwarding_capacity(&self) {
+        while self.forwarded_bytes.get() > FORWARDED_BYTES_MAX && !self.is_closed() {
+            self.drained.notified().await;
+        }
+    }
+
+    /// Passes a batch on, behind all before it. Whoever wants no ack hears of no failure.
+    pub(crate) fn forward_produce(
+        self: &Rc<Self>,
+        (node, shard): ShardAddress,
+        raft_group: RaftGroupId,
+        batch: BytesMut,
+        (acks, slot): (Acks, Option<u64>),
+    ) {
+        let bytes = batch.len();
+        self.forwarded_bytes.set(self.forwarded_bytes.get() + bytes);
+        let done = self.router.call_node(node, shard, Append { batches: vec![(raft_group, batch)], acks });
+        let this = self.clone();
+        drop(self.shard.backend().spawn(async move {
+            let appended = done.await.and_then(|done| single_result(done.results));
+            this.forwarded_bytes.set(this.forwarded_bytes.get() - bytes);
+            this.drained.notify_all();
+            if let Some(slot) = slot {
+                this.appended(slot, appended);
+            }
+        }));
+    }
+
+    /// Reads a partition from its leader, and waits there for so many bytes. None when the client is gone.
+    pub(crate) async fn fetch_from(
+        &self,
+        place: ShardAddress,
+        (raft_group, offset): (RaftGroupId, Offset),
+        (bytes_max, bytes_min): (usize, usize),
+        wait: Duration,
+    ) -> Option<Result<FetchedPart>> {
+        let bounds = FetchBounds { bytes_max, bytes_min, wait, was_refused: false };
+        let part = FetchPart { raft_group, leader_epoch: None, offset, bytes_max };
+        match select2(self.router.fetch_at(place, bounds, part), self.ended.notified()).await {
+            Either::Left(fetched) => Some(fetched),
+            Either::Right(()) => None,
+        }
+    }
+}
