@@ -1,5 +1,5 @@
-//! Changes of a configuration, as they are asked for, and why one is refused. It must never let a change through
-//! that could cost the group its quorum while somebody is watching.
+//! Configuration changes: their requests, validation and encoding. Validation rejects any change that would
+//! visibly cost the Raft group its quorum.
 
 use crate::conf::Conf;
 use crate::entry::Entry;
@@ -10,83 +10,84 @@ use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, Conf
 use std::collections::BTreeSet;
 use thiserror::Error;
 
-/// What a replica shall be.
+/// The role that a change gives a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
     /// It votes.
     Voter,
-    /// It follows without a vote.
+    /// It replicates the log without a vote.
     Learner,
-    /// It is no member. Its id is never used again.
+    /// It is removed. Its id is never reused.
     Removed,
 }
 
-/// Who ends a joint configuration.
+/// How a joint configuration ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Leave {
-    /// Whoever leads, by itself.
+    /// The leader leaves it automatically.
     Auto,
-    /// The caller, with [`crate::Driver::propose_leave`] to whoever leads, until it is applied.
+    /// The caller repeats [`crate::Driver::propose_leave`] on the current leader until it is applied.
     Explicit,
 }
 
-/// One change of configuration. Several replicas at once go through a joint configuration.
+/// One configuration change. A change of several replicas goes through a joint configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ConfChange {
-    /// What each replica shall be; each is named once.
+    /// The new role of each replica; each appears once.
     pub roles: Vec<(ReplicaId, Role)>,
-    /// Who ends the joint configuration. One replica with [`Leave::Auto`] needs none.
+    /// How the joint configuration ends. A single replica with [`Leave::Auto`] needs none.
     pub leave: Leave,
 }
 
-/// Why a proposal was not taken. Nothing was appended.
+/// Why a proposal was rejected. Nothing was appended.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ProposeError {
-    /// This replica does not lead; the one that does, if it is known.
-    #[error("this replica does not lead the group")]
+    /// This replica is not the leader.
+    #[error("this replica is not the leader")]
     NotLeader {
-        /// Who leads.
+        /// The leader, if known.
         leader: Option<ReplicaId>,
     },
-    /// Too much is proposed and not committed.
-    #[error("too much is proposed and not yet committed: try again")]
+    /// The limit on uncommitted entries is reached.
+    #[error("too many uncommitted entries; retry")]
     Full,
-    /// A change of configuration is not applied yet.
-    #[error("a change of configuration is under way: try again when it is applied")]
+    /// A configuration change is not applied yet.
+    #[error("a configuration change is in progress; retry when it is applied")]
     Pending,
-    /// The change was made for another configuration than the one in force.
-    #[error("the configuration changed at {0} since this change was made: make it anew")]
+    /// The change is based on a configuration other than the current one.
+    #[error("the configuration changed at index {0}; recompute the change")]
     Stale(Index),
-    /// The group is in a joint configuration and must leave it first, or is in none to leave.
-    #[error("the group must leave its joint configuration first, or is in none")]
+    /// The Raft group must leave its joint configuration first, or has none to leave.
+    #[error("the Raft group must leave its joint configuration first, or is not in one")]
     Joint,
     /// A new voter is not a learner yet, or is too far behind.
-    #[error("replica {0} cannot vote yet: it must be a learner that has nearly all of the log")]
+    #[error("replica {0} cannot vote yet; it must first be a learner that has nearly caught up")]
     NotCaughtUp(ReplicaId),
     /// The id belonged to a replica that was removed.
-    #[error("replica id {0} was used before: give the new replica a new id")]
+    #[error("replica id {0} was used before; give the new replica a new id")]
     RemovedId(ReplicaId),
-    /// The voters to come have no majority that is alive.
+    /// The new voters have no live majority.
     #[error(
-        "the voters to come have no live majority: add a replica first, or replace the dead one in one change"
+        "the new voters have no live majority; add a replica first, or replace the dead one in a \
+         single change"
     )]
     QuorumAtRisk,
-    /// The change names nobody, somebody twice, or leaves no voter.
-    #[error("the change names nobody, or a replica twice, or leaves no voter")]
+    /// The change is empty, names a replica twice, or leaves no voter.
+    #[error("the change is empty, names a replica twice, or leaves no voter")]
     Invalid,
 }
 
 /// What the leader knows about one replica.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Health {
-    /// It answered within an election timeout.
+    /// It responded within an election timeout.
     pub(crate) alive: bool,
-    /// It has nearly all of what is committed.
+    /// It has nearly all committed entries.
     pub(crate) caught_up: bool,
 }
 
 impl ConfChange {
-    /// One replica, by itself.
+    /// A change of a single replica.
     pub fn one(id: ReplicaId, role: Role) -> ConfChange {
         ConfChange { roles: vec![(id, role)], leave: Leave::Auto }
     }
@@ -103,7 +104,8 @@ impl ConfChange {
         voters
     }
 
-    /// Whether a leader may propose this on top of `conf`. `removed` are ids that were members once.
+    /// Checks that a leader may propose this change on top of `conf`. `removed` tells which ids were members
+    /// before.
     pub(crate) fn check(
         &self,
         conf: &Conf,
@@ -133,7 +135,7 @@ impl ConfChange {
         if shrinks && alive <= voters.len() / 2 { Err(ProposeError::QuorumAtRisk) } else { Ok(()) }
     }
 
-    /// The bytes of the entry.
+    /// The entry's payload.
     pub(crate) fn encode(&self) -> Bytes {
         let mut change = ConfChangeV2::default();
         let transition = match (self.leave, self.roles.len()) {
@@ -152,25 +154,25 @@ impl ConfChange {
             single
         });
         change.set_changes(singles.collect());
-        change.write_to_bytes().expect("a message without required fields can be written").into()
+        change.write_to_bytes().expect("a message without required fields always serializes").into()
     }
 }
 
-/// The change that an entry of kind `Conf` carries. Our own leader wrote it; its bytes are covered by the
-/// checksums of journal and wire.
+/// Decodes an entry of kind `Conf`. A leader of this Raft group wrote it, and the journal and wire checksums
+/// cover it.
 pub(crate) fn decode(entry: &Entry) -> ConfChangeV2 {
     let mut change = ConfChangeV2::default();
-    change.merge_from_bytes(&entry.data).expect("a committed change of configuration is what a leader wrote");
+    change.merge_from_bytes(&entry.data).expect("a committed configuration change was written by a leader");
     change
 }
 
-/// Whether these are the bytes that a leader writes for some change; none at all end a joint configuration. Looks
-/// without protobuf: they may come over a network.
+/// Whether these are exactly the bytes that a leader writes for some change; empty bytes end a joint
+/// configuration. Does not use protobuf, because the bytes may come from the network.
 pub(crate) fn is_canonical(data: &[u8]) -> bool {
     data.is_empty() || read(data).is_some_and(|change| !change.roles.is_empty() && change.encode() == data)
 }
 
-/// Finds the fields. Whether they are in their one form is seen when they are written again.
+/// Parses the fields. The caller verifies the canonical form by encoding them again.
 fn read(mut data: &[u8]) -> Option<ConfChange> {
     let mut change = ConfChange { roles: Vec::new(), leave: Leave::Auto };
     while let [tag, value, rest @ ..] = data {

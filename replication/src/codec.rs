@@ -1,13 +1,14 @@
-//! A message as bytes: flat and little-endian, heads apart from the payloads, which are shared and never copied. It
-//! must never ask protobuf about bytes that came over a network, nor take memory that only a count promised.
+//! The wire format of Raft messages: flat and little-endian, with headers separate from the payloads, which
+//! are shared and never copied. Decoding never passes network bytes to protobuf, and never allocates from an
+//! unverified count.
 //!
 //! ```text
 //!  0 from u64      16 index u64     32 hint u64      44 log term u32       52 count u16    55 flags u8
 //!  8 to u64        24 commit u64    40 term u32      48 commit term u32    54 kind u8      56
 //! ```
-//! `count` entries follow, 12 bytes each: term `u32`, bytes of the payload `u32`, kind `u8`, three zeros. Their places
-//! are those behind `index`. A snapshot has no entries: its `index` and `log term` are the point's, and `count` bytes of
-//! [`Conf::encode`] follow.
+//! `count` entry headers follow, 12 bytes each: term `u32`, payload length `u32`, kind `u8`, three zeros.
+//! Their indexes follow `index`. A snapshot has no entries: `index` and `log term` describe its point, and
+//! `count` bytes of [`Conf::encode`] follow.
 
 use crate::change;
 use crate::conf::{Conf, ConfError};
@@ -18,21 +19,21 @@ use raft::CAMPAIGN_TRANSFER;
 use raft::eraftpb::{self, MessageType};
 use thiserror::Error;
 
-/// Bytes of a message's head without its entries.
+/// The size of a message header without its entries.
 const HEAD_BYTES: usize = 56;
-/// Bytes of an entry's head.
+/// The size of an entry header.
 const ENTRY_BYTES: usize = 12;
 
-/// The sender refuses: a vote, or entries that do not fit its log.
+/// The sender rejects a vote request, or entries that do not match its log.
 const REJECT: u8 = 1;
-/// The election was ordered by the leader itself.
+/// The election is part of a leadership transfer.
 const TRANSFER: u8 = 2;
-/// The sender never leads.
+/// The sender does not accept a leadership transfer.
 const NEVER_LEADS: u8 = 4;
-/// The leader is silent until something happens.
+/// The leader quiesces: it sends no heartbeats until something happens.
 const QUIESCE: u8 = 8;
 
-/// What travels between replicas, and its number.
+/// The message types that replicas exchange, with their wire codes.
 const KINDS: [(u8, MessageType); 10] = [
     (1, MessageType::MsgAppend),
     (2, MessageType::MsgAppendResponse),
@@ -48,31 +49,31 @@ const KINDS: [(u8, MessageType); 10] = [
 const ENTRY_KINDS: [(u8, EntryKind); 4] =
     [(1, EntryKind::Batch), (2, EntryKind::Command), (3, EntryKind::Conf), (4, EntryKind::Noop)];
 
-/// Why bytes are no message. Whoever sent them is no replica of this release, or is broken: end the connection.
+/// Why a message failed to decode. The sender is broken or runs another release, so close the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum MessageError {
     /// The bytes end before the message does.
-    #[error("a message between replicas ends before it is whole")]
+    #[error("truncated Raft message")]
     Truncated,
     /// Written by a newer release.
-    #[error("a message between replicas has kind {0}, which this build does not know: upgrade it")]
+    #[error("a Raft message has unknown kind {0}; upgrade this node")]
     Kind(u8),
-    /// No driver says such a thing.
-    #[error("a message between replicas breaks its own rules: {0}")]
+    /// The message violates an invariant.
+    #[error("invalid Raft message: {0}")]
     Rule(&'static str),
-    /// The configuration of a snapshot.
-    #[error("a snapshot between replicas: {0}")]
+    /// A snapshot's configuration is invalid.
+    #[error("invalid Raft snapshot message: {0}")]
     Conf(#[from] ConfError),
 }
 
 impl Message {
-    /// Writes everything but the payloads behind what `heads` holds. [`Message::payloads`] go elsewhere.
+    /// Appends the headers to `heads`. The caller sends [`Message::payloads`] separately.
     pub fn encode(&self, heads: &mut BytesMut) {
         let m = &self.0;
         let point = self.is_snapshot().then(|| m.get_snapshot().get_metadata());
         let conf = point.map(|point| Conf::from_raft(point.get_conf_state()).encode()).unwrap_or_default();
         let (index, log_term) = point.map_or((m.index, m.log_term), |point| (point.index, point.term));
-        let count = u16::try_from(m.entries.len() + conf.len()).expect("a driver cuts long messages");
+        let count = u16::try_from(m.entries.len() + conf.len()).expect("a driver splits long messages");
         let reject = if m.reject { REJECT } else { 0 };
         let context = match m.context.as_ref() {
             CAMPAIGN_TRANSFER => TRANSFER,
@@ -99,10 +100,10 @@ impl Message {
         self.0.entries.iter().map(|entry| &entry.data)
     }
 
-    /// Takes the next message off `heads`, and what belongs to it off `payloads`, without a copy.
+    /// Decodes the next message from `heads`, and takes its payloads from `payloads` without copying.
     ///
     /// # Errors
-    /// What no driver writes. Nothing of the rest can be read then.
+    /// The bytes are not a message that a driver writes. The rest of the input is then unreadable.
     pub fn decode(heads: &mut &[u8], payloads: &mut Bytes) -> Result<Message, MessageError> {
         let mut head = take(heads, HEAD_BYTES)?;
         let [from, to, index, commit, reject_hint] = [(); 5].map(|()| head.get_u64_le());
@@ -110,14 +111,14 @@ impl Message {
         let count = usize::from(head.get_u16_le());
         let (kind, flags) = (head.get_u8(), head.get_u8());
         let msg_type = named(&KINDS, kind).ok_or(MessageError::Kind(kind))?;
-        rule(from != 0 && to != 0 && from != to, "it is from or to nobody, or to its sender")?;
-        rule(term != 0, "it speaks in no term")?;
+        rule(from != 0 && to != 0 && from != to, "its sender or receiver is missing, or they are the same")?;
+        rule(term != 0, "it has no term")?;
         check_flags(msg_type, flags)?;
         if matches!(msg_type, MessageType::MsgAppend | MessageType::MsgSnapshot) {
-            // Raft takes an entry without a term for one that fits anywhere.
+            // Raft would treat a log term of 0 as matching any entry.
             rule(
                 log_term != 0 && log_term <= term,
-                "its place in the log has no term, or one ahead of its own",
+                "its log term is zero or ahead of its term",
             )?;
         }
         let mut m = eraftpb::Message { from, to, index, commit, reject_hint, ..Default::default() };
@@ -136,7 +137,7 @@ impl Message {
             MessageType::MsgSnapshot => {
                 let conf = Conf::decode(take(heads, count)?)?;
                 let point = m.mut_snapshot().mut_metadata();
-                rule(index != 0 && !conf.voters.is_empty(), "a snapshot of a log that was never born")?;
+                rule(index != 0 && !conf.voters.is_empty(), "a snapshot of an uninitialized log")?;
                 (point.index, point.term) = (index, log_term);
                 point.set_conf_state(conf.to_raft());
                 (m.index, m.log_term) = (0, 0);
@@ -151,14 +152,14 @@ impl Message {
     }
 }
 
-/// The entries of an append: a piece of a log that may follow what the message names.
+/// Decodes the entries of an append, and checks that they can follow the message's index and log term.
 fn entries(
     m: &eraftpb::Message,
     mut heads: &[u8],
     payloads: &mut Bytes,
 ) -> Result<Vec<eraftpb::Entry>, MessageError> {
     let count = heads.len() / ENTRY_BYTES;
-    rule(m.index.checked_add(count as u64 + 1).is_some(), "its entries lie behind the end of all logs")?;
+    rule(m.index.checked_add(count as u64 + 1).is_some(), "its entry indexes overflow")?;
     let mut entries = Vec::with_capacity(count);
     let mut before = m.log_term;
     for index in (m.index + 1..).take(count) {
@@ -167,7 +168,7 @@ fn entries(
         let kind = heads.get_u32_le();
         let kind = u8::try_from(kind).ok().and_then(|kind| named(&ENTRY_KINDS, kind));
         let kind = kind.ok_or(MessageError::Rule("an entry has an unknown kind"))?;
-        rule(before <= term && term <= m.term, "the terms of its entries run back, or ahead of its own")?;
+        rule(before <= term && term <= m.term, "the terms of its entries decrease, or are ahead of its term")?;
         if bytes > payloads.len() {
             return Err(MessageError::Truncated);
         }
@@ -175,7 +176,7 @@ fn entries(
         rule(kind != EntryKind::Noop || data.is_empty(), "an empty entry has a payload")?;
         rule(
             kind != EntryKind::Conf || change::is_canonical(&data),
-            "a change of configuration is none that a leader writes",
+            "a configuration change is not in canonical form",
         )?;
         entries.push(eraftpb::Entry { index, term, ..proposal(kind, data) });
         before = term;
@@ -211,7 +212,7 @@ fn narrow(term: u64) -> u32 {
 }
 
 fn number<T: PartialEq>(table: &[(u8, T)], of: T) -> u8 {
-    table.iter().find(|(_, known)| *known == of).expect("no other kind leaves a driver").0
+    table.iter().find(|(_, known)| *known == of).expect("a driver sends no other kind").0
 }
 
 fn named<T: Copy>(table: &[(u8, T)], number: u8) -> Option<T> {

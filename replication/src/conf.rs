@@ -1,5 +1,5 @@
-//! A group's configuration: who votes, who learns, and whether it is between two configurations. Always sorted,
-//! so that equal configurations have equal bytes. It must never be built from bytes that break its rules.
+//! A Raft group's configuration: voters, learners and the joint state. The lists are sorted, so equal
+//! configurations have equal bytes. Decoding rejects bytes that violate its invariants.
 
 use crate::ids::ReplicaId;
 use raft::eraftpb::ConfState;
@@ -8,54 +8,54 @@ use thiserror::Error;
 
 /// The version that [`Conf::encode`] writes.
 const VERSION: u8 = 1;
-/// Bit of the flags byte: leave the joint configuration by itself.
+/// Flag bit: leave the joint configuration automatically.
 const AUTO_LEAVE: u8 = 1;
 /// Version, flags and four counts.
 const HEADER_BYTES: usize = 2 + 4 * 2;
 
-/// Members of one group. Each list is sorted and has no replica twice. *Joint* means that `voters_outgoing` is
-/// not empty: then a majority of both voter lists decides.
+/// The members of a Raft group. Each list is sorted and free of duplicates. *Joint* means that
+/// `voters_outgoing` is not empty; decisions then need a majority of both voter lists.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub struct Conf {
-    /// Who votes.
+    /// The voters.
     pub voters: Vec<ReplicaId>,
-    /// Who follows without a vote.
+    /// The replicas without a vote.
     pub learners: Vec<ReplicaId>,
-    /// Who votes in the configuration that is being left.
+    /// The voters of the configuration that is being left.
     pub voters_outgoing: Vec<ReplicaId>,
     /// Outgoing voters that become learners once it is left.
     pub learners_next: Vec<ReplicaId>,
-    /// The leader leaves the joint configuration without being asked.
+    /// The leader leaves the joint configuration automatically.
     pub auto_leave: bool,
 }
 
-/// Why bytes are no configuration.
+/// Why a configuration failed to decode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ConfError {
     /// Written by a newer version.
-    #[error("configuration of version {0}, this build reads version {VERSION}: upgrade it")]
+    #[error("configuration has version {0}, but this build reads version {VERSION}; upgrade it")]
     Version(u8),
-    /// The length does not fit the counts.
-    #[error("configuration of {found} bytes where its counts say {expected}")]
+    /// The length does not match the counts.
+    #[error("configuration has {found} bytes, but its counts require {expected}")]
     Length {
-        /// Bytes there are.
+        /// The actual length.
         found: usize,
-        /// Bytes the counts ask for.
+        /// The length that the counts require.
         expected: usize,
     },
     /// The lists contradict each other.
-    #[error("configuration breaks its own rules: {0}")]
+    #[error("invalid configuration: {0}")]
     Rule(&'static str),
 }
 
 impl Conf {
-    /// A group of these voters, in any order.
+    /// A configuration of these voters, in any order.
     pub fn of_voters(voters: impl IntoIterator<Item = ReplicaId>) -> Conf {
         let voters: BTreeSet<ReplicaId> = voters.into_iter().collect();
         Conf { voters: voters.into_iter().collect(), ..Conf::default() }
     }
 
-    /// Has just these voters and learners, in any order.
+    /// Whether it has exactly these voters and learners, in any order.
     pub fn is_of(&self, voters: &[ReplicaId], learners: &[ReplicaId]) -> bool {
         let are = |own: &[ReplicaId], those: &[ReplicaId]| {
             own.len() == those.len() && those.iter().all(|id| own.contains(id))
@@ -63,28 +63,28 @@ impl Conf {
         !self.is_joint() && are(&self.voters, voters) && are(&self.learners, learners)
     }
 
-    /// Each list of voters of which a leader needs most.
+    /// The voter lists of which a leader needs a majority each.
     pub fn electorates(&self) -> impl Iterator<Item = &Vec<ReplicaId>> {
         [&self.voters, &self.voters_outgoing].into_iter().filter(|voters| !voters.is_empty())
     }
 
-    /// Between two configurations.
+    /// Whether this is a joint configuration.
     pub fn is_joint(&self) -> bool {
         !self.voters_outgoing.is_empty()
     }
 
-    /// Votes in the incoming or the outgoing configuration.
+    /// Whether the replica votes in the incoming or the outgoing configuration.
     pub fn is_voter(&self, id: ReplicaId) -> bool {
         self.voters.contains(&id) || self.voters_outgoing.contains(&id)
     }
 
-    /// In any of the lists.
+    /// Whether the replica is in any list.
     pub fn is_member(&self, id: ReplicaId) -> bool {
         self.is_voter(id) || self.learners.contains(&id) || self.learners_next.contains(&id)
     }
 
-    /// Votes, and nobody else does. A joint configuration may have the same one voter on both sides, when only
-    /// learners come or go.
+    /// Whether the replica is the only voter. A joint configuration may have the same single voter on both
+    /// sides, if only learners change.
     pub fn is_sole_voter(&self, id: ReplicaId) -> bool {
         self.voters == [id] && self.voters_outgoing.iter().all(|outgoing| *outgoing == id)
     }
@@ -96,13 +96,13 @@ impl Conf {
         all.into_iter()
     }
 
-    /// As bytes, little-endian: version `u8`, flags `u8`, the four counts `u16` (voters, learners, outgoing
+    /// Encodes it in little-endian: version `u8`, flags `u8`, four counts `u16` (voters, learners, outgoing
     /// voters, next learners), then their ids `u64` in that order.
     pub fn encode(&self) -> Vec<u8> {
         let lists = [&self.voters, &self.learners, &self.voters_outgoing, &self.learners_next];
         let mut out = vec![VERSION, if self.auto_leave { AUTO_LEAVE } else { 0 }];
         for list in lists {
-            let count = u16::try_from(list.len()).expect("a group has at most a handful of replicas");
+            let count = u16::try_from(list.len()).expect("a Raft group has only a few replicas");
             out.extend_from_slice(&count.to_le_bytes());
         }
         for id in lists.into_iter().flatten() {
@@ -111,7 +111,7 @@ impl Conf {
         out
     }
 
-    /// From the bytes of [`Conf::encode`].
+    /// Decodes the bytes of [`Conf::encode`].
     ///
     /// # Errors
     /// Anything that [`Conf::encode`] cannot have written.
@@ -144,10 +144,10 @@ impl Conf {
         Ok(conf)
     }
 
-    /// The rules that every configuration keeps.
+    /// Checks the invariants of a configuration.
     ///
     /// # Errors
-    /// The first rule that is broken.
+    /// The first violated invariant.
     pub fn check(&self) -> Result<(), ConfError> {
         let sorted = |list: &[ReplicaId]| {
             list.windows(2).all(|w| w[0] < w[1]) && list.first() != Some(&ReplicaId::NONE)
@@ -156,23 +156,23 @@ impl Conf {
         let rule = |kept: bool, why: &'static str| if kept { Ok(()) } else { Err(ConfError::Rule(why)) };
         rule(
             lists.into_iter().all(|list| sorted(list)),
-            "a list is not sorted, or names nobody or somebody twice",
+            "a list is unsorted, or contains id 0 or a duplicate",
         )?;
         rule(self.learners.iter().all(|&id| !self.is_voter(id)), "a learner votes")?;
         rule(
             self.learners_next
                 .iter()
                 .all(|id| self.voters_outgoing.contains(id) && !self.voters.contains(id)),
-            "a next learner is no outgoing voter, or stays a voter",
+            "a next learner is not an outgoing voter, or stays a voter",
         )?;
-        rule(!self.auto_leave || self.is_joint(), "it leaves a joint configuration that it is not in")?;
+        rule(!self.auto_leave || self.is_joint(), "auto-leave is set outside a joint configuration")?;
         rule(
             !self.voters.is_empty() || (self.learners.is_empty() && !self.is_joint()),
             "members without a voter",
         )
     }
 
-    /// From Raft's own form, which keeps no order.
+    /// Converts from the `raft` crate's unordered form.
     pub(crate) fn from_raft(state: &ConfState) -> Conf {
         let list = |ids: &[u64]| {
             let mut ids: Vec<ReplicaId> = ids.iter().copied().map(ReplicaId).collect();
@@ -188,7 +188,7 @@ impl Conf {
         }
     }
 
-    /// In Raft's own form.
+    /// Converts to the `raft` crate's form.
     pub(crate) fn to_raft(&self) -> ConfState {
         let list = |ids: &[ReplicaId]| ids.iter().map(|id| id.0).collect();
         ConfState {

@@ -1,25 +1,25 @@
-//! How often a driver took one of its rare ways: the rules that nobody sees from outside. Only counts; nothing may
-//! ever depend on them.
+//! Counters of a driver's rare code paths, which are not visible from outside. No behavior may depend on
+//! them.
 
-/// Counts since the driver was made. For metrics, and for whoever must know that a rule was met at all.
+/// Counts since the driver was created, for metrics and for tests that must know that a rule was exercised.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Messages that Raft had glued together wrongly, and that were lost on purpose.
+    /// Messages that Raft batched incorrectly, and that were dropped.
     pub messages_malformed: u32,
     /// Messages that had to wait for a write.
     pub messages_held: u32,
-    /// Messages for another replica, of no kind that travels, or while a snapshot was not durable.
+    /// Messages dropped as misrouted or invalid, or because a snapshot was not durable yet.
     pub messages_dropped: u32,
-    /// Terms taken over from whoever asked for a pre-vote.
+    /// Terms adopted from the sender of a pre-vote.
     pub terms_adopted: u32,
-    /// Snapshots that nobody answered or reported.
+    /// Snapshots that timed out without a response or a report.
     pub snapshots_timed_out: u32,
-    /// Times it led and lost its vote by a change that it applied.
+    /// Times that the leader stepped down because a change removed its vote.
     pub step_downs: u32,
     /// Ticks that did not count because a snapshot or a sole voter's log was not durable.
     pub ticks_held: u32,
-    /// Orders to campaign, or to count votes, that had to wait for the same.
+    /// Campaigns and vote responses that were held back for the same reasons.
     pub elections_held: u32,
-    /// Answers to a fetch that were not this log any more.
+    /// Fetch results that no longer matched the log.
     pub fetches_rejected: u32,
 }

@@ -1,5 +1,5 @@
-//! The driver of one replica of one group: its parts, its birth and what may be asked of it. What moves it is in
-//! the rooms below. It must never be driven by anything but its own calls.
+//! The driver of one Raft replica: its state, construction and accessors. The submodules hold its inputs and
+//! outputs. Only its own methods may change the underlying `RawNode`.
 
 mod conf;
 mod input;
@@ -21,33 +21,32 @@ use members::Responses;
 use quiesce::Quiescence;
 use raft::{RawNode, StateRole};
 
-/// What a replica is told once.
+/// The static configuration of a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// This replica. Never used before by any other.
+    /// This replica's id, which no other replica has ever used.
     pub id: ReplicaId,
-    /// What its election timeouts are drawn from.
+    /// The seed of its election timeouts.
     pub seed: u64,
-    /// Ticks without a leader before an election, at least; twice that at most.
+    /// The minimum election timeout in ticks; the maximum is twice that.
     pub election_ticks: usize,
     /// Ticks between a leader's heartbeats.
     pub heartbeat_ticks: usize,
-    /// Its place among the replicas, from 0: the lower, the sooner it stands for election.
+    /// Its position among the replicas, from 0. A lower rank campaigns sooner.
     pub rank: u32,
-    /// Payload bytes of one message, about; one entry always fits.
+    /// The approximate payload limit of one message; one entry always fits.
     pub message_bytes_max: u64,
-    /// Messages with entries under way to one follower.
+    /// Append messages in flight to one follower.
     pub messages_in_flight_max: usize,
-    /// Payload bytes proposed and not committed; one entry always fits. Without a bound a slow follower never
-    /// catches up.
+    /// The limit on uncommitted payload bytes; one entry always fits. Without it, a slow follower would never
+    /// catch up.
     pub uncommitted_bytes_max: u64,
-    /// Entries proposed and not committed.
+    /// The limit on uncommitted entries.
     pub uncommitted_entries_max: u64,
-    /// A leader tells at once how far the log is committed, and not with whatever it says next. It costs each entry two messages
-    /// for each follower: for state machines that others read there.
+    /// The leader broadcasts a new commit index at once instead of with its next message. This costs two
+    /// messages per entry and follower, and is for state machines that are read on followers.
     pub broadcasts_commit: bool,
-    /// What a leader with followers keeps in memory of entries that are applied and that a live follower may
-    /// still lack.
+    /// Bytes of applied entries that a leader keeps in memory for live followers that may still need them.
     pub kept_bytes_max: usize,
 }
 
@@ -87,29 +86,29 @@ impl Config {
     }
 }
 
-/// One replica of one group.
+/// One replica of one Raft group.
 pub struct Driver {
     config: Config,
     raw: RawNode<LogView>,
     in_flight: InFlightWrites,
     /// Committed and durable here, not yet taken by the caller.
     committed: Vec<Entry>,
-    /// How far the caller's state machine is.
+    /// The caller's applied index.
     applied: Index,
-    /// The newest Ready of Raft's, and the newest that the caller has.
+    /// The number of Raft's newest Ready, and of the newest one given to the caller.
     number: u64,
     given: u64,
-    /// What is to be written and was not taken yet.
+    /// Pending writes that the caller has not taken yet.
     backlog: Write,
     /// The term and vote of the newest Ready.
     ballot: (Term, ReplicaId),
     now_ticks: u64,
-    /// Entries were appended that no follower was told of yet.
+    /// Entries were appended that have not been sent to followers yet.
     broadcast: bool,
     wants_campaign: bool,
-    /// It votes, and never stands for election.
+    /// Whether this replica is willing to lead.
     candidacy: Candidacy,
-    /// Snapshots under way: to whom, and since when.
+    /// Snapshots in flight: the receiver and the send time.
     snapshots: Vec<(ReplicaId, u64)>,
     responses: Responses,
     quiesce: Option<Quiescence>,
@@ -117,16 +116,16 @@ pub struct Driver {
 }
 
 impl Driver {
-    /// The first state of the first members of a group; see [`Restored::birth`]. A replica that joins later
-    /// begins with [`Restored::joining`].
+    /// The initial state of a Raft group's first members; see [`Restored::bootstrap`]. A replica that joins
+    /// later starts with [`Restored::joining`].
     pub fn bootstrap(point: SnapshotPoint) -> Restored {
         Restored::bootstrap(point)
     }
 
-    /// A replica as it was found on disk, or as it begins.
+    /// Creates a replica from its recovered or initial state.
     ///
     /// # Panics
-    /// When `restored` contradicts itself ([`Restored::check`]): a log must never be guessed.
+    /// If `restored` is inconsistent ([`Restored::check`]): a log must never be guessed.
     pub fn new(config: Config, restored: Restored) -> Driver {
         if let Err(why) = restored.check() {
             panic!("replica {}: {why}", config.id);
@@ -135,7 +134,7 @@ impl Driver {
         let ballot = (restored.hard_state.term, restored.hard_state.vote);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let mut raw = RawNode::new(&config.raft(applied), LogView::new(restored), &logger)
-            .expect("the settings are in order, and the view in memory gives no errors at boot");
+            .expect("the settings are valid, and the in-memory log view cannot fail at startup");
         raw.raft.maybe_free_inflight_buffers();
         Driver {
             config,
@@ -158,17 +157,17 @@ impl Driver {
         }
     }
 
-    /// This replica.
+    /// This replica's id.
     pub fn id(&self) -> ReplicaId {
         self.config.id
     }
 
-    /// It leads its group, as far as it knows.
+    /// Whether this replica believes that it is the leader.
     pub fn is_leader(&self) -> bool {
         self.raw.raft.state == StateRole::Leader
     }
 
-    /// Who leads, as far as this replica knows.
+    /// The leader, as far as this replica knows.
     pub fn leader(&self) -> Option<ReplicaId> {
         Some(ReplicaId(self.raw.raft.leader_id)).filter(|id| *id != ReplicaId::NONE)
     }
@@ -178,7 +177,7 @@ impl Driver {
         Term::from_raft(self.raw.raft.term)
     }
 
-    /// Everything up to here is committed. May pass this replica's own flush: **acks go by this index**.
+    /// The commit index. It may be ahead of this replica's own fsync: **acknowledgements use this index**.
     pub fn commit(&self) -> Index {
         Index(self.raw.raft.raft_log.committed)
     }
@@ -195,7 +194,7 @@ impl Driver {
         known.then(|| log.term(index.0).ok()).flatten().map(Term::from_raft)
     }
 
-    /// How far the caller said it has applied.
+    /// The applied index that the caller has reported.
     pub fn applied_index(&self) -> Index {
         self.applied
     }
@@ -205,67 +204,68 @@ impl Driver {
         self.raw.store().start()
     }
 
-    /// The configuration in force here: the newest one that was applied.
+    /// The current configuration: the newest one that was applied here.
     pub fn conf(&self) -> &Conf {
         self.raw.store().conf().1
     }
 
-    /// Since which index it is in force. Changes are made for one ([`Driver::propose_conf`]).
+    /// The index at which it took effect. A change names the index that it is based on
+    /// ([`Driver::propose_conf`]).
     pub fn conf_index(&self) -> Index {
         self.raw.store().conf().0
     }
 
-    /// The configurations since the log start, oldest first. Whoever writes an applied mark writes those up to
-    /// it before.
+    /// The configurations since the log start, oldest first. The caller must write those up to an applied
+    /// mark before the mark.
     pub fn confs(&self) -> &[(Index, Conf)] {
         self.raw.store().confs()
     }
 
-    /// It votes, and nobody else does.
+    /// Whether this replica is the only voter.
     pub fn is_sole_voter(&self) -> bool {
         self.conf().is_sole_voter(self.config.id)
     }
 
-    /// Entries that were given out to be written and are not applied here, in order.
+    /// The entries that were handed out for writing and are not applied yet, in order.
     pub fn open_entries(&self) -> Vec<Entry> {
         self.raw.store().entries_after(self.applied).cloned().collect()
     }
 
-    /// Whether [`Driver::tick`] does anything. A leader without company needs no time: ten thousand idle groups
-    /// would burn a hundredth of a core on it.
+    /// Whether [`Driver::tick`] has any effect. A leader without other members needs no ticks; ticking ten
+    /// thousand idle ones would cost 1% of a core.
     pub fn needs_ticks(&self) -> bool {
         !(self.is_leader() && self.is_alone())
     }
 
-    /// A Ready that must be durable is under way.
+    /// Whether a Ready that must be durable is in flight.
     pub fn is_writing(&self) -> bool {
         !self.in_flight.is_empty()
     }
 
-    /// How far a follower's durable log is known to match; leaders only.
+    /// A follower's durable match index; `None` unless this replica leads.
     pub fn matched(&self, id: ReplicaId) -> Option<Index> {
         let progress = self.raw.raft.prs().get(id.0).filter(|_| self.is_leader());
         progress.map(|progress| Index(progress.matched))
     }
 
-    /// How often it took one of its rare ways.
+    /// Counters of rare events.
     pub fn counters(&self) -> Counters {
         self.counters
     }
 
-    /// No other member at all.
+    /// Whether there is no other member.
     fn is_alone(&self) -> bool {
         let conf = self.conf();
         conf.is_sole_voter(self.config.id) && conf.learners.is_empty()
     }
 
-    /// A snapshot is not durable yet: nothing may move before it is.
+    /// Whether a snapshot is not durable yet. Nothing may advance until it is.
     fn is_installing(&self) -> bool {
         self.raw.snap().is_some() || self.in_flight.has_point()
     }
 
-    /// A sole voter that does not lead and has something to write. If it stood for election now it would lead at
-    /// once, over a log whose end is not durable.
+    /// Whether this is a sole voter that is not the leader and has pending writes. If it campaigned now, it
+    /// would lead at once over a log whose tail is not durable.
     fn must_flush_first(&self) -> bool {
         let log = &self.raw.raft.raft_log;
         let settled = self.in_flight.is_empty() && log.persisted == log.last_index();

@@ -1,38 +1,38 @@
-//! One entry of the Raft log. The payload is shared, never copied, and never looked into.
+//! One entry of the Raft log. The payload is shared, never copied, and opaque to this crate.
 
 use crate::ids::{Index, Term};
 use bytes::Bytes;
 use raft::eraftpb::{self, EntryType};
 use std::fmt;
 
-/// Marks a batch in Raft's entry context: Raft itself knows one kind of normal entry only.
+/// Marks a batch in the entry's context, because the `raft` crate has only one kind of normal entry.
 const BATCH: &[u8] = b"B";
 /// Marks a command.
 const COMMAND: &[u8] = b"C";
 
-/// What an entry carries.
+/// The kind of an entry's payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum EntryKind {
-    /// A record batch of a client.
+    /// A client's record batch.
     Batch,
-    /// A command to the group's own state: log start, positions, metadata.
+    /// A command for the Raft group's state machine: log start offset, committed offsets or metadata.
     Command,
-    /// A change of configuration. The driver has applied it when it hands the entry out.
+    /// A configuration change. The driver applies it before it hands the entry out.
     Conf,
-    /// Nothing: the first entry of a leader's term, a fence, or a configuration change that was refused.
+    /// A no-op: the first entry of a leader's term, a fence, or a rejected configuration change.
     Noop,
 }
 
 /// One entry. Cloning shares `data`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Its place in the log.
+    /// Its index in the log.
     pub index: Index,
     /// The term of the leader that appended it.
     pub term: Term,
-    /// What `data` is.
+    /// The kind of `data`.
     pub kind: EntryKind,
-    /// The payload, byte for byte as it was proposed. For [`EntryKind::Conf`] the driver's own bytes.
+    /// The payload, exactly as it was proposed. For [`EntryKind::Conf`], the driver's own encoding.
     pub data: Bytes,
 }
 
@@ -43,7 +43,7 @@ impl fmt::Debug for Entry {
 }
 
 impl Entry {
-    /// From Raft's own form. Moves the payload.
+    /// Converts from the `raft` crate's form. Moves the payload.
     pub(crate) fn from_raft(entry: eraftpb::Entry) -> Entry {
         Entry {
             index: Index(entry.index),
@@ -53,7 +53,7 @@ impl Entry {
         }
     }
 
-    /// In Raft's own form. Shares the payload.
+    /// Converts to the `raft` crate's form. Shares the payload.
     pub(crate) fn to_raft(&self) -> eraftpb::Entry {
         let mut entry = proposal(self.kind, self.data.clone());
         entry.index = self.index.0;
@@ -62,7 +62,7 @@ impl Entry {
     }
 }
 
-/// An entry without a place yet.
+/// An entry without an index or term yet.
 pub(crate) fn proposal(kind: EntryKind, data: Bytes) -> eraftpb::Entry {
     let context = match kind {
         EntryKind::Batch => Bytes::from_static(BATCH),
@@ -76,7 +76,7 @@ pub(crate) fn proposal(kind: EntryKind, data: Bytes) -> eraftpb::Entry {
     eraftpb::Entry { entry_type, context, data, ..eraftpb::Entry::default() }
 }
 
-/// What an entry in Raft's own form carries.
+/// The kind of an entry in the `raft` crate's form.
 pub(crate) fn kind_of(entry: &eraftpb::Entry) -> EntryKind {
     match (entry.entry_type, entry.context.as_ref()) {
         (EntryType::EntryConfChangeV2, _) => EntryKind::Conf,
@@ -87,7 +87,7 @@ pub(crate) fn kind_of(entry: &eraftpb::Entry) -> EntryKind {
             EntryKind::Noop
         }
         (EntryType::EntryConfChange, _) => {
-            unreachable!("this driver proposes changes of the second form only")
+            unreachable!("this driver proposes only ConfChangeV2")
         }
     }
 }

@@ -1,43 +1,43 @@
-//! The three numbers of a Raft group, as types of their own. They never turn into each other, and an index is
-//! never a Kafka offset.
+//! Newtypes for replica ids, log indexes and terms. They never convert into each other, and an index is never
+//! a Kafka offset.
 
 use std::fmt;
 
-/// One replica of one group on one disk. Given by the metadata group, **never used again**: a wiped disk or a
-/// replica that comes back after its removal gets a new id. 0 is nobody.
+/// One replica of one Raft group on one disk. The controller assigns it and **never reuses it**: a wiped
+/// disk, or a replica that returns after its removal, gets a new id. 0 means none.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct ReplicaId(pub u64);
 
-/// A place in the Raft log, from 1. The log start may lie anywhere; 0 is the empty log of a joining replica.
+/// A Raft log index, from 1. The log may start at any index; 0 is the empty log of a joining replica.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Index(pub u64);
 
-/// A Raft term, Kafka's leader epoch. Raft counts in 64 bits; this house asserts that 32 are enough.
+/// A Raft term, Kafka's leader epoch. The `raft` crate uses 64 bits; this crate asserts that 32 are enough.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Term(pub u32);
 
 impl ReplicaId {
-    /// Nobody: no vote, no leader.
+    /// No replica: no vote, or no leader.
     pub const NONE: ReplicaId = ReplicaId(0);
 }
 
 impl Index {
-    /// The next place.
+    /// The next index.
     pub fn next(self) -> Index {
         Index(self.0 + 1)
     }
 }
 
 impl Term {
-    /// Raft's own number as a term.
+    /// Converts from the `raft` crate's term.
     ///
     /// # Panics
-    /// Four thousand million elections in one group are a bug, not a case.
+    /// If it exceeds 32 bits. Four billion elections in one Raft group can only be a bug.
     pub(crate) fn from_raft(term: u64) -> Term {
         Term(u32::try_from(term).expect("a Raft term fits Kafka's 32-bit leader epoch"))
     }
 
-    /// As Raft counts.
+    /// Converts to the `raft` crate's term.
     pub(crate) fn raft(self) -> u64 {
         u64::from(self.0)
     }

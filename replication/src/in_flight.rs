@@ -1,41 +1,41 @@
-//! Writes that are on their way to the disk, and the messages that wait for them. It must never let a message
-//! out before what it speaks of is durable.
+//! Writes in flight to the disk, and the messages that wait for them. A message is never released before the
+//! state that it depends on is durable.
 
 use crate::message::Message;
 use std::collections::VecDeque;
 
-/// One Ready that must be durable before others may know of it.
+/// One Ready that must be durable before other replicas may learn of it.
 #[derive(Debug)]
 struct PendingWrite {
     number: u64,
-    /// Has a new term or vote.
+    /// It contains a new term or vote.
     ballot: bool,
-    /// The index of a snapshot's point.
+    /// The index of its snapshot, if any.
     point: Option<u64>,
     held: Vec<Message>,
 }
 
-/// The Readys that are not durable yet, in order; only those that must be. A Ready with nothing but a commit
-/// index is not among them.
+/// The Readys that must be durable and are not yet, in order. A Ready with only a commit index is not
+/// included.
 #[derive(Debug, Default)]
 pub(crate) struct InFlightWrites {
     written: VecDeque<PendingWrite>,
-    /// Free to leave with the next Ready.
+    /// Messages that may be sent with the next Ready.
     released: Vec<Message>,
 }
 
 impl InFlightWrites {
-    /// A Ready that must be durable leaves for the disk.
+    /// Adds a Ready that must be durable.
     pub(crate) fn begin(&mut self, number: u64, ballot: bool, point: Option<u64>) {
         self.written.push_back(PendingWrite { number, ballot, point, held: Vec::new() });
     }
 
-    /// Nothing is on its way.
+    /// Whether no write is in flight.
     pub(crate) fn is_empty(&self) -> bool {
         self.written.is_empty()
     }
 
-    /// A snapshot's point is on its way.
+    /// Whether a snapshot is in flight.
     pub(crate) fn has_point(&self) -> bool {
         self.written.iter().any(|written| written.point.is_some())
     }
@@ -45,9 +45,9 @@ impl InFlightWrites {
         self.written.front().map(|written| written.number)
     }
 
-    /// Takes the messages of the newest Ready. `at_once` is Raft's word that they need not wait for log entries
-    /// (a leader's); all wait for a term or vote that is not durable, because a sole voter leads, and speaks,
-    /// before its own term is on disk, and would use that term again after a crash. Gives how many must wait.
+    /// Queues the messages of the newest Ready, and returns how many must wait. `at_once` means that they
+    /// need not wait for log entries, as for a leader. All messages wait for a pending term or vote: a sole
+    /// voter leads before its term is on disk, and would reuse that term after a crash.
     pub(crate) fn send(&mut self, mut messages: Vec<Message>, at_once: bool) -> u32 {
         let waits_for = self.written.iter_mut().rfind(|written| written.ballot || !at_once);
         match waits_for {
@@ -63,7 +63,7 @@ impl InFlightWrites {
         }
     }
 
-    /// Everything up to `number` is durable. Gives the newest point among it.
+    /// Marks everything up to `number` as durable. Returns the index of the newest snapshot among it.
     pub(crate) fn complete(&mut self, number: u64) -> Option<u64> {
         let mut point = None;
         while self.oldest().is_some_and(|oldest| oldest <= number) {
@@ -77,12 +77,12 @@ impl InFlightWrites {
         point
     }
 
-    /// Messages may leave.
+    /// Whether any message may be sent.
     pub(crate) fn has_released(&self) -> bool {
         !self.released.is_empty()
     }
 
-    /// The messages that may leave now.
+    /// Takes the messages that may be sent now.
     pub(crate) fn take_released(&mut self) -> Vec<Message> {
         std::mem::take(&mut self.released)
     }
@@ -122,11 +122,11 @@ mod tests {
         in_flight.complete(1);
         assert_eq!(out(&mut in_flight), [7]);
         in_flight.send(vec![message(8)], true);
-        assert_eq!(out(&mut in_flight), [8], "entries in flight hold no leader's message");
+        assert_eq!(out(&mut in_flight), [8], "entries in flight do not delay a leader's message");
     }
 
     #[test]
-    fn with_nothing_in_flight_messages_leave_at_once() {
+    fn with_nothing_in_flight_messages_are_released_at_once() {
         let mut in_flight = InFlightWrites::default();
         in_flight.send(vec![message(7)], false);
         assert_eq!(out(&mut in_flight), [7]);

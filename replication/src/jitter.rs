@@ -1,11 +1,11 @@
-//! Election timeouts without chance: a pure function of (seed, replica, term, time). It must never remember.
+//! Deterministic election timeouts: a stateless function of seed, replica, term and time.
 
-/// Ranks that are told apart; later ones share the last quarter.
+/// The number of distinct ranks; higher ones share the last quarter.
 const RANKS: u64 = 4;
 
-/// The election timeout in ticks, in `election..2 * election`. Each rank has a quarter of that span of its own,
-/// so that two replicas that lose their leader together seldom stand against each other. Within the quarter it
-/// is drawn anew for every term and, because a pre-vote keeps its term, for every span of `2 * election` ticks.
+/// The election timeout in ticks, in `election..2 * election`. Each rank has its own quarter of that range,
+/// so that two replicas that lose their leader together rarely split the vote. The value within the quarter
+/// changes with every term and, because a pre-vote keeps its term, every `2 * election` ticks.
 pub(crate) fn election_timeout(
     seed: u64,
     id: u64,
@@ -23,7 +23,7 @@ pub(crate) fn election_timeout(
     election + (base + drawn) as usize
 }
 
-/// SplitMix64's finalizer (Steele, Lea, Flood 2014): every bit of the input moves every bit of the output.
+/// SplitMix64's finalizer (Steele, Lea, Flood 2014): every input bit affects every output bit.
 fn mix(value: u64) -> u64 {
     let z = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

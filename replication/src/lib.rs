@@ -1,8 +1,7 @@
-//! The driver of one Raft group around the `raft` crate. It knows no clock, no disk, no socket and no chance:
-//! bytes and values go in, bytes and values come out, and the same calls always give the same answers.
-//! It must never read the time, draw a random number, do I/O, or know what a payload means.
+//! The driver of one Raft replica, built on the `raft` crate. It is deterministic: the same calls always
+//! produce the same output. It never reads the time, draws a random number, does I/O or interprets a payload.
 //!
-//! # How it is driven
+//! # Usage
 //!
 //! ```text
 //! tick / step / propose / campaign ──► Driver ──► take_ready() ──► Ready { number, write, send }
@@ -11,28 +10,30 @@
 //!                                        └──► take_committed() ──► the state machine ──► applied(index)
 //! ```
 //!
-//! - A [`Write`] is **one atomic journal group**: recovered whole or not at all, and in order.
-//! - Several Readys may be in flight. Messages that speak of what is not durable yet stay inside and come out
-//!   of a later [`Ready`], after [`Driver::persisted`].
-//! - [`Driver::commit`] may pass before this replica's own flush; [`Driver::take_committed`] gives entries that
-//!   are committed and durable here.
-//! - After every call that may have moved something, ask [`Driver::take_ready`] until it gives `None`.
+//! - A [`Write`] is **one atomic journal group**: it is recovered whole or not at all, and in order.
+//! - Several Readys may be in flight. Messages that depend on pending writes are held back, and appear in a
+//!   later [`Ready`], after [`Driver::persisted`].
+//! - [`Driver::commit`] may be ahead of this replica's own fsync; [`Driver::take_committed`] returns entries
+//!   that are committed and durable here.
+//! - After any input, call [`Driver::take_ready`] until it returns `None`.
 //!
-//! # What keeps it safe
+//! # Safety of the protocol
 //!
-//! `raft` 0.7.0 is safe when its driver obeys eighteen rules of membership and durability. Each is a named test
-//! in `tests/rules`. The ring (`examples/ring`, on fixed seeds `tests/seeds.rs`) runs whole groups under drops,
-//! crashes, lost disks and membership changes, thousands of seeds a minute. It found one more: when several calls share a Ready, Raft may glue entries to a message that does not fit them,
-//! and the follower answers for places that it does not have. Such messages are lost here on purpose.
+//! `raft` 0.7.0 is safe if its driver follows eighteen rules of membership and durability. Each is a named
+//! test in `tests/rules`. The Raft simulator (`examples/ring`, and `tests/seeds.rs` on fixed seeds) runs
+//! whole Raft groups under message loss, crashes, lost disks and membership changes, at thousands of seeds a
+//! minute. It found one more rule: when several calls share a Ready, Raft may batch entries into a message
+//! that they do not follow, and the follower then acknowledges indexes that it does not have. The driver
+//! drops such messages.
 //!
-//! # Known advisories, and why they do not reach us
+//! # Known advisories, and why they do not apply
 //!
-//! - RUSTSEC-2024-0437 (`protobuf` 2.28, unbounded recursion when unknown fields are parsed): nothing that a
-//!   stranger sends is parsed with protobuf. Messages and entries travel in our own codec; the only protobuf
-//!   bytes are a configuration change, and those of a message are taken only if they are, byte for byte, what a leader
-//!   writes ([`ConfChange`]).
-//! - RUSTSEC-2025-0057 (`fxhash` is unmaintained): `raft` hashes replica ids with it, which our own metadata
-//!   group hands out. It is no fault but a notice; nobody from outside chooses a key.
+//! - RUSTSEC-2024-0437 (`protobuf` 2.28, unbounded recursion when unknown fields are parsed): untrusted input
+//!   is never parsed with protobuf. Messages and entries use this crate's codec. The only protobuf bytes are
+//!   configuration changes, and those in a message are accepted only if they are exactly what a leader writes
+//!   ([`ConfChange`]).
+//! - RUSTSEC-2025-0057 (`fxhash` is unmaintained): this is a notice, not a defect. `raft` hashes replica ids
+//!   with it, which the controller assigns, so no client can choose a key.
 #![forbid(unsafe_code)]
 
 mod change;

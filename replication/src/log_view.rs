@@ -1,5 +1,6 @@
-//! The log as Raft sees it: a start point, the terms as runs, the configurations, and the few entries that are
-//! still in memory. It answers from memory or says that it cannot; it must never wait and never invent.
+//! The log as the `raft` crate sees it: the start point, runs of terms, the configurations, and the few
+//! entries that are still in memory. It responds from memory or reports that entries are unavailable, and
+//! never blocks.
 
 use crate::conf::Conf;
 use crate::entry::Entry;
@@ -11,27 +12,27 @@ use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 use std::cell::RefCell;
 use std::collections::VecDeque;
 
-/// Fetches outstanding at once: as many as a group has slow followers.
+/// The maximum number of outstanding fetches: one per slow follower.
 const FETCHES_MAX: usize = 8;
-/// What an entry without payload counts for in memory.
+/// The accounted size of an entry without payload.
 const ENTRY_BYTES: usize = 64;
-/// A queue that held a burst gives its memory back when it is empty and larger than this.
+/// An empty queue with a larger capacity is freed.
 const IDLE_CAPACITY: usize = 16;
 
-/// Entries that a slow follower needs and that are not in memory any more. The caller reads them and gives them
-/// to [`crate::Driver::fetched`].
+/// A request for entries that a slow follower needs and that have left memory. The caller reads them and
+/// passes them to [`crate::Driver::fetched`].
 #[derive(Debug)]
 pub struct Fetch {
     /// The first entry wanted.
     pub first: Index,
-    /// The last entry that is of any use; fewer will do.
+    /// The last useful entry; fewer are allowed.
     pub last: Index,
-    /// About as many payload bytes are enough; one entry is always wanted.
+    /// The approximate payload limit; at least one entry is always wanted.
     pub bytes_max: usize,
     pub(crate) context: GetEntriesContext,
 }
 
-/// See the head of this file.
+/// The `Storage` implementation of one replica.
 #[derive(Debug)]
 pub(crate) struct LogView {
     hard_state: HardState,
@@ -44,15 +45,15 @@ pub(crate) struct LogView {
     entries: VecDeque<Entry>,
     bytes: usize,
     last: Index,
-    /// What a fetch brought, until Raft has sent it.
+    /// The result of a fetch, until Raft has sent it.
     fetched: Vec<Entry>,
-    /// Asked for by Raft, not yet taken; and the first indexes of all that are not answered.
+    /// Fetches that the caller has not taken yet, and the first indexes of all outstanding ones.
     wanted: RefCell<Vec<Fetch>>,
     requested: RefCell<Vec<Index>>,
 }
 
 impl LogView {
-    /// The state of a checked [`Restored`].
+    /// Creates the view from a checked [`Restored`].
     pub(crate) fn new(restored: Restored) -> LogView {
         let Restored { hard_state, start, mut confs, entries, applied, terms, last } = restored;
         confs.retain(|(at, _)| *at <= applied);
@@ -79,7 +80,7 @@ impl LogView {
         &self.start
     }
 
-    /// The configuration in force, and since when.
+    /// The current configuration, and the index at which it took effect.
     pub(crate) fn conf(&self) -> (Index, &Conf) {
         self.confs.last().map_or((self.start.index, &self.start.conf), |(at, conf)| (*at, conf))
     }
@@ -98,7 +99,7 @@ impl LogView {
         Some(self.terms[run - 1].1)
     }
 
-    /// The start that a log cut at `index` would have.
+    /// The start of a log that is compacted at `index`.
     pub(crate) fn point_at(&self, index: Index) -> Option<SnapshotPoint> {
         let term = self.term_of(index)?;
         let known = self.confs.partition_point(|(at, _)| *at <= index);
@@ -106,13 +107,13 @@ impl LogView {
         Some(SnapshotPoint { index, term, conf: conf.clone() })
     }
 
-    /// A change of configuration was applied at `index`.
+    /// Records a configuration change that was applied at `index`.
     pub(crate) fn note_conf(&mut self, index: Index, conf: Conf) {
         assert!(index > self.conf().0, "configurations are applied in order");
         self.confs.push((index, conf));
     }
 
-    /// Takes new entries, in place of whatever was there from the first one on.
+    /// Appends entries, and replaces the tail from the first one's index on.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         assert!(first.index > self.start.index && first.index <= self.last.next(), "appends leave no gap");
@@ -143,7 +144,7 @@ impl LogView {
         }
     }
 
-    /// Throws everything away and begins anew behind `point`.
+    /// Discards the log and restarts it after `point`.
     pub(crate) fn install(&mut self, point: SnapshotPoint) {
         self.confs.clear();
         self.terms = vec![(point.index, point.term)];
@@ -166,7 +167,7 @@ impl LogView {
         point
     }
 
-    /// Drops entries up to `index` from memory, as long as they hold more than `bytes_kept`.
+    /// Evicts entries up to `index` from memory, while more than `bytes_kept` are held.
     pub(crate) fn evict(&mut self, index: Index, bytes_kept: usize) {
         while self.bytes > bytes_kept && self.entries.front().is_some_and(|entry| entry.index <= index) {
             let gone = self.entries.pop_front().expect("just seen");
@@ -177,18 +178,19 @@ impl LogView {
         }
     }
 
-    /// Entries in memory behind an index.
+    /// The entries in memory after an index.
     pub(crate) fn entries_after(&self, index: Index) -> impl Iterator<Item = &Entry> {
         let first = self.entries.partition_point(|entry| entry.index <= index);
         self.entries.range(first..)
     }
 
-    /// What Raft asked for since the last call.
+    /// Takes the fetches that Raft requested since the last call.
     pub(crate) fn take_wanted(&mut self) -> Vec<Fetch> {
         std::mem::take(self.wanted.get_mut())
     }
 
-    /// The answer to the fetch that began at `first`; may be empty. False when it is not this log any more.
+    /// Stores the result of the fetch that started at `first`, which may be empty. Returns false if it no
+    /// longer matches the log.
     pub(crate) fn set_fetched(&mut self, first: Index, entries: Vec<Entry>) -> bool {
         self.requested.get_mut().retain(|requested| *requested != first);
         let dense = entries.iter().zip(first.0..).all(|(entry, index)| {
@@ -198,12 +200,12 @@ impl LogView {
         dense
     }
 
-    /// Raft has sent what it could of the answer.
+    /// Drops the fetch result after Raft has sent what it could.
     pub(crate) fn clear_fetched(&mut self) {
         self.fetched = Vec::new();
     }
 
-    /// Entries `low..high` from the fetched ones, if they begin there.
+    /// Entries `low..high` from the fetch result, if it contains `low`.
     fn fetched_range(&self, low: u64, high: u64) -> Option<Vec<eraftpb::Entry>> {
         let skip = low.checked_sub(self.fetched.first()?.index.0)? as usize;
         let found = self.fetched.get(skip..).filter(|found| !found.is_empty())?;
@@ -213,7 +215,7 @@ impl LogView {
     fn request_fetch(&self, low: u64, high: u64, max: Option<u64>, context: GetEntriesContext) {
         let mut requested = self.requested.borrow_mut();
         if requested.len() >= FETCHES_MAX || requested.contains(&Index(low)) {
-            return; // The next heartbeat's answer tries again.
+            return; // The next heartbeat response retries.
         }
         requested.push(Index(low));
         let bytes_max = max.map_or(usize::MAX, |max| usize::try_from(max).unwrap_or(usize::MAX));
@@ -242,7 +244,7 @@ impl Storage for LogView {
         if Index(low) <= self.start.index {
             return Err(Error::Store(StorageError::Compacted));
         }
-        assert!(high <= self.last.0 + 1, "Raft asks for what the log has");
+        assert!(high <= self.last.0 + 1, "Raft requests only entries that the log has");
         let first = self.entries.front().map_or(self.last.0 + 1, |entry| entry.index.0);
         let mut found = if low >= first {
             let range = (low - first) as usize..(high - first) as usize;
@@ -274,9 +276,9 @@ impl Storage for LogView {
         Ok(self.last.0)
     }
 
-    /// The start with the configuration in force **there**, and the receiver added as a learner if it is in
-    /// none of its lists: Raft refuses a snapshot that does not know its receiver, and the newest configuration
-    /// in its place makes replicas diverge.
+    /// The log start with the configuration in effect **at that index**, plus the receiver as a learner if it
+    /// is not a member. Raft rejects a snapshot that does not list its receiver, and using the newest
+    /// configuration instead would make replicas diverge.
     fn snapshot(&self, _request_index: u64, to: u64) -> raft::Result<Snapshot> {
         match self.start.index {
             Index(0) => Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable)),
@@ -285,7 +287,7 @@ impl Storage for LogView {
     }
 }
 
-/// What a receiver is told of the point where its log begins anew.
+/// The snapshot that a receiver gets for a point.
 pub(crate) fn snapshot_of(point: &SnapshotPoint, to: u64) -> Snapshot {
     let mut conf = point.conf.to_raft();
     if !point.conf.is_member(crate::ids::ReplicaId(to)) {
@@ -295,7 +297,7 @@ pub(crate) fn snapshot_of(point: &SnapshotPoint, to: u64) -> Snapshot {
     let metadata = snapshot.mut_metadata();
     metadata.index = point.index.0;
     metadata.term = point.term.raft();
-    // Sorted like every configuration, so that it has one form on the wire.
+    // Sort it like every configuration, so that its wire form is canonical.
     metadata.set_conf_state(Conf::from_raft(&conf).to_raft());
     snapshot
 }

@@ -1,5 +1,5 @@
-//! One message between two replicas of one group. Opaque: what is in it is Raft's business. It must never be
-//! parsed with protobuf from bytes that came over a network.
+//! A message between two replicas of a Raft group. Its contents are opaque to the caller. It is never parsed
+//! from network bytes with protobuf.
 
 use crate::entry::{EntryKind, kind_of};
 use crate::ids::{ReplicaId, Term};
@@ -9,18 +9,19 @@ use bytes::Bytes;
 use raft::eraftpb::{self, MessageType};
 use std::fmt;
 
-/// No message has more entries: each takes room of its own in a journal, however small it is.
+/// The maximum number of entries in a message. Each entry takes journal space, however small it is.
 pub(crate) const ENTRIES_MAX: usize = 4096;
 
-/// What the answer to a heartbeat carries of a replica that never leads. Raft has no use for that field here.
+/// The context of a heartbeat response from a replica that declines leadership transfers. Raft does not
+/// otherwise use the field here.
 pub(crate) const ABSTAIN_CONTEXT: &[u8] = b"abstains";
 
-/// What the last heartbeat before a rest carries, in the same field.
+/// The context of the last heartbeat before quiescence.
 pub(crate) const QUIESCE_CONTEXT: &[u8] = b"rests";
 
-/// One message. It names replicas, not nodes: the caller routes by [`Message::to`]. Messages may be lost,
-/// repeated and reordered; a lost one that [`Message::is_snapshot`] may be reported sooner than the driver
-/// notices it ([`crate::Driver::report_snapshot`]).
+/// One Raft message. It names replicas, not nodes: the caller routes by [`Message::to`]. Messages may be
+/// lost, duplicated and reordered. The caller may report a lost [snapshot](Message::is_snapshot) before the
+/// driver times it out ([`crate::Driver::report_snapshot`]).
 #[derive(Clone, PartialEq)]
 pub struct Message(pub(crate) eraftpb::Message);
 
@@ -30,30 +31,30 @@ impl Message {
         ReplicaId(self.0.from)
     }
 
-    /// The replica that it is for.
+    /// The receiving replica.
     pub fn to(&self) -> ReplicaId {
         ReplicaId(self.0.to)
     }
 
-    /// Carries a log start to a replica that is too far behind.
+    /// Whether it carries a snapshot point for a replica that is too far behind.
     pub fn is_snapshot(&self) -> bool {
         self.kind() == MessageType::MsgSnapshot
     }
 
-    /// The same snapshot with another point of the same log, at or behind its own: any that is applied somewhere, with the
-    /// configuration in force **there**.
+    /// Replaces a snapshot's point with an equal or later one of the same log. The point must be applied on
+    /// some replica, and carry the configuration in effect **at its index**.
     pub fn with_point(mut self, point: &SnapshotPoint) -> Message {
-        assert!(self.is_snapshot(), "nothing else has a point");
+        assert!(self.is_snapshot(), "only a snapshot has a point");
         self.0.set_snapshot(snapshot_of(point, self.0.to));
         self
     }
 
-    /// Asks for, or gives, nothing but a sign of life.
+    /// Whether it is a heartbeat or a heartbeat response.
     pub fn is_heartbeat(&self) -> bool {
         matches!(self.kind(), MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResponse)
     }
 
-    /// Has the answer to a heartbeat say that its sender takes no leadership over.
+    /// Marks a heartbeat response: its sender declines leadership transfers.
     pub(crate) fn abstaining(mut self) -> Message {
         if self.kind() == MessageType::MsgHeartbeatResponse {
             self.0.context = Bytes::from_static(ABSTAIN_CONTEXT);
@@ -61,7 +62,7 @@ impl Message {
         self
     }
 
-    /// Has a heartbeat say that no other follows until something happens.
+    /// Marks a heartbeat as the last one before quiescence.
     pub(crate) fn quiescing(mut self) -> Message {
         if self.kind() == MessageType::MsgHeartbeat {
             self.0.context = Bytes::from_static(QUIESCE_CONTEXT);
@@ -69,17 +70,17 @@ impl Message {
         self
     }
 
-    /// Whether it says so.
+    /// Whether it is the last heartbeat before quiescence.
     pub(crate) fn is_quiesce(&self) -> bool {
         self.kind() == MessageType::MsgHeartbeat && self.0.context == QUIESCE_CONTEXT
     }
 
-    /// Whether its sender takes no leadership over, where it says so or not.
+    /// Whether its sender declines leadership transfers; `None` unless it is a heartbeat response.
     pub(crate) fn abstains(&self) -> Option<bool> {
         (self.kind() == MessageType::MsgHeartbeatResponse).then(|| self.0.context == ABSTAIN_CONTEXT)
     }
 
-    /// Its sender has heard the receiver a moment ago.
+    /// Whether it is a response, which shows that the sender recently received a message from this replica.
     pub(crate) fn is_response(&self) -> bool {
         matches!(
             self.kind(),
@@ -90,21 +91,21 @@ impl Message {
         )
     }
 
-    /// Carries a piece of the log, or its end. Such messages of a group should arrive in their order: one that is overtaken
-    /// makes its receiver refuse the next.
+    /// Whether it is an append or a snapshot. A Raft group's messages of this kind should arrive in order,
+    /// because the receiver rejects one that overtakes another.
     pub fn carries_log(&self) -> bool {
         matches!(self.kind(), MessageType::MsgAppend | MessageType::MsgSnapshot)
     }
 
-    /// The term that its sender speaks in, and that must be durable there. `None` for questions and answers about
-    /// a term to come (pre-votes).
+    /// The sender's term, which must be durable there. `None` for pre-votes and their responses, which
+    /// concern a future term.
     pub fn durable_term(&self) -> Option<Term> {
         let to_come =
             matches!(self.kind(), MessageType::MsgRequestPreVote | MessageType::MsgRequestPreVoteResponse);
         u32::try_from(self.0.term).ok().filter(|_| !to_come).map(Term)
     }
 
-    /// The term in which its sender leads, where it says so.
+    /// The term in which the sender leads, if only a leader sends this kind of message.
     pub fn leader_term(&self) -> Option<Term> {
         let leads = matches!(
             self.kind(),
@@ -113,31 +114,31 @@ impl Message {
         self.durable_term().filter(|_| leads)
     }
 
-    /// The term in which its sender gives its vote to the receiver, if it does: that vote must be durable there.
+    /// The term of the vote that this message grants, if any. The vote must be durable on the sender.
     pub fn vote_term(&self) -> Option<Term> {
         let grants = self.kind() == MessageType::MsgRequestVoteResponse && !self.0.reject;
         self.durable_term().filter(|_| grants)
     }
 
-    /// The places and terms of the entries that it carries.
+    /// The entries that it carries.
     pub fn entries(&self) -> impl Iterator<Item = crate::Entry> {
         self.0.entries.iter().cloned().map(crate::Entry::from_raft)
     }
 
-    /// The payload bytes that it carries, for counting what is in flight.
+    /// Its payload bytes, for flow control.
     pub fn payload_bytes(&self) -> usize {
         self.0.entries.iter().map(|entry| entry.data.len()).sum()
     }
 
-    /// The payloads of the record batches that it carries. Logs and state machines rely on their form: whoever takes a
-    /// message from a network looks at them once.
+    /// The record batches that it carries. Logs and state machines assume that they are well-formed, so the
+    /// receiver of a network message validates them once.
     pub fn batches(&self) -> impl Iterator<Item = &Bytes> {
         let batches = self.0.entries.iter().filter(|entry| kind_of(entry) == EntryKind::Batch);
         batches.map(|entry| &entry.data)
     }
 
-    /// Gives payloads below so many bytes memory of their own. One that is a small piece of a received buffer, and is kept,
-    /// would keep all of that buffer.
+    /// Copies payloads below `small` bytes into their own allocations. A small retained slice would otherwise
+    /// pin the whole receive buffer.
     pub fn copy_small_payloads(mut self, small: usize) -> Message {
         for entry in self.0.entries.iter_mut().filter(|entry| entry.data.len() < small) {
             entry.data = Bytes::copy_from_slice(&entry.data);
@@ -145,8 +146,9 @@ impl Message {
         self
     }
 
-    /// Cuts a message into several that say the same, each with at most so many payload bytes or one entry. Raft puts
-    /// whatever a follower lacks into one message until somebody takes it: a whole window, 64 MiB.
+    /// Splits a message into equivalent ones, each with at most `bytes_max` of payload or a single entry.
+    /// Raft batches everything that a follower needs into one pending message, up to a whole window of 64
+    /// MiB.
     pub(crate) fn split(mut self, bytes_max: u64, parts: &mut Vec<Message>) {
         loop {
             let fitting = self.fitting(bytes_max);

@@ -1,5 +1,5 @@
-//! What one step of the driver asks of the world: one journal group to write and the messages that may leave
-//! now. It must never carry a message that speaks of something not durable yet.
+//! The output of one driver step: one journal group to write, and the messages that may be sent now. No
+//! message in it depends on a pending write.
 
 use crate::entry::Entry;
 use crate::message::Message;
@@ -8,39 +8,39 @@ use crate::state::{HardState, SnapshotPoint};
 /// Work for the caller. Never empty: there is something to write or something to send.
 #[derive(Clone, Debug)]
 pub struct Ready {
-    /// Goes up. [`crate::Driver::persisted`] takes it once `write` and everything before it is durable.
+    /// Increasing. Pass it to [`crate::Driver::persisted`] once `write` and all earlier writes are durable.
     pub number: u64,
     /// One atomic journal group.
     pub write: Write,
-    /// May leave at once, in any order, and may be lost.
+    /// Messages that may be sent at once, in any order, and may be lost.
     pub send: Vec<Message>,
 }
 
-/// **One atomic journal group: recovered whole or not at all**, and never without the groups before it. Half of
-/// it, either half, makes replicas diverge.
+/// **One atomic journal group: recovered whole or not at all**, and never without the groups before it.
+/// Recovering only a part of it would make replicas diverge.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Write {
-    /// The log is thrown away and starts anew behind this point (a snapshot). The state machine begins anew as
-    /// well: nothing below is handed out any more.
+    /// A snapshot: the log is discarded and restarts after this point. The state machine is replaced too, and
+    /// no earlier entry is handed out any more.
     pub point: Option<SnapshotPoint>,
     /// The newest term, vote and commit.
     pub hard_state: Option<HardState>,
-    /// To be appended in order. If the log has entries at or after the first one's index, they are replaced:
-    /// the tail from there on is gone.
+    /// Entries to append in order. They replace the log's tail from the first one's index on.
     pub entries: Vec<Entry>,
-    /// False when nothing but the commit index moved: the group is queued in its place as any other, but needs
-    /// no flush of its own. It may not be left out: a log that holds a second change of configuration must
+    /// False if only the commit index changed. The journal group is then queued in order like any other, but
+    /// needs no fsync of its own. It must not be skipped: a log that holds a second configuration change must
     /// durably know that the first is committed.
     pub must_sync: bool,
 }
 
 impl Write {
-    /// Nothing to write: no journal group, and nobody waits for [`crate::Driver::persisted`].
+    /// Whether there is nothing to write. There is then no journal group, and no call to
+    /// [`crate::Driver::persisted`] is needed.
     pub fn is_empty(&self) -> bool {
         self.point.is_none() && self.hard_state.is_none() && self.entries.is_empty()
     }
 
-    /// Makes this and a `later` write one group.
+    /// Merges a `later` write into this journal group.
     pub(crate) fn merge(&mut self, mut later: Write) {
         if later.point.is_some() {
             self.entries.clear();
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_write_goes_on_or_replaces_the_tail() {
+    fn a_later_write_extends_or_replaces_the_tail() {
         let mut write = entries(1, 5..8);
         write.merge(entries(1, 8..9));
         write.merge(entries(2, 6..8));
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_point_throws_away_what_was_before_it() {
+    fn a_later_snapshot_discards_earlier_entries() {
         let mut write = entries(1, 5..8);
         let point = SnapshotPoint { index: Index(20), term: Term(3), conf: Conf::of_voters([ReplicaId(1)]) };
         write.merge(Write { point: Some(point.clone()), must_sync: true, ..Write::default() });

@@ -1,5 +1,5 @@
-//! What a replica must find again after a crash: votes, the start of its log, and everything behind it. Nothing
-//! here is ever repaired or clamped: a state that contradicts itself is refused.
+//! The state that a replica must recover after a crash: its vote, its log start and the entries after it. An
+//! inconsistent state is rejected, never repaired or clamped.
 
 use crate::conf::{Conf, ConfError};
 use crate::entry::Entry;
@@ -7,42 +7,42 @@ use crate::ids::{Index, ReplicaId, Term};
 use raft::eraftpb;
 use thiserror::Error;
 
-/// Raft's durable state beside the log.
+/// Raft's durable state besides the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct HardState {
     /// The newest term that this replica knows.
     pub term: Term,
-    /// Whom it voted for in that term; [`ReplicaId::NONE`] if nobody.
+    /// Its vote in that term; [`ReplicaId::NONE`] if it has not voted.
     pub vote: ReplicaId,
     /// The newest index that it knows to be committed.
     pub commit: Index,
 }
 
-/// The start of a log: everything up to and including `index` is not in the log any more, or never was.
+/// The start of a log, Raft's snapshot metadata. The log has no entries up to and including `index`.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct SnapshotPoint {
     /// The last index before the log.
     pub index: Index,
     /// Its term.
     pub term: Term,
-    /// The configuration in force **at** `index`, joint or not.
+    /// The configuration in effect **at** `index`, joint or not.
     pub conf: Conf,
 }
 
-/// One replica as it was found on disk, or as it begins.
+/// The recovered or initial state of one replica.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Restored {
-    /// The newest durable one.
+    /// The newest durable hard state.
     pub hard_state: HardState,
     /// The start of the log.
     pub start: SnapshotPoint,
-    /// The configurations that came into force after the start, oldest first, up to `applied`. Records above
-    /// `applied` are dropped: their entries are replayed.
+    /// The configurations that took effect after the start, oldest first, up to `applied`. Those above
+    /// `applied` are dropped, because their entries are replayed.
     pub confs: Vec<(Index, Conf)>,
-    /// All entries after `applied`, without a gap. Older ones before them do no harm and are dropped.
+    /// All entries after `applied`, without a gap. Older ones may precede them and are dropped.
     pub entries: Vec<Entry>,
-    /// How far the state machine durably is: the log start, or a mark that was written after the configuration
-    /// record of every change below it.
+    /// The state machine's durable applied index: the log start, or a mark that was written after the
+    /// configuration records of all changes below it.
     pub applied: Index,
     /// The first index of each term, oldest first, for the whole log from the start on.
     pub terms: Vec<(Index, Term)>,
@@ -50,17 +50,17 @@ pub struct Restored {
     pub last: (Index, Term),
 }
 
-/// Why a recovered state is refused. The replica must be repaired from the others, never guessed.
+/// Why a recovered state is rejected. The replica must then be rebuilt from the others.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum RestoredError {
-    /// Numbers that must be in order are not.
+    /// The indexes are out of order.
     #[error(
         "recovered state is out of order: start {start} <= applied {applied} <= commit {commit} <= last {last} must hold"
     )]
     Order {
         /// Start of the log.
         start: Index,
-        /// How far it is applied.
+        /// The applied index.
         applied: Index,
         /// Durable commit index.
         commit: Index,
@@ -68,27 +68,28 @@ pub enum RestoredError {
         last: Index,
     },
     /// An entry after `applied` is missing or out of place.
-    #[error("recovered log has no entry {0} where there must be one")]
+    #[error("recovered log is missing entry {0}")]
     Gap(Index),
     /// The runs of terms do not cover the log or contradict its entries.
     #[error("recovered terms contradict the log at {0}")]
     Terms(Index),
-    /// A configuration is damaged, or one is missing.
+    /// A configuration is corrupt or missing.
     #[error("recovered configuration at {0}: {1}")]
     Conf(Index, ConfError),
 }
 
 impl Restored {
-    /// The first state of a group's first members. All of them are born at the same point.
+    /// The initial state of a Raft group's first members, which all start at the same point.
     ///
     /// # Panics
-    /// A log from zero, or one without voters, panics later when a replica joins: so it panics here.
+    /// If the point is at zero or has no voters. Such a log would otherwise panic later, when a replica
+    /// joins.
     pub fn bootstrap(point: SnapshotPoint) -> Restored {
         assert!(
             point.index >= Index(1) && point.term >= Term(1),
-            "a group is born behind a point, not at zero"
+            "a Raft group starts after a nonzero point"
         );
-        assert!(!point.conf.voters.is_empty(), "a group is born with voters");
+        assert!(!point.conf.voters.is_empty(), "a Raft group starts with voters");
         Restored {
             hard_state: HardState { term: point.term, vote: ReplicaId::NONE, commit: point.index },
             applied: point.index,
@@ -99,17 +100,17 @@ impl Restored {
         }
     }
 
-    /// The first state of a replica that joins a living group: nothing at all, so that it always begins with
-    /// the leader's snapshot. Only the metadata group creates replicas, never a message.
+    /// The initial state of a replica that joins an existing Raft group. It is empty, so the replica always
+    /// starts with the leader's snapshot. Only the metadata creates replicas, never a message.
     pub fn joining() -> Restored {
         Restored::default()
     }
 
-    /// Whether this can be what an honest disk gives back.
+    /// Checks that an intact disk could have produced this state.
     ///
     /// # Errors
-    /// The first contradiction. [`crate::Driver::new`] panics on the same; a caller that can set the partition
-    /// aside asks here first.
+    /// The first inconsistency. [`crate::Driver::new`] panics on the same; a caller that can take the
+    /// partition offline checks here first.
     pub fn check(&self) -> Result<(), RestoredError> {
         let (start, applied, commit) = (self.start.index, self.applied, self.hard_state.commit);
         let (last, last_term) = self.last;

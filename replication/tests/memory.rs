@@ -1,5 +1,5 @@
-//! What an idle replica costs, counted by the allocator. A node has ten thousand of them. It must stay the only
-//! test of its program, since the allocator is the program's.
+//! Test of an idle replica's memory use, measured by the allocator; a node has ten thousand replicas. It must
+//! stay the only test in its binary, because the allocator is global.
 
 use bytes::Bytes;
 use flumen_replication::{Conf, Config, Driver, EntryKind, Index, ReplicaId, SnapshotPoint, Term};

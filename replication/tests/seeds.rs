@@ -1,5 +1,5 @@
-//! The ring on fixed seeds: groups agree and heal, the same seed gives the same run, and nothing that the ring can
-//! do lies idle. The command beside it (`--example ring`) runs seeds without end.
+//! The Raft simulator on fixed seeds: Raft groups agree and heal, the same seed gives the same run, and every
+//! kind of event occurs. `--example ring` runs further seeds.
 
 mod common;
 mod ring;
@@ -12,13 +12,14 @@ use ring::run::{run, scenario};
 const SEEDS: u64 = 400;
 
 #[test]
-fn groups_agree_and_heal_under_every_fault_at_once_and_every_fault_happens() {
+fn raft_groups_agree_and_heal_under_all_faults_and_every_fault_occurs() {
     let mut counts = Counts::default();
     for seed in 0..SEEDS {
         match run(seed, Mode::of(seed), false) {
             Ok(outcome) => counts.add(&outcome.counts),
             Err(failure) => panic!(
-                "seed {seed} fails: {}\n`cargo run --release -p flumen-replication --example ring -- --seed {seed}` tells it",
+                "seed {seed} fails: {}\n`cargo run --release -p flumen-replication --example ring -- \
+                 --seed {seed}` shows the trace",
                 failure.why
             ),
         }
@@ -28,11 +29,11 @@ fn groups_agree_and_heal_under_every_fault_at_once_and_every_fault_happens() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_run_and_so_do_its_acts() {
+fn the_same_seed_and_its_recorded_actions_give_the_same_run() {
     for mode in MODES {
         let [one, two] = [(); 2].map(|()| run(4711, mode, false).expect("a good seed"));
         assert_eq!(one, two, "mode {}", mode.name);
         let again = scenario(4711, mode).play(false).expect("a good seed");
-        assert_eq!((one.trace, one.events), (again.trace, again.events), "the acts of mode {}", mode.name);
+        assert_eq!((one.trace, one.events), (again.trace, again.events), "the actions of mode {}", mode.name);
     }
 }

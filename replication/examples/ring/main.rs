@@ -1,5 +1,5 @@
-//! The ring as a command: seeds by the thousand, one after the other, until one fails; then its smallest scenario
-//! and its story. Exit code 1 says that something was found, or that some kind of event never happened.
+//! The Raft simulator as a command. It runs seeds until one fails, then prints the smallest failing scenario
+//! and its trace. Exit code 1 means that a seed failed, or that some kind of event never happened.
 //!
 //! ```text
 //! cargo run --release -p flumen-replication --example ring -- --seeds 1..20000
@@ -7,8 +7,8 @@
 //! cargo run --release -p flumen-replication --example ring -- --seed 42 --mode hot-solo --trace
 //! ```
 #![forbid(unsafe_code)]
-#![allow(clippy::print_stdout, reason = "a command speaks")]
-#![allow(clippy::disallowed_methods, reason = "it tells how long it took; no run depends on that")]
+#![allow(clippy::print_stdout, reason = "a command prints its results")]
+#![allow(clippy::disallowed_methods, reason = "the clock only reports the duration; no run depends on it")]
 
 #[path = "../../tests/common/mod.rs"]
 mod common;
@@ -24,42 +24,42 @@ use ring::run::{Failure, run};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-/// So many seeds meet every kind of event; fewer may miss one.
+/// This many seeds cover every kind of event; fewer may miss one.
 const SEEDS_ENOUGH: u64 = 1_000;
 
-/// Runs whole groups of Raft drivers under seeds that break everything.
+/// Runs whole Raft groups under seeded fault injection.
 #[derive(Debug, Parser)]
 #[command(name = "ring")]
 struct Args {
     /// The seeds, first and last.
     #[arg(long, default_value = "1..1000", value_parser = seeds)]
     seeds: (u64, u64),
-    /// One seed alone.
+    /// Run only this seed.
     #[arg(long)]
     seed: Option<u64>,
-    /// One mode for all seeds; else they take turns. `list` shows them.
+    /// Use one mode for all seeds instead of rotating. `list` shows the modes.
     #[arg(long)]
     mode: Option<String>,
-    /// Tells everything that happens.
+    /// Print every event.
     #[arg(long)]
     trace: bool,
-    /// Goes on with the seeds that follow until so many minutes are over.
+    /// Continue with the following seeds for this many minutes.
     #[arg(long)]
     minutes: Option<f64>,
-    /// Goes on after a seed that failed, without shrinking it.
+    /// Continue after a failed seed, without shrinking it.
     #[arg(long)]
     keep_going: bool,
-    /// Prints the trace of every seed.
+    /// Print the trace hash of every seed.
     #[arg(long)]
     hashes: bool,
 }
 
 fn seeds(text: &str) -> Result<(u64, u64), String> {
-    let wrong = |_| format!("{text:?} is no range of seeds; write 1..1000");
+    let wrong = |_| format!("{text:?} is not a range of seeds; write 1..1000");
     let (first, last) = text.split_once("..").unwrap_or((text, text));
     let (first, last) = (first.parse().map_err(wrong)?, last.trim_start_matches('=').parse().map_err(wrong)?);
     if first > last {
-        Err(format!("{text:?} has no seed: the first is behind the last"))
+        Err(format!("{text:?} is empty: the first seed is above the last"))
     } else {
         Ok((first, last))
     }
@@ -71,7 +71,7 @@ fn bar(seeds: u64) -> ProgressBar {
     ProgressBar::new(seeds).with_style(style.expect("a constant template").progress_chars("━━─"))
 }
 
-/// All seeds of a call.
+/// The state of one invocation.
 struct SeedSearch {
     args: Args,
     mode: Option<&'static Mode>,
@@ -176,7 +176,7 @@ fn main() -> ExitCode {
         println!("there is no mode {name:?}; `--mode list` shows all");
         return ExitCode::from(2);
     }
-    // What fails is caught and told once, at the end.
+    // Panics are caught and reported once, at the end.
     std::panic::set_hook(Box::new(|_| {}));
     let mut search = SeedSearch {
         args,

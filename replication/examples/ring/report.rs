@@ -1,27 +1,27 @@
-//! What the command prints: the story of a failure, made small, and what happened how often. It decides nothing.
+//! The command's output: the shrunk trace of a failure, and the event counts.
 
 use crate::common::notes::{Counts, Kind};
 use crate::ring::mode::Mode;
 use crate::ring::run::Failure;
 use crate::ring::shrink::shrink;
 
-/// Lines of a story at most: its end.
+/// Only this many last lines of a trace are printed.
 const TRACE_LINES: usize = 120;
 
-/// A failure: its seed, the smallest scenario that still fails so, and its last events.
+/// Prints a failure: its seed, the smallest scenario that fails the same way, and its last events.
 pub(crate) fn tell(seed: u64, mode: &Mode, failure: &Failure) {
     println!(
-        "\nFAILED  seed {seed} mode {}: {} acts, {} replicas",
+        "\nFAILED  seed {seed} mode {}: {} actions, {} replicas",
         mode.name,
         size(failure).0,
         size(failure).1
     );
     println!("        {}\nshrinking...", failure.why);
     match shrink(failure) {
-        None => println!("        ITS ACTS DO NOT FAIL AGAIN: a run depends on more than its acts"),
+        None => println!("        THE REPLAY DOES NOT FAIL: a run depends on more than its actions"),
         Some(shrunk) => {
             let (acts, replicas) = size(&shrunk.failure);
-            println!("SHRUNK  {acts} acts, {replicas} replicas (in {} runs)", shrunk.tries);
+            println!("SHRUNK  {acts} actions, {replicas} replicas (in {} runs)", shrunk.tries);
             println!("        {}\n", shrunk.failure.why);
             let story = &shrunk.failure.trace_lines;
             let hidden = story.len().saturating_sub(TRACE_LINES);

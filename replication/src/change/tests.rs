@@ -1,4 +1,4 @@
-//! Tests of what a leader refuses, and of how a change is written.
+//! Tests of the validation and encoding of configuration changes.
 
 use super::*;
 use crate::entry::EntryKind;
@@ -26,19 +26,19 @@ fn check(roles: &[(u64, Role)]) -> Result<(), ProposeError> {
 fn changes_that_keep_a_live_majority_pass() {
     assert_eq!(check(&[(6, Role::Learner)]), Ok(()));
     assert_eq!(check(&[(4, Role::Voter)]), Ok(()), "a fourth voter");
-    assert_eq!(check(&[(3, Role::Removed)]), Ok(()), "the dead one goes");
+    assert_eq!(check(&[(3, Role::Removed)]), Ok(()), "the dead voter is removed");
     assert_eq!(check(&[(3, Role::Removed), (4, Role::Voter)]), Ok(()), "and is replaced");
-    assert_eq!(check(&[(5, Role::Removed)]), Ok(()), "a learner may always go");
+    assert_eq!(check(&[(5, Role::Removed)]), Ok(()), "a learner may always be removed");
 }
 
 #[test]
-fn what_takes_no_vote_away_needs_no_live_majority() {
+fn a_change_that_removes_no_voter_needs_no_live_majority() {
     let health = |id: ReplicaId| Health { alive: id == ReplicaId(1), caught_up: true };
-    assert_eq!(change(&[(6, Role::Learner)]).check(&conf(), |_| false, health), Ok(()), "help for the dead");
+    assert_eq!(change(&[(6, Role::Learner)]).check(&conf(), |_| false, health), Ok(()), "a replacement for the dead voters");
 }
 
 #[test]
-fn changes_that_risk_the_group_are_refused() {
+fn changes_that_risk_the_quorum_are_rejected() {
     assert_eq!(check(&[(2, Role::Removed)]), Err(ProposeError::QuorumAtRisk), "with 3 dead, 2 must stay");
     assert_eq!(check(&[(2, Role::Learner)]), Err(ProposeError::QuorumAtRisk));
     assert_eq!(check(&[(5, Role::Voter)]), Err(ProposeError::NotCaughtUp(ReplicaId(5))));
@@ -47,7 +47,7 @@ fn changes_that_risk_the_group_are_refused() {
 }
 
 #[test]
-fn changes_without_sense_are_refused() {
+fn invalid_changes_are_rejected() {
     assert_eq!(check(&[]), Err(ProposeError::Invalid));
     assert_eq!(check(&[(0, Role::Learner)]), Err(ProposeError::Invalid));
     assert_eq!(check(&[(6, Role::Learner), (6, Role::Removed)]), Err(ProposeError::Invalid));

@@ -1,5 +1,5 @@
-//! The bytes of every kind of message, and what is refused. That whatever a driver says comes back equal is seen in the
-//! ring, where every message travels as bytes.
+//! Golden bytes of every message kind, and rejected input. The Raft simulator covers the round trip of
+//! everything that a driver sends.
 
 use super::*;
 use crate::change::{ConfChange, Leave, Role};
@@ -66,7 +66,7 @@ fn decoded(mut heads: &[u8], payloads: &Bytes) -> Result<Message, MessageError> 
     Message::decode(&mut heads, &mut payloads.clone())
 }
 
-/// As pairs of digits; a run of zero bytes is written `..` and its length.
+/// Hex pairs; a run of zero bytes is written as `..` and its length.
 fn in_digits(bytes: &[u8]) -> String {
     let runs = bytes.chunk_by(|one, other| (*one == 0) == (*other == 0));
     let word = |run: &[u8]| match run {
@@ -77,7 +77,7 @@ fn in_digits(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn every_kind_has_its_golden_bytes_and_comes_back() {
+fn every_kind_has_golden_bytes_and_round_trips() {
     let golden = [
         "11 ..7 12 ..7 09 ..7 08 ..15 07 ..3 05 ..7 04 ..1 01 ..1 \
          06 ..7 04 ..3 06 ..3 05 ..3 01 ..3 06 ..3 02 ..3 02 ..3 06 ..3 07 ..3 03 ..3",
@@ -100,7 +100,7 @@ fn every_kind_has_its_golden_bytes_and_comes_back() {
 }
 
 #[test]
-fn payloads_are_shared_on_both_ways() {
+fn payloads_are_shared_when_encoding_and_decoding() {
     let message = &all()[0];
     let data = message.payloads().nth(1).expect("a batch");
     assert_eq!(data.as_ptr(), message.0.entries[1].data.as_ptr());
@@ -110,7 +110,7 @@ fn payloads_are_shared_on_both_ways() {
 }
 
 #[test]
-fn a_message_that_ends_early_is_refused_wherever_it_ends() {
+fn a_truncated_message_is_rejected_at_any_length() {
     for message in all() {
         let (heads, payloads) = (encoded(&message), payloads(&message));
         for end in 0..heads.len() {
@@ -127,7 +127,7 @@ fn a_message_that_ends_early_is_refused_wherever_it_ends() {
 }
 
 #[test]
-fn what_no_driver_says_is_refused_with_a_reason() {
+fn an_invalid_message_is_rejected_with_a_reason() {
     let refused = |kind: usize, at: usize, bytes: &[u8]| {
         let message = &all()[kind];
         let mut heads = encoded(message);
@@ -136,21 +136,21 @@ fn what_no_driver_says_is_refused_with_a_reason() {
     };
     for (kind, at, bytes, reason) in [
         (5, 54, &[99][..], "upgrade"),
-        (5, 0, &[0], "nobody"),
-        (5, 0, &[0x12], "to its sender"),
+        (5, 0, &[0], "is missing"),
+        (5, 0, &[0x12], "they are the same"),
         (5, 40, &[0], "no term"),
-        (0, 44, &[0; 4], "its place in the log"),
-        (4, 44, &[0; 4], "its place in the log"),
+        (0, 44, &[0; 4], "its log term"),
+        (4, 44, &[0; 4], "its log term"),
         (5, 55, &[1], "flag"),
         (5, 52, &[1], "only appends"),
-        (0, 16, &[0xff; 8], "behind the end"),
-        (0, 56, &[4], "run back"),
+        (0, 16, &[0xff; 8], "indexes overflow"),
+        (0, 56, &[4], "entries decrease"),
         (0, 56, &[8], "ahead"),
         (0, 64, &[9], "unknown kind"),
         (0, 60, &[1], "empty entry"),
         (0, 52, &[1, 16], "more entries"),
         (4, 56, &[2], "version 2"),
-        (4, 16, &[0], "never born"),
+        (4, 16, &[0], "uninitialized log"),
     ] {
         let said = refused(kind, at, bytes);
         assert!(said.contains(reason), "{bytes:?} at {at} of message {kind}: {said}");
@@ -158,7 +158,7 @@ fn what_no_driver_says_is_refused_with_a_reason() {
 }
 
 #[test]
-fn a_change_of_configuration_is_taken_only_in_the_form_that_a_leader_writes() {
+fn a_configuration_change_is_accepted_only_in_canonical_form() {
     let roles = |roles: &[(u64, Role)]| roles.iter().map(|&(id, role)| (ReplicaId(id), role)).collect();
     let two = roles(&[(1, Role::Removed), (u64::MAX, Role::Voter)]);
     for change in [
@@ -171,7 +171,7 @@ fn a_change_of_configuration_is_taken_only_in_the_form_that_a_leader_writes() {
         assert!((1..data.len()).all(|end| !change::is_canonical(&data[..end])), "cut: {change:?}");
     }
     assert!(change::is_canonical(&[]), "the end of a joint configuration");
-    // Groups within groups, on which protobuf recurses without end; an unknown field; a number in two forms.
+    // Nested protobuf groups, which recurse without limit; an unknown field; non-canonical encodings.
     for strange in [&[0x1b; 64][..], &[0x22, 0], &[0x12, 3, 0x10, 0x81, 0], &[8, 1, 0x12, 2, 0x10, 5]] {
         assert!(!change::is_canonical(strange), "{strange:?}");
     }

@@ -17,7 +17,7 @@ fn joint() -> Conf {
     }
 }
 
-/// Any configuration that keeps the rules: each replica has one of seven standings.
+/// Any valid configuration: each replica has one of seven membership states.
 fn any_conf() -> impl Strategy<Value = Conf> {
     (prop::collection::vec(0..7u8, 1..12), any::<bool>()).prop_map(|(standings, auto_leave)| {
         let with = |wanted: &[u8]| {
@@ -101,7 +101,7 @@ fn every_member_is_counted_once() {
 
 proptest! {
     #[test]
-    fn what_is_encoded_is_decoded(conf in any_conf()) {
+    fn a_configuration_round_trips(conf in any_conf()) {
         prop_assert_eq!(conf.check(), Ok(()));
         prop_assert_eq!(Conf::decode(&conf.encode()), Ok(conf.clone()));
         prop_assert_eq!(Conf::from_raft(&conf.to_raft()), conf);
@@ -115,7 +115,7 @@ proptest! {
     }
 
     #[test]
-    fn a_damaged_configuration_never_panics(conf in any_conf(), at in any::<prop::sample::Index>(), byte in any::<u8>()) {
+    fn a_corrupt_configuration_never_panics(conf in any_conf(), at in any::<prop::sample::Index>(), byte in any::<u8>()) {
         let mut bytes = conf.encode();
         let at = at.index(bytes.len());
         bytes[at] = byte;

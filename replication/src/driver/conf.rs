@@ -1,5 +1,5 @@
-//! Changes of configuration, proposed by a leader. It must never have two under way, nor make one for another
-//! configuration than the one in force.
+//! Proposal of configuration changes by a leader. At most one is pending, and it must be based on the current
+//! configuration.
 
 use super::Driver;
 use crate::change::{ConfChange, Health, Leave, ProposeError, Role};
@@ -8,17 +8,17 @@ use crate::ids::{Index, ReplicaId, Term};
 use bytes::Bytes;
 use raft::eraftpb::{self, EntryType, MessageType};
 
-/// A learner may vote when no more than this many committed entries are missing. A blind promotion would be
-/// safe, but the group might wait for it.
+/// A learner may be promoted when it lags by at most this many committed entries. An unchecked promotion
+/// would be safe, but commits might stall on it.
 const CAUGHT_UP_ENTRIES: u64 = 64;
 
 impl Driver {
-    /// Proposes a change made for the configuration of `made_for` ([`Driver::conf_index`]). It is in force when
-    /// [`Driver::conf_index`] is the index given here. A change that was lost is made anew, from the
-    /// configuration in force.
+    /// Proposes a change based on the configuration at `made_for` ([`Driver::conf_index`]). It has taken
+    /// effect when [`Driver::conf_index`] equals the returned index. Recompute a lost change from the current
+    /// configuration.
     ///
     /// # Errors
-    /// Every [`Refused`] but `Full`; nothing was appended.
+    /// Any [`ProposeError`] except `Full`; nothing was appended.
     pub fn propose_conf(&mut self, made_for: Index, change: &ConfChange) -> Result<Index, ProposeError> {
         self.check_may_change(made_for)?;
         if self.conf().is_joint() {
@@ -31,11 +31,15 @@ impl Driver {
         self.append_conf(change.encode())
     }
 
-    /// Makes the next step to a group of these voters and learners, if it can be made now, and says whether they are the group
-    /// already. A newcomer learns until it could lead; in the place of the silent, until it follows. Then all who come and go do so in
-    /// one change, but for the leader, which hands over first: no election is needed.
+    /// Takes the next step toward these voters and learners, if one is possible now. Returns whether the
+    /// target is reached.
     ///
-    /// The caller vouches that each id still has the disk that it always had: one that was removed may come back.
+    /// A new replica stays a learner until it could lead, or, if it replaces unresponsive voters, until it
+    /// replicates. All promotions and removals then happen in one change, except that a departing leader
+    /// transfers its leadership first, so no election timeout is needed.
+    ///
+    /// The caller guarantees that each id still has its original disk, because a removed id may be added
+    /// again.
     pub fn reconfigure_toward(&mut self, voters: &[ReplicaId], learners: &[ReplicaId]) -> bool {
         let (conf, own) = (self.conf().clone(), self.config.id);
         if conf.is_of(voters, learners) {
@@ -58,7 +62,7 @@ impl Driver {
             self.new_roles(voters, learners)
         };
         let change = ConfChange { roles, leave: Leave::Auto };
-        // What is refused now is asked for again.
+        // The caller retries whatever is rejected now.
         let _ = change
             .check(&conf, |_| false, |id| self.health(id))
             .and_then(|()| self.append_conf(change.encode()));
@@ -69,7 +73,7 @@ impl Driver {
         self.may_lead(id) && self.health(id).caught_up
     }
 
-    /// Who begins and ends to vote; nobody while a newcomer is not ready.
+    /// The promotions and removals of voters; none while a new voter is not ready.
     fn new_roles(&self, voters: &[ReplicaId], learners: &[ReplicaId]) -> Vec<(ReplicaId, Role)> {
         let now = &self.conf().voters;
         let come = voters.iter().filter(|id| !now.contains(id));
@@ -82,15 +86,16 @@ impl Driver {
         if !come.clone().all(is_ready) {
             return Vec::new();
         }
-        // Where none comes, a leader that leaves waits for whoever takes over.
+        // If no voter is added, a departing leader waits until another replica has taken over.
         let stays_led = voters.contains(&self.config.id) || come.clone().next().is_some();
         let go = go.filter(|id| stays_led && **id != self.config.id);
         let go = go.map(|id| (*id, if learners.contains(id) { Role::Learner } else { Role::Removed }));
         come.map(|id| (*id, Role::Voter)).chain(go).collect()
     }
 
-    /// Makes the next step to being the only voter without anybody's consent, and says whether it is. All that its log has counts as
-    /// committed. **What only others had is lost**; no replica with a newer log may ever be heard again.
+    /// Takes the next step toward making this replica the only voter without a quorum, and returns whether it
+    /// is. Its whole log counts as committed. **Entries that only other replicas had are lost**; a replica
+    /// with a newer log must never reconnect.
     pub fn force_reconfigure(&mut self) -> bool {
         let (conf, own, last) = (self.conf(), self.config.id, self.last_index());
         let is_sole = conf.voters == [own] && !conf.is_joint();
@@ -109,7 +114,8 @@ impl Driver {
             let roles = others.chain([(own, Role::Voter)]).collect();
             proposal(EntryKind::Conf, ConfChange { roles, leave: Leave::Auto }.encode())
         };
-        // As if a leader had sent it: so it takes the way of all entries, to the disk and to the learners.
+        // Inject the entry as if a leader had sent it, so that it reaches the disk and the learners like any
+        // other.
         let raft = &mut self.raw.raft;
         (entry.index, entry.term) = (last.next().0, raft.term + u64::from(crate::Term::LOSS_STEP));
         let (from, term, log_term, commit) = (u64::MAX, entry.term, raft.raft_log.last_term(), entry.index);
@@ -117,14 +123,14 @@ impl Driver {
             eraftpb::Message { from, to: own.0, term, log_term, index: last.0, commit, ..Default::default() };
         m.set_msg_type(MessageType::MsgAppend);
         m.entries.push(entry);
-        raft.step(m).expect("Raft takes what follows on its log");
+        raft.step(m).expect("Raft accepts an entry that extends its log");
         raft.msgs.retain(|answer| answer.to != from);
         self.forget_leader();
         false
     }
 
-    /// Proposes to leave a joint configuration that was entered with [`crate::Leave::Explicit`]. Whoever leads
-    /// asks until it is applied.
+    /// Proposes to leave a joint configuration that was entered with [`crate::Leave::Explicit`]. Repeat it on
+    /// the current leader until it is applied.
     ///
     /// # Errors
     /// As for [`Driver::propose_conf`].
@@ -136,12 +142,12 @@ impl Driver {
         self.append_conf(Bytes::new())
     }
 
-    /// Proposes an entry behind the removal of `gone`. Once the entry at this index **and term** is handed out
-    /// as committed, all others know that `gone` is removed, and it may be destroyed. Earlier, they may still
-    /// need its vote to leave a joint configuration, for ever.
+    /// Proposes a fence: an entry after the removal of `gone`. Once the entry with this index **and term** is
+    /// committed, the others know of the removal and the replica may be destroyed. Before that, they may need
+    /// its vote to leave a joint configuration, and would be stuck without it.
     ///
     /// # Errors
-    /// `NotLeader`, `Full`, or `Pending` as long as the removal is not settled in this leader's own term.
+    /// `NotLeader`, `Full`, or `Pending` until the removal is applied in this leader's own term.
     pub fn propose_fence(&mut self, gone: ReplicaId) -> Result<(Index, Term), ProposeError> {
         self.check_leads()?;
         let settled = self.raw.raft.apply_to_current_term() && !self.raw.raft.has_pending_conf();
@@ -163,8 +169,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Through Raft's own door, which keeps account of pending changes. It turns a change that it does not like
-    /// into an empty entry without an error: so look at what it appended.
+    /// Goes through Raft's `step`, which tracks pending changes. Raft silently replaces a change that it
+    /// rejects with an empty entry, so check what was appended.
     fn append_conf(&mut self, data: Bytes) -> Result<Index, ProposeError> {
         let entries = vec![proposal(EntryKind::Conf, data)].into();
         let mut m = eraftpb::Message { from: self.config.id.0, entries, ..Default::default() };

@@ -1,5 +1,5 @@
-//! What comes in: ticks, messages, reports, and the order to campaign. It must never let anything move a replica
-//! whose disk is not there yet where the rules forbid it.
+//! The driver's input: ticks, messages, transport reports and campaign requests. Input is held back or
+//! dropped while a pending write makes it unsafe.
 
 use super::{Candidacy, Driver};
 use crate::entry::Entry;
@@ -11,20 +11,21 @@ use raft::eraftpb::MessageType;
 use raft::{ProgressState, SnapshotStatus};
 
 impl Driver {
-    /// Stands for election at once. A sole voter leads when its next Readys are taken; others ask for votes.
-    /// If the replica must wait (for its disk, or for entries to be taken), it campaigns as soon as it may.
+    /// Starts an election now. A sole voter leads once its next Readys are taken; other replicas request
+    /// votes. If the replica must wait for its disk, or for entries to be taken, it campaigns as soon as it
+    /// may.
     pub fn campaign(&mut self, now_ticks: u64) {
         self.now_ticks = now_ticks;
         self.wants_campaign = true;
         self.try_campaign();
     }
 
-    /// Whether it wants to lead: for a replica that could not serve all that it would have to.
+    /// Sets whether this replica is willing to lead. One that could not serve all requests should not be.
     pub fn set_candidacy(&mut self, candidacy: Candidacy) {
         self.candidacy = candidacy;
     }
 
-    /// Its leader is known to be gone, so it may vote for another at once.
+    /// Forgets a leader that is known to be down, so that this replica can vote for another at once.
     pub fn forget_leader(&mut self) {
         if !self.is_leader() {
             let term = self.raw.raft.term;
@@ -43,16 +44,16 @@ impl Driver {
         }
         let log = &self.raw.raft.raft_log;
         if log.applied < log.committed.min(log.persisted) {
-            return; // A change of configuration may be among what is not taken yet.
+            return; // The entries not yet taken may include a configuration change.
         }
         self.wants_campaign = false;
         if !self.is_leader() && self.raw.raft.promotable() {
-            self.raw.campaign().expect("Raft takes its own order");
+            self.raw.campaign().expect("Raft accepts a local campaign");
         }
     }
 
-    /// One tick of the caller's clock. `now_ticks` is the time in ticks; it only goes into election timeouts and
-    /// the age of snapshots. Not needed while [`Driver::needs_ticks`] says so.
+    /// Advances the clock by one tick. `now_ticks` is used only for election timeouts and the age of
+    /// snapshots. Unnecessary while [`Driver::needs_ticks`] is false.
     pub fn tick(&mut self, now_ticks: u64) {
         self.now_ticks = now_ticks;
         if self.is_installing() || self.must_flush_first() {
@@ -60,7 +61,8 @@ impl Driver {
             return;
         }
         let is_leader = self.is_leader();
-        // Raft draws its timeouts by chance, and reads them nowhere but in its tick: so set ours right before.
+        // Raft draws random timeouts, but reads them only in its tick, so set the deterministic one just
+        // before.
         let Driver { config, raw, candidacy, .. } = self;
         let term = raw.raft.term;
         let timeout =
@@ -68,7 +70,7 @@ impl Driver {
         raw.raft.set_randomized_election_timeout(timeout);
         let never_campaigns = *candidacy == Candidacy::Never || !raw.raft.promotable();
         if never_campaigns && !is_leader && raw.raft.election_elapsed + 1 >= timeout {
-            // It only notes that nobody leads, so that it can vote for another and stops naming a silent leader.
+            // Only forget the leader, so that it can vote for another and stops reporting a silent one.
             raw.raft.become_follower(term, 0);
         }
         raw.tick();
@@ -77,15 +79,15 @@ impl Driver {
         self.trim();
     }
 
-    /// A message from another replica of the group. Strays are dropped: messages for another replica, proposals
-    /// (nobody forwards here), and everything while a snapshot is on its way to the disk.
+    /// Handles a message from another replica. It drops messages for other replicas, proposals (which are
+    /// never forwarded), and everything while a snapshot is being written.
     pub fn step(&mut self, mut message: Message) {
         let m = &message.0;
         if m.to != self.config.id.0
             || m.from == m.to
             || u32::try_from(m.term).is_err()
             || self.is_installing()
-            // This log has lost what it once acked. Raft would panic.
+            // This log has lost entries that it acknowledged. Raft would panic.
             || (m.msg_type == MessageType::MsgHeartbeat && m.commit > self.last_index().0)
         {
             self.counters.messages_dropped += 1;
@@ -100,7 +102,7 @@ impl Driver {
             | MessageType::MsgRequestVote => {}
             MessageType::MsgRequestPreVote => {
                 if m.from == self.raw.raft.leader_id && m.term > self.raw.raft.term {
-                    // It has started again, and leads no more.
+                    // The leader has restarted and no longer leads.
                     self.forget_leader();
                 }
                 self.adopt_term(m.term);
@@ -121,17 +123,18 @@ impl Driver {
         }
         let (kind, last_of) = (message.kind(), message.is_quiesce().then(|| message.from()));
         if message.is_heartbeat() {
-            // Raft would take it for a question of its own.
+            // Raft would mistake the context for a read index request.
             message.0.context = bytes::Bytes::new();
         }
-        // An answer from a replica that is no member any more is an error to Raft, and nothing to us.
+        // A response from a removed replica is an error to Raft, but harmless.
         let _ = self.raw.step(message.0);
         self.update_quiescence(kind, last_of);
     }
 
-    /// Before a pre-vote for `term`: its sender is at the term before. Raft answers a pre-vote of a newer term
-    /// with its own older one, which the sender drops, together with the commit index that it needs: a group
-    /// could stay without a leader for ever. To hear from the sender is as good as to hear from that term.
+    /// Called before a pre-vote for `term`, whose sender is in the preceding term. Raft would respond with
+    /// its own older term, and the sender would drop the response along with the commit index that it needs,
+    /// so the Raft group could stay leaderless forever. The request proves that the sender's term exists, so
+    /// adopt it.
     fn adopt_term(&mut self, term: u64) {
         let raft = &mut self.raw.raft;
         let hears_leader = raft.leader_id != 0 && raft.election_elapsed < raft.election_timeout();
@@ -141,27 +144,28 @@ impl Driver {
         }
     }
 
-    /// A snapshot message arrived (`received`) or was lost. Without a report the driver itself takes it for lost
-    /// after two election timeouts.
+    /// Reports that a snapshot message arrived (`received`) or was lost. Without a report, the driver treats
+    /// it as lost after two election timeouts.
     pub fn report_snapshot(&mut self, to: ReplicaId, received: bool) {
         self.snapshots.retain(|(id, _)| *id != to);
         let status = if received { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
         self.raw.report_snapshot(to.0, status);
     }
 
-    /// Messages to this replica are being lost.
+    /// Reports that messages to this replica are being lost.
     pub fn report_unreachable(&mut self, to: ReplicaId) {
         self.raw.report_unreachable(to.0);
     }
 
-    /// The way to this replica is cut: it may have forgotten whom it answered last.
+    /// Reports that the connection to this replica broke. It may have restarted, so its earlier responses no
+    /// longer count.
     pub fn report_disconnected(&mut self, to: ReplicaId) {
         self.responses.forget(to);
         self.report_unreachable(to);
     }
 
-    /// Hands leadership to a voter, if it catches up within an election timeout. Nothing is promised: see
-    /// [`Driver::leader`] later. Meanwhile proposals are refused.
+    /// Transfers leadership to a voter, if it catches up within an election timeout. Success is not
+    /// guaranteed; check [`Driver::leader`] later. Proposals are rejected meanwhile.
     pub fn transfer_leader(&mut self, to: ReplicaId) {
         if self.is_leader() && self.conf().is_voter(to) && self.responses.abstains(to) != Some(true) {
             self.quiesce = None;
@@ -169,8 +173,8 @@ impl Driver {
         }
     }
 
-    /// A snapshot message can be lost, and its answer too, whatever the transport says; a follower whose
-    /// snapshot is neither answered nor reported gets nothing any more.
+    /// A snapshot message or its response can be lost without a report from the transport, and Raft would
+    /// then never send that follower anything again.
     fn expire_lost_snapshots(&mut self) {
         let timeout_ticks = 2 * self.config.election_ticks as u64;
         let mut late = Vec::new();
@@ -187,30 +191,32 @@ impl Driver {
         late.into_iter().for_each(|to| self.report_snapshot(to, false));
     }
 
-    /// Entries that slow followers need and that are not in memory. Each is answered with [`Driver::fetched`].
+    /// Takes the requests for entries that slow followers need and that are not in memory. Complete each with
+    /// [`Driver::fetched`].
     pub fn take_fetches(&mut self) -> Vec<Fetch> {
         self.raw.mut_store().take_wanted()
     }
 
-    /// The answer to a fetch: entries from its first index on without a gap, fewer than asked or none. Where nobody has them
-    /// any more, the log is cut behind them first ([`Driver::compact`]): then the follower is sent a snapshot.
+    /// Completes a fetch with consecutive entries from its first index; fewer than requested, or none, are
+    /// allowed. If they no longer exist, first compact the log past them ([`Driver::compact`]), so that the
+    /// follower gets a snapshot.
     pub fn fetched(&mut self, fetch: Fetch, entries: Vec<Entry>) {
         let useless = entries.is_empty() && fetch.first > self.start().index;
         if !self.raw.mut_store().set_fetched(fetch.first, entries) {
             self.counters.fetches_rejected += 1;
         }
         if useless {
-            return; // The follower's next heartbeat asks again.
+            return; // The follower's next heartbeat response triggers a new fetch.
         }
         self.raw.on_entries_fetched(fetch.context);
         self.raw.mut_store().clear_fetched();
     }
 
-    /// The caller has applied everything up to `index`, which it got from [`Driver::take_committed`]. Older
-    /// entries leave memory.
+    /// Reports that the caller has applied the entries from [`Driver::take_committed`] up to `index`. Older
+    /// entries are evicted from memory.
     ///
     /// # Panics
-    /// When `index` was not handed out.
+    /// If `index` was not handed out.
     pub fn applied(&mut self, index: Index) {
         let handed_out =
             self.committed.first().map_or(self.raw.raft.raft_log.applied, |next| next.index.0 - 1);

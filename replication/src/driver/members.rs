@@ -1,40 +1,40 @@
-//! What a leader knows of the members of its group: who is there, and who has what. Raft's own note of who is there is
-//! thrown away each time it counts its quorum, so this one is kept beside it.
+//! A leader's view of its members: liveness, the lease and replication progress. Raft resets its own activity
+//! flags at every quorum check, so liveness is tracked separately here.
 
 use super::Driver;
 use crate::ids::{Index, ReplicaId};
 use crate::message::Message;
 
-/// What has come while a process stood still is read within so many ticks.
+/// Messages that arrived while the process was paused are read within this many ticks.
 const STALE_TICKS: u64 = 6;
 
-/// Whether a replica wants to lead its group.
+/// Whether a replica is willing to lead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Candidacy {
-    /// It does.
+    /// It campaigns and accepts leadership transfers.
     #[default]
     Willing,
-    /// It stands for election, and takes over from nobody who leads.
+    /// It campaigns, but does not accept leadership transfers.
     IfNeeded,
     /// It only votes.
     Never,
 }
 
-/// When members last answered, in ticks that this driver was given or has missed.
+/// When each member last responded, in ticks that this driver received or missed.
 #[derive(Debug, Default)]
 pub(super) struct Responses {
     ticks: u64,
-    /// When the last missed ticks began. Answers that are read before `stale_until` may be that old.
+    /// When the last missed ticks began. Responses that are read before `stale_until` may be that old.
     stale_since: u64,
     stale_until: u64,
-    /// Who, when, and whether it takes no leadership over, if it has said so or not.
+    /// The member, the time, and whether it declines leadership transfers, if known.
     last: Vec<(ReplicaId, u64, Option<bool>)>,
-    /// How far the log was committed one to two patiences ago, and less than one ago.
+    /// The commit index one to two election timeouts ago, and less than one ago.
     marks: (Index, Index),
 }
 
 impl Responses {
-    /// Lets `elapsed` ticks pass. A member that was silent for `patience` ticks is forgotten.
+    /// Advances by `elapsed` ticks, and forgets members that were silent for `timeout_ticks`.
     pub(super) fn advance(&mut self, elapsed: u64, timeout_ticks: usize, commit: Index) {
         let (before, ticks) = (self.ticks, self.ticks + elapsed);
         self.ticks = ticks;
@@ -44,7 +44,7 @@ impl Responses {
         self.last.retain(|(_, at, _)| ticks - at <= timeout_ticks as u64);
     }
 
-    /// A message came in.
+    /// Records an incoming message.
     pub(super) fn record(&mut self, message: &Message, timeout_ticks: usize) {
         let arrived = if self.ticks < self.stale_until { self.stale_since } else { self.ticks };
         if !message.is_response() || self.ticks - arrived >= timeout_ticks as u64 {
@@ -61,12 +61,12 @@ impl Responses {
         self.last.iter().any(|(known, at, _)| *known == id && self.ticks - at <= ticks)
     }
 
-    /// Whether somebody takes no leadership over; none while he has not said.
+    /// Whether a member declines leadership transfers; `None` until it has reported that.
     pub(super) fn abstains(&self, id: ReplicaId) -> Option<bool> {
         self.last.iter().find(|(known, ..)| *known == id).and_then(|(_, _, abstains)| *abstains)
     }
 
-    /// Nobody knows whether he still hears this replica.
+    /// Forgets a member's responses, because it may no longer be reachable.
     pub(super) fn forget(&mut self, id: ReplicaId) {
         self.last.retain(|(known, ..)| *known != id);
     }
@@ -77,8 +77,8 @@ impl Responses {
 }
 
 impl Driver {
-    /// The caller has stood still for so many ticks. That starts no election; but what members said before is so much older, and
-    /// they may have another leader by now.
+    /// Reports that the caller was paused for this many ticks. That starts no election, but it ages the
+    /// members' responses: they may have another leader by now.
     pub fn miss_ticks(&mut self, ticks: u64) {
         self.responses.stale_since = self.responses.ticks;
         self.responses.stale_until = self.responses.ticks + ticks + STALE_TICKS;
@@ -100,20 +100,20 @@ impl Driver {
         self.is_leader() && !is_transferred && self.conf().electorates().all(has_majority)
     }
 
-    /// The members that have answered within an election timeout, learners and itself included, sorted. Nobody, unless it
-    /// leads.
+    /// The members that have responded within an election timeout, including learners and this replica,
+    /// sorted. Empty unless it leads.
     pub fn responsive(&self) -> impl Iterator<Item = ReplicaId> {
         let members = self.conf().members().filter(|_| self.is_leader());
         members.filter(|id| *id == self.config.id || self.responses.has(*id))
     }
 
-    /// Whether a leadership can be handed to a member: it votes, answers, and is willing.
+    /// Whether leadership can be transferred to a member: it is a voter, responsive and willing.
     pub fn may_lead(&self, id: ReplicaId) -> bool {
         self.conf().is_voter(id) && self.responses.abstains(id) == Some(false)
     }
 
-    /// Those of [`Driver::answering`] that keep up: they durably have what was committed two election timeouts ago. One that
-    /// answers and has no room for more falls out of them.
+    /// The members of [`Driver::responsive`] that durably have what was committed two election timeouts ago.
+    /// One that responds but has no capacity for new entries drops out.
     pub fn in_sync(&self) -> impl Iterator<Item = ReplicaId> {
         let keeps_up =
             |id: &ReplicaId| self.matched(*id).is_some_and(|matched| matched >= self.responses.marks.0);
@@ -125,7 +125,7 @@ impl Driver {
         self.in_sync().filter(|id| *id == self.config.id || self.responses.abstains(*id) == Some(false))
     }
 
-    /// The members that durably have everything up to `index`, as far as it knows, sorted. Nobody, unless it leads.
+    /// The members known to durably have the log up to `index`, sorted. Empty unless this replica leads.
     pub fn holding(&self, index: Index) -> impl Iterator<Item = ReplicaId> {
         self.conf().members().filter(move |id| self.matched(*id).is_some_and(|matched| matched >= index))
     }

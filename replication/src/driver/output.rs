@@ -1,5 +1,5 @@
-//! What goes out: Readys to the disk and the network, committed entries to the state machine. It must never give
-//! a message before its time, nor an entry twice.
+//! The driver's output: Readys for the disk and the network, and committed entries for the state machine. No
+//! message is released before the state that it depends on is durable, and no entry is delivered twice.
 
 use super::{Candidacy, Driver};
 use crate::change;
@@ -10,12 +10,12 @@ use crate::ready::{Ready, Write};
 use crate::state::{HardState, SnapshotPoint};
 use raft::eraftpb;
 
-/// An empty buffer larger than this gives its memory back.
+/// An empty buffer with a larger capacity is freed.
 const IDLE_CAPACITY: usize = 16;
 
 impl Driver {
-    /// All work for disk and network that there is now, or `None`. Ask after every call that feeds the driver,
-    /// or once for a whole bunch of them: the more comes together, the fewer journal groups.
+    /// Takes all pending disk and network work, if any. Call it after each input, or once after several:
+    /// batching them produces fewer journal groups.
     pub fn take_ready(&mut self) -> Option<Ready> {
         self.pump();
         if self.backlog.is_empty() && !self.in_flight.has_released() {
@@ -26,7 +26,7 @@ impl Driver {
         Some(Ready { number: self.number, write, send: self.in_flight.take_released() })
     }
 
-    /// Moves everything that Raft has ready to where the caller takes it from.
+    /// Moves Raft's pending output into the caller's queues.
     fn pump(&mut self) {
         loop {
             self.try_campaign();
@@ -40,7 +40,7 @@ impl Driver {
         }
     }
 
-    /// Takes one Ready of Raft's apart.
+    /// Processes one Ready of the `raft` crate.
     fn absorb(&mut self) {
         let mut ready = self.raw.ready();
         self.number = ready.number();
@@ -54,7 +54,7 @@ impl Driver {
         let now = ready.take_messages();
         let at_once = !now.is_empty();
         let messages = if at_once { now } else { ready.take_persisted_messages() };
-        // Raft must find in the view what it gives away here.
+        // Raft expects the log view to contain whatever it hands out here.
         if let Some(point) = &write.point {
             self.committed.clear();
             self.raw.mut_store().install(point.clone());
@@ -75,7 +75,7 @@ impl Driver {
             let point = write.point.as_ref().map(|point| point.index.0);
             self.in_flight.begin(self.number, new_ballot, point);
         } else if self.in_flight.is_empty() {
-            // Nothing to wait for; Raft still wants to hear it, or it would remember this Ready for ever.
+            // There is nothing to wait for, but Raft must be notified or it would track this Ready forever.
             self.raw.on_persist_ready(self.number);
         }
     }
@@ -100,7 +100,7 @@ impl Driver {
         self.counters.messages_held += self.in_flight.send(parts, at_once);
     }
 
-    /// Applies changes of configuration in their order, then tells Raft how far it is applied.
+    /// Applies configuration changes in order, then reports the applied index to Raft.
     fn apply(&mut self, entries: Vec<eraftpb::Entry>) {
         let Some(last) = entries.last().map(|entry| entry.index) else { return };
         let log_end = self.last_index();
@@ -112,18 +112,18 @@ impl Driver {
             self.committed.push(entry);
         }
         self.raw.advance_apply_to(last);
-        // Raft appends the end of a joint configuration by itself, but tells nobody.
+        // Raft appends the entry that leaves a joint configuration by itself, but does not broadcast it.
         self.broadcast |= self.last_index() > log_end;
     }
 
-    /// A change that Raft refuses here is refused on every replica: a no-op, applied all the same.
+    /// A change that Raft rejects here is rejected on every replica, and is applied as a no-op.
     fn apply_conf(&mut self, entry: &Entry) {
         let Ok(state) = self.raw.apply_conf_change(&change::decode(entry)) else { return };
         let conf = Conf::from_raft(&state);
         let votes = conf.is_voter(self.config.id);
         self.raw.mut_store().note_conf(entry.index, conf);
         if self.is_leader() && !votes {
-            // Raft would drive it on as a leader, and panic at its next commit.
+            // Raft would keep it as the leader, and panic at its next commit.
             let term = self.raw.raft.term;
             self.raw.raft.become_follower(term, 0);
             self.counters.step_downs += 1;
@@ -133,37 +133,37 @@ impl Driver {
         }
     }
 
-    /// Everything up to the Ready of this number is durable. Messages and commits that waited for it come with
-    /// the next [`Driver::take_ready`].
+    /// Reports that all Readys up to this number are durable. The messages and commits that waited for them
+    /// come with the next [`Driver::take_ready`].
     ///
     /// # Panics
-    /// When no such Ready was given.
+    /// If no such Ready was handed out.
     pub fn persisted(&mut self, number: u64) {
         assert!(number <= self.given, "only what was given can be durable");
         let point = self.in_flight.complete(number);
-        // What stands between two writes had nothing to write.
+        // The Readys between two pending writes had nothing to write.
         let done = self.in_flight.oldest().map_or(self.number, |oldest| oldest - 1);
         self.raw.on_persist_ready(done);
         if let Some(index) = point {
-            // Raft does not do it by itself, and would look for entries that are gone.
+            // Raft does not advance its applied index by itself, and would look for entries that are gone.
             self.raw.advance_apply_to(index);
             self.applied = self.applied.max(Index(index));
         }
     }
 
-    /// Moves the entries to `out` that are newly committed and durable here, in order, each once. Changes of
-    /// configuration among them are applied already.
+    /// Moves the entries that are newly committed and durable here to `out`, in order and exactly once.
+    /// Configuration changes among them are already applied.
     pub fn take_committed(&mut self, out: &mut Vec<Entry>) {
         self.pump();
         out.append(&mut self.committed);
         shrink_idle(&mut self.committed);
     }
 
-    /// Moves the start of the log to `to`, which is durable as such: entries up to there will not be asked for
-    /// again. Nothing happens when the log starts there or later already.
+    /// Moves the log start to `to`, which must be durable as the start. The entries up to it are never
+    /// requested again. Does nothing if the log already starts there or later.
     ///
     /// # Panics
-    /// When `to` is not applied, or not what [`Driver::point_at`] gives.
+    /// If `to` is not applied, or differs from what [`Driver::point_at`] returns.
     pub fn compact(&mut self, to: SnapshotPoint) {
         assert!(to.index <= self.applied, "only what is applied can be cut off");
         if to.index > self.start().index {
@@ -172,17 +172,17 @@ impl Driver {
         }
     }
 
-    /// The start that a log cut at `index` has: its term, and the configuration in force **there**. `None` if
-    /// the log does not reach there.
+    /// The start of a log that is compacted at `index`: its term, and the configuration in effect **at that
+    /// index**. `None` if the log does not contain it.
     pub fn point_at(&self, index: Index) -> Option<SnapshotPoint> {
         self.raw.store().point_at(index)
     }
 }
 
-/// Raft puts entries that follow into a message to the same follower that still waits here. If that one has no
-/// entries yet, it does not look whether the new ones begin where the message says, or whether the message is of
-/// an older term: a follower would answer for places that it does not have. Such a message is lost; Raft expects
-/// no less of a network, and sends again.
+/// Detects a bug of the `raft` crate. It batches new entries into a pending message to the same follower. If
+/// that message has no entries yet, it checks neither that they follow the message's index nor that the term
+/// is current, so the follower would acknowledge indexes that it does not have. Such a message is dropped;
+/// Raft treats that as network loss and resends.
 fn is_consistent(m: &eraftpb::Message) -> bool {
     match (m.entries.first(), m.entries.last()) {
         (Some(first), Some(last)) => {
@@ -193,7 +193,7 @@ fn is_consistent(m: &eraftpb::Message) -> bool {
     }
 }
 
-/// Ten thousand idle groups must not each keep the memory of their largest burst.
+/// Keeps ten thousand idle Raft groups from each retaining the memory of their largest burst.
 fn shrink_idle<T>(buffer: &mut Vec<T>) {
     if buffer.is_empty() && buffer.capacity() > IDLE_CAPACITY {
         *buffer = Vec::new();

@@ -1,5 +1,5 @@
-//! New entries of a leader: batches and commands. It must never forward a proposal, nor take one that it may not
-//! append.
+//! Proposals of batches and commands on a leader. A proposal is never forwarded: it is appended here or
+//! rejected.
 
 use super::Driver;
 use crate::change::ProposeError;
@@ -8,20 +8,20 @@ use crate::ids::Index;
 use bytes::Bytes;
 
 impl Driver {
-    /// Appends an entry, if this replica leads. Gives the index that it has **if** it commits in this term; a
-    /// new leader may put another entry there. Several proposals share the next Ready.
+    /// Appends an entry if this replica leads. Returns the index that it has **if** it commits in this term;
+    /// a new leader may replace it. Several proposals share the next Ready.
     ///
     /// # Errors
-    /// [`Refused::NotLeader`], also while leadership is being handed over; [`Refused::Full`].
+    /// [`ProposeError::NotLeader`], also during a leadership transfer; [`ProposeError::Full`].
     ///
     /// # Panics
-    /// When `kind` is neither `Batch` nor `Command`.
+    /// If `kind` is neither `Batch` nor `Command`.
     pub fn propose(&mut self, kind: EntryKind, data: Bytes) -> Result<Index, ProposeError> {
-        assert!(matches!(kind, EntryKind::Batch | EntryKind::Command), "the others are the driver's own");
+        assert!(matches!(kind, EntryKind::Batch | EntryKind::Command), "only the driver proposes other kinds");
         self.append(kind, data)
     }
 
-    /// Proposes an entry that changes nothing. Once it is committed in this term, nobody else had led when it was proposed.
+    /// Proposes a no-op entry. If it commits in this term, there was no other leader when it was proposed.
     ///
     /// # Errors
     /// As for [`Driver::propose`].
@@ -29,7 +29,8 @@ impl Driver {
         self.append(EntryKind::Noop, Bytes::new())
     }
 
-    /// Whether a proposal of this size stays within the limits on uncommitted entries; if not, it is [`Refused::Full`].
+    /// Whether a proposal of this size stays within the limits on uncommitted entries; if not, it gets
+    /// [`ProposeError::Full`].
     pub fn has_capacity(&self, bytes: usize) -> bool {
         let raft = &self.raw.raft;
         let (entries, held) = (raft.raft_log.last_index() - raft.raft_log.committed, raft.uncommitted_size());

@@ -1,13 +1,13 @@
-//! A group in which nothing happens needs no time: its leader says so with a last heartbeat, and no member counts ticks until
-//! something comes. The caller must know by other means that the nodes of the others are there. It must never rest while a
-//! member lacks something.
+//! Quiescence. An idle Raft group needs no ticks: its leader announces that in a last heartbeat, and no
+//! member counts ticks until something happens. The caller must monitor the other nodes by other means. A
+//! Raft group never quiesces while a member is behind.
 
 use super::Driver;
 use crate::ids::{Index, ReplicaId, Term};
 use crate::message::Message;
 use raft::eraftpb::MessageType;
 
-/// What was true when a rest began. It ends with the first change, whatever made it.
+/// The state when quiescence began. Any change to it ends quiescence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Quiescence {
     term: Term,
@@ -15,8 +15,8 @@ pub(super) struct Quiescence {
 }
 
 impl Driver {
-    /// Has a group rest in which nothing is under way: this replica leads, and each member has answered lately and has
-    /// everything. Says whether it rests.
+    /// Quiesces an idle Raft group: this replica leads, and every member has responded recently and is up to
+    /// date. Returns whether it is quiesced.
     pub fn quiesce(&mut self) -> bool {
         if !self.is_quiesced() && self.is_quiet() {
             self.quiesce = Some(self.current_state());
@@ -25,29 +25,30 @@ impl Driver {
         self.is_quiesced()
     }
 
-    /// Nobody needs to count ticks for this replica, as long as those who would be missed are there: the leader for a follower,
-    /// everybody for a leader.
+    /// Whether this replica needs no ticks, as long as the caller knows that its leader is alive or, on a
+    /// leader, that all members are.
     pub fn is_quiesced(&self) -> bool {
         self.quiesce == Some(self.current_state())
             && self.leader().is_some()
             && self.raw.raft.lead_transferee.is_none()
     }
 
-    /// Ends a rest. A leader's members hear of it at once.
+    /// Ends quiescence. A leader notifies its members at once.
     pub fn wake(&mut self) {
         if self.quiesce.take().is_some() && self.is_leader() {
             self.raw.ping();
         }
     }
 
-    /// The leader of this resting replica is known to be there: as good as a heartbeat.
+    /// Reports that this quiesced replica's leader is known to be alive, which is equivalent to a heartbeat.
     pub fn reset_election_timer(&mut self) {
         if !self.is_leader() {
             self.raw.raft.election_elapsed = 0;
         }
     }
 
-    /// One that abstains lacks something, or will say when it is well again.
+    /// A member that declines transfers is missing something, or must keep reporting until it is healthy
+    /// again.
     fn is_quiet(&self) -> bool {
         let end = self.last_index();
         let has_all = |id| {
@@ -67,7 +68,8 @@ impl Driver {
         Quiescence { term: self.term(), end: self.last_index() }
     }
 
-    /// What a message that was taken means for a rest: only its leader's last heartbeat and the answers to it do not end it.
+    /// Updates quiescence after a message. Anything but the leader's last heartbeat and the responses to it
+    /// ends it.
     pub(super) fn update_quiescence(&mut self, kind: MessageType, last_of: Option<ReplicaId>) {
         match (kind, last_of) {
             (MessageType::MsgHeartbeatResponse, _) => {}
@@ -78,7 +80,7 @@ impl Driver {
         }
     }
 
-    /// Marks the heartbeats of a leader that rests.
+    /// Marks the heartbeats of a quiesced leader.
     pub(super) fn mark_if_quiesced(&self, message: Message) -> Message {
         if self.is_quiesced() { message.quiescing() } else { message }
     }

@@ -1,4 +1,4 @@
-//! Tests of one driver by itself: the way of an entry, what is shared and what is kept.
+//! Tests of a single driver: the path of an entry, payload sharing and memory use.
 
 use super::*;
 use crate::{ConfChange, EntryKind, HardState, ProposeError, Role};
@@ -28,7 +28,7 @@ fn take(driver: &mut Driver) -> Vec<Entry> {
 }
 
 #[test]
-fn a_log_that_has_lost_what_it_acked_does_not_follow_a_commit_beyond_its_end() {
+fn a_log_that_lost_acknowledged_entries_ignores_a_commit_beyond_its_end() {
     let conf = Conf::of_voters([ReplicaId(1), ReplicaId(2)]);
     let restored = Driver::bootstrap(SnapshotPoint { index: Index(1), term: Term(1), conf });
     let mut driver = Driver::new(Config::new(ReplicaId(1), 7), restored);
@@ -45,7 +45,7 @@ fn a_sole_voter_leads_with_its_first_ready_and_commits_what_is_durable() {
     driver.campaign(0);
     assert!(driver.is_leader() && driver.is_sole_voter());
     let index = driver.propose(EntryKind::Batch, Bytes::from_static(b"one")).expect("it leads");
-    assert_eq!(index, Index(3), "behind the first entry of its term");
+    assert_eq!(index, Index(3), "after the first entry of its term");
 
     let ready = driver.take_ready().expect("everything at once");
     assert_eq!(
@@ -91,11 +91,11 @@ fn a_payload_is_never_copied() {
     driver.persisted(ready.number);
     assert_eq!(take(&mut driver)[0].data.as_ptr(), data.as_ptr());
     drop((ready, driver.take_ready()));
-    assert!(data.is_unique(), "and nobody keeps it once it is applied");
+    assert!(data.is_unique(), "no reference remains once it is applied");
 }
 
 #[test]
-fn an_entry_keeps_its_kind_and_place_through_raft() {
+fn an_entry_keeps_its_kind_and_index_through_raft() {
     for kind in [EntryKind::Batch, EntryKind::Command, EntryKind::Conf, EntryKind::Noop] {
         let data = if kind == EntryKind::Noop { Bytes::new() } else { Bytes::from_static(b"payload") };
         let entry = Entry { index: Index(77), term: Term(u32::MAX), kind, data };
@@ -106,7 +106,7 @@ fn an_entry_keeps_its_kind_and_place_through_raft() {
 }
 
 #[test]
-fn what_was_committed_before_a_crash_is_handed_out_again_behind_applied() {
+fn committed_entries_after_the_applied_index_are_redelivered_after_a_crash() {
     let entries: Vec<Entry> = (3..=6)
         .map(|n| Entry {
             index: Index(n),
@@ -137,7 +137,7 @@ fn what_was_committed_before_a_crash_is_handed_out_again_behind_applied() {
 }
 
 #[test]
-fn committed_entries_are_found_whichever_is_asked_first() {
+fn committed_entries_are_delivered_whether_or_not_the_ready_is_taken_first() {
     let mut driver = leader();
     drop(driver.take_ready());
     driver.propose(EntryKind::Batch, Bytes::from_static(b"a")).expect("it leads");
@@ -153,7 +153,7 @@ fn committed_entries_are_found_whichever_is_asked_first() {
 }
 
 #[test]
-fn a_change_is_taken_behind_other_entries_and_a_second_one_appends_nothing() {
+fn a_change_is_appended_after_other_entries_and_a_second_one_is_rejected() {
     let mut driver = leader();
     driver.propose(EntryKind::Batch, Bytes::from_static(b"a")).expect("it leads");
     let (in_force, learner) = (driver.conf_index(), |id| ConfChange::one(ReplicaId(id), Role::Learner));
@@ -165,11 +165,11 @@ fn a_change_is_taken_behind_other_entries_and_a_second_one_appends_nothing() {
     let ready = driver.take_ready().expect("both entries");
     driver.persisted(ready.number);
     take(&mut driver);
-    assert!(driver.needs_ticks(), "a learner is company");
+    assert!(driver.needs_ticks(), "a learner needs heartbeats");
 }
 
 #[test]
-fn a_leader_without_company_needs_no_ticks() {
+fn a_leader_without_other_members_needs_no_ticks() {
     let mut driver = Driver::new(Config::new(ReplicaId(1), 7), fresh());
     assert!(driver.needs_ticks());
     driver.campaign(0);

@@ -15,7 +15,7 @@ fn entry(index: u64, term: u32) -> Entry {
     }
 }
 
-/// Born behind 5.1, with 6..=12 in the terms 1 1 2 2 4 4 4, and nothing applied.
+/// Starts after term 1, index 5, with 6..=12 in the terms 1 1 2 2 4 4 4, and nothing applied.
 fn view() -> LogView {
     let point = SnapshotPoint { index: Index(5), term: Term(1), conf: Conf::of_voters([ReplicaId(1)]) };
     let mut view = LogView::new(Restored::bootstrap(point));
@@ -41,7 +41,7 @@ fn asks(view: &LogView, low: u64, high: u64) -> Vec<u64> {
 }
 
 #[test]
-fn terms_are_answered_for_the_whole_log_whatever_is_in_memory() {
+fn terms_are_known_for_the_whole_log_whatever_is_in_memory() {
     let mut view = view();
     let all = [None, Some(1), Some(1), Some(1), Some(2), Some(2), Some(4), Some(4), Some(4), None];
     assert_eq!(terms(&view), all);
@@ -60,7 +60,7 @@ fn a_new_leaders_entries_replace_the_tail() {
 }
 
 #[test]
-fn a_cut_moves_the_start_and_keeps_its_term() {
+fn compaction_moves_the_start_and_keeps_its_term() {
     let mut view = view();
     let point = view.compact(Index(9));
     assert_eq!((point.index, point.term), (Index(9), Term(2)));
@@ -72,7 +72,7 @@ fn a_cut_moves_the_start_and_keeps_its_term() {
 }
 
 #[test]
-fn a_snapshot_throws_everything_away() {
+fn a_snapshot_discards_the_log() {
     let mut view = view();
     view.note_conf(Index(7), Conf::of_voters([ReplicaId(1), ReplicaId(2)]));
     let conf = Conf::of_voters([ReplicaId(3)]);
@@ -84,14 +84,14 @@ fn a_snapshot_throws_everything_away() {
 }
 
 #[test]
-fn entries_below_memory_are_asked_for_once_and_served_from_the_answer() {
+fn evicted_entries_are_fetched_once_and_served_from_the_result() {
     let mut view = view();
     view.evict(Index(10), 0);
     let ask = |view: &LogView| store_error(view.entries(7, 13, Some(1000), GetEntriesContext::empty(true)));
     assert_eq!(ask(&view), StorageError::LogTemporarilyUnavailable);
     assert_eq!(ask(&view), StorageError::LogTemporarilyUnavailable);
     let wanted = view.take_wanted();
-    assert_eq!(wanted.len(), 1, "the second asks for the same");
+    assert_eq!(wanted.len(), 1, "the second request is a duplicate");
     assert_eq!((wanted[0].first, wanted[0].last, wanted[0].bytes_max), (Index(7), Index(12), 1000));
 
     view.set_fetched(Index(7), vec![entry(7, 1), entry(8, 2)]);
@@ -102,7 +102,7 @@ fn entries_below_memory_are_asked_for_once_and_served_from_the_answer() {
 }
 
 #[test]
-fn an_answer_that_is_not_this_log_is_not_sent() {
+fn a_fetch_result_that_does_not_match_the_log_is_not_sent() {
     let mut view = view();
     view.evict(Index(10), 0);
     for wrong in
@@ -115,7 +115,7 @@ fn an_answer_that_is_not_this_log_is_not_sent() {
 }
 
 #[test]
-fn an_answer_is_forgotten_when_its_tail_is_replaced_or_the_log_begins_anew() {
+fn a_fetch_result_is_dropped_when_the_tail_is_replaced_or_a_snapshot_is_installed() {
     let begin_anew = |view: &mut LogView| {
         view.install(SnapshotPoint { index: Index(6), term: Term(1), conf: Conf::of_voters([ReplicaId(1)]) });
         view.append(&[entry(7, 5), entry(8, 5)]);
@@ -160,7 +160,7 @@ fn a_burst_gives_its_memory_back() {
     assert!(view.bytes <= 200 && view.bytes > 0, "{}", view.bytes);
 }
 
-/// What happens to a log: it grows, its tail is replaced, its head is cut or forgotten.
+/// A log operation: append, replace the tail, compact or evict.
 #[derive(Clone, Debug)]
 enum Act {
     Append(usize),

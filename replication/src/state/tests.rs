@@ -1,4 +1,4 @@
-//! Tests of what boot accepts.
+//! Tests of the validation of recovered state.
 
 use super::*;
 use crate::entry::EntryKind;
@@ -28,7 +28,7 @@ fn with(change: impl FnOnce(&mut Restored)) -> Result<(), RestoredError> {
 }
 
 #[test]
-fn an_honest_disk_is_accepted() {
+fn an_intact_state_is_accepted() {
     assert_eq!(good().check(), Ok(()));
     assert_eq!(Restored::joining().check(), Ok(()));
     let point = SnapshotPoint { index: Index(1), term: Term(1), conf: Conf::of_voters([ReplicaId(7)]) };
@@ -37,7 +37,7 @@ fn an_honest_disk_is_accepted() {
     assert_eq!(
         with(|r| r.terms = r.terms.split_off(1)),
         Ok(()),
-        "the start's own term need not be said twice"
+        "the start's own term may be omitted"
     );
     assert_eq!(with(|r| r.hard_state.term = Term(9)), Ok(()), "a vote in a term without entries");
 }
@@ -71,9 +71,9 @@ fn terms_that_contradict_the_log_are_refused() {
 }
 
 #[test]
-fn damaged_configurations_are_refused() {
+fn corrupt_configurations_are_rejected() {
     let conf = |result| matches!(result, Err(RestoredError::Conf(..)));
     assert!(conf(with(|r| r.start.conf = Conf::default())), "a log without voters");
-    assert!(conf(with(|r| r.confs[0].0 = Index(9))), "a record that is not behind the start");
+    assert!(conf(with(|r| r.confs[0].0 = Index(9))), "a record that is not after the start");
     assert!(conf(with(|r| r.confs[0].1.auto_leave = true)));
 }

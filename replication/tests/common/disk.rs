@@ -1,5 +1,5 @@
-//! A simulated disk: what is durable, and a queue of journal groups that are not. A crash loses groups from the
-//! end of the queue, whole ones only.
+//! A simulated disk: the durable state, and a queue of journal groups that are not durable yet. A crash loses
+//! whole groups from the end of the queue.
 
 use flumen_replication::{Conf, Entry, HardState, Index, ReplicaId, Restored, SnapshotPoint, Term, Write};
 use std::collections::VecDeque;
@@ -7,11 +7,11 @@ use std::collections::VecDeque;
 /// One atomic journal group.
 #[derive(Clone, Debug)]
 pub(crate) enum Group {
-    /// A Ready's.
+    /// The write of a Ready.
     Write(u64, Write),
-    /// Configurations that came into force.
+    /// Configurations that took effect.
     Confs(Vec<(Index, Conf)>),
-    /// The state machine is durable up to here; the configurations up to here stand before it.
+    /// The state machine is durable up to here. The configurations up to here precede this mark.
     Applied(Index),
     /// The log starts here now.
     Start(SnapshotPoint),
@@ -53,7 +53,7 @@ impl Disk {
         }
     }
 
-    /// A snapshot's point is on its way.
+    /// Whether a snapshot is queued.
     pub(crate) fn is_installing(&self) -> bool {
         self.queue.iter().any(|group| matches!(group, Group::Write(_, write) if write.point.is_some()))
     }
@@ -123,7 +123,7 @@ impl Durable {
         self.entries.back().map_or((self.start.index, self.start.term), |entry| (entry.index, entry.term))
     }
 
-    /// Whether the entry of this place and term is here, or was and is cut off.
+    /// Whether the entry with this index and term is here, or was compacted.
     pub(crate) fn has(&self, index: Index, term: Term) -> bool {
         match index.0.checked_sub(self.start.index.0 + 1) {
             Some(at) => self.entries.get(at as usize).is_some_and(|entry| entry.term == term),

@@ -1,5 +1,5 @@
-//! A group of replicas in one process: simulated disks that take whole journal groups or none, a network that is
-//! a bag of messages, and an oracle that remembers everything. Nothing here knows Raft.
+//! The core of the Raft simulator: one Raft group in one process, with simulated disks that write journal
+//! groups atomically, an unordered network, and an oracle that records everything.
 #![allow(dead_code, reason = "each test program uses its own part")]
 
 pub(crate) mod disk;
@@ -18,7 +18,7 @@ use oracle::Oracle;
 use replica::{Behavior, Environment, Replica};
 use std::collections::BTreeMap;
 
-/// SplitMix64: a whole generator in one number.
+/// The SplitMix64 RNG.
 pub(crate) struct Chance(pub(crate) u64);
 
 impl Chance {
@@ -38,7 +38,7 @@ impl Chance {
     }
 }
 
-/// Where every group of the tests is born.
+/// The initial point of every Raft group in the tests.
 pub(crate) const BOOTSTRAP: (Index, Term) = (Index(5), Term(1));
 
 pub(crate) fn id(n: u64) -> ReplicaId {
@@ -57,7 +57,7 @@ pub(crate) fn bootstrap(voters: impl IntoIterator<Item = u64>) -> Restored {
     })
 }
 
-/// Settings small enough that every bound is met.
+/// Settings that are small enough for every limit to be reached.
 pub(crate) fn config(id: ReplicaId) -> Config {
     Config {
         election_ticks: 10,
@@ -77,9 +77,9 @@ pub(crate) fn config(id: ReplicaId) -> Config {
 pub(crate) enum DrainMode {
     /// Everything.
     All,
-    /// What is committed; Readys wait.
+    /// Only committed entries; Readys wait.
     Committed,
-    /// Nothing: several calls come together.
+    /// Nothing, so that several calls are batched.
     Nothing,
 }
 
@@ -94,7 +94,7 @@ fn note_leader(driver: &Driver, notes: &mut Recorder) {
     notes.tell(|| format!("    {} leads in term {}", driver.id(), driver.term()));
 }
 
-/// One group. A replica that is `None` does not exist any more.
+/// One simulated Raft group.
 pub(crate) struct Simulator {
     pub(crate) replicas: BTreeMap<ReplicaId, Replica>,
     pub(crate) wire: Vec<Message>,
@@ -102,18 +102,18 @@ pub(crate) struct Simulator {
     pub(crate) notes: Recorder,
     pub(crate) now: u64,
     pub(crate) drain_mode: DrainMode,
-    /// Of all replicas that are created from now on.
+    /// The behavior of replicas that are created from now on.
     pub(crate) behavior: Behavior,
     written: u64,
 }
 
 impl Simulator {
-    /// A newborn group of these voters.
+    /// A new Raft group with this many voters.
     pub(crate) fn new(voters: u64) -> Simulator {
         Simulator::with_habits(voters, Behavior::default())
     }
 
-    /// The same, on hosts of these habits.
+    /// The same, with the given replica behavior.
     pub(crate) fn with_habits(voters: u64, behavior: Behavior) -> Simulator {
         let mut sim = Simulator {
             replicas: BTreeMap::new(),
@@ -131,7 +131,7 @@ impl Simulator {
         sim
     }
 
-    /// The metadata group creates a replica. A message never does.
+    /// Creates a replica, as the controller would. A message never creates one.
     pub(crate) fn create(&mut self, id: ReplicaId, restored: Restored) {
         let (now, behavior) = (self.now, self.behavior);
         let rank = if behavior.rivals { 0 } else { config(id).rank };
@@ -155,7 +155,7 @@ impl Simulator {
         self.at(n).driver.as_mut().expect("that replica is up")
     }
 
-    /// Takes what a replica has ready: writes to its disk's queue, messages to the wire.
+    /// Moves a replica's pending writes to its disk queue and its messages to the network.
     pub(crate) fn drain(&mut self, id: ReplicaId) {
         let (replicas, mut env) = self.env();
         if let Some(replica) = replicas.get_mut(&id) {
@@ -166,13 +166,13 @@ impl Simulator {
         }
     }
 
-    /// A leader was elected by its group, and what it says is committed is durable on a majority.
+    /// Checks that a leader was validly elected, and that what it commits is durable on a majority.
     fn check_leader(&mut self, id: ReplicaId) {
         self.note_deposed(id);
         let Some(replica) = self.replicas.get(&id) else { return };
         let Some(driver) = replica.driver.as_ref().filter(|driver| driver.is_leader()) else { return };
         let (term, commit, boots) = (driver.term(), driver.commit(), replica.boots);
-        // A sole voter's term counts once it is durable: until then nobody can have heard of it.
+        // A sole voter's term counts once it is durable: until then no other replica can know of it.
         if replica.disk.durable.hard_state.term != term {
             return;
         }
@@ -206,7 +206,8 @@ impl Simulator {
         replica.led = None;
     }
 
-    /// Commit moves by an entry of the leader's own term that a majority of each voter list has on disk.
+    /// Checks that the commit index moved to an entry of the leader's term that a majority of each voter list
+    /// has on disk.
     fn check_commit(&mut self, id: ReplicaId) {
         let replica = &self.replicas[&id];
         let driver = replica.driver.as_ref().expect("it leads");
@@ -215,7 +216,7 @@ impl Simulator {
         assert_eq!(term, driver.term(), "replica {id} counts replicas for an entry of an older term");
         let early = !replica.disk.durable.has(commit, term);
         let mut known = driver.confs().iter().rev().map(|(_, conf)| conf).chain([&driver.start().conf]);
-        // The newest one may have come into force by this very commit.
+        // The newest configuration may have taken effect with this very commit.
         let held = (0..2).any(|_| known.next().is_some_and(|conf| self.has_quorum(conf, commit, term)));
         assert!(held, "replica {id} commits {commit}, which no majority of voters has on disk");
         self.notes.count_times(Kind::AckedEarly, early.into());
@@ -234,7 +235,7 @@ impl Simulator {
         self.sync_as(id, groups, false);
     }
 
-    /// The same; the driver hears of each, or of the last one alone.
+    /// The same; the driver is notified of each group, or only of the last one.
     pub(crate) fn sync_as(&mut self, id: ReplicaId, groups: usize, together: bool) {
         self.drain(id);
         let (replicas, mut env) = self.env();
@@ -251,7 +252,7 @@ impl Simulator {
         self.drain(id);
     }
 
-    /// Delivers one message, if its replica is there and up.
+    /// Delivers one message, if its receiver exists and is up.
     pub(crate) fn deliver(&mut self, message: Message) {
         let to = message.to();
         if let Some(driver) = self.replicas.get_mut(&to).and_then(|replica| replica.driver.as_mut()) {
@@ -260,8 +261,7 @@ impl Simulator {
         self.drain(to);
     }
 
-    /// Everything is delivered and durable at once, `ticks` times: a quiet network and fast disks. Messages to
-    /// and from `cut` are lost.
+    /// Runs `ticks` ticks with instant delivery and instant disks. Messages to and from `cut` are lost.
     pub(crate) fn run_without(&mut self, ticks: usize, cut: &[u64]) {
         for _ in 0..ticks {
             self.now += 1;
@@ -271,7 +271,7 @@ impl Simulator {
         }
     }
 
-    /// Until nothing moves any more without time.
+    /// Delivers and syncs until nothing changes without a tick.
     pub(crate) fn settle_without(&mut self, cut: &[u64]) {
         let all: Vec<ReplicaId> = self.replicas.keys().copied().collect();
         for _ in 0..1000 {
@@ -287,7 +287,7 @@ impl Simulator {
                 }
             }
         }
-        panic!("messages without end");
+        panic!("the messages never stop");
     }
 
     pub(crate) fn run(&mut self, ticks: usize) {
@@ -298,7 +298,7 @@ impl Simulator {
         self.settle_without(&[]);
     }
 
-    /// Delivers what is on the wire for one replica, and drains it.
+    /// Delivers the pending messages for one replica, and drains it.
     pub(crate) fn deliver_to(&mut self, n: u64) {
         let (mine, others) =
             std::mem::take(&mut self.wire).into_iter().partition(|message| message.to() == id(n));
@@ -314,7 +314,7 @@ impl Simulator {
         self.drain(id(n));
     }
 
-    /// Whoever leads in the newest term.
+    /// The leader of the newest term.
     pub(crate) fn leader(&self) -> Option<ReplicaId> {
         let drivers = self.replicas.values().filter_map(|replica| replica.driver.as_ref());
         drivers
@@ -323,7 +323,7 @@ impl Simulator {
             .map(|driver| driver.id())
     }
 
-    /// Ticks until somebody leads.
+    /// Ticks until there is a leader.
     pub(crate) fn elect(&mut self) -> ReplicaId {
         self.elect_without(&[])
     }
@@ -339,7 +339,7 @@ impl Simulator {
         panic!("no leader after 200 ticks");
     }
 
-    /// Makes this replica the leader of a quiet group.
+    /// Makes this replica the leader of an idle Raft group.
     pub(crate) fn elect_this(&mut self, n: u64) {
         let now = self.now;
         self.driver(n).campaign(now);
@@ -352,7 +352,7 @@ impl Simulator {
         assert_eq!(self.leader(), Some(id(n)));
     }
 
-    /// A payload that nobody else proposes.
+    /// A unique payload.
     pub(crate) fn payload(&mut self) -> Bytes {
         self.written += 1;
         Bytes::from(format!("write {}", self.written))
@@ -366,7 +366,7 @@ impl Simulator {
         replica.propose(kind, data, oracle)
     }
 
-    /// A write, and everything it needs to be committed everywhere.
+    /// Proposes an entry and runs until it is committed everywhere.
     pub(crate) fn write(&mut self) -> Index {
         let leader = self.elect();
         let index = self.propose(leader).expect("the leader takes it");
@@ -391,7 +391,7 @@ impl Simulator {
         index
     }
 
-    /// A new replica, from a learner to a voter.
+    /// Adds a replica as a learner, then promotes it.
     pub(crate) fn grow(&mut self, n: u64) {
         self.create(id(n), Restored::joining());
         self.change(&[(n, Role::Learner)], Leave::Auto);

@@ -1,17 +1,17 @@
-//! What happens in a ring: counted by kind, folded into one number, and told as sentences when somebody listens.
-//! It must never change what happens.
+//! The simulator's recorder: event counts, a trace hash, and an optional readable trace. It never affects a
+//! run.
 
 use flumen_replication::{Conf, Counters, ProposeError, ReplicaId};
 use std::hash::{Hash, Hasher};
 
 macro_rules! kinds {
     ($($kind:ident $about:literal)*) => {
-        /// What is counted. None may stay at zero over many seeds.
+        /// The kinds of events that are counted. Each must occur at least once over many seeds.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub(crate) enum Kind { $($kind),* }
 
         impl Kind {
-            /// All of them, with their words.
+            /// All kinds, with their descriptions.
             pub(crate) const ALL: &[(Kind, &str)] = &[$((Kind::$kind, $about)),*];
         }
     };
@@ -23,13 +23,13 @@ kinds! {
     ElectedJoint "leader: elected in a joint configuration"
     ElectedByTransfer "leader: elected by a transfer"
     Voted "leader: a vote given to another"
-    Rivals "leader: another stands for the same term"
+    Rivals "leader: another candidate in the same term"
     Deposed "leader: deposed with writes under way"
     SteppedDown "leader: steps down, its own vote is gone"
     Acked "leader: write acked"
     AckedEarly "leader: commits before its own flush"
     SentEarly "leader: sends entries before its own flush"
-    TransferAsked "leader: asked to hand over"
+    TransferAsked "leader: asked to transfer leadership"
     ConflictQueued "log: conflicting tail replaced, not yet durable"
     ConflictDurable "log: conflicting tail replaced, durable"
     CommitAlone "log: a group with nothing but a commit index"
@@ -38,12 +38,12 @@ kinds! {
     HeadCut "log: head cut"
     FetchAsked "log: entries fetched that left memory"
     FetchLate "log: fetch answered late"
-    FetchRefused "log: answer of a fetch refused, another log"
+    FetchRefused "log: fetch result rejected, log has changed"
     SnapshotSent "snapshot: sent"
     SnapshotSentJoint "snapshot: sent with a joint configuration"
     SnapshotInstalled "snapshot: installed over nothing"
     SnapshotReplaced "snapshot: installed over a log"
-    SnapshotGivenUp "snapshot: given up without a report"
+    SnapshotGivenUp "snapshot: timed out without a report"
     LearnerAdded "change: learner added"
     LearnerRemoved "change: learner removed"
     LearnerPromoted "change: learner promoted"
@@ -64,14 +64,14 @@ kinds! {
     RefusedCondemned "refused: id of a removed replica"
     RefusedQuorum "refused: no live majority would be left"
     Fenced "member: fence proposed behind a removal"
-    Destroyed "member: destroyed behind its fence"
+    Destroyed "member: destroyed after its fence"
     Created "member: created"
     Wiped "member: disk wiped"
-    WipedFenced "member: message for a wiped disk reaches its heir, dropped"
+    WipedFenced "member: message for a wiped disk reaches its replacement, dropped"
     StrayDropped "member: message for another replica dropped"
     Dropped "driver: messages dropped in step"
     Held "driver: messages held for a write"
-    NotWhole "driver: message dropped as not whole"
+    NotWhole "driver: wrongly batched message dropped"
     TermAdopted "driver: term adopted from a pre-vote"
     TickHeld "driver: tick held for a snapshot or a sole voter's log"
     ElectionHeld "driver: election held for the same"
@@ -100,7 +100,7 @@ kinds! {
     Overtaken "net: overtaken"
     LinkCut "net: one-way cut"
     LinkStalled "net: a link stalls"
-    Isolated "net: a replica speaks to nobody, or hears nobody"
+    Isolated "net: a replica cannot send, or cannot receive"
     Stalled "node: stalls"
     Healed "healed"
 }
@@ -125,7 +125,7 @@ impl Counts {
     }
 }
 
-/// SplitMix64's finalizer as a hasher: the same everywhere, in every build.
+/// SplitMix64's finalizer as a hasher, which is the same on every platform and build.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Fold(pub(crate) u64);
 
@@ -149,26 +149,26 @@ impl Hasher for Fold {
     }
 }
 
-/// See the head of this file.
+/// The record of one run.
 #[derive(Debug, Default)]
 pub(crate) struct Recorder {
     pub(crate) counts: Counts,
-    /// Everything that happened, in one number.
+    /// The hash of all events.
     pub(crate) trace: Fold,
-    /// How many things happened.
+    /// The number of events.
     pub(crate) events: u64,
-    /// Sentences, if somebody listens.
+    /// The readable trace, if it is enabled.
     pub(crate) trace_lines: Option<Vec<String>>,
     hushed: bool,
-    /// Something rare just happened to this replica: a good moment for a crash.
+    /// A rare event just happened on this replica: a good moment for a crash.
     pub(crate) crash_hint: Option<ReplicaId>,
-    /// And it was among the rarest.
+    /// It was one of the rarest events.
     pub(crate) is_keen: bool,
-    /// This replica led until now, and has writes under way: a good moment to stand for election.
+    /// This replica was just deposed and has writes in flight: a good moment to campaign.
     pub(crate) deposed: Option<ReplicaId>,
-    /// This replica stands for election, and has voted for itself.
+    /// This replica is campaigning and has voted for itself.
     pub(crate) stands: Option<ReplicaId>,
-    /// Whom leadership was last handed to.
+    /// The target of the last leadership transfer.
     pub(crate) transfer_to: Option<ReplicaId>,
 }
 
@@ -181,7 +181,7 @@ impl Recorder {
         self.counts.0[kind as usize] += times;
     }
 
-    /// Something happened that belongs to the trace.
+    /// Adds an event to the trace hash.
     pub(crate) fn fold(&mut self, what: impl Hash) {
         self.events += 1;
         what.hash(&mut self.trace);
@@ -193,12 +193,12 @@ impl Recorder {
         }
     }
 
-    /// The next thing happens.
+    /// Clears the hints before the next action.
     pub(crate) fn begin(&mut self) {
         (self.crash_hint, self.is_keen, self.deposed, self.stands) = (None, false, None, None);
     }
 
-    /// Nothing more is told.
+    /// Stops the readable trace.
     pub(crate) fn hush(&mut self) {
         self.hushed = true;
     }
@@ -214,11 +214,11 @@ impl Recorder {
             ProposeError::NotCaughtUp(_) => Kind::RefusedNotCaughtUp,
             ProposeError::RemovedId(_) => Kind::RefusedCondemned,
             ProposeError::QuorumAtRisk => Kind::RefusedQuorum,
-            ProposeError::Invalid => panic!("a change that names nobody was proposed"),
+            ProposeError::Invalid => panic!("an empty change was proposed"),
         });
     }
 
-    /// The group went from one configuration to the next.
+    /// Counts a change from one configuration to the next.
     pub(crate) fn changed(&mut self, before: &Conf, after: &Conf) {
         let gone = |id: &&ReplicaId| !after.is_member(**id);
         for learner in before.learners.iter().filter(|id| !after.learners.contains(id)) {
@@ -249,7 +249,7 @@ impl Recorder {
         }
     }
 
-    /// What a driver alone has seen; it is gone now.
+    /// Adds the counters of a driver that is being dropped.
     pub(crate) fn tally(&mut self, tally: Counters) {
         let all = [
             (Kind::NotWhole, tally.messages_malformed),

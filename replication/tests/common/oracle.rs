@@ -7,18 +7,18 @@ use std::collections::BTreeMap;
 
 #[derive(Default)]
 pub(crate) struct Oracle {
-    /// What is committed at each index, and in which term somebody first knew it.
+    /// The committed entry at each index, and the term in which a replica first knew that.
     committed: BTreeMap<Index, (Entry, Term)>,
-    /// The one entry of each place and term, once it left its replica or reached a disk.
+    /// The unique entry of each index and term, once it was sent or reached a disk.
     entries: BTreeMap<(Index, Term), Entry>,
     /// Acked by a leader.
     acked: BTreeMap<Index, Bytes>,
-    /// Proposed and waiting for its ack: by term, place and proposer.
+    /// Proposals that wait for an acknowledgement, by term and index, with their proposer.
     proposed: BTreeMap<(Term, Index), (Bytes, (ReplicaId, u64))>,
     leaders: BTreeMap<Term, (ReplicaId, u64)>,
-    /// Who stood for election in the newest terms.
+    /// The last candidate of each term.
     candidates: BTreeMap<Term, ReplicaId>,
-    /// The configuration that each change leads to, or that it was refused.
+    /// The configuration that each change leads to; `None` if it was rejected.
     confs: BTreeMap<Index, Option<Conf>>,
     pub(crate) acks: usize,
 }
@@ -52,7 +52,7 @@ impl Oracle {
         first
     }
 
-    /// A replica got a snapshot: its log begins behind `point`.
+    /// A replica installed a snapshot: its log starts after `point`.
     pub(crate) fn installed(&self, point: &SnapshotPoint) {
         if let Some((entry, _)) = self.committed.get(&point.index) {
             assert_eq!(entry.term, point.term, "a snapshot of another log at {}", point.index);
@@ -64,11 +64,12 @@ impl Oracle {
     }
 
     pub(crate) fn proposed(&mut self, index: Index, driver: &Driver, boot: u64, data: Bytes) {
-        // A sole voter may lose a term that nobody has seen, and use it again.
+        // A sole voter may lose a term that no other replica has seen, and reuse it.
         self.proposed.insert((driver.term(), index), (data, (driver.id(), boot)));
     }
 
-    /// A leader says that everything up to `commit` is committed: it would ack now. Gives how many it acks.
+    /// Records that a leader would now acknowledge everything up to its commit index. Returns the number of
+    /// new acknowledgements.
     pub(crate) fn leads(&mut self, driver: &Driver, boot: u64) -> usize {
         let term = driver.term();
         let known = *self.leaders.entry(term).or_insert((driver.id(), boot));
@@ -79,7 +80,7 @@ impl Oracle {
         for key in due {
             let (data, proposer) = self.proposed.remove(&key).expect("just seen");
             if proposer != known {
-                continue; // Crashed since: nobody waits any more.
+                continue; // The proposer has crashed since, so no client waits.
             }
             if let Some((committed, _)) = self.committed.get(&key.1) {
                 assert_eq!(committed.data, data, "another entry is committed than the one acked");
@@ -91,8 +92,8 @@ impl Oracle {
         acks
     }
 
-    /// A new leader has every entry that was committed before its term. (It may be an old one, that hears of its
-    /// election late.)
+    /// Checks that a new leader has every entry that was committed before its term. (It may be a stale leader
+    /// that learns of its election late.)
     pub(crate) fn new_leader(&self, driver: &Driver) {
         let after_start = self.committed.range(driver.start().index.next()..);
         for (index, (entry, _)) in after_start.filter(|(_, (_, known))| *known < driver.term()) {
@@ -105,7 +106,7 @@ impl Oracle {
         self.candidates.insert(term, id).is_some_and(|other| other != id)
     }
 
-    /// At the end: everything acked is committed, and this far.
+    /// The final check: every acknowledged entry is committed, and at or below `applied`.
     pub(crate) fn check_acks(&self, applied: Index) {
         for (index, data) in &self.acked {
             assert!(*index <= applied, "acked entry {index} was lost");
@@ -114,12 +115,12 @@ impl Oracle {
         }
     }
 
-    /// The configurations that came into force, newest first, without their learners.
+    /// The configurations that took effect, newest first, without their learners.
     pub(crate) fn confs(&self) -> impl Iterator<Item = &Conf> {
         self.confs.values().rev().flatten()
     }
 
-    /// The last index that is known to be committed, and the configuration there.
+    /// The last entry that is known to be committed.
     pub(crate) fn end(&self) -> Option<&Entry> {
         self.committed.last_key_value().map(|(_, (entry, _))| entry)
     }
@@ -135,7 +136,7 @@ impl Oracle {
     }
 }
 
-/// A replica that joined by a snapshot may know a learner a little before its change: itself.
+/// Drops the learners, because a replica that joined by a snapshot lists itself as one before that change.
 fn voting(conf: &Conf) -> Conf {
     Conf { learners: Vec::new(), ..conf.clone() }
 }

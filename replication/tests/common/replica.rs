@@ -1,4 +1,4 @@
-//! One replica of a ring: a driver that may be down, its disk, and how far its state machine is.
+//! One simulated replica: a driver that may be down, its disk, and its state machine's progress.
 
 use super::DrainMode;
 use super::disk::{Disk, Group};
@@ -10,7 +10,7 @@ use flumen_replication::{
 };
 use std::collections::VecDeque;
 
-/// What a replica shares with the others of its ring.
+/// What a replica shares with the others of its simulation.
 pub(crate) struct Environment<'a> {
     pub(crate) wire: &'a mut Vec<Message>,
     pub(crate) oracle: &'a mut Oracle,
@@ -18,16 +18,16 @@ pub(crate) struct Environment<'a> {
     pub(crate) drain_mode: DrainMode,
 }
 
-/// How a replica's host is.
+/// The behavior of a replica's caller.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Behavior {
-    /// It applies what is committed when it has time.
+    /// It applies committed entries late.
     pub(crate) applies_late: bool,
     /// Its reads take time.
     pub(crate) reads_late: bool,
-    /// It stands for election as soon as the others.
+    /// It has the same election rank as the others.
     pub(crate) rivals: bool,
-    /// A snapshot of its log offers how far it has applied, not where the log starts.
+    /// Its snapshots use the applied index instead of the log start.
     pub(crate) offers_newest: bool,
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct Replica {
     due: Option<Index>,
     /// The last entry that is written or queued.
     written: Index,
-    /// What the disk has read, and the driver has not got yet.
+    /// Fetch results that the driver has not received yet.
     answers: VecDeque<(Fetch, Vec<Entry>)>,
 }
 
@@ -199,7 +199,7 @@ impl Replica {
         if let Some(term) = message.durable_term() {
             assert!(
                 term <= durable.hard_state.term,
-                "a message speaks in a term that is not durable: {message:?}"
+                "a message carries a term that is not durable: {message:?}"
             );
         }
         if message.vote_term() == Some(durable.hard_state.term) {
@@ -224,7 +224,7 @@ impl Replica {
         env.wire.push(over_the_wire(&message));
     }
 
-    /// Every other snapshot, if at all.
+    /// Replaces the point of every other snapshot, if that behavior is enabled.
     fn with_later_point(&self, message: Message) -> Message {
         let driver = self.driver.as_ref().filter(|_| self.behavior.offers_newest && message.is_snapshot());
         let applied = driver.map(Driver::applied_index).filter(|index| index.0.is_multiple_of(2));
@@ -261,7 +261,7 @@ impl Replica {
         }
     }
 
-    /// The state machine has time for what was handed out.
+    /// Lets a late state machine apply what it was handed.
     pub(crate) fn apply(&mut self) {
         if let (Some(driver), Some(last)) = (self.driver.as_mut(), self.due.take()) {
             driver.applied(last);
@@ -281,7 +281,7 @@ impl Replica {
         }
     }
 
-    /// A read is done, of what was on the disk when it was asked for.
+    /// Completes a read, with what was on the disk when it was requested.
     pub(crate) fn answer(&mut self, notes: &mut Recorder) {
         if let (Some(driver), Some((fetch, entries))) = (self.driver.as_mut(), self.answers.pop_front()) {
             notes.count(Kind::FetchLate);
@@ -289,7 +289,8 @@ impl Replica {
         }
     }
 
-    /// Up to `groups` of the queue become durable. The driver hears of each, or of the last one alone.
+    /// Makes up to `groups` queued journal groups durable. The driver is notified of each, or only of the
+    /// last one.
     pub(crate) fn sync(&mut self, groups: usize, together: bool, env: &mut Environment<'_>) {
         let mut newest = None;
         for _ in 0..groups {
@@ -324,8 +325,8 @@ impl Replica {
         }
     }
 
-    /// Queues a mark of how far the state machine is, and a cut of the log `behind` entries before it. The
-    /// records of configurations go before the mark, newer ones too.
+    /// Queues an applied mark, and a compaction `behind` entries before it. The configuration records precede
+    /// the mark, including newer ones.
     pub(crate) fn checkpoint(&mut self, behind: Option<u64>) {
         let Some(driver) = self.driver.as_ref().filter(|_| !self.disk.is_installing()) else { return };
         let applied = driver.applied_index();
@@ -344,13 +345,13 @@ impl Replica {
     }
 }
 
-/// Whatever a driver says comes back equal from its bytes, and leaves none of them.
+/// Checks that a message round-trips through the codec without leftover bytes.
 fn over_the_wire(message: &Message) -> Message {
     let mut heads = BytesMut::new();
     message.encode(&mut heads);
     let mut payloads = Bytes::from(message.payloads().map(|data| &data[..]).collect::<Vec<_>>().concat());
     let mut heads = &heads[..];
-    let heard = Message::decode(&mut heads, &mut payloads).expect("a driver keeps the rules");
+    let heard = Message::decode(&mut heads, &mut payloads).expect("a driver sends valid messages");
     assert!(&heard == message && heads.is_empty() && payloads.is_empty(), "{message:?} came as {heard:?}");
     heard
 }
@@ -358,7 +359,7 @@ fn over_the_wire(message: &Message) -> Message {
 fn note_change(index: Index, driver: &Driver, env: &mut Environment<'_>) {
     let confs = driver.confs();
     let Some(at) = confs.iter().position(|(known, _)| *known == index) else {
-        return; // Refused, on every replica alike.
+        return; // The change was rejected, on every replica alike.
     };
     let before: &Conf = at.checked_sub(1).map_or(&driver.start().conf, |before| &confs[before].1);
     env.notes.changed(before, &confs[at].1);
@@ -366,7 +367,7 @@ fn note_change(index: Index, driver: &Driver, env: &mut Environment<'_>) {
     env.notes.tell(|| format!("    the configuration at {index} is {}", members(&confs[at].1)));
 }
 
-/// A configuration in words.
+/// Formats a configuration.
 pub(crate) fn members(conf: &Conf) -> String {
     let list = |ids: &[ReplicaId]| ids.iter().map(ReplicaId::to_string).collect::<Vec<_>>().join(" ");
     let mut words = format!("voters {}", list(&conf.voters));

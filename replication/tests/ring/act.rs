@@ -1,11 +1,12 @@
-//! Everything that can happen in a ring, as values. A run is a list of them: played again it gives the same run,
-//! and with some left out a smaller one. What makes no sense any more when it is played does nothing.
+//! The simulator's actions. A run is a list of them: replaying it gives the same run, and omitting some gives
+//! a smaller one. An action that no longer applies does nothing.
 
 use crate::common::DrainMode;
 use flumen_replication::{ConfChange, Index, ReplicaId, Role};
 use std::fmt;
 
-/// One message on the wire: so many others of the same link were sent before it and are still under way.
+/// Identifies a message in flight by its link and the number of earlier messages still in flight on that
+/// link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct MessageRef {
     pub(crate) from: ReplicaId,
@@ -13,49 +14,49 @@ pub(crate) struct MessageRef {
     pub(crate) nth: usize,
 }
 
-/// See the head of this file.
+/// One step of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Action {
-    /// Time passes; callers take from their drivers like this from now on.
+    /// Time passes, and callers drain their drivers in this mode from now on.
     Time(DrainMode),
     Tick(ReplicaId),
     /// The caller takes everything that the driver has ready.
     Drain(ReplicaId),
-    /// So many journal groups become durable; the driver hears of each, or of the last alone.
+    /// This many journal groups become durable; the driver is notified of each, or only of the last.
     Sync(ReplicaId, usize, bool),
     Deliver(MessageRef),
-    /// Lost; the sender is told, or not.
+    /// A message is lost, with or without a report to its sender.
     Lose(MessageRef, bool),
     Repeat(MessageRef),
-    /// Brought to a replica that it is not for.
+    /// A message is delivered to the wrong replica.
     Stray(MessageRef, ReplicaId),
     Propose(ReplicaId),
-    /// Told to stand for election.
+    /// A replica is told to campaign.
     Campaign(ReplicaId),
     Transfer(ReplicaId, ReplicaId),
-    /// A change that was made for the configuration of this index.
+    /// A change that is based on the configuration at this index.
     Change(ReplicaId, Index, ConfChange),
     Leave(ReplicaId),
-    /// A fence behind the removal of the second.
+    /// A fence after the removal of the second replica.
     Fence(ReplicaId, ReplicaId),
     Create(ReplicaId),
     /// Destroyed, if its fence is committed.
     Destroy(ReplicaId),
-    /// A mark of what is applied, and a cut so many entries behind it.
+    /// An applied mark, and a compaction this many entries before it.
     Checkpoint(ReplicaId, Option<u64>),
     /// A late state machine applies what it was handed.
     Apply(ReplicaId),
-    /// A late read is done.
+    /// A late read completes.
     Answer(ReplicaId),
-    /// So many of the queued journal groups had reached the disk.
+    /// A crash, after this many of the queued journal groups had reached the disk.
     Crash(ReplicaId, usize),
     Boot(ReplicaId),
-    /// A disk is lost for ever, if the others can do without it.
+    /// A disk is lost permanently, if the others keep a quorum.
     Wipe(ReplicaId),
 }
 
 impl Action {
-    /// The replica that it happens to.
+    /// The replica that it affects.
     pub(crate) fn who(&self) -> Option<ReplicaId> {
         match self {
             Action::Time(_) => None,
@@ -107,7 +108,7 @@ impl fmt::Display for Action {
             Action::Stray(message_ref, receiver) => write!(f, "{message_ref} is brought to {receiver}"),
             Action::Propose(id) => write!(f, "{id} is given a write"),
             Action::Campaign(id) => write!(f, "{id} is told to stand for election"),
-            Action::Transfer(id, to) => write!(f, "{id} is asked to hand over to {to}"),
+            Action::Transfer(id, to) => write!(f, "{id} is asked to transfer leadership to {to}"),
             Action::Change(id, made_for, change) => {
                 write!(f, "{id} is asked, for the configuration at {made_for}, to make")?;
                 for (id, role) in &change.roles {
@@ -121,7 +122,7 @@ impl fmt::Display for Action {
                 write!(f, " ({:?})", change.leave)
             }
             Action::Leave(id) => write!(f, "{id} is asked to leave the joint configuration"),
-            Action::Fence(id, gone) => write!(f, "{id} is asked for a fence behind the removal of {gone}"),
+            Action::Fence(id, gone) => write!(f, "{id} is asked for a fence after the removal of {gone}"),
             Action::Create(id) => write!(f, "{id} is created, empty"),
             Action::Destroy(id) => write!(f, "{id} is destroyed"),
             Action::Checkpoint(id, None) => write!(f, "{id} marks what it has applied"),
@@ -132,7 +133,7 @@ impl fmt::Display for Action {
             Action::Answer(id) => write!(f, "{id}: a read is done"),
             Action::Crash(id, kept) => write!(f, "{id} CRASHES; {kept} of its queued groups are on disk"),
             Action::Boot(id) => write!(f, "{id} BOOTS"),
-            Action::Wipe(id) => write!(f, "{id} LOSES ITS DISK for ever"),
+            Action::Wipe(id) => write!(f, "{id} LOSES ITS DISK permanently"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! One group while acts are played on it. No chance: the same acts give the same group.
+//! The execution of actions on one Raft group. It is deterministic: the same actions give the same state.
 
 use super::act::{Action, MessageRef};
 use super::staff::Membership;
@@ -7,13 +7,13 @@ use crate::common::replica::Behavior;
 use crate::common::{DrainMode, Simulator};
 use flumen_replication::{ConfChange, Driver, Index, Message, ReplicaId, Restored, Role};
 
-/// Messages on the wire at most; older ones are lost.
+/// The maximum number of messages in flight; the oldest are lost.
 const WIRE_MAX: usize = 300;
 const WIRE_LOST: usize = 100;
-/// A learner that lacks more than this is promoted blind. The driver's own bound, said again.
+/// Promoting a learner that lags by more than this is a violation. It repeats the driver's own limit.
 const BLIND_ENTRIES: u64 = 64;
 
-/// See the head of this file.
+/// A simulated Raft group and its membership records.
 pub(crate) struct Replay {
     pub(crate) sim: Simulator,
     pub(crate) membership: Membership,
@@ -37,7 +37,7 @@ impl Replay {
         self.sim.replicas.get_mut(&id).and_then(|replica| replica.driver.as_mut())
     }
 
-    /// Plays one act.
+    /// Executes one action.
     pub(crate) fn play(&mut self, action: &Action) {
         let now = self.sim.now;
         self.sim.notes.fold(action);
@@ -102,7 +102,7 @@ impl Replay {
             self.sim.wire.push(message.clone());
         }
         match self.membership.replacements.get(&message_ref.to).copied() {
-            // The node is there, with a new disk and a new replica.
+            // The node is up, with a new disk and a new replica.
             Some(replacement) => {
                 self.deliver_misrouted(message, replacement);
                 self.sim.notes.count(Kind::WipedFenced);
@@ -130,7 +130,7 @@ impl Replay {
         self.sim.notes.count(Kind::StrayDropped);
     }
 
-    /// A replica never moves by what another was told.
+    /// Checks that a message for another replica has no effect.
     fn deliver_misrouted(&mut self, message: Message, receiver: ReplicaId) {
         if let Some(driver) = self.driver_mut(receiver) {
             let before = (driver.term(), driver.leader(), driver.commit(), driver.last_index());
@@ -180,7 +180,7 @@ impl Replay {
         }
     }
 
-    /// What a leader must refuse was not taken.
+    /// Checks that the leader did not accept a change that it must reject.
     fn check_change(&self, id: ReplicaId, made_for: Index, change: &ConfChange) {
         let driver = self.driver(id).expect("it leads");
         assert_eq!(made_for, driver.conf_index(), "a change for another configuration was taken");
@@ -300,12 +300,12 @@ impl Replay {
         }
     }
 
-    /// At the end: what the drivers have counted.
+    /// Adds the drivers' counters at the end of a run.
     pub(crate) fn fold_tallies(&mut self) {
         self.all().into_iter().for_each(|id| self.fold_tally(id));
     }
 
-    /// Folds what can be seen into the trace.
+    /// Adds the observable state to the trace hash.
     pub(crate) fn note(&mut self) {
         let Simulator { replicas, notes, wire, .. } = &mut self.sim;
         for driver in replicas.values().filter_map(|replica| replica.driver.as_ref()) {

@@ -1,4 +1,5 @@
-//! After the last fault: nothing is lost any more, and everything must come together. No chance here.
+//! The healing phase after the last fault: nothing is lost any more, and all replicas must converge. It uses
+//! no randomness.
 
 use super::game::Replay;
 use crate::common::notes::Kind;
@@ -6,16 +7,17 @@ use crate::common::replica::Behavior;
 use crate::common::{DrainMode, Simulator};
 use flumen_replication::{Index, ReplicaId};
 
-/// Ticks until everything must have come together. The worst that was ever seen is far below.
+/// The deadline for convergence, far above the worst observed case.
 const TICKS_MAX: usize = 4_000;
-/// So many of them are told; a group that is stuck then only says the same again.
+/// Only this many ticks are traced; a stuck Raft group would only repeat itself.
 const TICKS_TOLD: usize = 25;
 
 impl Replay {
-    /// All members are up, out of joint, agree, and have a new write. Gives the ticks that it took.
+    /// Runs until all members are up, have left any joint configuration, agree, and have applied a new write.
+    /// Returns the ticks that it took.
     ///
     /// # Panics
-    /// When it takes too long: the group is stuck.
+    /// If it takes too long: the Raft group is stuck.
     pub(crate) fn heal(&mut self) -> usize {
         self.begin_healing();
         let mut goal = None;

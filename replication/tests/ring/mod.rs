@@ -1,9 +1,10 @@
-//! The ring: whole groups of shipped drivers under a seeded scheduler. Messages are lost, repeated, reordered and
-//! brought to the wrong door, links are cut one way, disks lose whole journal groups, replicas stall, crash at bad
-//! moments, boot, join, leave, vote, learn and lose their disks for ever. An oracle watches every step; afterwards
-//! everything must heal. One seed gives one run: what happens in it is a list of acts, so that it can be told and
-//! made smaller.
-#![allow(dead_code, reason = "the tests and the command use each their own part")]
+//! The Raft simulator: whole Raft groups of real drivers under a seeded scheduler.
+//!
+//! Messages are lost, duplicated, reordered and misrouted, links are cut one way, and disks lose whole
+//! journal groups. Replicas stall, crash at bad moments, restart, join, leave, change roles and lose their
+//! disks permanently. An oracle checks every step, and afterwards the Raft group must heal. One seed gives
+//! one run, which is a list of actions that can be printed and shrunk.
+#![allow(dead_code, reason = "the tests and the command each use their own part")]
 
 pub(crate) mod act;
 pub(crate) mod game;

@@ -1,5 +1,5 @@
-//! What a run is like: the modes by name, and the temper that each seed draws within its mode. Rare faults need
-//! modes of their own: crashes five times as often, one voter, many voters, many steps.
+//! The simulator's modes, and the fault rates that each seed draws within its mode. Rare faults need their
+//! own modes: five times the crashes, one voter, many voters, many steps.
 
 use crate::common::Chance;
 
@@ -11,7 +11,7 @@ pub(crate) struct Mode {
     pub(crate) voters_first: u64,
     pub(crate) voters_min: usize,
     pub(crate) voters_max: usize,
-    /// A crash of a replica in so many steps.
+    /// A replica crashes once in this many steps.
     pub(crate) crash_one_in: usize,
     pub(crate) steps: usize,
 }
@@ -27,7 +27,7 @@ const fn mode(
     Mode { name, about, voters_first, voters_min, voters_max, crash_one_in, steps }
 }
 
-/// All modes. Seeds take them by turns.
+/// All modes. Seeds rotate through them.
 pub(crate) const MODES: &[Mode] = &[
     mode("normal", "3 to 5 voters", (3, 3, 5), 1_250, 800),
     mode("solo", "1 to 3 voters", (1, 1, 3), 1_250, 800),
@@ -40,7 +40,7 @@ pub(crate) const MODES: &[Mode] = &[
 ];
 
 impl Mode {
-    /// The mode that a seed takes.
+    /// The mode of a seed.
     pub(crate) fn of(seed: u64) -> &'static Mode {
         &MODES[(seed % MODES.len() as u64) as usize]
     }
@@ -51,14 +51,14 @@ impl Mode {
     }
 }
 
-/// How often each thing happens in one run: one in so many.
+/// How often each event happens in one run, as one in so many.
 #[derive(Clone, Debug)]
 pub(crate) struct FaultRates {
     pub(crate) tick_lost: usize,
     pub(crate) sync: usize,
     pub(crate) sync_groups: usize,
     pub(crate) syncs_together: bool,
-    /// Replicas of this rest have a slow disk, if any.
+    /// Replicas whose id has this remainder modulo 3 have a slow disk.
     pub(crate) slow_disk: Option<u64>,
     pub(crate) deliveries: usize,
     pub(crate) lose: usize,
@@ -68,37 +68,37 @@ pub(crate) struct FaultRates {
     pub(crate) mend: usize,
     /// A link stalls: its messages come late and together.
     pub(crate) link_stall: usize,
-    /// A replica's words reach nobody, or nobody's words reach it.
+    /// A replica cannot send, or cannot receive.
     pub(crate) island: usize,
     pub(crate) island_span: usize,
-    /// A candidate is cut off as soon as it stands.
+    /// A candidate is isolated as soon as it campaigns.
     pub(crate) candidates_lost: usize,
     pub(crate) stall: usize,
     pub(crate) writes: usize,
     pub(crate) reconfigure: usize,
-    /// A joint configuration is left when asked so often.
+    /// The rate of requests to leave a joint configuration.
     pub(crate) leave: usize,
     pub(crate) transfer: usize,
     pub(crate) campaign: usize,
     pub(crate) checkpoint: usize,
-    /// A cut leaves fewer entries than this before the applied mark.
+    /// The scale of the number of entries that a compaction leaves before the applied mark.
     pub(crate) behind: usize,
     pub(crate) wipe: usize,
     pub(crate) boot: usize,
     /// A crash right after something rare.
     pub(crate) crash_hint: usize,
-    /// A crash of all at once, of so many crashes.
+    /// One in this many crashes takes down all replicas.
     pub(crate) everybody: usize,
-    /// Calls come together: of three steps, so many without haste.
+    /// How often callers batch calls instead of draining after each, from 0 (never) to 2.
     pub(crate) leisure: usize,
     pub(crate) applies_late: bool,
     pub(crate) reads_late: bool,
-    /// All stand for election at the same time.
+    /// All replicas have the same election rank.
     pub(crate) rivals: bool,
 }
 
 impl FaultRates {
-    /// A seed's own.
+    /// Draws the rates of a seed.
     pub(crate) fn drawn(rng: &mut Chance, mode: &Mode) -> FaultRates {
         let hot = mode.crash_one_in < 500;
         let mut one = |of: &[usize]| of[rng.below(of.len())];

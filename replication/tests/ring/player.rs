@@ -1,5 +1,5 @@
-//! Draws what happens next: one seed's chance, in one mode, with one temper. It plays each act as soon as it is
-//! drawn and keeps it; what it looks at before it draws is the group itself.
+//! The generator of a run: it draws actions from one seed, with that seed's mode and fault rates. Each action
+//! depends on the Raft group's current state, and is executed and recorded as soon as it is drawn.
 
 use super::act::{Action, MessageRef};
 use super::game::Replay;
@@ -10,7 +10,7 @@ use crate::common::{Chance, DrainMode};
 use flumen_replication::{Conf, ConfChange, Index, Leave, ReplicaId, Role};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Learners at most, so that nothing grows without end.
+/// The maximum number of learners, which bounds the Raft group's size.
 const LEARNERS_MAX: usize = 3;
 
 #[derive(Clone, Copy)]
@@ -20,7 +20,7 @@ struct Isolation {
     deaf: bool,
 }
 
-/// See the head of this file.
+/// The state of the action generator.
 pub(crate) struct Generator {
     pub(crate) game: Replay,
     pub(crate) actions: Vec<Action>,
@@ -29,11 +29,11 @@ pub(crate) struct Generator {
     rates: FaultRates,
     /// Messages from the first to the second are lost.
     cuts: BTreeSet<(ReplicaId, ReplicaId)>,
-    /// Replicas that are cut off, until when and how.
+    /// Isolated replicas, with the duration and direction.
     isolations: BTreeMap<ReplicaId, Isolation>,
     /// Until when a replica does nothing.
     stalled: BTreeMap<ReplicaId, u64>,
-    /// Until when a link brings nothing.
+    /// Until when a link delivers nothing.
     stalled_links: BTreeMap<(ReplicaId, ReplicaId), u64>,
     voters_wanted: usize,
 }
@@ -56,19 +56,19 @@ impl Generator {
         }
     }
 
-    /// A seed's own chance.
+    /// The RNG of a seed.
     pub(crate) fn chance(seed: u64) -> Chance {
         Chance(seed.wrapping_mul(0x1234_5678_9abc_def1))
     }
 
-    /// Everything but the healing.
+    /// Runs all steps before the healing phase.
     pub(crate) fn play_all(&mut self) {
         (0..self.mode.steps).for_each(|_| self.step());
     }
 
     fn action(&mut self, action: Action) {
         self.game.sim.notes.begin();
-        // Kept first: if it is the one that fails, it is the last of the story.
+        // Record it first, so that a failing action is the last of the trace.
         self.actions.push(action);
         let action = self.actions.last().expect("just kept");
         self.game.play(action);
@@ -89,7 +89,7 @@ impl Generator {
         }
     }
 
-    /// A crash at a bad moment, and mostly up again at once.
+    /// Crashes a replica at a bad moment, and usually restarts it at once.
     fn crash_now(&mut self, id: ReplicaId) {
         self.game.sim.notes.count(Kind::CrashedSpark);
         self.crash(id);
@@ -195,7 +195,7 @@ impl Generator {
         }
     }
 
-    /// Any message on the wire.
+    /// Picks a random message in flight.
     fn message_ref(&mut self) -> MessageRef {
         let wire = &self.game.sim.wire;
         let at = self.rng.below(wire.len());
@@ -211,7 +211,7 @@ impl Generator {
             self.game.sim.notes.count(Kind::LinkCut);
         }
         if self.rng.one_in(self.rates.island) {
-            // Rather a leader: what it appends then, others will replace.
+            // Prefer a leader, because others will replace what it appends meanwhile.
             let leader = self.game.sim.leader().filter(|_| !self.rng.one_in(4));
             let lonely = leader.unwrap_or_else(|| self.any());
             self.isolate(lonely);
@@ -232,7 +232,7 @@ impl Generator {
         }
     }
 
-    /// Nobody hears it, or it hears nobody, for a while.
+    /// Cuts a replica's outbound or inbound messages for a while.
     fn isolate(&mut self, lonely: ReplicaId) {
         let until = self.game.sim.now + 10 + self.rng.below(self.rates.island_span) as u64;
         let (mute, deaf) = (!self.rng.one_in(4), self.rng.one_in(2));
@@ -247,7 +247,7 @@ impl Generator {
         lonely || self.cuts.contains(&(from, to))
     }
 
-    /// Crashes, boots, checkpoints, cut logs, lost disks.
+    /// Injects crashes, restarts, checkpoints, compactions and lost disks.
     fn disturb(&mut self, id: ReplicaId) {
         let Some(replica) = self.game.sim.replicas.get(&id) else { return };
         if replica.driver.is_none() {
@@ -269,7 +269,8 @@ impl Generator {
         } else if self.rng.one_in(self.rates.wipe) {
             self.action(Action::Wipe(id));
             if self.game.membership.dead.contains(&id) && self.rng.one_in(2) {
-                // Whoever has just learned that it can do without forgets it again.
+                // Crash all replicas, so that they forget the non-durable knowledge that made this disk
+                // dispensable.
                 self.game.sim.notes.count(Kind::CrashedAll);
                 self.game.all().into_iter().for_each(|id| self.action(Action::Crash(id, 0)));
             }
@@ -290,7 +291,7 @@ impl Generator {
         self.action(Action::Crash(id, kept));
     }
 
-    /// What the metadata group asks of whoever says that it leads.
+    /// Makes the requests that the controller would make of a replica that claims to lead.
     fn reconfigure(&mut self, leader: ReplicaId) {
         self.dismiss(leader);
         let Some(driver) = self.game.driver(leader) else { return };
@@ -312,7 +313,7 @@ impl Generator {
         }
     }
 
-    /// Replicas that were removed are destroyed, once a fence behind their removal is committed in its term.
+    /// Destroys removed replicas, once a fence after their removal is committed in its term.
     fn dismiss(&mut self, leader: ReplicaId) {
         for id in self.game.all() {
             let fenced = self
@@ -382,7 +383,7 @@ impl Generator {
         if dead || self.rng.one_in(2) { Role::Removed } else { Role::Learner }
     }
 
-    /// As many voters as before, but others; or fewer learners.
+    /// Replaces voters without changing their number, or removes a learner.
     fn swap(&mut self, conf: &Conf, learners: &[ReplicaId]) -> Vec<(ReplicaId, Role)> {
         let count = match self.rng.below(4) {
             0 => learners.len().min(conf.voters.len()),
@@ -399,7 +400,7 @@ impl Generator {
         roles
     }
 
-    /// One new replica, or two together, with ids that nobody ever had.
+    /// Adds one or two new replicas, with unused ids.
     fn recruit(&mut self) -> Vec<(ReplicaId, Role)> {
         let mut fresh = self.game.membership.fresh(&self.game.sim);
         let wanted = 1 + usize::from(self.rng.one_in(3));

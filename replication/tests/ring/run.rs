@@ -1,4 +1,4 @@
-//! One run: a seed's, or of given acts. Catches what fails and says how.
+//! One run, from a seed or from recorded actions. It catches and classifies failures.
 
 use super::act::Action;
 use super::game::Replay;
@@ -11,31 +11,31 @@ use std::any::Any;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// What a run came to.
+/// The result of a successful run.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Outcome {
-    /// Everything that happened, in one number.
+    /// The hash of all events.
     pub(crate) trace: u64,
     pub(crate) events: u64,
     pub(crate) counts: Counts,
     pub(crate) acks: usize,
     pub(crate) ticks_to_heal: usize,
-    /// If it was told.
+    /// Empty unless tracing is enabled.
     pub(crate) trace_lines: Vec<String>,
 }
 
-/// What failed, and what led there.
+/// A failure and the scenario that led to it.
 pub(crate) struct Failure {
     pub(crate) scenario: Scenario,
     pub(crate) why: String,
-    /// What happened until then.
+    /// The events up to the failure.
     pub(crate) counts: Counts,
     pub(crate) events: u64,
-    /// If it was told.
+    /// Empty unless tracing is enabled.
     pub(crate) trace_lines: Vec<String>,
 }
 
-/// What is needed to play a run again.
+/// The input that replays a run.
 #[derive(Clone, Debug)]
 pub(crate) struct Scenario {
     pub(crate) voters: u64,
@@ -49,7 +49,7 @@ impl Scenario {
         self.voters + self.actions.iter().filter(|action| matches!(action, Action::Create(_))).count() as u64
     }
 
-    /// Plays the acts, heals, and judges.
+    /// Replays the actions, heals the Raft group and checks it.
     pub(crate) fn play(&self, told: bool) -> Result<Outcome, Failure> {
         let mut game = Replay::new(self.voters, self.behavior);
         game.sim.notes.trace_lines = told.then(Vec::new);
@@ -61,7 +61,7 @@ impl Scenario {
     }
 }
 
-/// Plays one seed.
+/// Runs one seed.
 pub(crate) fn run(seed: u64, mode: &'static Mode, told: bool) -> Result<Outcome, Failure> {
     let mut player = Generator::new(seed, mode);
     player.game.sim.notes.trace_lines = told.then(Vec::new);
@@ -76,7 +76,7 @@ pub(crate) fn run(seed: u64, mode: &'static Mode, told: bool) -> Result<Outcome,
     })
 }
 
-/// The acts of a seed.
+/// The actions of a seed.
 pub(crate) fn scenario(seed: u64, mode: &'static Mode) -> Scenario {
     let mut player = Generator::new(seed, mode);
     player.play_all();
@@ -87,7 +87,7 @@ fn behavior(seed: u64, mode: &'static Mode) -> Behavior {
     FaultRates::drawn(&mut Generator::chance(seed), mode).behavior()
 }
 
-/// Heals, and judges the whole.
+/// Heals the Raft group and runs the final checks.
 fn finish(game: &mut Replay) -> Outcome {
     let ticks_to_heal = game.heal();
     game.fold_tallies();
@@ -121,11 +121,11 @@ fn failure(panic: Box<dyn Any + Send>, scenario: Scenario, notes: &mut Recorder)
 
 impl fmt::Debug for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} after {} acts", self.why, self.scenario.actions.len())
+        write!(f, "{} after {} actions", self.why, self.scenario.actions.len())
     }
 }
 
-/// What each failure breaks, by words of its sentence. Whatever is not here is a panic.
+/// The invariant that each failure violates, by a phrase of its message. Anything else counts as a panic.
 const INVARIANTS: &[(&str, &str)] = &[
     ("two entries with one index and term", "OneEntryInAPlace"),
     ("two leaders in term", "OneLeader"),
@@ -150,18 +150,18 @@ const INVARIANTS: &[(&str, &str)] = &[
 ];
 
 impl Failure {
-    /// The promise that is broken.
+    /// The violated invariant.
     pub(crate) fn invariant(&self) -> &'static str {
         let known = INVARIANTS.iter().find(|(words, _)| self.why.contains(words));
         known.map_or("NoPanic", |(_, invariant)| invariant)
     }
 
-    /// Without the details.
+    /// The message without its details.
     pub(crate) fn first_line(&self) -> &str {
         self.why.lines().next().unwrap_or_default()
     }
 
-    /// What kind of failure it is, whatever the numbers in it.
+    /// The kind of failure, ignoring the numbers in its message.
     pub(crate) fn class(&self) -> String {
         self.first_line().chars().filter(|c| !c.is_ascii_digit()).take(48).collect()
     }

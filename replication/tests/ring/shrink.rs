@@ -1,13 +1,14 @@
-//! Makes a failing scenario smaller: leaves acts out as long as the same kind of failure comes. First all acts of a
-//! replica, then halves, quarters and so on down to single acts. A bound on the acts played keeps it short.
+//! The shrinker of failing scenarios. It omits actions as long as the same kind of failure occurs: first all
+//! actions of a replica, then halves, quarters and so on down to single actions. A limit on replayed actions
+//! bounds its time.
 
 use super::run::{Failure, Scenario};
 use flumen_replication::ReplicaId;
 
-/// Acts played at most.
+/// The limit on replayed actions.
 const ACTS_MAX: usize = 30_000_000;
 
-/// The smallest scenario that was found, told.
+/// The smallest failing scenario found, with its trace.
 pub(crate) struct Shrunk {
     pub(crate) failure: Failure,
     pub(crate) tries: usize,
@@ -21,7 +22,7 @@ struct Shrinking {
 }
 
 impl Shrinking {
-    /// Whether it fails the same way without some acts; then they stay out.
+    /// Whether a smaller scenario fails the same way; if so, it becomes the best one.
     fn fails(&mut self, scenario: Scenario) -> bool {
         if self.actions >= ACTS_MAX || scenario.actions.len() == self.best.actions.len() {
             return false;
@@ -66,7 +67,8 @@ impl Shrinking {
     }
 }
 
-/// Shrinks what failed. `None` if it does not fail again: then a run depends on more than its acts.
+/// Shrinks a failure. `None` if its replay does not fail, which means that a run depends on more than its
+/// actions.
 pub(crate) fn shrink(failure: &Failure) -> Option<Shrunk> {
     let class = failure.class();
     let mut shrinking = Shrinking { class, best: failure.scenario.clone(), tries: 0, actions: 0 };

@@ -1,21 +1,22 @@
-//! What the metadata group knows of a partition's replicas: who joined, whose disk is lost, who may be destroyed.
+//! The controller's knowledge of a partition's replicas: which have joined, which have lost their disk, and
+//! which may be destroyed.
 
 use crate::common::Simulator;
 use flumen_replication::{Conf, Index, ReplicaId, Term};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// See the head of this file.
+/// The membership records of one run.
 #[derive(Default)]
 pub(crate) struct Membership {
-    /// The highest id that was ever given.
+    /// The highest id ever assigned.
     pub(crate) newest: u64,
     /// The first configuration.
     born: Conf,
     /// Seen in a configuration.
     pub(crate) joined: BTreeSet<ReplicaId>,
-    /// Their disks are lost: they never come back.
+    /// Replicas whose disks are lost permanently.
     pub(crate) dead: BTreeSet<ReplicaId>,
-    /// The replica that lives where a lost disk was.
+    /// The replacement of each lost replica.
     pub(crate) replacements: BTreeMap<ReplicaId, ReplicaId>,
     pub(crate) fences: BTreeMap<ReplicaId, (Index, Term)>,
     /// Changes that some leader has appended.
@@ -29,7 +30,7 @@ impl Membership {
         Membership { newest: voters, born, joined: first, ..Membership::default() }
     }
 
-    /// A new replica takes the place of a lost disk, if there is one without an heir.
+    /// Makes a new replica the replacement of a lost one, if one has none yet.
     pub(crate) fn inherit(&mut self, id: ReplicaId) {
         self.newest = self.newest.max(id.0);
         if let Some(lost) = self.dead.iter().find(|lost| !self.replacements.contains_key(lost)) {
@@ -42,9 +43,9 @@ impl Membership {
         sim.replicas.keys().filter(|id| !self.joined.contains(id)).copied().collect()
     }
 
-    /// Whether the group can do without one more disk: every list of voters, of the configuration in force and of
-    /// the one before, keeps a majority that lives, and no change is under way. (A log that holds a change durably
-    /// knows the one before to be committed, so nobody is further behind and yet needed.)
+    /// Whether the Raft group can lose one more disk: every voter list of the current and the previous
+    /// configuration keeps a live majority, and no change is pending. (A log that holds a change durably
+    /// knows that the previous one is committed, so no needed replica is further behind.)
     pub(crate) fn may_lose(&self, sim: &Simulator, id: ReplicaId) -> bool {
         let Some(end) = sim.oracle.end().map(|entry| entry.index) else { return false };
         let lives = |voter: &&ReplicaId| **voter != id && !self.dead.contains(voter);

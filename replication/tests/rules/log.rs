@@ -1,4 +1,4 @@
-//! Rules 1 to 9: the log, its start, what a disk gives back, and what must be durable first.
+//! Rules 1 to 9: the log, its start, recovery, and what must be durable first.
 
 use crate::common::{BOOTSTRAP, Simulator, bootstrap, config, id, ids};
 use bytes::Bytes;
@@ -7,7 +7,7 @@ use flumen_replication::{
     RestoredError, Role, SnapshotPoint, Term,
 };
 
-/// Everything that a driver on its own has to write, made durable at once.
+/// Makes all pending writes of a lone driver durable at once.
 fn settle_alone(driver: &mut Driver) -> Vec<Ready> {
     let mut all = Vec::new();
     while let Some(ready) = driver.take_ready() {
@@ -37,7 +37,7 @@ fn entry(index: u64, term: u32, kind: EntryKind) -> Entry {
     Entry { index: Index(index), term: Term(term), kind, data }
 }
 
-/// A replica of `voters` with these entries behind its birth, all of term 1.
+/// A replica of `voters` with these entries after its initial point, all of term 1.
 fn with_log(voters: u64, entries: Vec<Entry>, commit: u64) -> Restored {
     let last = entries.last().map_or(BOOTSTRAP, |entry| (entry.index, entry.term));
     Restored {
@@ -94,10 +94,10 @@ fn rule_02_boot_takes_the_configuration_at_applied_and_replays_the_rest() {
     assert_eq!((driver.conf_index(), driver.conf().learners.as_slice()), (later, &[id(2), id(3)][..]));
 }
 
-// 3. A cut keeps index, term and configuration at the cut.
+// 3. Compaction keeps the index, term and configuration at the new start.
 
 #[test]
-fn rule_03_a_cut_log_keeps_the_term_and_even_the_joint_configuration_of_its_start() {
+fn rule_03_a_compacted_log_keeps_the_term_and_even_the_joint_configuration_of_its_start() {
     let mut sim = Simulator::new(3);
     sim.write();
     let joint = sim.change(&[(2, Role::Learner), (3, Role::Learner)], Leave::Explicit);
@@ -120,7 +120,7 @@ fn rule_03_a_cut_log_keeps_the_term_and_even_the_joint_configuration_of_its_star
 
 #[test]
 #[should_panic(expected = "only what is applied can be cut off")]
-fn rule_03_a_cut_above_applied_is_a_bug() {
+fn rule_03_compaction_above_applied_panics() {
     let mut driver = sole_leader();
     let point = driver.point_at(driver.last_index()).expect("within the log");
     driver.compact(point);
@@ -128,7 +128,7 @@ fn rule_03_a_cut_above_applied_is_a_bug() {
 
 #[test]
 #[should_panic(expected = "a start has the term and configuration")]
-fn rule_03_a_cut_with_another_configuration_is_a_bug() {
+fn rule_03_compaction_with_another_configuration_panics() {
     let mut driver = sole_leader();
     let last = committed(&mut driver).last().expect("its first entry").index;
     driver.applied(last);
@@ -136,17 +136,17 @@ fn rule_03_a_cut_with_another_configuration_is_a_bug() {
     driver.compact(SnapshotPoint { conf: Conf::of_voters(ids([1, 2])), ..point });
 }
 
-// 4. A group is born behind a point; a replica that joins begins with a snapshot.
+// 4. A Raft group starts after a nonzero point; a replica that joins starts with a snapshot.
 
 #[test]
-#[should_panic(expected = "born behind a point")]
-fn rule_04_a_group_is_never_born_at_zero() {
+#[should_panic(expected = "starts after a nonzero point")]
+fn rule_04_a_raft_group_never_starts_at_zero() {
     Driver::bootstrap(SnapshotPoint { index: Index(0), term: Term(1), conf: Conf::of_voters(ids([1])) });
 }
 
 #[test]
-#[should_panic(expected = "born with voters")]
-fn rule_04_a_group_is_never_born_without_voters() {
+#[should_panic(expected = "starts with voters")]
+fn rule_04_a_raft_group_never_starts_without_voters() {
     Driver::bootstrap(SnapshotPoint { index: Index(1), term: Term(1), conf: Conf::default() });
 }
 
@@ -179,11 +179,11 @@ fn rule_04_a_joining_replica_never_campaigns_and_begins_with_a_snapshot() {
     assert_eq!(sim.driver(2).last_index(), sim.driver(1).last_index());
 }
 
-// 5. One Ready is one atomic group; boot asserts, and never clamps.
+// 5. One Ready is one atomic journal group; recovery asserts, and never clamps.
 
 #[test]
 fn rule_05_a_replaced_tail_and_the_commit_that_covers_it_are_one_group() {
-    // 3 has a tail of an old term that nobody else has; the new leader's entries and commit replace it.
+    // Only 3 has a tail of an old term; the new leader's entries and commit replace it.
     let mut sim = Simulator::new(3);
     sim.elect_this(3);
     let common = sim.write();
@@ -232,7 +232,7 @@ fn rule_05_a_state_out_of_order_is_refused_and_never_clamped() {
     let log = || vec![entry(6, 1, EntryKind::Batch), entry(7, 1, EntryKind::Batch)];
     assert_eq!(with_log(1, log(), 7).check(), Ok(()));
     let beyond = with_log(1, log(), 8);
-    assert!(matches!(beyond.check(), Err(RestoredError::Order { .. })), "commit behind the last entry");
+    assert!(matches!(beyond.check(), Err(RestoredError::Order { .. })), "commit after the last entry");
     let below = with_log(1, log(), 4);
     assert!(matches!(below.check(), Err(RestoredError::Order { .. })), "commit before the start");
     let gap = Restored { entries: vec![entry(7, 1, EntryKind::Batch)], ..with_log(1, log(), 7) };
@@ -285,7 +285,7 @@ fn rule_06_nothing_moves_a_replica_whose_snapshot_is_not_durable() {
     }
     assert!(installing(&mut sim), "3 got a snapshot");
     sim.wire.clear();
-    // Forty ticks, messages of a newer term and the order to campaign: it does not move, and does not panic.
+    // Forty ticks, messages of a newer term and a campaign request neither change it nor make it panic.
     let (now, before) = (sim.now, format!("{:?}", sim.driver(3)));
     (1..=40).for_each(|tick| sim.driver(3).tick(now + tick));
     sim.driver(3).campaign(now + 41);
@@ -323,7 +323,7 @@ fn rule_07_a_commit_index_alone_is_queued_without_a_flush_of_its_own() {
 // 8. A snapshot has the configuration at its point, and knows its receiver.
 
 #[test]
-fn rule_08_a_learner_younger_than_the_log_start_is_served_with_the_configuration_of_the_start() {
+fn rule_08_a_learner_added_after_the_log_start_gets_the_configuration_of_the_start() {
     let mut sim = Simulator::new(3);
     let old = sim.write();
     let leader = sim.elect();
@@ -353,11 +353,11 @@ fn rule_08_a_snapshot_never_has_a_newer_configuration_than_its_point() {
     sim.change(&[(4, Role::Learner)], Leave::Auto);
     sim.change(&[(5, Role::Learner)], Leave::Auto);
     sim.run(40);
-    assert_eq!(sim.driver(5).start().conf.learners, ids([5]), "not 4, which was added behind the point");
+    assert_eq!(sim.driver(5).start().conf.learners, ids([5]), "not 4, which was added after the point");
     assert_eq!(sim.driver(5).conf().learners, ids([4, 5]));
 }
 
-// 9. A sole voter says nothing before its term is durable, and stands only on settled ground.
+// 9. A sole voter sends nothing before its term is durable, and campaigns only over a durable log.
 
 #[test]
 fn rule_09_a_sole_voter_sends_nothing_while_its_term_or_vote_is_not_durable() {
@@ -376,11 +376,11 @@ fn rule_09_a_sole_voter_sends_nothing_while_its_term_or_vote_is_not_durable() {
     (0..10).for_each(|_| sim.tick(id(1)));
     assert!(sim.wire.is_empty(), "no message of a term that a crash would take back: {:?}", sim.wire);
     sim.sync(id(1), 1);
-    assert!(sim.wire.iter().any(|message| message.to() == id(2)), "now they leave");
+    assert!(sim.wire.iter().any(|message| message.to() == id(2)), "now they are sent");
 }
 
 #[test]
-fn rule_09_a_sole_voter_with_a_write_in_flight_stands_for_election_when_it_is_durable() {
+fn rule_09_a_sole_voter_with_a_write_in_flight_campaigns_once_it_is_durable() {
     let mut sim = Simulator::new(2);
     sim.elect_this(2);
     sim.write();
@@ -399,7 +399,7 @@ fn rule_09_a_sole_voter_with_a_write_in_flight_stands_for_election_when_it_is_du
     sim.deliver_to(2);
     assert!(sim.driver(2).commit() >= removal && !sim.driver(2).is_leader());
     sim.sync(id(2), 9);
-    // 1 learns that it is alone, with the entry behind the removal on its way to the disk.
+    // 1 learns that it is the sole voter, while the entry after the removal is not durable yet.
     sim.deliver_to(1);
     assert!(sim.driver(1).is_sole_voter() && sim.driver(1).is_writing());
     let now = sim.now;
@@ -408,7 +408,7 @@ fn rule_09_a_sole_voter_with_a_write_in_flight_stands_for_election_when_it_is_du
     sim.drain(id(1));
     assert!(!sim.driver(1).is_leader(), "not over a log that is not durable");
     sim.sync(id(1), 9);
-    assert!(sim.driver(1).is_leader(), "the order to campaign was kept");
+    assert!(sim.driver(1).is_leader(), "the campaign request was remembered");
 }
 
 #[test]
@@ -416,7 +416,7 @@ fn rule_09_one_voter_on_both_sides_of_a_joint_configuration_is_a_sole_voter_too(
     let mut sim = Simulator::new(3);
     sim.elect_this(1);
     sim.write();
-    // 3 is told to stand at once, and asks for votes that arrive late.
+    // 3 is told to campaign at once, and its vote requests arrive late.
     sim.driver(1).transfer_leader(id(3));
     sim.drain(id(1));
     sim.deliver_to(3);
@@ -424,16 +424,17 @@ fn rule_09_one_voter_on_both_sides_of_a_joint_configuration_is_a_sole_voter_too(
     let late = sim.wire.iter().find(|message| message.from() == id(3) && message.to() == id(1));
     let late = late.expect("a candidate asks for votes").clone();
     sim.wire.clear();
-    // Meanwhile 1 is alone, and on its way to another learner: joint, with itself on both sides.
+    // Meanwhile 1 becomes the sole voter and starts a learner change: a joint configuration with itself on
+    // both sides.
     sim.run_without(30, &[3]);
     sim.change_without(&[(2, Role::Learner), (3, Role::Removed)], Leave::Auto, &[3]);
     sim.run_without(10, &[3]);
     sim.change_without(&[(2, Role::Removed)], Leave::Explicit, &[3]);
     let driver = sim.driver(1);
     assert!(driver.is_leader() && driver.conf().is_joint() && driver.conf().voters == ids([1]));
-    assert!(driver.is_sole_voter(), "nobody else is asked");
+    assert!(driver.is_sole_voter(), "no other vote is needed");
 
-    // It has entries on their way to a slow disk, and hears of a newer term.
+    // It has entries in flight to a slow disk, and learns of a newer term.
     sim.propose(id(1)).expect("it leads");
     sim.drain(id(1));
     sim.driver(1).step(late);

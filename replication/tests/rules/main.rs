@@ -1,5 +1,5 @@
-//! The eighteen rules that a driver of `raft` 0.7.0 must keep, each at least one test, with small rings of
-//! drivers. They must stay as they are: each was learnt from a panic, a stuck group or a divergence.
+//! The eighteen rules that a driver of `raft` 0.7.0 must follow, each with at least one test on a small
+//! simulated Raft group. Do not weaken them: each comes from a panic, a stuck Raft group or a divergence.
 
 #[path = "../common/mod.rs"]
 mod common;

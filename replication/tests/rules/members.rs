@@ -1,4 +1,4 @@
-//! What a leader tells of its members: who answers, and who has what on its disk.
+//! Tests of a leader's view of its members: which respond, and what each has on disk.
 
 use crate::common::{Simulator, id, ids};
 use flumen_replication::{ConfChange, ReplicaId, Restored, Role};
@@ -8,7 +8,7 @@ fn answering(sim: &mut Simulator, n: u64) -> Vec<ReplicaId> {
 }
 
 #[test]
-fn followers_that_answer_are_counted_at_every_moment_and_silent_ones_after_an_election_timeout() {
+fn responsive_followers_always_count_and_silent_ones_drop_out_after_an_election_timeout() {
     let mut sim = Simulator::new(3);
     sim.elect_this(1);
     sim.write();
@@ -18,7 +18,7 @@ fn followers_that_answer_are_counted_at_every_moment_and_silent_ones_after_an_el
         assert!(answering(&mut sim, 2).is_empty(), "only a leader knows");
     }
     sim.run_without(5, &[3]);
-    assert_eq!(answering(&mut sim, 1), ids([1, 2, 3]), "half an election timeout is no silence");
+    assert_eq!(answering(&mut sim, 1), ids([1, 2, 3]), "half an election timeout is not enough");
     for tick in 6..50 {
         sim.run_without(1, &[3]);
         assert!(tick < 12 || answering(&mut sim, 1) == ids([1, 2]), "after {tick} ticks");
@@ -28,7 +28,7 @@ fn followers_that_answer_are_counted_at_every_moment_and_silent_ones_after_an_el
 }
 
 #[test]
-fn a_new_leader_knows_at_once_who_voted_for_it() {
+fn a_new_leader_counts_its_voters_as_responsive_at_once() {
     let mut sim = Simulator::new(3);
     sim.elect_this(1);
     sim.write();
@@ -42,11 +42,11 @@ fn a_new_leader_knows_at_once_who_voted_for_it() {
             sim.deliver(message);
         }
     }
-    assert!(answering(&mut sim, 2).len() >= 2, "a majority has just answered");
+    assert!(answering(&mut sim, 2).len() >= 2, "a majority has just responded");
 }
 
 #[test]
-fn a_learner_counts_while_it_answers_and_a_removed_replica_does_not() {
+fn a_responsive_learner_counts_and_a_removed_replica_does_not() {
     let mut sim = Simulator::new(3);
     sim.create(id(4), Restored::joining());
     sim.elect_this(1);
@@ -76,12 +76,12 @@ fn one_voter_becomes_three_in_one_change_however_late_the_third_is() {
 }
 
 #[test]
-fn a_change_is_not_refused_because_the_leader_has_just_counted_its_quorum() {
+fn a_change_is_not_rejected_right_after_a_quorum_check() {
     for ticks in 0..12 {
         let mut sim = Simulator::new(3);
         sim.elect_this(1);
         sim.run(ticks);
-        // Nobody has answered since its last tick.
+        // No member has responded since its last tick.
         sim.now += 1;
         sim.tick(id(1));
         let driver = sim.driver(1);
@@ -91,7 +91,7 @@ fn a_change_is_not_refused_because_the_leader_has_just_counted_its_quorum() {
 }
 
 #[test]
-fn who_has_an_entry_is_told_by_what_is_durable_there() {
+fn a_member_holds_an_entry_only_once_it_is_durable_there() {
     let mut sim = Simulator::new(3);
     sim.elect_this(1);
     let before = sim.write();
@@ -106,14 +106,14 @@ fn who_has_an_entry_is_told_by_what_is_durable_there() {
 }
 
 #[test]
-fn a_leader_that_stood_still_counts_nobody_until_there_are_new_answers() {
+fn a_paused_leader_counts_no_member_until_new_responses_arrive() {
     let mut sim = Simulator::new(3);
     sim.elect_this(1);
     sim.write();
     sim.driver(1).miss_ticks(100);
     assert_eq!(answering(&mut sim, 1), ids([1]));
     sim.write();
-    assert_eq!(answering(&mut sim, 1), ids([1]), "what comes at once may be as old");
+    assert_eq!(answering(&mut sim, 1), ids([1]), "responses read right after the pause may be as old");
     sim.run(10);
     assert_eq!(answering(&mut sim, 1), ids([1, 2, 3]));
 }
@@ -140,7 +140,7 @@ fn a_lease_ends_with_the_start_of_a_leadership_transfer() {
 }
 
 #[test]
-fn a_learner_stops_naming_a_leader_that_it_does_not_hear() {
+fn a_learner_stops_reporting_a_silent_leader() {
     let mut sim = Simulator::new(3);
     sim.create(id(4), Restored::joining());
     sim.elect_this(1);

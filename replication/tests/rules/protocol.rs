@@ -7,7 +7,7 @@ use flumen_replication::{Candidacy, Conf, ConfChange, EntryKind, Leave, ProposeE
 // 10. A leader that loses its vote steps down in the same call.
 
 #[test]
-fn rule_10_a_leader_that_applies_its_own_removal_steps_down_and_lives_on() {
+fn rule_10_a_leader_that_applies_its_own_removal_steps_down_without_a_panic() {
     for role in [Role::Removed, Role::Learner] {
         let mut sim = Simulator::new(3);
         sim.elect_this(1);
@@ -26,15 +26,15 @@ fn rule_10_a_leader_that_applies_its_own_removal_steps_down_and_lives_on() {
     }
 }
 
-// 11. The term of a pre-vote's sender is taken over, unless a leader is heard.
+// 11. A replica adopts the term of a pre-vote's sender, unless it has a live leader.
 
 #[test]
-fn rule_11_a_pre_vote_brings_the_term_of_its_sender_unless_a_leader_is_heard() {
+fn rule_11_a_pre_vote_spreads_its_senders_term_unless_there_is_a_live_leader() {
     let mut sim = Simulator::new(3);
     sim.elect_this(1);
     sim.write();
     let term = sim.driver(1).term();
-    // 3 is told to stand at once, reaches the next term alone, and asks for pre-votes from there.
+    // 3 is told to campaign at once, reaches the next term alone, and requests pre-votes from there.
     sim.driver(1).transfer_leader(id(3));
     sim.drain(id(1));
     sim.deliver_to(3);
@@ -50,7 +50,7 @@ fn rule_11_a_pre_vote_brings_the_term_of_its_sender_unless_a_leader_is_heard() {
     sim.run_without(2, &[3]);
     assert_eq!(sim.driver(2).leader(), Some(id(1)));
     sim.driver(2).step(pre_vote.clone());
-    assert_eq!(sim.driver(2).term(), term, "it hears a leader");
+    assert_eq!(sim.driver(2).term(), term, "it has a live leader");
 
     (0..9).for_each(|_| sim.tick(id(2)));
     sim.now += 20;
@@ -62,17 +62,17 @@ fn rule_11_a_pre_vote_brings_the_term_of_its_sender_unless_a_leader_is_heard() {
 // A replica that abstains votes for others and never leads.
 
 #[test]
-fn a_replica_that_abstains_votes_and_neither_stands_nor_takes_a_leadership() {
+fn a_replica_that_abstains_votes_but_neither_campaigns_nor_accepts_a_transfer() {
     let mut sim = Simulator::new(3);
     sim.elect_this(1);
     sim.write();
     sim.driver(3).set_candidacy(Candidacy::Never);
     sim.driver(1).transfer_leader(id(3));
     sim.run(30);
-    assert_eq!(sim.leader(), Some(id(1)), "a hand-over comes to nothing");
+    assert_eq!(sim.leader(), Some(id(1)), "the transfer has no effect");
     assert!(sim.driver(1).may_lead(id(2)) && !sim.driver(1).may_lead(id(3)), "the leader knows");
     sim.driver(1).transfer_leader(id(3));
-    sim.propose(id(1)).expect("nobody waits for what will not come");
+    sim.propose(id(1)).expect("a transfer that cannot succeed does not block proposals");
     sim.settle();
     // Without 1 and 2 it stays a follower however long that takes.
     sim.run_without(200, &[1, 2]);
@@ -89,7 +89,7 @@ fn a_replica_that_abstains_votes_and_neither_stands_nor_takes_a_leadership() {
 }
 
 #[test]
-fn a_replica_that_leads_if_needed_takes_over_from_nobody_and_stands_like_the_others() {
+fn a_replica_that_leads_if_needed_declines_transfers_but_campaigns() {
     let mut sim = Simulator::new(3);
     sim.elect_this(1);
     sim.write();
@@ -105,11 +105,11 @@ fn a_replica_that_leads_if_needed_takes_over_from_nobody_and_stands_like_the_oth
     sim.driver(2).forget_leader();
     sim.driver(3).campaign(now);
     sim.run_without(10, &[1]);
-    assert!(sim.driver(3).is_leader(), "those who know that the leader is gone do not wait");
+    assert!(sim.driver(3).is_leader(), "replicas that know that the leader is down do not wait");
 }
 
 #[test]
-fn a_member_that_answers_and_takes_nothing_falls_out_of_those_in_sync() {
+fn a_member_that_responds_but_accepts_no_entries_leaves_the_isr() {
     let mut sim = Simulator::new(3);
     sim.elect_this(1);
     sim.write();
@@ -160,10 +160,10 @@ fn rule_12_the_id_of_a_removed_replica_is_refused() {
     assert_eq!(again, Err(ProposeError::RemovedId(id(3))));
 }
 
-// 13. A removed replica is destroyed behind a fence only.
+// 13. A removed replica is destroyed only after a fence.
 
 #[test]
-fn rule_13_a_fence_is_given_once_the_removal_is_settled_in_the_leaders_own_term() {
+fn rule_13_a_fence_is_accepted_once_the_removal_is_applied_in_the_leaders_own_term() {
     let mut sim = Simulator::new(3);
     sim.elect_this(1);
     let driver = sim.driver(1);
@@ -179,7 +179,7 @@ fn rule_13_a_fence_is_given_once_the_removal_is_settled_in_the_leaders_own_term(
 }
 
 #[test]
-fn rule_13_a_new_leader_gives_no_fence_before_it_has_committed_in_its_term() {
+fn rule_13_a_new_leader_rejects_a_fence_before_it_has_committed_in_its_term() {
     let mut sim = Simulator::new(3);
     sim.elect_this(1);
     sim.change(&[(3, Role::Removed)], Leave::Auto);
@@ -206,7 +206,7 @@ fn rule_13_a_new_leader_gives_no_fence_before_it_has_committed_in_its_term() {
     sim.driver(2).propose_fence(id(3)).expect("committed in its own term");
 }
 
-// 14. Learners are promoted when they have the log; a dead voter is replaced before another goes.
+// 14. Learners are promoted once they have the log; a dead voter is replaced before another is removed.
 
 #[test]
 fn rule_14_only_a_learner_that_has_the_log_is_promoted() {
@@ -245,7 +245,7 @@ fn rule_14_with_a_dead_voter_no_other_is_removed_but_it_may_be_replaced() {
     assert_eq!(sim.driver(1).conf(), &Conf::of_voters(ids([1, 2, 4])));
 }
 
-// 15. Several changes are one joint change, left by whoever leads.
+// 15. Several changes form one joint change, which any later leader completes.
 
 #[test]
 fn rule_15_an_automatic_joint_change_is_left_by_the_next_leader_too() {
@@ -261,7 +261,7 @@ fn rule_15_an_automatic_joint_change_is_left_by_the_next_leader_too() {
     let change = ConfChange { roles, leave: Leave::Auto };
     let driver = sim.driver(1);
     driver.propose_conf(driver.conf_index(), &change).expect("taken");
-    // The old leader dies as soon as somebody is in the joint configuration.
+    // The old leader dies as soon as one replica is in the joint configuration.
     while !(1..=5).any(|n| sim.driver(n).conf().is_joint()) {
         (1..=5).for_each(|n| sim.sync(id(n), 9));
         for message in std::mem::take(&mut sim.wire) {
@@ -284,7 +284,7 @@ fn rule_15_an_explicit_joint_change_is_left_when_it_is_asked_for() {
     sim.run(30);
     let joint = sim.driver(1).conf().clone();
     assert_eq!((joint.voters.as_slice(), joint.learners_next.as_slice()), (&ids([1])[..], &ids([2, 3])[..]));
-    // The leader that entered it is gone; whoever leads is asked, and can be asked again.
+    // The leader that entered it has crashed; the request is repeated on the new leader.
     sim.at(1).crash(0);
     sim.restart(1);
     sim.run(30);
@@ -333,7 +333,7 @@ fn rule_16_a_change_is_checked_before_it_is_proposed() {
     assert_eq!(driver.propose_conf(now, &ConfChange::one(id(5), Role::Learner)), Err(ProposeError::Joint));
 }
 
-// 17. A snapshot that is neither answered nor reported is given up by itself.
+// 17. A snapshot without a response or a report times out.
 
 #[test]
 fn rule_17_a_lost_snapshot_is_sent_again_without_any_report() {
@@ -370,7 +370,7 @@ fn rule_18_proposals_stop_at_a_bound_of_entries_and_of_bytes() {
     }
     assert_eq!((taken, sim.propose(id(1))), (60, Err(ProposeError::Full)));
     sim.settle();
-    sim.propose(id(1)).expect("room again");
+    sim.propose(id(1)).expect("capacity again");
     sim.settle();
 
     let big = Bytes::from(vec![7; 1500]);
@@ -379,10 +379,10 @@ fn rule_18_proposals_stop_at_a_bound_of_entries_and_of_bytes() {
     assert_eq!(taken, 2, "4096 bytes hold two of 1500");
 }
 
-// Beyond the eighteen: found by the ring of this crate.
+// An additional rule, found by the Raft simulator.
 
 #[test]
-fn a_follower_never_answers_for_places_that_it_does_not_have() {
+fn a_follower_never_acknowledges_indexes_that_it_does_not_have() {
     let mut sim = Simulator::new(3);
     sim.elect_this(1);
     sim.write();
@@ -390,8 +390,8 @@ fn a_follower_never_answers_for_places_that_it_does_not_have() {
     sim.sync(id(1), 9);
     (2..=3).for_each(|n| sim.deliver_to(n));
     (2..=3).for_each(|n| sim.sync(id(n), 9));
-    // The answer of 2 commits the entry, which makes a message without entries for 3; before it leaves, 3 is
-    // reported unreachable, and goes back to what it is known to have; and there is a new entry.
+    // The response of 2 commits the entry, which creates a message without entries for 3. Before that is
+    // sent, 3 is reported unreachable and falls back to its match index, and a new entry is proposed.
     let (answers, rest) = std::mem::take(&mut sim.wire).into_iter().partition(|m| m.from() == id(2));
     sim.wire = rest;
     sim.wire.clear();
@@ -407,27 +407,27 @@ fn a_follower_never_answers_for_places_that_it_does_not_have() {
     assert_eq!(sim.driver(3).last_index(), last);
 }
 
-// A group in which nothing happens.
+// Quiescence.
 
 #[test]
-fn a_group_rests_once_all_have_everything_until_something_happens() {
+fn a_raft_group_quiesces_once_all_members_are_up_to_date_until_something_happens() {
     let mut sim = Simulator::new(3);
     sim.elect_this(1);
     sim.run(20);
     sim.propose(id(1)).expect("it leads");
-    assert!(!sim.driver(1).quiesce(), "an entry is under way");
+    assert!(!sim.driver(1).quiesce(), "an entry is in flight");
     sim.run(20);
-    assert!(!sim.driver(2).quiesce(), "only a leader sends others to rest");
+    assert!(!sim.driver(2).quiesce(), "only a leader starts quiescence");
     let rests = |sim: &mut Simulator| [1, 2, 3].map(|n| sim.driver(n).is_quiesced());
     assert!(sim.driver(1).quiesce());
     sim.settle();
     assert_eq!(rests(&mut sim), [true; 3]);
     sim.write();
-    assert_eq!(rests(&mut sim), [false; 3], "an entry wakes all who get it");
+    assert_eq!(rests(&mut sim), [false; 3], "an entry wakes every replica that gets it");
     sim.run(20);
     assert!(sim.driver(1).quiesce());
     sim.settle();
-    // Nobody has told 3 that it may be calm for so long: it asks, and the leader answers.
+    // No caller vouches for 3's leader, so 3 campaigns, and the leader responds.
     let now = sim.now;
     sim.driver(3).campaign(now);
     sim.run(5);
@@ -435,7 +435,7 @@ fn a_group_rests_once_all_have_everything_until_something_happens() {
 }
 
 #[test]
-fn a_leader_that_has_started_again_is_voted_for_by_those_who_still_follow_it() {
+fn a_restarted_leader_gets_the_votes_of_replicas_that_still_follow_it() {
     let mut sim = Simulator::new(3);
     sim.elect_this(1);
     sim.write();
@@ -446,5 +446,5 @@ fn a_leader_that_has_started_again_is_voted_for_by_those_who_still_follow_it() {
     let now = sim.now;
     sim.driver(1).campaign(now);
     sim.settle();
-    assert!(sim.driver(1).is_leader(), "nobody waits until it has been silent for long");
+    assert!(sim.driver(1).is_leader(), "the followers do not wait for an election timeout");
 }
