@@ -1,55 +1,57 @@
-//! How the engine answers: an append's end and a partition's progress go to whoever asked, by a call on the same
-//! core. It never waits for the one who is told.
+//! Callbacks through which the engine reports append results and partition progress. They are called on the
+//! same core, and the engine never waits for them.
 
 use flumen_model::{Offset, Result, UnixMillis};
 use std::rc::Rc;
 
-/// What a producer wants to wait for.
+/// The producer's `acks` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// Nothing: no answer.
+    /// No response is sent.
     None,
-    /// The leader's own stable storage.
+    /// The batch is durable on the leader.
     Leader,
-    /// The topic's durability: a quorum's stable storage, or its memory where the topic says so.
+    /// The topic's durability is met: the batch is on a quorum's disks, or in its memory if the topic allows
+    /// that.
     Quorum,
 }
 
-/// Where an appended batch went.
+/// The result of a successful append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
     /// The offset of its first record.
     pub base_offset: Offset,
-    /// The time it was stamped with, where the topic stamps.
+    /// The append timestamp, if the topic uses `LogAppendTime`.
     pub append_time: Option<UnixMillis>,
-    /// The partition's log start.
+    /// The partition's log start offset.
     pub log_start: Offset,
 }
 
-/// Takes the end of appends. One per connection; the slot tells the request.
+/// Receives append results. There is one per connection; the slot identifies the request.
 pub trait AckSink {
-    /// The append of this slot is done as its acks wanted, or failed.
+    /// The append in this slot has met its `acks` setting, or has failed.
     fn appended(&self, slot: u64, result: Result<Appended>);
 }
 
-/// One promised answer.
+/// A pending append response.
 #[derive(Clone)]
 pub struct Ack {
-    /// Who is told.
+    /// The receiver of the result.
     pub sink: Rc<dyn AckSink>,
-    /// Which request.
+    /// The request's slot in the sink.
     pub slot: u64,
 }
 
 impl Ack {
-    /// Keeps the promise.
+    /// Delivers the result.
     pub fn complete(self, result: Result<Appended>) {
         self.sink.appended(self.slot, result);
     }
 }
 
-/// Takes news of a partition's readable end.
+/// Receives notifications when a partition's high watermark moves.
 pub trait Watcher {
-    /// There may be more to read, or the partition is gone. The key is the watcher's own.
+    /// There may be more to read, or the partition was closed. The key is the one that the watcher registered
+    /// with.
     fn on_progress(&self, key: u64);
 }

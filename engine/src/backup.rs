@@ -1,5 +1,6 @@
-//! One shard of a backup: a log without drivers, which takes images and records of groups elsewhere. Each group has one replica
-//! here, that has never voted. Wherever this is cut off, what it had before stays readable.
+//! One shard of a backup: a log without Raft drivers that stores snapshots and records copied from a running
+//! node. Each Raft group has one replica here, which has never voted. If a backup is interrupted, its
+//! previous contents stay readable.
 
 use crate::Records;
 use crate::metadata::{MetadataView, state_replica};
@@ -17,26 +18,29 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Where a backup comes from.
+/// The node or cluster that a backup copies from.
 pub trait BackupSource {
-    /// The state of a group, as [`crate::Shard::image`] gives it.
+    /// The snapshot of a Raft group, as [`crate::Shard::snapshot`] returns it.
     fn snapshot(&mut self, raft_group: RaftGroupId) -> impl Future<Output = Result<Bytes>>;
-    /// Some records, as [`crate::Shard::records`] gives them.
+    /// A chunk of records, as [`crate::Shard::records`] returns it.
     fn records(
         &mut self,
         raft_group: RaftGroupId,
         range: (Offset, Offset),
     ) -> impl Future<Output = Result<Records>>;
-    /// So many records are to be copied.
+    /// Announces how many records will be copied, for progress reporting.
     fn expect_records(&mut self, records: u64);
 }
 
-/// The state machines, which nobody reads here.
+/// The serialized state machines, which a backup stores without decoding them.
 #[derive(Default)]
 struct StoredSnapshots(RefCell<BTreeMap<RaftGroupId, Bytes>>);
 
 fn already_started() -> Error {
-    Error::new(Code::InvalidRequest, "a node has run on this backup since: back up into an empty directory")
+    Error::new(
+        Code::InvalidRequest,
+        "a node has been started on this backup; back up into an empty directory",
+    )
 }
 
 impl Replay for StoredSnapshots {
@@ -76,7 +80,7 @@ impl LogEvents for StoredSnapshots {
     }
 }
 
-/// See the head of this file.
+/// One shard of a backup directory.
 pub struct BackupShard<B: IoBackend> {
     backend: B,
     id: ShardId,
@@ -85,10 +89,10 @@ pub struct BackupShard<B: IoBackend> {
 }
 
 impl<B: IoBackend> BackupShard<B> {
-    /// Opens it. Nothing is written but within [`BackupShard::write`].
+    /// Opens the shard. Nothing is written outside [`BackupShard::write`].
     ///
     /// # Errors
-    /// It cannot be read, or a node has run on it.
+    /// The shard cannot be read, or a node has been started on it.
     pub async fn open(backend: &B, spec: ShardLogSpec) -> Result<BackupShard<B>> {
         let (id, mut machines) = (spec.shard, StoredSnapshots::default());
         let log = recovery::recover(backend, spec, &mut machines).await?.log;
@@ -98,10 +102,10 @@ impl<B: IoBackend> BackupShard<B> {
         Ok(BackupShard { backend: backend.clone(), id, log, machines: Rc::new(machines) })
     }
 
-    /// Has the journal at work beside `work`, and closes it.
+    /// Runs the journal writer and the checkpointer alongside `work`, then closes the log.
     ///
     /// # Errors
-    /// That of either.
+    /// The error of `work` or of the journal.
     pub async fn write(&self, work: impl Future<Output = Result<()>>) -> Result<()> {
         let (outcome, never) = (RefCell::new(Ok(())), Notify::new());
         let worked = async {
@@ -117,15 +121,15 @@ impl<B: IoBackend> BackupShard<B> {
         }
     }
 
-    /// Its log.
+    /// The shard's log.
     pub fn log(&self) -> &ShardLog<B> {
         &self.log
     }
 
-    /// Takes over the whole state of a state group, durably.
+    /// Durably stores the whole state of a replicated state machine.
     ///
     /// # Errors
-    /// What the disk says.
+    /// An I/O error.
     pub async fn store_state_machine(
         &self,
         raft_group: RaftGroupId,
@@ -139,13 +143,13 @@ impl<B: IoBackend> BackupShard<B> {
             )
             .await;
         }
-        self.finish(&self.log.raft_group(raft_group).expect("it was just made"), snapshot).await
+        self.finish(&self.log.raft_group(raft_group).expect("the replica was just created"), snapshot).await
     }
 
-    /// Makes the partitions that a view places here, and deletes those that it does not have.
+    /// Creates the partitions that the view places on this shard, and deletes those that it does not contain.
     ///
     /// # Errors
-    /// What the disk says.
+    /// An I/O error.
     pub async fn apply_metadata(&self, view: &MetadataView) -> Result<()> {
         let raft_groups = self.log.raft_groups().into_iter().map(|log| log.raft_group());
         raft_groups
@@ -156,7 +160,7 @@ impl<B: IoBackend> BackupShard<B> {
         {
             self.log.delete_topic(topic).await?;
         }
-        // In the order of their ids: a start takes one that is missing among older ones for lost.
+        // Create them in id order: recovery treats a missing id below an existing one as lost.
         let mut here: Vec<_> = view.partitions_of(NodeId::FIRST, self.id).collect();
         here.sort_unstable_by_key(|(_, placed, _)| placed.raft_group);
         for (topic, placed, _) in here {
@@ -166,17 +170,17 @@ impl<B: IoBackend> BackupShard<B> {
         Ok(())
     }
 
-    /// Brings a partition up to its image, durably.
+    /// Durably copies a partition's records up to its snapshot.
     ///
     /// # Errors
-    /// The original's, the disk's, or that their histories differ.
+    /// An error of the source, an I/O error, or diverging histories.
     pub async fn copy(
         &self,
         raft_group: RaftGroupId,
         mut snapshot: RaftGroupState,
         source: &mut impl BackupSource,
     ) -> Result<()> {
-        let log = self.log.raft_group(raft_group).expect("the metadata were followed");
+        let log = self.log.raft_group(raft_group).expect("the metadata was applied first");
         check_history(&log.state(), &snapshot)?;
         self.log.follow_snapshot(&log, &snapshot, log.high_watermark());
         let mut uncheckpointed_bytes = 0;
@@ -187,7 +191,7 @@ impl<B: IoBackend> BackupShard<B> {
                     self.log.copy(&log, &snapshot, (&runs, end), &*self.machines).await?;
                     uncheckpointed_bytes += runs.iter().map(|run| run.len() as u64).sum::<u64>();
                 }
-                // Retention may have been faster.
+                // Retention may have deleted the records in the meantime.
                 Err(error) if error.code == Code::OffsetOutOfRange => {
                     let start =
                         RaftGroupState::decode(source.snapshot(raft_group).await?, raft_group)?.log_start;
@@ -206,12 +210,12 @@ impl<B: IoBackend> BackupShard<B> {
         log.segments().expect("a partition has segments").trim(&self.backend, log.log_start()).await
     }
 
-    /// Makes durable what a partition has whose copy did not come to its end, and tells where that ends.
+    /// Makes a partially copied partition durable, and returns its end offset.
     ///
     /// # Errors
-    /// What the disk says.
+    /// An I/O error.
     pub async fn checkpoint_partial(&self, raft_group: RaftGroupId) -> Result<Offset> {
-        let log = self.log.raft_group(raft_group).expect("the metadata were followed");
+        let log = self.log.raft_group(raft_group).expect("the metadata was applied first");
         self.checkpoint(&log).await.map(|()| log.high_watermark())
     }
 
@@ -228,7 +232,7 @@ impl<B: IoBackend> BackupShard<B> {
         }
     }
 
-    /// The machine comes last: it speaks of all records of its image.
+    /// Stores the state machine last, because it refers to all records of its snapshot.
     async fn finish(&self, log: &Rc<RaftGroupLog<B>>, snapshot: &RaftGroupState) -> Result<()> {
         self.log.follow_snapshot(log, snapshot, snapshot.next_offset);
         self.machines.0.borrow_mut().insert(log.raft_group(), snapshot.machine.clone());
@@ -250,23 +254,23 @@ impl<B: IoBackend> BackupShard<B> {
     }
 }
 
-/// Refuses an original that has lost records since they were copied: here may be the only ones.
+/// Rejects a source that has lost records since they were copied: the backup may hold the only copy.
 fn check_history(own: &RaftGroupState, snapshot: &RaftGroupState) -> Result<()> {
     let is_rewritten =
         snapshot.epochs.iter().any(|(term, first)| *term > own.start.term && *first < own.next_offset);
-    // Offsets jump ahead after a loss, so only the term shows it.
+    // Offsets jump ahead after a data loss, so only the term reveals it.
     let has_had_loss = own.next_offset > own.log_start
         && snapshot.start.term.0.saturating_sub(own.start.term.0) >= Term::LOSS_STEP;
     let why = match own.corrupt_range {
-        Some(_) => "its copy is damaged",
+        Some(_) => "the backup's copy of the partition is corrupt",
         None if is_rewritten || has_had_loss || snapshot.next_offset < own.next_offset => {
-            "it has lost records that the backup has"
+            "the source has lost records that the backup contains"
         }
         None => return Ok(()),
     };
     Err(Error::new(
         Code::Corrupt,
-        format!("{why}: keep this backup, and make another one in an empty directory"),
+        format!("{why}; keep this backup and create a new one in an empty directory"),
     ))
 }
 

@@ -1,10 +1,12 @@
-//! Where replicas had better lie, and who had better lead: a plan, made from the metadata and from what partitions weigh.
+//! The balancer: plans replica and leader placement from the metadata and the partitions' size and load.
 //!
-//! First what must be: replicas leave nodes that are dead or shall be emptied, and partitions get as many as they shall have.
-//! Then, where a balance is asked for: racks, replicas by node, leaders by node, replicas by core.
+//! Required moves come first: replicas leave dead or draining nodes, and partitions reach their replication
+//! factor. If a rebalance was requested, the plan then evens out racks, replicas per node, leaders per node
+//! and replicas per core.
 //!
-//! A plan names each partition once, with its last place, and a balance is over when its plan is done. So nothing goes to and fro,
-//! whatever the load does meanwhile. It is no part of any format: only the commands that come of it are.
+//! A plan lists each partition once, with its final placement, and a rebalance ends when its plan is done.
+//! Partitions therefore never oscillate, however the load changes meanwhile. Plans are not persisted; only
+//! the resulting commands are.
 
 mod even;
 mod layout;
@@ -19,46 +21,48 @@ use flumen_model::{NodeId, RaftGroupId};
 use layout::Layout;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a partition weighs.
+/// The size and load of a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Weight {
-    /// What each of its replicas stores.
+    /// Bytes that each replica stores.
     pub bytes: u64,
-    /// What is written to it of late: its load.
+    /// The recent write rate.
     pub bytes_per_second: u64,
 }
 
-/// What a plan is made from, beside the metadata.
+/// The input of a plan, besides the metadata.
 #[derive(Clone, Debug, Default)]
 pub struct PlanInput {
-    /// The partitions that have a leader. The others cannot move. None takes all for led, and empty.
+    /// The partitions that have a leader; the others cannot move. `None` treats all partitions as led and
+    /// empty.
     pub led: Option<BTreeMap<RaftGroupId, Weight>>,
-    /// Nodes that have been away for too long.
+    /// Nodes that have been offline for too long.
     pub dead: BTreeSet<NodeId>,
-    /// Nodes whose disks take no more.
+    /// Nodes whose disks are full.
     pub full: BTreeSet<NodeId>,
-    /// Whether partitions with one replica get more although nobody has named a number.
+    /// Whether single-replica partitions with the default replication factor get more replicas.
     pub grows: bool,
-    /// Whether a balance is asked for.
+    /// Whether a rebalance was requested.
     pub balances: bool,
-    /// The most replicas that a shard may hold.
+    /// The maximum number of replicas on one shard.
     pub per_shard_max: usize,
 }
 
-/// One partition's way.
+/// The planned reassignment of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reassignment {
     /// The partition.
     pub raft_group: RaftGroupId,
-    /// Where it was wanted when the plan was made.
+    /// Its target placement when the plan was made.
     pub from: Places,
-    /// Where it shall be.
+    /// Its new placement.
     pub to: Places,
-    /// What is to be copied for that.
+    /// Bytes that must be copied.
     pub bytes: u64,
 }
 
-/// What is to be done, the most urgent first: partitions with few replicas that answer. Others have their turn in each `pause`.
+/// Plans reassignments, the most urgent first: partitions with the fewest online replicas. Each `pause`
+/// yields to other tasks.
 pub async fn plan(view: &MetadataView, input: &PlanInput, pause: &impl AsyncFn()) -> Vec<Reassignment> {
     let mut layout = Layout::new(view, input, pause).await;
     layout.repair(pause).await;
@@ -75,7 +79,7 @@ pub async fn plan(view: &MetadataView, input: &PlanInput, pause: &impl AsyncFn()
     steps
 }
 
-/// Does something for each of so many partitions, with pauses between.
+/// Calls `work` for each partition index, and yields between chunks.
 async fn for_each_partition(parts: usize, pause: &impl AsyncFn(), mut work: impl FnMut(usize)) {
     const PARTITIONS_PER_YIELD: usize = 256;
     for first in (0..parts).step_by(PARTITIONS_PER_YIELD) {
@@ -85,18 +89,18 @@ async fn for_each_partition(parts: usize, pause: &impl AsyncFn(), mut work: impl
 }
 
 impl PlanInput {
-    /// Whether a node can take a replica now.
+    /// Whether a node can accept a replica now.
     fn accepts_replicas(&self, node: &Node) -> bool {
         node.is_eligible() && !node.offline && !self.full.contains(&node.id)
     }
 
-    /// Whether it shall have its share of replicas and leaderships too.
+    /// Whether a node should also get its share of replicas and leaders.
     fn is_eligible(&self, node: &Node) -> bool {
         node.state == NodeState::Active && self.accepts_replicas(node)
     }
 }
 
-/// How much speaks against leaving something on a node. Whoever is away for a moment keeps what he has.
+/// How strongly a node should be vacated. A node that is only briefly offline keeps its replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Objection {
     None,
@@ -115,7 +119,8 @@ fn objection(node: &Node, dead: &BTreeSet<NodeId>) -> Objection {
     }
 }
 
-/// Who shall vote in the state groups, by number: three from three nodes on, in different racks where there are such; else one.
+/// The voters of the internal Raft groups, sorted by node id: three in a cluster of three or more nodes, in
+/// different racks if possible; otherwise one.
 pub fn voters(view: &MetadataView, dead: &BTreeSet<NodeId>) -> Vec<NodeId> {
     let mut able: Vec<&Node> =
         view.nodes().iter().filter(|node| node.votes || (node.is_eligible() && !node.offline)).collect();

@@ -1,6 +1,9 @@
-//! Shard 0's control groups and what they offer: topics made and changed, producer ids, positions. It decides
-//! nothing itself: the machines of metadata and positions do, from committed commands. What it adds is the word to
-//! the other shards: a change is answered when every shard has followed it.
+//! The controller: changes to the cluster metadata (topics, features, producer ids, node liveness) and their
+//! distribution to the shards.
+//!
+//! It exists on shard 0 of every node, and is active on the node that leads the metadata Raft group. The
+//! metadata state machine makes the decisions, from committed commands. The controller publishes each new
+//! view to the node's shards, and responds to a change once all of them have applied it.
 
 mod features;
 mod liveness;
@@ -27,40 +30,40 @@ use std::rc::Rc;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// A purge that failed (no space, say) is tried again after this long.
+/// The retry interval of a purge that failed, for example on a full disk.
 const PURGE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Producer ids are taken from group 0 in blocks of this many, so that most are given without a commit.
+/// Producer ids are allocated in blocks of this size, so that most need no commit.
 const PRODUCER_ID_BLOCK: u32 = 1000;
 
-/// What a shard is told when the metadata change.
+/// The message that a shard receives when the metadata changes.
 #[derive(Clone, Debug)]
 pub struct MetadataUpdate {
-    /// The metadata.
+    /// The new metadata.
     pub view: MetadataView,
-    /// Deleted topics whose groups are not purged from this shard yet.
+    /// Deleted topics whose files this shard has not purged yet.
     pub purge: Vec<TopicId>,
 }
 
-/// What a shard says back.
+/// A shard's message to the controller of its node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ShardReport {
-    /// It follows a view: new groups are led, gone ones closed.
+    /// The shard has applied a view: new partitions have leaders and deleted ones are closed.
     Applied {
         /// The shard.
         shard: ShardId,
         /// The view's version.
         version: u64,
     },
-    /// It does not follow, because the metadata cannot be right.
+    /// The shard rejects the metadata, because it contradicts the stored partitions.
     Rejected(Error),
-    /// It has everything that its node lost with its disk.
+    /// The shard has re-replicated everything that the node lost with its disk.
     Rebuilt {
         /// The shard.
         shard: ShardId,
     },
-    /// It wants something committed.
+    /// The shard asks for a command to be committed.
     Proposal(Box<Command>),
-    /// A deleted topic's files are gone from it.
+    /// The shard has deleted the files of a deleted topic.
     Purged {
         /// The shard.
         shard: ShardId,
@@ -105,29 +108,30 @@ impl StateMachine for Offsets {
     }
 }
 
-/// Brings what became of a positions command.
+/// Receives the outcome of an offsets command.
 pub(crate) type OffsetsOutcome = Receiver<Result<Result<offsets::Outcome>>>;
 
-/// The control groups, and what shard 0 knows of its followers.
+/// The controller's state on shard 0.
 pub struct Controller<B: IoBackend> {
-    /// Group 0.
+    /// The cluster metadata (Raft group 0).
     pub metadata: ReplicatedStateMachine<B, Metadata>,
-    /// Subscriptions' positions.
+    /// The committed offsets.
     pub offsets: ReplicatedStateMachine<B, Offsets>,
     /// Consumer groups.
     pub(crate) desk: GroupCoordinator,
     node: NodeId,
-    /// Where each shard, by number, takes its news from.
+    /// Each shard's queue of metadata updates, by shard number.
     inboxes: RefCell<Vec<LocalQueue<MetadataUpdate>>>,
     applied_versions: RefCell<Vec<u64>>,
-    /// The shards that have everything again which the node lost with its disk.
+    /// The shards that have re-replicated everything that the node lost with its disk.
     rebuilt_shards: RefCell<BTreeSet<ShardId>>,
-    /// Why a shard follows no more.
+    /// The error with which a shard rejected the metadata.
     rejection: RefCell<Option<Error>>,
     changed: Notify,
-    /// What this node wants committed by itself, wherever the controller is.
+    /// Commands that originate on this node and must reach the active controller.
     proposals: LocalQueue<Command>,
-    /// The producer ids that are ours to give: next and end. Nobody else gets them, whoever leads.
+    /// The block of producer ids that this node may hand out: next and end. It stays exclusive across leader
+    /// changes.
     producer_ids: Cell<(i64, i64)>,
     peer_features: features::PeerFeatures,
     retention: RefCell<Option<RetentionCoordinator>>,
@@ -160,19 +164,19 @@ impl<B: IoBackend> Controller<B> {
         }
     }
 
-    /// Connects the shards, by number. Queues of other cores are emptied by whoever carries news there.
+    /// Connects the shards' queues, by shard number. The caller forwards the updates to other cores.
     pub fn connect(&self, inboxes: Vec<LocalQueue<MetadataUpdate>>) {
         *self.applied_versions.borrow_mut() = vec![0; inboxes.len()];
         *self.inboxes.borrow_mut() = inboxes;
     }
 
-    /// What this node wants committed by itself. Whoever has a way to the controller takes it there, until it is done: all of it
-    /// may be repeated.
+    /// Commands that originate on this node. The caller forwards each to the active controller and retries
+    /// until it is committed; all are idempotent.
     pub fn proposals(&self) -> &LocalQueue<Command> {
         &self.proposals
     }
 
-    /// The metadata as far as they are applied here.
+    /// The metadata that this node has applied.
     pub fn view(&self) -> MetadataView {
         self.metadata.with(Metadata::view)
     }
@@ -190,19 +194,19 @@ impl<B: IoBackend> Controller<B> {
         self.retention.borrow_mut().as_mut().map(access)
     }
 
-    /// Ends all waits, with the node.
+    /// Fails all pending requests when the node shuts down.
     pub(crate) fn close(&self) {
         self.desk.close(&closing());
         self.proposals.close();
     }
 
-    /// Whether there is something to tell the shards. Metadata that are older than what they had before the last start would look
-    /// as if groups were gone.
+    /// Whether the metadata may be published. To the shards, a view older than the one before the last
+    /// restart would look as if partitions had been deleted.
     fn is_publishable(&self) -> bool {
         self.metadata.has_caught_up() && self.metadata.with(|metadata| metadata.view().identity().is_some())
     }
 
-    /// Tells every shard the newest metadata. Cheap: a view is one pointer.
+    /// Sends the latest metadata to every shard. This is cheap: a view is one pointer.
     pub fn publish(&self) {
         if !self.is_publishable() {
             return;
@@ -213,7 +217,7 @@ impl<B: IoBackend> Controller<B> {
             let unpurged = view.unpurged_of(self.node, ShardId(shard as u16));
             let mut purge: Vec<TopicId> = unpurged.map(|(topic, _)| topic).collect();
             purge.dedup();
-            // A closed inbox is a node that ends: nobody is left to tell.
+            // A closed queue means that the node is shutting down.
             let _ = inbox.try_push(MetadataUpdate { view: view.clone(), purge });
         }
     }
@@ -221,7 +225,7 @@ impl<B: IoBackend> Controller<B> {
     async fn wait_until_applied(&self, version: u64, closing: &Cell<bool>) -> Result<()> {
         while self.applied_versions.borrow().iter().any(|&applied_versions| applied_versions < version) {
             if closing.get() {
-                return Err(Error::new(Code::Closed, "the node is closing"));
+                return Err(Error::new(Code::Closed, "the node is shutting down"));
             }
             if let Some(rejection) = &*self.rejection.borrow() {
                 return Err(rejection.clone());
@@ -233,15 +237,15 @@ impl<B: IoBackend> Controller<B> {
 }
 
 impl<B: IoBackend> Shard<B> {
-    /// The control groups.
+    /// The controller.
     ///
     /// # Errors
-    /// [`Code::WrongShard`] on every other shard.
+    /// [`Code::WrongShard`] on any shard but 0.
     pub fn require_controller(&self) -> Result<&Controller<B>> {
         self.controller().ok_or_else(|| {
             Error::new(
                 Code::WrongShard,
-                "topics, settings and positions are answered by shard 0: connect with shard 0 wanted",
+                "only shard 0 serves topics, settings and committed offsets; connect to shard 0",
             )
         })
     }
@@ -249,12 +253,12 @@ impl<B: IoBackend> Shard<B> {
     /// Commits a metadata command.
     ///
     /// # Errors
-    /// What the machine refuses with, or that the node is not ready or closing.
+    /// The state machine rejects the command, this node is not the active controller, or it is shutting down.
     pub async fn commit(&self, command: &Command) -> Result<Outcome> {
         let controller = self.require_controller()?;
-        // Only its leader knows what is there now.
+        // Only the leader's metadata is known to be current.
         controller.metadata.check_serving()?;
-        // Most refusals are known before anything is written.
+        // Most invalid commands can be rejected before anything is written.
         controller.metadata.with(|metadata| metadata.validate(command))?;
         let receiver = controller.metadata.propose(command.encode())?;
         self.mark_dirty(&controller.metadata);
@@ -262,25 +266,25 @@ impl<B: IoBackend> Shard<B> {
         receiver.receive().await.ok_or_else(closing)??
     }
 
-    /// The version of the metadata, no older than anything that was committed anywhere when this was called.
+    /// A metadata version that includes everything committed anywhere before this call.
     ///
     /// # Errors
-    /// As [`Shard::command`].
+    /// As [`Shard::commit`].
     pub async fn latest_metadata_version(&self) -> Result<u64> {
-        // It changes nothing, and a controller that was deposed cannot commit it.
+        // A no-op, which a deposed controller cannot commit.
         self.commit(&Command::FinalizeFeatures { features: 0 }).await?;
         Ok(self.require_controller()?.view().version())
     }
 
-    /// Commits a positions command.
+    /// Commits an offsets command.
     ///
     /// # Errors
-    /// What the machine refuses with, or that the node is not ready or closing.
+    /// The state machine rejects the command, this node is not the coordinator, or it is shutting down.
     pub async fn commit_offsets_command(&self, command: &offsets::Command) -> Result<offsets::Outcome> {
         self.propose_offsets_command(command)?.receive().await.ok_or_else(closing)??
     }
 
-    /// Puts a positions command into the log behind all that were proposed before; its outcome comes later.
+    /// Proposes an offsets command, ordered after all earlier proposals. The receiver yields its outcome.
     pub(crate) fn propose_offsets_command(&self, command: &offsets::Command) -> Result<OffsetsOutcome> {
         let controller = self.require_controller()?;
         let receiver = controller.offsets.propose(command.encode())?;
@@ -289,7 +293,7 @@ impl<B: IoBackend> Shard<B> {
         Ok(receiver)
     }
 
-    /// Commits a metadata change and waits until every shard follows it.
+    /// Commits a metadata change and waits until every shard of this node has applied it.
     async fn commit_and_wait(&self, command: &Command) -> Result<Outcome> {
         if command.settings().is_some_and(TopicSettings::has_texts) {
             self.log.enable_feature(Feature::SettingsAsText).await?;
@@ -313,20 +317,23 @@ impl<B: IoBackend> Shard<B> {
         Ok(outcome)
     }
 
-    /// Brings the metadata into the world when the directory is new, and tells every shard about them. The node is
-    /// ready when this returns. Damaged positions keep no topic from being served: they are refused where they are
-    /// asked for.
+    /// Starts a standalone node: initializes the metadata of a new directory and publishes it to the shards.
+    /// The node is ready when this returns. Corrupt committed offsets do not keep topics from being served;
+    /// only requests for offsets fail.
     ///
     /// # Errors
-    /// A directory whose metadata belong to another node or number of shards, or are damaged.
+    /// The metadata is corrupt, or belongs to another node or shard count.
     pub async fn start_standalone(self: &Rc<Self>, node: Uuid, directory: Uuid, shards: u16) -> Result<()> {
         let now = UnixMillis(self.backend.wall_ms());
         let controller = self.require_controller()?;
         if controller.offsets.is_corrupt() {
-            tracing::error!("the positions of subscriptions are damaged and refused: see `flumen check`");
+            tracing::error!(
+                "committed offsets are corrupt, so consumer group requests will fail; run `flumen check`"
+            );
         }
         if controller.metadata.is_corrupt() {
-            let message = "the node's own metadata are damaged: see `flumen check`, then restore the directory from a copy (docs/operate.md)";
+            let message = "the node's metadata is corrupt; run `flumen check`, then restore the directory from a \
+                 backup (docs/operate.md)";
             return Err(Error::new(Code::Corrupt, message));
         }
         let is_ready = || {
@@ -344,16 +351,17 @@ impl<B: IoBackend> Shard<B> {
         Ok(())
     }
 
-    /// As [`Shard::start_control`], on a node of a cluster: waits until the metadata are born, wherever that happens, and until
-    /// it knows again all that it knew before its last start.
+    /// Starts a cluster member: waits until the metadata is initialized, on whichever node, and until this
+    /// node has caught up with what it had applied before its last restart.
     ///
     /// # Errors
-    /// Its metadata are damaged, or the node ends meanwhile.
+    /// The node's metadata is corrupt, or the node shuts down.
     pub async fn start_in_cluster(self: &Rc<Self>) -> Result<()> {
         let controller = self.require_controller()?;
         if controller.metadata.is_corrupt() {
-            let message = "this node's copy of the metadata is damaged: see `flumen check`, move the directory away and start the \
-                           node again with an empty one; it gets everything from the others but what had one replica alone";
+            let message = "this node's copy of the metadata is corrupt; run `flumen check`, move the directory \
+                 away and restart the node with an empty one; it recovers everything from the other \
+                 nodes except single-replica partitions";
             return Err(Error::new(Code::Corrupt, message));
         }
         while !(controller.is_publishable() && controller.view().is_cluster()) {
@@ -363,7 +371,7 @@ impl<B: IoBackend> Shard<B> {
             self.progress.notified().await;
         }
         controller.publish();
-        // Whoever asked a shard before would hear that there are no topics.
+        // Until then, a shard would tell clients that no topics exist.
         let version = controller.metadata.with(|metadata| metadata.view().version());
         controller.wait_until_applied(version, &self.closing).await?;
         self.start_coordinator();
@@ -372,7 +380,7 @@ impl<B: IoBackend> Shard<B> {
         Ok(())
     }
 
-    /// Takes in what a shard says.
+    /// Handles a shard's report.
     pub fn handle_report(self: &Rc<Self>, report: ShardReport) {
         let Some(controller) = self.controller() else { return };
         match report {
@@ -389,7 +397,8 @@ impl<B: IoBackend> Shard<B> {
             }
             ShardReport::Proposal(command) => drop(controller.proposals.try_push(*command)),
             ShardReport::Purged { shard, topic } => {
-                // If the node ends before, the tombstone stays: the shard is asked again after the next start.
+                // If the node stops first, the tombstone remains and the shard purges again after the
+                // restart.
                 let _ = controller.proposals.try_push(Command::PurgeDone { topic, node: self.node, shard });
             }
             ShardReport::Rebuilt { shard } => {
@@ -406,7 +415,7 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Follows the metadata as they come, until the inbox closes.
+    /// Applies metadata updates to this shard until the queue closes.
     pub async fn run_metadata_follower(
         self: Rc<Self>,
         inbox: LocalQueue<MetadataUpdate>,
@@ -421,7 +430,7 @@ impl<B: IoBackend> Shard<B> {
             }
             let version = update.view.version();
             if let Err(error) = self.apply_metadata(update.view).await {
-                tracing::warn!(%error, version, "the shard does not follow the metadata");
+                tracing::warn!(%error, version, "failed to apply a metadata update");
                 if error.code == Code::Corrupt {
                     report(ShardReport::Rejected(error));
                 }
@@ -447,8 +456,8 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Purges a topic, again and again until it is done: nobody else would come back to it. Asked for every topic
-    /// that is not purged with every news, so one that is under way is left alone.
+    /// Purges a topic and retries until that succeeds, because nothing else would retry it. Every update
+    /// lists all unpurged topics, so a purge that is already running is skipped.
     fn purge_in_background(self: &Rc<Self>, topic: TopicId, report: impl Fn(ShardReport) + 'static) {
         if !self.purging.borrow_mut().insert(topic) {
             return;
@@ -456,7 +465,7 @@ impl<B: IoBackend> Shard<B> {
         let this = self.clone();
         drop(self.backend.spawn(async move {
             while let Err(error) = this.purge(topic).await {
-                tracing::error!(%topic, %error, "a deleted topic's files cannot be purged yet");
+                tracing::error!(%topic, %error, "failed to purge the files of a deleted topic; retrying");
                 this.backend.sleep(PURGE_RETRY_INTERVAL).await;
                 if this.closing.get() {
                     return;
@@ -466,10 +475,10 @@ impl<B: IoBackend> Shard<B> {
         }));
     }
 
-    /// A producer id that was never given before.
+    /// Allocates a producer id that was never used before.
     ///
     /// # Errors
-    /// As [`Shard::command`].
+    /// As [`Shard::commit`].
     pub async fn allocate_producer_id(&self) -> Result<ProducerId> {
         let controller = self.require_controller()?;
         loop {
@@ -480,7 +489,7 @@ impl<B: IoBackend> Shard<B> {
             }
             let outcome = self.commit(&Command::AllocateProducers { count: PRODUCER_ID_BLOCK }).await?;
             let Outcome::Producers { first, count } = outcome else {
-                unreachable!("an allocation is answered with a block")
+                unreachable!("an allocation returns a block")
             };
             let (next, end) = controller.producer_ids.get();
             if next >= end {
@@ -491,5 +500,5 @@ impl<B: IoBackend> Shard<B> {
 }
 
 fn closing() -> Error {
-    Error::new(Code::Closed, "the node is closing")
+    Error::new(Code::Closed, "the node is shutting down")
 }

@@ -1,5 +1,6 @@
-//! Consumer groups at work: the state machine of `flumen-state` with its time, its log and those who wait for it. A handler
-//! builds one of the questions here; it is answered by [`crate::Shard::ask`] on shard 0.
+//! The group coordinator: runs the consumer group state machine of `flumen-state` with a clock, the offsets
+//! log and the pending requests. It exists on shard 0 of every node, and is active on the node that leads the
+//! offsets Raft group.
 
 mod consumers;
 mod coordinator;

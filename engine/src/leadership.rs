@@ -1,22 +1,23 @@
-//! Who leads which group. A shard knows it of its own replicas, and says so whenever it changes: nobody has to ask.
+//! Leadership updates. A shard knows the leaders of its own replicas' Raft groups, and pushes every change so
+//! that no polling is needed.
 
 use flumen_io::local::Notify;
 use flumen_model::{NodeId, RaftGroupId, ShardId};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-/// Who leads a group, as a replica of it knows.
+/// The leader of a Raft group, as one of its replicas knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leadership {
-    /// The group.
+    /// The Raft group.
     pub raft_group: RaftGroupId,
-    /// Where its leader is; none while it has none.
+    /// The leader's node and shard; `None` while there is no leader.
     pub leader: Option<(NodeId, ShardId)>,
-    /// The leader's term, Kafka's leader epoch; 0 when the group is gone.
+    /// The leader's term, Kafka's leader epoch; 0 when the replica was removed.
     pub epoch: u32,
 }
 
-/// What changed and was not told yet.
+/// Leadership changes that have not been delivered yet.
 #[derive(Default)]
 pub(crate) struct LeadershipUpdates {
     changed: RefCell<BTreeMap<RaftGroupId, Leadership>>,
@@ -29,7 +30,7 @@ impl LeadershipUpdates {
         self.more.notify_one();
     }
 
-    /// Everything new; waits while there is nothing, unless `is_over`.
+    /// Takes all pending updates. Waits while there are none, unless `is_over`.
     pub(crate) async fn take(&self, is_over: impl Fn() -> bool) -> Vec<Leadership> {
         loop {
             let changed = self.changed.take();
@@ -40,7 +41,7 @@ impl LeadershipUpdates {
         }
     }
 
-    /// Ends a wait.
+    /// Wakes the waiting task at shutdown.
     pub(crate) fn end(&self) {
         self.more.notify_one();
     }

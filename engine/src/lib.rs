@@ -1,6 +1,6 @@
-//! The engine: shards, their partitions and the internal state groups. What a node does with records, whatever
-//! protocol brought them. It reaches the machine only through the host seam and knows no socket, no frame and no
-//! client. Each partition lives on one core and is never locked.
+//! The engine: shards, their partitions, the controller and the group coordinator. It stores and serves
+//! records independently of the protocol. It does I/O only through the I/O traits, and knows nothing of
+//! sockets, frames or clients. Each partition lives on one core and is never locked.
 #![forbid(unsafe_code)]
 
 pub mod ack;

@@ -1,5 +1,5 @@
-//! What the connections of one shard brought and cost, in counters that live on its core. Read by metrics; decides
-//! nothing, knows no clock and takes memory for a bounded number of names.
+//! Connection metrics of one shard, in counters that are local to its core. Only the metrics endpoint reads
+//! them. They use no clock, and memory for client names is bounded.
 
 use flumen_model::node::limits::CLOSED_NAMES_MAX;
 use flumen_model::{Code, Error, Offset};
@@ -7,26 +7,26 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Buckets of a histogram of times; the last one has no upper bound.
+/// The number of latency buckets; the last one has no upper bound.
 pub const BUCKETS: usize = 40;
 /// The upper bound of the first bucket, in microseconds. The bounds go 32, 48, 64, 96, 128 and so on, to 16.8 s.
 const FIRST_US: u64 = 32;
-/// Stands for the software that would be one name too many.
+/// The label for client software names beyond the limit.
 const OTHERS: &str = "other";
 
-/// What a reader at a position has yet to read of a partition: from which offset on, and how many records. What was deleted
-/// before it was read is not waited for.
+/// A consumer's lag in a partition: the next offset that it will read, and the number of records from there.
+/// Records that were deleted unread do not count.
 pub fn unread(committed_offset: Offset, log_start: Offset, high_watermark: Offset) -> (Offset, u64) {
     let next = committed_offset.max(log_start);
     (next, high_watermark.0.saturating_sub(next.0))
 }
 
-/// How long something took, by buckets.
+/// A latency histogram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LatencyHistogram {
-    /// How many times fell into each bucket.
+    /// The number of samples in each bucket.
     pub buckets: [u64; BUCKETS],
-    /// All of them together, in nanoseconds.
+    /// The sum of all samples, in nanoseconds.
     pub sum_ns: u64,
 }
 
@@ -37,22 +37,22 @@ impl Default for LatencyHistogram {
 }
 
 impl LatencyHistogram {
-    /// The longest time of a bucket, in microseconds; none for the last one.
+    /// A bucket's upper bound in microseconds; `None` for the last bucket.
     pub fn bound_us(bucket: usize) -> Option<u64> {
         let octave = FIRST_US << (bucket / 2);
         (bucket + 1 < BUCKETS).then_some(octave + (bucket as u64 % 2) * octave / 2)
     }
 
-    /// Adds what has been counted elsewhere.
+    /// Adds another histogram.
     fn add(&mut self, other: &LatencyHistogram) {
         self.sum_ns = self.sum_ns.wrapping_add(other.sum_ns);
         self.buckets.iter_mut().zip(other.buckets).for_each(|(own, more)| *own += more);
     }
 
-    /// Counts a time.
+    /// Records a sample.
     pub fn count(&mut self, time: Duration) {
         let ns = time.as_nanos() as u64;
-        // The bounds belong to their buckets.
+        // Upper bounds are inclusive.
         let us = ns.saturating_sub(1) / 1000;
         let bucket = match us < FIRST_US {
             true => 0,
@@ -67,44 +67,44 @@ impl LatencyHistogram {
     }
 }
 
-/// The stages of an append, from its request to its answer.
+/// The stages of an append, from request to response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// From the read that completed the request until its place in the log was fixed.
+    /// From the read that completed the request until its offsets were assigned.
     Accept,
-    /// Until it was as durable as was asked for.
+    /// Until its `acks` setting was met.
     Commit,
-    /// Until the kernel had taken the answer.
+    /// Until the kernel accepted the response.
     Respond,
 }
 
 impl Stage {
-    /// All of them, with their names.
+    /// All stages, with their metric labels.
     pub const ALL: [(Stage, &'static str); 3] =
         [(Stage::Accept, "accept"), (Stage::Commit, "commit"), (Stage::Respond, "answer")];
 }
 
-/// What has been counted of the connections that speak one protocol.
+/// The counter values for the connections of one protocol.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Bytes that came.
+    /// Bytes received.
     pub received_bytes: u64,
-    /// Bytes that left.
+    /// Bytes sent.
     pub sent_bytes: u64,
-    /// Appends, from the read that completed the request until they were as durable as was asked for.
+    /// Append latency, from the read that completed the request until its `acks` setting was met.
     pub appends: LatencyHistogram,
-    /// The same by their stages, where the protocol tells them apart.
+    /// Append latency by stage, if the protocol measures stages.
     pub stages: [LatencyHistogram; Stage::ALL.len()],
-    /// Connections that were turned away before anything was read of them.
+    /// Connections that were refused before anything was read from them.
     pub refused_connections: u64,
-    /// Errors that were answered.
+    /// Error responses, by code.
     pub errors: BTreeMap<Code, u64>,
-    /// Connections that the node ended, by the client's software and the reason.
+    /// Connections that the node closed, by client software and reason.
     pub closed: BTreeMap<(String, Code), u64>,
 }
 
 impl Counts {
-    /// Adds what another shard has counted.
+    /// Adds the values of another shard.
     pub fn add(&mut self, other: &Counts) {
         self.received_bytes += other.received_bytes;
         self.sent_bytes += other.sent_bytes;
@@ -125,42 +125,42 @@ impl Counts {
 pub struct Counters(RefCell<Counts>);
 
 impl Counters {
-    /// What has been counted.
+    /// The current values.
     pub fn counts(&self) -> Counts {
         self.0.borrow().clone()
     }
 
-    /// So many bytes came.
+    /// Counts received bytes.
     pub fn received(&self, bytes: usize) {
         self.0.borrow_mut().received_bytes += bytes as u64;
     }
 
-    /// So many bytes left.
+    /// Counts sent bytes.
     pub fn sent(&self, bytes: usize) {
         self.0.borrow_mut().sent_bytes += bytes as u64;
     }
 
-    /// An append took so long.
+    /// Records the latency of an append.
     pub fn appended(&self, time: Duration) {
         self.0.borrow_mut().appends.count(time);
     }
 
-    /// A stage of an append took so long.
+    /// Records the latency of one stage of an append.
     pub fn stage_completed(&self, stage: Stage, time: Duration) {
         self.0.borrow_mut().stages[stage as usize].count(time);
     }
 
-    /// A connection was turned away at the door.
+    /// Counts a connection that the acceptor refused.
     pub fn connection_refused(&self) {
         self.0.borrow_mut().refused_connections += 1;
     }
 
-    /// A request, or its part for one partition, is answered with an error.
+    /// Counts an error response to a request, or to its part for one partition.
     pub fn error_sent(&self, error: &Error) {
         *self.0.borrow_mut().errors.entry(error.code).or_default() += 1;
     }
 
-    /// A connection is ended because of its client.
+    /// Counts a connection that was closed because of the client's behavior.
     pub fn closed(&self, software: &str, reason: Code) {
         let closed = &mut self.0.borrow_mut().closed;
         let key = (software.to_owned(), reason);
@@ -173,9 +173,9 @@ impl Counters {
 /// The counters of a shard's connections.
 #[derive(Debug, Default)]
 pub struct ConnectionMetrics {
-    /// Of the native protocol.
+    /// Native protocol connections.
     pub native: Counters,
-    /// Of Kafka's.
+    /// Kafka protocol connections.
     pub kafka: Counters,
 }
 
@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_falls_into_the_first_bucket_that_is_not_below_it() {
+    fn a_sample_falls_into_the_first_bucket_whose_bound_is_not_below_it() {
         for ns in [0, 1, 31_999, 32_000, 32_001, 48_000, 48_001, 64_000, 300_000, 1_000_001, 16_777_216_001] {
             let mut times = LatencyHistogram::default();
             times.count(Duration::from_nanos(ns));
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_waits_for_what_is_still_there_and_for_nothing_else() {
+    fn lag_counts_only_records_that_still_exist() {
         let unread = |committed_offset, start, end| {
             let (next, records) = unread(Offset(committed_offset), Offset(start), Offset(end));
             (next.0, records)
@@ -203,11 +203,11 @@ mod tests {
         assert_eq!(unread(7, 0, 10), (7, 3));
         assert_eq!(unread(7, 9, 10), (9, 1), "two were deleted before they were read");
         assert_eq!(unread(7, 10, 10), (10, 0), "nothing is left to read");
-        assert_eq!(unread(12, 0, 10), (12, 0), "nobody is ahead of the log");
+        assert_eq!(unread(12, 0, 10), (12, 0), "lag is never negative");
     }
 
     #[test]
-    fn strangers_with_ever_new_names_take_bounded_memory_and_all_are_counted() {
+    fn unbounded_client_names_use_bounded_memory_and_all_are_counted() {
         let counters = Counters::default();
         (0..10_000).for_each(|name| counters.closed(&format!("{name}"), Code::InvalidRequest));
         let closed = counters.counts().closed;

@@ -1,4 +1,4 @@
-//! A value that one task of a core gives to another, once.
+//! A one-shot channel between two tasks of the same core.
 
 use flumen_io::local::Notify;
 use std::cell::RefCell;
@@ -9,20 +9,20 @@ struct Inner<T> {
     ready: Notify,
 }
 
-/// Gives the value.
+/// The sending half.
 pub struct Sender<T>(Rc<Inner<T>>);
 
-/// Takes the value.
+/// The receiving half.
 pub struct Receiver<T>(Rc<Inner<T>>);
 
-/// A connected pair.
+/// Creates a channel.
 pub fn oneshot<T>() -> (Sender<T>, Receiver<T>) {
     let inner = Rc::new(Inner { value: RefCell::new(None), ready: Notify::new() });
     (Sender(inner.clone()), Receiver(inner))
 }
 
 impl<T> Sender<T> {
-    /// Hands the value over.
+    /// Sends the value.
     pub fn send(self, value: T) {
         *self.0.value.borrow_mut() = Some(value);
         self.0.ready.notify_one();
@@ -30,7 +30,7 @@ impl<T> Sender<T> {
 }
 
 impl<T> Receiver<T> {
-    /// Waits for the value; `None` when the giver went away without one.
+    /// Waits for the value; `None` if the sender was dropped without sending.
     pub async fn receive(self) -> Option<T> {
         loop {
             if let Some(value) = self.0.value.borrow_mut().take() {
@@ -46,7 +46,7 @@ impl<T> Receiver<T> {
 
 impl<T> Drop for Sender<T> {
     fn drop(&mut self) {
-        // The taker counts references, so it must look again after this one is gone: wake it, it runs later.
+        // The receiver checks the reference count. Wake it now; it runs after this reference is gone.
         self.0.ready.notify_one();
     }
 }

@@ -1,5 +1,6 @@
-//! One partition on its shard: a Raft group whose log is the partition's log. It gives offsets, remembers who
-//! waits for which entry, and says what may be read. It writes nothing itself: Readys go to the shard's log.
+//! One partition replica on its shard: a Raft group whose log is the partition's log. It assigns offsets,
+//! tracks the appends that wait for a commit, and decides what is readable. It does no I/O: the shard passes
+//! its Readys to the log.
 
 mod load;
 mod offset_gap;
@@ -35,10 +36,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use waiters::{Waiters, lost_leadership, not_leader};
 
-/// Kind and version of a partition's own command that moves the log start. See `engine/state/FORMAT.md`.
+/// Kind and version of the partition command that moves the log start offset. See `engine/state/FORMAT.md`.
 const MOVE_LOG_START: [u8; 4] = [1, 0, 1, 0];
 
-/// The command that moves the log start.
+/// Encodes the command that moves the log start offset.
 pub(crate) fn move_log_start_command(to: Offset) -> Bytes {
     let mut out = BytesMut::with_capacity(12);
     out.put_slice(&MOVE_LOG_START);
@@ -46,7 +47,7 @@ pub(crate) fn move_log_start_command(to: Offset) -> Bytes {
     out.freeze()
 }
 
-/// The new log start that a partition's entry names, if it does.
+/// The new log start offset, if the entry is such a command.
 pub(crate) fn log_start_of(raft_group: RaftGroupId, entry: &Entry) -> Option<Offset> {
     if raft_group.is_state() || entry.kind != EntryKind::Command {
         return None;
@@ -55,41 +56,42 @@ pub(crate) fn log_start_of(raft_group: RaftGroupId, entry: &Entry) -> Option<Off
     Some(Offset(u64::from_le_bytes(to.try_into().ok()?)))
 }
 
-/// That somebody is told about a partition. It ends with [`Partition::unwatch`], not by itself.
-#[must_use = "a partition goes on telling its watchers until it is told to stop"]
+/// A watcher's registration. Dropping it does not end it; call [`Partition::unwatch`].
+#[must_use = "a partition keeps notifying a watcher until `unwatch` is called"]
 pub struct Watch(usize);
 
-/// A watcher, and the key under which it knows the partition.
+/// A watcher and the key that it registered with.
 type WatchEntry = (Rc<dyn Watcher>, u64);
 
-/// One partition.
+/// One replica of a partition.
 pub struct Partition<B: IoBackend> {
     pub(crate) log: Rc<RaftGroupLog<B>>,
     pub(crate) topic: TopicId,
     pub(crate) number: PartitionNumber,
-    /// `None` while acked data is missing: then it neither leads nor votes.
+    /// `None` while acknowledged data is missing; the replica then neither leads nor votes.
     pub(crate) driver: RefCell<Option<Driver>>,
     pub(crate) producers: RefCell<Producers>,
     sharing: ShareState,
-    /// Another replica's state, to be taken over.
+    /// The decoded state of a snapshot that is being installed.
     prepared: RefCell<Option<PartitionState>>,
     settings: RefCell<Rc<TopicSettings>>,
-    /// The offset of the next batch proposed; runs ahead of the high watermark by what is in flight.
+    /// The offset of the next proposed batch. It is ahead of the high watermark by the uncommitted batches.
     next_offset: Cell<Offset>,
     in_flight_bytes: Cell<usize>,
-    /// Nothing was committed for long: whoever comes is refused, so that others need not wait behind him.
+    /// Nothing was committed for a long time. Appends fail immediately, so that they do not block those of
+    /// other partitions.
     stalled: Cell<bool>,
     waiters: Waiters,
-    /// What it is to clients, as of the last look.
+    /// The role as of the last update.
     role: Cell<Role>,
-    /// The last entry that the producers' table knows, and the last that was proposed here.
+    /// The last entry that the producer table includes, and the last entry that this replica proposed.
     producers_index: Cell<Index>,
     proposed: Cell<(Index, Term)>,
-    /// Committed entries that are no batches.
+    /// Committed entries other than batches.
     recent: RefCell<RecentEntries>,
-    /// The group's replicas, and where they live.
+    /// The partition's replicas and their locations.
     replicas: RefCell<Replicas>,
-    /// Oldest first: of workers that compete for a record, the one that has waited longest gets it.
+    /// Oldest first: among workers that compete for a record, the one that has waited longest gets it.
     watchers: RefCell<BTreeMap<usize, WatchEntry>>,
     pub(crate) dirty: Cell<bool>,
     pub(crate) quiesced: Cell<bool>,
@@ -97,7 +99,7 @@ pub struct Partition<B: IoBackend> {
     /// A log start offset and the leader epoch of its batch, cached because it takes a disk read.
     pub(crate) start_epoch: Cell<Option<(Offset, u32)>>,
     pub(crate) closed: Cell<bool>,
-    /// It is closed here, and lives on elsewhere.
+    /// This replica is closed, but the partition still exists elsewhere.
     pub(crate) has_left: Cell<bool>,
     pub(crate) load: WriteRate,
 }
@@ -142,7 +144,7 @@ impl<B: IoBackend> Partition<B> {
         }
     }
 
-    /// The group's id.
+    /// The id of the partition's Raft group.
     pub fn raft_group(&self) -> RaftGroupId {
         self.log.raft_group()
     }
@@ -157,7 +159,7 @@ impl<B: IoBackend> Partition<B> {
         self.number
     }
 
-    /// The topic's settings now.
+    /// The topic's current settings.
     pub fn settings(&self) -> Rc<TopicSettings> {
         self.settings.borrow().clone()
     }
@@ -166,19 +168,21 @@ impl<B: IoBackend> Partition<B> {
         *self.settings.borrow_mut() = settings;
     }
 
-    /// The damage that keeps it read-only.
+    /// The corruption that makes the partition read-only, if any.
     pub fn corruption(&self) -> Option<CorruptRange> {
         self.log.corrupt_range()
     }
 
-    /// Readers see records below this offset: what is committed and not damaged. Never below the log start.
+    /// Consumers see the records below this offset: those that are committed and not corrupt. Never below the
+    /// log start offset.
     pub fn high_watermark(&self) -> Offset {
         let committed = self.log.high_watermark();
         self.corruption().map_or(committed, |corruption| committed.min(corruption.from).max(self.log_start()))
     }
 
-    /// Notes that stored records from an offset on cannot be served: from now on it is read-only up to there. What
-    /// is in flight is still acked when it is durable. True when that is news; durable with the next checkpoint.
+    /// Marks the stored records from an offset on as corrupt, which makes the partition read-only and ends
+    /// reads there. Appends in flight are still acknowledged once durable. Returns whether this is new; it
+    /// becomes durable with the next checkpoint.
     pub(crate) fn mark_corrupt(&self, from: Offset) -> bool {
         let is_news = self.log.note_corruption(from);
         if is_news {
@@ -187,12 +191,12 @@ impl<B: IoBackend> Partition<B> {
         is_news
     }
 
-    /// Records below are deleted.
+    /// The log start offset. Records below it are deleted.
     pub fn log_start(&self) -> Offset {
         self.log.log_start()
     }
 
-    /// The offset behind everything proposed.
+    /// The offset after the last proposed record.
     pub fn log_end(&self) -> Offset {
         self.next_offset.get()
     }
@@ -202,19 +206,19 @@ impl<B: IoBackend> Partition<B> {
         self.driver.borrow().as_ref().map_or(self.log.state().hard_state.term, Driver::term)
     }
 
-    /// Stored bytes, spread or in memory.
+    /// Stored bytes, in segments or in memory.
     pub fn bytes(&self) -> u64 {
         self.log.segments().map_or(0, |segments| segments.stored_bytes())
     }
 
-    /// Whether this node leads the partition and has applied everything from before its term: then every acked
-    /// record is readable.
+    /// Whether this node leads the partition and has applied all entries of earlier terms, so that every
+    /// acknowledged record is readable.
     pub fn is_serving(&self) -> bool {
         matches!(self.role.get(), Role::Leader(_))
     }
 
-    /// Notes the producers of entries that were not proposed here, in place of what a truncation takes away. A leader's own
-    /// were noted when they were proposed.
+    /// Updates the producer table with entries that another replica proposed, and undoes truncated ones. A
+    /// leader tracks its own entries when it proposes them.
     pub(crate) fn track_producers(&self, entries: &[Entry]) {
         let (own_index, own_term) = self.proposed.get();
         let others = entries.iter().filter(|entry| entry.term != own_term || entry.index > own_index);
@@ -227,7 +231,7 @@ impl<B: IoBackend> Partition<B> {
             if entry.kind != EntryKind::Batch {
                 continue;
             }
-            let view = BatchView::parse(&entry.data).expect("a batch was validated when it came");
+            let view = BatchView::parse(&entry.data).expect("a batch is validated on arrival");
             if let Some(sequence) = sequence_of(&view) {
                 producers.prepare(entry.index.0, &sequence, view.base_offset(), view.max_timestamp());
             }
@@ -247,14 +251,15 @@ impl<B: IoBackend> Partition<B> {
         Ok(())
     }
 
-    /// The term in which a batch can be appended now; else why not.
+    /// The term in which a batch can be appended now, or the reason why it cannot.
     fn check_writable(&self, full: bool) -> Result<Term> {
         self.check_open()?;
         if let Some(corruption) = self.corruption() {
             return Err(Error::new(
                 Code::Corrupt,
                 format!(
-                    "acked records from offset {} on are damaged: the partition is read-only; see `flumen check`, then `flumen repair`",
+                    "acknowledged records from offset {} on are corrupt, so the partition is \
+                     read-only; run `flumen check`, then `flumen repair`",
                     corruption.from
                 ),
             ));
@@ -262,23 +267,23 @@ impl<B: IoBackend> Partition<B> {
         if full {
             return Err(Error::new(
                 Code::DiskFull,
-                "the disk is full: delete topics, shorten retention or add space; reads go on",
+                "the disk is full; delete topics, shorten retention or add space (reads still work)",
             ));
         }
         match self.role.get() {
             Role::Leader(term) => Ok(term),
-            // Its next offset lies behind what the leaders before it have left, and is known once that is applied.
+            // The next offset is known only once the entries of previous leaders are applied.
             Role::NewLeader(_) => Err(no_leader_yet()),
             Role::Follower if is_sole_replica(&self.log) => Err(no_leader_yet()),
             Role::Follower => not_leader(),
         }
     }
 
-    /// Whether a batch is worth no wait: so many bytes more may be in flight. One that could never be is let through, to be
-    /// refused.
+    /// Whether a batch of this size can be proposed without waiting. Also true for one that could never fit,
+    /// so that it gets its error.
     pub(crate) fn has_capacity(&self, bytes: usize, limits: &Limits) -> bool {
-        // Just made or just elected: it takes batches in a moment, and nobody else will. Some of Kafka's clients would look for
-        // another leader, and come back after 5 seconds.
+        // Just created or just elected: this replica will accept batches in a moment, and no other will.
+        // After an error, some Kafka clients would look for another leader and retry only after 5 seconds.
         let begins = match self.role.get() {
             Role::Follower => is_sole_replica(&self.log),
             Role::NewLeader(_) => !self.stalled.get(),
@@ -293,23 +298,24 @@ impl<B: IoBackend> Partition<B> {
         in_flight == 0 || self.stalled.get() || fits
     }
 
-    /// Its followers do not answer: nobody waits for it until something is committed.
+    /// Marks the partition as stalled because its followers do not respond. Appends do not wait for it until
+    /// an entry commits.
     pub(crate) fn mark_stalled(&self) {
         self.stalled.set(!is_sole_replica(&self.log));
     }
 
-    /// Whether it has taken batches of an idempotent producer, and judges others by them.
+    /// Whether the partition has sequence state for an idempotent producer.
     pub fn knows_producer(&self, producer: ProducerId) -> bool {
         self.producers.borrow().knows(producer)
     }
 
-    /// The idempotent producers that it remembers, by id.
+    /// The state of its idempotent producers, ordered by id.
     pub fn producers(&self) -> Vec<ProducerState> {
         self.producers.borrow().describe().collect()
     }
 
-    /// Checks a batch, gives it its offsets and proposes it. The answer comes through `ack`. Returns whether the
-    /// shard has a new Ready to write.
+    /// Validates a batch, assigns its offsets and proposes it. The result is delivered through `ack`. Returns
+    /// whether there is a new Ready to write.
     pub(crate) fn produce(
         &self,
         mut batch: BytesMut,
@@ -322,7 +328,8 @@ impl<B: IoBackend> Partition<B> {
         let term = self.check_writable(full)?;
         let settings = self.settings.borrow();
         if self.is_full_queue() {
-            let message = "the queue is full: its consumers must commit what they have taken, or give it more retention.bytes";
+            let message = "the queue is full; its consumers must commit or acknowledge records, or raise its \
+                 retention.bytes";
             return Err(Error::new(Code::DiskFull, message));
         }
         let (view, times) = batch::check_produced(&batch, settings.batch_bytes_max(limits))?;
@@ -381,21 +388,21 @@ impl<B: IoBackend> Partition<B> {
         Ok(true)
     }
 
-    /// Proposes one of the partition's own commands, and tells its place in the log.
+    /// Proposes a partition command, and returns its index and term.
     pub(crate) fn propose_command(&self, command: Bytes) -> Result<(Index, Term)> {
         self.check_open()?;
         let mut driver = self.driver.borrow_mut();
         let driver = driver.as_mut().filter(|_| self.corruption().is_none()).ok_or_else(|| {
             Error::new(
                 Code::Corrupt,
-                "acked records are damaged: the partition is read-only; see `flumen check`",
+                "acknowledged records are corrupt, so the partition is read-only; run `flumen check`",
             )
         })?;
         let index = driver.propose(EntryKind::Command, command).or_else(|why| self.proposal_error(why))?;
         Ok((index, driver.term()))
     }
 
-    /// The error for a proposal that Raft refused. Nothing was written.
+    /// The error for a proposal that Raft rejected. Nothing was written.
     fn proposal_error<T>(&self, why: ProposeError) -> Result<T> {
         match why {
             ProposeError::Full => Err(backlogged()),
@@ -404,25 +411,26 @@ impl<B: IoBackend> Partition<B> {
         }
     }
 
-    /// Acks what needs only memory: its Ready is in the journal's queue.
+    /// Acknowledges the appends that only need to be in memory. Their Ready is in the journal's queue.
     pub(crate) fn ack_memory(&self) {
-        // With others, a majority of memories is not known before a majority of disks is.
+        // With several replicas, followers respond only after their fsync, so a quorum in memory is not known
+        // any earlier.
         if self.settings.borrow().durability() == Durability::QuorumMemory && is_sole_replica(&self.log) {
             self.waiters.in_memory();
         }
     }
 
-    /// Whether somebody waits for what was appended.
+    /// Whether a client waits for an append.
     pub(crate) fn is_awaited(&self) -> bool {
         self.waiters.has_waiters()
     }
 
-    /// The group's replicas, and where they live.
+    /// Sets the partition's replicas and their locations.
     pub(crate) fn set_replicas(&self, replicas: Replicas) {
         *self.replicas.borrow_mut() = replicas;
     }
 
-    /// Where the other replicas are, the leader last: it has enough to do.
+    /// The locations of the other replicas, with the leader last because it is the busiest.
     pub(crate) fn other_replicas(&self) -> Vec<(NodeId, ShardId)> {
         let own = self.log.state().replica;
         let leader = self.driver.borrow().as_ref().and_then(Driver::leader);
@@ -438,10 +446,10 @@ impl<B: IoBackend> Partition<B> {
         }
     }
 
-    /// Tells everybody that the partition is gone.
+    /// Fails all waiters and wakes all watchers.
     pub(crate) fn close(&self, error: &Error) {
         self.closed.set(true);
-        // The other replicas of a partition that moved may still commit what was proposed here.
+        // After a reassignment, the other replicas may still commit what was proposed here.
         self.waiters.fail_all(&if error.code == Code::UnknownTopic {
             error.clone()
         } else {
@@ -450,15 +458,15 @@ impl<B: IoBackend> Partition<B> {
         self.wake_watchers();
     }
 
-    /// Drops whoever waits or watches and tells nobody: nothing runs here any more. They hold connections, and these
-    /// the shard.
+    /// Drops all waiters and watchers without notifying them, after the core's tasks have ended. This breaks
+    /// a reference cycle: they hold connections, which hold the shard.
     pub(crate) fn drop_waiters(&self) {
         self.waiters.clear();
         drop(self.watchers.take());
     }
 
-    /// Tells a watcher, under its own key, whenever there may be more to read; until [`Partition::unwatch`] is called
-    /// with what this gives.
+    /// Notifies a watcher, with its key, whenever there may be more to read. Pass the result to
+    /// [`Partition::unwatch`] to stop.
     pub fn watch(&self, watcher: Rc<dyn Watcher>, key: u64) -> Watch {
         let mut watchers = self.watchers.borrow_mut();
         let place = watchers.last_key_value().map_or(0, |(last, _)| last + 1);
@@ -466,7 +474,7 @@ impl<B: IoBackend> Partition<B> {
         Watch(place)
     }
 
-    /// Ends a [`Partition::watch`], however many others there are.
+    /// Ends a [`Partition::watch`], without scanning the other watchers.
     pub fn unwatch(&self, watch: Watch) {
         let watcher = self.watchers.borrow_mut().remove(&watch.0);
         drop(watcher);
@@ -474,14 +482,14 @@ impl<B: IoBackend> Partition<B> {
 }
 
 fn backlogged() -> Error {
-    Error::new(Code::Busy, "the partition has too many uncommitted batches: send again after an ack")
+    Error::new(Code::Busy, "the partition has too many uncommitted batches; retry after an acknowledgement")
 }
 
 fn no_leader_yet() -> Error {
-    Error::new(Code::NotReady, "the partition has no leader yet: send again after a moment")
+    Error::new(Code::NotReady, "the partition has no leader yet; retry")
 }
 
-/// The place of a batch in its producer's sequence, if it has one.
+/// The batch's producer id, epoch and sequence, if its producer is idempotent.
 pub(crate) fn sequence_of(view: &BatchView<'_>) -> Option<BatchSequence> {
     view.producer_id().map(|producer| BatchSequence {
         producer,

@@ -1,5 +1,5 @@
-//! What every group on a shard has in common, be it a partition or a state machine: a log, a driver, and something that
-//! committed entries change.
+//! The interface that partitions and replicated state machines share: a log, a Raft driver and the state that
+//! committed entries change. Also the traits through which a shard reaches other nodes.
 
 use bytes::Bytes;
 use flumen_io::IoBackend;
@@ -11,50 +11,51 @@ use std::cell::{Cell, RefCell};
 use std::pin::Pin;
 use std::rc::Rc;
 
-/// One group's replica on this shard.
+/// A replica of one Raft group on this shard.
 pub(crate) trait RaftReplica<B: IoBackend> {
     /// Its log.
     fn log(&self) -> &Rc<RaftGroupLog<B>>;
-    /// Its driver; `None` while acked data is missing: then it neither leads nor votes.
+    /// Its driver; `None` while acknowledged data is missing. The replica then neither leads nor votes.
     fn driver(&self) -> &RefCell<Option<Driver>>;
-    /// Whether it stands among the groups that the next flush looks at.
+    /// Whether it is queued for the next flush.
     fn dirty(&self) -> &Cell<bool>;
-    /// Whether the shard's clock has put it aside until something happens.
+    /// Whether the shard's clock has stopped ticking it until something happens.
     fn quiesced(&self) -> &Cell<bool>;
-    /// The leader and the term that others were told of.
+    /// The leader and term of the last leadership update.
     fn announced(&self) -> &Cell<(ReplicaId, Term)>;
-    /// These entries go to the journal now.
+    /// Called before these entries are written to the journal.
     fn appending(&self, _: &[Entry]) {}
-    /// An entry is committed, and the log has taken it.
+    /// Called after a committed entry was applied to the log.
     fn committed(&self, entry: &Entry);
-    /// Leadership may have come or gone; and entries were committed, or not.
+    /// Called when the role may have changed or entries may have been committed.
     fn update_role(&self, role: Role, has_committed: bool);
-    /// Committed entries from one index to another without a gap, as far as they are in memory.
+    /// Consecutive committed entries in an index range, as far as they are in memory.
     fn entries(&self, range: (Index, Index), bytes_max: usize) -> Vec<Entry>;
-    /// All committed entries behind this index are in memory.
+    /// All committed entries after this index are in memory.
     fn cached_after(&self) -> Index;
-    /// Reads the state machine of another replica, to be taken over.
+    /// Decodes the state machine of a snapshot that is about to be installed.
     fn prepare(&self, machine: &Bytes, limits: &Limits) -> Result<()>;
-    /// The log began anew: what was prepared is the state machine now.
+    /// Replaces the state machine with the prepared one, once the snapshot is installed.
     fn install_prepared(&self);
-    /// Where another replica of the group lives.
+    /// The node and shard of another replica.
     fn location_of(&self, replica: ReplicaId) -> Option<(NodeId, ShardId)>;
 }
 
-/// What a replica is to clients.
+/// A replica's role, as clients see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(crate) enum Role {
-    /// It neither takes nor gives anything.
+    /// It serves neither appends nor reads.
     #[default]
     Follower,
-    /// It leads, and does not know yet how far the leaders before it had come, or lacks records.
+    /// It is the leader but cannot serve yet: it has not applied the entries of previous leaders, or it is
+    /// missing records.
     NewLeader(Term),
-    /// It leads and has applied an entry of its own term: nothing older is open any more.
+    /// It is the leader and has applied an entry of its own term, so all older entries are decided.
     Leader(Term),
 }
 
 impl Role {
-    /// The role of a driver whose state machine is where `log` says.
+    /// The role of a driver, given the applied state in `log`.
     pub(crate) fn of<B: IoBackend>(driver: Option<&Driver>, log: &RaftGroupLog<B>) -> Role {
         match driver.filter(|driver| driver.is_leader()).map(Driver::term) {
             None => Role::Follower,
@@ -72,30 +73,30 @@ impl Role {
     }
 }
 
-/// Whether a group has no other replica: nobody else can lead it, and no time is needed for it.
+/// Whether a Raft group has no other replica. No other node can lead it, and it needs no ticks.
 pub(crate) fn is_sole_replica<B: IoBackend>(log: &RaftGroupLog<B>) -> bool {
     let state = log.state();
     state.start.conf.is_sole_voter(state.replica) && state.start.conf.learners.is_empty()
 }
 
-/// What a question to another shard brings, if it is answered.
+/// The pending response to a request to another shard.
 pub type ResponseFuture<T> = Pin<Box<dyn Future<Output = Result<T>>>>;
 
-/// Records of a partition for a replica that lacks them.
+/// A chunk of a partition's records, for a replica that is missing them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Records {
     /// Runs of whole batches, in order.
     pub runs: Vec<Bytes>,
-    /// There are no others below this offset.
+    /// The chunk covers the requested offsets up to this one.
     pub end: Offset,
 }
 
-/// Asks shards of other nodes for what a replica here lacks. Nothing here waits for the answer but whoever asked, and not for
-/// ever: questions and answers may be lost.
+/// Fetches from other nodes' shards what a replica here is missing. Requests and responses may be lost, so
+/// the caller sets a timeout. Only the calling task waits.
 pub trait CatchUpSource {
-    /// What [`Shard::image`](crate::Shard::image) says there.
+    /// Calls [`Shard::snapshot`](crate::Shard::snapshot) on a remote shard.
     fn snapshot(&self, at: (NodeId, ShardId), raft_group: RaftGroupId) -> ResponseFuture<Bytes>;
-    /// What [`Shard::records`](crate::Shard::records) says there, of the offsets from the first up to the second.
+    /// Calls [`Shard::records`](crate::Shard::records) on a remote shard, for a half-open offset range.
     fn records(
         &self,
         at: (NodeId, ShardId),
@@ -104,7 +105,8 @@ pub trait CatchUpSource {
     ) -> ResponseFuture<Records>;
 }
 
-/// Takes messages for replicas on other nodes and shards. They may be lost, repeated and reordered.
+/// Carries Raft messages to replicas on other nodes and shards. Messages may be lost, duplicated and
+/// reordered.
 pub trait Peers {
     /// Sends a message to a shard of a node. Never waits.
     fn send(&self, to: (NodeId, ShardId), raft_group: RaftGroupId, message: Message);

@@ -1,54 +1,54 @@
-//! Committed entries that are still in memory, for replicas that lag: Raft itself forgets what is applied.
+//! A cache of committed entries for lagging followers. Raft itself drops entries once they are applied.
 
 use flumen_replication::{Entry, Index};
 use std::collections::VecDeque;
 
-/// What a group keeps of them, at most.
+/// The cache size per Raft group.
 const BYTES_MAX: usize = 1 << 20;
-/// What an entry without payload counts for.
+/// The accounted size of an entry without payload.
 const ENTRY_BYTES: usize = 64;
 
-/// The newest entries of a group that are kept nowhere else in memory, oldest first. A partition's batches are not among
-/// them: those are in its segments' cache.
+/// The newest entries of a Raft group that are not cached elsewhere, oldest first. A partition's batches are
+/// not included: they are in the segment cache.
 #[derive(Default)]
 pub(crate) struct RecentEntries {
     entries: VecDeque<Entry>,
     bytes: usize,
-    /// All of them behind this index are here.
+    /// All such entries after this index are cached.
     after: Index,
 }
 
 impl RecentEntries {
-    /// Those behind an index.
+    /// Creates a cache of the entries after an index.
     pub(crate) fn new(after: Index, entries: Vec<Entry>) -> RecentEntries {
         let mut recent = RecentEntries { after, ..RecentEntries::default() };
         entries.iter().for_each(|entry| recent.push(entry));
         recent
     }
 
-    /// All of them behind this index are here.
+    /// All such entries after this index are cached.
     pub(crate) fn after(&self) -> Index {
         self.after
     }
 
-    /// A committed entry is not kept, nor are those before it: nobody follows.
+    /// Drops the cache up to a committed entry, because there are no followers.
     pub(crate) fn skip(&mut self, entry: &Entry) {
         *self = RecentEntries { after: entry.index, ..RecentEntries::default() };
     }
 
-    /// Takes a committed entry.
+    /// Adds a committed entry.
     pub(crate) fn push(&mut self, entry: &Entry) {
         self.bytes += cost(entry);
         self.entries.push_back(entry.clone());
         while self.bytes > BYTES_MAX {
-            let gone = self.entries.pop_front().expect("what has bytes has entries");
+            let gone = self.entries.pop_front().expect("a cache with bytes has entries");
             self.bytes -= cost(&gone);
             self.after = gone.index;
         }
     }
 
-    /// Entries from `first` to `last` without a gap, some of them from elsewhere; one at least if there is one, then as many as
-    /// stay within `bytes_max`.
+    /// Consecutive entries from `first` to `last`, merged with those from `elsewhere`: at least one if
+    /// available, then as many as fit in `bytes_max`.
     pub(crate) fn range(
         &self,
         (first, last): (Index, Index),
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_from_both_places_make_one_run_that_ends_at_the_first_gap() {
+    fn entries_from_both_caches_merge_up_to_the_first_gap() {
         let mut recent = RecentEntries::default();
         [3, 6, 9].iter().for_each(|index| recent.push(&entry(*index, 10)));
         assert_eq!(run(&recent, 4, 20, 1000, &[4, 5, 7, 10]), [4, 5, 6, 7]);
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_has_one_entry_at_least_and_then_stays_within_its_bytes() {
+    fn a_range_has_at_least_one_entry_and_then_respects_its_byte_limit() {
         let mut recent = RecentEntries::default();
         (1..9).for_each(|index| recent.push(&entry(index, 10)));
         assert_eq!(run(&recent, 2, 8, 25, &[]), [2, 3]);
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_bounded() {
+    fn the_cache_is_bounded() {
         let mut recent = RecentEntries::default();
         (0..100).for_each(|index| recent.push(&entry(index, 100_000)));
         assert_eq!(recent.entries.len(), BYTES_MAX / (100_000 + ENTRY_BYTES));

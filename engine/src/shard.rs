@@ -1,5 +1,6 @@
-//! One shard at work: its partitions, its log and, on shard 0, the control groups. Appends come in, Readys go to
-//! the journal, durable Readys come back as commits and acks. It never waits on the way from a batch to its ack.
+//! One shard: its partitions, its log and, on shard 0, the controller and the group coordinator. Appends are
+//! proposed, Readys go to the journal (the write-ahead log), and durable Readys come back as commits and
+//! acknowledgements. Nothing blocks between a batch's arrival and its acknowledgement.
 
 mod acquire;
 mod apply_metadata;
@@ -65,14 +66,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Batches below this size are copied out of the receive buffer, so that a small one never keeps a large buffer.
+/// Batches below this size are copied out of the receive buffer, so that a small batch never pins a large
+/// buffer.
 const SHARE_BYTES_MIN: usize = 16 * 1024;
 /// Small batches are packed into slabs of this size.
 const SLAB_BYTES: usize = 64 * 1024;
-/// Followers that answer nothing hold up the appends of other partitions for no longer than this.
+/// The longest time for which a partition with unresponsive followers may delay appends to other partitions.
 const FOLLOWER_STALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// What one flush hands over at most, beside one batch: a Ready is one atomic append, and those have a limit. Counted with
-/// the journal's frames, which are as large as the smallest batches.
+/// The most bytes in one flush, not counting its last batch: a Ready is one atomic journal append, whose size
+/// is limited. Journal frame headers count too, since they are as large as the smallest batches.
 pub(crate) const UNFLUSHED_BYTES_MAX: usize = 256 * 1024;
 
 /// One shard. Lives on one core, behind an `Rc`.
@@ -83,62 +85,65 @@ pub struct Shard<B: IoBackend> {
     pub(crate) limits: Limits,
     pub(crate) topic_defaults: TopicSettings,
     pub(crate) log: Rc<ShardLog<B>>,
-    /// What recovery saw of groups that it could not put back.
+    /// What recovery found of Raft groups that it could not restore.
     traces: OrphanFrames,
-    /// Batches that its journal refers to and that were not there, until a view says whose topics still live.
+    /// Batches that the journal refers to but that were missing. They are reported once the first view shows
+    /// which topics still exist.
     missing_batches: RefCell<BTreeMap<RaftGroupId, SegmentCorruption>>,
-    /// The groups of a first view are made: whatever comes now is new.
+    /// The first metadata view has been applied, so any later partition is new.
     has_view: Cell<bool>,
-    /// Groups that the metadata did not know when they were first read. Nobody ordered them to go, so they stay as they are.
+    /// Stored partitions that the first view did not contain. They were never deleted, so they are left
+    /// untouched.
     unknown_partitions: RefCell<BTreeSet<RaftGroupId>>,
     seed: u64,
     pub(crate) partitions: RefCell<RaftGroupTable<Rc<Partition<B>>>>,
     pub(crate) controller: Option<Controller<B>>,
     pub(crate) view: RefCell<MetadataView>,
-    /// Where newer ones come in.
+    /// The queue of newer metadata views.
     pub(crate) metadata_inbox: RefCell<Option<LocalQueue<MetadataUpdate>>>,
-    /// Where messages for other replicas go.
+    /// The transport for Raft messages.
     peers: RefCell<Option<Rc<dyn Peers>>>,
-    /// What replicas here take from others beside messages.
+    /// Snapshot installs and backfills.
     catch_up: CatchUpState,
-    /// Who leads what, to be told.
+    /// Pending leadership updates.
     leadership_updates: LeadershipUpdates,
-    /// The groups that need time, and that there are more.
+    /// The timers of the Raft groups that are being ticked.
     timers: RefCell<Vec<RaftTimer>>,
     timers_changed: Notify,
-    /// All that are given time, resting or not.
+    /// All Raft groups with a timer, quiesced or not.
     ticking: RefCell<BTreeSet<RaftGroupId>>,
-    /// Groups that are led here and shall have other replicas.
+    /// Raft groups led here whose membership must change.
     reconfigurations: RefCell<BTreeMap<RaftGroupId, Reconfiguration>>,
-    /// The last tick, while there are any.
+    /// The time of the last tick, while there are timers.
     awake_at: Cell<Option<u64>>,
-    /// Those of them in which nothing happens.
+    /// The timers of quiesced Raft groups.
     quiesced: RefCell<BTreeMap<RaftGroupId, RaftTimer>>,
-    /// Signs of life that have left.
+    /// The number of heartbeats and heartbeat responses sent.
     heartbeats: Cell<u64>,
-    /// Which shards of other nodes are there.
+    /// Which remote shards are alive.
     liveness: PeerLiveness,
-    /// Groups with something for the journal, gathered until [`Shard::flush`].
+    /// Raft groups with pending journal writes, collected until [`Shard::flush`].
     dirty: RefCell<Vec<RaftGroupId>>,
     committed: RefCell<Vec<Entry>>,
     slab: RefCell<BytesMut>,
     unflushed_bytes: Cell<usize>,
-    /// Groups of deleted topics whose files are not purged yet.
+    /// The logs of deleted topics whose files are not purged yet.
     retiring: RefCell<BTreeMap<TopicId, Vec<Rc<RaftGroupLog<B>>>>>,
-    /// Retired replicas whose files are gone, and whether the controller was told; until the metadata have forgotten them.
+    /// Retired replicas whose files are deleted, and whether that was reported to the controller. They stay
+    /// listed until the metadata drops them.
     discarded: RefCell<BTreeMap<(RaftGroupId, ReplicaId), bool>>,
     /// Deleted topics that a task of this shard is purging.
     pub(crate) purging: RefCell<BTreeSet<TopicId>>,
-    /// Woken whenever commits were applied, for those who wait for more than one entry.
+    /// Notified whenever commits were applied, for tasks that wait for more than one entry.
     pub(crate) progress: Notify,
     pub(crate) closing: Cell<bool>,
     ended: Cell<bool>,
     metrics: ConnectionMetrics,
-    /// Partitions that are queues at work.
+    /// Partitions whose share groups need background work.
     share_maintenance: ShareMaintenance,
     disk_health: DiskHealth,
     retention: RetentionState,
-    /// The largest batch that this directory's journal takes.
+    /// The largest batch that this directory's journal accepts.
     batch_bytes_max: usize,
 }
 
@@ -158,35 +163,36 @@ impl<B: IoBackend> Shard<B> {
         &self.limits
     }
 
-    /// The core's door to the machine.
+    /// The core's I/O backend.
     pub fn backend(&self) -> &B {
         &self.backend
     }
 
-    /// The shard's log, for its figures.
+    /// The shard's log, for metrics.
     pub fn log(&self) -> &ShardLog<B> {
         &self.log
     }
 
-    /// What its connections count.
+    /// The metrics of its connections.
     pub fn metrics(&self) -> &ConnectionMetrics {
         &self.metrics
     }
 
-    /// The control groups, on shard 0.
+    /// The controller, on shard 0.
     pub fn controller(&self) -> Option<&Controller<B>> {
         self.controller.as_ref()
     }
 
-    /// The metadata as this shard knows it.
+    /// The metadata that this shard has applied.
     pub fn view(&self) -> MetadataView {
         self.view.borrow().clone()
     }
 
-    /// A partition of this shard.
+    /// Looks up a partition on this shard.
     ///
     /// # Errors
-    /// [`Code::WrongShard`] with the owner's number, [`Code::NotLeader`] where that is another node, or [`Code::UnknownTopic`].
+    /// [`Code::WrongShard`] with the owning shard's number, [`Code::NotLeader`] if this node has no replica,
+    /// or [`Code::UnknownTopic`].
     pub fn partition(&self, raft_group: RaftGroupId) -> Result<Rc<Partition<B>>> {
         if let Some(partition) = self.partitions.borrow().get(&raft_group) {
             return Ok(partition.clone());
@@ -215,24 +221,26 @@ impl<B: IoBackend> Shard<B> {
         })
     }
 
-    /// All partitions, by group.
+    /// All partitions, ordered by Raft group id.
     pub fn partitions(&self) -> Vec<Rc<Partition<B>>> {
         let partitions = self.partitions.borrow();
         sorted_keys(&partitions).iter().map(|raft_group| partitions[raft_group].clone()).collect()
     }
 
-    /// Whether the shard takes another append of this size now; else wait with [`Shard::wait_room`].
+    /// Whether the journal has capacity for an append of this size. If not, wait with
+    /// [`Shard::wait_for_capacity`].
     pub fn admits(&self, bytes: usize) -> bool {
         self.log.admits(bytes + BLOCK_BYTES)
     }
 
-    /// Waits until appends are durable or the journal has room; may wake early.
+    /// Waits until appends become durable or the journal has capacity; may wake early.
     pub async fn wait_for_capacity(&self) {
         self.log.wait_for_capacity().await;
     }
 
-    /// Waits until a batch for a partition would not be refused for want of room, and has the directory take on its format.
-    /// Writes what was proposed before. A batch that could never be taken is let through, to be refused.
+    /// Waits until the journal and the partition have capacity for a batch, and enables large batches in the
+    /// directory if it needs them. Flushes earlier proposals while it waits. Returns at once for a batch that
+    /// could never fit, so that it gets its error.
     pub async fn wait_to_produce(&self, raft_group: RaftGroupId, bytes: usize) {
         if bytes > self.batch_bytes_max {
             return;
@@ -263,12 +271,12 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Appends a batch: checked, given offsets and proposed at once, so that order is fixed when this returns.
-    /// Nothing is written before [`Shard::flush`]. The answer comes through `ack`, unless `acks` is none or this
-    /// fails.
+    /// Appends a batch. It is validated, assigned offsets and proposed immediately, so its order is fixed
+    /// when this returns. Nothing is written before [`Shard::flush`]. The result is delivered through `ack`,
+    /// unless `acks` is none or this call fails.
     ///
     /// # Errors
-    /// What is wrong with the batch, the partition or the moment, with its code.
+    /// The batch is invalid, or the partition cannot accept it now.
     pub fn produce(
         &self,
         raft_group: RaftGroupId,
@@ -279,7 +287,7 @@ impl<B: IoBackend> Shard<B> {
         let partition = self.partition(raft_group)?;
         self.check_size(&partition, batch.len())?;
         if !self.admits(batch.len()) {
-            return Err(Error::new(Code::Busy, "the journal is waiting for room: send again after a moment"));
+            return Err(Error::new(Code::Busy, "the journal is full; retry"));
         }
         let ack = ack.filter(|_| acks != Acks::None).map(|ack| (acks, ack));
         let bytes = batch.len();
@@ -295,7 +303,7 @@ impl<B: IoBackend> Shard<B> {
         Ok(())
     }
 
-    /// Freezes a received batch: large ones as they are, small ones packed into a slab of their own kind.
+    /// Freezes a received batch. Large ones are kept as they are; small ones are copied into a shared slab.
     fn freeze_batch(&self, batch: BytesMut) -> Bytes {
         if batch.len() >= SHARE_BYTES_MIN {
             return batch.freeze();
@@ -308,7 +316,7 @@ impl<B: IoBackend> Shard<B> {
         slab.split().freeze()
     }
 
-    /// Hands everything proposed since the last flush to the journal: one append per group.
+    /// Passes everything proposed since the last flush to the journal, as one append per Raft group.
     pub fn flush(&self) {
         self.unflushed_bytes.set(0);
         let mut dirty = self.dirty.take();
@@ -318,7 +326,8 @@ impl<B: IoBackend> Shard<B> {
                 self.write_ready(replica);
                 !is_sole_replica(replica.log())
             });
-            // Of a state group somebody always waits, and a replica's answer is waited for elsewhere.
+            // Flush now if a client may be waiting: always for an internal Raft group, and for a replicated
+            // partition, whose leader may be remote.
             if raft_group.is_state() || is_replicated == Some(true) {
                 self.log.expedite();
             } else if let Some(partition) = self.partitions.borrow().get(&raft_group) {
@@ -334,10 +343,10 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Moves a partition's log start; the records below are gone for readers once this is committed.
+    /// Moves a partition's log start offset. The records below it are unreadable once this is committed.
     ///
     /// # Errors
-    /// [`Code::OffsetOutOfRange`] above the high watermark, or what a produce would answer.
+    /// [`Code::OffsetOutOfRange`] above the high watermark, or the errors of a produce.
     pub async fn trim(&self, raft_group: RaftGroupId, before: Offset) -> Result<Offset> {
         let partition = self.partition(raft_group)?;
         let end = partition.readable_end()?;
@@ -352,7 +361,10 @@ impl<B: IoBackend> Shard<B> {
         }
         while partition.log_start() < before {
             if partition.closed.get() || self.closing.get() {
-                return Err(Error::new(Code::Closed, "the partition went away while its log start moved"));
+                return Err(Error::new(
+                    Code::Closed,
+                    "the partition was closed while its log start offset was being moved",
+                ));
             }
             partition.readable_end()?;
             self.progress.notified().await;
@@ -367,13 +379,13 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Lets go of whoever still waits here, when all tasks are gone with the core. Else what points at each other would
-    /// keep its memory in a process that goes on.
+    /// Drops all remaining waiters after the core's tasks have ended. Otherwise reference cycles would leak
+    /// the shard in a process that keeps running.
     pub fn drop_waiters(&self) {
         self.partitions().iter().for_each(|partition| partition.drop_waiters());
     }
 
-    /// Ends the shard's tasks once what is queued is durable.
+    /// Stops the shard's tasks once all queued writes are durable.
     pub fn close(&self) {
         self.closing.set(true);
         if let Some(controller) = &self.controller {
@@ -427,7 +439,7 @@ impl<B: IoBackend> LogEvents for Shard<B> {
 
     fn checkpointed(&self, raft_group: RaftGroupId, point: SnapshotPoint) {
         self.with_replica(raft_group, |replica| {
-            // Where others follow, they may still need what lies before it.
+            // Followers may still need the entries before the checkpoint.
             if let Some(driver) =
                 replica.driver().borrow_mut().as_mut().filter(|_| is_sole_replica(replica.log()))
             {

@@ -1,5 +1,6 @@
-//! An internal group whose state is a machine of committed commands: metadata, positions. The same Raft driver and
-//! the same log as a partition; its checkpoints hold the whole state. It decides nothing that the machine decides.
+//! A replicated state machine: an internal Raft group whose committed commands build the cluster metadata or
+//! the committed offsets. It uses the same driver and log as a partition, and its checkpoints hold the whole
+//! state.
 
 use crate::metadata::node_of_state_replica;
 use crate::oneshot::{Receiver, Sender, oneshot};
@@ -16,9 +17,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
-/// A deterministic state machine: the same commands in the same order give the same state and the same answers.
+/// A deterministic state machine: the same commands in the same order produce the same state and outcomes.
 pub trait StateMachine {
-    /// What a command's proposer is told.
+    /// The result that a command's proposer receives.
     type Outcome: 'static;
 
     /// Applies a committed command.
@@ -27,12 +28,13 @@ pub trait StateMachine {
     /// The whole state as versioned bytes.
     fn snapshot(&self) -> Bytes;
 
-    /// The state of [`StateMachine::snapshot`].
+    /// Restores the state from the bytes of [`StateMachine::snapshot`].
     fn restored(snapshot: &[u8]) -> Result<Self>
     where
         Self: Sized;
 
-    /// The same bytes of a large state, made while it goes on; `None` of a small one.
+    /// The same bytes for a large state, produced in pieces while commands continue; `None` for a small
+    /// state.
     fn snapshot_in_pieces(&self) -> Option<Pieces> {
         None
     }
@@ -41,7 +43,8 @@ pub trait StateMachine {
 fn corrupt_error() -> Error {
     Error::new(
         Code::Corrupt,
-        "what the node keeps of its own here is damaged: see `flumen check`; restore it from a copy (docs/operate.md)",
+        "the node's metadata or committed offsets are corrupt; run `flumen check`, then restore the \
+         directory from a backup (docs/operate.md)",
     )
 }
 
@@ -51,18 +54,18 @@ struct Waiter<T> {
     sender: Sender<Result<T>>,
 }
 
-/// One internal group.
+/// One internal Raft group and its state machine.
 pub struct ReplicatedStateMachine<B: IoBackend, M: StateMachine> {
     pub(crate) log: Rc<RaftGroupLog<B>>,
     pub(crate) driver: RefCell<Option<Driver>>,
     machine: RefCell<M>,
-    /// Another replica's, to be taken over.
+    /// The decoded state of a snapshot that is being installed.
     prepared: RefCell<Option<M>>,
     waiters: RefCell<VecDeque<Waiter<M::Outcome>>>,
     role: Cell<Role>,
-    /// Woken whenever the role changes.
+    /// Notified whenever the role changes.
     pub(crate) role_changed: Notify,
-    /// The last entry that its log had when it was opened; none of a damaged one.
+    /// The last log entry at startup; `None` if the log is corrupt.
     opened: Option<(Index, Term)>,
     recent: RefCell<RecentEntries>,
     pub(crate) dirty: Cell<bool>,
@@ -95,25 +98,27 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
         }
     }
 
-    /// Whether its log is damaged: then its state ends at the damage, and nothing more is committed to it.
+    /// Whether the log is corrupt. The state then ends at the corruption, and nothing more is committed.
     pub fn is_corrupt(&self) -> bool {
         self.driver.borrow().is_none()
     }
 
-    /// Looks at the committed state, for somebody who must not be told half of it.
+    /// Accesses the committed state, for callers that need it complete and current.
     ///
     /// # Errors
-    /// [`Code::Corrupt`] when the group is damaged, [`Code::NotLeader`] or [`Code::NotReady`] when this node does not lead it.
+    /// [`Code::Corrupt`] if the log is corrupt; [`Code::NotLeader`] or [`Code::NotReady`] if this node is not
+    /// the leader.
     pub fn read<T>(&self, access: impl FnOnce(&M) -> T) -> Result<T> {
         self.check_serving().map(|_| self.with(access))
     }
 
-    /// Looks at the committed state.
+    /// Accesses the committed state, which may be stale.
     pub fn with<T>(&self, access: impl FnOnce(&M) -> T) -> T {
         access(&self.machine.borrow())
     }
 
-    /// Whether this node leads the group and has applied everything before its term: then the state is current.
+    /// Whether this node is the leader and has applied all entries of earlier terms, so that its state is
+    /// current.
     pub fn is_serving(&self) -> bool {
         self.serving_term().is_some()
     }
@@ -126,40 +131,41 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
         }
     }
 
-    /// The term in which this node serves the group, or why it does not. Without a lease its state may be stale.
+    /// The term in which this node is serving, or the reason why it is not. Without a lease its state may be
+    /// stale.
     pub(crate) fn check_serving(&self) -> Result<Term> {
         let driver = self.driver.borrow();
         let driver = driver.as_ref().ok_or_else(corrupt_error)?;
         self.serving_term().filter(|_| driver.has_lease()).ok_or_else(|| not_serving(driver))
     }
 
-    /// Whether the state is at least as new as it was before the last start. A replica that begins again knows less of what is
-    /// committed than it did, until a leader tells it.
+    /// Whether the state is at least as new as before the last restart. A restarted replica may know a lower
+    /// commit index than before, until a leader updates it.
     pub fn has_caught_up(&self) -> bool {
         let start = &self.log.state().start;
         self.opened.is_some_and(|(index, term)| start.index >= index || start.term > term)
     }
 
-    /// The members of the group, and whether they answer this node, which must lead it.
+    /// The member nodes, and whether each responds to this node, which must be the leader.
     pub(crate) fn responsive(&self) -> Vec<(NodeId, bool)> {
         let driver = self.driver.borrow();
         let Some(driver) = driver.as_ref() else { return Vec::new() };
         let responsive: Vec<_> = driver.responsive().collect();
         let mut nodes = BTreeMap::new();
         for id in driver.conf().members() {
-            // A lost replica may still be a member beside the one that takes its place.
+            // A lost replica may still be a member alongside its replacement.
             *nodes.entry(node_of_state_replica(id)).or_default() |= responsive.contains(&id);
         }
         nodes.into_iter().collect()
     }
 
-    /// What an entry must lie behind to be proposed from now on, and what is applied.
+    /// The last log index and the applied index.
     pub(crate) fn last_and_applied(&self) -> (Index, Index) {
         let driver = self.driver.borrow();
         driver.as_ref().map(|driver| (driver.last_index(), driver.applied_index())).unwrap_or_default()
     }
 
-    /// Proposes an entry that changes nothing.
+    /// Proposes a no-op entry.
     pub(crate) fn propose_noop(&self) -> Result<()> {
         let mut driver = self.driver.borrow_mut();
         let driver = driver.as_mut().ok_or_else(corrupt_error)?;
@@ -175,15 +181,16 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
         self.machine.borrow().snapshot_in_pieces()
     }
 
-    /// Proposes a command; the outcome comes when it is committed and applied.
+    /// Proposes a command. The receiver yields its outcome once it is committed and applied.
     ///
     /// # Errors
-    /// [`Code::LimitReached`] of one that the log cannot take.
+    /// [`Code::LimitReached`] if the command is too large for the log.
     pub(crate) fn propose(&self, command: Bytes) -> Result<Receiver<Result<M::Outcome>>> {
         if command.len() > STATE_COMMAND_BYTES_MAX {
             let bytes = command.len();
             let message = format!(
-                "this takes {bytes} bytes, and the node keeps at most {STATE_COMMAND_BYTES_MAX} at once: ask for less"
+                "the change takes {bytes} bytes, and the limit is {STATE_COMMAND_BYTES_MAX}; split it \
+                 into smaller requests"
             );
             return Err(Error::new(Code::LimitReached, message));
         }
@@ -258,12 +265,12 @@ impl<B: IoBackend, M: StateMachine> RaftReplica<B> for ReplicatedStateMachine<B,
     }
 
     fn install_prepared(&self) {
-        let prepared = self.prepared.take().expect("it was read before the log began anew");
+        let prepared = self.prepared.take().expect("the snapshot was decoded before it was installed");
         *self.machine.borrow_mut() = prepared;
         *self.recent.borrow_mut() = RecentEntries::new(self.log.state().start.index, Vec::new());
     }
 
-    /// Shard 0 has them all.
+    /// All replicas are on shard 0.
     fn location_of(&self, replica: ReplicaId) -> Option<(NodeId, ShardId)> {
         Some((node_of_state_replica(replica), ShardId(0)))
     }

@@ -1,11 +1,12 @@
-//! A table by group id whose hashing is fixed, so that two runs of one seed look at groups in the same order.
+//! A hash table keyed by Raft group id, with a fixed hash function so that two runs of one seed iterate in
+//! the same order.
 
 use flumen_model::RaftGroupId;
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 
-/// Spreads dense ids over the table (Fibonacci hashing). Group ids come from our own counter, never from a
-/// stranger, so no attack can choose them.
+/// Fibonacci hashing for dense ids. The ids come from the controller's counter, never from untrusted input,
+/// so collisions cannot be forced.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct IdHasher(u64);
 
@@ -25,15 +26,15 @@ impl Hasher for IdHasher {
     }
 }
 
-/// Values by group.
+/// A hash map with the fixed hasher.
 pub type ById<K, T> = HashMap<K, T, BuildHasherDefault<IdHasher>>;
 
-/// The keys in ascending order, for every walk whose order can be seen from outside.
+/// The keys in ascending order, for any iteration whose order is observable.
 pub fn sorted_keys<K: Copy + Ord + Hash, T>(table: &ById<K, T>) -> Vec<K> {
     let mut keys: Vec<K> = table.keys().copied().collect();
     keys.sort_unstable();
     keys
 }
 
-/// Values by group id.
+/// Values by Raft group id.
 pub type RaftGroupTable<T> = ById<RaftGroupId, T>;

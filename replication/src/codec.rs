@@ -116,10 +116,7 @@ impl Message {
         check_flags(msg_type, flags)?;
         if matches!(msg_type, MessageType::MsgAppend | MessageType::MsgSnapshot) {
             // Raft would treat a log term of 0 as matching any entry.
-            rule(
-                log_term != 0 && log_term <= term,
-                "its log term is zero or ahead of its term",
-            )?;
+            rule(log_term != 0 && log_term <= term, "its log term is zero or ahead of its term")?;
         }
         let mut m = eraftpb::Message { from, to, index, commit, reject_hint, ..Default::default() };
         (m.msg_type, m.term, m.log_term, m.commit_term) = (msg_type, term, log_term, commit_term);
@@ -168,7 +165,10 @@ fn entries(
         let kind = heads.get_u32_le();
         let kind = u8::try_from(kind).ok().and_then(|kind| named(&ENTRY_KINDS, kind));
         let kind = kind.ok_or(MessageError::Rule("an entry has an unknown kind"))?;
-        rule(before <= term && term <= m.term, "the terms of its entries decrease, or are ahead of its term")?;
+        rule(
+            before <= term && term <= m.term,
+            "the terms of its entries decrease, or are ahead of its term",
+        )?;
         if bytes > payloads.len() {
             return Err(MessageError::Truncated);
         }

@@ -1,5 +1,5 @@
-//! Evens out partitions among bins, first by count and then by load. Each shift lowers the sum of the squares of the counts, or
-//! keeps that and lowers the one of the loads: so it ends.
+//! Balancing of partitions across bins (nodes or shards), first by count and then by load. It terminates
+//! because each move lowers the sum of squared counts, or keeps that sum and lowers the sum of squared loads.
 
 use super::for_each_partition;
 use super::layout::{Count, Layout};
@@ -8,25 +8,25 @@ use flumen_model::node::limits::REPLICAS_MAX;
 use flumen_model::{NodeId, ShardId};
 use std::collections::{BTreeSet, VecDeque};
 
-/// The best of so many partitions is shifted: looking at all would take the square of their number.
+/// Each move picks the best of this many partitions; considering all would take quadratic time.
 const CANDIDATES_MAX: usize = 128;
-/// Loads are left alone while all are within so many percent of their mean,
+/// Loads are not rebalanced while all are within this percentage of their mean.
 const TOLERATED_PERCENT: i64 = 8;
-/// and else brought to within so many: what is measured next time differs a little.
+/// A rebalance brings loads within this percentage, which leaves a margin for measurement noise.
 const TARGET_PERCENT: i64 = 4;
-/// Below so many bytes a second of a bin there is no load to speak of.
+/// A bin's load below this many bytes per second is ignored.
 const LOAD_MIN: i64 = 64 << 10;
-/// A shift must gain one part in so many of the load that it carries.
+/// A move must gain at least the load that it moves, divided by this.
 const GAIN_DIVISOR: i64 = 10;
 
-/// What is spread over what.
+/// The kind of balance.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Level {
-    /// Replicas over nodes.
+    /// Replicas across nodes.
     Replicas,
-    /// Leaders over nodes.
+    /// Leaders across nodes.
     Leaders,
-    /// A node's replicas over its shards.
+    /// One node's replicas across its shards.
     Cores(NodeId),
 }
 
@@ -73,7 +73,7 @@ impl Layout<'_> {
             }
         })
         .await;
-        // A shift may open the way for another one.
+        // One move may enable another.
         while balancer.even_counts(pause).await || balancer.even_loads(pause).await {}
     }
 }
@@ -81,7 +81,7 @@ impl Layout<'_> {
 impl Balancer<'_, '_> {
     fn load_of(&self, part: usize) -> i64 {
         let part = &self.layout.parts[part];
-        // A leader also sends what it writes.
+        // A leader counts twice, because it also sends what it writes.
         let times = 1 + i64::from(self.level == Level::Cores(part.places[0].0));
         times * part.weight.unwrap_or_default().bytes_per_second.min(u32::MAX.into()) as i64
     }
@@ -91,7 +91,8 @@ impl Balancer<'_, '_> {
         self.bins[bin].parts.push_back(part);
     }
 
-    /// Which of a partition's places would change, and what they would be; none where it may not go.
+    /// The index of the replica that would move and the resulting placement; `None` if the move is not
+    /// allowed.
     fn shifted(&self, part: usize, from: usize, to: usize) -> Option<(usize, Places)> {
         let (layout, from, to) = (&*self.layout, self.bins[from].place, self.bins[to].place);
         let part = &layout.parts[part];
@@ -120,8 +121,8 @@ impl Balancer<'_, '_> {
         self.put(part, to);
     }
 
-    /// Shifts from the highest bins to the lowest, for as long as `shifts` finds something between two that are `apart`. Says whether
-    /// it has.
+    /// Moves partitions from the highest bins to the lowest while `shifts` finds a move between two bins that
+    /// are `apart`. Returns whether anything moved.
     async fn level_off(
         &mut self,
         height: impl Fn(&Bin) -> i64,
@@ -150,7 +151,7 @@ impl Balancer<'_, '_> {
         self.level_off(|bin| bin.parts.len() as i64, |high, low| high - low > 1, Self::move_one, pause).await
     }
 
-    /// Shifts the partition that costs least, and does most for cores, loads and its topic.
+    /// Moves the partition that needs the least copying and best evens out cores, load and its topic.
     fn move_one(&mut self, from: usize, to: usize) -> bool {
         let (high, low, layout) = (&self.bins[from], &self.bins[to], &*self.layout);
         let fitting = (high.load - low.load) / (high.parts.len() - low.parts.len()) as i64;
@@ -197,7 +198,7 @@ impl Balancer<'_, '_> {
                 .await
     }
 
-    /// Exchanges a busy partition for a quiet one, or for none where the counts allow it.
+    /// Swaps a busy partition with a quiet one, or moves it alone if the counts allow that.
     fn exchange(&mut self, from: usize, to: usize) -> bool {
         let movable = |from: usize, to: usize| {
             let parts = self.bins[from].parts.iter().filter(|part| self.shifted(**part, from, to).is_some());

@@ -1,4 +1,4 @@
-//! The cluster as it would be by the plan so far, with the counts that choices go by.
+//! The cluster layout that results from the plan so far, with the counts that placement decisions use.
 
 use super::{PlanInput, Reassignment, Weight, for_each_partition};
 use crate::metadata::{MetadataView, Node, Partition, Place, Places, ReplicationFactor};
@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 /// A partition in a plan.
 pub(super) struct PlannedPartition<'a> {
     pub(super) partition: &'a Partition,
-    /// The same for all of one topic.
+    /// An index that identifies the topic.
     pub(super) topic: usize,
-    /// Nobody has named a number of replicas.
+    /// The topic uses the default replication factor.
     pub(super) is_default: bool,
-    /// None of one that cannot move.
+    /// `None` if the partition cannot move.
     pub(super) weight: Option<Weight>,
     pub(super) places: Places,
 }
@@ -22,20 +22,20 @@ impl PlannedPartition<'_> {
         self.places.iter().any(|(other, _)| *other == node)
     }
 
-    /// How many replicas would have to be made for these places.
+    /// The number of new replicas that this placement needs.
     pub(super) fn copies(&self, places: &[Place]) -> usize {
         places.iter().filter(|place| self.partition.at(**place).is_none()).count()
     }
 }
 
-/// Replicas, and those of them that lead.
+/// The number of replicas, and of leaders among them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Count {
     pub(super) replicas: i64,
     pub(super) leaders: i64,
 }
 
-/// Counts by something.
+/// Replica counts by key.
 #[derive(Default)]
 pub(super) struct Counts<K>(BTreeMap<K, Count>);
 
@@ -51,7 +51,7 @@ impl<K: Ord> Counts<K> {
     }
 }
 
-/// See the head of this file.
+/// The planned placement of all partitions.
 pub(super) struct Layout<'a> {
     pub(super) view: &'a MetadataView,
     pub(super) input: &'a PlanInput,
@@ -62,7 +62,7 @@ pub(super) struct Layout<'a> {
 }
 
 impl<'a> Layout<'a> {
-    /// What is on its way counts where it is going.
+    /// A reassignment in progress counts at its destination.
     pub(super) async fn new(
         view: &'a MetadataView,
         input: &'a PlanInput,
@@ -108,10 +108,11 @@ impl<'a> Layout<'a> {
     }
 
     pub(super) fn node(&self, id: NodeId) -> &'a Node {
-        self.view.node(id).expect("a node is removed when it has no replicas")
+        self.view.node(id).expect("a node is removed only when it has no replicas")
     }
 
-    /// Where on a node a partition would lie: where it has a replica, else on the emptiest shard. None when that is full.
+    /// The partition's shard on a node: the shard of its existing replica, or else the emptiest one. `None`
+    /// if that shard is full.
     pub(super) fn place_on(&self, part: &PlannedPartition<'_>, node: &Node) -> Option<Place> {
         part.partition.on(node.id).map(|replica| replica.place()).or_else(|| {
             let places = (0..node.shards).map(|shard| (node.id, ShardId(shard)));
@@ -120,7 +121,7 @@ impl<'a> Layout<'a> {
         })
     }
 
-    /// How many of some places, but for the one at `except`, are in a node's rack.
+    /// The number of `places`, other than the one at `except`, that are in the node's rack.
     pub(super) fn in_same_rack(&self, places: &[Place], except: usize, node: &Node) -> usize {
         let others = places.iter().enumerate().filter(|(at, _)| *at != except && !node.rack.is_empty());
         others.filter(|(_, (other, _))| node.shares_rack(self.node(*other))).count()

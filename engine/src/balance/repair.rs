@@ -1,5 +1,5 @@
-//! What must be, balance or not: each partition has as many replicas as it shall have, on nodes that are to keep them. A replica
-//! stays where it is until there is a better place.
+//! The moves that are required even without a rebalance: each partition gets its replication factor, on nodes
+//! that stay in the cluster. A replica is not moved until a better place exists.
 
 use super::layout::{Layout, PlannedPartition};
 use super::{Objection, for_each_partition, objection};
@@ -21,7 +21,8 @@ impl Layout<'_> {
         objection(self.node(node), &self.input.dead)
     }
 
-    /// A replica that has to be made, and finds no room, is as good as dead. One that a person or a balance wants there waits.
+    /// A required new replica on a full node counts as dead. One that an operator or a rebalance placed there
+    /// waits for free space.
     fn objection_in(&self, part: &PlannedPartition<'_>, place: Place) -> Objection {
         let Some(Move { original: before, .. }) = part.partition.reassignment.as_deref() else {
             return self.objection(place);
@@ -59,12 +60,12 @@ impl Layout<'_> {
             places.push(more);
         }
         if places.len() == 2 {
-            // All voters on one node, or the loss of either would stop something.
+            // Keep all voters on one node, or the loss of either node would make some partitions unavailable.
             places.sort_by_key(|(node, _)| !self.node(*node).votes);
         } else if self.objection(places[0]) > Objection::None {
             let open = (0..places.len()).filter(|at| self.input.is_eligible(self.node(places[*at].0)));
             let next = open.min_by_key(|at| self.by_node.of(places[*at].0).leaders);
-            // One that is dead leads nothing anyway, and gets back what it had.
+            // A dead node leads nothing anyway, and regains its leaderships when it returns.
             if let Some(next) = next.filter(|_| self.objection(places[0]) != Objection::Dead) {
                 places.swap(0, next);
             }
@@ -72,7 +73,7 @@ impl Layout<'_> {
         places
     }
 
-    /// The best other node for the replica at an index.
+    /// The best alternative node for the replica at an index.
     fn best_place(&self, part: &PlannedPartition<'_>, places: &[Place], at: usize) -> Option<Place> {
         let is_free = |node: &&Node| {
             self.input.accepts_replicas(node) && places.iter().all(|(taken, _)| *taken != node.id)
@@ -91,7 +92,7 @@ impl Layout<'_> {
         free.into_iter().find_map(|node| self.place_on(part, node))
     }
 
-    /// Takes replicas out of racks that have several of a partition, where another rack has fewer.
+    /// Moves replicas out of racks that hold several replicas of a partition, if another rack holds fewer.
     pub(super) async fn spread_over_racks(&mut self, pause: &impl AsyncFn()) {
         for_each_partition(self.parts.len(), pause, |number| {
             while let Some(places) = self.more_racks(&self.parts[number]) {

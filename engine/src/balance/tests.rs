@@ -1,4 +1,5 @@
-//! Plans carried out on the metadata: how even they leave a cluster, how little they move, and that they end.
+//! Tests that apply balancer plans to the metadata: how even the result is, how little moves, and that
+//! planning converges.
 
 use super::*;
 use crate::metadata::*;
@@ -7,7 +8,7 @@ use flumen_model::node::topic::{TopicName, TopicSettings};
 use proptest::prelude::*;
 use uuid::Uuid;
 
-/// The metadata, and the index of their last command.
+/// The metadata, and the index of its last command.
 struct Cluster {
     machine: Metadata,
     index: u64,
@@ -25,7 +26,7 @@ fn set(node: u32, state: NodeState) -> Command {
     Command::SetNodeState { node: NodeId(node), state }
 }
 
-/// Few partitions are a hundred times as busy as most; each look finds them up to a twentieth off.
+/// A few partitions are a hundred times as busy as most; each measurement is off by up to 5%.
 fn load(group: RaftGroupId, look: u64) -> u64 {
     let drawn = |salt: u64| {
         (group.0 * 31 + salt)
@@ -94,7 +95,7 @@ impl Cluster {
         }));
     }
 
-    /// Each partition has one byte, and the load of a `look` or none.
+    /// Each partition stores one byte, and has the load of a measurement or none.
     fn input(&self, balances: bool, look: Option<u64>) -> PlanInput {
         let weight =
             |group| (group, Weight { bytes: 1, bytes_per_second: look.map_or(0, |look| load(group, look)) });
@@ -117,7 +118,7 @@ impl Cluster {
         steps
     }
 
-    /// Gives the replicas that were copied.
+    /// Applies a plan, and returns the number of replicas copied.
     fn carry_out(&mut self, input: &PlanInput) -> u64 {
         let steps = self.begin(input);
         let view = self.machine.view();
@@ -127,7 +128,7 @@ impl Cluster {
         steps.iter().map(|step| step.bytes).sum()
     }
 
-    /// Count and load of the first so many replicas of all partitions, by something.
+    /// The count and load of each partition's `first` replicas, grouped by a key.
     fn sums<K: Ord>(&self, first: usize, by: impl Fn(&Replica) -> K) -> Vec<(u64, u64)> {
         let mut sums: BTreeMap<K, (u64, u64)> = BTreeMap::new();
         for partition in self.machine.view().partitions() {
@@ -149,7 +150,7 @@ fn is_within_one(sums: &[(u64, u64)]) -> bool {
 }
 
 #[test]
-fn a_thousand_partitions_end_within_one_replica_and_a_tenth_of_the_load_and_stay_there() {
+fn a_thousand_partitions_balance_within_one_replica_and_ten_percent_of_load_and_stay_stable() {
     let mut group = Cluster::with_moves(3, 4);
     group.fill(10, 100);
     for nodes in 4..=8 {
@@ -165,12 +166,12 @@ fn a_thousand_partitions_end_within_one_replica_and_a_tenth_of_the_load_and_stay
             );
         }
         assert!(group.sums(3, Replica::place).chunks(4).all(is_within_one));
-        assert_eq!(group.begin(&group.input(true, Some(0))), [], "the same load asks for nothing more");
-        // What lay just within the tolerance may be seen just beyond it, once.
+        assert_eq!(group.begin(&group.input(true, Some(0))), [], "the same load needs no further moves");
+        // A load just within the tolerance may be measured just outside it, once.
         let again: u64 = (1..20).map(|look| group.carry_out(&group.input(true, Some(look)))).sum();
         assert!(
             again <= 30,
-            "{nodes} nodes: 19 more balances on loads that waver copy {again} of 3,000 replicas"
+            "{nodes} nodes: 19 more rebalances on noisy loads copy {again} of 3,000 replicas"
         );
     }
 }
@@ -180,9 +181,9 @@ fn nodes_that_join_together_get_their_share_and_nothing_else_moves_even_when_the
     let mut group = Cluster::with_moves(3, 2);
     group.fill(4, 30);
     (4..=6).for_each(|node| group.let_join(node, 2));
-    assert_eq!(group.begin(&group.input(false, None)), [], "nobody has asked");
+    assert_eq!(group.begin(&group.input(false, None)), [], "no rebalance was requested");
     assert_eq!(group.begin(&group.input(true, None)).iter().map(|step| step.bytes).sum::<u64>(), 180);
-    assert_eq!(group.carry_out(&group.input(true, None)), 0, "what is on its way counts");
+    assert_eq!(group.carry_out(&group.input(true, None)), 0, "reassignments in progress count");
     assert_eq!(group.held(), [60; 6]);
 }
 
@@ -199,7 +200,7 @@ fn a_node_that_joins_a_rack_shares_with_that_rack_alone() {
 }
 
 #[test]
-fn a_dead_rack_is_made_good_in_the_others_and_gets_everything_back() {
+fn replicas_of_a_dead_rack_move_to_the_others_and_return_with_it() {
     let mut group = Cluster::with_moves(4, 1);
     (1..=4).for_each(|node| group.put_in_rack(node, node.min(3)));
     group.fill(1, 20);
@@ -218,7 +219,7 @@ fn a_dead_rack_is_made_good_in_the_others_and_gets_everything_back() {
 }
 
 #[test]
-fn one_voter_becomes_three_and_three_one_and_never_two() {
+fn the_voter_count_changes_between_one_and_three_and_is_never_two() {
     let mut group = Cluster::with_moves(1, 1);
     group.fill(1, 6);
     let voting = |group: &mut Cluster| {
@@ -244,7 +245,7 @@ fn one_voter_becomes_three_and_three_one_and_never_two() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
-    fn whatever_the_nodes_are_a_plan_is_taken_and_leaves_nothing_that_must_be_done(
+    fn for_any_nodes_the_plan_is_accepted_and_leaves_no_required_move(
         partitions in 1..60_u32,
         nodes in prop::collection::vec((1..4_u16, 0..4_u32, 0..6_usize), 3..9),
         look in prop::option::of(0..1_u64),

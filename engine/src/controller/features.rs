@@ -1,5 +1,6 @@
-//! What older releases cannot read: a cluster takes it on only when something is asked for that needs it, and only when all of its
-//! nodes can read it. There is no way back: older releases are refused from then on, by the other nodes and by the directories.
+//! Feature finalization. A cluster enables a feature that older releases cannot read only when a request
+//! needs it and all nodes support it. This is irreversible: from then on, the other nodes and the data
+//! directories reject older releases.
 
 use super::{Controller, closing};
 use crate::metadata::{Command, Metadata, MetadataView, Node, NodeState};
@@ -10,24 +11,24 @@ use flumen_model::{Code, Error, NodeId, Result};
 use std::cell::OnceCell;
 use std::time::Duration;
 
-/// A disk that did not take a feature on is tried again after this long.
+/// The retry interval after a data directory failed to enable a feature.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Within so long after a feature was finalized, no node speaks any more with one that lacks it.
+/// Within this time after a feature is finalized, all nodes have disconnected from those that lack it.
 const DISCONNECT_DELAY: Duration = Duration::from_secs(2);
 
-/// What another node can read, a feature bit each; none of one that was not heard of.
+/// Returns the feature bits that another node supports; `None` if it has never connected.
 type FeaturesOf = Box<dyn Fn(NodeId) -> Option<u64>>;
 
-/// What the other nodes can read, as whoever speaks with them knows.
+/// The features of the other nodes, as known to the peer layer.
 #[derive(Default)]
 pub(super) struct PeerFeatures(OnceCell<FeaturesOf>);
 
 impl<B: IoBackend> Controller<B> {
-    /// Lets it know what the other nodes can read. `features_of` gives what a node said when it last connected, a bit each, or none
-    /// while it has not been heard of.
+    /// Connects the source of the other nodes' features. `features_of` returns the bits that a node sent when
+    /// it last connected, or `None` if it has not connected yet.
     pub fn connect_peer_features(&self, features_of: impl Fn(NodeId) -> Option<u64> + 'static) {
-        // Whoever comes second knows the same.
+        // A second call would supply the same information.
         let _ = self.peer_features.0.set(Box::new(features_of));
     }
 
@@ -35,7 +36,7 @@ impl<B: IoBackend> Controller<B> {
         self.peer_features.0.get().and_then(|features_of| features_of(node))
     }
 
-    /// Refuses features that some node cannot read, or may not.
+    /// Rejects features that a node does not support, or is not known to support.
     fn check_nodes_support<'a>(&self, nodes: impl Iterator<Item = &'a Node>, features: u64) -> Result<()> {
         let (mut older, mut unreachable) = (Vec::new(), Vec::new());
         for node in nodes.filter(|node| node.id != self.node && node.state != NodeState::Lost) {
@@ -50,17 +51,14 @@ impl<B: IoBackend> Controller<B> {
         let message = match (&older[..], &unreachable[..]) {
             ([], []) => return Ok(()),
             ([], [node]) => {
-                format!("node {node} does not answer, and must be able to read {what}: start it first")
+                format!("node {node} is unreachable and must support {what}; start it first")
             }
             ([], nodes) => {
-                format!(
-                    "nodes {} do not answer, and must be able to read {what}: start them first",
-                    list(nodes)
-                )
+                format!("nodes {} are unreachable and must support {what}; start them first", list(nodes))
             }
-            ([node], _) => format!("node {node} runs a release that cannot read {what}: upgrade it first"),
+            ([node], _) => format!("node {node} runs a release that cannot read {what}; upgrade it first"),
             (nodes, _) => {
-                format!("nodes {} run a release that cannot read {what}: upgrade them first", list(nodes))
+                format!("nodes {} run a release that cannot read {what}; upgrade them first", list(nodes))
             }
         };
         Err(Error::new(Code::Unsupported, message))
@@ -68,11 +66,12 @@ impl<B: IoBackend> Controller<B> {
 }
 
 impl<B: IoBackend> Shard<B> {
-    /// Takes a feature on, wherever something will be written that needs it: in the directory of a node that is alone, else in the
-    /// whole cluster. Only then may it be proposed.
+    /// Enables a feature wherever data that needs it will be written: in the directory of a standalone node,
+    /// or else in the whole cluster. Call it before proposing such data.
     ///
     /// # Errors
-    /// [`Code::Unsupported`] names the nodes that could not read it. Else the disk, or as [`Shard::command`].
+    /// [`Code::Unsupported`], which names the nodes that lack the feature; an I/O error; or as
+    /// [`Shard::commit`].
     pub async fn enable_feature(&self, feature: Feature) -> Result<()> {
         let controller = self.require_controller()?;
         match controller.metadata.with(Metadata::view).is_cluster() {
@@ -81,17 +80,18 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Turns features of the cluster on for good, a bit each, and waits until the shards of this node follow.
+    /// Permanently enables the cluster features in a bit mask, and waits until this node's shards have
+    /// applied that.
     ///
     /// # Errors
-    /// As [`Shard::take_on_everywhere`].
+    /// As [`Shard::enable_feature`].
     pub async fn finalize(&self, features: u64) -> Result<()> {
         check_known(features)?;
         let controller = self.require_controller()?;
         let view = controller.metadata.read(Metadata::view)?;
         let features = features & !view.features();
         if features != 0 {
-            // Nothing depends on one that is away with nothing: it may be a disk that is long gone.
+            // An offline node without replicas or a vote is ignored: its disk may be long gone.
             let is_required = |node: &&Node| {
                 !node.offline || node.votes || view.partitions().any(|one| one.on(node.id).is_some())
             };
@@ -102,7 +102,7 @@ impl<B: IoBackend> Shard<B> {
         controller.wait_until_applied(version, &self.closing).await
     }
 
-    /// Turns on all that this release can do.
+    /// Enables all features of this release.
     ///
     /// # Errors
     /// As [`Shard::finalize`].
@@ -110,13 +110,14 @@ impl<B: IoBackend> Shard<B> {
         self.finalize(FEATURES_KNOWN & !FEATURES_OF_MEMBERS).await
     }
 
-    /// What this release can do and the cluster has not turned on.
+    /// The features of this release that the cluster has not enabled.
     pub fn unfinalized(&self) -> impl Iterator<Item = Feature> {
         Feature::finalized(!self.view.borrow().features())
     }
 
-    /// Turns moves on. A node that is away is not waited for if it could read them when it was last heard, or when this `replaces`
-    /// a node, since it may be that one. With an older release it is told to upgrade when it returns.
+    /// Enables reassignments. An offline node does not block this if it supported them when it last
+    /// connected, or if the caller `replaces` a node, which may be that one. If it returns with an older
+    /// release, it is told to upgrade.
     ///
     /// # Errors
     /// As [`Shard::finalize`].
@@ -126,7 +127,7 @@ impl<B: IoBackend> Shard<B> {
         if !view.is_cluster() {
             return Err(Error::new(
                 Code::InvalidRequest,
-                "this node is alone: start it with --peer, and others with --join",
+                "this node is standalone; start it with --peer, and other nodes with --join",
             ));
         }
         if !view.has_reassignments() {
@@ -145,17 +146,18 @@ impl<B: IoBackend> Shard<B> {
         Ok(())
     }
 
-    /// Has the directory take on what the cluster has finalized, before this shard writes anything that needs it.
+    /// Enables the cluster's finalized features in the data directory, before this shard writes anything that
+    /// needs them.
     ///
     /// # Errors
-    /// This release cannot read it, or the node ends meanwhile.
+    /// This release does not support one of them, or the node shuts down.
     pub(crate) async fn enable_finalized_features(&self, view: &MetadataView) -> Result<()> {
         let new = view.features() & !self.view.borrow().features() & !FEATURES_OF_MEMBERS;
         check_known(new)?;
         let is_final = new != 0 && FEATURES_BEFORE_JOURNAL_BYPASS & !view.features() == 0;
         for feature in Feature::finalized(new).chain(is_final.then_some(Feature::JournalBypass)) {
             while let Err(error) = self.log.enable_feature(feature).await {
-                tracing::error!(%error, feature = feature.description(), "the directory cannot take on yet what the cluster uses");
+                tracing::error!(%error, feature = feature.description(), "failed to enable a cluster feature in the data directory; retrying");
                 self.backend.sleep(RETRY_INTERVAL).await;
                 if self.closing.get() {
                     return Err(closing());
@@ -171,7 +173,7 @@ fn check_known(features: u64) -> Result<()> {
     if unknown == 0 {
         return Ok(());
     }
-    let message = format!("this node's release does not know features {unknown:#x}: upgrade it first");
+    let message = format!("this node's release does not support features {unknown:#x}; upgrade it first");
     Err(Error::new(Code::Unsupported, message))
 }
 

@@ -1,5 +1,5 @@
-//! Who is away: the leader of the metadata hears from all nodes, and has it committed when one falls silent or is back. It must
-//! not call a node silent because it has just begun to listen.
+//! Node liveness. The metadata leader receives responses from all nodes, and commits a command when one goes
+//! offline or returns. A new leader gives every node the full timeout before it marks it offline.
 
 use crate::metadata::{Command, Metadata};
 use crate::shard::Shard;
@@ -7,13 +7,14 @@ use flumen_io::IoBackend;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How often it is looked who answers.
+/// The interval between liveness checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a node may have been missing among those that answer. Who is among them has answered within a second or so.
+/// A node is marked offline after it has been unresponsive for this long. "Responsive" means a response
+/// within about the last second.
 const OFFLINE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl<B: IoBackend> Shard<B> {
-    /// Keeps the metadata's word on who is away, whenever this node leads them.
+    /// Keeps the nodes' offline flags in the metadata current, while this node is the active controller.
     pub(super) async fn monitor_nodes(&self) {
         let Some(controller) = self.controller() else { return };
         let mut last_response = BTreeMap::new();
@@ -37,9 +38,11 @@ impl<B: IoBackend> Shard<B> {
                     continue;
                 }
                 match self.commit(&Command::SetOffline { node: id, offline }).await {
-                    Ok(_) if offline => tracing::warn!(node = id.0, "a node does not answer: it is away"),
-                    Ok(_) => tracing::info!(node = id.0, "a node answers again"),
-                    // Whoever leads now looks by himself.
+                    Ok(_) if offline => {
+                        tracing::warn!(node = id.0, "node is offline: it does not respond to the controller")
+                    }
+                    Ok(_) => tracing::info!(node = id.0, "node is back online"),
+                    // Leadership was lost; the new controller does its own checks.
                     Err(_) => break,
                 }
             }

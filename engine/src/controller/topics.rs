@@ -1,4 +1,5 @@
-//! Topics: created, altered, grown, deleted. Each is answered when every shard has followed.
+//! Topic administration: create, alter, add partitions and delete. Each operation returns once every shard of
+//! this node has applied it.
 
 use crate::metadata::{AlterTopic, Command, CreateTopic, Metadata, Outcome, Topic, topic_exists};
 use crate::offsets;
@@ -10,20 +11,21 @@ use flumen_model::{Code, Error, Result, TopicId, UnixMillis};
 use std::sync::Arc;
 
 impl<B: IoBackend> Shard<B> {
-    /// What the node's configuration says for topics that say nothing.
+    /// The node's default topic settings.
     pub fn topic_defaults(&self) -> &TopicSettings {
         &self.topic_defaults
     }
 
-    /// What is set for a topic, by itself or else by the node's configuration.
+    /// A topic's effective settings: its own, with the node's defaults for the rest.
     pub fn settings_of(&self, topic: &Topic) -> TopicSettings {
         topic.settings.over(&self.topic_defaults)
     }
 
-    /// Creates a topic with Kafka's number of replicas, where −1 follows the cluster; its partitions are led when this returns.
+    /// Creates a topic. `replicas` is Kafka's replication factor, where −1 is the cluster's default. The
+    /// partitions have leaders when this returns.
     ///
     /// # Errors
-    /// A name, number or setting that is not allowed, a topic of that name, or a limit reached.
+    /// An invalid name, count or setting, an existing topic of that name, or an exceeded limit.
     pub async fn create_topic<'a>(
         &self,
         name: &str,
@@ -34,11 +36,11 @@ impl<B: IoBackend> Shard<B> {
         self.check_new(name)?;
         match self.commit_and_wait(&self.create_command(name, partitions, replicas, pairs)?).await? {
             Outcome::Topic(topic) => Ok(topic),
-            other => unreachable!("a creation is answered with the topic, not {other:?}"),
+            other => unreachable!("a creation returns the topic, not {other:?}"),
         }
     }
 
-    /// Says what [`Shard::create_topic`] would refuse, and creates nothing.
+    /// Validates the arguments of [`Shard::create_topic`] without creating anything.
     ///
     /// # Errors
     /// As [`Shard::create_topic`].
@@ -54,8 +56,8 @@ impl<B: IoBackend> Shard<B> {
         self.require_controller()?.metadata.with(|metadata| metadata.validate(&command)).map(|_| ())
     }
 
-    /// Looks at the name before anything else that a creation says, as Kafka does: whoever creates a topic that is there
-    /// is told so, whatever settings it would have had.
+    /// Checks the name before the other arguments, as Kafka does: creating an existing topic reports that it
+    /// exists, whatever the settings are.
     fn check_new(&self, name: &str) -> Result<()> {
         match self.current_topic(name) {
             Ok(_) => Err(topic_exists(name)),
@@ -89,11 +91,11 @@ impl<B: IoBackend> Shard<B> {
         }))
     }
 
-    /// Gives a topic more partitions, `partitions` in all; they are led when this returns. With `rehearse` it only
-    /// says what it would refuse.
+    /// Raises a topic's partition count to `partitions`. The new partitions have leaders when this returns.
+    /// With `validate_only`, nothing changes.
     ///
     /// # Errors
-    /// An unknown topic, a number that is not above what it has, or a limit reached.
+    /// An unknown topic, a count that is not above the current one, or an exceeded limit.
     pub async fn add_partitions(&self, name: &str, partitions: u32, validate_only: bool) -> Result<()> {
         let command = Command::AddPartitions {
             topic: self.current_topic(name)?.id,
@@ -112,7 +114,7 @@ impl<B: IoBackend> Shard<B> {
         u32::try_from(self.limits.partitions_per_shard_max).unwrap_or(u32::MAX)
     }
 
-    /// The topic of a name, as group 0 knows it.
+    /// Looks up a topic in this node's copy of the metadata.
     ///
     /// # Errors
     /// [`Code::UnknownTopic`].
@@ -121,19 +123,19 @@ impl<B: IoBackend> Shard<B> {
         view.topic(name).cloned().ok_or_else(|| {
             Error::new(
                 Code::UnknownTopic,
-                format!("there is no topic {name}: create it first, or look at the list"),
+                format!("there is no topic {name}; create it first, or list the topics"),
             )
         })
     }
 
-    /// As [`Shard::topic`], for a change. Only the leader may say that a topic is there or is not: another node may not have
-    /// heard yet of what was acked.
+    /// Looks up a topic that is about to be changed. Only the leader knows whether it exists: another node
+    /// may not have applied an acknowledged change yet.
     fn current_topic(&self, name: &str) -> Result<Arc<Topic>> {
         self.require_controller()?.metadata.check_serving()?;
         self.topic(name)
     }
 
-    /// Changes a topic's settings; an empty value is the default again.
+    /// Changes a topic's settings; an empty value restores the default.
     ///
     /// # Errors
     /// An unknown topic, key or value.
@@ -151,11 +153,11 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Changes a topic's settings as Kafka's clients say it; with `replace`, what they do not name is the node's to say
-    /// again. With `rehearse` it only says what it would refuse.
+    /// Changes a topic's settings for Kafka's `AlterConfigs` and `IncrementalAlterConfigs`. With `replace`,
+    /// unnamed settings revert to the node's defaults. With `validate_only`, nothing changes.
     ///
     /// # Errors
-    /// An unknown topic, key or value, or a list that is none.
+    /// An unknown topic, key or value, or a list operation on a setting that is not a list.
     pub async fn change_topic(
         &self,
         name: &str,
@@ -173,7 +175,7 @@ impl<B: IoBackend> Shard<B> {
         Ok(())
     }
 
-    /// Deletes a topic: it is gone for everybody when this returns; its files go in the background.
+    /// Deletes a topic. Clients no longer see it when this returns; its files are deleted in the background.
     ///
     /// # Errors
     /// An unknown topic.
@@ -187,8 +189,8 @@ impl<B: IoBackend> Shard<B> {
     /// An unknown topic.
     pub async fn delete_topic_by_id(&self, topic: TopicId) -> Result<()> {
         self.commit_and_wait(&Command::DeleteTopic { topic }).await?;
-        // Positions that are damaged are told to nobody; what they say of a topic that is gone harms nothing. Where several nodes
-        // are, the one that coordinates the groups sees by itself what is deleted.
+        // Corrupt offsets are never served, so stale entries in them are harmless. In a cluster, the group
+        // coordinator notices the deletion itself.
         let positions = &self.require_controller()?.offsets;
         if is_sole_replica(&positions.log) && !positions.is_corrupt() {
             self.commit_offsets_command(&offsets::Command::DeleteTopic { topic }).await?;
@@ -197,7 +199,8 @@ impl<B: IoBackend> Shard<B> {
     }
 }
 
-/// A topic's settings as they are kept. A queue's name leaves room for that of its dead letters.
+/// A topic's settings as they are stored. A queue's name must be short enough for its dead-letter topic's
+/// prefix.
 fn normalize(name: &TopicName, settings: TopicSettings) -> Result<TopicSettings> {
     let settings = settings.with_queue_presets();
     if settings.is_queue() {

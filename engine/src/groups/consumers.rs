@@ -1,4 +1,5 @@
-//! Groups whose partitions the coordinator shares (KIP-848), at its desk: what their members say, and what admins ask.
+//! The coordinator's handlers for groups with server-side assignment (KIP-848): heartbeats and admin
+//! requests.
 
 use super::coordinator::closing;
 use super::{
@@ -12,7 +13,7 @@ use flumen_model::Result;
 use std::rc::Rc;
 
 impl<B: IoBackend> Shard<B> {
-    /// Answers a member when what it asks for is durable, which most heartbeats need not wait for.
+    /// Responds to a heartbeat once its effect is durable. Most heartbeats change nothing and do not wait.
     pub(super) async fn handle_consumer_heartbeat(
         self: &Rc<Self>,
         controller: &Controller<B>,
@@ -35,7 +36,7 @@ impl<B: IoBackend> Shard<B> {
 impl<B: IoBackend> Controller<B> {
     pub(super) fn list_consumer_groups(&self) -> Vec<(Box<str>, ConsumerStatus)> {
         let live = self.desk.coordinator.borrow();
-        // One that is not durable yet is told of a moment later.
+        // A group that is not durable yet is listed a moment later.
         self.offsets.with(|offsets| {
             let groups = offsets.subscriptions().filter_map(|(name, group)| {
                 let status = live.consumer_status(name.as_str(), group.generation())?;

@@ -1,5 +1,5 @@
-//! The groups at work on the node that leads their log: questions come from anywhere, the coordinator on shard 0 decides, and
-//! what it wants durable goes to the log before anybody is told. It decides nothing itself.
+//! Request dispatch of the group coordinator. The state machine of `flumen-state` makes the decisions; the
+//! changes that it wants durable are committed to the offsets log before any client gets a response.
 
 use super::queues::KnownQueues;
 use super::share_groups::ShareGroups;
@@ -23,21 +23,24 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// The coordinator and those who wait for it.
+/// The group state machine and the requests that wait for it.
 pub(crate) struct GroupCoordinator {
     pub(super) coordinator: RefCell<Coordinator>,
     pub(super) shares: ShareGroups,
     pending_calls: RefCell<BTreeMap<CallId, Sender<Result<Answer>>>>,
     next_call: Cell<u64>,
-    /// Groups with commits under way, and how many: the state does not show yet that they are used.
+    /// The number of pending offset commits per group. The committed state does not show yet that these
+    /// groups are in use.
     committing: RefCell<BTreeMap<SubscriptionName, usize>>,
-    /// The term in which this node leads the groups and has taken over the durable ones: before, nobody's membership can be told.
+    /// The term in which this node is the active coordinator and has loaded the durable groups. Membership is
+    /// unknown before that.
     pub(super) term: Cell<Option<Term>>,
-    /// Deleted topics in which positions were deleted too.
+    /// Deleted topics whose committed offsets have been deleted too.
     pub(super) cleaned_topics: RefCell<BTreeSet<TopicId>>,
-    /// The queues that there are, as of these metadata: their owners are thrown out when another one takes the name.
+    /// The known queues, so that the members of a queue's group can be evicted when a new queue reuses the
+    /// name.
     pub(super) queues: RefCell<KnownQueues>,
-    /// Until when the clock's task sleeps.
+    /// When the timer task wakes up next.
     pub(super) asleep_until: Cell<Mono>,
     pub(super) wakeup: Notify,
 }
@@ -58,7 +61,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Answers no more, and says why to all who wait.
+    /// Stops serving, and fails all pending requests with `why`.
     pub(crate) fn close(&self, why: &Error) {
         self.term.set(None);
         self.shares.members.take();
@@ -67,7 +70,7 @@ impl GroupCoordinator {
         self.wakeup.notify_one();
     }
 
-    /// There may be something to do before the clock's task wakes by itself.
+    /// Wakes the timer task early, because there may be work.
     pub(crate) fn wake(&self) {
         if self.term.get().is_some() {
             self.wakeup.notify_one();
@@ -89,19 +92,19 @@ impl GroupCoordinator {
         }
     }
 
-    /// Notes a commit until it is answered.
+    /// Tracks an offset commit until it completes.
     fn track_commit(&self, group: &SubscriptionName) -> PendingCommit<'_> {
         *self.committing.borrow_mut().entry(group.clone()).or_default() += 1;
         PendingCommit { desk: self, group: group.clone() }
     }
 
-    /// Whether the group is used, though its state does not show that yet.
+    /// Whether the group has a pending commit, which its committed state does not show yet.
     pub(super) fn has_pending_commit(&self, group: &SubscriptionName) -> bool {
         self.committing.borrow().contains_key(group)
     }
 }
 
-/// A commit under way.
+/// A pending offset commit.
 struct PendingCommit<'a> {
     desk: &'a GroupCoordinator,
     group: SubscriptionName,
@@ -120,25 +123,26 @@ impl Drop for PendingCommit<'_> {
 }
 
 impl<B: IoBackend> Shard<B> {
-    /// Asks the consumer groups, on shard 0.
+    /// Handles a typed consumer group request.
     ///
     /// # Errors
-    /// What the question's answer says; beside that [`Code::NotReady`] and [`Code::Closed`] while the node begins and ends.
+    /// The request's own errors, and [`Code::NotReady`] or [`Code::Closed`] while the node starts or shuts
+    /// down.
     pub async fn request<Q: GroupRequest>(self: &Rc<Self>, request: Q) -> Result<Q::Response> {
         self.handle_request(request.into()).await.map(Q::from_response)
     }
 
-    /// Answers a question on shard 0, wherever it comes from.
+    /// Handles a consumer group request from any core or node.
     ///
     /// # Errors
-    /// As [`Shard::ask`].
+    /// As [`Shard::request`].
     pub async fn handle_request(self: &Rc<Self>, request: Ask) -> Result<Answer> {
         let controller = self.require_controller()?;
         let desk = &controller.desk;
-        // Damaged positions are told to nobody, and no membership can be kept beside them.
+        // Corrupt offsets are never served, and membership is stored in the same log.
         let term = controller.offsets.check_serving()?;
         if desk.term.get() != Some(term) {
-            let message = "the node is taking over the groups, or is ending: try again after a moment";
+            let message = "the group coordinator is loading or shutting down; retry";
             return Err(Error::new(Code::NotReady, message));
         }
         self.evict_stale_queue_owners(controller);
@@ -248,7 +252,7 @@ impl<B: IoBackend> Shard<B> {
         commit.offsets.truncate(committed);
         for (topic, partitions) in by_topic {
             let reset = Command::Reset { subscription: subscription.clone(), topic, partitions };
-            // The commit follows it in the log, so both are durable when that is.
+            // The commit follows the reset in the log, so both are durable once the commit is.
             drop(self.propose_offsets_command(&reset)?);
         }
         self.commit_offsets(controller, commit).await
@@ -258,16 +262,18 @@ impl<B: IoBackend> Shard<B> {
         let now = self.now();
         let is_known = controller.offsets.with(|offsets| offsets.subscription(&request.group).is_some());
         controller.check_queue_commit(&request)?;
-        // Whatever there is can be moved, but no new native subscription gets such a name.
+        // An existing subscription of any name can be committed to, but a new native one needs a valid native
+        // name.
         let subscription = match request.is_native && !is_known {
             true => SubscriptionName::new(&request.group)?,
             false => SubscriptionName::of_group(&request.group)?,
         };
         controller.desk.coordinator.borrow_mut().check_commit(now, &request, is_known)?;
         let _committing = controller.desk.track_commit(&subscription);
-        // Proposed before anything else can happen to the group: so the log has all in the order of this check.
+        // Propose before anything else can change the group, so that the log has the order of these checks.
         if !(is_known || request.is_native || controller.desk.coordinator.borrow().has(&request.group)) {
-            // Consumers that belong to no group: a native subscription would stay for ever.
+            // Mark the group of standalone consumers as expirable: without a generation it would count as a
+            // native subscription, which never expires.
             let (group, generation) = (subscription.clone(), Generation::without_members(now.wall));
             let set = SetGeneration { group, bounds: self.bounds(), generation };
             drop(self.propose_offsets_command(&Command::SetGeneration(set)));
@@ -301,7 +307,7 @@ impl<B: IoBackend> Shard<B> {
             let names = std::iter::once(topic.name.as_str());
             let mut response =
                 controller.desk.coordinator.borrow().check_delete_offsets(&request.group, names)?.remove(0);
-            // To the command, no partitions mean all of them.
+            // In the command, an empty partition list means all partitions.
             if response.is_ok() && is_known && !topic.partitions.is_empty() {
                 let (subscription, partitions) = (name.clone(), topic.partitions);
                 let reset = Command::Reset { subscription, topic: topic.topic, partitions };
@@ -312,7 +318,7 @@ impl<B: IoBackend> Shard<B> {
         Ok(responses)
     }
 
-    /// Does what the coordinator wants done.
+    /// Carries out the effects that the state machine has queued.
     pub(super) fn apply_effects(self: &Rc<Self>, controller: &Controller<B>) {
         let desk = &controller.desk;
         let effects = desk.coordinator.borrow_mut().take_effects();
@@ -334,7 +340,7 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Proposed now, so that commits and generations stand in the log as they were decided.
+    /// Proposes immediately, so that commits and generations are logged in the order of the decisions.
     fn store_generation(self: &Rc<Self>, group: SubscriptionName, generation: Generation, why: StoreReason) {
         let set = SetGeneration { group: group.clone(), bounds: self.bounds(), generation };
         let proposed = self.propose_offsets_command(&Command::SetGeneration(set));
@@ -347,7 +353,7 @@ impl<B: IoBackend> Shard<B> {
                 }
                 Err(error) => Err(error),
             };
-            // Whoever has taken over since knows by himself what is durable.
+            // A coordinator that has taken over since then has loaded the durable state itself.
             let is_same = |controller: &&Controller<B>| term.is_some() && controller.desk.term.get() == term;
             let Some(controller) = this.controller().filter(is_same) else { return };
             controller.desk.coordinator.borrow_mut().stored(this.now(), &group, why, result);
@@ -384,7 +390,7 @@ impl<B: IoBackend> Controller<B> {
         })
     }
 
-    /// Of a group without consumers.
+    /// The status of a group without consumers.
     fn status_of_stored(&self, group: &str) -> GroupStatus {
         if self.desk.shares.members.borrow().has(group) { GroupStatus::Stable } else { GroupStatus::Empty }
     }
@@ -433,5 +439,5 @@ fn committed(offsets: &Offsets, request: &FetchOffsets) -> Vec<CommittedOffset> 
 }
 
 pub(super) fn closing() -> Error {
-    Error::new(Code::Closed, "the node is closing")
+    Error::new(Code::Closed, "the node is shutting down")
 }

@@ -1,5 +1,6 @@
-//! Which node coordinates the consumer groups: whoever leads their log, from the moment at which it knows all that is durable.
-//! Members go on with it as if nothing had happened. It looks after the groups' time too, since nobody else may.
+//! Coordinator failover and timers. The leader of the offsets Raft group becomes the active coordinator once
+//! it has applied all durable state, and members continue without a rebalance. Only the active coordinator
+//! runs session timeouts and offset expiry.
 
 use super::coordinator::closing;
 use super::{Coordinator, Settings};
@@ -16,15 +17,15 @@ use flumen_replication::Term;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How often positions that nobody uses any more are looked for.
+/// The interval between scans for expired offsets.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
-/// Nothing is forgotten for this part of the retention after a start: a day of a week.
+/// No offsets expire during this fraction of the retention after a start: one day of a week.
 const GRACE_DIVISOR: u64 = 7;
-/// Groups that are looked at before others have a turn on the core; sixteen positions count as one.
+/// The expiry scan yields the core after this many groups; sixteen offsets count as one group.
 const GROUPS_PER_YIELD: usize = 64;
 
 impl<B: IoBackend> Shard<B> {
-    /// Coordinates the groups from now on, whenever this node leads them.
+    /// Starts the coordinator, which is active whenever this node leads the offsets Raft group.
     pub(crate) fn start_coordinator(self: &Rc<Self>) {
         let Some(controller) = self.controller() else { return };
         if let Some(term) = controller.offsets.serving_term() {
@@ -34,7 +35,7 @@ impl<B: IoBackend> Shard<B> {
         drop(self.backend.spawn(async move { this.run_coordinator().await }));
     }
 
-    /// Takes over the groups that are durable: their members go on.
+    /// Loads the durable groups, so that their members can continue.
     fn load_groups(&self, controller: &Controller<B>, term: Term) {
         controller.desk.close(&not_coordinator());
         let now = self.now();
@@ -54,7 +55,8 @@ impl<B: IoBackend> Shard<B> {
         controller.desk.term.set(Some(term));
     }
 
-    /// Opens and closes the desk with the leadership of the groups' log, and looks after their time.
+    /// Activates and deactivates the coordinator as leadership of the offsets Raft group changes, and runs
+    /// its timers.
     async fn run_coordinator(self: Rc<Self>) {
         let Some(controller) = self.controller() else { return };
         let desk = &controller.desk;
@@ -85,14 +87,15 @@ impl<B: IoBackend> Shard<B> {
             let until = wake.map_or(expire_at, |wake| wake.min(expire_at));
             desk.asleep_until.set(until);
             if until <= self.backend.now() {
-                // Between two slices of pattern matching.
+                // Yield between two slices of pattern matching.
                 self.backend.yield_now().await;
             }
             let _ = timeout(&self.backend, until.since(self.backend.now()), wakeup).await;
         }
     }
 
-    /// Deletes positions in deleted topics, which another node may have deleted. One that is alone does that with the topic.
+    /// Deletes the committed offsets of deleted topics, which another node may have deleted. A standalone
+    /// node does this when it deletes the topic.
     fn delete_offsets_of_deleted_topics(&self, controller: &Controller<B>) {
         if is_sole_replica(&controller.offsets.log) {
             return;
@@ -102,14 +105,15 @@ impl<B: IoBackend> Shard<B> {
         forgotten.retain(|topic| view.tombstone(*topic).is_some());
         for topic in view.tombstones().map(|tombstone| tombstone.topic) {
             if forgotten.insert(topic) {
-                // If it is lost with the leadership, the next leader does it.
+                // If the proposal is lost with the leadership, the next leader repeats it.
                 drop(self.propose_offsets_command(&Command::DeleteTopic { topic }));
             }
         }
     }
 
-    /// Waits until it is sure that this node led a group when this was called: nobody else had acked anything newer by then. One
-    /// entry serves all who wait; where nobody else can lead, none is needed.
+    /// A read barrier: waits until it is certain that this node was the leader at the time of the call, so
+    /// that no other node had acknowledged anything newer. One log entry serves all waiters; a sole replica
+    /// needs none.
     pub(super) async fn confirm_leadership<M: StateMachine>(
         &self,
         group: &ReplicatedStateMachine<B, M>,
@@ -138,10 +142,11 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Forgets groups that nobody has used for so long, and what groups have committed in topics that they read no more.
+    /// Deletes groups that have been unused for the offsets retention, and a group's offsets in topics that
+    /// it no longer subscribes to.
     async fn expire_groups(&self, controller: &Controller<B>, uptime: Duration) {
         let Some((now, retention_ms)) = self.offsets_expiry() else { return };
-        // Nobody could use a group while its node was off, or lay in a backup.
+        // Groups could not be used while the node was down or stored in a backup.
         let unused_ms = if uptime < Duration::from_millis(retention_ms / GRACE_DIVISOR) {
             u64::MAX
         } else {
@@ -156,14 +161,14 @@ impl<B: IoBackend> Shard<B> {
                 self.backend.yield_now().await;
             }
             for command in self.expired(controller, name, now, unused_ms) {
-                tracing::info!(group = %name, "positions that nobody has used for long are forgotten");
-                // Whatever is refused now is found again next time.
+                tracing::info!(group = %name, "deleting committed offsets that have been unused for limits.offsets_retention_ms");
+                // The next scan repeats a proposal that fails now.
                 drop(self.propose_offsets_command(&command));
             }
         }
     }
 
-    /// What is to be forgotten of a group as it is now.
+    /// The commands that delete a group's expired offsets, given its current state.
     fn expired(
         &self,
         controller: &Controller<B>,
@@ -198,8 +203,5 @@ impl<B: IoBackend> Shard<B> {
 }
 
 fn not_coordinator() -> Error {
-    Error::new(
-        Code::NotLeader,
-        "another node coordinates the consumer groups now: look for it, and ask it again",
-    )
+    Error::new(Code::NotLeader, "another node is the group coordinator now; find the coordinator and retry")
 }

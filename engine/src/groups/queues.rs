@@ -1,5 +1,5 @@
-//! Queues: the consumer group with a queue's name owns it, and what it has committed is taken. Whoever can reach all partitions
-//! moves their log starts there.
+//! The coordinator's rules for queues. The consumer group with a queue's name owns the queue, and the records
+//! that it has committed are consumed. The node then moves the partitions' log start offsets up to them.
 
 use super::{CommitOffsets, CommittedOffset, FetchOffsets, LeaveGroup, LeavingMember};
 use crate::controller::Controller;
@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Queues by name, and the metadata that said so.
+/// Queue ids by name, and the metadata view that they come from.
 #[derive(Default)]
 pub(super) struct KnownQueues {
     view: MetadataView,
@@ -20,8 +20,8 @@ pub(super) struct KnownQueues {
 }
 
 impl<B: IoBackend> Shard<B> {
-    /// Throws the members out of a group when another queue takes the name that theirs had: they would go on behind offsets of
-    /// the old one, and what they commit there would delete what nobody has read.
+    /// Evicts a group's members when a new queue takes the name of their queue. They would continue at the
+    /// old queue's offsets, and their commits would delete unread records.
     pub(super) fn evict_stale_queue_owners(self: &Rc<Self>, controller: &Controller<B>) {
         let view = controller.metadata.with(Metadata::view);
         let mut known = controller.desk.queues.borrow_mut();
@@ -56,7 +56,7 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// While this stays the same, so does [`Shard::taken`].
+    /// A version that changes whenever [`Shard::consumed_offsets`] may change.
     pub fn consumed_offsets_version(&self) -> Option<(u64, u64)> {
         let controller = self.controller().filter(|controller| controller.offsets.is_serving())?;
         Some((
@@ -65,7 +65,8 @@ impl<B: IoBackend> Shard<B> {
         ))
     }
 
-    /// How far the records of queues are taken, as far as this node coordinates the groups: they may go.
+    /// The offsets below which queue records are consumed and may be deleted. Empty unless this node is the
+    /// active coordinator.
     pub fn consumed_offsets(&self) -> Vec<(RaftGroupId, Offset)> {
         let Some(controller) = self.controller().filter(|controller| controller.offsets.is_serving()) else {
             return Vec::new();
@@ -91,22 +92,21 @@ impl<B: IoBackend> Controller<B> {
         view.topic(group).filter(|topic| topic.settings.is_queue()).cloned()
     }
 
-    /// Another node may have made a topic that this one has not heard of yet. To say that nothing is committed there would send a
-    /// queue's owner to the end.
+    /// Rejects a request for a topic that this node has not applied yet. Reporting no committed offset would
+    /// send a queue's owner to the end of the log.
     pub(super) fn check_topics_known(&self, request: &FetchOffsets) -> Result<()> {
         let view = self.metadata.with(Metadata::view);
         let is_known = |topic| view.topic_by_id(topic).is_some() || view.tombstone(topic).is_some();
         match request.partitions.iter().flatten().all(|(topic, _)| is_known(*topic)) {
             true => Ok(()),
-            false => Err(Error::new(
-                Code::NotReady,
-                "this node has not heard of the topic yet: ask again after a moment",
-            )),
+            false => {
+                Err(Error::new(Code::NotReady, "this node's metadata does not contain the topic yet; retry"))
+            }
         }
     }
 
-    /// An owner that has committed nothing begins with the first record that there is. Told that it has no offset, a client may
-    /// begin at the end, and its first commit would delete what nobody has read.
+    /// Gives a queue's owner offset 0 where it has committed nothing. A client without an offset may start at
+    /// the end, and its first commit would delete unread records.
     pub(super) fn add_queue_start_offsets(&self, request: &FetchOffsets, found: &mut Vec<CommittedOffset>) {
         let Some(queue) = self.queue_of(&request.group) else { return };
         let all = || queue.partitions.iter().map(|partition| (queue.id, partition.number)).collect();
@@ -122,7 +122,8 @@ impl<B: IoBackend> Controller<B> {
         }
     }
 
-    /// Kafka's tools move a group that nobody is in, and cannot ask whether all that is passed by shall be deleted.
+    /// Rejects a non-member's commit that skips records of a queue. Kafka's tools reset an empty group this
+    /// way, and cannot ask for confirmation of the deletion.
     pub(super) fn check_queue_commit(&self, request: &CommitOffsets) -> Result<()> {
         let is_member = !request.member.is_empty() || request.is_native;
         let Some(queue) = self.queue_of(&request.group).filter(|_| !is_member) else { return Ok(()) };
@@ -141,7 +142,8 @@ impl<B: IoBackend> Controller<B> {
             return Ok(());
         }
         let message = format!(
-            "{0} is a queue, and moving its own group forward deletes what is passed by: use `flumen queue purge {0}`, or consume as a member of the group",
+            "{0} is a queue, and moving its own group forward deletes the skipped records; use `flumen \
+             queue purge {0}`, or consume as a member of the group",
             request.group
         );
         Err(Error::new(Code::InvalidRequest, message))

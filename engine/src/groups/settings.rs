@@ -20,7 +20,7 @@ impl<B: IoBackend> Shard<B> {
         if !view.is_cluster() {
             Box::pin(self.enable_feature(Feature::GroupSettings)).await?;
         } else if view.features() & Feature::GroupSettings as u64 == 0 {
-            let message = "the coordinator has not seen yet that group settings are enabled: retry";
+            let message = "the coordinator's metadata does not show group settings as enabled yet; retry";
             return Err(Error::new(Code::NotReady, message));
         }
         controller.offsets.check_serving()?;

@@ -1,5 +1,5 @@
-//! Share groups at the coordinator's desk: their members' heartbeats, and changes of what is durable of them. A name is one kind
-//! of group at a time.
+//! The coordinator's handlers for share groups: heartbeats and changes to their durable state. A name belongs
+//! to a consumer group or a share group, never both.
 
 use super::{
     AlterShareGroup, Ask, HeartbeatResponse, Settings, ShareChange, ShareGroup, ShareGroupDescription,
@@ -16,21 +16,21 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A member finds a new coordinator and joins again within two heartbeats.
+/// A member finds a new coordinator and rejoins within two heartbeats.
 const REJOIN_WITHIN: Duration = Duration::from_millis(2 * CONSUMER_HEARTBEAT_MS.1 as u64);
 
-/// What the desk knows of share groups beside what is durable.
+/// The coordinator's in-memory state of share groups.
 #[derive(Default)]
 pub(super) struct ShareGroups {
     pub(super) members: RefCell<ShareMembers>,
-    /// Groups with a change under way. Each is stored whole, so the next change waits for it.
+    /// Groups with a change in progress. A group is stored as a whole, so the next change must wait.
     changing: RefCell<BTreeSet<String>>,
     changed: Notify,
-    /// Until then members that the coordinator before knew may not have been heard of.
+    /// Until this time, members of the previous coordinator may not have rejoined.
     partial_until: Cell<Mono>,
 }
 
-/// A change under way, until this is dropped.
+/// Locks a group for a change until it is dropped.
 struct ChangeGuard<'a>(&'a ShareGroups, &'a str);
 
 impl ShareGroups {
@@ -88,7 +88,8 @@ impl<B: IoBackend> Shard<B> {
         let before = controller.share_group(&request.group);
         if before.is_none() && controller.is_consumer_group(&group) {
             let message = format!(
-                "{group} is a consumer group: take another name for the share group, or delete that one"
+                "{group} is a consumer group; choose another name for the share group, or delete the \
+                 consumer group"
             );
             return Err(Error::new(Code::UnknownSubscription, message));
         }
@@ -97,7 +98,8 @@ impl<B: IoBackend> Shard<B> {
         if before.as_ref() == Some(&after) {
             return self.confirm_leadership(&controller.offsets).await.map(|()| after);
         }
-        // Deleted topics go with the next change. Of one that this node has not heard of yet, whoever reads it tells again.
+        // Deleted topics are dropped with the next change. If this drops a topic that this node has not
+        // applied yet, its consumers report it again.
         let (view, old) = (self.view(), before.map(|group| group.topics).unwrap_or_default());
         after.topics.retain(|topic| view.topic_by_id(*topic).is_some() || old.binary_search(topic).is_err());
         let generation = after.generation(self.now().wall);
@@ -111,7 +113,7 @@ impl<B: IoBackend> Controller<B> {
         self.offsets.with(|offsets| ShareGroup::of(offsets.subscription(group)?.generation()?))
     }
 
-    /// Whether a name is a share group's, as far as this node knows.
+    /// Whether a name belongs to a share group, according to this node's state.
     pub fn is_share_group(&self, group: &str) -> bool {
         self.offsets.with(|offsets| {
             offsets
@@ -121,7 +123,7 @@ impl<B: IoBackend> Controller<B> {
         })
     }
 
-    /// Whether it has members or positions.
+    /// Whether a consumer group of this name has members or committed offsets.
     fn is_consumer_group(&self, group: &SubscriptionName) -> bool {
         let name = group.as_str();
         self.offsets.with(|offsets| offsets.subscription(name).is_some_and(|known| known.count() > 0))
@@ -129,7 +131,7 @@ impl<B: IoBackend> Controller<B> {
             || self.desk.has_pending_commit(group)
     }
 
-    /// Refuses consumers the name of a share group.
+    /// Rejects consumer group requests that name a share group.
     pub(super) fn check_kind(&self, request: &Ask) -> Result<()> {
         let (group, code) = match request {
             Ask::JoinGroup(request) => (&request.group, Code::InconsistentProtocol),
@@ -140,7 +142,7 @@ impl<B: IoBackend> Controller<B> {
         if self.is_share_group(group) || self.desk.shares.changing.borrow().contains(group) {
             return Err(Error::new(
                 code,
-                format!("{group} is a share group: take another name, or delete that one"),
+                format!("{group} is a share group; choose another name, or delete the share group"),
             ));
         }
         Ok(())

@@ -1,17 +1,17 @@
-//! What is written to a partition of late: the mean over about a minute, or since it was first looked at.
+//! A partition's write rate: the mean over about a minute, or since the first sample.
 
 use flumen_io::Mono;
 use std::cell::Cell;
 
 const WINDOW_MS: u64 = 60_000;
 
-/// See the head of this file.
+/// A decaying byte counter.
 #[derive(Default)]
 pub(crate) struct WriteRate {
     bytes: Cell<u64>,
-    /// In so long,
+    /// The length of the window that `bytes` covers.
     ms: Cell<u64>,
-    /// until then.
+    /// The end of that window.
     sampled_at: Cell<Option<Mono>>,
 }
 
@@ -20,7 +20,7 @@ impl WriteRate {
         self.bytes.set(self.bytes.get().wrapping_add(bytes as u64));
     }
 
-    /// Lets what is old fade. To be called every few seconds.
+    /// Decays old bytes. Call it every few seconds.
     pub(crate) fn sample(&self, now: Mono) {
         let passed =
             self.sampled_at.replace(Some(now)).map_or(0, |before| now.since(before).as_millis() as u64);
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_steady_load_is_known_at_once_and_forgotten_within_minutes() {
+    fn a_steady_rate_is_measured_at_once_and_decays_within_minutes() {
         let load = WriteRate::default();
         for second in 0..400 {
             load.add(if second < 100 { 50_000 } else { 0 });

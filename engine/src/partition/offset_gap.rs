@@ -43,7 +43,7 @@ impl<B: IoBackend> Partition<B> {
         tracing::warn!(topic = %self.topic, partition = self.number.0, from = end.0, to = base_offset.0,
             "skipping offsets that lost records may have used");
         if self.log_start() >= end {
-            // A refusal only leaves the gap in those counts.
+            // If this is rejected, those counts merely include the gap.
             let _ = driver.propose(EntryKind::Command, move_log_start_command(base_offset));
         }
     }

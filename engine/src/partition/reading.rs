@@ -1,4 +1,4 @@
-//! What of a partition can be read now, and from memory without waiting.
+//! Read checks of a partition, and reads that are served from memory without waiting.
 
 use super::Partition;
 use super::waiters::not_leader;
@@ -8,32 +8,33 @@ use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Offset, Result};
 use flumen_replication::Driver;
 
-/// What a read from memory brought.
+/// The result of a read from memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TailRead {
     /// Batches were added.
     Hit,
-    /// Nothing to read yet: the offset is the readable end.
+    /// Nothing to read yet: the offset is the high watermark.
     AtEnd,
-    /// It is on disk: read it from there.
+    /// The records must be read from disk.
     OnDisk,
 }
 
 impl<B: IoBackend> Partition<B> {
-    /// Whether an offset can be read or waited for.
+    /// Checks that an offset can be read or waited for.
     ///
     /// # Errors
-    /// [`Code::NotLeader`] where another replica leads: what this one has may end too early. [`Code::OffsetOutOfRange`] below
-    /// the log start or above the readable end, [`Code::Corrupt`] at the damage, [`Code::UnknownTopic`] when the partition is
-    /// gone.
+    /// [`Code::NotLeader`] if another replica leads, because this one may be behind.
+    /// [`Code::OffsetOutOfRange`] below the log start offset or above the high watermark, [`Code::Corrupt`]
+    /// at corrupt records, and [`Code::UnknownTopic`] if the topic was deleted.
     pub fn check_readable(&self, from: Offset) -> Result<()> {
         self.check_open()?;
         let (start, end) = (self.log_start(), self.high_watermark());
-        // Whoever had read further before the damage was found is told of it too, not sent back to the start.
+        // A consumer that had read past the corruption before it was found gets this error too, not an offset
+        // reset.
         if let Some(corruption) = self.corruption().filter(|corruption| from >= corruption.from.max(start)) {
             return Err(Error::new(
                 Code::Corrupt,
-                format!("records from offset {} on are damaged; see `flumen check`", corruption.from),
+                format!("records from offset {} on are corrupt; run `flumen check`", corruption.from),
             ));
         }
         if self.is_follower() {
@@ -42,47 +43,47 @@ impl<B: IoBackend> Partition<B> {
         if self.log.has_holes() {
             return Err(Error::new(
                 Code::NotReady,
-                "the partition's leader lacks records, and another one will take over: ask again after a moment",
+                "the leader is missing records and will transfer its leadership; retry",
             ));
         }
-        // A new leader does not know yet how far the one before it had come: its consumers wait, and are not sent away.
+        // A new leader does not know the previous high watermark yet, so its consumers wait instead of
+        // getting an error.
         let is_beyond =
             from > end && !matches!(self.role.get(), Role::NewLeader(_)) && !self.is_in_pending_gap(from);
         if is_beyond && !is_sole_replica(&self.log) && !self.has_lease() {
-            // Another one may lead by now, and have more.
+            // Another replica may be the leader by now, and have more records.
             return not_leader();
         }
         if self.effective_start(from) < start || is_beyond {
             return Err(Error::new(
                 Code::OffsetOutOfRange,
-                format!("offset {from} is outside of {start} to {end}: read from the start or the end"),
+                format!("offset {from} is out of range ({start} to {end}); read from the start or the end"),
             ));
         }
         Ok(())
     }
 
-    /// Whether its records go once they are taken. Whoever asks for some that are gone goes on with the next, and is not sent away:
-    /// many clients would go to the end, and commit from there.
+    /// Whether records are deleted once consumed. A read of deleted records then continues at the log start:
+    /// after an error, many clients would reset to the end and commit from there.
     fn is_queue(&self) -> bool {
         self.settings.borrow().is_queue()
     }
 
-    /// Where a read begins that asks for this offset.
+    /// The offset at which a read for `from` starts.
     pub(crate) fn effective_start(&self, from: Offset) -> Offset {
         if self.is_queue() || self.starts_after_gap() { from.max(self.log_start()) } else { from }
     }
 
-    /// Where the readable records end.
+    /// The high watermark, if it is known to be current.
     ///
     /// # Errors
-    /// [`Code::NotLeader`], and [`Code::NotReady`] while a new leader does not know it yet.
+    /// [`Code::NotLeader`], or [`Code::NotReady`] while a new leader does not know it yet.
     pub fn readable_end(&self) -> Result<Offset> {
         match self.role.get() {
-            Role::NewLeader(_) if !is_sole_replica(&self.log) => Err(Error::new(
-                Code::NotReady,
-                "the partition has a new leader, which does not know its end yet: ask again after a moment",
-            )),
-            // Cut off from the others, it does not know how far a new leader has come: an end never falls.
+            Role::NewLeader(_) if !is_sole_replica(&self.log) => {
+                Err(Error::new(Code::NotReady, "the new leader does not know the high watermark yet; retry"))
+            }
+            // A leader without a lease may have been replaced, and the reported end must never go backwards.
             _ if self.is_follower() || !(is_sole_replica(&self.log) || self.has_lease()) => not_leader(),
             _ => Ok(self.high_watermark()),
         }
@@ -92,12 +93,12 @@ impl<B: IoBackend> Partition<B> {
         self.driver.borrow().as_ref().is_some_and(Driver::has_lease)
     }
 
-    /// Whether somebody else may lead. What a node has of a damaged partition is read where nobody else has it.
+    /// Whether another replica may be the leader. A corrupt sole replica still serves its intact records.
     fn is_follower(&self) -> bool {
         self.role.get() == Role::Follower && !is_sole_replica(&self.log)
     }
 
-    /// Reads from memory without waiting: clones of whole batches, at most `bytes_max` but at least one.
+    /// Reads from memory without waiting: shared whole batches, at most `bytes_max` but at least one batch.
     ///
     /// # Errors
     /// As [`Partition::check_readable`].
@@ -109,7 +110,8 @@ impl<B: IoBackend> Partition<B> {
         }
         let segments = self.log.segments().expect("a partition with records has segments");
         match segments.cached(from, end, bytes_max, out) {
-            // Where the last records were given up, there is nothing although the end lies further on.
+            // If the last records were discarded by a repair, there are none although the high watermark is
+            // higher.
             true if out.is_empty() => Ok(TailRead::AtEnd),
             true => Ok(TailRead::Hit),
             false => Ok(TailRead::OnDisk),

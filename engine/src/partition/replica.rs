@@ -1,4 +1,4 @@
-//! A partition as one replica of its group: what committed entries and changes of leadership mean for it, and for who waits there.
+//! A partition as a Raft replica: how commits and leader changes affect it and its waiting appends.
 
 use super::waiters::lost_leadership;
 use super::{Partition, PartitionState};
@@ -24,12 +24,14 @@ impl<B: IoBackend> Partition<B> {
         }
     }
 
-    /// Whether `min.insync.replicas` asks for more disks than a commit is sure to mean. Of an even number of voters two may share one.
+    /// Whether `min.insync.replicas` requires more disks than a commit guarantees. With an even number of
+    /// voters, two may share a disk.
     pub(super) fn wants_more_than_majority(&self) -> bool {
         self.min_insync() > self.log.state().start.conf.voters.len().div_ceil(2)
     }
 
-    /// On how many nodes some replicas are: one that moves between two cores is there twice.
+    /// The number of distinct nodes among the replicas. A replica that moves between two cores appears twice
+    /// on its node.
     pub(super) fn nodes_among(&self, ids: impl Iterator<Item = ReplicaId>) -> usize {
         let mut nodes = SmallVec::<[_; REASSIGNMENT_REPLICAS_MAX]>::new();
         for node in ids.map(|id| self.location_of(id).map(|(node, _)| node)) {
@@ -40,24 +42,25 @@ impl<B: IoBackend> Partition<B> {
         nodes.len()
     }
 
-    /// Refuses an append while fewer replicas than its topic wants answer and keep up.
+    /// Rejects an append while fewer than `min.insync.replicas` replicas are in sync.
     pub(super) fn check_min_insync(&self, driver: &Driver, replicas_min: usize) -> Result<()> {
-        // One is here.
+        // The leader itself is enough.
         if replicas_min <= 1 {
             return Ok(());
         }
         let in_sync = self.nodes_among(driver.in_sync());
         if in_sync < replicas_min {
             let message = format!(
-                "the topic wants {replicas_min} replicas for an append and {in_sync} keep up: start the others, look whether their \
-                 disks are full, or lower min.insync.replicas"
+                "min.insync.replicas is {replicas_min} but the ISR has {in_sync}; start the other \
+                 replicas, check whether their disks are full, or lower min.insync.replicas"
             );
             return Err(Error::new(Code::NotEnoughReplicas, message));
         }
         Ok(())
     }
 
-    /// Answers those who wait for so many disks, when these have their batches or have fallen out.
+    /// Completes the appends that wait for `min.insync.replicas`, once enough replicas have them or the ISR
+    /// has become too small.
     pub(super) fn release_held(&self) {
         self.waiters.release(|index| {
             let (driver, wanted) = (self.driver.borrow(), self.min_insync());
@@ -65,8 +68,8 @@ impl<B: IoBackend> Partition<B> {
             if self.nodes_among(driver.holding(index)) >= wanted {
                 return Some(Ok(()));
             }
-            let message = "the batch is stored on fewer replicas than min.insync.replicas: start the \
-                           others, and send it again";
+            let message = "the batch is stored on fewer replicas than min.insync.replicas; start the other \
+                 replicas and retry";
             (self.nodes_among(driver.in_sync()) < wanted).then(|| Err(Error::new(Code::Timeout, message)))
         });
     }
@@ -116,14 +119,15 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
 
     fn update_role(&self, role: Role, has_committed: bool) {
         let before = self.role.replace(role);
-        // What was proposed in an older term may be cut off, or commit without anybody here knowing.
+        // A proposal of an older term may be truncated, or commit without this replica learning of it.
         if before.term() != role.term() {
             self.stalled.set(false);
             self.in_flight_bytes.set(0);
             self.sharing.drop_acquisitions();
             self.waiters.fail_all(&lost_leadership());
         }
-        // A leader that begins to serve goes on behind what those before it have left; from then on the log follows it.
+        // A leader that starts serving continues after the entries of previous leaders. From then on
+        // `next_offset` runs ahead of the log.
         if before != role || role == Role::Follower {
             self.next_offset.set(self.log.high_watermark());
         }
@@ -156,7 +160,7 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
     }
 
     fn install_prepared(&self) {
-        let prepared = self.prepared.take().expect("it was read before the log began anew");
+        let prepared = self.prepared.take().expect("the snapshot was decoded before it was installed");
         *self.producers.borrow_mut() = prepared.producers;
         self.sharing.install_prepared(prepared.shares);
         let start = self.log.state().start.index;

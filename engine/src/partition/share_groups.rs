@@ -1,5 +1,5 @@
-//! A partition's state beside its records: its producers, and what its share groups have settled. Where it leads, also who has
-//! which records now.
+//! A partition's replicated state besides its records: producer sequences and share group acknowledgements.
+//! The leader also tracks which worker has acquired which records.
 
 use super::Partition;
 use super::waiters::not_leader;
@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
 
-/// What a partition's checkpoint has beside its log.
+/// The state machine in a partition's checkpoint.
 #[derive(Debug)]
 pub(crate) struct PartitionState {
     pub(crate) producers: Producers,
@@ -34,7 +34,7 @@ impl PartitionState {
         PartitionState { producers: Producers::new(producers_max), shares: Shares::default() }
     }
 
-    /// What a checkpoint says.
+    /// Decodes the state from a checkpoint.
     pub(crate) fn restore(bytes: &Bytes, producers_max: usize) -> Result<PartitionState> {
         let (producers, shares) = shares::split(bytes)?;
         let producers = match producers.is_empty() {
@@ -44,7 +44,7 @@ impl PartitionState {
         Ok(PartitionState { producers, shares })
     }
 
-    /// Applies a committed entry of a partition that is no batch.
+    /// Applies a committed entry other than a batch.
     pub(crate) fn apply(&mut self, entry: &Entry) -> Result<()> {
         if entry.kind == EntryKind::Command
             && let Some(command) = Command::decode(&entry.data)?
@@ -59,11 +59,11 @@ impl PartitionState {
 #[derive(Default)]
 pub(super) struct ShareState {
     shares: RefCell<Shares>,
-    /// Of the term in which it leads.
+    /// The acquired records of each share group, in the current leader term.
     acquisitions: RefCell<BTreeMap<Box<str>, Acquisitions>>,
-    /// As the member that took last knew them, of groups that have any.
+    /// Each group's non-default settings, as sent by the member that acquired last.
     terms: RefCell<BTreeMap<Box<str>, Terms>>,
-    /// Groups that are opened or closed by a command that is not committed yet.
+    /// Groups with an uncommitted open or close command.
     changing: RefCell<BTreeSet<Box<str>>>,
     /// Where the log start was in the segments at the last measurement. Only for queues with `retention.bytes`.
     deleted: Cell<DeletedPrefix>,
@@ -74,19 +74,19 @@ impl ShareState {
         ShareState { shares: RefCell::new(shares), ..ShareState::default() }
     }
 
-    /// Another replica's state takes the place of this one's.
+    /// Replaces the state with that of a snapshot.
     pub(super) fn install_prepared(&self, shares: Shares) {
         *self.shares.borrow_mut() = shares;
         self.drop_acquisitions();
     }
 
-    /// Another leader lends, or this one begins anew.
+    /// Drops the leader-only state, after a leader change or a snapshot.
     pub(super) fn drop_acquisitions(&self) {
         drop((self.acquisitions.take(), self.terms.take(), self.changing.take(), self.deleted.take()));
     }
 }
 
-/// Tells one who waits for a command.
+/// Notifies the task that waits for a command's commit.
 struct CommitNotifier(RefCell<Option<Sender<Result<()>>>>);
 
 impl AckSink for CommitNotifier {
@@ -98,7 +98,7 @@ impl AckSink for CommitNotifier {
 }
 
 impl<B: IoBackend> Partition<B> {
-    /// The state machine's bytes for a checkpoint; nothing when there is nothing to keep.
+    /// The serialized state machine for a checkpoint; empty if there is no state.
     pub(crate) fn machine_snapshot(&self) -> Bytes {
         let producers = self.producers.borrow();
         let mut out = BytesMut::new();
@@ -108,13 +108,14 @@ impl<B: IoBackend> Partition<B> {
         shares::join(out.freeze(), &self.sharing.shares.borrow())
     }
 
-    /// Takes in a committed command about share groups, if it is one.
+    /// Applies a committed entry if it is a share group command.
     pub(super) fn apply_share_command(&self, entry: &Entry) {
-        // What this build cannot read is refused with the directory, or by the leader that would write it.
+        // A command that this build cannot decode is rejected earlier: when the directory is opened, or by
+        // the leader that would write it.
         let Ok(Some(command)) = Command::decode(&entry.data) else { return };
         let mut by_group = self.sharing.acquisitions.borrow_mut();
         match &command {
-            // Of the group as it was before it began anew.
+            // The in-memory state belongs to the group as it was before a reset.
             Command::Acknowledge(settle)
                 if by_group.get(&settle.name).is_some_and(|now| now.acquired_to() < settle.acquired_to) =>
             {
@@ -138,10 +139,10 @@ impl<B: IoBackend> Partition<B> {
         }
     }
 
-    /// Proposes that a share group is opened or closed.
+    /// Proposes to open or close a share group.
     ///
     /// # Errors
-    /// [`Code::LimitReached`] of one too many, and what a produce would answer.
+    /// [`Code::LimitReached`] if there are too many share groups, or the errors of a produce.
     pub(crate) fn propose_share(&self, name: &str, command: &Command) -> Result<Receiver<Result<()>>> {
         let (shares, mut changing) = (self.sharing.shares.borrow(), self.sharing.changing.borrow_mut());
         let readers =
@@ -151,19 +152,20 @@ impl<B: IoBackend> Partition<B> {
             && BTreeSet::from_iter(others).len() >= SHARE_GROUPS_PER_PARTITION_MAX
         {
             let message = format!(
-                "{SHARE_GROUPS_PER_PARTITION_MAX} share groups read this topic, which is the limit: delete unused ones"
+                "{SHARE_GROUPS_PER_PARTITION_MAX} share groups read this topic, which is the limit; \
+                 delete unused ones"
             );
             return Err(Error::new(Code::LimitReached, message));
         }
         self.propose_awaited(command.encode()).inspect(|_| _ = changing.insert(name.into()))
     }
 
-    /// Whether a share group is there, and takes if it shall.
+    /// Whether the share group exists, and deletes acknowledged records if `takes` requires that.
     pub(crate) fn has_share(&self, name: &str, takes: bool) -> bool {
         self.sharing.shares.borrow().has(name, takes)
     }
 
-    /// These are a share group's terms from now on.
+    /// Sets a share group's settings.
     pub fn set_share_terms(&self, share: &Share) {
         let mut terms = self.sharing.terms.borrow_mut();
         if terms.get(&share.name).copied().unwrap_or_default() != share.terms
@@ -173,12 +175,13 @@ impl<B: IoBackend> Partition<B> {
         }
     }
 
-    /// The share groups that it has.
+    /// The names of the partition's share groups.
     pub(crate) fn share_names(&self) -> Vec<Box<str>> {
         self.sharing.shares.borrow().iter().map(|(name, _)| name.into()).collect()
     }
 
-    /// Where the log start shall be by what is settled.
+    /// The offset below which the queue's owner has acknowledged everything: the target for the log start
+    /// offset.
     pub(crate) fn acknowledged_to(&self) -> Offset {
         let shares = self.sharing.shares.borrow();
         let takes =
@@ -225,7 +228,7 @@ impl<B: IoBackend> Partition<B> {
         }
     }
 
-    /// Looks at what a share group lends; `None` of one that was never opened.
+    /// Accesses a share group's acquired records; `None` if the group was never opened.
     ///
     /// # Errors
     /// As [`Partition::readable_end`].
@@ -246,26 +249,27 @@ impl<B: IoBackend> Partition<B> {
         if !by_group.contains_key(share) {
             by_group.insert(share.into(), Acquisitions::new(ledger));
         }
-        let acquisitions = by_group.get_mut(share).expect("it was just made");
+        let acquisitions = by_group.get_mut(share).expect("it was just inserted");
         let bounds = PartitionBounds { log_start: self.log_start(), end, start: ledger.start(), now };
         let settings = self.settings();
         let terms = self.sharing.terms.borrow().get(share).copied().unwrap_or_default();
-        // Also where the topic is no queue any more: it may become one again, and then deletes what was given up.
+        // This applies even if the topic is no longer a queue: it may become one again, and would then delete
+        // the discarded records.
         let rules = Rules::of(&terms, ledger.deletes_acknowledged().then_some(&settings));
         Ok(Some(access(acquisitions, &bounds, &rules)))
     }
 
-    /// Puts what becomes of records into the log. Whoever waits for it is told when it is committed, and all before it.
+    /// Proposes new record states. The receiver resolves when this entry and all earlier ones are committed.
     pub(crate) fn propose_states(
         &self,
         share: &str,
         states: Vec<(Range<Offset>, RecordState)>,
     ) -> Result<Receiver<Result<()>>> {
-        // They were decided for the group as it is, and would be applied to the one that takes its place.
+        // The states were computed for the current group, but would be applied to the one that replaces it.
         if self.sharing.changing.borrow().contains(share) {
             return Err(Error::new(
                 Code::NotLent,
-                format!("{share} begins anew: its records are lent again"),
+                format!("share group {share} is being reset; its records will be redelivered"),
             ));
         }
         let mut by_group = self.sharing.acquisitions.borrow_mut();
@@ -280,7 +284,7 @@ impl<B: IoBackend> Partition<B> {
         Ok(receiver)
     }
 
-    /// Proposes one of the partition's own commands, and gives what will tell that it is committed.
+    /// Proposes a partition command. The receiver resolves when it is committed.
     fn propose_awaited(&self, command: Bytes) -> Result<Receiver<Result<()>>> {
         let place = self.propose_command(command)?;
         let (sender, receiver) = oneshot();
@@ -291,7 +295,7 @@ impl<B: IoBackend> Partition<B> {
     }
 }
 
-/// The refusal of a share group that is not there.
+/// The error for an unknown share group.
 pub(crate) fn unknown_share_group(name: &str) -> Error {
-    Error::new(Code::UnknownSubscription, format!("nobody has taken anything in the name of {name} yet"))
+    Error::new(Code::UnknownSubscription, format!("share group {name} has not acquired any records yet"))
 }

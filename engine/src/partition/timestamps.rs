@@ -1,25 +1,27 @@
-//! Which times of producers a topic takes.
+//! Validation of producer timestamps.
 
 use flumen_model::batch::Times;
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, Result, UnixMillis};
 
-/// Refuses producers' times that lie too far from the node's clock, as far as the topic allows (KIP-937): microseconds in
-/// the place of milliseconds would keep a segment for ever. Records without a time pass.
+/// Rejects timestamps that differ from the node's clock by more than the topic allows (KIP-937). Microseconds
+/// sent as milliseconds would keep a segment forever. Records without a timestamp pass.
 pub(super) fn check(times: Times, now: UnixMillis, settings: &TopicSettings) -> Result<()> {
     let is_over = |ms: i64, ms_max: u64| u64::try_from(ms).is_ok_and(|ms| ms > ms_max);
     let (ahead, behind) = (times.newest.0.saturating_sub(now.0), now.0.saturating_sub(times.oldest.0));
     let (after_max, before_max) = (settings.timestamp_after_ms_max(), settings.timestamp_before_ms_max());
     let message = if is_over(ahead, after_max) {
         format!(
-            "a record's timestamp {} is {ahead} ms ahead of the node's clock, and message.timestamp.after.max.ms is \
-             {after_max}: send milliseconds since 1970, or raise it",
+            "a record's timestamp {} is {ahead} ms ahead of the node's clock, and \
+             message.timestamp.after.max.ms is {after_max}; send milliseconds since 1970, or raise the \
+             setting",
             times.newest
         )
     } else if is_over(behind, before_max) {
         format!(
-            "a record's timestamp {} is {behind} ms behind the node's clock, and message.timestamp.before.max.ms is \
-             {before_max}: send milliseconds since 1970, or raise it",
+            "a record's timestamp {} is {behind} ms behind the node's clock, and \
+             message.timestamp.before.max.ms is {before_max}; send milliseconds since 1970, or raise \
+             the setting",
             times.oldest
         )
     } else {

@@ -1,5 +1,5 @@
-//! Who waits for which entry of a partition. An entry is named by its index *and* its term: a new leader may have put another
-//! one in its place, and whoever waits must never be answered by that.
+//! The appends that wait for a commit in one partition. An entry is identified by its index *and* its term: a
+//! new leader may have replaced it, and the replacement must never acknowledge the original append.
 
 use crate::ack::{Ack, Acks, Appended};
 use flumen_model::{Code, Error, Result};
@@ -7,43 +7,43 @@ use flumen_replication::{Entry, Index, Term};
 use std::cell::RefCell;
 use std::collections::VecDeque;
 
-/// Somebody waits for an entry to commit.
+/// An append that waits for its entry to commit.
 struct Waiter {
     index: Index,
     term: Term,
     appended: Appended,
     ack: Ack,
-    /// Whether memory is enough where the topic says so.
+    /// The append uses the topic's durability (`acks=all`), for which memory may be enough.
     is_quorum_ack: bool,
 }
 
 impl Waiter {
-    /// Answers by what was committed at its index, or behind it.
+    /// Completes the append, given the entry that was committed at or after its index.
     fn complete(self, entry: &Entry) {
         let is_own = (self.index, self.term) == (entry.index, entry.term);
         self.ack.complete(if is_own { Ok(self.appended) } else { Err(lost_leadership()) });
     }
 }
 
-/// All who wait at one partition.
+/// All waiting appends of one partition.
 #[derive(Default)]
 pub(super) struct Waiters {
-    /// In the order of the log.
+    /// In log order.
     appends: RefCell<VecDeque<Waiter>>,
-    /// Repeats whose original is still in flight; rare.
+    /// Duplicates whose original is still uncommitted; rare.
     duplicates: RefCell<Vec<Waiter>>,
-    /// Committed, and waiting for more disks than that took.
+    /// Committed appends that wait for more replicas than the commit needed.
     held: RefCell<VecDeque<(Index, Appended, Ack)>>,
 }
 
 impl Waiters {
-    /// A batch was proposed at this place.
+    /// Adds a batch that was proposed at this index and term.
     pub(super) fn append(&self, (index, term): (Index, Term), appended: Appended, (acks, ack): (Acks, Ack)) {
         let is_quorum_ack = acks == Acks::Quorum;
         self.appends.borrow_mut().push_back(Waiter { index, term, appended, ack, is_quorum_ack });
     }
 
-    /// A batch repeats the one at this index, which this leader has proposed.
+    /// Adds a duplicate of the batch that this leader proposed at this index.
     pub(super) fn duplicate(
         &self,
         (index, term): (Index, Term),
@@ -54,12 +54,12 @@ impl Waiters {
         self.duplicates.borrow_mut().push(Waiter { index, term, appended, ack, is_quorum_ack });
     }
 
-    /// Whether somebody waits.
+    /// Whether any append waits for a commit.
     pub(super) fn has_waiters(&self) -> bool {
         !self.appends.borrow().is_empty() || !self.duplicates.borrow().is_empty()
     }
 
-    /// An entry is committed and can be read. That is enough, unless its topic `wants_more`.
+    /// Completes the appends up to a committed entry, or holds them if the topic `wants_more` replicas.
     pub(super) fn committed(&self, entry: &Entry, wants_more: impl Fn() -> bool) {
         let complete =
             |waiter: Waiter| match waiter.is_quorum_ack && waiter.term == entry.term && wants_more() {
@@ -69,24 +69,24 @@ impl Waiters {
         self.take_while(|waiter| waiter.index <= entry.index, complete);
     }
 
-    /// A batch is committed, and its ack waits until more replicas have everything up to an index.
+    /// Holds a committed batch's acknowledgement until more replicas have the log up to `index`.
     pub(super) fn hold(&self, index: Index, appended: Appended, ack: Ack) {
         self.held.borrow_mut().push_back((index, appended, ack));
     }
 
-    /// Answers those that are held, in order, as far as there is an `outcome` for their index.
+    /// Completes held appends in order, as long as there is an `outcome` for their index.
     pub(super) fn release(&self, outcome: impl Fn(Index) -> Option<Result<()>>) {
         loop {
             let Some(outcome) = self.held.borrow().front().and_then(|(index, ..)| outcome(*index)) else {
                 return;
             };
-            let (_, appended, ack) = self.held.borrow_mut().pop_front().expect("it was looked at");
+            let (_, appended, ack) = self.held.borrow_mut().pop_front().expect("the front was just read");
             ack.complete(outcome.map(|()| appended));
         }
     }
 
-    /// Everything that was proposed is in the journal's queue. What wants the leader's stable storage holds up those behind
-    /// it, which is late but never wrong.
+    /// Completes the appends that need only memory, once all proposals are in the journal's queue. An append
+    /// that needs the leader's fsync delays those after it, which is late but never wrong.
     pub(super) fn in_memory(&self) {
         self.take_while(|waiter| waiter.is_quorum_ack, |waiter| waiter.ack.complete(Ok(waiter.appended)));
     }
@@ -104,14 +104,14 @@ impl Waiters {
         }
     }
 
-    /// Nobody here can say any more what becomes of what they wait for.
+    /// Fails all waiters, because this replica can no longer learn their outcome.
     pub(super) fn fail_all(&self, error: &Error) {
         self.release(|_| Some(Err(error.clone())));
         let (appends, duplicates) = self.take();
         appends.into_iter().chain(duplicates).for_each(|waiter| waiter.ack.complete(Err(error.clone())));
     }
 
-    /// Lets go of all, and tells nobody.
+    /// Drops all waiters without completing them.
     pub(super) fn clear(&self) {
         drop((self.take(), self.held.take()));
     }
@@ -125,11 +125,12 @@ impl Waiters {
 pub(super) fn lost_leadership() -> Error {
     Error::new(
         Code::Timeout,
-        "this node stopped leading the partition before the batch was committed, so it may or may not be stored: send it again",
+        "this node lost the leadership before the batch was committed, so the batch may or may not be \
+         stored; retry",
     )
 }
 
-/// Why a replica that does not lead takes and gives no records.
+/// The error for a produce or fetch on a follower.
 pub(super) fn not_leader<T>() -> Result<T> {
-    Err(Error::new(Code::NotLeader, "this node does not lead the partition: refresh the metadata"))
+    Err(Error::new(Code::NotLeader, "this node does not lead the partition; refresh metadata and retry"))
 }

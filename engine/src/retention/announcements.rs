@@ -100,7 +100,8 @@ impl Announcements {
         before.map(|(_, one)| one).chain([&self.own]).chain(after.map(|(_, one)| one))
     }
 
-    /// Takes an announcement unless a newer one is known. One from an earlier run of this node is superseded.
+    /// Stores an announcement unless a newer one is known. One from an earlier run of this node is
+    /// superseded.
     pub(super) fn merge(&mut self, announcement: Announcement) {
         if announcement.node == self.own.node {
             let step = u64::from(!self.own.has_values_of(&announcement));
@@ -111,7 +112,8 @@ impl Announcements {
         }
     }
 
-    /// Takes an announcement from its own node. It wins whatever its version: the node may have lost its counter with its disk.
+    /// Stores an announcement received from its own node. It wins regardless of its version: the node may
+    /// have lost its counter with its disk.
     pub(super) fn merge_direct(&mut self, mut announcement: Announcement) {
         if let Some(known) =
             self.others.get(&announcement.node).filter(|known| !known.has_values_of(&announcement))

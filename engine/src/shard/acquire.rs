@@ -1,4 +1,5 @@
-//! What workers and admins ask of a partition's share groups: records are lent here, and settled in the partition's own log.
+//! Share group operations on a partition (KIP-932): workers acquire records from the leader, and their
+//! acknowledgements are committed to the partition's own log.
 
 use super::Shard;
 use crate::partition::{Partition, unknown_share_group};
@@ -13,26 +14,27 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// What a record takes, about: who wants few of them gets no long read.
+/// The assumed record size, so that a request for few records does not cause a large read.
 const RECORD_BYTES_ESTIMATE: usize = 4096;
-/// How often one who waits for the journal looks whether the disk is full.
+/// How often an acknowledgement that waits for the journal checks whether the disk is full.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How much a worker wants.
+/// The limits of one acquire request.
 #[derive(Clone, Copy, Debug)]
 pub struct AcquireLimits {
-    /// The most records. With 0 it is only told whether there are any.
+    /// The maximum number of records. With 0, the result only says whether any are available.
     pub records_max: u32,
-    /// The most bytes; a first batch may exceed it.
+    /// The maximum number of bytes; the first batch may exceed it.
     pub bytes_max: usize,
-    /// It takes the rest of the last batch too, which travels anyway.
+    /// Also acquire the rest of the last batch, which is sent anyway.
     pub whole_batches: bool,
-    /// It has records of another partition already: nothing is for it that is too large, or comes alone.
+    /// The request already has records of another partition, so skip oversized batches and records that must
+    /// be delivered alone.
     pub has_records: bool,
 }
 
 impl AcquireLimits {
-    /// What is left of it after these records, if anything.
+    /// The remaining limits after these records; `None` if they are exhausted.
     pub fn after(self, acquired: &[Acquired], records: &[Bytes]) -> Option<AcquireLimits> {
         let count: u64 = acquired.iter().map(|acquired| acquired.end.0 - acquired.first.0).sum();
         let records_max = u64::from(self.records_max).saturating_sub(count) as u32;
@@ -42,30 +44,30 @@ impl AcquireLimits {
     }
 }
 
-/// What a worker gets.
+/// The result of an acquire request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AcquireResult {
-    /// The records that are its own for a while; and whole batches with them, and with others between.
+    /// The acquired ranges, and the whole batches that contain them and possibly other records.
     Records(Vec<Acquired>, Vec<Bytes>),
-    /// Nothing is free. There may be something then, without any news of the partition.
+    /// No record is available. One may become available at the given time without any change to the
+    /// partition.
     Nothing(Option<Mono>),
 }
 
 impl<B: IoBackend> Shard<B> {
-    /// The share group that owns a queue: it has the queue's name.
+    /// The share group that owns a queue: the one with the queue's name.
     ///
     /// # Errors
-    /// [`Code::InvalidRequest`] of a topic that is no queue.
+    /// [`Code::InvalidRequest`] if the topic is not a queue.
     pub fn owner_of(&self, partition: &Partition<B>) -> Result<Share> {
         let view = self.view();
         let gone = || Error::new(Code::UnknownTopic, "the topic was deleted");
         let name = view.topic_by_id(partition.topic()).ok_or_else(gone)?.name.as_str();
         if !partition.settings().is_queue() {
-            let message =
-                format!("{name} is no queue: read it with a consumer, or make it one with queue=true");
+            let message = format!("{name} is not a queue; read it with a consumer, or set queue=true");
             return Err(Error::new(Code::InvalidRequest, message));
         }
-        // Whatever Kafka's members of the group are told: native workers renew by the queue's setting.
+        // Native workers renew by the queue's setting, whatever lock duration the group's Kafka members use.
         let lock_ms = Some(partition.settings().lock().as_millis() as u64);
         Ok(Share { name: name.into(), terms: Terms { lock_ms, ..Terms::default() } })
     }
@@ -75,15 +77,15 @@ impl<B: IoBackend> Shard<B> {
             && self.view.borrow().topic(share).is_some_and(|topic| topic.id == partition.topic())
     }
 
-    /// Whether a share group has begun to read a partition.
+    /// Whether a share group has started reading a partition.
     pub fn has_share(&self, partition: &Partition<B>, share: &str) -> bool {
         partition.has_share(share, self.is_owner(partition, share))
     }
 
-    /// Has a share group begin to read a partition, unless it has.
+    /// Starts a share group on a partition, unless it has started already.
     ///
     /// # Errors
-    /// As [`Shard::read`]; [`Code::LimitReached`] when too many others read it.
+    /// As [`Shard::read`]; [`Code::LimitReached`] if too many share groups read the partition.
     pub async fn open_share(self: &Rc<Self>, partition: &Rc<Partition<B>>, share: &Share) -> Result<()> {
         if self.has_share(partition, &share.name) {
             return Ok(());
@@ -105,18 +107,19 @@ impl<B: IoBackend> Shard<B> {
         self.await_commit(partition, partition.propose_share(&share.name, &open)?).await
     }
 
-    /// Waits until the journal has room for a command. Not on a full disk, which only what is settled can free.
+    /// Waits until the journal has capacity for a command. Does not wait on a full disk, which only
+    /// acknowledgements can free.
     pub async fn wait_to_acknowledge(&self) {
         while !self.admits(0) && !self.log.is_full() && !self.closing.get() {
             let _ = timeout(&self.backend, DISK_CHECK_INTERVAL, self.wait_for_capacity()).await;
         }
     }
 
-    /// Has a share group forget what it has settled, and begin at an offset; without one, where its terms say. A queue's owner
-    /// stays where it is: what it has settled is gone.
+    /// Discards a share group's acknowledgements and restarts it at an offset, or without one where its
+    /// settings say. A queue's owner does not move, because its acknowledged records are deleted.
     ///
     /// # Errors
-    /// As [`Shard::open_share`]; [`Code::InvalidRequest`] for an owner that shall go forward.
+    /// As [`Shard::open_share`]; [`Code::InvalidRequest`] for an attempt to move an owner forward.
     pub async fn reset_share(
         &self,
         partition: &Rc<Partition<B>>,
@@ -127,7 +130,8 @@ impl<B: IoBackend> Shard<B> {
         let first = self.share_counts(partition, share)?.map(|(_, first)| first);
         if self.is_owner(partition, share) {
             let message = format!(
-                "{share} is a queue, and moving its own group forward deletes what is passed by: use `flumen queue purge {share}`"
+                "{share} is a queue, and moving its own group forward deletes the skipped records; use \
+                 `flumen queue purge {share}`"
             );
             return if start > first { Err(Error::new(Code::InvalidRequest, message)) } else { Ok(()) };
         }
@@ -141,7 +145,7 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Lends records to a worker: what is free now.
+    /// Acquires the currently available records for a worker.
     ///
     /// # Errors
     /// As [`Shard::open_share`].
@@ -197,7 +201,7 @@ impl<B: IoBackend> Shard<B> {
                     let times =
                         batches().map(|one| (one.base_offset()..one.next_offset(), one.max_timestamp()));
                     acquisitions.note_times(times, bounds, rules);
-                    // While it was read, others may have taken some or all of it.
+                    // Other workers may have acquired some or all of the records during the read.
                     let first = acquisitions.first_free(bounds, rules)?.max(first);
                     let (mut records_max, ends) =
                         (u64::from(limits.records_max), || batches().map(|one| one.next_offset()));
@@ -222,7 +226,8 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Settles offsets that have no record, as after `repair --accept-loss`: no worker could acknowledge them.
+    /// Acknowledges offsets that have no record, as after `repair --accept-loss`. No worker could acknowledge
+    /// them.
     async fn acknowledge_gap(
         &self,
         partition: &Rc<Partition<B>>,
@@ -238,10 +243,11 @@ impl<B: IoBackend> Shard<B> {
         self.await_commit(partition, partition.propose_states(share, states.unwrap_or_default())?).await
     }
 
-    /// Refuses what a worker says of records that it does not have at this moment, which [`Shard::settle_lent`] would forgive.
+    /// Rejects acknowledgements of records that the worker does not currently hold, which
+    /// [`Shard::acknowledge`] would tolerate.
     ///
     /// # Errors
-    /// [`Code::NotLent`], and as for a read where another one leads.
+    /// [`Code::NotLent`], or the errors of a read on a follower.
     pub fn check_acquired(
         &self,
         partition: &Partition<B>,
@@ -256,10 +262,11 @@ impl<B: IoBackend> Shard<B> {
         held.ok_or_else(|| unknown_share_group(share))?
     }
 
-    /// Does what a worker says of records, all or nothing. Durable when this returns.
+    /// Applies a worker's acknowledgements atomically. They are durable when this returns.
     ///
     /// # Errors
-    /// [`Code::NotLent`] when others have some of them by now, and what a produce would answer.
+    /// [`Code::NotLent`] if other workers have acquired some of the records since, or the errors of a
+    /// produce.
     pub async fn acknowledge(
         &self,
         partition: &Rc<Partition<B>>,
@@ -276,15 +283,16 @@ impl<B: IoBackend> Shard<B> {
         if acknowledgements.iter().all(|(_, verdict)| *verdict == AcknowledgeType::Renew) {
             return Ok(());
         }
-        // Without a fate it waits for what was said before.
+        // Without new states, this still waits for earlier acknowledgements to commit.
         self.share_maintenance.add(partition.raft_group());
         self.await_commit(partition, partition.propose_states(share, states)?).await
     }
 
-    /// A line to a worker has ended: others get at once what went over it.
+    /// Releases the records that were acquired over a closed connection, so that other workers get them at
+    /// once.
     ///
     /// # Errors
-    /// As [`Shard::settle_lent`].
+    /// As [`Shard::acknowledge`].
     pub async fn leave_queue(&self, partition: &Rc<Partition<B>>, connection: u64) -> Result<()> {
         for share in partition.share_names() {
             if let Some(receiver) = self.release_expired(partition, &share, Some(connection))? {
@@ -294,11 +302,11 @@ impl<B: IoBackend> Shard<B> {
         Ok(())
     }
 
-    /// How many records are where for a share group, and the first that is not settled; `None` while it is not known where it
-    /// will begin.
+    /// A share group's record counts by state, and its first unacknowledged offset; `None` while its start
+    /// offset is unknown.
     ///
     /// # Errors
-    /// As for a read where another one leads.
+    /// The errors of a read on a follower.
     pub fn share_counts(&self, partition: &Partition<B>, share: &str) -> Result<Option<(Counts, Offset)>> {
         let start = partition.log_start();
         let counts =
@@ -313,7 +321,7 @@ impl<B: IoBackend> Shard<B> {
     }
 }
 
-/// One request says one thing of a record, and of no more records than can be lent.
+/// Checks that the ranges are ordered and disjoint, and no more than can be acquired at once.
 fn check_acknowledgements(acknowledgements: &[(Range<Offset>, AcknowledgeType)]) -> Result<()> {
     let is_in_order = acknowledgements.iter().all(|(range, _)| range.start < range.end)
         && acknowledgements.windows(2).all(|two| two[0].0.end <= two[1].0.start);
@@ -321,7 +329,7 @@ fn check_acknowledgements(acknowledgements: &[(Range<Offset>, AcknowledgeType)])
         return Ok(());
     }
     let message = format!(
-        "a worker says what has become of at most {SHARE_WINDOW_RECORDS} runs of records at once, in the order of their offsets"
+        "a request may acknowledge at most {SHARE_WINDOW_RECORDS} ranges of records, in offset order"
     );
     Err(Error::new(Code::InvalidRequest, message))
 }
@@ -337,7 +345,7 @@ fn contiguous_offsets(runs: &[Bytes]) -> Range<Offset> {
     offsets
 }
 
-/// The whole batches that have some of these records.
+/// The whole batches that contain any of these records.
 fn batches_with(mut runs: Vec<Bytes>, records: Range<Offset>) -> Vec<Bytes> {
     runs.retain_mut(|run| {
         let (mut from, mut to) = (0, 0);

@@ -1,5 +1,6 @@
-//! Following the metadata: a shard makes the groups that a new view places on it and lets go of those that were deleted. It may
-//! be told the same twice; what is done already is not done again. It must never let go of what nobody ordered to go.
+//! Application of a metadata view: the shard creates the replicas that the view places on it, and removes
+//! those of deleted topics. Applying a view is idempotent. A replica is never removed unless the metadata
+//! explicitly deletes it.
 
 use super::{Shard, UNFLUSHED_BYTES_MAX};
 use crate::leadership::Leadership;
@@ -17,29 +18,30 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// What one message carries of the log to another replica, about. A follower writes it in one append, each batch with a frame
-/// of its own that may be as large.
+/// The approximate payload limit of one Raft message. A follower writes it as one journal append, in which
+/// each batch's frame header may be as large as the batch.
 const MESSAGE_BYTES_MAX: u64 = UNFLUSHED_BYTES_MAX as u64 / 2;
-/// What Raft keeps in memory of applied entries for a follower that lags; the rest comes from the cache.
+/// Bytes of applied entries that Raft keeps for a lagging follower; older ones come from the cache.
 const KEPT_BYTES_MAX: usize = 64 << 10;
-/// Messages with entries under way to one follower.
+/// Append messages in flight to one follower.
 const MESSAGES_IN_FLIGHT_MAX: usize = 8;
-/// A new group may need other nodes to get a leader. Whoever waits for it waits no longer than this.
+/// The longest wait for a new partition's first leader, which may depend on other nodes.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Where every group's log begins, the same on all its first replicas. Never at zero: a log from zero cannot take in another
-/// replica. Only those that come later begin at zero, and take over a point of the others.
+/// The point at which a Raft log starts, equal on all initial replicas. It is never index 0, because such a
+/// log cannot send a snapshot to a new replica. Only replicas that join later start at 0, and install a
+/// snapshot.
 pub(super) fn initial_point(replicas: impl IntoIterator<Item = ReplicaId>, epoch_base: u32) -> SnapshotPoint {
     SnapshotPoint { index: Index(1), term: Term(epoch_base + 1), conf: Conf::of_voters(replicas) }
 }
 
-/// Whether a partition's replica here has heard from its leader.
+/// Whether this replica knows of a leader other than itself.
 fn is_led_elsewhere<B: IoBackend>(partition: &Partition<B>) -> bool {
     let driver = partition.driver.borrow();
     driver.as_ref().is_some_and(|driver| driver.leader().is_some_and(|leader| leader != driver.id()))
 }
 
-/// A group to make.
+/// A replica to create.
 pub(super) struct NewReplica {
     pub(super) raft_group: RaftGroupId,
     pub(super) topic: TopicId,
@@ -48,29 +50,30 @@ pub(super) struct NewReplica {
     replicas: Replicas,
     settings: Rc<TopicSettings>,
     start: SnapshotPoint,
-    /// What is known of it, if it was here once.
+    /// What recovery found of it, if it existed here before.
     lost: Option<LostState>,
-    /// It came into the world with its topic.
+    /// It was created together with its topic.
     is_first: bool,
 }
 
 impl NewReplica {
-    /// Whether it is a new replica of a group that had others before.
+    /// Whether it joins an existing Raft group.
     pub(super) fn joins(&self) -> bool {
         !self.is_first && self.lost.is_none()
     }
 }
 
 impl<B: IoBackend> Shard<B> {
-    /// Takes over a new view: settings at once, groups of deleted topics closed, new groups made. When this returns they have
-    /// leaders, unless too few nodes answer.
+    /// Applies a new view: updates settings, closes the partitions of deleted topics and creates new ones.
+    /// They have leaders when this returns, unless too few nodes respond.
     ///
     /// # Errors
-    /// [`Code::Closed`] when the shard ends meanwhile. [`Code::Corrupt`], and nothing is let go of, when a node that is alone has
-    /// a group that its metadata have yet to make: their newest part is lost, and ids would be given twice.
+    /// [`Code::Closed`] if the shard shuts down. [`Code::Corrupt`], without removing anything, if a
+    /// standalone node stores a partition that its metadata has not created yet: the newest metadata is lost,
+    /// and ids would be reused.
     pub async fn apply_metadata(self: &Rc<Self>, view: MetadataView) -> Result<()> {
         self.enable_finalized_features(&view).await?;
-        // Only what has changed is looked at: else many topics would take the square of their number to make.
+        // Visit only changed topics, or creating many topics would take quadratic time.
         let (before, mut wanted, mut fresh) = (self.view(), BTreeSet::new(), Vec::new());
         view.topics_changed_from(&before).for_each(|topic| self.apply_topic(topic, &mut wanted, &mut fresh));
         let mut gone = match self.has_view.get() {
@@ -94,7 +97,8 @@ impl<B: IoBackend> Shard<B> {
             self.retiring.borrow_mut().entry(partition.topic()).or_default().push(partition.log.clone());
         }
         self.retire(&retired).await?;
-        // What comes after a loss is told by the ids of the replicas that were born before.
+        // Create them in id order: recovery uses the ids of earlier replicas to tell a new replica from a
+        // lost one.
         fresh.sort_unstable_by_key(|new_replica| new_replica.replica);
         self.remove_replaced(&fresh).await?;
         self.create_all(fresh).await?;
@@ -102,11 +106,13 @@ impl<B: IoBackend> Shard<B> {
             return Ok(());
         }
         self.backfill_timestamps();
-        // Recovered partitions too: until one leads in its own term, acked records may not be readable yet.
+        // Wait for recovered partitions too: acknowledged records may be unreadable until the leader has
+        // committed in its own term.
         self.wait_for_leaders(&self.partitions(), self.backend.now()).await
     }
 
-    /// Brings a topic's groups here up to date, notes them as wanted, and those that are to be made as fresh.
+    /// Updates a topic's replicas on this shard, adds them to `wanted`, and adds those that must be created
+    /// to `fresh`.
     fn apply_topic(&self, topic: &Topic, wanted: &mut BTreeSet<RaftGroupId>, fresh: &mut Vec<NewReplica>) {
         let settings = Rc::new(self.settings_of(topic));
         self.warn_of_capped_min_insync(topic, &settings);
@@ -132,7 +138,8 @@ impl<B: IoBackend> Shard<B> {
                         true => initial_point(partition.initial_replicas.ids(), partition.leader_epoch_base),
                         false => SnapshotPoint::default(),
                     };
-                    // The traces of a group that is here, or comes back while the shard runs, are those of the replica before.
+                    // If the Raft group exists here, or returns while the shard runs, the traces belong to
+                    // its previous replica.
                     let are_its_own = known.is_none() && (is_first || !self.has_view.get());
                     let lost =
                         self.traces.lost(raft_group, replica, !self.has_view.get()).filter(|_| are_its_own);
@@ -152,8 +159,9 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Groups that the metadata do not place here and never deleted: a node that is alone has lost a part of its metadata. In a
-    /// cluster a person may have brought back old ones; what is here may be the last copy.
+    /// Handles stored partitions that the metadata neither places here nor has deleted. On a standalone node,
+    /// part of the metadata is lost. In a cluster, an operator may have restored old metadata, and this may
+    /// be the last copy.
     fn keep_unknown_partitions(&self, unknown: &[Rc<Partition<B>>], is_cluster: bool) -> Result<()> {
         let Some(first) = unknown.first() else { return Ok(()) };
         if !is_cluster {
@@ -170,14 +178,14 @@ impl<B: IoBackend> Shard<B> {
         for replica in unknown {
             let (raft_group, topic, partition) =
                 (replica.raft_group().0, replica.topic(), replica.number().0);
-            tracing::warn!(group = raft_group, %topic, partition, "the cluster's metadata do not know of a partition that is here: it stays on disk");
+            tracing::warn!(group = raft_group, %topic, partition, "the cluster metadata does not contain a stored partition; keeping its files");
             replica.set_settings(keep_forever.clone());
             self.unknown_partitions.borrow_mut().insert(replica.raft_group());
         }
         Ok(())
     }
 
-    /// Makes groups, a bounded number in flight, and waits until they are led.
+    /// Creates replicas in bounded chunks, and waits for their leaders.
     async fn create_all(&self, fresh: Vec<NewReplica>) -> Result<()> {
         const CHUNK_SIZE: usize = 256;
         let until = self.backend.now().plus(LEADER_TIMEOUT);
@@ -187,27 +195,27 @@ impl<B: IoBackend> Shard<B> {
             }
             let mut made: Vec<_> = some.iter().map(|new_replica| self.create(new_replica)).collect();
             self.flush();
-            // Nobody waits for those that move in.
+            // Do not wait for replicas that join an existing Raft group.
             made.retain(|one| one.log.state().start != SnapshotPoint::default());
             self.wait_for_leaders(&made, until).await?;
         }
         Ok(())
     }
 
-    /// Waits until this shard serves the groups that nobody else can lead, however long that takes, and until the others have a
-    /// leader, but not beyond `until`.
+    /// Waits without a limit until this shard serves its sole replicas, and at most until `until` for the
+    /// other partitions to have a leader.
     async fn wait_for_leaders(&self, partitions: &[Rc<Partition<B>>], until: Mono) -> Result<()> {
         for partition in partitions {
             while !partition.is_serving() && partition.corruption().is_none() {
                 if self.closing.get() {
-                    return Err(Error::new(Code::Closed, "the node is closing"));
+                    return Err(Error::new(Code::Closed, "the node is shutting down"));
                 }
                 if is_sole_replica(&partition.log) {
                     self.progress.notified().await;
                     continue;
                 }
                 let (led, left) = (is_led_elsewhere(partition), until.since(self.backend.now()));
-                // In a newer view it may be deleted: then nobody will ever lead it.
+                // A newer view may have deleted the partition, which would then never get a leader.
                 let has_newer_view =
                     self.metadata_inbox.borrow().as_ref().is_some_and(|inbox| !inbox.is_empty());
                 if led || left.is_zero() || has_newer_view {
@@ -229,7 +237,7 @@ impl<B: IoBackend> Shard<B> {
             }
             Some(lost) => {
                 let end = lost.end.0;
-                tracing::error!(group = raft_group.0, %topic, partition = number.0, end, "the state of a partition is lost: it is damaged from its first record on");
+                tracing::error!(group = raft_group.0, %topic, partition = number.0, end, "the state of a partition is lost; all its records are marked corrupt");
                 (self.log.create_lost_raft_group(raft_group, topic, number, replica, start, lost), None)
             }
         };
@@ -242,7 +250,7 @@ impl<B: IoBackend> Shard<B> {
         partition
     }
 
-    /// The log and the driver of a new group, or of a new replica.
+    /// Creates the log and the driver of a new replica.
     pub(super) fn create_raft_replica(
         &self,
         raft_group: RaftGroupId,
@@ -257,7 +265,8 @@ impl<B: IoBackend> Shard<B> {
         (log, self.new_driver(raft_group, replica, restored))
     }
 
-    /// A driver at work. A sole voter campaigns at once, leads as soon as its term is durable, and needs no time unless others learn.
+    /// Creates a driver. A sole voter campaigns immediately, leads once its term is durable, and needs no
+    /// ticks unless it has learners.
     pub(super) fn new_driver(
         &self,
         raft_group: RaftGroupId,
@@ -273,7 +282,7 @@ impl<B: IoBackend> Shard<B> {
             message_bytes_max: MESSAGE_BYTES_MAX,
             messages_in_flight_max: MESSAGES_IN_FLIGHT_MAX,
             kept_bytes_max: KEPT_BYTES_MAX,
-            // Nobody reads a partition where it is not led.
+            // Only a partition's leader serves reads, so followers need not learn of commits at once.
             broadcasts_commit: raft_group.is_state(),
             ..Config::new(replica, self.seed ^ raft_group.0)
         };
@@ -287,7 +296,8 @@ impl<B: IoBackend> Shard<B> {
         driver
     }
 
-    /// Looks, in the background, at what earlier versions stored without a time: until then it is never deleted by age.
+    /// Scans, in the background, segments that earlier versions stored without timestamps. Until then they
+    /// are never deleted by age.
     fn backfill_timestamps(self: &Rc<Self>) {
         let mut untimed = self.partitions();
         untimed.retain(|partition| {
@@ -301,7 +311,8 @@ impl<B: IoBackend> Shard<B> {
         drop(self.backend.spawn(async move {
             for partition in untimed.iter().filter(|partition| !partition.closed.get()) {
                 if let Err(error) = this.backfill_timestamps_of(partition).await {
-                    tracing::warn!(group = partition.raft_group().0, %error, "old records have no time until the next start");
+                    tracing::warn!(group = partition.raft_group().0, %error, "failed to read the timestamps of old segments; they will not expire by age \
+                         before the next restart");
                 }
             }
         }));

@@ -1,5 +1,5 @@
-//! The records that a replica lacks since its log began anew, or since they were found damaged: fetched in the background from whoever
-//! has them, piece by piece. Until it has them all it votes, and neither leads nor serves.
+//! Backfill: fetches, in background chunks from other replicas, the records that a replica is missing after a
+//! snapshot install or corruption. Until it has them all, the replica votes but neither leads nor serves.
 
 use super::Shard;
 use super::snapshot::REQUEST_TIMEOUT;
@@ -18,33 +18,34 @@ use std::ops::Bound;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The pause after a question that nobody could answer.
+/// The pause after a failed fetch.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// Another partition has its turn after so many of those.
+/// After this many consecutive failures, another partition gets its turn.
 const FAILURES_MAX: usize = 8;
 
-/// A shard fills one replica of each kind at a time: no repair waits for a move, which may be large and throttled.
+/// A shard backfills one replica per lane at a time, so that a repair never waits for a reassignment, which
+/// may be large and throttled.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum BackfillLane {
     Repair,
     Reassignment,
-    /// Replicas that [block their partition](blocks_partition) wait for neither.
+    /// For replicas that [block their partition](blocks_partition), which must wait for neither.
     Urgent,
 }
 
 impl<B: IoBackend> Shard<B> {
-    /// Offsets of committed records that replicas here lack.
+    /// The number of committed offsets that this shard's replicas are missing.
     pub fn records_missing(&self) -> u64 {
         let lacking = self.catch_up.incomplete.borrow();
         let logs = lacking.iter().filter_map(|raft_group| self.log.raft_group(*raft_group));
         logs.flat_map(|log| log.missing()).map(|(from, to)| to.0 - from.0).sum()
     }
 
-    /// Stored records of a partition for another replica, leader or not: whole batches from the one that holds `from`, and none
-    /// that reaches beyond `to`. At least one, then as many as make a piece.
+    /// Reads stored records for another replica, on a leader or a follower: whole batches from the one that
+    /// contains `from`, none of which extends beyond `to`. Returns at least one batch, and up to a chunk.
     ///
     /// # Errors
-    /// [`Code::NotReady`] where this replica lacks them itself; else as [`Shard::read`].
+    /// [`Code::NotReady`] if this replica is missing them too; otherwise as [`Shard::read`].
     pub async fn records(
         self: &Rc<Self>,
         raft_group: RaftGroupId,
@@ -68,7 +69,7 @@ impl<B: IoBackend> Shard<B> {
         Ok(Records { runs, end: last.unwrap_or(end) })
     }
 
-    /// Goes on with what is missing, unless that is under way.
+    /// Starts a backfill in each idle lane.
     pub(super) fn start_backfills(self: &Rc<Self>) {
         if !self.catch_up.incomplete.borrow().is_empty() && self.catch_up.sources.borrow().is_some() {
             [BackfillLane::Urgent, BackfillLane::Repair, BackfillLane::Reassignment]
@@ -77,7 +78,7 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// The move that brings a group's replica here, unless it makes good the loss of another one.
+    /// The reassignment that brings a replica here, unless it replaces a lost one.
     fn planned_reassignment<'v>(&self, view: &'v MetadataView, raft_group: RaftGroupId) -> Option<&'v Move> {
         let moving = view.partition(raft_group)?.1.reassignment.as_deref()?;
         (!moving.original.contains(&(self.node, self.id)) && !view.is_any_offline(&moving.original))
@@ -111,19 +112,19 @@ impl<B: IoBackend> Shard<B> {
         let this = self.clone();
         drop(self.backend.spawn(async move {
             if let Err(error) = this.backfill(&partition).await {
-                tracing::warn!(group = next.0, %error, "missing records are still to come");
+                tracing::warn!(group = next.0, %error, "failed to backfill missing records; retrying");
                 this.backend.sleep(RETRY_INTERVAL).await;
-                // What had come and found no place.
+                // Delete files that were fetched but not attached.
                 let segments = partition.log.segments().expect("a partition has segments");
                 drop(segments.remove_orphans(&this.backend).await);
-                // Nobody else looks at a group that rests.
+                // Requeue it here, because the clock does not visit a quiesced Raft group.
                 this.catch_up.mark_incomplete(next);
             }
             this.catch_up.lanes[lane as usize].set((next, false));
         }));
     }
 
-    /// Has damaged records written again where they lie.
+    /// Rewrites corrupt records in place with copies from other replicas.
     async fn repair_corrupt_records(self: &Rc<Self>, partition: &Partition<B>) -> Result<()> {
         let mut failures = 0;
         while let Some(range) = self.log.next_rewrite_range(&partition.log).await?
@@ -154,7 +155,7 @@ impl<B: IoBackend> Shard<B> {
     async fn backfill(self: &Rc<Self>, partition: &Partition<B>) -> Result<()> {
         self.repair_corrupt_records(partition).await?;
         let mut progress = self.log.begin_backfill(&partition.log).await;
-        // Whoever has answered is asked again: another one may be a newcomer too, or dead.
+        // Keep using a replica that has responded: another may be new too, or offline.
         let (mut failures, mut turn) = (0, 0);
         while let Some(range) = progress.next_range()
             && !partition.closed.get()
@@ -180,7 +181,7 @@ impl<B: IoBackend> Shard<B> {
             return Ok(());
         }
         self.log.commit_backfill(&progress, &**self).await?;
-        tracing::info!(group = partition.raft_group().0, "a replica has all of its records again");
+        tracing::info!(group = partition.raft_group().0, "backfill finished; the replica has all records");
         Ok(())
     }
 
@@ -203,14 +204,14 @@ impl<B: IoBackend> Shard<B> {
         Ok(runs.iter().map(|run| run.len()).sum())
     }
 
-    /// Asks one of the other replicas for records, by turns.
+    /// Fetches records from one of the other replicas, chosen by `turn`.
     async fn fetch_from_replica(
         &self,
         partition: &Partition<B>,
         range: (Offset, Offset),
         turn: usize,
     ) -> Result<Records> {
-        let unavailable = || Error::new(Code::NotReady, "no other replica answers");
+        let unavailable = || Error::new(Code::NotReady, "no other replica responds");
         let (mut others, sources, view) =
             (partition.other_replicas(), self.catch_up.sources.borrow().clone(), self.view());
         let moving =
@@ -226,7 +227,8 @@ impl<B: IoBackend> Shard<B> {
         timeout(&self.backend, REQUEST_TIMEOUT, response).await.map_err(|_| unavailable())?
     }
 
-    /// Waits behind a piece: what is written now goes first. A throttle may be lifted meanwhile, or the replica be let go.
+    /// Applies the rate limit after a chunk, so that live writes have priority. The throttle may be lifted or
+    /// the replica removed during the wait.
     async fn throttle_after(&self, partition: &Partition<B>, bytes: usize, began: Mono) {
         if blocks_partition(partition) {
             return;
@@ -246,7 +248,7 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// This shard's part of what Kafka's tools allow a partition that moves, in bytes a second.
+    /// This shard's share of the reassignment throttle set by Kafka's tools, in bytes per second.
     fn reassignment_rate(&self, raft_group: RaftGroupId) -> Option<u64> {
         let view = self.view.borrow();
         let (moving, own) = (self.planned_reassignment(&view, raft_group)?, view.node(self.node)?);
@@ -258,20 +260,27 @@ impl<B: IoBackend> Shard<B> {
     }
 }
 
-/// Whether a replica leads while it lacks records, which happens when no complete replica is left. Its partition is unavailable
-/// until the backfill ends, so no rate limit applies.
+/// Whether a replica leads while it is missing records, which happens when no complete replica is left. Its
+/// partition is unavailable until the backfill ends, so no rate limit applies.
 pub(super) fn blocks_partition<B: IoBackend>(replica: &dyn RaftReplica<B>) -> bool {
     replica.log().has_holes() && replica.driver().borrow().as_ref().is_some_and(Driver::is_leader)
 }
 
-/// How far the records from an offset on are here without a gap that others may have filled.
+/// The end of the records that are stored here from `from` on, up to the first gap that other replicas may
+/// not have.
 fn readable_end<B: IoBackend>(log: &RaftGroupLog<B>, from: Offset, to: Offset) -> Result<Offset> {
     let state = log.state();
     let missing = state.holes.iter().find(|(_, end)| *end > from).map(|(first, _)| *first);
     let corruption = state.corrupt_range.map(|corruption| corruption.from);
     let end = [Some(to), Some(state.next_offset), missing, corruption].into_iter().flatten().min();
-    // What is deleted may still lie in the same file as what is not, and be damaged elsewhere.
+    // Serve deleted records that share a file with live ones: another replica may need them to repair that
+    // file.
     let start = log.segments().map_or(state.log_start, |segments| segments.start_offset());
     let end = end.filter(|end| from >= start.min(state.log_start) && *end > from);
-    end.ok_or_else(|| Error::new(Code::NotReady, format!("offset {from} is not here: ask another replica")))
+    end.ok_or_else(|| {
+        Error::new(
+            Code::NotReady,
+            format!("this replica does not have offset {from}; fetch it from another one"),
+        )
+    })
 }

@@ -1,4 +1,5 @@
-//! From a directory to a shard that leads its groups: format what is new, recover what is there, campaign.
+//! Shard startup: recovers the log and the state machines from the directory, creates what is new, and starts
+//! the first elections.
 
 use super::apply_metadata::initial_point;
 use super::disk_health::DiskHealth;
@@ -30,28 +31,28 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// What a shard is opened with.
+/// The configuration of a shard.
 #[derive(Clone, Debug)]
 pub struct ShardConfig {
-    /// The node that it belongs to; [`NodeId::FIRST`] of one that is alone.
+    /// The node that it belongs to; [`NodeId::FIRST`] for a standalone node.
     pub node: NodeId,
-    /// The nodes that began the state groups; one that is alone has them for itself. None when this one came later, and takes
-    /// them over from others.
+    /// The initial members of the internal Raft groups; a standalone node lists only itself. Empty if this
+    /// node joined later and gets a snapshot from the others.
     pub members: Vec<NodeId>,
-    /// Where it lies and how large it may grow.
+    /// The log's location and limits.
     pub log: ShardLogSpec,
-    /// What holds for topics that do not say otherwise.
+    /// The default topic settings.
     pub topic_defaults: TopicSettings,
     /// Seeds the election jitter.
     pub seed: u64,
 }
 
-/// The largest batch that a journal with files of this size takes.
+/// The largest batch that a journal with files of this size accepts.
 pub fn batch_bytes_max(journal_file_bytes: u64) -> usize {
     recovery::append_bytes_max(journal_file_bytes) - UNFLUSHED_BYTES_MAX - 64 * 1024
 }
 
-/// The state machines as they are rebuilt.
+/// The state machines that recovery rebuilds.
 pub(crate) struct StateMachines {
     pub(crate) metadata: Metadata,
     pub(crate) offsets: Offsets,
@@ -60,7 +61,7 @@ pub(crate) struct StateMachines {
 }
 
 impl StateMachines {
-    /// Empty machines.
+    /// Empty state machines.
     pub(crate) fn new(limits: &flumen_model::node::limits::Limits) -> StateMachines {
         StateMachines {
             metadata: Metadata::new(),
@@ -71,8 +72,8 @@ impl StateMachines {
     }
 }
 
-/// An ordinary refusal was its proposer's; a command that this build does not know would make this replica differ
-/// from the others, so it must not go on.
+/// An ordinary rejection concerned only the proposer. A command that this build does not support would make
+/// this replica diverge, so recovery must stop.
 fn reject_unsupported<T>(applied: Result<T>) -> Result<()> {
     match applied {
         Err(error) if error.code == Code::Unsupported => Err(error),
@@ -127,24 +128,24 @@ impl Replay for StateMachines {
     }
 }
 
-/// What a shard's directory holds, found without writing: for `check`.
+/// The contents of a shard's directory, read without writing, for `flumen check`.
 pub struct Inspected<B: IoBackend> {
-    /// The metadata, when it was shard 0.
+    /// The metadata, if this is shard 0.
     pub view: MetadataView,
-    /// Every group, with its segments.
+    /// Every Raft group, with its segments.
     pub raft_groups: Vec<Rc<RaftGroupLog<B>>>,
-    /// The first batch of a group that the journal refers to, and that is not there.
+    /// Per Raft group, the first batch that the journal refers to but that is missing.
     pub unread: BTreeMap<RaftGroupId, SegmentCorruption>,
-    /// What the journal's scan said.
+    /// The result of the journal scan.
     pub report: ScanReport,
-    /// What the journal shows of groups that are not among them.
+    /// What the journal shows of Raft groups that could not be restored.
     pub traces: OrphanFrames,
 }
 
-/// Looks at a shard's directory without changing it.
+/// Reads a shard's directory without changing it.
 ///
 /// # Errors
-/// What makes the whole shard unreadable.
+/// The shard as a whole is unreadable.
 pub async fn inspect<B: IoBackend>(backend: &B, spec: ShardLogSpec) -> Result<Inspected<B>> {
     let mut machines = StateMachines::new(&spec.limits);
     let found = recovery::inspect(backend, spec, &mut machines).await?;
@@ -153,11 +154,11 @@ pub async fn inspect<B: IoBackend>(backend: &B, spec: ShardLogSpec) -> Result<In
 }
 
 impl<B: IoBackend> Shard<B> {
-    /// Recovers the shard in its directory. Its groups are campaigning when this returns; the caller then runs
-    /// the shard's tasks and lets it follow the metadata.
+    /// Recovers the shard from its directory. Its Raft groups are campaigning when this returns; the caller
+    /// then starts the shard's tasks and feeds it the metadata.
     ///
     /// # Errors
-    /// What makes the whole shard unreadable. Damage in groups is none: they come back read-only.
+    /// The shard as a whole is unreadable. Corrupt partitions are not an error: they open read-only.
     pub async fn open(backend: B, config: ShardConfig) -> Result<(Rc<Shard<B>>, ScanReport)> {
         let limits = config.log.limits.clone();
         let batch_bytes_max = batch_bytes_max(config.log.journal_file_bytes);
@@ -168,7 +169,8 @@ impl<B: IoBackend> Shard<B> {
         let recovered = recovery::recover(&backend, config.log, &mut machines).await?;
         let is_shard_zero = id.0 == 0;
         if config.members != [config.node] || recovered.log.is_member() {
-            // A follower takes what its leader has taken. Versions that know no such batches refuse the directory anyway.
+            // A follower must accept whatever its leader accepted. Releases without large batches reject a
+            // member's directory anyway.
             recovered.log.journal().allow_large_appends();
         }
         let mut shard = Shard {
@@ -228,8 +230,8 @@ impl<B: IoBackend> Shard<B> {
             {
                 return Err(Error::new(
                     Code::Corrupt,
-                    "the state of the node's own metadata is lost, and nothing else says which topics there are: \
-                     restore the directory from a copy (docs/operate.md)",
+                    "the node's metadata is lost, and nothing else lists its topics; restore the \
+                     directory from a backup (docs/operate.md)",
                 ));
             }
             shard.controller = Some(shard.control_of(internal_raft_groups, machines, own, &config.members));
@@ -239,7 +241,7 @@ impl<B: IoBackend> Shard<B> {
         Ok((shard, recovered.report))
     }
 
-    /// A recovered partition. Its settings come with the first view.
+    /// Adds a recovered partition. Its settings arrive with the first view.
     fn adopt(&self, raft_group: RecoveredRaftGroup<B>, machines: &mut StateMachines) {
         let id = raft_group.log.raft_group();
         let machine = machines.partitions.remove(&id);
@@ -292,7 +294,8 @@ impl<B: IoBackend> Shard<B> {
         )
     }
 
-    /// Applies what the drivers know to be committed already, and hands their first Readys to the journal.
+    /// Applies the entries that are already known to be committed, and passes the first Readys to the
+    /// journal.
     fn resume(&self) {
         self.partitions().iter().for_each(|partition| self.advance(&**partition, None));
         if let Some(controller) = &self.controller {

@@ -1,5 +1,6 @@
-//! Time for groups with replicas elsewhere: elections, heartbeats, and who had better lead. Groups in which nothing happens rest,
-//! and cost nothing but a look now and then; [`Watch`] says how it is noticed all the same that a node has gone.
+//! The Raft clock of a shard: elections, heartbeats and candidacy for Raft groups with remote replicas. Idle
+//! Raft groups quiesce and cost almost nothing; [`PeerLiveness`] explains how a failed node is still
+//! detected.
 
 use super::Shard;
 use super::disk_health::DiskState;
@@ -13,46 +14,48 @@ use flumen_replication::{Candidacy, Driver, Index, ReplicaId};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A driver's tick.
+/// The length of a Raft tick.
 const TICK: Duration = Duration::from_millis(10);
-/// A group with a leader is calm when its log has not changed for so long. Then it is given several ticks at a time, and may rest.
+/// A Raft group with a leader is idle when its log has not changed for this long. It then gets its ticks in
+/// batches, and may quiesce.
 const IDLE_AFTER_TICKS: u64 = 50;
-/// How many at a time.
+/// The batch size for an idle Raft group's ticks.
 const IDLE_TICKS: u64 = 5;
-/// So long it says that it rests before it is put aside: a heartbeat may be lost.
+/// A leader keeps announcing quiescence until this long after the last change, because a heartbeat may be
+/// lost. Then its timer is parked.
 const PARK_AFTER_TICKS: u64 = IDLE_AFTER_TICKS + 35;
 
-/// So long without a tick, the process has stood still.
+/// A gap this long between ticks means that the process was paused.
 const PAUSE_TICKS: u64 = 30;
-/// A new group's first replica asks for votes again after so many ticks: the others may still be making theirs. Then after
-/// twice as many, and so on: votes that are under way when it asks anew are void.
+/// A new Raft group's first replica campaigns again after this many ticks, because the others may still be
+/// creating their replicas. The interval then doubles, since a new campaign voids the votes in flight.
 const CAMPAIGN_RETRY_TICKS: u64 = 5;
-/// When a leader's process has ended, the others ask for votes one after the other, so many ticks apart.
+/// When a leader's process has exited, the followers campaign one after another, this many ticks apart.
 const CAMPAIGN_STAGGER_TICKS: u64 = 10;
-/// A replica that lacks records stands for election only when nobody else could for so long.
+/// A replica that is missing records campaigns only after this long without a leader.
 const INCOMPLETE_CAMPAIGN_DELAY_TICKS: u64 = 400;
-/// One that had better not lead and does looks so often whether another one can take over.
+/// The interval at which a leader that should not lead tries to transfer its leadership.
 const TRANSFER_INTERVAL_TICKS: u64 = 100;
 
-/// A group that needs time.
+/// The timer state of one Raft group.
 #[derive(Clone, Copy)]
 pub(super) struct RaftTimer {
     pub(super) raft_group: RaftGroupId,
-    /// When it is looked at next, and was last.
+    /// The next and the last time that it is ticked.
     next_at: u64,
     ticked_at: u64,
-    /// The end of its log and of what is committed, and since when they are so.
+    /// Its last index and commit index, and since when they are unchanged.
     ends: (Index, Index),
     ends_since: u64,
-    /// When it last had a leader, or began.
+    /// When it last had a leader, or was started.
     led_at: u64,
-    /// When a leadership that it had better not have is offered next.
+    /// The time of the next attempt to transfer an unwanted leadership.
     transfer_at: u64,
-    /// Nobody leads, and this replica need not wait until it has heard of no leader for long.
+    /// Set if there is no leader and this replica need not wait for an election timeout.
     campaign: Option<CampaignSchedule>,
 }
 
-/// When a replica asks for votes, and after how many ticks again.
+/// When a replica campaigns next, and its current backoff in ticks.
 #[derive(Clone, Copy)]
 struct CampaignSchedule {
     at: u64,
@@ -60,7 +63,7 @@ struct CampaignSchedule {
 }
 
 impl<B: IoBackend> Shard<B> {
-    /// Gives a group the time that it needs. `asks`: it shall lead first.
+    /// Starts ticking a Raft group. With `campaign`, this replica should be its first leader.
     pub(super) fn start_timer(&self, raft_group: RaftGroupId, campaign: bool) {
         if !self.ticking.borrow_mut().insert(raft_group) {
             return;
@@ -81,7 +84,8 @@ impl<B: IoBackend> Shard<B> {
         self.timers_changed.notify_one();
     }
 
-    /// The process of a node has ended. What it led gets another leader now, and not when its silence has lasted long enough.
+    /// Handles the exit of a node's process: the Raft groups that it led elect new leaders now, without
+    /// waiting for an election timeout.
     pub fn on_node_down(&self, node: NodeId) {
         self.wake_all();
         let now = self.now_ticks();
@@ -101,14 +105,14 @@ impl<B: IoBackend> Shard<B> {
         self.timers_changed.notify_one();
     }
 
-    /// A group is gone, and may come back as another replica.
+    /// Removes a Raft group's timer. It may return with a new replica.
     pub(super) fn stop_timer(&self, raft_group: RaftGroupId) {
         self.ticking.borrow_mut().remove(&raft_group);
         self.quiesced.borrow_mut().remove(&raft_group);
         self.timers.borrow_mut().retain(|timer| timer.raft_group != raft_group);
     }
 
-    /// Something has happened in a group that rests.
+    /// Resumes the timer of a quiesced Raft group.
     pub(super) fn wake(&self, replica: &dyn RaftReplica<B>) {
         replica.quiesced().set(false);
         let timer = self.quiesced.borrow_mut().remove(&replica.log().raft_group());
@@ -120,7 +124,8 @@ impl<B: IoBackend> Shard<B> {
         }));
     }
 
-    /// Has all groups that rest be looked at: what they rely on may have changed.
+    /// Resumes the timers of all quiesced Raft groups, because the conditions for quiescence may have
+    /// changed.
     pub(super) fn wake_all(&self) {
         self.wake_all_as_of(self.now_ticks());
     }
@@ -137,7 +142,7 @@ impl<B: IoBackend> Shard<B> {
         self.backend.now().0 / TICK.as_nanos() as u64
     }
 
-    /// Ticks for groups with replicas elsewhere. A shard without such sleeps.
+    /// Ticks the Raft groups with remote replicas. A shard without any sleeps.
     pub(super) async fn run_clock(self: &Rc<Self>) {
         while !self.closing.get() {
             if self.timers.borrow().is_empty() && self.quiesced.borrow().is_empty() {
@@ -155,8 +160,8 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Looks whether the process has stood still. For whoever has just got a client's request, which may come before the next tick:
-    /// a leader must not answer it on the strength of what its followers said long ago.
+    /// Checks whether the process was paused. Call it when a client request arrives, which may be before the
+    /// next tick: a leader must not serve it on a lease that expired during the pause.
     pub fn detect_pause(&self) {
         let now_ticks = self.now_ticks();
         let missed = self.awake_at.get().map_or(0, |at| now_ticks - at);
@@ -194,12 +199,12 @@ impl<B: IoBackend> Shard<B> {
         self.progress.notify_all();
     }
 
-    /// A replica that lacks records cannot serve, but may be the only one with the newest: then it brings them to the others, and
-    /// one of these takes over. Without room it can serve what there is, and another one had better lead. With a disk that does
-    /// nothing its vote never counts.
+    /// A replica that is missing records cannot serve, but may be the only one with the newest entries. It
+    /// then replicates them, and another replica takes over. With a full disk it can serve reads, but another
+    /// leader is better. With a hung disk its vote never becomes durable.
     fn candidacy(&self, log: &RaftGroupLog<B>, leaderless_ticks: u64) -> Candidacy {
         let has_free_space = self.has_free_space() || log.raft_group().is_state();
-        // A newcomer has nothing, and does not know yet what it lacks.
+        // A new replica has nothing, and does not know yet what it is missing.
         let has_begun = log.state().start.index > Index(0);
         match (self.disk(), log.is_complete() && has_begun) {
             (DiskState::Hung, _) => Candidacy::Never,
@@ -209,7 +214,7 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Gives a group its ticks. Says whether it needs more, and else has put it aside.
+    /// Ticks one Raft group. Returns false if it has quiesced and its timer was parked.
     fn tick_one(&self, replica: &dyn RaftReplica<B>, timer: &mut RaftTimer, now_ticks: u64) -> bool {
         let is_whole = replica.log().is_complete();
         if !is_whole {
@@ -250,8 +255,8 @@ impl<B: IoBackend> Shard<B> {
         true
     }
 
-    /// A follower rests as long as its leader's shard is heard, and a leader as long as all others' are, and another group
-    /// keeps the watch. Else it counts time.
+    /// A follower stays quiesced while its leader's shard is alive. A leader stays quiesced while all
+    /// members' shards are alive and another Raft group is their sentinel.
     fn stays_quiesced(
         &self,
         replica: &dyn RaftReplica<B>,
@@ -269,7 +274,7 @@ impl<B: IoBackend> Shard<B> {
             let is_silent = |id: &ReplicaId| {
                 !replica.location_of(*id).is_some_and(|place| self.liveness.is_alive(place, now_ticks))
             };
-            // What they have said before the rest proves nothing any more.
+            // Responses from before the quiescence no longer prove that they are alive.
             others.into_iter().filter(is_silent).for_each(|id| driver.report_disconnected(id));
             driver.wake();
             return false;
@@ -282,7 +287,7 @@ impl<B: IoBackend> Shard<B> {
         is_alive
     }
 
-    /// Whether all other members of a group that is led here are there, and this group need not be the one that looks.
+    /// Whether all other members of a Raft group led here are alive and covered by another sentinel.
     fn is_monitored(&self, replica: &dyn RaftReplica<B>, driver: &Driver, now_ticks: u64) -> bool {
         let (raft_group, watch): (_, &PeerLiveness) = (replica.log().raft_group(), &self.liveness);
         let look = |id: ReplicaId, place: Place| {
@@ -292,14 +297,14 @@ impl<B: IoBackend> Shard<B> {
             watch.is_alive(place, now_ticks) && watch.has_other_sentinel(place, raft_group, now_ticks)
         };
         let others = driver.conf().members().filter(|id| *id != driver.id());
-        // Each is looked at, whatever is found at the first.
+        // Visit every member without short-circuiting, because the check also claims sentinels.
         others.filter(|id| !replica.location_of(*id).is_some_and(|place| look(*id, place))).count() == 0
     }
 }
 
 impl RaftTimer {
-    /// A late timer gives the driver at most [`CALM_TICKS`], so that a slow node starts no election. The rest of the elapsed time
-    /// still counts against a leader's lease.
+    /// A late timer gives the driver at most [`IDLE_TICKS`], so that a slow node starts no election. The rest
+    /// of the elapsed time still counts against a leader's lease.
     fn count_missed_ticks<B: IoBackend>(&mut self, replica: &dyn RaftReplica<B>, now_ticks: u64) {
         let missed = (now_ticks - self.ticked_at).saturating_sub(IDLE_TICKS);
         self.ticked_at += missed;
@@ -308,7 +313,7 @@ impl RaftTimer {
         }
     }
 
-    /// Stands for election when it is its turn.
+    /// Campaigns if the schedule says that it is time.
     fn campaign_if_due(&mut self, driver: &mut Driver, now_ticks: u64) {
         self.campaign = self.campaign.filter(|_| driver.leader().is_none());
         if let Some(campaign) = self.campaign.as_mut().filter(|campaign| campaign.at <= now_ticks) {
@@ -327,7 +332,8 @@ impl RaftTimer {
     }
 }
 
-/// Forgets the leader of a group if it is on that node, and says whose turn it is to stand for election: the first one's is 0.
+/// Forgets a Raft group's leader if it is on `node`, and returns this replica's position in the campaign
+/// order, from 0.
 fn forget_leader_on<B: IoBackend>(replica: &dyn RaftReplica<B>, node: NodeId) -> Option<u64> {
     let mut driver = replica.driver().borrow_mut();
     let driver = driver.as_mut().filter(|driver| !driver.is_leader())?;

@@ -1,5 +1,5 @@
-//! Finding a record by its time in a compressed batch: unpacked piece by piece, with a turn for others between, and nothing
-//! of it kept.
+//! Timestamp search in a compressed batch. It decompresses piece by piece, yields in between, and keeps
+//! nothing.
 
 use super::Shard;
 use flumen_io::IoBackend;
@@ -9,8 +9,8 @@ use flumen_model::records::{TimeWalk, Timed};
 use flumen_model::{Offset, UnixMillis};
 
 impl<B: IoBackend> Shard<B> {
-    /// The first record of a time, from `from` on, if there is one. What nobody can unpack, or not in reasonable time,
-    /// answers as a whole: producers' batches are stored as they come.
+    /// The first record at or after `from` with at least this timestamp, if any. A batch that is undecodable
+    /// or too large to decompress matches as a whole, since producers' batches are stored as they arrive.
     pub(super) async fn find_time_in_compressed(
         &self,
         batch: BatchView<'_>,

@@ -1,5 +1,6 @@
-//! Whether a node had better lead, as far as its disk goes. One near its limit is full and has room again within moments, and one
-//! that dies hangs now and then: leaderships must not go to and fro with it.
+//! Disk health, which decides whether a node should lead. A nearly full disk alternates between full and
+//! free, and a failing one hangs intermittently, so both states have hysteresis to keep leadership from
+//! flapping.
 
 use super::Shard;
 use flumen_io::{IoBackend, Mono};
@@ -7,46 +8,46 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// So many looks in a row must find a full disk.
+/// The disk counts as full after this many consecutive checks.
 const FULL_CHECKS: u32 = 3;
-/// So many must find room again.
+/// It counts as free again after this many consecutive checks.
 const FREE_CHECKS: u32 = 30;
 
-/// A disk that is busy with one write for longer hangs.
+/// A disk is hung if one write takes longer than this.
 const HANGS_AFTER: Duration = Duration::from_secs(2);
-/// One is slow that has spent so long within a short time on writes of which each took long.
+/// A disk is slow if writes over `SLOW_WRITE` took this long in total within `SLOW_WITHIN`.
 const SLOW_FOR: Duration = Duration::from_secs(2);
 const SLOW_WRITE: Duration = Duration::from_millis(250);
 const SLOW_WITHIN: Duration = Duration::from_secs(4);
-/// One that has hung or was slow is not trusted for so long.
+/// A disk stays suspect for this long after it was hung or slow.
 const SUSPECT_FOR: Duration = Duration::from_secs(60);
 
-/// How a node's disk does.
+/// The health of a node's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum DiskState {
     #[default]
     Healthy,
-    /// It has hung lately, or was slow.
+    /// It was recently hung or slow.
     Suspect,
-    /// It does nothing.
+    /// A write is not completing.
     Hung,
 }
 
-/// What the last looks at the disk have found.
+/// The results of the recent disk checks.
 #[derive(Debug, Default)]
 pub(super) struct DiskHealth {
     is_full: Cell<bool>,
-    /// How many in a row say otherwise.
+    /// The number of consecutive checks that contradict `is_full`.
     contrary_checks: Cell<u32>,
     disk: Cell<DiskState>,
     hung_at: Cell<Option<Mono>>,
-    /// When the slow writes of late began, and when each was last seen.
+    /// When each recent slow write began, and when it was last seen in flight.
     slow: RefCell<VecDeque<(Mono, Mono)>>,
     reported: Cell<(DiskState, bool)>,
 }
 
 impl DiskHealth {
-    /// Whether the disk is slow, which is busy with a write for so long now.
+    /// Whether the disk is slow, given how long the current write has been in flight.
     fn is_slow(&self, now: Mono, writing_for: Duration) -> bool {
         let mut slow = self.slow.borrow_mut();
         slow.retain(|(_, seen)| now.since(*seen) < SLOW_WITHIN);
@@ -68,12 +69,12 @@ impl DiskHealth {
 }
 
 impl<B: IoBackend> Shard<B> {
-    /// To be called with every look at the free space.
+    /// Call this after every free space check.
     pub(super) fn update_free_space(&self) {
         self.disk_health.record(self.log.is_full());
     }
 
-    /// To be called with every tick.
+    /// Call this on every tick.
     pub(super) fn check_disk(&self) {
         let (now, hung_at) = (self.backend.now(), &self.disk_health.hung_at);
         let writing_for = self.log.writing_for();
@@ -93,7 +94,7 @@ impl<B: IoBackend> Shard<B> {
         self.disk_health.disk.get()
     }
 
-    /// Whether the disk does otherwise than at the last call.
+    /// Whether the disk's state has changed since the last call.
     pub(super) fn has_disk_changed(&self) -> bool {
         let now = (self.disk(), self.has_free_space());
         self.disk_health.reported.replace(now) != now
@@ -109,16 +110,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_at_its_limit_is_full_until_it_has_had_room_for_long() {
+    fn a_nearly_full_disk_counts_as_full_until_it_has_had_free_space_for_long() {
         let health = DiskHealth::default();
         let lacks = |is_full| {
             health.record(is_full);
             health.is_full.get()
         };
-        assert!([true, true, false, true, true].into_iter().all(|full| !lacks(full)), "a moment");
+        assert!([true, true, false, true, true].into_iter().all(|full| !lacks(full)), "briefly full");
         assert!(lacks(true), "three in a row");
         for look in 0..100 {
-            assert!(lacks(look % 20 == 0), "look {look}");
+            assert!(lacks(look % 20 == 0), "check {look}");
         }
         let more = (0..FREE_CHECKS).take_while(|_| lacks(false)).count();
         assert!((1..FREE_CHECKS as usize).contains(&more), "{more}");

@@ -1,5 +1,5 @@
-//! Where the epochs of a partition's leaders end, found in the batches themselves: each carries its leader's epoch,
-//! and epochs only grow along the log. Nothing is kept for it.
+//! Leader epoch lookups by binary search over the batches. Each batch carries its leader epoch and epochs
+//! only grow along the log, so no index is needed.
 
 use super::Shard;
 use crate::partition::Partition;
@@ -9,9 +9,9 @@ use flumen_model::{Code, Offset, Result};
 use std::rc::Rc;
 
 impl<B: IoBackend> Shard<B> {
-    /// The newest epoch up to `epoch` that has records, and where the next one begins; Kafka's `OffsetForLeaderEpoch`.
-    /// `None` for an epoch that there was never a leader of. Where all records are of later epochs, it is the asked one
-    /// with the first record.
+    /// Kafka's `OffsetForLeaderEpoch`: the newest epoch up to `epoch` that has records, and the offset where
+    /// the next epoch starts. `None` for an epoch above the current one. If all records have later epochs,
+    /// the result is `epoch` with the first record's offset.
     ///
     /// # Errors
     /// As [`Shard::read`].
@@ -30,7 +30,7 @@ impl<B: IoBackend> Shard<B> {
             && let Some(middle) = search.middle()
         {
             let run = match self.read(partition, middle, 1).await {
-                // The log start has passed it meanwhile.
+                // The log start offset has moved past it in the meantime.
                 Err(error) if error.code == Code::OffsetOutOfRange && partition.log_start() > middle => {
                     search.low = partition.log_start();
                     continue;
@@ -68,7 +68,7 @@ impl<B: IoBackend> Shard<B> {
     }
 }
 
-/// What matters here of a batch.
+/// The fields of a batch that the search needs.
 #[derive(Clone, Copy)]
 struct BatchEpoch {
     epoch: u32,
@@ -83,15 +83,15 @@ impl BatchEpoch {
     }
 }
 
-/// Looks for the first offset from which on all batches are of later epochs. It lies from `low` to `high`, and each look
-/// leaves at most half of what is between them, wherever batches are missing.
+/// A binary search for the first offset from which all batches have later epochs. It lies between `low` and
+/// `high`, and each probe at least halves that range, even where batches are missing.
 struct EpochSearch {
     epoch: u32,
     low: Offset,
     high: Offset,
-    /// The newest epoch seen that is not later.
+    /// The newest epoch seen that is not later than the wanted one.
     found: u32,
-    /// Where the first later batch seen begins, or the log's end.
+    /// The base offset of the first later batch seen, or the end of the log.
     end: Offset,
 }
 
@@ -100,12 +100,12 @@ impl EpochSearch {
         EpochSearch { epoch, low: start, high: end, found: epoch, end }
     }
 
-    /// Where to look next.
+    /// The offset to probe next.
     fn middle(&self) -> Option<Offset> {
         (self.low < self.high).then(|| Offset(self.low.0 + (self.high.0 - self.low.0) / 2))
     }
 
-    /// Takes the first batch that reaches past the middle, if there is one.
+    /// Narrows the range, given the first batch that ends after `middle`, if any.
     fn observe(&mut self, middle: Offset, batch: Option<BatchEpoch>) {
         match batch {
             Some(batch) if batch.epoch <= self.epoch => {
@@ -125,19 +125,19 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// Searches a log of these batches, and fails when that takes more looks than halving can.
+    /// Searches a log of these batches, and panics if that takes more probes than a binary search may.
     fn search(epoch: u32, start: Offset, end: Offset, batches: &[BatchEpoch]) -> (u32, Offset) {
         let mut search = EpochSearch::new(epoch, start, end);
         for _ in 0..=64 {
             let Some(middle) = search.middle() else { return (search.found, search.end.max(search.low)) };
             search.observe(middle, batches.iter().find(|batch| batch.next_offset > middle).copied());
         }
-        panic!("it goes on for ever from {} to {}", search.low, search.high);
+        panic!("the search does not terminate between {} and {}", search.low, search.high);
     }
 
     proptest! {
         #[test]
-        fn an_epoch_ends_where_the_next_one_begins_whatever_is_missing_between(
+        fn an_epoch_ends_where_the_next_one_starts_despite_gaps(
             made in prop::collection::vec((0u64..40, 1u64..30, 0u32..3), 0..30),
             epoch in 0u32..40,
             start in 0u64..60,

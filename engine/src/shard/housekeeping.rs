@@ -1,5 +1,5 @@
-//! What a shard does beside appends: its long-running tasks and the watch over free space. Each step is
-//! small and yields; none is on the way of an ack.
+//! A shard's background work: its long-running tasks, free space checks, cleanup and repair. Each step is
+//! small and yields; none is on the acknowledgement path.
 
 use super::Shard;
 use crate::raft_replica::is_sole_replica;
@@ -11,12 +11,12 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How often the free space is looked at.
+/// The interval between free space checks.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl<B: IoBackend> Shard<B> {
-    /// Starts the shard's tasks. A failed write or flush goes to `failed`, once: nothing more is acked by this
-    /// log, and the process must end.
+    /// Starts the shard's tasks. A failed write or fsync is reported to `failed`, once. The log acknowledges
+    /// nothing after that, and the process must exit.
     pub fn start(self: &Rc<Self>, failed: impl FnOnce(Error) + Clone + 'static) {
         let events: Rc<dyn LogEvents> = self.clone();
         self.task(failed.clone(), |shard| {
@@ -55,7 +55,7 @@ impl<B: IoBackend> Shard<B> {
         }));
     }
 
-    /// A look that fails has lost nothing: the next one may see again.
+    /// A failed check is harmless; the next one may succeed.
     async fn watch_space(&self) {
         let mut is_failing = false;
         while !self.closing.get() {
@@ -64,45 +64,46 @@ impl<B: IoBackend> Shard<B> {
             let was_failing = std::mem::replace(&mut is_failing, seen.is_err());
             match seen {
                 Err(error) if !was_failing => {
-                    tracing::error!(%error, "the free space cannot be watched for now")
+                    tracing::error!(%error, "failed to check the free disk space; retrying")
                 }
-                Ok(free) if was_failing => tracing::info!(free, "the free space is watched again"),
+                Ok(free) if was_failing => tracing::info!(free, "free disk space checks work again"),
                 _ => {}
             }
             self.backend.sleep(SPACE_CHECK_INTERVAL).await;
         }
     }
 
-    /// Finishes, in the background, what a crash cut short: trimmed segments, emptied trash, files that nobody
-    /// knows. Called once the shard follows the metadata.
+    /// Finishes the cleanup that a crash interrupted: trimmed segments, the trash and orphaned files. Called
+    /// in the background once the shard has applied the metadata.
     pub async fn clean_up(&self) {
         for (raft_group, corruption) in
             self.missing_batches.take().iter().filter(|(raft_group, _)| self.partition(**raft_group).is_ok())
         {
             tracing::error!(group = raft_group.0, file = %corruption.file.display(), position = corruption.position, what = corruption.what,
-                "acked data may be lost: the partition is read-only up to it");
+                "acknowledged records may be lost; the partition is read-only and ends before them");
         }
         let result = self.clean_up_or_fail().await;
         if let Err(error) = result {
-            tracing::warn!(%error, "left-over files stay until the next start");
+            tracing::warn!(%error, "failed to delete leftover files; they stay until the next restart");
         }
     }
 
     async fn clean_up_or_fail(&self) -> Result<()> {
         self.log.empty_trash().await?;
-        // The view is younger than the list: a topic that was made meanwhile is not taken for a dead one.
+        // Read the view after the list, so that a topic created in between is not mistaken for a deleted one.
         let mut gone: BTreeSet<TopicId> = self.log.stored_topics().await?.into_iter().collect();
         gone.retain(|topic| self.view().topic_by_id(*topic).is_none());
         if self.view().is_cluster() {
-            // Other nodes may know better than these metadata: only what was ordered goes, and that is told by groups.
+            // Other nodes may have newer metadata. Delete only topics that were explicitly deleted, which
+            // `retiring` lists.
             self.warn_of_unknown_topics(&gone);
             gone.clear();
         }
-        // The journal may have brought back groups whose purge was noted long ago. What they spread until they were let
-        // go can still be on its way: no list shows it yet, and nobody else asks for their purge.
+        // Journal replay may have restored partitions whose purge was recorded long ago. Their segment
+        // flushes may still be in flight, so no listing shows them yet and nothing else would purge them.
         gone.extend(self.retiring.borrow().keys());
         for topic in gone {
-            tracing::info!(%topic, "files of a topic that is gone are deleted");
+            tracing::info!(%topic, "deleting the files of a deleted topic");
             self.purge(topic).await?;
         }
         for partition in self.partitions() {
@@ -118,44 +119,46 @@ impl<B: IoBackend> Shard<B> {
         Ok(())
     }
 
-    /// The same once more for a partition whose files the journal refers to, when a checkpoint of this index has ended that.
+    /// Repeats the cleanup for a partition whose files the journal refers to, once a checkpoint at this index
+    /// has released them.
     fn clean_up_after_checkpoint(&self, raft_group: &Rc<RaftGroupLog<B>>, index: u64) {
         let (backend, log, raft_group) = (self.backend.clone(), self.log.clone(), raft_group.clone());
         drop(self.backend.spawn(async move {
-            let segments = raft_group.segments().expect("only records are referred to");
+            let segments = raft_group.segments().expect("the journal refers only to records");
             if log.checkpointed_up_to(&raft_group, index).await
                 && let Err(error) = log
                     .trim(&raft_group, raft_group.log_start())
                     .await
                     .and(segments.remove_orphans(&backend).await)
             {
-                tracing::warn!(%error, "left-over files stay until the next start");
+                tracing::warn!(%error, "failed to delete leftover files; they stay until the next restart");
             }
         }));
     }
 
-    /// Says which topics' files lie here that the metadata neither have nor had deleted.
+    /// Logs the topics with files here that the metadata neither contains nor has deleted.
     fn warn_of_unknown_topics(&self, topics: &BTreeSet<TopicId>) {
         let view = self.view();
         let ordered: BTreeSet<_> = view.unpurged_of(self.node, self.id()).map(|(topic, _)| topic).collect();
         let retiring = self.retiring.borrow();
         for topic in topics.difference(&ordered).filter(|topic| !retiring.contains_key(topic)) {
-            tracing::warn!(%topic, "files of a topic are here that the cluster's metadata do not know: they stay on disk");
+            tracing::warn!(%topic, "the cluster metadata does not contain a stored topic; keeping its files");
         }
     }
 
-    /// Accepts that a damaged partition's lost records are lost, durably: all its stored records are looked at, and
-    /// what is damaged is given up. The partition leads again after the next start. Returns the offset ranges that
-    /// were given up, half open; an index that is made anew costs none.
+    /// Durably accepts the loss of a corrupt partition's records: checks all its stored records and discards
+    /// the corrupt ones. The partition gets a leader again after the next restart. Returns the discarded
+    /// half-open offset ranges; rebuilding an index discards none.
     ///
     /// # Errors
-    /// An unknown partition, one that is not damaged, or the disk.
+    /// An unknown partition, one that is not corrupt, or an I/O error.
     pub async fn accept_loss(self: &Rc<Self>, raft_group: RaftGroupId) -> Result<Vec<(Offset, Offset)>> {
         let log = self.log.raft_group(raft_group).ok_or_else(|| {
             Error::new(Code::UnknownTopic, format!("shard {} has no group {raft_group}", self.id()))
         })?;
         if !is_sole_replica(&log) {
-            let message = "other replicas have what is lost here, and this one may have voted: keep the directory as it is";
+            let message = "other replicas have the lost records, and this one may have voted; leave the \
+                 directory as it is";
             return Err(Error::new(Code::InvalidRequest, message));
         }
         let repaired = match log.segments() {
@@ -166,14 +169,14 @@ impl<B: IoBackend> Shard<B> {
         if corruption.is_none() && repaired.is_empty() {
             return Err(Error::new(
                 Code::InvalidRequest,
-                "the partition is not damaged: nothing is to be accepted",
+                "the partition is not corrupt; there is no loss to accept",
             ));
         }
         for path in &repaired.indexes {
-            tracing::warn!(group = raft_group.0, path = %path.display(), "a damaged index was made anew");
+            tracing::warn!(group = raft_group.0, path = %path.display(), "rebuilt a corrupt index");
         }
         let mut lost = repaired.lost;
-        // What the journal has lost lies behind what is stored.
+        // Records that the journal lost come after the stored ones.
         let behind = lost.last().map_or(Offset(0), |last| last.1);
         let of_journal = corruption.map(|corruption| (corruption.from.max(behind), corruption.to));
         lost.extend(of_journal.filter(|(from, to)| from < to));
@@ -182,14 +185,14 @@ impl<B: IoBackend> Shard<B> {
                 group = raft_group.0,
                 from = from.0,
                 to = to.0,
-                "the loss of damaged records is accepted"
+                "accepted the loss of corrupt records"
             );
         }
         if let Some(corruption) = corruption {
             tracing::warn!(
                 group = raft_group.0,
                 from = corruption.from.0,
-                "the partition is not taken for damaged any more"
+                "the partition is no longer marked corrupt"
             );
         }
         log.accept_loss();
@@ -197,13 +200,13 @@ impl<B: IoBackend> Shard<B> {
         Ok(lost)
     }
 
-    /// Purges a deleted topic's files from this shard. May be repeated.
+    /// Deletes a deleted topic's files from this shard. Idempotent.
     ///
     /// # Errors
-    /// What the filesystem says.
+    /// An I/O error.
     pub async fn purge(&self, topic: TopicId) -> Result<()> {
-        // Nothing may write to the files any more when they go: a checkpoint may still be under way. They stay listed
-        // until the end, since this may be called again meanwhile.
+        // Stop all writes to the files first, since a checkpoint may still be running. The logs stay listed
+        // until the end, because this may be called again meanwhile.
         let retiring = self.retiring.borrow().get(&topic).cloned().unwrap_or_default();
         for segments in retiring.iter().filter_map(|log| log.segments()) {
             segments.retire().await;

@@ -1,5 +1,5 @@
-//! Batches over 4 MiB: a topic asks for them, the journal must have room for them, and the directory's format is raised
-//! before the first one is taken.
+//! Batches over 4 MiB. The topic must allow them, the journal must be large enough, and the directory's
+//! format is upgraded before the first one is accepted.
 
 use super::{Shard, UNFLUSHED_BYTES_MAX};
 use crate::partition::Partition;
@@ -11,13 +11,15 @@ use flumen_model::node::limits::{
 use flumen_model::{Code, Error, RaftGroupId, Result};
 
 impl<B: IoBackend> Shard<B> {
-    /// Has the directory take on large batches, once its topic wants one of this size. A failure is told when the batch is
-    /// refused.
+    /// Enables large batches in the directory if the topic allows one of this size. After a failure, the
+    /// batch is rejected with an error.
     pub(super) async fn enable_large_batches(&self, raft_group: RaftGroupId, bytes: usize) {
         if self.partition(raft_group).is_ok_and(|partition| self.lacks_format(&partition, bytes)) {
             match self.log.enable_feature(Feature::LargeBatches).await {
                 Ok(()) => self.log.journal().allow_large_appends(),
-                Err(error) => tracing::error!(%error, "the directory does not take on batches over 4 MiB"),
+                Err(error) => {
+                    tracing::error!(%error, "failed to enable batches over 4 MiB in the data directory")
+                }
             }
         }
     }
@@ -28,26 +30,28 @@ impl<B: IoBackend> Shard<B> {
             && bytes <= partition.settings().batch_bytes_max(&self.limits)
     }
 
-    /// Refuses a batch that the directory cannot take, whatever its topic says.
+    /// Rejects a batch that the directory cannot store, regardless of the topic's settings.
     pub(super) fn check_size(&self, partition: &Partition<B>, bytes: usize) -> Result<()> {
         if bytes > BATCH_BYTES_HARD_MAX {
             let message = format!(
-                "a batch of {bytes} bytes is over {BATCH_BYTES_HARD_MAX}, and no topic takes larger ones: send smaller batches"
+                "a batch of {bytes} bytes exceeds {BATCH_BYTES_HARD_MAX}, the limit for any topic; \
+                 send smaller batches"
             );
             return Err(Error::new(Code::BatchTooLarge, message));
         }
-        // Every replica has to take it.
+        // Every replica must be able to store it.
         let of_cluster = self.view.borrow().batch_bytes_max().map_or(usize::MAX, |bytes| bytes as usize);
         if bytes > of_cluster {
             let message = format!(
-                "a batch of {bytes} bytes is over {of_cluster}, the most that the journals of all nodes take: send smaller batches"
+                "a batch of {bytes} bytes exceeds {of_cluster}, the limit of the smallest journal in \
+                 the cluster; send smaller batches"
             );
             return Err(Error::new(Code::BatchTooLarge, message));
         }
         if bytes > self.batch_bytes_max {
             let message = format!(
-                "a batch of {bytes} bytes is over {}, and this directory's journal takes no larger ones: send smaller \
-                 batches, or format a directory with journal_bytes of {} MiB or more",
+                "a batch of {bytes} bytes exceeds {}, the limit of this directory's journal; send \
+                 smaller batches, or format a directory with journal_bytes of {} MiB or more",
                 self.batch_bytes_max,
                 journal_bytes_for(bytes).div_ceil(1 << 20)
             );
@@ -55,14 +59,14 @@ impl<B: IoBackend> Shard<B> {
         }
         if self.lacks_format(partition, bytes) {
             let message =
-                "the directory could not take on batches over 4 MiB: see the node's log, and send again";
+                "failed to enable batches over 4 MiB in the data directory; check the node's log and retry";
             return Err(Error::new(Code::NotReady, message));
         }
         Ok(())
     }
 }
 
-/// The smallest journal that takes such a batch: each of its files holds two appends.
+/// The smallest journal that accepts such a batch: each of its files must hold two appends.
 fn journal_bytes_for(batch_bytes: usize) -> usize {
     let append_bytes = batch_bytes + UNFLUSHED_BYTES_MAX + 64 * 1024 + 64 * BLOCK_BYTES;
     2 * append_bytes * JOURNAL_FILES
@@ -74,7 +78,7 @@ mod tests {
     use flumen_log::recovery::append_bytes_max;
 
     #[test]
-    fn the_journal_that_a_refusal_names_takes_the_batch() {
+    fn the_journal_size_that_the_error_suggests_accepts_the_batch() {
         for bytes in [4 << 20, 9_000_000, 15_000_000, BATCH_BYTES_HARD_MAX] {
             let takes = |journal_bytes: usize| {
                 append_bytes_max((journal_bytes / JOURNAL_FILES) as u64) - UNFLUSHED_BYTES_MAX - 64 * 1024

@@ -1,4 +1,5 @@
-//! Others take over what a node leads that ends, or can no longer serve it: their clients lose a moment, and not an election.
+//! Leadership transfer. A node that is shutting down, or cannot serve a partition, transfers leadership to a
+//! follower so that clients do not wait for an election timeout.
 
 use super::Shard;
 use crate::partition::Partition;
@@ -10,13 +11,14 @@ use flumen_model::RaftGroupId;
 use flumen_replication::ReplicaId;
 use std::time::Duration;
 
-/// Followers that are not there after this long are not waited for.
+/// The longest wait for followers to take over at shutdown.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
-/// A follower that was not up to date is asked again.
+/// The retry interval for a follower that was not up to date.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 impl<B: IoBackend> Shard<B> {
-    /// Has other nodes lead the groups that this shard leads, as far as they can. Returns when that is so, or took too long.
+    /// Transfers all leaderships of this shard to other nodes, where possible. Returns when that is done or
+    /// has timed out.
     pub async fn transfer_all_leaderships(&self) {
         let mut raft_groups: Vec<RaftGroupId> =
             self.partitions().iter().map(|partition| partition.raft_group()).collect();
@@ -37,21 +39,22 @@ impl<B: IoBackend> Shard<B> {
         let _ = timeout(&self.backend, TRANSFER_TIMEOUT, leaving).await;
     }
 
-    /// Stored records are damaged here, and others have them. One of these leads from now on; this replica follows, and neither leads
-    /// nor stands for election before it has them again, unless nobody else could for long.
+    /// Handles corrupt stored records that other replicas have. Another replica takes over, and this one does
+    /// not campaign until it is repaired, unless the partition stays leaderless for long.
     pub(super) fn fail_over_corrupt_replica(&self, partition: &Partition<B>, found: &CorruptSegment) {
         let (raft_group, corruption) = (partition.raft_group(), &found.corruption);
         tracing::error!(group = raft_group.0, from = found.from.0, file = %corruption.file.display(), position = corruption.position,
-            what = corruption.what, "stored records are damaged: other replicas serve them, and they are fetched from there");
-        partition.log.segments().expect("records lie in segments").mark_for_rewrite(found);
+            what = corruption.what, "stored records are corrupt; other replicas serve them while this one is repaired");
+        partition.log.segments().expect("records are stored in segments").mark_for_rewrite(found);
         self.catch_up.mark_incomplete(raft_group);
         self.wake(partition);
         self.transfer_leadership(partition, false);
         self.flush();
     }
 
-    /// Asks the follower that is most up to date to lead; false when this replica does not lead, or nobody else can. Until one that
-    /// lags has caught up the group takes nothing: that is for those in a hurry.
+    /// Transfers leadership to the most up-to-date follower; false if this replica is not the leader or no
+    /// follower can lead. The Raft group accepts no appends while the target catches up, so a lagging
+    /// follower is chosen only if `is_urgent`.
     pub(super) fn transfer_leadership(&self, replica: &dyn RaftReplica<B>, is_urgent: bool) -> bool {
         let mut driver = replica.driver().borrow_mut();
         let Some(driver) = driver.as_mut().filter(|driver| driver.is_leader()) else { return false };

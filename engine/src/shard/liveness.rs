@@ -1,39 +1,40 @@
-//! Who is there. Between each two shards one group stays awake, and its heartbeats and their answers speak for all that rest. In
-//! ticks of the shard's clock.
+//! Liveness of remote shards. Between each pair of shards one Raft group, the sentinel, stays awake, and its
+//! heartbeats and responses stand in for all quiesced ones. Times are in ticks of the shard's clock.
 
 use flumen_model::{NodeId, RaftGroupId, ShardId};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-/// Who was silent for longer may be gone: then all groups that would miss him count time again.
+/// A shard that is silent for longer may be down; all quiesced Raft groups then resume ticking.
 const SILENCE_TIMEOUT_TICKS: u64 = 50;
-/// A watch is given up that was not seen awake for so long. Whoever takes it over is heard before the others are missed.
+/// A sentinel that was not seen awake for this long is dropped. Its successor's heartbeats arrive before the
+/// silence timeout.
 const SENTINEL_TIMEOUT_TICKS: u64 = 20;
 
 /// A shard of a node.
 pub(super) type Place = (NodeId, ShardId);
 
-/// What a shard knows of those with which it shares groups.
+/// What a shard knows about the shards that it shares Raft groups with.
 #[derive(Debug, Default)]
 pub(super) struct PeerLiveness {
     last_seen: RefCell<BTreeMap<Place, u64>>,
-    /// The group that is led here and stays awake for the sake of all with a member there.
+    /// Per remote shard, the Raft group led here that stays awake for all with a member there.
     sentinels: RefCell<BTreeMap<Place, (RaftGroupId, u64)>>,
 }
 
 impl PeerLiveness {
-    /// A message has come from there.
+    /// Records a message from a remote shard.
     pub(super) fn record_message(&self, place: Place, now_ticks: u64) {
         self.last_seen.borrow_mut().insert(place, now_ticks);
     }
 
-    /// Whether somebody there was heard a moment ago.
+    /// Whether a message came from there recently.
     pub(super) fn is_alive(&self, place: Place, now_ticks: u64) -> bool {
         let last_seen = self.last_seen.borrow().get(&place).copied();
         last_seen.is_some_and(|at| now_ticks.saturating_sub(at) <= SILENCE_TIMEOUT_TICKS)
     }
 
-    /// Whether somebody is missed who was there, or a watch is not kept any more. That is told once.
+    /// Removes silent shards and lapsed sentinels, and returns whether there were any.
     pub(super) fn expire(&self, now_ticks: u64) -> bool {
         let (mut last_seen, mut sentinels) = (self.last_seen.borrow_mut(), self.sentinels.borrow_mut());
         let all = last_seen.len() + sentinels.len();
@@ -42,14 +43,14 @@ impl PeerLiveness {
         last_seen.len() + sentinels.len() < all
     }
 
-    /// A group that is led here and awake keeps the watch, unless another one does.
+    /// Makes an awake Raft group led here the sentinel for a shard, unless another one is.
     pub(super) fn claim_sentinel(&self, place: Place, raft_group: RaftGroupId, now_ticks: u64) {
         if !self.has_other_sentinel(place, raft_group, now_ticks) {
             self.sentinels.borrow_mut().insert(place, (raft_group, now_ticks));
         }
     }
 
-    /// Whether another group than this one is awake for the sake of all with a member there.
+    /// Whether another Raft group is the sentinel for a shard.
     pub(super) fn has_other_sentinel(&self, place: Place, raft_group: RaftGroupId, now_ticks: u64) -> bool {
         let sentinels = self.sentinels.borrow().get(&place).copied();
         sentinels.is_some_and(|(by, at)| {
@@ -65,7 +66,7 @@ mod tests {
     const THERE: Place = (NodeId(2), ShardId(1));
 
     #[test]
-    fn one_group_keeps_the_watch_until_it_is_seen_awake_no_more() {
+    fn a_raft_group_stays_the_sentinel_until_it_is_no_longer_seen_awake() {
         let (liveness, first, second) = (PeerLiveness::default(), RaftGroupId(70), RaftGroupId(71));
         liveness.claim_sentinel(THERE, first, 100);
         liveness.claim_sentinel(THERE, second, 101);
@@ -82,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_never_heard_or_not_for_long_is_missed() {
+    fn a_shard_that_was_never_seen_or_is_long_silent_is_not_alive() {
         let liveness = PeerLiveness::default();
         assert!(!liveness.is_alive(THERE, 0));
         liveness.record_message(THERE, 100);
@@ -99,7 +100,7 @@ mod tests {
         );
         assert!(
             liveness.expire(101 + SILENCE_TIMEOUT_TICKS + SENTINEL_TIMEOUT_TICKS),
-            "the watch is lost too"
+            "the sentinel lapses too"
         );
     }
 }

@@ -1,8 +1,9 @@
-//! Leaders bring their groups to the replicas that the metadata want. Metadata say who shall be there, a group's own log who is;
-//! each step may be lost, and is then made again by whoever leads.
+//! Raft membership changes. The metadata holds each Raft group's target replicas, and its own log holds the
+//! current ones. The leader moves toward the target step by step; any step may be lost, and the next leader
+//! repeats it.
 //!
-//! A leader must never go by older metadata than one before it did: it would count on replicas that are being deleted. So in each
-//! term it first asks the controller how new they must be.
+//! A leader must never act on older metadata than a previous leader did, or it would rely on replicas that
+//! are being deleted. In each term it therefore first gets the latest metadata version from the controller.
 
 use super::Shard;
 use crate::metadata::{MetadataView, Node, NodeState, Replica};
@@ -14,22 +15,22 @@ use flumen_replication::{Driver, Index, ReplicaId, Term};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How often all groups are looked at.
+/// The interval between scans of all Raft groups.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
-/// Those that are on their way make up to so many steps in that time.
+/// The maximum number of steps per reconfiguration in that interval.
 const STEPS: u32 = 10;
-/// So many groups are looked at before others have their turn on this core.
+/// The scan yields the core after this many partitions.
 const PARTITIONS_PER_YIELD: usize = 128;
-/// So many looks go by between two lines in the log.
+/// The number of scans between two warnings.
 const WARN_EVERY_SCANS: u32 = 60;
-/// So long the controller's answer is waited for.
+/// The timeout of the request to the controller.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What the metadata want of a group.
+/// A Raft group's target membership, according to the metadata.
 struct TargetMembership {
     voters: Vec<ReplicaId>,
     learners: Vec<ReplicaId>,
-    /// Its name, where the controller waits for it to let somebody go.
+    /// The id of the reassignment, if the controller waits for it before removing a replica.
     ticket: Option<u64>,
 }
 
@@ -61,18 +62,19 @@ impl TargetMembership {
     }
 }
 
-/// How far a leader has come with its group.
+/// The progress of a leader's reconfiguration.
 #[derive(Clone, Copy)]
 pub(super) struct Reconfiguration {
     term: Term,
-    /// The oldest metadata that it may go by, once it knows.
+    /// The oldest metadata version that the leader may act on, once known.
     version_min: Option<u64>,
-    /// The aim that is reached, and an entry behind that. Once this is committed, those who have left are needed no more.
+    /// The ticket of the reached target, and the index of an entry after that change. Once the entry is
+    /// committed, the removed replicas are no longer needed.
     fence: Option<(u64, Index)>,
 }
 
 impl Reconfiguration {
-    /// Its fence, if that is committed.
+    /// The fence, if it is committed.
     pub(super) fn fence(&self, driver: &Driver) -> Option<(u64, Index)> {
         self.fence.filter(|(_, index)| {
             driver.is_leader() && driver.term() == self.term && *index <= driver.commit()
@@ -81,8 +83,8 @@ impl Reconfiguration {
 }
 
 impl<B: IoBackend> Shard<B> {
-    /// Does what the head of this file says, until the shard ends. For nodes of a cluster. `newest_version` asks the controller for
-    /// [`Shard::newest_version`].
+    /// Reconfigures the Raft groups led here until the shard shuts down. For cluster members only.
+    /// `latest_version` calls [`Shard::latest_metadata_version`] on the active controller.
     pub async fn run_reconfigurations(self: Rc<Self>, latest_version: impl Fn() -> ResponseFuture<u64>) {
         while !self.closing.get() {
             self.find_reconfigurations().await;
@@ -115,7 +117,7 @@ impl<B: IoBackend> Shard<B> {
             for partition in some.iter().filter(|partition| !partition.closed.get()) {
                 partition.load.sample(now);
                 if partition.log.has_holes() {
-                    // It may be alone by now, and is filled only when it is given time.
+                    // It may be a sole replica by now, and only Raft groups with a timer are backfilled.
                     self.start_timer(partition.raft_group(), false);
                 }
                 self.find_reconfiguration(&**partition);
@@ -142,7 +144,7 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Makes the next step, if there is one now. Says whether there may be more.
+    /// Takes the next step if one is possible now. Returns whether more may follow.
     fn step_reconfiguration(&self, replica: &dyn RaftReplica<B>, progress: &mut Reconfiguration) -> bool {
         let (mut driver, view) = (replica.driver().borrow_mut(), self.view.borrow());
         let leading = driver.as_mut().filter(|driver| driver.is_leader() && driver.term() == progress.term);
@@ -151,7 +153,7 @@ impl<B: IoBackend> Shard<B> {
             return false;
         };
         let is_informed = progress.version_min.is_some_and(|version| view.version() >= version);
-        // One that lacks records sends nobody away who has them.
+        // A leader that is missing records must not remove a replica that has them.
         let may_act =
             target.ticket.is_none() || matches!(Role::of(Some(driver), replica.log()), Role::Leader(_));
         let is_fenced = progress.fence.is_some_and(|(ticket, _)| Some(ticket) == target.ticket)
@@ -168,8 +170,8 @@ impl<B: IoBackend> Shard<B> {
         !target.is_reached(driver)
     }
 
-    /// Tells again and again that this shard has everything that its node lost with its disk, from when that is so until the
-    /// cluster knows.
+    /// Once this shard has re-replicated everything that the node lost with its disk, reports that repeatedly
+    /// until the metadata reflects it.
     pub(crate) async fn report_when_rebuilt(self: Rc<Self>, report: impl Fn()) {
         let lacks = || self.view().node(self.node).is_some_and(|node| node.is_rebuilding);
         for scan in 1u32.. {
@@ -181,7 +183,8 @@ impl<B: IoBackend> Shard<B> {
                 Some(raft_group) if scan.is_multiple_of(WARN_EVERY_SCANS) => {
                     tracing::warn!(
                         group = raft_group.0,
-                        "the new disk still lacks a part: no other disk can be replaced before"
+                        "the replaced disk is still missing a replica; no other disk can be replaced \
+                         until it is rebuilt"
                     );
                 }
                 Some(_) => {}
@@ -190,11 +193,11 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// A group whose replica here does not count yet in place of the lost one.
+    /// A Raft group whose replica here does not replace the lost one yet.
     fn first_incomplete_replica(&self) -> Option<RaftGroupId> {
         let view = self.view();
         let counts = |replica: &dyn RaftReplica<B>| {
-            // Whoever is damaged again is another story.
+            // A replica that has become corrupt since is repaired separately.
             let (driver, target) =
                 (replica.driver().borrow(), TargetMembership::of(&view, replica.log().raft_group()));
             let Some((driver, target)) = driver.as_ref().zip(target) else { return true };
@@ -206,7 +209,7 @@ impl<B: IoBackend> Shard<B> {
             .find(|raft_group| self.with_replica(*raft_group, counts) != Some(true))
     }
 
-    /// Those that this shard has.
+    /// The internal Raft groups on this shard.
     pub(super) fn internal_raft_groups(&self) -> impl Iterator<Item = RaftGroupId> {
         self.controller.iter().flat_map(|_| [RaftGroupId::METADATA, RaftGroupId::POSITIONS])
     }

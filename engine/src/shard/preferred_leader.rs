@@ -1,5 +1,5 @@
-//! Leaders go back to where the metadata want them: after a node was away its partitions are led by others, and one node would
-//! have the work of two for ever.
+//! Preferred leader election. After a node was offline, other nodes lead its partitions; without this, they
+//! would keep its load forever.
 
 use super::Shard;
 use crate::metadata::NodeState;
@@ -10,16 +10,16 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How often it is looked whether a leader could go back. It does when that was so twice in a row.
+/// The interval between checks. Leadership moves when two consecutive checks find that it can.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// A hand-over that somebody waits for is asked for so often, and so many times.
+/// The retry interval and the number of attempts of an election that a client waits for.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const ATTEMPTS_MAX: usize = 40;
-/// So many go at once: each costs its clients a moment.
+/// The maximum number of transfers per check, since each briefly interrupts its clients.
 const TRANSFERS_MAX: usize = 32;
 
 impl<B: IoBackend> Shard<B> {
-    /// Hands partitions over to the replicas that shall lead them, until the shard ends. For nodes of a cluster.
+    /// Transfers partitions to their preferred leaders until the shard shuts down. For cluster members only.
     pub async fn run_preferred_leader_election(self: Rc<Self>) {
         let mut ready = BTreeSet::new();
         while !self.closing.get() {
@@ -38,7 +38,7 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Hands partitions over to the replicas that shall lead them now, and says of each whether that one leads.
+    /// Transfers partitions to their preferred leaders now, and returns for each whether that replica leads.
     pub async fn elect_preferred_leaders(&self, raft_groups: &[RaftGroupId]) -> Vec<Result<()>> {
         for _ in 0..ATTEMPTS_MAX {
             let open: Vec<_> = raft_groups
@@ -58,7 +58,7 @@ impl<B: IoBackend> Shard<B> {
         let refused = || {
             Error::new(
                 Code::NotReady,
-                "the replica that shall lead is away, or lacks something: see `flumen cluster status`",
+                "the preferred leader is offline or not in sync; see `flumen cluster status`",
             )
         };
         raft_groups
@@ -74,7 +74,7 @@ impl<B: IoBackend> Shard<B> {
             .is_some_and(|(_, placed)| self.leader_of(raft_group) == Some(placed.replicas[0].node))
     }
 
-    /// A node that shall be emptied leads nothing, even where it has to go on voting.
+    /// A draining node should lead nothing, even where it must keep voting.
     fn transfer_internal_leaderships(&self) {
         let view = self.view();
         let active = || view.nodes().iter().filter(|node| node.state == NodeState::Active);
@@ -90,7 +90,7 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Whether the partition is led here, and the replica that shall lead it is there and has everything.
+    /// Whether this replica leads, and the preferred one is online and up to date.
     fn can_transfer_to_preferred(&self, partition: &Partition<B>) -> bool {
         let view = self.view.borrow();
         let Some((_, placed)) = view.partition(partition.raft_group()) else { return false };

@@ -1,6 +1,6 @@
-//! Reading a partition: from memory where it can be, else from its segments within the core's read budget. A read
-//! that meets damage makes its partition read-only from there on; it never changes what is stored. Where other replicas have what
-//! is damaged, one of them takes over instead.
+//! Partition reads: from memory if possible, otherwise from segments within the core's read budget. A read
+//! never changes stored data. If it finds corruption, another replica takes over; a sole replica becomes
+//! read-only and ends there.
 
 use super::Shard;
 use crate::partition::{Partition, TailRead};
@@ -13,28 +13,30 @@ use flumen_model::{Code, Error, Offset, Result, UnixMillis};
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
-/// A time that asks for the end of the log (Kafka's ListOffsets).
+/// The special timestamp for the end of the log (Kafka's ListOffsets).
 const TIME_LATEST: i64 = -1;
-/// A time that asks for the start of the log.
+/// The special timestamp for the start of the log.
 const TIME_EARLIEST: i64 = -2;
-/// A time that asks for the record with the highest timestamp.
+/// The special timestamp for the record with the highest timestamp.
 const TIME_MAX: i64 = -3;
 
-/// What a lookup by time found: offset and timestamp, −1 where there is none.
+/// The result of a lookup by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetAndTimestamp {
     /// The first offset at or after the time, if there is one.
     pub offset: Option<Offset>,
-    /// Its timestamp.
+    /// The record's timestamp, or −1.
     pub timestamp: UnixMillis,
 }
 
 impl<B: IoBackend> Shard<B> {
-    /// Whole batches from the one that holds `from`, at most `bytes_max` but at least one; none at the end.
+    /// Reads whole batches from the one that contains `from`: at most `bytes_max` but at least one batch, and
+    /// none at the end of the log.
     ///
     /// # Errors
-    /// As [`Partition::check_readable`]; [`Code::Corrupt`] with file and position where stored bytes are damaged.
-    /// Then the partition is marked before this returns. [`Code::ReadFailed`] when the device failed this once.
+    /// As [`Partition::check_readable`]. [`Code::Corrupt`], with file and position, if stored bytes are
+    /// corrupt; the partition is marked before this returns. [`Code::ReadFailed`] for a transient device
+    /// error.
     pub async fn read(
         self: &Rc<Self>,
         partition: &Rc<Partition<B>>,
@@ -49,14 +51,14 @@ impl<B: IoBackend> Shard<B> {
                     out.append(runs);
                     true
                 };
-                // Large, and most reads are from memory.
+                // Boxed because the future is large and most reads are served from memory.
                 Box::pin(self.read_stored(partition, from, bytes_max, &mut collect)).await?;
             }
         }
         Ok(out)
     }
 
-    /// Reads from segments and hands the runs of whole batches out as they come; see
+    /// Reads from segments, and passes runs of whole batches to `sink` as they arrive; see
     /// [`Segments::read_each`](flumen_log::segment::Segments::read_each).
     ///
     /// # Errors
@@ -68,26 +70,27 @@ impl<B: IoBackend> Shard<B> {
         bytes_max: usize,
         sink: &mut impl AsyncFnMut(&mut Vec<Bytes>) -> bool,
     ) -> Result<()> {
-        let segments = partition.log.segments().expect("records lie in segments");
+        let segments = partition.log.segments().expect("records are stored in segments");
         let mut first = partition.effective_start(from);
         let read = loop {
             let end = partition.high_watermark();
             let read =
                 segments.read_each(&self.backend, self.log.budget(), first, end, bytes_max, sink).await;
             let is_gone = matches!(&read, Err(error) if error.code == Code::OffsetOutOfRange);
-            // A queue's records were taken meanwhile: what is left comes next.
+            // Retry at the new log start if a queue's records were consumed during the read.
             if !is_gone || partition.effective_start(from) <= first {
                 break read;
             }
             first = partition.effective_start(from);
         };
-        // While it was read, retention may have taken it away: say that rather than what the disk said.
+        // Retention may have deleted the records during the read: report that instead of the I/O error.
         partition.check_readable(from)?;
         self.check_read(partition, read).await
     }
 
-    /// After a read that met damage: looks at the segment as a whole. When it is true the partition is read-only from
-    /// the first offset that cannot be served, which a checkpoint remembers, or it is left to others; else the read alone failed.
+    /// After a read that reported corruption, checks the whole segment. If confirmed, another replica takes
+    /// over, or a sole replica becomes read-only from the first unreadable offset, which a checkpoint
+    /// records. Otherwise only the read failed.
     pub(super) async fn check_read<T>(
         self: &Rc<Self>,
         partition: &Rc<Partition<B>>,
@@ -100,11 +103,11 @@ impl<B: IoBackend> Shard<B> {
                     return Err(error);
                 }
                 if !partition.log.is_complete() {
-                    let message =
-                        "records are damaged on this node, and another one has them: refresh the metadata";
+                    let message = "records are corrupt on this node, and another replica has them; refresh \
+                         metadata and retry";
                     return Err(Error::new(Code::NotLeader, message));
                 }
-                let message = format!("a read failed, and what was read is intact: ask again ({error})");
+                let message = format!("a read failed, but the stored data is intact; retry ({error})");
                 Err(Error::new(Code::ReadFailed, message))
             }
             read => read,
@@ -113,7 +116,7 @@ impl<B: IoBackend> Shard<B> {
 
     async fn locate_corruption(self: &Rc<Self>, partition: &Rc<Partition<B>>) {
         let (shard, partition) = (self.clone(), partition.clone());
-        // A task of its own: a reader that goes away must not leave this half done.
+        // Use a separate task, so that a cancelled read does not leave this half done.
         let marked = self.backend.spawn(async move {
             let Some(segments) = partition.log.segments() else { return };
             let found = segments.find_corruption(&shard.backend, shard.log.budget(), partition.log_start()).await;
@@ -124,7 +127,7 @@ impl<B: IoBackend> Shard<B> {
             let corruption = &found.corruption;
             tracing::error!(group = partition.raft_group().0, from = found.from.0, file = %corruption.file.display(),
                 position = corruption.position, what = corruption.what,
-                "acked records are damaged: the partition is read-only up to them");
+                "acknowledged records are corrupt; the partition is read-only and ends before them");
             if partition.mark_corrupt(found.from) {
                 drop(shard.backend.spawn(shard.clone().checkpoint_corruption(partition)));
             }
@@ -134,15 +137,16 @@ impl<B: IoBackend> Shard<B> {
 
     async fn checkpoint_corruption(self: Rc<Self>, partition: Rc<Partition<B>>) {
         if let Err(error) = self.log.checkpoint(&partition.log, &*self).await {
-            // The spreader meets the same disk and ends the process if it must; the next read finds the damage again.
-            tracing::error!(group = partition.raft_group().0, %error, "damage is not remembered over a restart");
+            // The segment flusher uses the same disk and stops the process if necessary. The next read finds
+            // the corruption again.
+            tracing::error!(group = partition.raft_group().0, %error, "failed to checkpoint the corruption mark; it will not survive a restart");
         }
     }
 
-    /// The first record of `time` or later, or one of the special times.
+    /// Finds the first record with a timestamp of at least `time`, or resolves a special timestamp.
     ///
     /// # Errors
-    /// [`Code::InvalidRequest`] for an unknown special time, or what the read of an index says.
+    /// [`Code::InvalidRequest`] for an unknown special timestamp, or the error of an index read.
     pub async fn offset_for_time(
         self: &Rc<Self>,
         partition: &Rc<Partition<B>>,
@@ -155,7 +159,8 @@ impl<B: IoBackend> Shard<B> {
             _ if time < TIME_MAX => Err(Error::new(
                 Code::InvalidRequest,
                 format!(
-                    "no such special time: {time}; known are -1 latest, -2 earliest, -3 highest timestamp"
+                    "unknown special timestamp {time}; use -1 (latest), -2 (earliest) or -3 (highest \
+                     timestamp)"
                 ),
             )),
             _ => self.search_time(partition, time).await,
@@ -186,20 +191,21 @@ impl<B: IoBackend> Shard<B> {
                 return Ok(nothing);
             };
             match self.record_of_time(partition, offset, time).await {
-                // The log start has passed it while it was read: what is left may have that time too.
+                // The log start offset moved past it during the read; a remaining record may match too.
                 Err(error) if error.code == Code::OffsetOutOfRange && partition.log_start() > offset => {
                     from = partition.log_start();
                 }
                 Err(error) => return Err(error),
                 Ok(ControlFlow::Break(found)) => return Ok(found),
-                // `offset` is not below `from`, so each turn looks at less.
+                // `offset` is not below `from`, so the range shrinks in each iteration.
                 Ok(ControlFlow::Continue(behind)) => from = behind.max(offset.plus(1)),
             }
         }
     }
 
-    /// The first record of a time in the batch at `offset`, from there on; else where the batch ends: what is above the
-    /// log start may be older. A stamped batch answers as a whole: its records have one time.
+    /// Finds the first record at or after `offset` in its batch with at least this timestamp. Otherwise
+    /// returns the batch's end, since the matching records may be below the log start. A `LogAppendTime`
+    /// batch matches as a whole.
     async fn record_of_time(
         self: &Rc<Self>,
         partition: &Rc<Partition<B>>,

@@ -1,5 +1,6 @@
-//! A replica whose journal is damaged may have forgotten what it acked and how it voted, so it never takes part again. Where the
-//! others go on without it, the metadata give its place to a new one. Its files must not go before they say so.
+//! Replacement of corrupt replicas. A replica with a corrupt journal may have forgotten its acknowledgements
+//! and votes, so it never participates again. If the other replicas have a leader, the controller replaces it
+//! with a new one. Its files must stay until the metadata says so.
 
 use super::Shard;
 use crate::metadata::Command;
@@ -8,12 +9,13 @@ use flumen_log::superblock::Feature;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A leader that counted on a damaged replica for its majority has stepped down after this long.
+/// A leader whose majority depended on a corrupt replica steps down within this time.
 const STEP_DOWN_TIMEOUT: Duration = Duration::from_secs(4);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl<B: IoBackend> Shard<B> {
-    /// Wishes for a new replica in the place of each that the start has found damaged, as soon as the others have a leader.
+    /// Requests a replacement for each replica that recovery found corrupt, as soon as the other replicas
+    /// have a leader.
     pub(crate) async fn replace_corrupt_replicas(self: Rc<Self>, propose: impl Fn(Command)) {
         let mut corrupt = self.partitions();
         corrupt.retain(|one| one.driver.borrow().is_none() && !one.other_replicas().is_empty());

@@ -1,4 +1,5 @@
-//! What a shard tells the controller of its replicas; and how one of them goes on alone when a person has given the others up.
+//! Replica reports for the controller, and forced reconfiguration after an operator has declared the other
+//! replicas lost.
 
 use super::Shard;
 use crate::raft_replica::{RaftReplica, Role};
@@ -8,18 +9,18 @@ use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
 use flumen_replication::Driver;
 use std::time::Duration;
 
-/// So many groups are looked at before others have their turn on this core.
+/// A scan yields the core after this many partitions.
 const PARTITIONS_PER_YIELD: usize = 128;
-/// Between two steps of replicas that go on alone,
+/// The interval between the steps of a forced reconfiguration.
 const STEP_INTERVAL: Duration = Duration::from_millis(20);
-/// and for all of them.
+/// The timeout of a whole forced reconfiguration.
 const FORCE_RECONFIGURE_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl<B: IoBackend> Shard<B> {
-    /// What some of its replicas have.
+    /// Reports the state of the selected replicas.
     ///
     /// # Errors
-    /// The shard ends meanwhile.
+    /// The shard shuts down.
     pub async fn replica_report(&self, scope: Survey) -> Result<Vec<Holding>> {
         let state = self
             .internal_raft_groups()
@@ -41,10 +42,15 @@ impl<B: IoBackend> Shard<B> {
             self.backend.yield_now().await;
         }
         if scope == Survey::Moving {
-            // Others delete their copies on this word: no loss of power may bring a hole back.
+            // Other nodes delete their copies based on this report, so a power loss must not bring a gap
+            // back.
             self.log.written().await;
         }
-        if self.closing.get() { Err(Error::new(Code::Closed, "the node is closing")) } else { Ok(statuses) }
+        if self.closing.get() {
+            Err(Error::new(Code::Closed, "the node is shutting down"))
+        } else {
+            Ok(statuses)
+        }
     }
 
     fn replica_status(&self, replica: &dyn RaftReplica<B>) -> Holding {
@@ -76,11 +82,11 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Has replicas here go on as the only voters of their groups, with what they have and can still fetch. Each comes with the
-    /// records that nobody has. See [`Driver::seize`].
+    /// Makes replicas here the only voters of their Raft groups, with the data that they have or can still
+    /// fetch. Each is given with the offset ranges that no replica has. See [`Driver::force_reconfigure`].
     ///
     /// # Errors
-    /// It takes too long; it may be repeated.
+    /// A timeout; the call may be retried.
     pub async fn force_reconfigure(
         &self,
         abandoned: Vec<(RaftGroupId, Vec<(Offset, Offset)>)>,
@@ -90,7 +96,8 @@ impl<B: IoBackend> Shard<B> {
         raft_groups.iter().for_each(|raft_group| {
             tracing::warn!(
                 group = raft_group.0,
-                "a replica goes on alone by order: what only others had is lost"
+                "forced reconfiguration: this replica continues as the only voter; data that only \
+                 other replicas had is lost"
             )
         });
         self.catch_up.abandoned.borrow_mut().extend(abandoned);

@@ -1,5 +1,6 @@
-//! Groups at work: what drivers want written goes to the journal, what they want sent to the peers, and what is committed into
-//! logs and state machines. The same for partitions and state groups, alone or with replicas elsewhere.
+//! The Raft event loop of a shard: Readys go to the journal and to the peers, and committed entries go to
+//! logs and state machines. It is the same for partitions and internal Raft groups, with one replica or
+//! several.
 
 use super::Shard;
 use crate::controller::Controller;
@@ -14,20 +15,21 @@ use flumen_replication::{Driver, EntryKind, Message, Ready, ReplicaId, Term};
 use std::rc::Rc;
 
 impl<B: IoBackend> Shard<B> {
-    /// Where messages for replicas on other nodes and shards go; before, they are lost.
+    /// Connects the transport for Raft messages. Messages sent before this are dropped.
     pub fn connect_peers(&self, peers: Rc<dyn Peers>) {
         *self.peers.borrow_mut() = Some(peers);
     }
 
-    /// Takes a message from another replica of a group here. What follows from it is written and sent with the next
-    /// [`Shard::flush`], at the latest.
+    /// Handles a Raft message from another replica. The resulting writes and messages go out with the next
+    /// [`Shard::flush`] at the latest.
     pub fn receive(self: &Rc<Self>, raft_group: RaftGroupId, message: Message) {
-        // The leader has in memory no more of what this replica lacks.
+        // The entries that this replica needs have left the leader's memory.
         if message.is_snapshot() {
             return self.install_snapshot(raft_group, message);
         }
         let bytes = message.payload_bytes();
-        // Without room nothing is taken, and the leader sends again: a follower must not grow the journal.
+        // Drop entries while the journal is full, because a follower must not grow it. The leader resends
+        // them.
         if bytes > 0 && !(self.admits(2 * bytes) && self.accepts_batches(raft_group, &message)) {
             return;
         }
@@ -38,12 +40,12 @@ impl<B: IoBackend> Shard<B> {
             let (from, leads_in) = (message.from(), message.leader_term());
             if let Some(driver) = replica.driver().borrow_mut().as_mut() {
                 driver.step(message);
-                // One Ready is one append, and appends have a limit.
+                // A Ready is one journal append, whose size is limited.
                 if bytes > 0 {
                     self.take_readys(replica, driver);
                 }
             } else if let Some(term) = leads_in {
-                // A damaged replica takes nothing, and still knows who leads.
+                // A corrupt replica accepts nothing, but still tracks the leader.
                 self.catch_up.led_elsewhere.borrow_mut().insert(raft_group);
                 if (from, term) != replica.announced().get() {
                     self.announce_leader(replica, (from, term));
@@ -54,22 +56,22 @@ impl<B: IoBackend> Shard<B> {
         });
     }
 
-    /// Whether this replica can take a message's batches. What has none, such as a log start that moves, is taken from a full
-    /// disk too: it makes room.
+    /// Whether this replica can accept a message's batches. A message without batches, such as a log start
+    /// move, is accepted even on a full disk, because it frees space.
     fn accepts_batches(&self, raft_group: RaftGroupId, message: &Message) -> bool {
         let Some(largest) = message.batches().map(Bytes::len).max() else { return !self.closing.get() };
         if largest > self.batch_bytes_max {
             tracing::error!(
                 largest,
                 most = self.batch_bytes_max,
-                "a batch is too large for this node's journal"
+                "dropped a replicated batch that is too large for this node's journal"
             );
             return false;
         }
         !self.is_full_for(raft_group) && !self.closing.get()
     }
 
-    /// A piece of a group's log did not leave for a replica elsewhere.
+    /// Reports that an append or snapshot message could not be sent to a remote replica.
     pub fn on_send_failed(&self, raft_group: RaftGroupId, to: ReplicaId, was_snapshot: bool) {
         self.with_replica(raft_group, |replica| {
             if let Some(driver) = replica.driver().borrow_mut().as_mut() {
@@ -82,7 +84,7 @@ impl<B: IoBackend> Shard<B> {
         });
     }
 
-    /// Whatever was under way to a shard elsewhere may be lost.
+    /// Reports that messages in flight to a remote shard may be lost.
     pub fn on_link_down(&self, node: NodeId, shard: ShardId) {
         self.wake_all();
         let raft_groups: Vec<RaftGroupId> =
@@ -97,7 +99,7 @@ impl<B: IoBackend> Shard<B> {
                             driver.report_disconnected(id);
                             driver.wake();
                         } else if driver.leader() == Some(id) {
-                            // It may come back without knowing that it has led.
+                            // The leader may restart without knowing that it led.
                             driver.wake();
                         }
                     }
@@ -106,13 +108,13 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Where a group's driver is, in words: for whoever looks for a fault.
+    /// Describes a Raft group's driver, for debugging.
     pub fn describe_driver(&self, raft_group: RaftGroupId) -> String {
         let words = self.with_replica(raft_group, |replica| format!("{:?}", replica.driver().borrow()));
-        words.unwrap_or_else(|| format!("group {raft_group} is not here"))
+        words.unwrap_or_else(|| format!("Raft group {raft_group} has no replica here"))
     }
 
-    /// Looks at a group of this shard, whatever it is.
+    /// Accesses a replica of this shard, whether of a partition or of an internal Raft group.
     pub(super) fn with_replica<T>(
         &self,
         raft_group: RaftGroupId,
@@ -128,7 +130,7 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Has the next flush look at a group.
+    /// Queues a replica for the next flush.
     pub(crate) fn mark_dirty(&self, replica: &dyn RaftReplica<B>) {
         if !replica.dirty().replace(true) {
             self.dirty.borrow_mut().push(replica.log().raft_group());
@@ -136,7 +138,7 @@ impl<B: IoBackend> Shard<B> {
     }
 
     pub(super) fn write_ready(&self, replica: &dyn RaftReplica<B>) {
-        // With others, an answer of theirs may have committed something that is durable here already.
+        // A follower's response may have committed entries that are already durable here.
         if !is_sole_replica(replica.log()) {
             self.advance(replica, None);
             self.progress.notify_all();
@@ -163,7 +165,7 @@ impl<B: IoBackend> Shard<B> {
             while let Some(ready) = driver.take_ready() {
                 self.dispatch_ready(replica, ready);
             }
-            // Some followers lag behind what Raft has in memory.
+            // Serve followers that lag behind the entries in Raft's memory.
             let fetches = driver.take_fetches();
             if fetches.is_empty() {
                 return;
@@ -190,7 +192,7 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// A Ready is durable (or none is meant): what is committed is applied.
+    /// Applies committed entries, after marking the Ready with this `number` as durable, if one is given.
     pub(super) fn advance(&self, replica: &dyn RaftReplica<B>, number: Option<u64>) {
         if !self.may_apply(replica, number) {
             return;
@@ -218,7 +220,7 @@ impl<B: IoBackend> Shard<B> {
             driver.applied(last.index);
             if !is_sole_replica(log) {
                 if entries.iter().any(|entry| entry.kind == EntryKind::Conf) {
-                    // It may have been alone until now.
+                    // It may have been a sole replica, without a timer, until now.
                     self.start_timer(log.raft_group(), false);
                 }
                 self.take_readys(replica, driver);
@@ -238,12 +240,12 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Leadership may have come or gone: the group looks what that means for its clients, and others are told.
+    /// Updates a replica's role, and announces a leader change.
     pub(super) fn refresh_role(&self, replica: &dyn RaftReplica<B>, has_committed: bool) {
         let (role, leader) = {
             let driver = replica.driver().borrow();
             let state = replica.log().state();
-            // What is damaged is still read where it lies, unless others have it.
+            // A corrupt sole replica still serves reads, so it counts as the leader.
             let here = match is_sole_replica(replica.log()) {
                 true => (state.replica, state.hard_state.term),
                 false => replica.announced().get(),
@@ -265,7 +267,7 @@ impl<B: IoBackend> Shard<B> {
             ReplicaId::NONE => None,
             leader if leader == own => Some((self.node, self.id)),
             leader => match replica.location_of(leader) {
-                // The metadata that name it are still to come.
+                // This shard has not applied the metadata that names the leader yet.
                 None => return,
                 place => place,
             },
@@ -274,19 +276,19 @@ impl<B: IoBackend> Shard<B> {
         self.leadership_updates.add(Leadership { raft_group, leader: place, epoch: term.0 });
     }
 
-    /// Who leads the groups of this shard, as far as that has changed since the last call; waits until it has. Nothing when
-    /// the shard ends.
+    /// Waits for leader changes in this shard's Raft groups, and returns those since the last call. Empty at
+    /// shutdown.
     pub async fn next_leadership_updates(&self) -> Vec<Leadership> {
         self.leadership_updates.take(|| self.closing.get()).await
     }
 
-    /// Lets go of stored records below a log start that has moved, in the background.
+    /// Deletes the segments below a new log start offset, in the background.
     pub(super) fn log_start_moved(&self, moved: &Rc<RaftGroupLog<B>>, to: Offset) {
         let (log, moved) = (self.log.clone(), moved.clone());
-        // Nobody waits: what a crash leaves over is found and deleted at the next start.
+        // Nothing waits for this: the next start deletes whatever a crash leaves behind.
         drop(self.backend.spawn(async move {
             if let Err(error) = log.trim(&moved, to).await {
-                tracing::warn!(group = moved.raft_group().0, %error, "trimmed segments are not deleted yet");
+                tracing::warn!(group = moved.raft_group().0, %error, "failed to delete segments below the log start offset");
             }
         }));
     }

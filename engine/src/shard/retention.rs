@@ -68,7 +68,8 @@ pub(super) struct RetentionState {
 #[derive(Default)]
 struct ReplicaState {
     appends: AppendTimes,
-    /// Of a queue: the log start at the last search for expired batches, and the timestamp of the batch there.
+    /// For a queue: the log start at the last search for expired batches, and the timestamp of the batch
+    /// there.
     oldest: Option<(Offset, UnixMillis)>,
 }
 
@@ -180,7 +181,11 @@ impl<B: IoBackend> Shard<B> {
         if let Some(to) = to.filter(|to| *to > partition.log_start())
             && partition.propose_command(move_log_start_command(to)).is_ok()
         {
-            tracing::info!(group = partition.raft_group().0, to = to.0, "retention moves the log start");
+            tracing::info!(
+                group = partition.raft_group().0,
+                to = to.0,
+                "retention moved the log start offset"
+            );
             self.mark_dirty(partition);
         }
     }

@@ -1,5 +1,6 @@
-//! Replicas that leave a shard while their partitions live: they have moved away, or new ones take their places. It is a part of
-//! following the metadata, so that no birth comes between; and it never takes a replica that is newer than the order.
+//! Removal of replicas that were reassigned or replaced while their partition still exists. It runs as part
+//! of applying the metadata, so that no replica is created in between, and it never removes a replica newer
+//! than the retired one.
 
 use super::Shard;
 use super::apply_metadata::NewReplica;
@@ -12,13 +13,13 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Files that cannot be removed are tried again after this long.
+/// The retry interval for deleting files.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A partition by its group, and by the name of its files.
+/// A partition's Raft group id, and the topic and number that name its files.
 type PartitionKey = (RaftGroupId, TopicId, PartitionNumber);
 
-/// The order to delete a replica here, and whatever was here before it.
+/// A replica to delete from this shard, along with its predecessors here.
 pub(super) struct RetiredReplica {
     stored: PartitionKey,
     replica: ReplicaId,
@@ -31,7 +32,7 @@ impl RetiredReplica {
 }
 
 impl<B: IoBackend> Shard<B> {
-    /// What a view orders to be deleted here, and is not yet.
+    /// The replicas that a view retires on this shard and that are not deleted yet.
     pub(super) fn retired_in(&self, view: &MetadataView, before: &MetadataView) -> Vec<RetiredReplica> {
         let (mut discarded, partitions) = (self.discarded.borrow_mut(), self.partitions.borrow());
         discarded.retain(|(raft_group, id), _| {
@@ -69,7 +70,7 @@ impl<B: IoBackend> Shard<B> {
         Ok(())
     }
 
-    /// What the controller has yet to be told of that.
+    /// The command that reports newly deleted replicas to the controller, if there are any.
     pub(crate) fn take_discarded(&self) -> Option<Command> {
         let mut discarded = self.discarded.borrow_mut();
         let unreported = discarded
@@ -80,7 +81,8 @@ impl<B: IoBackend> Shard<B> {
             .map(|unreported| TopologyChange::Discarded(unreported).into())
     }
 
-    /// Removes the replicas whose places new ones take, and their files: a crash may have left those alone.
+    /// Removes the replicas that new ones replace, and their files, which a crash may have left without a
+    /// replica.
     pub(super) async fn remove_replaced(self: &Rc<Self>, new_replicas: &[NewReplica]) -> Result<()> {
         let joining = new_replicas.iter().filter(|new_replica| new_replica.joins());
         self.remove_all(
@@ -97,16 +99,19 @@ impl<B: IoBackend> Shard<B> {
             match old.corruption() {
                 Some(_) => tracing::warn!(
                     group = raft_group.0,
-                    "a damaged replica is deleted, and a new one is filled from the others"
+                    "deleting a corrupt replica; its replacement will be backfilled from the other replicas"
                 ),
-                None => tracing::info!(group = raft_group.0, "a replica that has moved away is deleted"),
+                None => tracing::info!(group = raft_group.0, "deleting a replica that was reassigned"),
             }
             old.has_left.set(true);
             self.remove_partition(
                 &old,
-                &Error::new(Code::NotLeader, "the replica has left this shard: refresh the metadata"),
+                &Error::new(
+                    Code::NotLeader,
+                    "the replica was moved off this shard; refresh metadata and retry",
+                ),
             );
-            // A fill has files of its own there.
+            // A running backfill has its own files in the directory.
             while self.catch_up.is_backfilling(*raft_group) {
                 self.backend.sleep(RETRY_INTERVAL / 100).await;
             }
@@ -123,7 +128,7 @@ impl<B: IoBackend> Shard<B> {
             drop(self.backend.spawn(async move {
                 log.empty_trash()
                     .await
-                    .inspect_err(|error| tracing::warn!(%error, "left-over files stay until the next start"))
+                    .inspect_err(|error| tracing::warn!(%error, "failed to delete leftover files; they stay until the next restart"))
             }));
         }
         Ok(())
@@ -133,10 +138,10 @@ impl<B: IoBackend> Shard<B> {
         while !self.closing.get() {
             match self.log.discard_partition(topic, number).await {
                 Ok(had_files) => return Ok(had_files),
-                Err(error) => tracing::error!(%error, "a replica's files cannot be removed yet"),
+                Err(error) => tracing::error!(%error, "failed to delete a replica's files; retrying"),
             }
             self.backend.sleep(RETRY_INTERVAL).await;
         }
-        Err(Error::new(Code::Closed, "the node is closing"))
+        Err(Error::new(Code::Closed, "the node is shutting down"))
     }
 }

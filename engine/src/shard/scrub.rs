@@ -1,5 +1,6 @@
-//! The scrubber reads all that a shard has stored, slowly and again and again. Nobody else reads a follower's records, nor old ones:
-//! their rot would be found when that copy is the last. What it finds is fetched back as when a reader meets it.
+//! The scrubber, which slowly and repeatedly reads everything that a shard stores. Nothing else reads a
+//! follower's records or old ones, so bit rot would otherwise be found only when that copy is the last.
+//! Corruption is repaired as if a consumer had found it.
 
 use super::Shard;
 use crate::raft_replica::is_sole_replica;
@@ -10,16 +11,18 @@ use flumen_model::{Offset, RaftGroupId};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The first pass begins after this part of the time between two: a node that is often started again is scrubbed too.
+/// The first pass starts after the scrub interval divided by this, so that a node that restarts often is
+/// scrubbed too.
 const FIRST_PASS_DIVISOR: u32 = 1_000;
-/// The least pause behind a piece, however small.
+/// The minimum pause after a chunk.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
-/// A replica that is being mended or filled is looked at again so often, and so many times in a row; then it waits for the next pass.
+/// The retry interval and limit for a replica that is being repaired or backfilled. After that it waits for
+/// the next pass.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const TRIES_MAX: u32 = 10;
 
 impl<B: IoBackend> Shard<B> {
-    /// Does what the head of this file says, until the shard ends. For nodes of a cluster.
+    /// Runs the scrubber until the shard shuts down. For cluster members only.
     pub async fn run_scrubber(self: Rc<Self>) {
         let every = Duration::from_millis(self.limits.scrub_interval_ms);
         let (mut pause, mut since) = (every / FIRST_PASS_DIVISOR, self.backend.now());
@@ -29,21 +32,21 @@ impl<B: IoBackend> Shard<B> {
                 continue;
             }
             (pause, since) = (every, self.backend.now());
-            // Damage in the only copy would make it read-only, and nothing could be done about it.
+            // Skip sole replicas: corruption would make them read-only, and could not be repaired.
             let replicated = self.partitions().into_iter().filter(|one| !is_sole_replica(&one.log));
             let mut ends: Vec<_> = replicated.map(|one| (one.raft_group(), one.high_watermark())).collect();
-            // Passes that are cut short leave out others each time.
+            // Start at a random partition, so that interrupted passes do not always skip the same ones.
             let first = self.backend.entropy() as usize % ends.len().max(1);
             ends.rotate_left(first);
             let mut bytes = 0;
             for (raft_group, end) in ends {
                 bytes += self.scrub(raft_group, end).await;
             }
-            tracing::info!(shard = self.id.0, bytes, "stored records were read and checked");
+            tracing::info!(shard = self.id.0, bytes, "scrub pass finished");
         }
     }
 
-    /// Reads a partition up to an offset, and says how many bytes that were.
+    /// Reads a partition up to an offset, and returns the number of bytes read.
     async fn scrub(self: &Rc<Self>, raft_group: RaftGroupId, end: Offset) -> u64 {
         let (mut next, mut tries, mut bytes) = (Offset(0), 0, 0);
         let budget = ReadBudget::idle(BACKFILL_CHUNK_BYTES);

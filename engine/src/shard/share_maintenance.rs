@@ -1,5 +1,5 @@
-//! What nobody asks for of share groups is done in the background: records that are kept for too long come back, those that are
-//! given up are found for their dead letters, and a queue's log start follows what is settled.
+//! Background work for share groups: releasing expired locks, finding records for the dead-letter topic, and
+//! moving a queue's log start offset past acknowledged records.
 
 use super::Shard;
 use crate::groups::Now;
@@ -16,15 +16,15 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How often it is looked after partitions of which somebody has records.
+/// The maintenance interval for partitions with acquired records.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Partitions that are looked after.
+/// The partitions that need maintenance.
 #[derive(Default)]
 pub(super) struct ShareMaintenance {
     raft_groups: RefCell<BTreeSet<RaftGroupId>>,
     more: Notify,
-    /// Records may wait for their dead letters.
+    /// Notified when records may be waiting to be dead-lettered.
     dead_letters_pending: Notify,
 }
 
@@ -41,17 +41,17 @@ impl ShareMaintenance {
     }
 }
 
-/// Records that are given up, and wait for their dead letters.
+/// A range of records that must be written to the dead-letter topic.
 pub struct DeadLetterRange<B: IoBackend> {
     /// Their partition.
     pub partition: Rc<Partition<B>>,
-    /// The share group that has given them up.
+    /// The share group that rejected them or exceeded their delivery limit.
     pub share: Box<str>,
     /// The records.
     pub range: Range<Offset>,
-    /// How often they were delivered.
+    /// Their delivery count.
     pub deliveries: u8,
-    /// Why they are given up.
+    /// Why they are dead-lettered.
     pub reason: DeadLetterReason,
 }
 
@@ -69,7 +69,7 @@ impl<B: IoBackend> Shard<B> {
     ) -> Result<()> {
         self.mark_dirty(&**partition);
         self.flush();
-        let closing = || Err(Error::new(Code::Closed, "the node is closing"));
+        let closing = || Err(Error::new(Code::Closed, "the node is shutting down"));
         receiver.receive().await.unwrap_or_else(closing)
     }
 
@@ -89,7 +89,7 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Looks after partitions of which somebody has records, until the shard ends.
+    /// Maintains the partitions with acquired records until the shard shuts down.
     pub(super) async fn run_share_maintenance(&self) {
         while !self.closing.get() {
             if self.share_maintenance.raft_groups.borrow().is_empty() {
@@ -113,7 +113,7 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Whoever begins to lead looks after what the one before it has left.
+    /// Schedules maintenance, so that a new leader finishes what the previous one left.
     pub(super) fn schedule_share_maintenance(&self, partition: &Partition<B>) {
         if partition.is_serving() && (!partition.share_names().is_empty() || partition.needs_measuring()) {
             self.share_maintenance.add(partition.raft_group());
@@ -141,7 +141,7 @@ impl<B: IoBackend> Shard<B> {
         self.log.is_full() && !(self.log.has_margin() && is_dead_letter_topic())
     }
 
-    /// Whether it is to be looked after once more.
+    /// Maintains one partition, and returns whether it needs another round.
     fn maintain(&self, partition: &Partition<B>) -> bool {
         let mut is_used = false;
         for share in partition.share_names() {
@@ -153,7 +153,7 @@ impl<B: IoBackend> Shard<B> {
                 });
             let (Ok(_), Ok(Some((has_some, has_dead, is_passed)))) = (gone, state) else { return false };
             is_used |= has_some || is_passed;
-            // What was deleted is nobody's any more, and no dead letter is owed for it.
+            // Deleted records are no longer acquired, and need no dead letter.
             if is_passed && partition.propose_states(&share, Vec::new()).is_err() {
                 return false;
             }
@@ -201,10 +201,11 @@ impl<B: IoBackend> Shard<B> {
         })
     }
 
-    /// Settles the first records of `dead` if they were deleted, or lost in a repair: there is nothing to write.
+    /// Acknowledges the first records of `dead` if they were deleted, or lost in a repair: there is nothing
+    /// to write.
     ///
     /// # Errors
-    /// [`Code::ReadFailed`] if they were not; otherwise as [`Shard::settle_lent`].
+    /// [`Code::ReadFailed`] if they were not; otherwise as [`Shard::acknowledge`].
     pub async fn skip_lost_dead_letters(&self, dead: &DeadLetterRange<B>) -> Result<()> {
         let first = dead.range.start;
         match dead.partition.gap_end(first).max(dead.partition.log_start()) {
@@ -213,10 +214,10 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// The dead letters of records are durable up to an offset: now they are settled.
+    /// Acknowledges the records up to `to`, once their dead letters are durable.
     ///
     /// # Errors
-    /// As [`Shard::settle_lent`].
+    /// As [`Shard::acknowledge`].
     pub async fn complete_dead_letters(&self, dead: &DeadLetterRange<B>, to: Offset) -> Result<()> {
         let states = vec![(dead.range.start..to.min(dead.range.end), RecordState::Acknowledged)];
         let partition = &dead.partition;

@@ -1,5 +1,6 @@
-//! A replica that was away for long takes the newest point of another one in place of entries that nobody has in memory any
-//! more. From then on it follows like everybody. The records that it passes by so come later.
+//! Snapshot installation. A replica that is too far behind for the entries in the leader's memory installs
+//! the leader's latest snapshot, and then replicates normally. The records that it skipped are backfilled
+//! later.
 
 use super::Shard;
 use crate::controller::Controller;
@@ -16,41 +17,43 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// So long an answer is waited for.
+/// The timeout of a snapshot or backfill request.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// A disk that could not take a point is asked again after this long.
+/// The retry interval after a snapshot failed to be written.
 const WRITE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How far a replica is that begins anew.
+/// The progress of a snapshot installation.
 enum SnapshotInstall {
-    /// It has asked for a point.
+    /// The snapshot was requested.
     Requested,
-    /// The point is on its way into the journal: nothing else of the group is written or applied.
+    /// The snapshot is being written to the journal. Nothing else of the Raft group is written or applied.
     Writing,
-    /// It is queued as a part of the Ready of this number. Once that is durable, this is the state machine.
+    /// It is queued as part of the Ready with this number. Once that is durable, these bytes become the state
+    /// machine.
     Queued(u64, Bytes),
 }
 
-/// What the replicas of a shard take from others beside messages.
+/// The state of a shard's snapshot installs and backfills.
 #[derive(Default)]
 pub(crate) struct CatchUpState {
     pub(super) sources: RefCell<Option<Rc<dyn CatchUpSource>>>,
     installs: RefCell<BTreeMap<RaftGroupId, SnapshotInstall>>,
     installed: Cell<u64>,
-    /// Groups without all of their records.
+    /// Raft groups whose replica here is missing records.
     pub(super) incomplete: RefCell<BTreeSet<RaftGroupId>>,
-    /// Groups whose replica here is damaged, and has lately heard from a leader.
+    /// Raft groups whose replica here is corrupt and has recently received a message from a leader.
     pub(super) led_elsewhere: RefCell<BTreeSet<RaftGroupId>>,
-    /// Missing records that nobody has any more, and a person has given up.
+    /// Missing ranges that no replica has, and whose loss an operator has accepted.
     pub(super) abandoned: RefCell<BTreeMap<RaftGroupId, Vec<(Offset, Offset)>>>,
-    /// For each [`Lane`](super::fill::Lane) the group that is being filled, or was last; and whether one is.
+    /// Per [`BackfillLane`](super::backfill::BackfillLane): the current or last Raft group, and whether a
+    /// backfill is running.
     pub(super) lanes: [Cell<(RaftGroupId, bool)>; 3],
-    /// When the pieces that were fetched so far have had their time.
+    /// When the rate limit allows the next chunk.
     pub(super) paced_until: Cell<Mono>,
 }
 
 impl CatchUpState {
-    /// The state machine that a log has begun anew with, and that is not durable yet.
+    /// The state machine of a snapshot that is queued but not durable yet.
     pub(super) fn pending_state_machine(&self, raft_group: RaftGroupId) -> Option<Bytes> {
         match self.installs.borrow().get(&raft_group) {
             Some(SnapshotInstall::Queued(_, machine)) => Some(machine.clone()),
@@ -73,7 +76,8 @@ impl CatchUpState {
         self.lanes.iter().any(|lane| lane.get() == (raft_group, true))
     }
 
-    /// The front of a missing range, as far as it is all given up or all to be had; and whether it is given up.
+    /// The end of the first part of a missing range that is either wholly abandoned or wholly available, and
+    /// whether it is abandoned.
     pub(super) fn next_chunk(&self, raft_group: RaftGroupId, (from, to): (Offset, Offset)) -> (Offset, bool) {
         let given_up = self.abandoned.borrow();
         match given_up.get(&raft_group).and_then(|ranges| ranges.iter().find(|(_, end)| *end > from)) {
@@ -83,7 +87,7 @@ impl CatchUpState {
         }
     }
 
-    /// A group is gone; it may come back as another replica.
+    /// Forgets a removed replica. Its Raft group may return with a new one.
     pub(super) fn forget(&self, raft_group: RaftGroupId) {
         self.installs.borrow_mut().remove(&raft_group);
         self.incomplete.borrow_mut().remove(&raft_group);
@@ -92,21 +96,21 @@ impl CatchUpState {
 }
 
 impl<B: IoBackend> Shard<B> {
-    /// Where replicas here ask for what they lack; before, one that lacks much stays behind.
+    /// Connects the source of snapshots and records. Until then, a replica that is far behind stays behind.
     pub fn connect_sources(&self, sources: Rc<dyn CatchUpSource>) {
         *self.catch_up.sources.borrow_mut() = Some(sources);
     }
 
-    /// How often a replica here began anew with another one's point since the start.
+    /// The number of snapshots installed since the start.
     pub fn snapshots_installed(&self) -> u64 {
         self.catch_up.installed.get()
     }
 
-    /// The applied state of a group, for another replica of it: the bytes of a checkpoint without records, as in
-    /// `FORMAT-groups.md`.
+    /// A snapshot of a Raft group's applied state, for another replica: the bytes of a checkpoint without
+    /// records, as in `FORMAT-groups.md`.
     ///
     /// # Errors
-    /// [`Code::NotReady`] of a replica that has none to give, or is not here.
+    /// [`Code::NotReady`] if there is no replica here, or it has no usable state.
     pub async fn snapshot(&self, raft_group: RaftGroupId) -> Result<Bytes> {
         let log = self.with_replica(raft_group, |replica| {
             let is_available = replica.driver().borrow().is_some() && !self.catch_up.is_writing(raft_group);
@@ -118,7 +122,7 @@ impl<B: IoBackend> Shard<B> {
                 format!("group {raft_group} has no state to give here: ask another replica"),
             )
         })?;
-        // One instant: state and machine belong together.
+        // Capture both without yielding: the log state and the state machine must match.
         let mut state = RaftGroupState {
             segments: Bytes::new(),
             holes: Vec::new(),
@@ -139,8 +143,9 @@ impl<B: IoBackend> Shard<B> {
         Ok(state.encode())
     }
 
-    /// A leader has nothing more in memory of what a replica here lacks, and says so with the point where its log begins. A
-    /// newer one is asked for, and takes that one's place.
+    /// Handles a snapshot message, which the leader sends when the entries that this replica needs have left
+    /// its memory. The message only carries the leader's log start, so a newer snapshot is fetched and used
+    /// instead.
     pub(super) fn install_snapshot(self: &Rc<Self>, raft_group: RaftGroupId, message: Message) {
         let place = self.with_replica(raft_group, |replica| replica.location_of(message.from())).flatten();
         let sources = self.catch_up.sources.borrow().clone();
@@ -152,8 +157,8 @@ impl<B: IoBackend> Shard<B> {
         let this = self.clone();
         drop(self.backend.spawn(async move {
             if let Err(error) = this.install_from(place, &*sources, raft_group, message).await {
-                // The leader says so again.
-                tracing::warn!(group = raft_group.0, %error, "a replica stays behind for now");
+                // The leader will send the message again.
+                tracing::warn!(group = raft_group.0, %error, "failed to install a snapshot; the replica stays behind until the leader retries");
             }
             let mut installs = this.catch_up.installs.borrow_mut();
             if !matches!(installs.get(&raft_group), Some(SnapshotInstall::Queued(..))) {
@@ -170,11 +175,11 @@ impl<B: IoBackend> Shard<B> {
         message: Message,
     ) -> Result<()> {
         let snapshot = timeout(&self.backend, REQUEST_TIMEOUT, sources.snapshot(place, raft_group)).await;
-        let snapshot = snapshot.map_err(|_| Error::new(Code::NotReady, "the leader does not answer"))??;
+        let snapshot = snapshot.map_err(|_| Error::new(Code::NotReady, "the leader does not respond"))??;
         let bytes = snapshot.len();
         let state = RaftGroupState::decode(snapshot, raft_group)?;
         if !self.admits(bytes.min(WRITE_GROUP_BYTES_MAX)) {
-            return Err(Error::new(Code::Busy, "the journal has no room for a new beginning"));
+            return Err(Error::new(Code::Busy, "the journal has no capacity for the snapshot"));
         }
         let stepped = self.with_replica(raft_group, |replica| self.step_snapshot(replica, message, &state));
         match stepped.transpose()?.flatten() {
@@ -183,7 +188,8 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    /// Gives the point to the driver. Nothing comes back when the log reaches there already, or somebody else leads.
+    /// Passes the snapshot to the driver. Returns `None` if the log already reaches that point or the leader
+    /// has changed.
     fn step_snapshot(
         &self,
         replica: &dyn RaftReplica<B>,
@@ -192,11 +198,11 @@ impl<B: IoBackend> Shard<B> {
     ) -> Result<Option<(Rc<RaftGroupLog<B>>, Ready)>> {
         let log = replica.log();
         if (log.state().topic, log.state().partition) != (state.topic, state.partition) {
-            return Err(Error::new(Code::Corrupt, "the leader gave the state of another partition"));
+            return Err(Error::new(Code::Corrupt, "the leader sent a snapshot of another partition"));
         }
-        // A full disk gets room by what the new log start lets go of, and else no longer log.
+        // On a full disk, install only a snapshot whose log start offset frees space.
         if self.log.is_full() && !log.raft_group().is_state() && state.log_start <= log.log_start() {
-            return Err(Error::new(Code::DiskFull, "the disk is full: delete topics, or give it more room"));
+            return Err(Error::new(Code::DiskFull, "the disk is full; delete topics or add space"));
         }
         replica.prepare(&state.machine, &self.limits)?;
         let mut driver = replica.driver().borrow_mut();
@@ -227,8 +233,8 @@ impl<B: IoBackend> Shard<B> {
         while let Err(error) =
             self.log.install(log, ready.number, &ready.write, snapshot.clone(), &**self).await
         {
-            // The driver waits for this one write, and for nothing else.
-            tracing::error!(group = raft_group.0, %error, "a replica cannot begin anew yet");
+            // The driver makes no progress until this write succeeds.
+            tracing::error!(group = raft_group.0, %error, "failed to write a snapshot; retrying");
             self.backend.sleep(WRITE_RETRY_INTERVAL).await;
             if self.closing.get() {
                 return Err(error);
@@ -242,8 +248,8 @@ impl<B: IoBackend> Shard<B> {
         Ok(())
     }
 
-    /// Whether what is durable of a group may be applied; not while its log begins anew. When that is durable its state machine
-    /// begins anew too.
+    /// Whether a replica's durable entries may be applied: not while a snapshot is being installed. Once the
+    /// snapshot is durable, this also replaces the state machine.
     pub(super) fn may_apply(&self, replica: &dyn RaftReplica<B>, number: Option<u64>) -> bool {
         if self.catch_up.installs.borrow().is_empty() {
             return true;
@@ -258,7 +264,7 @@ impl<B: IoBackend> Shard<B> {
         self.catch_up.installed.set(self.catch_up.installed.get() + 1);
         replica.install_prepared();
         let (raft_group, next) = (log.raft_group().0, log.high_watermark().0);
-        tracing::info!(group = raft_group, next, "a replica that was away has begun anew");
+        tracing::info!(group = raft_group, next, "installed snapshot; older records will be backfilled");
         self.log_start_moved(log, log.log_start());
         if log.raft_group() == RaftGroupId::METADATA {
             self.controller.iter().for_each(Controller::publish);

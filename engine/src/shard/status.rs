@@ -1,5 +1,5 @@
-//! How a shard's groups stand in the cluster: what it leads, what nobody leads, and who lags behind. Looks at all groups: for
-//! people and metrics.
+//! The replication status of a shard: leader counts, leaderless partitions and lagging replicas. It scans all
+//! Raft groups, so it is for status commands and metrics only.
 
 use super::Shard;
 use super::backfill::blocks_partition;
@@ -14,22 +14,23 @@ use std::collections::BTreeMap;
 /// Partitions that a scan visits before it yields the core.
 const SCAN_PARTITIONS: usize = 128;
 
-/// See the head of this file.
+/// The replication status of one shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShardStatus {
     /// Partitions that are led here.
     pub leads: usize,
-    /// Those of them that are available: the leader has all records and hears from a majority.
+    /// Those of them that are available: the leader has all records and a majority responds.
     pub available: usize,
     /// Partitions with a replica here that have no leader, or are led here by a replica that cannot serve before its backfill ends.
     pub leaderless: usize,
     /// Replicas here that are still copying records from other nodes.
     pub catching_up: usize,
-    /// By node: its replicas of the Raft groups led here that lack committed entries or are out of sync.
+    /// By node: its replicas of the Raft groups led here that are missing committed entries or are out of
+    /// sync.
     pub behind: BTreeMap<NodeId, ReplicaLag>,
-    /// Heartbeats and their answers that have left since the start.
+    /// Heartbeats and heartbeat responses sent since the start.
     pub heartbeats: u64,
-    /// On shard 0, whether it leads the metadata.
+    /// On shard 0, whether this node is the active controller.
     pub controls: Option<bool>,
     /// On shard 0, whether this node knows of no controller.
     pub lacks_controller: bool,
@@ -39,19 +40,20 @@ pub struct ShardStatus {
     pub clock_skew_ms: Option<i64>,
 }
 
-/// Replicas that lack something.
+/// The lagging replicas of one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaLag {
-    /// How many.
+    /// Their number.
     pub replicas: usize,
-    /// How many of them are out of sync: silent, lagging by over an election timeout, copying records, or on a full or slow disk.
+    /// How many of them are out of sync: unresponsive, lagging by over an election timeout, copying records,
+    /// or on a full or slow disk.
     pub out_of_sync: usize,
-    /// The most entries that one of them lacks.
+    /// The largest lag, in entries.
     pub entries_max: u64,
 }
 
 impl<B: IoBackend> Shard<B> {
-    /// How its groups stand now.
+    /// The current replication status.
     pub fn status(&self) -> ShardStatus {
         let mut status = ShardStatus { heartbeats: self.heartbeats.get(), ..ShardStatus::default() };
         self.partitions().iter().for_each(|partition| status.add(&**partition));
@@ -79,7 +81,7 @@ impl<B: IoBackend> Shard<B> {
                 let driver = partition.driver().borrow();
                 let Some(driver) = driver.as_ref().filter(|driver| driver.is_leader()) else { continue };
                 let node_of = |id| partition.location_of(id).map(|(node, _)| node);
-                // A replica that moves between two shards of one node is there twice.
+                // A replica that moves between two shards of one node appears twice.
                 let is_out = |node: &NodeId| !driver.caught_up().any(|id| node_of(id) == Some(*node));
                 let nodes = followers(driver).filter_map(node_of).filter(is_out);
                 found.extend(nodes.map(|node| (partition.raft_group(), node)));
@@ -89,7 +91,7 @@ impl<B: IoBackend> Shard<B> {
         found
     }
 
-    /// The nodes that vote on the metadata now, as far as this shard has them.
+    /// The current voters of the metadata Raft group; empty except on shard 0.
     pub fn voters(&self) -> Vec<NodeId> {
         let voters = self
             .controller
@@ -100,7 +102,7 @@ impl<B: IoBackend> Shard<B> {
         nodes
     }
 
-    /// The node that leads a group, as its replica here knows.
+    /// The node that leads a Raft group, according to its replica here.
     pub fn leader_of(&self, raft_group: RaftGroupId) -> Option<NodeId> {
         self.with_replica(raft_group, |replica| {
             let driver = replica.driver().borrow();
@@ -131,7 +133,7 @@ impl ShardStatus {
         for id in followers(driver) {
             let matched = driver.matched(id).map_or(0, |matched| matched.0);
             let lacks = driver.commit().0.saturating_sub(matched);
-            // A replica that installed a snapshot has every entry, and still lacks the older records.
+            // A replica that installed a snapshot has every entry, but is still missing the older records.
             let is_out = !driver.caught_up().any(|member| member == id);
             if let Some((node, _)) = replica.location_of(id).filter(|_| lacks > 0 || is_out) {
                 let behind = self.behind.entry(node).or_default();

@@ -1,4 +1,5 @@
-//! How a shard of a cluster follows the metadata: it waits for leaders, but not for ever, and lets go only of what was deleted.
+//! Tests of how a shard applies metadata: it waits for leaders with a timeout, and removes only what was
+//! deleted.
 
 use super::common::*;
 use bytes::BytesMut;
@@ -17,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// The metadata of a cluster, or of a node that is alone.
+/// The metadata of a cluster or of a standalone node.
 struct TestMetadata(Metadata, u64);
 
 impl TestMetadata {
@@ -76,7 +77,7 @@ async fn open(backend: &MemBackend) -> Rc<Shard<MemBackend>> {
     shard
 }
 
-/// Old records that no default keeps, so many that they go to a file.
+/// Writes records that are older than any default retention, and enough of them to reach a segment file.
 async fn fill(backend: &MemBackend, shard: &Shard<MemBackend>, topic: &Topic) {
     let partition = shard.partition(topic.partitions[0].raft_group).unwrap();
     for _ in 0..8 {
@@ -97,7 +98,7 @@ fn files_of(world: &MemWorld, topic: &Topic) -> usize {
 }
 
 #[test]
-fn what_the_clusters_metadata_do_not_know_stays_and_what_they_had_deleted_goes() {
+fn a_partition_unknown_to_the_metadata_is_kept_and_a_deleted_one_is_removed() {
     let mut metadata = TestMetadata::cluster(1);
     let gone = metadata.create("gone");
     let mut older = TestMetadata(metadata.0.clone(), metadata.1);
@@ -116,7 +117,7 @@ fn what_the_clusters_metadata_do_not_know_stays_and_what_they_had_deleted_goes()
 
     older.run(Command::DeleteTopic { topic: gone.id });
     let view = older.0.view();
-    // Another topic gets the same group, since its number was forgotten.
+    // Another topic gets the same Raft group id, because the older metadata never assigned it.
     let other = older.create("another");
     let (raft_group, topic) = (kept.partitions[0].raft_group, kept.id);
     assert_eq!(other.partitions[0].raft_group, raft_group);
@@ -140,7 +141,7 @@ fn what_the_clusters_metadata_do_not_know_stays_and_what_they_had_deleted_goes()
 }
 
 #[test]
-fn a_node_that_is_alone_refuses_metadata_that_lack_what_is_there() {
+fn a_standalone_node_rejects_metadata_that_lacks_a_stored_partition() {
     run(MemMachine::new(formatted(), 1), |backend| async move {
         let mut metadata = TestMetadata::alone();
         let older = metadata.0.view();
@@ -148,18 +149,18 @@ fn a_node_that_is_alone_refuses_metadata_that_lack_what_is_there() {
         let shard = open(&backend).await;
         shard.apply_metadata(metadata.0.view()).await.unwrap();
         assert_eq!(shard.apply_metadata(older).await.unwrap_err().code, Code::Corrupt);
-        assert!(shard.partition(topic.partitions[0].raft_group).is_ok(), "nothing is let go of");
+        assert!(shard.partition(topic.partitions[0].raft_group).is_ok(), "nothing is removed");
     });
 }
 
 #[test]
-fn a_new_partition_is_waited_for_until_it_has_a_leader_or_five_seconds_are_over() {
+fn applying_a_view_waits_for_a_new_partitions_leader_for_at_most_five_seconds() {
     run(MemMachine::new(formatted(), 1), |backend| async move {
         let mut metadata = TestMetadata::cluster(3);
         let topic = metadata.create("orders");
         let shard = open(&backend).await;
         let began = backend.now();
-        // The other replicas are nowhere.
+        // The other replicas do not exist.
         shard.apply_metadata(metadata.0.view()).await.unwrap();
         let took = backend.now().since(began);
         assert!((5_000..5_200).contains(&took.as_millis()), "{took:?}");

@@ -1,4 +1,4 @@
-//! A shard that knows no topics yet: other shards of its node are still recovering.
+//! Test of a shard that has no metadata yet, because other shards of its node are still recovering.
 
 use super::common::*;
 use bytes::BytesMut;
@@ -11,7 +11,7 @@ use flumen_model::{NodeId, Offset, UnixMillis};
 use std::time::Duration;
 
 #[test]
-fn old_records_stay_until_the_shard_knows_how_long_their_topic_keeps_them() {
+fn old_records_are_kept_until_the_shard_knows_their_topics_retention() {
     let world = formatted();
     run(MemMachine::new(world.clone(), 1), |backend| async move {
         let [first, _] = start(&backend).await;

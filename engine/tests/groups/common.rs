@@ -1,4 +1,4 @@
-//! Two whole shards on one simulated core, and what members ask of them.
+//! Test fixture: two shards on one simulated core, and the requests that group members send.
 
 use bytes::Bytes;
 use flumen_engine::groups::*;
@@ -91,7 +91,8 @@ pub async fn start_with(backend: &MemBackend, limits: Limits) -> [Rc<Shard<MemBa
         }
     }));
     first.start_standalone(NODE, NODE, 2).await.unwrap();
-    // Two connections of shard 0: from elsewhere questions come through the node's router.
+    // Return shard 0 twice, as two connections. On a real node, the router forwards requests from other
+    // shards.
     [first.clone(), first]
 }
 
@@ -127,11 +128,11 @@ pub fn consumer(member: &str) -> JoinGroup {
 pub async fn join(shard: &Rc<Shard<MemBackend>>, member: &str) -> Result<Joined> {
     match shard.request(consumer(member)).await? {
         JoinResponse::Joined(joined) => Ok(joined),
-        JoinResponse::MemberIdRequired(id) => panic!("nobody asked for an id first: {id}"),
+        JoinResponse::MemberIdRequired(id) => panic!("no member id was required: {id}"),
     }
 }
 
-/// Syncs; a leader gives each member the number of the generation.
+/// Syncs; the leader assigns each member the generation number.
 pub async fn sync(shard: &Rc<Shard<MemBackend>>, joined: &Joined) -> Result<Bytes> {
     let share = Bytes::from(joined.generation.to_string());
     let assignments =

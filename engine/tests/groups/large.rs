@@ -1,4 +1,5 @@
-//! Many positions and many members: what the bounds are meant for, through checkpoints and crashes.
+//! Tests with many committed offsets and many members, at the intended limits, through checkpoints and
+//! crashes.
 
 use super::common::*;
 use bytes::Bytes;
@@ -16,7 +17,7 @@ use uuid::Uuid;
 const GROUPS: u64 = 20;
 const PARTITIONS: u32 = 10_000;
 
-/// Positions in every partition, with metadata as Kafka Streams keeps them.
+/// Offsets for every partition, with metadata like that of Kafka Streams.
 fn everywhere(group: u64, offset: u64) -> CommitOffsets {
     let entry = |partition| Entry {
         topic: TopicId(Uuid::from_u128(1)),
@@ -41,7 +42,7 @@ async fn check(shard: &Rc<Shard<MemBackend>>, group: u64, offset: u64) {
 }
 
 #[test]
-fn twenty_groups_on_ten_thousand_partitions_outlive_the_turns_of_the_journal_and_a_crash() {
+fn twenty_groups_on_ten_thousand_partitions_survive_journal_wraparound_and_a_crash() {
     let world = formatted();
     run(MemMachine::new(world.clone(), 1), |backend| async move {
         let [first, _] = start(&backend).await;
@@ -69,7 +70,7 @@ fn twenty_groups_on_ten_thousand_partitions_outlive_the_turns_of_the_journal_and
 }
 
 #[test]
-fn a_large_checkpoint_keeps_nobody_waiting_and_what_is_committed_meanwhile_is_kept() {
+fn a_large_checkpoint_does_not_block_commits_and_keeps_concurrent_ones() {
     let world = formatted();
     run(MemMachine::new(world.clone(), 1), |backend| async move {
         let [first, _] = start(&backend).await;
@@ -96,7 +97,7 @@ fn a_large_checkpoint_keeps_nobody_waiting_and_what_is_committed_meanwhile_is_ke
             first.request(small).await.unwrap();
             (offset, longest) = (offset + 1, longest.max(took(asked)));
         }
-        assert!(offset > 20, "the checkpoint lets others in between: {offset}");
+        assert!(offset > 20, "the checkpoint must yield to commits: {offset}");
         assert!(longest * 10 < took(began), "{longest:?} of {:?}", took(began));
         for group in 0..GROUPS {
             first.request(everywhere(group, 2)).await.unwrap();
@@ -112,7 +113,7 @@ fn a_large_checkpoint_keeps_nobody_waiting_and_what_is_committed_meanwhile_is_ke
 }
 
 #[test]
-fn a_commit_that_is_too_large_for_the_log_is_refused_and_harms_nobody() {
+fn a_commit_too_large_for_the_log_is_rejected_without_side_effects() {
     run(MemMachine::new(formatted(), 1), |backend| async move {
         let [first, _] = start(&backend).await;
         let mut large = everywhere(0, 0);
@@ -124,7 +125,7 @@ fn a_commit_that_is_too_large_for_the_log_is_refused_and_harms_nobody() {
     });
 }
 
-/// As Java's consumers join: two protocols, each with the names of a hundred topics.
+/// A join like that of a Java consumer: two protocols, each with a hundred topic names.
 fn reader_of_many_topics(member: &str) -> JoinGroup {
     let mut metadata = vec![0, 1, 0, 0, 0, 100];
     for topic in 0..100 {
@@ -141,7 +142,7 @@ fn reader_of_many_topics(member: &str) -> JoinGroup {
 }
 
 #[test]
-fn a_thousand_members_share_ten_thousand_partitions_and_go_on_after_a_crash() {
+fn a_thousand_members_share_ten_thousand_partitions_and_continue_after_a_crash() {
     let world = formatted();
     let told = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
     let members = told.clone();
@@ -159,7 +160,7 @@ fn a_thousand_members_share_ten_thousand_partitions_and_go_on_after_a_crash() {
         }
         let syncs = joined.iter().map(|one| {
             let (shard, one) = (first.clone(), one.clone());
-            // Ten partitions, as many names and numbers.
+            // The size of ten partitions' names and numbers.
             let share = Bytes::from(vec![7; 10 * 30]);
             let assignments = one.members.iter().map(|member| (member.member.to_string(), share.clone()));
             let request = SyncGroup {

@@ -1,4 +1,5 @@
-//! Consumer groups on whole shards of a simulated machine: what members were told holds after a crash at any moment.
+//! Tests of consumer groups on whole shards of a simulated machine: every response to a member still holds
+//! after a crash at any moment.
 #![allow(unreachable_pub, clippy::unwrap_used, clippy::disallowed_types)]
 
 mod apply_metadata;
@@ -14,19 +15,19 @@ use flumen_model::{Code, PartitionNumber, Result, TopicId};
 use std::sync::{Arc, Mutex};
 use uuid::Uuid;
 
-/// What the member was told until the crash.
+/// The responses that the member received before the crash.
 #[derive(Clone, Default)]
 struct SeedOnPanic {
     member: Option<Joined>,
-    /// Of the newest generation that was asked for: it may be durable without an answer.
+    /// The newest generation that was requested; it may be durable without a response.
     asked: i32,
     committed: Option<u64>,
-    /// Sent, perhaps durable.
+    /// The last offset sent, which may be durable.
     sent: u64,
 }
 
 #[test]
-fn a_member_goes_on_after_a_crash_at_any_moment_and_its_commits_are_kept() {
+fn a_member_continues_after_a_crash_at_any_moment_and_keeps_its_commits() {
     let mut went_on = 0;
     for seed in 0..12_u64 {
         let world = formatted();
@@ -34,12 +35,12 @@ fn a_member_goes_on_after_a_crash_at_any_moment_and_its_commits_are_kept() {
         for round in 0..4 {
             let ledger = told.clone();
             let client = move |backend: MemBackend| async move {
-                // The other core's connection asks over there, as a node's do.
+                // The second connection also sends to shard 0, as on a real node.
                 let [first, second] = start(&backend).await;
                 let before = ledger.lock().unwrap().clone();
                 let offset = committed(&first).await;
                 assert!(offset >= before.committed, "an acked commit is lost: {offset:?}");
-                assert!(offset.is_none_or(|offset| offset <= before.sent), "nobody sent that");
+                assert!(offset.is_none_or(|offset| offset <= before.sent), "this offset was never sent");
                 let mut member = before.member.clone();
                 if let Some(joined) = &before.member {
                     match heartbeat(&second, joined).await {
@@ -48,7 +49,7 @@ fn a_member_goes_on_after_a_crash_at_any_moment_and_its_commits_are_kept() {
                         }
                         Err(error) => {
                             assert_eq!(error.code, Code::IllegalGeneration, "{error}");
-                            assert!(before.asked > joined.generation, "a restart costs no rebalance");
+                            assert!(before.asked > joined.generation, "a restart must not cause a rebalance");
                             member = None;
                         }
                     }
@@ -79,7 +80,7 @@ fn a_member_goes_on_after_a_crash_at_any_moment_and_its_commits_are_kept() {
 }
 
 #[test]
-fn a_group_is_deleted_and_its_positions_are_when_nobody_reads() {
+fn a_group_and_its_offsets_can_be_deleted_once_it_is_empty() {
     run(MemMachine::new(formatted(), 3), |backend| async move {
         let [first, second] = start(&backend).await;
         let names = || vec!["a group/1".to_string(), "nobody".into()];
@@ -108,7 +109,7 @@ fn a_group_is_deleted_and_its_positions_are_when_nobody_reads() {
         assert_eq!(first.request(forget("nobody", &[3])).await.unwrap_err().code, Code::UnknownSubscription);
         for others in [&[][..], &[2, 4]] {
             assert_eq!(first.request(forget("a group/1", others)).await.unwrap(), [Ok(())]);
-            assert_eq!(committed(&first).await, Some(9), "nobody named its partition");
+            assert_eq!(committed(&first).await, Some(9), "its partition was not named");
         }
         assert_eq!(first.request(forget("a group/1", &[3])).await.unwrap(), [Ok(())]);
         assert_eq!(committed(&first).await, None);

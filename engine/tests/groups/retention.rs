@@ -1,4 +1,4 @@
-//! How long positions are kept that nobody uses: by the clock that the commits brought, across restarts.
+//! Tests of offset expiry, which uses the commits' timestamps and so continues across restarts.
 
 use super::common::*;
 use bytes::Bytes;
@@ -23,7 +23,7 @@ fn entry(topic: TopicId, offset: u64) -> Entry {
     Entry { topic, partition, offset, leader_epoch: 0, metadata: "".into() }
 }
 
-/// Commits as a consumer that belongs to no group.
+/// Commits as a consumer that is not a group member.
 async fn commit_alone(shard: &Rc<Shard<MemBackend>>, group: &str, is_native: bool) -> Result<()> {
     let (group, member) = (group.into(), String::new());
     let offsets = vec![entry(TopicId(Uuid::from_u128(1)), 9)];
@@ -40,7 +40,7 @@ fn set(names: &[&str]) -> BTreeSet<String> {
 }
 
 #[test]
-fn a_group_is_forgotten_long_after_its_last_member_and_never_before() {
+fn a_group_expires_one_retention_after_its_last_member_leaves() {
     run(MemMachine::new(formatted(), 3), |backend| async move {
         let [first, second] = start(&backend).await;
         let joined = join(&second, "").await.unwrap();
@@ -63,7 +63,7 @@ fn a_group_is_forgotten_long_after_its_last_member_and_never_before() {
 }
 
 #[test]
-fn consumers_that_never_join_are_forgotten_long_after_their_last_commit_and_native_subscriptions_never() {
+fn standalone_consumers_expire_after_their_last_commit_and_native_subscriptions_never_do() {
     run(MemMachine::new(formatted(), 3), |backend| async move {
         let [first, second] = start(&backend).await;
         for (name, is_native) in [("simple", false), ("simple/1", false), ("gone", false), ("native", true)] {
@@ -72,7 +72,7 @@ fn consumers_that_never_join_are_forgotten_long_after_their_last_commit_and_nati
         backend.sleep(seconds(150)).await;
         commit_alone(&second, "simple", false).await.unwrap();
         commit_alone(&second, "simple/1", false).await.unwrap();
-        // A tool for Kafka's groups moves a native subscription, which stays what it is.
+        // A Kafka tool commits to a native subscription, which stays native.
         commit_alone(&second, "native", false).await.unwrap();
         backend.sleep(seconds(150)).await;
         assert_eq!(
@@ -88,7 +88,7 @@ fn consumers_that_never_join_are_forgotten_long_after_their_last_commit_and_nati
 }
 
 #[test]
-fn restarts_do_not_begin_the_time_anew() {
+fn restarts_do_not_reset_the_expiry_time() {
     let world = formatted();
     run(MemMachine::new(world.clone(), 1), |backend| async move {
         let [first, _] = start(&backend).await;
@@ -101,7 +101,7 @@ fn restarts_do_not_begin_the_time_anew() {
         run(MemMachine::new(world.clone(), 2 + round), move |backend| async move {
             let [first, _] = start(&backend).await;
             let kept = if round < 3 { set(&["a group/1", "simple"]) } else { BTreeSet::new() };
-            // The member's session ends in the first round; 200 seconds later, or so, its group does.
+            // The member's session ends in the first round, and its group expires about 200 seconds later.
             backend.sleep(seconds(70)).await;
             if round != 2 {
                 assert_eq!(names(&first), kept, "round {round}");
@@ -112,7 +112,7 @@ fn restarts_do_not_begin_the_time_anew() {
 }
 
 #[test]
-fn groups_that_have_grown_old_while_the_node_was_off_get_a_while_to_come_back() {
+fn groups_that_expired_while_the_node_was_down_get_a_grace_period() {
     let world = formatted();
     run(MemMachine::new(world.clone(), 1), |backend| async move {
         commit_alone(&start(&backend).await[0], "simple", false).await.unwrap();
@@ -128,7 +128,7 @@ fn groups_that_have_grown_old_while_the_node_was_off_get_a_while_to_come_back() 
 }
 
 #[test]
-fn positions_in_a_topic_that_a_group_reads_no_more_are_forgotten_and_all_others_stay() {
+fn only_offsets_in_topics_that_a_group_no_longer_subscribes_to_expire() {
     run(MemMachine::new(formatted(), 3), |backend| async move {
         let [first, second] = start(&backend).await;
         let read = first.create_topic("read", 1, -1, []).await.unwrap().id;
@@ -165,7 +165,7 @@ fn positions_in_a_topic_that_a_group_reads_no_more_are_forgotten_and_all_others_
 }
 
 #[test]
-fn an_acked_commit_is_never_forgotten_with_what_was_there_before() {
+fn an_acknowledged_commit_never_expires_with_the_groups_older_state() {
     const GROUPS: u64 = 400;
     run(MemMachine::new(formatted(), 3), |backend| async move {
         let [first, _] = start(&backend).await;
@@ -174,7 +174,7 @@ fn an_acked_commit_is_never_forgotten_with_what_was_there_before() {
         for number in 0..GROUPS {
             commit_alone(&first, &name(number), false).await.unwrap();
         }
-        // Each group is used again, one after the other, around the moment at which all would go.
+        // Use each group again, one after another, around the moment when all would expire.
         let around = began.plus(seconds(240)).since(backend.now()) - Duration::from_millis(20);
         backend.sleep(around).await;
         assert_eq!(names(&first).len(), GROUPS as usize, "not yet");
@@ -187,7 +187,7 @@ fn an_acked_commit_is_never_forgotten_with_what_was_there_before() {
         for ack in acks {
             ack.await.unwrap();
         }
-        assert_eq!(names(&first).len(), GROUPS as usize, "they were used, and their users were told so");
+        assert_eq!(names(&first).len(), GROUPS as usize, "their commits were acknowledged");
         assert_eq!(first.request(DeleteGroups { groups: vec!["g0".into()] }).await.unwrap(), [Ok(())]);
         let refused = first.request(DeleteGroups { groups: vec!["g0".into()] }).await.unwrap();
         assert_eq!(refused[0].as_ref().unwrap_err().code, Code::UnknownSubscription);

@@ -1,22 +1,22 @@
-//! Nodes that were away: the newest point first, then every record that they missed.
+//! Tests of catch-up after an outage: the latest snapshot first, then a backfill of the missed records.
 
 use crate::cluster::NODES;
 use crate::some;
 use flumen_model::Offset;
 
 #[test]
-fn a_node_that_was_away_for_long_begins_anew_and_then_gets_every_record() {
+fn a_node_that_was_offline_for_long_installs_a_snapshot_and_backfills_every_record() {
     some(10, |cluster| async move {
         let topic = cluster.create_topic("orders", 1).await;
         let producers = cluster.produce_large(&topic, 3, 5_000);
         cluster.sleep(1, 1000).await;
         let offline = cluster.rng.draw(|rng| rng as usize % NODES);
         cluster.network.cut(offline, true, true);
-        // The others write more than they have memory for.
+        // The others write more than they keep in memory.
         cluster.sleep(4000, 6000).await;
         cluster.network.hold_records(true);
         cluster.network.heal();
-        // Meanwhile it takes what is new.
+        // Meanwhile it replicates new entries.
         cluster.sleep(0, 3000).await;
         cluster.network.hold_records(false);
         cluster.sleep(0, 1000).await;
@@ -24,13 +24,13 @@ fn a_node_that_was_away_for_long_begins_anew_and_then_gets_every_record() {
         cluster.verify(&topic, &written).await;
         assert!(
             cluster.network.shard(offline).unwrap().snapshots_installed() > 0,
-            "it was not away for long enough"
+            "it was not offline for long enough"
         );
     });
 }
 
 #[test]
-fn a_node_that_dies_again_and_again_on_its_way_back_is_whole_in_the_end() {
+fn a_node_that_crashes_repeatedly_during_catch_up_ends_up_complete() {
     some(10, |cluster| async move {
         let topic = cluster.create_topic("orders", 2).await;
         let producers = cluster.produce_large(&topic, 2, 5_000);
@@ -54,7 +54,7 @@ fn a_node_that_dies_again_and_again_on_its_way_back_is_whole_in_the_end() {
 }
 
 #[test]
-fn while_records_are_missing_a_replica_never_serves_and_what_others_have_is_enough() {
+fn a_replica_with_missing_records_never_serves_and_backfills_from_any_other() {
     some(10, |cluster| async move {
         let topic = cluster.create_topic("orders", 1).await;
         let producers = cluster.produce_large(&topic, 3, 5_000);
@@ -68,7 +68,7 @@ fn while_records_are_missing_a_replica_never_serves_and_what_others_have_is_enou
         while back.snapshots_installed() == 0 {
             cluster.sleep(0, 2).await;
         }
-        // Nobody but this one and another is left, which may have the shorter log.
+        // Only this node and one other remain, which may have the shorter log.
         let leader = cluster.leader_but(&topic, 0, offline).await;
         cluster.network.cut(leader, true, true);
         let back = match cluster.rng.draw(|rng| rng % 2 == 0) {
@@ -95,7 +95,7 @@ fn while_records_are_missing_a_replica_never_serves_and_what_others_have_is_enou
 }
 
 #[test]
-fn a_restarted_leader_needs_no_install_for_a_follower_that_is_a_little_behind() {
+fn a_restarted_leader_sends_no_snapshot_to_a_slightly_lagging_follower() {
     some(10, |cluster| async move {
         let topic = cluster.create_topic("orders", 1).await;
         let producers = cluster.produce(&topic, 2);
@@ -115,7 +115,7 @@ fn a_restarted_leader_needs_no_install_for_a_follower_that_is_a_little_behind() 
 }
 
 #[test]
-fn what_is_deleted_meanwhile_need_not_come_and_a_log_may_start_within_a_batch() {
+fn deleted_records_are_not_backfilled_and_a_log_may_start_within_a_batch() {
     some(10, |cluster| async move {
         let topic = cluster.create_topic("orders", 1).await;
         let (offline, records) = cluster.rng.draw(|rng| (rng as usize % NODES, 2 + rng / 8 % 6));
@@ -127,7 +127,7 @@ fn what_is_deleted_meanwhile_need_not_come_and_a_log_may_start_within_a_batch() 
         for _ in 0..100 {
             cluster.append_many(&topic, records as usize, 5000).await;
         }
-        // From within what it has to within what it lacks.
+        // Trim to anywhere from the records that it has to those that it is missing.
         let first = cluster.rng.draw(|rng| rng % (60 * records));
         cluster.trim(&topic, Offset(first)).await;
         cluster.network.heal();

@@ -1,4 +1,4 @@
-//! Three nodes with one shard each, formed at once, and what a test asks of them.
+//! Test fixture: a cluster of three nodes with one shard each.
 
 use crate::network::{Network, Rng};
 use crate::node::{Node, directory, id};
@@ -18,19 +18,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub const NODES: usize = 3;
-/// All logs are equal so long after everything is well again.
+/// All logs must be equal this long after the last fault.
 const HEALED_WITHIN: Duration = Duration::from_secs(30);
 
 pub struct Cluster {
     pub rng: Rng,
     pub network: Rc<Network>,
     pub nodes: Vec<Node>,
-    /// Records of [`Cluster::append`].
+    /// The number of records that [`Cluster::append`] has written.
     appended: Cell<usize>,
 }
 
 impl Cluster {
-    /// Forms the cluster: all state groups are born with three voters, and the first leader brings the metadata into the world.
+    /// Forms the cluster: the internal Raft groups start with three voters, and the first leader initializes
+    /// the metadata.
     pub async fn start(machines: &MemCluster, backend: MemBackend) -> Cluster {
         let rng = Rng(backend);
         let network = Network::new(rng.clone(), NODES);
@@ -55,7 +56,7 @@ impl Cluster {
         }
     }
 
-    /// Kills a node's process, or takes its power.
+    /// Kills a node's process, or cuts its power.
     pub fn kill(&self, node: usize, with_power: bool) {
         self.nodes[node].kill(&self.network, with_power);
     }
@@ -74,7 +75,7 @@ impl Cluster {
         self.backend().sleep(Duration::from_millis(millis)).await;
     }
 
-    /// Has whoever leads the metadata commit a command; a lost answer is asked for again.
+    /// Commits a command on the current controller, and retries if the response is lost.
     pub async fn command(&self, of: impl Fn(UnixMillis) -> Command) -> Outcome {
         loop {
             for shard in self.network.shards() {
@@ -117,12 +118,12 @@ impl Cluster {
         }
     }
 
-    /// Who serves a partition.
+    /// The node that serves a partition.
     pub async fn leader(&self, topic: &Topic, partition: usize) -> usize {
         self.leader_but(topic, partition, NODES).await
     }
 
-    /// Who serves a partition beside somebody who may still think that he does.
+    /// The node that serves a partition, ignoring `other`, which may be a deposed leader.
     pub async fn leader_but(&self, topic: &Topic, partition: usize, other: usize) -> usize {
         let raft_group = topic.partitions[partition].raft_group;
         loop {
@@ -136,7 +137,7 @@ impl Cluster {
         }
     }
 
-    /// Cuts off whoever else leads a topic's first partition until a node does.
+    /// Isolates other leaders of a topic's first partition until `node` leads it.
     pub async fn force_leader(&self, topic: &Topic, node: usize) {
         loop {
             let leader = self.leader(topic, 0).await;
@@ -150,12 +151,12 @@ impl Cluster {
         }
     }
 
-    /// Appends one record on a node, for all replicas.
+    /// Appends one record on a node, with `acks=all`.
     pub async fn append(&self, topic: &Topic, node: usize) -> Result<(), Code> {
         self.append_large(topic, node, 0).await
     }
 
-    /// The same with a key of so many bytes.
+    /// Like [`Cluster::append`], with a key of the given size.
     pub async fn append_large(&self, topic: &Topic, node: usize, key_bytes: usize) -> Result<(), Code> {
         let producer = self.producer(topic.partitions[0].raft_group, 99, key_bytes);
         producer.append(node, self.appended.get()).await?;
@@ -163,7 +164,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Has whoever leads append a batch of several records with keys of so many bytes.
+    /// Appends a batch of several records on the current leader, with keys of the given size.
     pub async fn append_many(&self, topic: &Topic, records: usize, key_bytes: usize) {
         let mut builder = BatchBuilder::new(1024 + records * (key_bytes + 64), Compression::None).unwrap();
         for _ in 0..records {
@@ -176,7 +177,7 @@ impl Cluster {
         }
     }
 
-    /// Has whoever leads delete the records below an offset.
+    /// Deletes the records below an offset, on the current leader.
     pub async fn trim(&self, topic: &Topic, before: Offset) {
         loop {
             let shard = self.network.shard(self.leader(topic, 0).await).unwrap();
@@ -187,14 +188,14 @@ impl Cluster {
         }
     }
 
-    /// Reads a topic's first partition on any node that lets it, and shows how far it is.
+    /// Keeps reading a topic's first partition from any node that serves it. Returns the reader's offset.
     pub fn read_at_the_end(&self, topic: &Topic) -> Rc<Cell<Offset>> {
         let (raft_group, network, rng) =
             (topic.partitions[0].raft_group, self.network.clone(), self.rng.clone());
         let next = Rc::new(Cell::new(Offset(0)));
         let reached = next.clone();
         drop(self.backend().spawn(async move {
-            // Until the test has ended, and nobody else looks any more.
+            // Run until the test drops its reference.
             while Rc::strong_count(&reached) > 1 {
                 let node = rng.draw(|rng| rng as usize % NODES);
                 let Some(shard) = network.shard(node) else { continue };
@@ -229,12 +230,12 @@ impl Cluster {
         }
     }
 
-    /// Lets producers write to each partition until they shall finish.
+    /// Starts producers on each partition, which run until [`Producers::finish`].
     pub fn produce(&self, topic: &Topic, producers: i64) -> Producers {
         self.produce_large(topic, producers, 0)
     }
 
-    /// The same with keys of so many bytes.
+    /// Like [`Cluster::produce`], with keys of the given size.
     pub fn produce_large(&self, topic: &Topic, producers: i64, key_bytes: usize) -> Producers {
         let should_stop = Rc::new(Cell::new(false));
         let mut running = Vec::new();
@@ -254,7 +255,7 @@ impl Cluster {
         Producers { backend: self.backend().clone(), should_stop, running }
     }
 
-    /// Once all is well the logs are equal, and hold what was acked.
+    /// Heals the cluster, and checks that the logs are equal and contain every acknowledged record.
     pub async fn verify(&self, topic: &Topic, written: &[Written]) {
         for partition in &topic.partitions {
             let raft_group = partition.raft_group;
@@ -265,13 +266,13 @@ impl Cluster {
         }
     }
 
-    /// The log of a group, once it is the same everywhere.
+    /// A partition's log, once it is equal on all nodes.
     pub async fn equal_log(&self, raft_group: RaftGroupId) -> Vec<u8> {
         self.network.stop_dropping();
         self.network.heal();
         self.wait_equal(raft_group).await;
         let shards = self.network.shards();
-        assert_eq!(shards.len(), NODES, "all nodes are there");
+        assert_eq!(shards.len(), NODES, "all nodes are up");
         let log = verify::log_of(&shards[0], raft_group).await;
         for shard in &shards[1..] {
             assert!(verify::log_of(shard, raft_group).await == log, "the logs of group {raft_group} differ");
@@ -315,7 +316,7 @@ fn init_command(time: UnixMillis) -> Init {
     Init::cluster(directory(0), (0..NODES).map(member).collect(), time)
 }
 
-/// Producers at work.
+/// Running producers.
 pub struct Producers {
     backend: MemBackend,
     should_stop: Rc<Cell<bool>>,
@@ -323,7 +324,7 @@ pub struct Producers {
 }
 
 impl Producers {
-    /// Lets them finish what they have begun.
+    /// Stops them after their pending batches.
     pub async fn finish(self) -> Vec<Written> {
         self.should_stop.set(true);
         let mut all = Vec::new();

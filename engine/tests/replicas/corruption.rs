@@ -1,4 +1,4 @@
-//! Stored records that rot on one disk: others have them, serve them, and give them back.
+//! Tests of bit rot on one disk: other replicas serve the records and repair the corrupt copy.
 
 use crate::cluster::{Cluster, NODES};
 use crate::some;
@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Readers have everything again so long after damage is found, and the damaged replica is whole.
+/// After corruption is found, readers get all records, and the replica is repaired, within these times.
 const SERVED_WITHIN: Duration = Duration::from_secs(3);
 const REPAIRED_WITHIN: Duration = Duration::from_secs(5);
 
@@ -23,7 +23,7 @@ async fn stored(cluster: &Cluster) -> Arc<Topic> {
     for _ in 0..40 {
         cluster.append_many(&topic, 3, 20_000).await;
     }
-    // One that was away for long may have to be filled.
+    // A replica that fell far behind may need a backfill first.
     cluster.equal_log(topic.partitions[0].raft_group).await;
     topic
 }
@@ -32,7 +32,7 @@ fn log_on(cluster: &Cluster, topic: &Topic, node: usize) -> Rc<RaftGroupLog<MemB
     cluster.network.shard(node).unwrap().log().raft_group(topic.partitions[0].raft_group).unwrap()
 }
 
-/// Flips bits of what a node has stored, and has it forget what is in memory.
+/// Flips bits in a node's segments, and evicts its cache.
 async fn corrupt(cluster: &Cluster, topic: &Topic, node: usize) {
     let (log, shard) = (log_on(cluster, topic, node), cluster.network.shard(node).unwrap());
     shard.log().checkpoint(&log, &*shard).await.unwrap();
@@ -47,7 +47,7 @@ async fn corrupt(cluster: &Cluster, topic: &Topic, node: usize) {
     log.segments().unwrap().evict(usize::MAX);
 }
 
-/// Reads everything from the start, from whoever gives it.
+/// Reads everything from the start, from any node that serves it.
 async fn read_all(cluster: &Cluster, topic: &Topic, end: Offset) {
     let (raft_group, mut next) = (topic.partitions[0].raft_group, Offset(0));
     while next < end {
@@ -68,11 +68,11 @@ async fn await_repair(cluster: &Cluster, topic: &Topic, node: usize) {
             cluster.sleep(1, 10).await;
         }
     };
-    assert!(timeout(&cluster.rng.0, REPAIRED_WITHIN, repaired).await.is_ok(), "it is still damaged");
+    assert!(timeout(&cluster.rng.0, REPAIRED_WITHIN, repaired).await.is_ok(), "it is still corrupt");
 }
 
 #[test]
-fn a_leader_whose_records_rot_hands_over_and_gets_them_back() {
+fn a_leader_with_corrupt_records_transfers_leadership_and_is_repaired() {
     some(5, |cluster| async move {
         let topic = stored(&cluster).await;
         let leader = cluster.leader(&topic, 0).await;
@@ -80,9 +80,9 @@ fn a_leader_whose_records_rot_hands_over_and_gets_them_back() {
         corrupt(&cluster, &topic, leader).await;
         let all = read_all(&cluster, &topic, end);
         let read = timeout(&cluster.rng.0, SERVED_WITHIN, all).await;
-        assert!(read.is_ok(), "nobody gives records that two disks have");
+        assert!(read.is_ok(), "no node serves records that two disks have");
         await_repair(&cluster, &topic, leader).await;
-        // Whoever meets damage leads no more, and does not learn of that in other segments.
+        // A replica stops leading at the first corruption, and does not discover it in other segments.
         for _ in 0..3 {
             cluster.force_leader(&topic, leader).await;
             read_all(&cluster, &topic, end).await;
@@ -94,7 +94,7 @@ fn a_leader_whose_records_rot_hands_over_and_gets_them_back() {
 }
 
 #[test]
-fn a_replica_with_damaged_records_does_not_lead_while_another_can() {
+fn a_replica_with_corrupt_records_does_not_lead_while_another_can() {
     some(5, |cluster| async move {
         let topic = stored(&cluster).await;
         let (raft_group, corrupt_node) = (topic.partitions[0].raft_group, cluster.leader(&topic, 0).await);
@@ -103,10 +103,10 @@ fn a_replica_with_damaged_records_does_not_lead_while_another_can() {
         corrupt(&cluster, &topic, corrupt_node).await;
         read_all(&cluster, &topic, end).await;
         if log_on(&cluster, &topic, corrupt_node).is_complete() {
-            // What has rotted was no record.
+            // The flipped bits were not in a record.
             return;
         }
-        // The next leader goes, too: of the two that are left one is damaged.
+        // Isolate the next leader too. One of the two remaining replicas is corrupt.
         let next = cluster.leader_but(&topic, 0, corrupt_node).await;
         cluster.network.cut(next, true, true);
         let shard = cluster.network.shard(corrupt_node).unwrap();
@@ -116,9 +116,9 @@ fn a_replica_with_damaged_records_does_not_lead_while_another_can() {
         while !third.partition(raft_group).unwrap().is_serving() {
             assert!(
                 !shard.partition(raft_group).unwrap().is_serving(),
-                "it leads, and cannot give all records"
+                "it leads, but cannot serve all records"
             );
-            assert!(cluster.now().since(began) < Duration::from_secs(4), "nobody leads");
+            assert!(cluster.now().since(began) < Duration::from_secs(4), "there is no leader");
             cluster.sleep(1, 2).await;
         }
         cluster.network.heal();
@@ -128,7 +128,7 @@ fn a_replica_with_damaged_records_does_not_lead_while_another_can() {
 }
 
 #[test]
-fn replicas_that_are_all_damaged_in_other_places_mend_each_other() {
+fn replicas_that_are_corrupt_in_different_places_repair_each_other() {
     some(10, |cluster| async move {
         let topic = stored(&cluster).await;
         let end = log_on(&cluster, &topic, 0).high_watermark();
@@ -144,7 +144,7 @@ fn replicas_that_are_all_damaged_in_other_places_mend_each_other() {
 }
 
 #[test]
-fn rot_that_nobody_reads_is_found_and_mended_on_leaders_and_followers() {
+fn the_scrubber_finds_and_repairs_unread_corruption_on_leaders_and_followers() {
     some(5, |cluster| async move {
         let topic = stored(&cluster).await;
         let node = cluster.rng.draw(|rng| rng as usize % NODES);

@@ -1,4 +1,4 @@
-//! Followers without room, and journals that somebody holds.
+//! Tests of full and slow disks, and of journal space that a stalled partition could pin.
 
 use crate::cluster::NODES;
 use crate::some;
@@ -8,7 +8,7 @@ use flumen_model::batch::Batches;
 use std::time::Duration;
 
 #[test]
-fn a_follower_with_a_full_disk_neither_grows_nor_counts_and_catches_up_when_it_has_room() {
+fn a_follower_with_a_full_disk_stops_growing_leaves_the_isr_and_catches_up_later() {
     some(20, |cluster| async move {
         let wants_all = [("min.insync.replicas", "3")];
         let strict = cluster.create_topic_with("strict", 1, &wants_all).await;
@@ -28,7 +28,7 @@ fn a_follower_with_a_full_disk_neither_grows_nor_counts_and_catches_up_when_it_h
         assert_eq!(cluster.append(&strict, leader).await, Err(Code::Timeout), "two disks are not three");
         cluster.sleep(5000, 5001).await;
         let next = cluster.producer(strict.partitions[0].raft_group, 98, 0);
-        assert_eq!(next.append(leader, 0).await, Err(Code::NotEnoughReplicas), "it does not count");
+        assert_eq!(next.append(leader, 0).await, Err(Code::NotEnoughReplicas), "it is not in the ISR");
         assert_eq!(log.segments().unwrap().stored_bytes(), 0);
         assert!(
             log.high_watermark() == end && shard.log().journal().live_files() <= files + 1,
@@ -43,23 +43,23 @@ fn a_follower_with_a_full_disk_neither_grows_nor_counts_and_catches_up_when_it_h
 }
 
 #[test]
-fn a_group_without_a_quorum_does_not_hold_the_journal_of_the_others() {
+fn a_partition_without_a_quorum_does_not_pin_the_shared_journal() {
     some(50, |cluster| async move {
         let quiet = cluster.create_topic("quiet", 1).await;
         let busy = cluster.create_topic_with("busy", 1, &[("segment.bytes", "1048576")]).await;
         for _ in 0..3 {
             cluster.append_many(&quiet, 1, 100).await;
         }
-        // The last is acked, and the followers do not know that yet.
+        // The last batch is acknowledged, but the followers do not know that yet.
         cluster.network.silence(Some(quiet.partitions[0].raft_group));
         let flood = cluster.produce_large(&busy, 3, 100_000);
         let freed = |node: usize| cluster.network.shard(node).unwrap().log().stats().files_freed;
         let began = cluster.now();
         while (0..NODES).any(|node| freed(node) < 16) {
             cluster.rng.0.sleep(Duration::from_millis(100)).await;
-            assert!(cluster.now().since(began) < Duration::from_secs(120), "the journals are not free again");
+            assert!(cluster.now().since(began) < Duration::from_secs(120), "the journal files are not freed");
         }
-        // What was open outlives everybody's end.
+        // The uncommitted entries must survive a power loss on all nodes.
         for node in 0..NODES {
             cluster.kill(node, true);
         }
@@ -76,7 +76,7 @@ fn a_group_without_a_quorum_does_not_hold_the_journal_of_the_others() {
 }
 
 #[test]
-fn whoever_has_no_quorum_still_comes_back_from_its_own_disk() {
+fn a_node_recovers_from_its_own_disk_without_a_quorum() {
     some(10, |cluster| async move {
         let topic = cluster.create_topic("orders", 1).await;
         let producers = cluster.produce(&topic, 2);
@@ -92,7 +92,7 @@ fn whoever_has_no_quorum_still_comes_back_from_its_own_disk() {
 }
 
 #[test]
-fn a_leader_whose_every_write_is_slow_hands_over_and_one_that_stumbles_once_does_not() {
+fn a_leader_transfers_leadership_after_repeated_slow_writes_but_not_after_one() {
     some(10, |cluster| async move {
         let topic = cluster.create_topic("orders", 1).await;
         let producers = cluster.produce(&topic, 2);

@@ -1,5 +1,5 @@
-//! Three nodes' shards on one simulated core: everything that the engine does with several replicas, without sockets. Messages
-//! go through a wire that drops, delays, reorders and cuts, all by a seed.
+//! Replication tests with the shards of three nodes on one simulated core, without sockets. A seeded network
+//! drops, delays and reorders messages, and isolates nodes.
 #![allow(unreachable_pub, clippy::unwrap_used, clippy::print_stderr)]
 
 mod catch_up;
@@ -20,19 +20,19 @@ use flumen_model::Code;
 use flumen_model::batch::Batches;
 use std::time::Duration;
 
-/// How many seeds each test runs; `FLUMEN_SEEDS` asks for more, from `FLUMEN_SEED` on.
+/// The seeds of each test. `FLUMEN_SEEDS` sets their number and `FLUMEN_SEED` the first one.
 fn seeds() -> std::ops::Range<u64> {
     let of = |name| std::env::var(name).ok().and_then(|number| number.parse::<u64>().ok());
     let first = of("FLUMEN_SEED").unwrap_or(0);
     first..first + of("FLUMEN_SEEDS").unwrap_or(if cfg!(debug_assertions) { 10 } else { 50 })
 }
 
-/// Runs `main` for each seed on a world of its own, and names the seed that fails.
+/// Runs `main` on a new cluster for each seed, and prints the seed that fails.
 fn each<F: Future<Output = ()> + 'static>(main: impl Fn(Cluster) -> F + Copy + 'static) {
     run(seeds(), main);
 }
 
-/// The same for a test whose seeds take long: one in so many.
+/// Like [`each`] for a slow test, with one in `one_in` of the seeds.
 fn some<F: Future<Output = ()> + 'static>(one_in: u64, main: impl Fn(Cluster) -> F + Copy + 'static) {
     let seeds = seeds();
     run(seeds.start..seeds.start + (seeds.end - seeds.start).div_ceil(one_in), main);
@@ -54,7 +54,7 @@ fn run<F: Future<Output = ()> + 'static>(
     }
 }
 
-/// Says which seed it was when a test panics.
+/// Prints the seed when a test panics.
 struct SeedOnPanic(u64);
 
 impl Drop for SeedOnPanic {
@@ -64,7 +64,7 @@ impl Drop for SeedOnPanic {
 }
 
 #[test]
-fn whoever_is_cut_off_what_was_acked_stays_and_all_logs_become_equal() {
+fn acknowledged_records_survive_any_isolated_node_and_all_logs_converge() {
     each(|cluster| async move {
         let topic = cluster.create_topic("orders", 2).await;
         let producers = cluster.produce(&topic, 3);
@@ -81,7 +81,7 @@ fn whoever_is_cut_off_what_was_acked_stays_and_all_logs_become_equal() {
 }
 
 #[test]
-fn a_leader_that_is_cut_off_under_load_acks_nothing_that_is_lost() {
+fn a_leader_isolated_under_load_loses_no_acknowledged_record() {
     each(|cluster| async move {
         let topic = cluster.create_topic("orders", 1).await;
         let producers = cluster.produce(&topic, 2);
@@ -99,7 +99,7 @@ fn a_leader_that_is_cut_off_under_load_acks_nothing_that_is_lost() {
 }
 
 #[test]
-fn a_consumer_at_the_end_is_never_sent_away_whoever_leads_and_whomever_it_asks() {
+fn a_consumer_at_the_log_end_never_gets_out_of_range_from_any_node_during_failover() {
     each(|cluster| async move {
         let topic = cluster.create_topic("orders", 1).await;
         let producers = cluster.produce(&topic, 1);
@@ -121,12 +121,12 @@ fn a_consumer_at_the_end_is_never_sent_away_whoever_leads_and_whomever_it_asks()
 }
 
 #[test]
-fn fewer_replicas_than_the_topic_wants_take_no_append_that_asks_for_all() {
+fn an_acks_all_append_is_rejected_below_min_insync_replicas() {
     each(|cluster| async move {
         let topic = cluster.create_topic_with("orders", 1, &[("min.insync.replicas", "3")]).await;
         let leader = cluster.leader(&topic, 0).await;
         cluster.network.stop_dropping();
-        // A new leader has yet to hear from the others.
+        // A new leader has no responses from its followers yet.
         cluster.sleep(1000, 1001).await;
         assert_eq!(cluster.append(&topic, leader).await, Ok(()));
         cluster.network.cut((leader + 1) % NODES, true, true);
@@ -139,7 +139,7 @@ fn fewer_replicas_than_the_topic_wants_take_no_append_that_asks_for_all() {
 }
 
 #[test]
-fn a_new_leader_sends_no_producer_away() {
+fn a_new_leader_makes_producers_wait_instead_of_rejecting_them() {
     some(5, |cluster| async move {
         let topic = cluster.create_topic("orders", 1).await;
         let leader = cluster.leader(&topic, 0).await;
@@ -158,7 +158,7 @@ fn a_new_leader_sends_no_producer_away() {
 }
 
 #[test]
-fn writes_go_on_within_three_seconds_of_a_lost_leader() {
+fn writes_resume_within_three_seconds_of_losing_the_leader() {
     each(|cluster| async move {
         let topic = cluster.create_topic("orders", 1).await;
         let leader = cluster.leader(&topic, 0).await;
@@ -173,7 +173,7 @@ fn writes_go_on_within_three_seconds_of_a_lost_leader() {
 }
 
 #[test]
-fn a_leader_that_comes_back_takes_anew_what_was_cut_off() {
+fn a_returning_leader_accepts_the_retry_of_a_truncated_batch() {
     some(5, |cluster| async move {
         let topic = cluster.create_topic("orders", 1).await;
         cluster.network.stop_dropping();

@@ -1,4 +1,5 @@
-//! The wire between the nodes: messages arrive late, in another order, or not at all. It also knows who is there.
+//! Test fixture: the network between the nodes, which delays, reorders and drops messages. It also tracks
+//! which nodes are up.
 
 use bytes::Bytes;
 use flumen_engine::{CatchUpSource, Peers, Records, ResponseFuture, Shard};
@@ -10,11 +11,11 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// What a message needs at most, and one in how many is lost.
+/// The maximum delay of a message, and the loss rate as one in so many.
 const DELAY_MICROS: u64 = 2000;
 const LOST_ONE_IN: u64 = 50;
 
-/// Chance, from the machine's seed.
+/// Random numbers from the machine's seed.
 #[derive(Clone)]
 pub struct Rng(pub MemBackend);
 
@@ -24,7 +25,7 @@ impl Rng {
     }
 }
 
-/// One end: its shard, while it is there, and its cuts: nothing leaves, nothing arrives.
+/// One node's endpoint: its shard while it is up, and whether its outbound and inbound traffic is cut.
 #[derive(Default)]
 struct End {
     shard: RefCell<Option<Rc<Shard<MemBackend>>>>,
@@ -37,9 +38,9 @@ pub struct Network {
     rng: Rng,
     ends: Vec<End>,
     is_lossless: Cell<bool>,
-    /// A group whose replicas do not hear each other.
+    /// A Raft group whose messages are all dropped.
     silent: Cell<Option<RaftGroupId>>,
-    /// Nobody gives records to others.
+    /// All backfill requests fail.
     withholds_records: Cell<bool>,
     sent: Cell<u64>,
 }
@@ -65,34 +66,34 @@ impl Network {
         self.ends[node].incarnations.set(self.ends[node].incarnations.get() + 1);
     }
 
-    /// A node is gone.
+    /// Removes a node.
     pub fn leave(&self, node: usize) {
         self.ends[node].incarnations.set(self.ends[node].incarnations.get() + 1);
         drop(self.ends[node].shard.take());
     }
 
-    /// Changes whenever a node comes or goes.
+    /// Changes whenever the node starts or stops.
     pub fn incarnation(&self, node: usize) -> u64 {
         self.ends[node].incarnations.get()
     }
 
-    /// A node's shard, if it is there.
+    /// A node's shard, if it is up.
     pub fn shard(&self, node: usize) -> Option<Rc<Shard<MemBackend>>> {
         self.ends[node].shard.borrow().clone()
     }
 
-    /// The shards that are there.
+    /// The shards that are up.
     pub fn shards(&self) -> Vec<Rc<Shard<MemBackend>>> {
         (0..self.ends.len()).filter_map(|node| self.shard(node)).collect()
     }
 
-    /// Cuts a node off: what it sends, what it is sent, or both.
+    /// Cuts a node's outbound traffic, its inbound traffic, or both.
     pub fn cut(&self, node: usize, out: bool, inward: bool) {
         self.ends[node].out.set(out);
         self.ends[node].inward.set(inward);
     }
 
-    /// From now on the replicas of one group do not hear each other.
+    /// Drops all messages of one Raft group from now on.
     pub fn silence(&self, raft_group: Option<RaftGroupId>) {
         self.silent.set(raft_group);
     }
@@ -102,7 +103,7 @@ impl Network {
         self.sent.get()
     }
 
-    /// Whether nobody gives records that others lack.
+    /// Sets whether backfill requests fail.
     pub fn hold_records(&self, held: bool) {
         self.withholds_records.set(held);
     }
@@ -111,7 +112,7 @@ impl Network {
         (0..self.ends.len()).for_each(|node| self.cut(node, false, false));
     }
 
-    /// From now on nothing is lost by chance.
+    /// Stops random message loss.
     pub fn stop_dropping(&self) {
         self.is_lossless.set(true);
     }
@@ -120,7 +121,7 @@ impl Network {
         self.ends[from].out.get() || self.ends[to].inward.get()
     }
 
-    /// Where something arrives, if it does.
+    /// Delays a message, and returns the receiving shard unless the message is lost.
     async fn carry(&self, from: usize, to: usize) -> Option<Rc<Shard<MemBackend>>> {
         let (is_lost, micros) = self.rng.draw(|rng| (rng % LOST_ONE_IN == 0, rng / 64 % DELAY_MICROS));
         if self.is_cut(from, to) || (is_lost && !self.is_lossless.get()) {
@@ -131,7 +132,7 @@ impl Network {
     }
 }
 
-/// One node's end.
+/// One node's connection to the network.
 struct Port {
     network: Rc<Network>,
     from: usize,
@@ -155,7 +156,7 @@ impl Peers for Port {
 }
 
 impl Port {
-    /// A question and its answer; either may be lost.
+    /// A request and its response; either may be lost.
     fn ask<T: 'static, F: Future<Output = Result<T>> + 'static>(
         &self,
         node: NodeId,

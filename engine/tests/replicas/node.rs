@@ -1,4 +1,4 @@
-//! One node: a machine with a disk of its own, a process that may be killed, and the shard in it.
+//! Test fixture: one node, with its own disk, a process that can be killed, and one shard.
 
 use crate::cluster::NODES;
 use crate::network::Network;
@@ -40,14 +40,14 @@ impl Node {
         Node { number, machine, process: RefCell::default() }
     }
 
-    /// Starts its process, which joins the wire when its shard is open.
+    /// Starts its process, which joins the network once its shard is open.
     pub fn start(&self, network: &Rc<Network>, seed: u64) {
         let (number, network) = (self.number, network.clone());
         let main = move |backend| run(backend, number, network, seed);
         *self.process.borrow_mut() = Some(self.machine.start(|_| vec![main]));
     }
 
-    /// Kills the process, or takes the machine's power.
+    /// Kills the process, or cuts the machine's power.
     pub fn kill(&self, network: &Network, with_power: bool) {
         network.leave(self.number);
         match with_power {

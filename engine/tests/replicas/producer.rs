@@ -1,4 +1,5 @@
-//! Idempotent producers with five batches in flight, which follow the leader and send again what they do not know.
+//! Test fixture: idempotent producers with five batches in flight, which find the leader and retry
+//! unacknowledged batches.
 
 use crate::cluster::NODES;
 use crate::network::{Network, Rng};
@@ -13,20 +14,20 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const IN_FLIGHT: usize = 5;
-/// A leader that is cut off notices that after two seconds.
+/// An isolated leader steps down after two seconds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// What a producer knows in the end.
+/// A producer's final results.
 pub struct Written {
     pub raft_group: RaftGroupId,
     pub producer: ProducerId,
-    /// The offset of each record, where an ack told it.
+    /// The offset of each record, if an acknowledgement reported it.
     pub acked: Vec<Option<Offset>>,
 }
 
-/// The answers of one round.
+/// The responses of one round.
 #[derive(Default)]
 struct Responses {
     results: RefCell<Vec<Option<Result<Appended>>>>,
@@ -51,7 +52,7 @@ pub struct Producer {
 }
 
 impl Producer {
-    /// Writes records one by one until it shall end and all are acked.
+    /// Writes records one by one until it is stopped and all are acknowledged.
     pub async fn run(self) -> Written {
         let backend = self.rng.0.clone();
         let (mut acked, mut target) = (Vec::new(), 0);
@@ -71,7 +72,7 @@ impl Producer {
         Written { raft_group: self.raft_group, producer: self.producer, acked }
     }
 
-    /// Sends some records to one node, each in a batch of its own. What is not acked is `None`.
+    /// Sends records to one node, one per batch. An unacknowledged record yields `None`.
     async fn send(&self, target: usize, records: std::ops::Range<usize>) -> Vec<Option<Option<Offset>>> {
         let Some(shard) = self.network.shard(target) else { return vec![None] };
         let (incarnation, responses) = (self.network.incarnation(target), Rc::new(Responses::default()));
@@ -89,16 +90,16 @@ impl Producer {
         }
         shard.flush();
         while responses.results.borrow().iter().any(Option::is_none) {
-            // Either will do.
+            // Continue after a response or a timeout.
             let _ = timeout(&self.rng.0, LOOK_EVERY, responses.changed.notified()).await;
             if self.network.incarnation(target) != incarnation {
-                // Nobody is there any more who could answer the rest.
+                // The node has stopped or restarted, so the remaining responses will never come.
                 break;
             }
             let waited = self.rng.0.now().since(began);
             assert!(
                 waited < RESPONSE_TIMEOUT,
-                "an append has no answer, though its node knows that it leads no more"
+                "an append has no response, although its node knows that it no longer leads"
             );
         }
         let known = responses.results.take().into_iter().map(|result| match result {
@@ -109,12 +110,12 @@ impl Producer {
         known.collect()
     }
 
-    /// Appends one record on one node, and says how that ends.
+    /// Appends one record on one node, and returns the result.
     pub async fn append(&self, node: usize, number: usize) -> std::result::Result<(), Code> {
         self.put(node, self.batch(number)).await
     }
 
-    /// The same with any batch.
+    /// Like [`Producer::append`], with any batch.
     pub async fn put(&self, node: usize, batch: BytesMut) -> std::result::Result<(), Code> {
         let responses = Rc::new(Responses::default());
         *responses.results.borrow_mut() = vec![None];

@@ -1,4 +1,4 @@
-//! Groups in which nothing happens cost next to nothing, and are there at once when something does.
+//! Tests of quiescence: idle Raft groups cost almost nothing, and resume at once when needed.
 
 use crate::cluster::{Cluster, NODES};
 use crate::some;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 const PARTITIONS: u32 = 30;
 
-/// A topic whose partitions have had time to rest.
+/// A topic whose partitions have had time to quiesce.
 async fn quiesced_topic(cluster: &Cluster) -> std::sync::Arc<Topic> {
     let topic = cluster.create_topic("orders", PARTITIONS).await;
     for partition in 0..PARTITIONS as usize {
@@ -20,20 +20,20 @@ async fn quiesced_topic(cluster: &Cluster) -> std::sync::Arc<Topic> {
 }
 
 #[test]
-fn many_idle_partitions_say_no_more_than_a_few() {
+fn many_idle_partitions_send_no_more_messages_than_a_few() {
     some(4, |cluster| async move {
         quiesced_topic(&cluster).await;
         let before = cluster.network.sent();
         cluster.sleep(10_000, 10_001).await;
         let sent = cluster.network.sent() - before;
-        // Ten heartbeats a second and their answers, of one group for each pair of shards and way.
+        // Ten heartbeats a second and their responses, from one sentinel per pair of shards and direction.
         assert!(sent <= 10 * 10 * 2 * 2 * NODES as u64, "{sent} messages in ten seconds");
-        assert!(sent >= 10 * 10, "somebody keeps the watch: {sent}");
+        assert!(sent >= 10 * 10, "a sentinel must stay awake: {sent}");
     });
 }
 
 #[test]
-fn partitions_at_rest_take_records_at_once_and_miss_a_leader_that_is_gone() {
+fn quiesced_partitions_accept_records_at_once_and_fail_over_from_a_dead_leader() {
     some(4, |cluster| async move {
         let topic = quiesced_topic(&cluster).await;
         let leader = cluster.leader(&topic, 0).await;
@@ -45,7 +45,7 @@ fn partitions_at_rest_take_records_at_once_and_miss_a_leader_that_is_gone() {
         match fate {
             0 => cluster.kill(leader, true),
             1 => cluster.network.cut(leader, true, true),
-            // It is back before anybody has missed it, and may lead again.
+            // It returns before any follower notices, and may lead again.
             _ => {
                 cluster.kill(leader, false);
                 cluster.sleep(10, 300).await;
@@ -59,7 +59,7 @@ fn partitions_at_rest_take_records_at_once_and_miss_a_leader_that_is_gone() {
             }
         };
         let led = timeout(&cluster.rng.0, Duration::from_secs(6), all_led).await;
-        assert!(led.is_ok(), "nobody misses a leader that is gone");
+        assert!(led.is_ok(), "the dead leader was not detected");
         cluster.network.heal();
     });
 }

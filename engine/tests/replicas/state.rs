@@ -1,4 +1,4 @@
-//! State groups: whoever was away takes over the whole state of another.
+//! Tests of the replicated state machines: a node that was offline installs a snapshot of the whole state.
 
 use crate::cluster::{Cluster, NODES};
 use crate::some;
@@ -9,10 +9,10 @@ use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Offset, PartitionNumber, RaftGroupId, UnixMillis};
 use std::time::Duration;
 
-/// More commands of a group than anybody keeps in memory.
+/// The size of a Raft group's cache of committed commands.
 const KEPT_BYTES: usize = 1 << 20;
 
-/// Commits positions with much text.
+/// Commits offsets with large metadata.
 async fn commit_positions(cluster: &Cluster, number: u32) {
     let entry = |partition| Entry {
         topic: flumen_model::TopicId(uuid::Uuid::from_u128(9)),
@@ -38,7 +38,7 @@ async fn commit_positions(cluster: &Cluster, number: u32) {
     }
 }
 
-/// What each node knows of metadata and positions.
+/// Each node's snapshots of the metadata and the committed offsets.
 fn states(cluster: &Cluster) -> Vec<(bytes::Bytes, bytes::Bytes)> {
     let of = |shard: &std::rc::Rc<_>| {
         let shard: &std::rc::Rc<flumen_engine::Shard<_>> = shard;
@@ -49,7 +49,7 @@ fn states(cluster: &Cluster) -> Vec<(bytes::Bytes, bytes::Bytes)> {
 }
 
 #[test]
-fn metadata_and_positions_come_whole_to_a_node_that_missed_them() {
+fn a_node_that_missed_metadata_and_offsets_gets_both_by_snapshot() {
     some(50, |cluster| async move {
         let topic = cluster.create_topic("orders", 1).await;
         let away = cluster.rng.draw(|rng| rng as usize % NODES);
@@ -67,7 +67,7 @@ fn metadata_and_positions_come_whole_to_a_node_that_missed_them() {
             commit_positions(&cluster, number).await;
         }
         let late = cluster.create_topic("late", 3).await;
-        // It may die in the middle, and must come back with one state or the other.
+        // It may crash during the install, and must recover either the old or the new state.
         cluster.network.heal();
         cluster.sleep(0, 300).await;
         cluster.kill(away, true);
@@ -84,12 +84,12 @@ fn metadata_and_positions_come_whole_to_a_node_that_missed_them() {
             }
             cluster.sleep(10, 11).await;
         }
-        panic!("the nodes do not know the same");
+        panic!("the nodes' states differ");
     });
 }
 
 #[test]
-fn a_topic_that_is_deleted_before_it_has_a_leader_holds_up_no_newer_news() {
+fn a_topic_deleted_before_it_has_a_leader_does_not_delay_newer_metadata() {
     some(10, |cluster| async move {
         let first = cluster.create_topic("first", 1).await;
         let next = RaftGroupId(first.partitions[0].raft_group.0 + 1);

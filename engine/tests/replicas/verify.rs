@@ -1,4 +1,4 @@
-//! Holds what the nodes have against each other, and against what producers were told.
+//! Checks of the nodes' logs against each other and against the producers' acknowledgements.
 
 use crate::producer::Written;
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use flumen_model::{Offset, RaftGroupId};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// The whole log of a group on one node, byte for byte.
+/// The whole log of a partition on one node, byte for byte.
 pub async fn log_of(shard: &Rc<Shard<MemBackend>>, raft_group: RaftGroupId) -> Vec<u8> {
     let log = shard.log().raft_group(raft_group).unwrap();
     let (segments, end) = (log.segments().unwrap(), log.high_watermark());
@@ -26,7 +26,7 @@ pub async fn log_of(shard: &Rc<Shard<MemBackend>>, raft_group: RaftGroupId) -> V
     bytes
 }
 
-/// Every record of a group by its value, in order.
+/// The value and offset of every record, in order.
 fn records(log: &[u8]) -> Vec<(String, Offset)> {
     let mut all = Vec::new();
     for batch in Batches::new(log) {
@@ -38,7 +38,8 @@ fn records(log: &[u8]) -> Vec<(String, Offset)> {
     all
 }
 
-/// Each record is there once, where its ack said, and in its producer's order; nothing else is.
+/// Checks that each record appears once, at its acknowledged offset and in its producer's order, and that
+/// there are no others.
 pub fn check(log: &[u8], written: &[&Written]) {
     let all = records(log);
     let hole = all.iter().zip(0..).position(|((_, offset), expected)| offset.0 != expected);
@@ -68,5 +69,5 @@ pub fn check(log: &[u8], written: &[&Written]) {
             );
         }
     }
-    assert!(of_producer.is_empty(), "records that nobody has written: {of_producer:?}");
+    assert!(of_producer.is_empty(), "records that no producer wrote: {of_producer:?}");
 }

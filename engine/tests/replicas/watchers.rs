@@ -1,4 +1,5 @@
-//! Who hears first that a partition has moved: of workers that compete, that one gets the record.
+//! Test of the order in which a partition notifies its watchers. Among competing workers, the first one
+//! notified gets the record.
 
 use crate::some;
 use flumen_engine::Watcher;
@@ -15,7 +16,7 @@ impl Watcher for Recorder {
 }
 
 #[test]
-fn whoever_has_waited_longest_is_told_first() {
+fn the_longest_waiting_watcher_is_notified_first() {
     some(1, |cluster| async move {
         let topic = cluster.create_topic("jobs", 1).await;
         let leader = cluster.network.shard(cluster.leader(&topic, 0).await).unwrap();

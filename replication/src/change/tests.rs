@@ -34,7 +34,11 @@ fn changes_that_keep_a_live_majority_pass() {
 #[test]
 fn a_change_that_removes_no_voter_needs_no_live_majority() {
     let health = |id: ReplicaId| Health { alive: id == ReplicaId(1), caught_up: true };
-    assert_eq!(change(&[(6, Role::Learner)]).check(&conf(), |_| false, health), Ok(()), "a replacement for the dead voters");
+    assert_eq!(
+        change(&[(6, Role::Learner)]).check(&conf(), |_| false, health),
+        Ok(()),
+        "a replacement for the dead voters"
+    );
 }
 
 #[test]

@@ -17,7 +17,10 @@ impl Driver {
     /// # Panics
     /// If `kind` is neither `Batch` nor `Command`.
     pub fn propose(&mut self, kind: EntryKind, data: Bytes) -> Result<Index, ProposeError> {
-        assert!(matches!(kind, EntryKind::Batch | EntryKind::Command), "only the driver proposes other kinds");
+        assert!(
+            matches!(kind, EntryKind::Batch | EntryKind::Command),
+            "only the driver proposes other kinds"
+        );
         self.append(kind, data)
     }
 

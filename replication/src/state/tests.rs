@@ -34,11 +34,7 @@ fn an_intact_state_is_accepted() {
     let point = SnapshotPoint { index: Index(1), term: Term(1), conf: Conf::of_voters([ReplicaId(7)]) };
     assert_eq!(Restored::bootstrap(point).check(), Ok(()));
     assert_eq!(with(|r| r.entries.insert(0, entry(10, 2))), Ok(()), "an applied entry too many");
-    assert_eq!(
-        with(|r| r.terms = r.terms.split_off(1)),
-        Ok(()),
-        "the start's own term may be omitted"
-    );
+    assert_eq!(with(|r| r.terms = r.terms.split_off(1)), Ok(()), "the start's own term may be omitted");
     assert_eq!(with(|r| r.hard_state.term = Term(9)), Ok(()), "a vote in a term without entries");
 }
 
