@@ -1,5 +1,5 @@
-//! The lines between the cores of a node, over the host's channels: one each way between any two. They carry the messages of
-//! the routers, and between them what else the cores of a node say to each other: values of its own kind.
+//! Channels between the cores of a node: one in each direction for every pair, provided by the I/O backend.
+//! They carry the routers' messages, interleaved with the node's own messages of type `W`.
 
 use crate::router::{Message, Router};
 use flumen_io::local::{LocalQueue, Notify};
@@ -7,10 +7,10 @@ use flumen_io::{IoBackend, Machine, Receiver, Sender};
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// Room in each line; more waits with the speaker.
+/// The capacity of each channel. Further messages queue on the sending core.
 const CAPACITY: usize = 256;
 
-/// What travels. Small: a line has room for many.
+/// A message in a channel. Kept small, since a channel reserves space for many.
 enum Envelope<W> {
     /// For the router.
     Router(Message),
@@ -18,14 +18,14 @@ enum Envelope<W> {
     Node(Box<W>),
 }
 
-/// One core's ends of the lines to and from all others, on their way to it.
+/// One core's unconnected channel ends, which can be sent to that core's thread.
 pub struct ChannelEnds<B: IoBackend, W: Send + 'static> {
     core: usize,
     to: Vec<(usize, B::TxHalf<Envelope<W>>)>,
     from: Vec<(usize, B::RxHalf<Envelope<W>>)>,
 }
 
-/// Makes the lines between so many cores.
+/// Creates the channels between `cores` cores.
 pub fn create_channels<M: Machine, W: Send + 'static>(
     machine: &mut M,
     cores: usize,
@@ -43,7 +43,7 @@ pub fn create_channels<M: Machine, W: Send + 'static>(
 }
 
 impl<B: IoBackend, W: Send + 'static> ChannelEnds<B, W> {
-    /// Begins to speak with the other cores; they must do the same.
+    /// Starts the tasks that send and receive. Every other core must connect too.
     pub fn connect(self, backend: &B) -> (Rc<Router<B>>, Rc<CoreChannels<W>>) {
         let cores = self.to.len() + 1;
         let channels = Rc::new(CoreChannels {
@@ -68,21 +68,22 @@ impl<B: IoBackend, W: Send + 'static> ChannelEnds<B, W> {
     }
 }
 
-/// One core's lines at work.
+/// The connected channels of one core.
 pub struct CoreChannels<W> {
     core: usize,
-    /// What leaves for each core.
+    /// The outbound queue for each core.
     outbound: Vec<LocalQueue<Envelope<W>>>,
-    /// What was said to this one.
+    /// The node's messages for this core.
     inbox: LocalQueue<W>,
-    /// Lines that still bring what was said here to other cores, and lines that may still bring something.
+    /// The number of outbound channels that are still sending, and of inbound channels that are still open.
     open_senders: Cell<usize>,
     open_receivers: Cell<usize>,
     ended: Notify,
 }
 
 impl<W: Send + 'static> CoreChannels<W> {
-    /// Says something to a core, which may be this one. Words to one core arrive in order; whoever is gone misses nothing.
+    /// Sends a message to a core, which may be this one. Messages to one core arrive in order; those to a
+    /// stopped core are dropped.
     pub fn send(&self, core: usize, message: W) {
         match core == self.core {
             true => drop(self.inbox.try_push(message)),
@@ -90,26 +91,26 @@ impl<W: Send + 'static> CoreChannels<W> {
         }
     }
 
-    /// Says something to all other cores.
+    /// Sends a message to all other cores.
     pub fn broadcast(&self, message: impl Fn() -> W) {
         (0..self.outbound.len())
             .filter(|core| *core != self.core)
             .for_each(|core| self.send(core, message()));
     }
 
-    /// The next word for this core; `None` when its lines are closed.
+    /// The next message for this core; `None` after [`CoreChannels::close`].
     pub async fn receive(&self) -> Option<W> {
         self.inbox.pop().await
     }
 
-    /// Waits until all other cores have closed their lines.
+    /// Waits until all other cores have closed their channels.
     pub async fn wait_for_others_to_close(&self) {
         while self.open_receivers.get() > 0 {
             self.ended.notified().await;
         }
     }
 
-    /// Closes this core's lines, and waits until all that was said has left.
+    /// Closes this core's channels, and waits until all queued messages are sent.
     pub async fn close(&self) {
         self.inbox.close();
         self.outbound.iter().for_each(LocalQueue::close);
@@ -144,7 +145,7 @@ impl<W: Send + 'static> CoreChannels<W> {
                 Envelope::Node(word) => drop(self.inbox.try_push(*word)),
             }
         }
-        // Nobody would hear what is said to that core, nor answer.
+        // That core has stopped: it would neither receive nor respond.
         self.outbound[core].close();
         router.fail_calls_to_core(core);
         self.open_receivers.set(self.open_receivers.get() - 1);

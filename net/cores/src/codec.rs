@@ -1,6 +1,6 @@
-//! Requests and answers as bytes, for what travels between nodes. Each kind has a number and an encoding of its own, so that a
-//! new one changes no other; records travel behind as they are. `FORMAT.md` has the layout. Pure, and nothing that comes is
-//! believed.
+//! The codec for RPC frames between nodes; `FORMAT.md` has the layout. Each request kind has its own number
+//! and encoding, so adding one changes no other. Record batches follow the description unchanged. No I/O, and
+//! all input is untrusted.
 
 mod values;
 
@@ -12,19 +12,19 @@ use flumen_model::node::limits::PEER_RPC_BYTES_MAX;
 use flumen_model::{Code, Error, Result};
 use values::Codec;
 
-/// What stands in front of every parcel: the asker's number, the kind, two zeros, and the bytes of the description.
+/// The size of the frame header: call id, kind, two zero bytes, and the length of the description.
 const HEADER_BYTES: usize = 16;
-/// The kind of an answer that is an error.
+/// The kind of an error response.
 const ERROR_KIND: u16 = 0;
 
-/// A parcel whose head was read.
+/// A received frame whose header has been parsed.
 struct RpcFrame {
     id: u64,
     kind: u16,
-    /// The value without its records.
+    /// The encoded value, without its records.
     description: Bytes,
     records: Bytes,
-    /// When it came.
+    /// The time of arrival.
     now: Mono,
 }
 
@@ -53,14 +53,15 @@ fn encode_frame<T: Codec>(id: u64, kind: u16, value: T) -> Vec<Bytes> {
     slices
 }
 
-/// Whether another node would take it.
+/// Checks a frame against the size limit that the receiver enforces.
 fn check_size(frame: &[Bytes]) -> Result<()> {
     let bytes: usize = frame.iter().map(Bytes::len).sum();
     if bytes <= PEER_RPC_BYTES_MAX {
         return Ok(());
     }
     let message = format!(
-        "this takes {bytes} bytes between nodes, where {PEER_RPC_BYTES_MAX} is the most: ask for less"
+        "the RPC frame of {bytes} bytes exceeds the limit of {PEER_RPC_BYTES_MAX} between nodes; \
+         request less data"
     );
     Err(Error::new(Code::LimitReached, message))
 }
@@ -68,14 +69,14 @@ fn check_size(frame: &[Bytes]) -> Result<()> {
 pub(crate) fn malformed() -> Error {
     Error::new(
         Code::InvalidRequest,
-        "what another node asked or answered cannot be read: let all have the same release",
+        "failed to decode an RPC frame from another node; run the same release on all nodes",
     )
 }
 
 macro_rules! kinds {
     ($($number:literal $name:ident;)* Groups { $($question_number:literal $question:ident;)* }) => {
         impl AnyRequest {
-            /// The number of its kind; its answer has the same.
+            /// The kind number, which the response repeats.
             pub(crate) fn kind(&self) -> u16 {
                 match self {
                     $(AnyRequest::$name(_) => $number,)*
@@ -83,10 +84,10 @@ macro_rules! kinds {
                 }
             }
 
-            /// As a parcel, under a number of the asker's.
+            /// Encodes the request as a frame with the caller's call id.
             ///
             /// # Errors
-            /// [`Code::LimitReached`] of one that is too large to travel.
+            /// [`Code::LimitReached`] if the frame is too large.
             pub fn encode(self, id: u64) -> Result<Vec<Bytes>> {
                 let kind = self.kind();
                 let frame = match self {
@@ -101,7 +102,7 @@ macro_rules! kinds {
                     $($number => AnyRequest::$name(Codec::decode(frame)?),)*
                     $($question_number => AnyRequest::Groups(Ask::$question(Codec::decode(frame)?)),)*
                     kind => {
-                        let message = format!("requests of kind {kind} are newer than this node: upgrade it");
+                        let message = format!("this node does not support RPC requests of kind {kind}; upgrade it");
                         return Err(Error::new(Code::Unsupported, message));
                     }
                 })
@@ -192,10 +193,11 @@ kinds! {
 }
 
 impl AnyRequest {
-    /// The asker's number of a parcel, and what is asked.
+    /// Decodes a frame into its call id and request.
     ///
     /// # Errors
-    /// It is no parcel. One that cannot be read or done is refused by itself.
+    /// The outer error means that the header is malformed. The inner error, for a malformed or unknown
+    /// request, is sent to the caller.
     pub fn decode(frame: Bytes) -> Result<(u64, Result<AnyRequest>)> {
         let frame = RpcFrame::new(frame, Mono::default())?;
         Ok((frame.id, AnyRequest::of(&frame)))
@@ -203,18 +205,19 @@ impl AnyRequest {
 }
 
 impl AnyResponse {
-    /// An answer, or a refusal, as a parcel.
+    /// Encodes a response or an error as a frame.
     pub fn encode(response: Result<AnyResponse>, id: u64) -> Vec<Bytes> {
         let frame = response.map(|response| response.pack(id));
         let frame = frame.and_then(|frame| check_size(&frame).map(|()| frame));
         frame.unwrap_or_else(|error| encode_frame(id, ERROR_KIND, error))
     }
 
-    /// The asker's number of a parcel that came at `now`, and what is answered to a request of the kind that `kind_of` gives for
-    /// that number.
+    /// Decodes a frame that arrived at `now` into its call id and response. `kind_of` returns the kind of the
+    /// pending request with
+    /// a call id.
     ///
     /// # Errors
-    /// It is no parcel, or nobody asked.
+    /// The header is malformed, or no call with that id is pending.
     pub(crate) fn decode(
         frame: Bytes,
         now: Mono,

@@ -1,5 +1,5 @@
-//! One fetch over several shards: each reads its own partitions, and they wait until all together have enough. Who sees
-//! that hurries the others.
+//! A fetch that spans several shards. Each shard reads its own partitions, and all wait until together they
+//! have enough data. The first to notice completes the others.
 
 use crate::codec::malformed;
 use crate::request::{CompleteFetch, Fetch, FetchPart, FetchedPart};
@@ -11,42 +11,44 @@ use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Names a fetch: the core whose router asked, and its number there.
+/// Identifies a fetch: the core that sent it, and a number that is unique on that core.
 #[derive(
     rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord,
 )]
 pub struct FetchId {
-    /// The core's node.
+    /// The node of the core.
     pub node: NodeId,
-    /// The core.
+    /// The core that sent the fetch.
     pub core: usize,
-    /// The number.
+    /// Unique on that core.
     pub number: u64,
 }
 
-/// What a fetch wants of all its partitions together.
+/// The limits of a fetch, for all its partitions together.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchBounds {
-    /// The most that they shall bring. Each shard has the same share of it, and one batch may exceed that.
+    /// The maximum size of the response. Each shard gets an equal share, which one batch may exceed.
     pub bytes_max: usize,
-    /// What is worth an answer before `wait` is over.
+    /// The fetch completes before `wait` is over once it has this many bytes.
     pub bytes_min: usize,
-    /// How long to wait for that.
+    /// The maximum time to wait for `bytes_min`.
     pub wait: Duration,
-    /// The client has just been told of what is refused: that ends no wait, but it makes a long one short.
+    /// The client has just received the same partition errors. They then shorten the wait instead of ending
+    /// it.
     pub was_refused: bool,
 }
 
-/// A fetch under way on more than one shard.
+/// A fetch in progress on more than one shard.
 pub(crate) struct MultiShardFetch {
     shards: Vec<ShardId>,
     bytes_min: usize,
-    /// What they have found so far. It may sink: records are deleted meanwhile.
+    /// The bytes found so far. The total can decrease when records are deleted.
     found: Cell<i64>,
 }
 
 impl<B: IoBackend> Router<B> {
-    /// Reads partitions by shard, each shard's in the order in which they shall be served, and answers in that order.
+    /// Fetches partitions, grouped by shard and in the order in which they are to be served. The results are
+    /// in the same order.
     pub async fn fetch(
         self: &Rc<Self>,
         bounds: FetchBounds,
@@ -73,10 +75,10 @@ impl<B: IoBackend> Router<B> {
         fetched
     }
 
-    /// Reads one partition of one shard, wherever that is.
+    /// Fetches one partition from a shard on any node.
     ///
     /// # Errors
-    /// As [`Router::ask_at`].
+    /// See [`Router::call_node`].
     pub async fn fetch_at(
         &self,
         (node, shard): (NodeId, ShardId),
@@ -97,13 +99,13 @@ impl<B: IoBackend> Router<B> {
         let (fetch_id, read, this) = (request.fetch_id, self.call(shard, request), self.clone());
         self.backend().spawn(async move {
             let read = read.await;
-            // Whoever is done first has what the client waits for, or the time is over.
+            // When the first shard responds, the client has enough data or the wait has timed out.
             this.complete_fetch(fetch_id, Some(shard));
             read
         })
     }
 
-    /// Ends the wait of all shards of a fetch, once, but for the one that is done.
+    /// Completes a fetch on all its shards except `done`. Only the first call has an effect.
     fn complete_fetch(self: &Rc<Self>, fetch_id: FetchId, done: Option<ShardId>) {
         let shared = self.multi_shard_fetches.borrow_mut().remove(&fetch_id.number);
         let shards = shared.into_iter().flat_map(|shared| shared.shards);
@@ -112,7 +114,7 @@ impl<B: IoBackend> Router<B> {
         }
     }
 
-    /// A shard of a fetch that was asked for here has found so many bytes more.
+    /// Adds the bytes that one shard has found for a fetch sent from this core.
     pub(crate) fn add_fetched_bytes(self: &Rc<Self>, fetch_id: FetchId, bytes: i64) {
         let is_enough = self.multi_shard_fetches.borrow().get(&fetch_id.number).is_some_and(|shared| {
             shared.found.set(shared.found.get() + bytes);
@@ -124,7 +126,7 @@ impl<B: IoBackend> Router<B> {
     }
 }
 
-/// The one answer to one question. Another node may have sent none.
+/// The result of a request for a single item. An empty response from another node is an error.
 pub fn single_result<T>(mut responses: Vec<Result<T>>) -> Result<T> {
     responses.pop().unwrap_or_else(|| Err(malformed()))
 }

@@ -1,5 +1,5 @@
-//! One entry per kind of outside bytes, for a fuzz runner: each takes any bytes, and panics only when a promise of this crate
-//! is broken. Beside them a value of each kind, for seeds and tests.
+//! Fuzz targets, one per kind of untrusted input. Each accepts any bytes and panics only when an invariant of
+//! this crate is violated. Also sample values of every kind, for fuzz seeds and tests.
 
 mod sample;
 
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use flumen_io::Mono;
 use sample::{Rng, Sample};
 
-/// When answers come here.
+/// The time at which sample responses arrive.
 pub const NOW: Mono = Mono(1 << 60);
 
 /// A request and an answer of each kind, by rng; of the questions to consumer groups one.
@@ -28,18 +28,18 @@ pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyResponse)> {
     }
 }
 
-/// What another node asks.
+/// A request from another node.
 pub fn node_request(data: &[u8]) {
     let read = |bytes: &[u8]| AnyRequest::decode(Bytes::copy_from_slice(bytes));
     let Ok((id, Ok(request))) = read(data) else { return };
     let Ok(frame) = request.encode(id) else { return };
     let bytes = frame.concat();
-    let (_, again) = read(&bytes).expect("what was asked can be asked");
-    let again = again.expect("and is taken").encode(id).expect("as it was");
-    assert_eq!(again.concat(), bytes, "a request comes back the same");
+    let (_, again) = read(&bytes).expect("an encoded request decodes");
+    let again = again.expect("a decoded request is valid").encode(id).expect("a decoded request encodes");
+    assert_eq!(again.concat(), bytes, "a request survives a round trip");
 }
 
-/// What another node answers, to whatever it takes for the question.
+/// A response from another node, to a request of whichever kind the response claims.
 pub fn node_answer(data: &[u8]) {
     let read = |bytes: &[u8]| {
         let kind = bytes.get(8..10).and_then(|kind| Some(u16::from_le_bytes(kind.try_into().ok()?)));
@@ -47,6 +47,6 @@ pub fn node_answer(data: &[u8]) {
     };
     let Ok((id, response)) = read(data) else { return };
     let bytes = AnyResponse::encode(response, id).concat();
-    let (_, again) = read(&bytes).expect("what was answered can be answered");
-    assert_eq!(AnyResponse::encode(again, id).concat(), bytes, "an answer comes back the same");
+    let (_, again) = read(&bytes).expect("an encoded response decodes");
+    assert_eq!(AnyResponse::encode(again, id).concat(), bytes, "a response survives a round trip");
 }

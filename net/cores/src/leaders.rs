@@ -1,5 +1,5 @@
-//! Who leads which group, as every core of a node knows it: each shard says what its replicas have heard, each other node what it
-//! leads, and all cores keep that. Reading it costs a look into a table.
+//! The leader cache of a core. Local shards report the leaders that their replicas know, other nodes report
+//! the partitions that they lead, and every core keeps a copy. A lookup is one table access.
 
 use flumen_engine::Leadership;
 use flumen_engine::table::RaftGroupTable;
@@ -11,10 +11,11 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// An election is over within this time. A node that knows no leader for longer cannot reach it, or there is no majority.
+/// An election finishes within this time. If a node knows no leader for longer, it cannot reach the leader or
+/// there is no majority.
 const ELECTION_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Who says so.
+/// The source of a leadership update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpdateSource {
     /// A shard of this node.
@@ -23,7 +24,7 @@ pub enum UpdateSource {
     Node(NodeId),
 }
 
-/// What each has said last of one group.
+/// The latest report of each source for one Raft group.
 type Reports = SmallVec<[(UpdateSource, Leadership); 1]>;
 
 /// A Raft group for which this node knows no leader.
@@ -33,11 +34,11 @@ struct Leaderless {
     last_leader: Option<NodeId>,
 }
 
-/// The leaders of all groups that this node has heard of.
+/// The leaders of all Raft groups that this node knows.
 #[derive(Default)]
 pub struct Leaders {
     known: RefCell<RaftGroupTable<Reports>>,
-    /// The partitions that this node leads, with their epochs; and how often that has changed.
+    /// The partitions that this node leads, with their leader epochs, and the number of changes to that set.
     own: RefCell<BTreeMap<(RaftGroupId, ShardId), u32>>,
     own_changes: Cell<u64>,
     leaderless: RefCell<BTreeMap<RaftGroupId, Leaderless>>,
@@ -51,7 +52,7 @@ pub struct Leaders {
 }
 
 impl Leaders {
-    /// Who leads a group, by the newest word; `None` of one that this node has not heard of.
+    /// The leader of a Raft group by the newest report; `None` if this node has no report on it.
     pub fn of(&self, raft_group: RaftGroupId) -> Option<Leadership> {
         newest(self.known.borrow().get(&raft_group)?)
     }
@@ -87,12 +88,12 @@ impl Leaders {
         self.clock.get_or_init(|| Box::new(now));
     }
 
-    /// Waits until something changes.
+    /// Waits for the next leadership update.
     pub async fn changed(&self) {
         self.changed.notified().await;
     }
 
-    /// Names what this node leads now; never 0.
+    /// The version of the set of partitions that this node leads; never 0.
     pub(crate) fn own_version(&self) -> u64 {
         self.own_changes.get() + 1
     }
@@ -101,7 +102,7 @@ impl Leaders {
         self.own.borrow().iter().map(|(&(raft_group, shard), &epoch)| (raft_group, shard, epoch)).collect()
     }
 
-    /// Takes a witness's word in the place of his last one; `me` is this node.
+    /// Replaces the previous reports of `source` for these Raft groups. `me` is this node.
     pub(crate) fn update(&self, me: NodeId, source: UpdateSource, updates: &[Leadership]) {
         let mut known = self.known.borrow_mut();
         for one in updates {

@@ -1,5 +1,6 @@
-//! A node has no replica of most partitions of a large cluster, and must still tell clients who leads them. So it asks each other
-//! node what that one leads, and is answered when it changes.
+//! Leadership updates between nodes. In a large cluster a node has no replica of most partitions, but must
+//! still tell clients their leaders. So it long-polls every other node for the partitions that this node
+//! leads.
 
 use crate::leaders::UpdateSource;
 use crate::reassignment::{NodeLeaderships, PollLeaderships};
@@ -13,15 +14,16 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How often it is looked whether there are more nodes, and one that has not answered is asked again.
+/// The interval for discovering new nodes, and for retrying a node that did not respond.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
-/// What else changes in this time comes together.
+/// The delay after a response, so that further changes are batched.
 const COALESCE_DELAY: Duration = Duration::from_millis(20);
-/// A question is answered after so long, change or not.
+/// A long poll is answered after this time even without a change.
 const POLL_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl<B: IoBackend> Router<B> {
-    /// Does what the head of this file says, until the node ends. Without moves, nodes may be too old for the question.
+    /// Polls all other nodes until this node stops. Polling starts once the reassignment feature is enabled:
+    /// before that, a node may be too old for the request.
     pub(crate) async fn track_leaderships(self: Rc<Self>, shard: Rc<Shard<B>>) {
         let mut known = BTreeSet::from([shard.node()]);
         while !self.is_closed() {
@@ -36,7 +38,7 @@ impl<B: IoBackend> Router<B> {
     async fn poll_leaderships(self: Rc<Self>, node: NodeId, shard: Rc<Shard<B>>) {
         let (mut version, mut known) = (0, BTreeSet::new());
         while !self.is_closed() && (version > 0 || shard.view().node(node).is_some()) {
-            // Who does not answer is not known to lead anything.
+            // A node that does not respond is treated as leading nothing.
             let response =
                 self.call_node(node, CONTROLLER, PollLeaderships(version)).await.unwrap_or_default();
             let now = BTreeSet::from_iter(response.partitions);

@@ -1,7 +1,9 @@
-//! From any core of any node to any shard: typed requests, and the answers back. A request is a plain value that names its own
-//! answer. The router of a core has it done by a desk of this core, or sends it to the core that owns the shard, here or on
-//! another node; how its messages travel is not its business. Nothing is shared between cores but what travels. It speaks no
-//! client's protocol; `FORMAT.md` has what nodes say.
+//! RPC from any core of any node to any shard.
+//!
+//! A request is a plain value whose type determines its response. A core's [`Router`] passes it to a local
+//! handler, or sends it to the core that owns the shard, on this node or another. The router does not depend
+//! on the transport, and cores share nothing but messages. This crate speaks no client protocol; `FORMAT.md`
+//! specifies the frames between nodes.
 #![forbid(unsafe_code)]
 
 mod channels;

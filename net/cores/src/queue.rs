@@ -1,4 +1,4 @@
-//! What workers ask of a queue's partition: plain values like the others in `request.rs`.
+//! Requests from workers to a queue's partitions. Like those in `request.rs`, they are plain values.
 
 use crate::fetch::FetchId;
 use crate::request::CompleteFetch;
@@ -13,43 +13,44 @@ use std::future::Future;
 use std::ops::Range;
 use std::time::Duration;
 
-/// Asks for records of a queue that become the worker's own for a while. Answered with what is free in the first of the partitions
-/// that has something, or as soon as one has; with nothing when the time is over or [`Hurry`](crate::Hurry) comes.
+/// Acquires records of a queue, which locks them for the worker for a limited time. The response has the
+/// available records of the first partition that has any, as soon as there are some. It is empty after the
+/// timeout or a [`CompleteFetch`](crate::CompleteFetch).
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct Acquire {
-    /// Names it, to end its wait.
+    /// Identifies the request, so that its wait can be ended.
     pub fetch_id: FetchId,
-    /// Partitions of one shard, in the order in which they are looked at.
+    /// Partitions of one shard, in the order in which they are scanned.
     pub raft_groups: Vec<RaftGroupId>,
-    /// Who asks.
+    /// The worker and its connection.
     pub holder: Holder,
-    /// The most records.
+    /// The maximum number of records.
     pub records_max: u32,
-    /// The most bytes; one batch may exceed it.
+    /// The maximum size; one batch may exceed it.
     pub bytes_max: usize,
     /// How long to wait for the first record.
     pub wait: Duration,
 }
 
-/// What a worker gets.
+/// The response to [`Acquire`].
 #[derive(Clone, Debug, Default)]
 pub struct AcquiredRecords {
-    /// The partition that had them.
+    /// The partition of the records.
     pub raft_group: RaftGroupId,
-    /// The records that are its own, by offset.
+    /// The acquired offset ranges.
     pub acquired: Vec<Acquired>,
-    /// Whole batches with them, and with others between.
+    /// Whole batches that contain the acquired records, and possibly others.
     pub records: Vec<Bytes>,
 }
 
-/// Says what has become of records, all or nothing. Answered when that is durable.
+/// Acknowledges acquired records atomically. Responds when the result is durable.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct Acknowledge {
     /// The partition.
     pub raft_group: RaftGroupId,
-    /// Who has them.
+    /// The member that acquired the records.
     pub member: Member,
-    /// The first offset, the one behind the last, and what is said of them.
+    /// Half-open offset ranges, each with its acknowledgement type.
     pub acknowledgements: Vec<(Offset, Offset, AcknowledgeType)>,
 }
 
@@ -59,35 +60,35 @@ impl Acknowledge {
     }
 }
 
-/// A line to workers has ended: others get what went over it.
+/// Releases the records that were acquired over a connection that has closed.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
 pub struct LeaveQueue {
     /// The partition.
     pub raft_group: RaftGroupId,
-    /// The line, as in [`Holder`].
+    /// The connection, as in [`Holder`].
     pub connection: u64,
 }
 
-/// Asks how many records of queues are where; answered with the first offset that is not settled, too.
+/// Requests the [`QueueStatus`] of queue partitions.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct CountQueues(pub Vec<RaftGroupId>);
 
-/// How a queue's partition stands.
+/// The status of a queue's partition.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct QueueStatus {
-    /// How many records are where.
+    /// The number of records in each state.
     pub counts: Counts,
-    /// The first that is not settled.
+    /// The first unacknowledged offset.
     pub first: Offset,
-    /// The end of what can be read.
+    /// The high watermark.
     pub end: Offset,
-    /// The time of the first that is not settled, if there is one.
+    /// The timestamp of the first unacknowledged record, if there is one.
     pub since: Option<UnixMillis>,
 }
 
 impl<B: IoBackend> Router<B> {
-    /// Has a shard lend records, `records_max` and about `bytes_max` at most. None when the worker is gone first: then it gets none
-    /// any more.
+    /// Acquires at most `records_max` records and about `bytes_max` bytes from a shard. Returns `None` if
+    /// `gone` completes first; the shard then acquires nothing more for this request.
     pub async fn acquire_at(
         &self,
         (node, shard): (NodeId, ShardId),
@@ -99,7 +100,7 @@ impl<B: IoBackend> Router<B> {
     ) -> Option<Result<AcquiredRecords>> {
         let fetch_id = self.next_fetch_id();
         let request = Acquire { fetch_id, raft_groups, holder, records_max, bytes_max, wait };
-        // A task of its own: it must end in order when nobody waits for it any more.
+        // Spawned, so that the request finishes cleanly even when this future stops waiting for it.
         let acquired = self.backend().spawn(self.call_node(node, shard, request));
         match select2(acquired, gone).await {
             Either::Left(acquired) => Some(acquired),

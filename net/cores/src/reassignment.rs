@@ -1,4 +1,5 @@
-//! The requests of a cluster that changes its shape, beside those that people give too; and how all shards are asked what they have.
+//! Requests for reassignments, leader elections and forced recovery, and the collection of replica reports
+//! from all shards.
 
 use crate::router::Router;
 use flumen_engine::metadata::{Node, Place};
@@ -10,44 +11,48 @@ use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A survey goes on without those that take longer.
+/// Shards that take longer to report are treated as unresponsive.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Has partitions lie there, their leaders first; none takes a move back. Answered for each, when the cluster has taken note.
+/// Reassigns partitions to the given replicas, the preferred leader first. An empty list cancels a
+/// reassignment. The response has a result per partition, once the change is committed.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct Reassign(pub Vec<(RaftGroupId, Vec<Target>)>);
 
-/// Has partitions that are led on the shard be led by their first replicas. Answered when that is so, or took too long.
+/// Runs a preferred leader election for partitions that this shard leads. Responds when the transfers have
+/// finished or timed out.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct ElectPreferred(pub Vec<RaftGroupId>);
 
-/// Has the shard's replicas of groups go on as their only voters: the others are lost. Each comes with the records that nobody has.
+/// Makes this shard's replicas the only voters of their Raft groups, because the others are lost. Each comes
+/// with the offset ranges that no surviving replica has.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct ForceReconfigure(pub Vec<(RaftGroupId, Vec<(Offset, Offset)>)>);
 
-/// Asks a node what it leads. Answered when that is not the version that the asker knows, or after a while.
+/// Long-polls a node for the partitions that it leads. Responds when they differ from the given version, or
+/// after a timeout.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
 pub struct PollLeaderships(pub u64);
 
-/// What a node leads.
+/// The partitions that a node leads.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default)]
 pub struct NodeLeaderships {
-    /// Names this answer; never 0.
+    /// The version of this set; never 0.
     pub version: u64,
-    /// Each with its shard and its epoch.
+    /// Each partition with its shard and leader epoch.
     pub partitions: Vec<(RaftGroupId, ShardId, u32)>,
 }
 
-/// What a survey has found.
+/// The replica reports of a cluster's shards.
 #[derive(Default)]
 pub(crate) struct ReplicaReports {
     replicas: BTreeMap<RaftGroupId, Vec<(Place, Holding)>>,
-    /// Nodes of which a shard has not answered.
+    /// Nodes with a shard that did not respond.
     pub(crate) unresponsive: BTreeSet<NodeId>,
 }
 
 impl ReplicaReports {
-    /// The replicas of a group that have answered, and where they are.
+    /// The replicas of a Raft group that reported, with their locations.
     pub(crate) fn of(&self, raft_group: RaftGroupId) -> &[(Place, Holding)] {
         self.replicas.get(&raft_group).map_or(&[], Vec::as_slice)
     }
@@ -60,19 +65,19 @@ impl ReplicaReports {
             .max_by_key(|one| one.last)
     }
 
-    /// The nodes with a shard that takes no more records.
+    /// The nodes with a shard that rejects records for lack of disk space.
     pub(crate) fn full(&self) -> BTreeSet<NodeId> {
         self.replicas.values().flatten().filter(|(_, one)| one.is_full).map(|((node, _), _)| *node).collect()
     }
 
-    /// The committed index from which on a group is as the aim of a ticket wants it.
+    /// The committed index from which a Raft group has the configuration that `ticket` stands for.
     pub(crate) fn fence(&self, raft_group: RaftGroupId, ticket: u64) -> Option<u64> {
         self.leader(raft_group)?.fence.filter(|(reached, _)| *reached == ticket).map(|(_, index)| index)
     }
 }
 
 impl<B: IoBackend> Router<B> {
-    /// Asks all shards of some nodes at once.
+    /// Requests reports from all shards of the given nodes concurrently.
     pub(crate) async fn collect_replica_reports(
         &self,
         nodes: impl Iterator<Item = &Node>,

@@ -1,6 +1,6 @@
-//! The controller's work at the shape of the cluster: it makes a plan when nodes come, go or die, begins its moves within the
-//! budget, ends those that have arrived, and lets nodes go that have nothing any more. All that must last is in the metadata:
-//! whoever leads them next makes a plan of his own.
+//! The reassignment manager, the controller's reconciliation loop. It plans when nodes join, leave or fail,
+//! starts reassignments within the budget, completes those that have caught up, and removes nodes that are
+//! empty. All durable state is in the metadata, so a new controller makes its own plan.
 
 mod budget;
 mod progress;
@@ -20,12 +20,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(250);
-/// Partitions in one command.
+/// The maximum number of partitions in one metadata command.
 pub(crate) const PARTITIONS_PER_COMMAND: usize = 4096;
-/// So long a balance waits for partitions without a leader, and so often it is looked whether those that must move have one.
+/// How long a rebalance waits for leaderless partitions, and how often partitions that must be reassigned are
+/// checked for a leader.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What a plan was made for: when that changes, so does the plan.
+/// The inputs of a plan. When they change, the plan is discarded.
 #[derive(Clone, Default, PartialEq)]
 struct ClusterShape {
     nodes: Vec<Node>,
@@ -34,7 +35,7 @@ struct ClusterShape {
 }
 
 impl ClusterShape {
-    /// A node that is away for now: a balance without it would have to be made again.
+    /// A node that is temporarily offline or still joining. A rebalance without it would have to be repeated.
     fn awaited(&self) -> Option<&Node> {
         self.nodes.iter().find(|node| {
             (node.offline || node.is_joining())
@@ -44,26 +45,26 @@ impl ClusterShape {
     }
 }
 
-/// What a controller keeps for as long as it is one.
+/// The in-memory state, which lasts as long as this node is the controller.
 #[derive(Default)]
 struct PlanState {
     offline_since: BTreeMap<NodeId, Mono>,
     shape: ClusterShape,
     since: Mono,
     steps: VecDeque<Reassignment>,
-    /// The version of the metadata that the plan was made from, and when.
+    /// The metadata version and the time of the plan.
     planned: Option<(u64, Mono)>,
-    /// The plan has the balance that is asked for.
+    /// The plan includes the requested rebalance.
     has_balance: bool,
-    /// Partitions that must move, and had no leader then.
+    /// Partitions that must be reassigned but had no leader at planning time.
     leaderless: usize,
-    /// Nodes without room, as of the last survey.
+    /// Nodes with a full disk, according to the last replica reports.
     full: BTreeSet<NodeId>,
-    /// The version of the metadata in which there was nothing to do.
+    /// The metadata version at which there was nothing to do.
     idle_at: Option<u64>,
 }
 
-/// See the head of this file.
+/// Plans and drives reassignments while this node is the controller.
 pub(crate) struct ReassignmentManager<B: IoBackend> {
     router: Rc<Router<B>>,
     service: Rc<ShardService<B>>,
@@ -75,7 +76,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
         ReassignmentManager { router, service, state: PlanState::default() }
     }
 
-    /// Works whenever this node leads the metadata, until it ends.
+    /// Runs until the node stops, and is active whenever this node leads the metadata Raft group.
     pub(crate) async fn run(mut self) {
         let shard = self.service.shard().clone();
         let Some(control) = shard.controller() else { return };
@@ -86,7 +87,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
                 self.state = PlanState::default();
                 self.service.progress.take();
             } else if let Err(error) = self.reconcile(&view).await {
-                tracing::info!(%error, "the plan of moves is made anew");
+                tracing::info!(%error, "failed to apply the reassignment plan; planning again");
                 self.state.shape = ClusterShape::default();
             }
         }
@@ -96,7 +97,8 @@ impl<B: IoBackend> ReassignmentManager<B> {
         self.service.shard().commit(&reshape.into()).await.map(drop)
     }
 
-    /// Asks all nodes that are there. What would go to a disk that has become full is planned anew.
+    /// Collects replica reports from all online nodes. Steps that copy to a disk that has filled up are
+    /// replanned.
     async fn collect_reports(&mut self, view: &MetadataView, scope: Survey) -> ReplicaReports {
         let reports = self
             .router
@@ -119,7 +121,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
         }
         let voters = balance::voters(view, &self.state.shape.dead);
         if view.nodes().iter().any(|node| node.votes != voters.contains(&node.id)) {
-            tracing::info!(?voters, "other nodes shall vote on the metadata");
+            tracing::info!(?voters, "changing the voters of the metadata quorum");
             return self.commit(TopologyChange::SetVoters(voters)).await;
         }
         self.plan(view).await;
@@ -150,7 +152,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
         self.remove_nodes(view, &reports).await
     }
 
-    /// Notes who is dead, and drops a plan that was made for other nodes.
+    /// Determines which nodes are dead, and discards the plan if the set of nodes has changed.
     async fn check_nodes(&mut self, view: &MetadataView) -> Result<()> {
         let (now, limits, state) =
             (self.router.backend().now(), self.service.shard().limits(), &mut self.state);
@@ -160,7 +162,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
             .collect();
         let is_timed_out =
             |since: Mono| (1..=now.since(since).as_millis() as u64).contains(&limits.replace_after_ms);
-        // Its machine has joined again with an empty disk.
+        // The node's machine has joined again with an empty disk.
         let is_replaced = |id: NodeId| {
             let address = view.node(id).and_then(Node::peer_address);
             limits.replace_after_ms > 0
@@ -179,10 +181,10 @@ impl<B: IoBackend> ReassignmentManager<B> {
         for node in dead.difference(&old.dead) {
             tracing::warn!(
                 node = node.0,
-                "a node has been away for too long: its replicas are made anew where there is room"
+                "node has been offline for too long; re-replicating its partitions to nodes with free space"
             );
         }
-        // A controller before this one may have emptied it.
+        // A previous controller may have emptied the node.
         let was_emptied = |id| old.dead.contains(&id) || view.partitions().all(|one| one.on(id).is_none());
         let is_online = |id| view.node(id).is_some_and(|node| !node.offline);
         let is_back = old
@@ -199,7 +201,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
         if is_back && limits.auto_balance { self.commit(TopologyChange::Balance).await } else { Ok(()) }
     }
 
-    /// Makes a plan, unless there is one or nothing has changed.
+    /// Makes a plan, unless one is in progress or nothing has changed.
     async fn plan(&mut self, view: &MetadataView) {
         let (now, limits, state) = (self.router.backend().now(), self.service.shard().limits(), &self.state);
         let balances = state.shape.balance.is_some() && !state.has_balance && state.shape.awaited().is_none();
@@ -218,7 +220,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
             balances: false,
             per_shard_max: limits.partitions_per_shard_max,
         };
-        // Mostly there is nothing to do, and nobody need be asked.
+        // Usually there is nothing to do, and no reports are needed.
         let needed = self.compute(view, &facts).await;
         (self.state.planned, self.state.leaderless) = (Some((view.version(), now)), 0);
         if needed.is_empty() && !balances && facts.full.is_empty() {
@@ -241,7 +243,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
         balance::plan(view, facts, &async || self.router.backend().yield_now().await).await
     }
 
-    /// Begins as many steps as the budget has room for. What stands still takes none.
+    /// Starts as many steps as the budget admits. Stalled reassignments use no budget.
     async fn start_reassignments(
         &mut self,
         view: &MetadataView,
@@ -262,7 +264,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
         let (newest, mut started) = (shard.require_controller()?.view(), Vec::new());
         let mut waiting = Vec::new();
         for step in steps.drain(..steps.len().min(PARTITIONS_PER_COMMAND)) {
-            // A person may have had other plans for it.
+            // An operator may have reassigned the partition since.
             let is_still_valid =
                 |one: &Partition| one.places() == step.from && newest.check_places(one, &step.to).is_ok();
             if !budget.admits(&step.from, &step.to, step.bytes) {
@@ -283,7 +285,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
         for node in view.nodes().iter().filter(|node| are_voters_settled && !node.stays() && !node.votes) {
             if view.partitions().all(|partition| partition.on(node.id).is_none()) {
                 self.commit(TopologyChange::RemoveNode(node.id)).await?;
-                tracing::warn!(node = node.id.0, "a node has left the cluster");
+                tracing::warn!(node = node.id.0, "node removed from the cluster");
             }
         }
         Ok(())

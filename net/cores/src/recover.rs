@@ -1,6 +1,7 @@
-//! Going on after the loss of a majority, by a person's order. Any node that is left can do it, since there may be no controller.
-//! Of each group that cannot have a leader any more, the replica with the newest log becomes the only voter; from there the cluster
-//! heals as after any loss. It may be cut short and repeated.
+//! Forced recovery after the permanent loss of a majority, on an operator's command. Any surviving node can
+//! run it, since there may be no controller. In each Raft group that can no longer elect a leader, the
+//! replica with the newest log becomes the only voter; the cluster then re-replicates as after any failure.
+//! It is safe to interrupt and repeat.
 
 use crate::reassignment::{ForceReconfigure, ReplicaReports};
 use crate::reassignment_manager::PARTITIONS_PER_COMMAND;
@@ -15,25 +16,26 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Those who are lost may have given out producer ids that nobody here knows of; so many are passed over.
+/// The lost nodes may have issued producer ids that no survivor knows of, so this many ids are skipped.
 const PRODUCER_IDS_SKIPPED: u32 = 1 << 24;
-/// Within so long all nodes know who is lost, and speak with them no more.
+/// Within this time all nodes learn which nodes are lost, and stop communicating with them.
 const FENCING_DELAY: Duration = Duration::from_secs(2);
 
-/// A loss, the shard of its keeper, and the older records that nobody has.
+/// A loss, the location of the surviving replica, and the older offset ranges that no replica has.
 type LossPlan = (Loss, Option<Place>, Vec<(Offset, Offset)>);
 
 impl<B: IoBackend> Router<B> {
-    /// Says what it costs to go on without some nodes, and does it when that `is_confirmed`. On the first core.
+    /// Reports what the cluster loses by continuing without the `lost` nodes and, if `is_confirmed`, forces
+    /// the reconfiguration. Runs on the first core.
     ///
     /// # Errors
-    /// One of them answers, or another one does not.
+    /// One of the `lost` nodes responds, or another node does not.
     pub async fn recover(self: &Rc<Self>, lost: &[NodeId], is_confirmed: bool) -> Result<Vec<Loss>> {
         let service = self.service(CONTROLLER)?;
         let control = service.shard().require_controller()?;
         let mut found = self.losses(&control.view(), lost).await?;
         if is_confirmed {
-            tracing::warn!(?lost, "nodes are given up by order, with all that only they had");
+            tracing::warn!(?lost, "forced recovery: marking nodes as lost; data that only they had is discarded");
             found.retain(|(loss, ..)| loss.group.is_state());
             self.force_reconfigurations(&control.view(), &found).await?;
             self.mark_lost(&control.view(), lost).await?;
@@ -43,7 +45,7 @@ impl<B: IoBackend> Router<B> {
             if view.version() < version {
                 return Err(Error::new(
                     Code::Timeout,
-                    "this node has not heard of the newest metadata yet: ask again",
+                    "this node has not received the latest metadata yet; retry",
                 ));
             }
             let partitions = self.losses(&view, lost).await?;
@@ -56,7 +58,7 @@ impl<B: IoBackend> Router<B> {
     async fn losses(&self, view: &MetadataView, lost: &[NodeId]) -> Result<Vec<LossPlan>> {
         let refused = |message: String| Err(Error::new(Code::InvalidRequest, message));
         if let Some(node) = lost.iter().find(|node| view.node(**node).is_none() && !view.is_removed(**node)) {
-            return refused(format!("there is no node {node} in this cluster: see `flumen cluster status`"));
+            return refused(format!("node {node} is not in this cluster; see `flumen cluster status`"));
         }
         let nodes = || view.nodes().iter().filter(|node| node.state != NodeState::Lost);
         let found = self.collect_replica_reports(nodes(), Survey::All).await;
@@ -66,12 +68,14 @@ impl<B: IoBackend> Router<B> {
         {
             Some(node) if lost.contains(&node) => {
                 return refused(format!(
-                    "node {node} answers: `flumen cluster remove {node}` takes it out without loss"
+                    "node {node} is still responding; `flumen cluster remove {node}` removes it \
+                     without data loss"
                 ));
             }
             Some(node) => {
                 return refused(format!(
-                    "node {node} does not answer, and may have newer records: start it, or name it as lost too"
+                    "node {node} does not respond and may have newer records; start it, or list it as \
+                     lost too"
                 ));
             }
             None => {}
@@ -81,7 +85,7 @@ impl<B: IoBackend> Router<B> {
             lost.contains(&node)
                 || view.node(node).is_some_and(|node| node.state == NodeState::Lost || node.is_rebuilding)
         };
-        // One that was leaving a disk when that was lost names it no more.
+        // A partition that was being reassigned away from a lost disk no longer lists that replica.
         let affected = view.partitions().filter(|one| {
             one.reassignment.is_some() || one.replicas.iter().any(|replica| is_lost(replica.node))
         });
@@ -98,7 +102,8 @@ impl<B: IoBackend> Router<B> {
     async fn mark_lost(self: &Rc<Self>, view: &MetadataView, lost: &[NodeId]) -> Result<()> {
         self.commit(Command::AllocateProducers { count: PRODUCER_IDS_SKIPPED }).await?;
         let lost = || lost.iter().copied().filter(|node| !view.is_removed(*node));
-        // All are away before any is lost: the feature for that waits for whoever is not.
+        // Mark all as offline before marking any as lost: enabling the feature for that waits for every
+        // online node.
         let offline = lost().map(|node| Command::SetOffline { node, offline: true });
         for command in
             offline.chain(lost().map(|node| Command::SetNodeState { node, state: NodeState::Lost }))
@@ -116,7 +121,7 @@ impl<B: IoBackend> Router<B> {
         let mut homes = view.nodes().iter().filter(|node| node.is_eligible()).flat_map(shards).cycle();
         let (mut kept, mut empty) = (BTreeMap::<Place, Vec<_>>::new(), Vec::new());
         for (loss, survivor, gone) in losses {
-            tracing::warn!(?loss, "a group goes on without most of its voters");
+            tracing::warn!(?loss, "forced recovery: continuing without a majority of the voters");
             match survivor {
                 Some(place) => kept.entry(*place).or_default().push((loss.group, gone.clone())),
                 None => empty.extend(homes.next().map(|place| (loss.group, place))),
@@ -132,8 +137,8 @@ impl<B: IoBackend> Router<B> {
     }
 }
 
-/// What a group loses; nothing when those that have answered can choose a leader, and have all records. One of which only a damaged replica is left stays
-/// as it is: a person may want its files.
+/// What a Raft group loses; `None` if the responding replicas can elect a leader and have all records. A Raft
+/// group whose only remaining replica is corrupt is left unchanged, since an operator may want its files.
 fn loss_of(view: &MetadataView, raft_group: RaftGroupId, found: &ReplicaReports) -> Option<LossPlan> {
     let placed = view.partition(raft_group);
     let counts = |one: &Holding| {
@@ -173,7 +178,7 @@ fn loss_of(view: &MetadataView, raft_group: RaftGroupId, found: &ReplicaReports)
     ))
 }
 
-/// What a replica has yet to fetch, and none of the others can give.
+/// The offset ranges that a replica has yet to backfill and that no other replica has.
 fn missing_everywhere<'a>(
     survivor: &Holding,
     left: impl Iterator<Item = &'a Holding>,
@@ -186,7 +191,7 @@ fn missing_everywhere<'a>(
             .collect::<RangeSet<_>>()
     };
     let mut gone = missing(survivor);
-    // One that is not whole although it misses nothing has rotted somewhere.
+    // A replica that is incomplete without missing any range is corrupt somewhere, so it does not count.
     for one in left.filter(|one| one.is_whole || !one.missing.is_empty()) {
         missing(one).gaps(&(Offset(0)..one.end)).for_each(|had| gone.remove(had));
     }

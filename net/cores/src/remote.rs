@@ -1,6 +1,6 @@
-//! From any core to any shard of other nodes, and to the leaders of the cluster's own groups, wherever they are. A request
-//! and its answer share one connection: when that breaks, whoever waits hears so at once. Nothing is asked twice that is not
-//! the same when it is done twice.
+//! RPC to shards on other nodes, and to the leaders of the metadata and offsets Raft groups. A request and
+//! its response use the same connection, so pending calls fail at once when it breaks. A request that may
+//! have been executed is retried only if it is idempotent.
 
 use crate::codec::malformed;
 use crate::request::{AnyRequest, AnyResponse, MetadataVersion, Request};
@@ -20,20 +20,20 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A leader that could not do it is asked again after this long, or when there is another one.
+/// A call to a leader is retried after this time, or as soon as the leader changes.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// How often it is looked whether this node knows a change of the metadata that another one has made.
+/// How often a node checks whether it has applied a metadata change that another node made.
 const METADATA_POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// A node that does not hear of changes does not hold up its clients for longer.
+/// The longest that a node with stale metadata delays its clients.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A shard of another node.
 type Place = (NodeId, ShardId);
 
-/// What became of a request to another node.
+/// The outcome of a call to another node.
 enum CallOutcome {
     Response(Result<AnyResponse>),
-    /// It never left, or nobody knows whether it was done.
+    /// The request was never sent, or it is unknown whether it was executed.
     Lost {
         error: Error,
         was_sent: bool,
@@ -46,7 +46,7 @@ struct PendingCall {
     sender: Sender<CallOutcome>,
 }
 
-/// One core's way to other nodes.
+/// One core's calls to other nodes.
 pub(crate) struct RemoteCalls {
     me: NodeId,
     send: Box<dyn Fn(Place, Vec<Bytes>) -> Result<()>>,
@@ -66,7 +66,7 @@ impl RemoteCalls {
     }
 }
 
-/// Asked of a leader, here or elsewhere.
+/// A call to a leader, on this node or another.
 enum Call {
     Local(Receiver<Result<AnyResponse>>),
     Remote(Receiver<CallOutcome>),
@@ -86,23 +86,24 @@ impl Call {
 }
 
 impl<B: IoBackend> Router<B> {
-    /// Lets this core ask other nodes; this one is `me`. `send` takes a parcel to a shard elsewhere, in order, or says why it cannot
-    /// leave. What comes is for [`Router::hear_answer`] and [`Router::serve`].
+    /// Enables calls to other nodes; `me` is this node. `send` sends a frame to a remote shard, in order, or
+    /// returns why it cannot.
+    /// Pass received frames to [`Router::receive_response`] and [`Router::serve_remote`].
     ///
     /// # Panics
-    /// When it was called before.
+    /// If it was called before.
     pub fn connect_nodes(
         &self,
         me: NodeId,
         send: impl Fn((NodeId, ShardId), Vec<Bytes>) -> Result<()> + 'static,
     ) {
         let remote = RemoteCalls { me, send: Box::new(send), pending: RefCell::default() };
-        assert!(self.remote.set(remote).is_ok(), "a core has one way to other nodes");
+        assert!(self.remote.set(remote).is_ok(), "connect_nodes is called once per core");
         let backend = self.backend().clone();
         self.leaders().set_clock(move || backend.now());
     }
 
-    /// Whether there are no other nodes to ask.
+    /// Whether this node runs standalone.
     pub fn is_alone(&self) -> bool {
         self.remote.get().is_none()
     }
@@ -112,11 +113,13 @@ impl<B: IoBackend> Router<B> {
         self.remote.get().map_or(NodeId::FIRST, |remote| remote.me)
     }
 
-    /// Has a request done by a shard of any node. As [`Router::ask`], requests of this core come there in order.
+    /// Calls a shard on any node. As with [`Router::call`], this core's requests arrive in order.
     ///
     /// # Errors
-    /// As [`Router::ask`]. [`Code::NotReady`] when the node cannot be reached, [`Code::Busy`] when too much waits for it, and
-    /// [`Code::Timeout`] when it went away meanwhile: then nobody knows whether it was done.
+    /// Those of [`Router::call`]; [`Code::NotReady`] if the node is unreachable; [`Code::Busy`] if its send
+    /// queue is full;
+    /// [`Code::Timeout`] if the connection broke, in which case the request may or may not have been
+    /// executed.
     pub fn call_node<R: Request>(
         &self,
         node: NodeId,
@@ -138,10 +141,11 @@ impl<B: IoBackend> Router<B> {
         }
     }
 
-    /// Asks the controller, who makes changes of the metadata, wherever it is. While there is none this waits some seconds.
+    /// Calls the controller, which changes the metadata, on whichever node it runs. Waits a few seconds if
+    /// there is no controller.
     ///
     /// # Errors
-    /// As [`Router::ask_at`]; [`Code::NotReady`] while there is no controller.
+    /// Those of [`Router::call_node`]; [`Code::NotReady`] while there is no controller.
     pub fn call_controller<R: Request>(
         self: &Rc<Self>,
         request: R,
@@ -149,8 +153,8 @@ impl<B: IoBackend> Router<B> {
         self.call_leader(RaftGroupId::METADATA, request)
     }
 
-    /// Waits until a shard of this core knows all changes of the metadata that were made so far, but not for long: they are made,
-    /// whatever becomes of this.
+    /// Waits until a local shard has applied all metadata changes so far. The wait is short and its timeout
+    /// is no error: the changes are committed either way.
     pub async fn catch_up(self: &Rc<Self>, shard: &Shard<B>) {
         if !self.is_alone()
             && let Ok(version) = self.call_controller(MetadataVersion).await
@@ -162,10 +166,10 @@ impl<B: IoBackend> Router<B> {
         }
     }
 
-    /// Asks the coordinator of the consumer groups, as [`Router::ask_controller`].
+    /// Calls the group coordinator, like [`Router::call_controller`].
     ///
     /// # Errors
-    /// As [`Router::ask_controller`].
+    /// See [`Router::call_controller`].
     pub fn call_coordinator<Q: GroupRequest>(
         self: &Rc<Self>,
         request: Q,
@@ -181,7 +185,7 @@ impl<B: IoBackend> Router<B> {
     ) -> impl Future<Output = Result<R::Response>> + use<R, B> {
         let call = match self.remote.get() {
             Some(remote) => Either::Right(self.call_with_retries(remote, raft_group, request.into())),
-            // Large and rare: it would be a part of every connection.
+            // Boxed because it is large and rare: it would otherwise be part of every connection's task.
             None => Either::Left(Box::pin(self.call(CONTROLLER, request))),
         };
         async move {
@@ -198,7 +202,7 @@ impl<B: IoBackend> Router<B> {
         raft_group: RaftGroupId,
         request: AnyRequest,
     ) -> Pin<Box<dyn Future<Output = Result<AnyResponse>>>> {
-        // What is asked for one behind the other comes there so.
+        // The first attempt is sent now, so consecutive calls arrive in order.
         let mut call = self.try_leader(remote, raft_group, &request);
         let this = self.clone();
         Box::pin(async move {
@@ -220,7 +224,8 @@ impl<B: IoBackend> Router<B> {
                     },
                 };
                 if this.leaders().is_unreachable(raft_group) {
-                    // The client had better try another node. One short wait keeps a retrying caller from spinning.
+                    // The client should try another node. One short wait keeps a retrying caller from
+                    // spinning.
                     until = until.min(this.backend().now().plus(RETRY_INTERVAL));
                 }
                 let left = until.since(this.backend().now());
@@ -234,7 +239,7 @@ impl<B: IoBackend> Router<B> {
         })
     }
 
-    /// Asks whoever leads a group now, as far as this core knows.
+    /// Calls the leader of a Raft group according to this core's leader cache.
     fn try_leader(
         &self,
         remote: &RemoteCalls,
@@ -248,10 +253,10 @@ impl<B: IoBackend> Router<B> {
         })
     }
 
-    /// Has a request of another node done by a shard of this core; `answer` takes the answer back.
+    /// Handles another node's request on a local shard, and passes the encoded response to the callback.
     ///
     /// # Errors
-    /// What came is no request, nor can it be refused.
+    /// The frame is so malformed that no error response can be sent.
     pub fn serve_remote(
         &self,
         shard: ShardId,
@@ -267,10 +272,10 @@ impl<B: IoBackend> Router<B> {
         Ok(())
     }
 
-    /// Takes in what a shard elsewhere has answered.
+    /// Completes the call that a remote shard has responded to.
     ///
     /// # Errors
-    /// It is no answer to anything that was asked there.
+    /// The frame matches no pending call to that shard.
     pub fn receive_response(&self, at: (NodeId, ShardId), frame: Bytes) -> Result<()> {
         let remote = self.remote.get().ok_or_else(malformed)?;
         let (id, response) = AnyResponse::decode(frame, self.backend().now(), |id| {
@@ -282,8 +287,8 @@ impl<B: IoBackend> Router<B> {
         Ok(())
     }
 
-    /// The connection to a shard elsewhere broke or could not be made: whoever waits for it is told so. Without a connection
-    /// nothing `has_left`.
+    /// Fails all pending calls to a remote shard whose connection broke or could not be established.
+    /// `was_sent` is false if there never was a connection.
     pub fn fail_calls_to(&self, at: (NodeId, ShardId), was_sent: bool) {
         let Some(remote) = self.remote.get() else { return };
         let mut pending = remote.pending.borrow_mut();
@@ -295,18 +300,18 @@ impl<B: IoBackend> Router<B> {
         }
     }
 
-    /// Nobody waits for other nodes any more.
+    /// Fails all pending calls to other nodes.
     pub(crate) fn drop_remote_calls(&self) {
         drop(self.remote.get().map(|remote| remote.pending.take()));
     }
 }
 
-/// Whether another moment, or another leader, will do.
+/// Whether a retry, perhaps with another leader, may succeed.
 pub(crate) fn is_retriable(error: &Error) -> bool {
     matches!(error.code, Code::NotReady | Code::NotLeader | Code::Timeout)
 }
 
-/// Whether doing it twice is the same as doing it once.
+/// Whether executing the request twice has the same effect as executing it once.
 fn is_idempotent(request: &AnyRequest) -> bool {
     match request {
         AnyRequest::NewProducer(_)
@@ -332,23 +337,25 @@ fn is_idempotent(request: &AnyRequest) -> bool {
     }
 }
 
-/// Whether it must not be done long after it was asked for: its client may be gone, and have committed newer offsets elsewhere.
+/// Whether the request must not wait for a leader: by then its client may have left and committed newer
+/// offsets elsewhere.
 fn must_not_wait(request: &AnyRequest) -> bool {
     matches!(request, AnyRequest::Groups(Ask::CommitOffsets(_) | Ask::ClearOffsets(_)))
 }
 
 fn no_leader() -> Error {
-    Error::new(Code::NotReady, "the cluster is choosing a leader for this: try again after a moment")
+    Error::new(Code::NotReady, "the cluster is electing a leader for this request; retry in a moment")
 }
 
 fn connection_lost(node: NodeId, was_sent: bool) -> Error {
     match was_sent {
         true => Error::new(
             Code::Timeout,
-            format!("node {node} went away before it answered: look whether it was done, or ask again"),
+            format!("lost the connection to node {node} before it responded; check whether the request \
+                 took effect, or retry"),
         ),
         false => {
-            Error::new(Code::NotReady, format!("node {node} cannot be reached: try again after a moment"))
+            Error::new(Code::NotReady, format!("node {node} is unreachable; retry in a moment"))
         }
     }
 }

@@ -1,6 +1,6 @@
-//! What can be asked of a shard, and what it answers: plain values, that may cross cores and nodes. Each request names
-//! its own answer; a refusal is the engine's error, from whose code every protocol makes its own number. A new one gets its
-//! row below, and a number in `parcel.rs`.
+//! The RPC requests and their responses: plain values that can be sent between cores and nodes. Each request
+//! type determines its response type. Errors are the engine's, and each protocol maps their codes to its own.
+//! A new request needs a row in the table below and a kind number in `codec.rs`.
 
 use crate::ReaderHeartbeat;
 use crate::fetch::FetchId;
@@ -23,229 +23,237 @@ use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Appends batches, one for each partition, in this order and behind all that were handed in before. Answered when all are
-/// as durable as was asked for, or refused.
+/// Appends one batch per partition, in this order and after all earlier appends. Responds when every batch
+/// has the requested durability or has failed.
 #[derive(Clone, Debug)]
 pub struct Append {
     /// The partitions with their batches.
     pub batches: Vec<(RaftGroupId, BytesMut)>,
-    /// What to wait for.
+    /// The durability to wait for.
     pub acks: Acks,
 }
 
-/// What became of appends. The times are by the clock of the asker's node.
+/// The response to [`Append`]. Times are on the clock of the caller's node.
 #[derive(Debug)]
 pub struct AppendsDone {
     /// In the order of the request.
     pub results: Vec<Result<Appended>>,
-    /// When the last one had its place in the log.
+    /// When the last batch was assigned its offset.
     pub accepted: Mono,
-    /// When all were as durable as was asked for.
+    /// When all batches had the requested durability.
     pub durable: Mono,
 }
 
-/// Reads partitions of one shard: what there is, or waits until that is enough, something is wrong, the time is over or
-/// [`Hurry`] comes. Answered in the order of the parts. [`Router::fetch`](crate::Router::fetch) asks for it.
+/// Reads partitions of one shard. Waits until there is enough data, a partition fails, the timeout expires or
+/// a [`CompleteFetch`] arrives. The results are in the order of `parts`. Sent by
+/// [`Router::fetch`](crate::Router::fetch).
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct Fetch {
-    /// Names the whole fetch, of which this may be a part.
+    /// Identifies the whole fetch, which may span other shards.
     pub fetch_id: FetchId,
-    /// In the order in which they shall be served.
+    /// The partitions, in the order in which they are to be served.
     pub parts: Vec<FetchPart>,
-    /// The most that all parts shall bring together; the first batch may exceed it.
+    /// The maximum size for all partitions together; the first batch may exceed it.
     pub bytes_max: usize,
-    /// What is worth an answer before `wait` is over.
+    /// The fetch completes before `wait` is over once it has this many bytes.
     pub bytes_min: usize,
-    /// Other shards of the asker's node bring something for the same answer: it may have no room for a batch that exceeds the
-    /// limit, and what was found counts for all.
+    /// Other shards of the caller's node contribute to the same response. An oversized batch may then not
+    /// fit, and the bytes found count towards a common total.
     pub is_multi_shard: bool,
-    /// How long to wait for enough.
+    /// The maximum time to wait for `bytes_min`.
     pub wait: Duration,
-    /// The client has just been told of what is refused: that ends no wait, but it makes a long one short.
+    /// The client has just received the same partition errors. They then shorten the wait instead of ending
+    /// it.
     pub was_refused: bool,
 }
 
-/// What a fetch wants of one partition.
+/// One partition of a fetch.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
 pub struct FetchPart {
     /// The partition.
     pub raft_group: RaftGroupId,
-    /// Its leader's epoch as the client knows it, if it does (KIP-320). Another one is refused.
+    /// The leader epoch that the client knows, if any (KIP-320). A mismatch is an error.
     pub leader_epoch: Option<u32>,
-    /// Where to begin.
+    /// The fetch offset.
     pub offset: Offset,
-    /// The most that it shall bring; the first batch of the fetch may exceed it.
+    /// The maximum size for this partition; the first batch of the fetch may exceed it.
     pub bytes_max: usize,
 }
 
-/// What one partition has.
+/// The fetch result of one partition.
 #[derive(Clone, Debug, Default)]
 pub struct FetchedPart {
-    /// The end that can be read to.
+    /// The high watermark.
     pub high_watermark: Offset,
-    /// Records below are deleted.
+    /// The log start offset.
     pub log_start: Offset,
-    /// Whole batches, as the log keeps them.
+    /// Whole batches, as the log stores them.
     pub records: Vec<Bytes>,
-    /// It has more, but no room for it: nothing is worth a wait.
+    /// The partition has more records than fit, so the fetch should not wait.
     pub is_truncated: bool,
 }
 
-/// Ends the wait of a fetch: its client has what it waits for.
+/// Completes a waiting fetch now, because its client has enough data.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
 pub struct CompleteFetch(pub FetchId);
 
-/// Asks for offsets by time, or by one of Kafka's special times: partition, leader epoch as in [`FetchPart`], time.
-/// Answered with the first offset of that time or later and its timestamp, −1 where there is none.
+/// Looks up offsets by timestamp, or by one of Kafka's special timestamps. Each item is a partition, a leader
+/// epoch as in [`FetchPart`], and a timestamp. The result is the first offset at or after that time with its
+/// timestamp, or −1 if there is none.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct OffsetsByTime(pub Vec<(RaftGroupId, Option<u32>, i64)>);
 
-/// Asks where leaders' epochs end: partition, leader epoch as in [`FetchPart`], the epoch in question. Answered with the
-/// newest one up to that and its end; none for an epoch that there never was.
+/// Looks up the end offsets of leader epochs. Each item is a partition, a leader epoch as in [`FetchPart`],
+/// and the epoch to look up. The result is the latest epoch up to that one with its end offset; `None` for an
+/// epoch that never existed.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct EpochEnds(pub Vec<(RaftGroupId, Option<u32>, u32)>);
 
-/// Deletes the records of partitions before an offset; none is all that can be read. Answered with the log start.
+/// Deletes the records of partitions before an offset; `None` means the high watermark. The result is the new
+/// log start offset.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct DeleteRecords(pub Vec<(RaftGroupId, Option<Offset>)>);
 
-/// Asks for the epochs of partitions' leaders.
+/// Requests the leader epochs of partitions.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct LeaderEpochs(pub Vec<RaftGroupId>);
 
-/// Asks what partitions take on disk.
+/// Requests the disk usage of partitions.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct DiskBytes(pub Vec<RaftGroupId>);
 
-/// Asks which idempotent producers partitions know.
+/// Requests the state of the idempotent producers of partitions.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct Producers(pub Vec<RaftGroupId>);
 
-/// Asks how partitions stand.
+/// Requests a [`PartitionDescription`] for each partition.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct DescribePartitions(pub Vec<RaftGroupId>);
 
-/// How a partition stands.
+/// The offsets, size and health of a partition.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartitionDescription {
-    /// Records below are deleted.
+    /// The log start offset.
     pub log_start: Offset,
-    /// The end that can be read to.
+    /// The high watermark.
     pub high_watermark: Offset,
-    /// The end of what was appended.
+    /// The log end offset.
     pub log_end: Offset,
-    /// What it takes on disk.
+    /// The disk usage.
     pub bytes: u64,
-    /// Its leader's epoch.
+    /// The leader epoch.
     pub leader_epoch: u32,
-    /// Its disk takes no more records.
+    /// The partition's shard rejects records for lack of disk space.
     pub is_full: bool,
-    /// Where its damage begins, if there is any.
+    /// The first corrupt offset, if any.
     pub corrupt_from: Option<Offset>,
 }
 
-/// Creates a topic. Answered when every core knows it.
+/// Creates a topic. Responds when every core knows it.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct CreateTopic {
-    /// Its name.
+    /// The topic's name.
     pub name: String,
-    /// How many partitions it shall have.
+    /// The number of partitions.
     pub partitions: u32,
-    /// How many replicas each shall have; −1 follows the cluster.
+    /// The replication factor; −1 follows the size of the cluster.
     pub replicas: i16,
-    /// Its own settings.
+    /// Topic-level settings.
     pub settings: Vec<(String, String)>,
-    /// Only says what it would refuse.
+    /// Validates the request without applying it.
     pub validate_only: bool,
 }
 
-/// Gives a topic more partitions. Answered when every core knows them.
+/// Adds partitions to a topic. Responds when every core knows them.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct GrowTopic {
-    /// Its name.
+    /// The topic's name.
     pub name: String,
-    /// How many it shall have in all.
+    /// The new total number of partitions.
     pub partitions: u32,
-    /// Only says what it would refuse.
+    /// Validates the request without applying it.
     pub validate_only: bool,
 }
 
-/// Changes a topic's settings, all or none.
+/// Changes a topic's settings atomically.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct AlterTopic {
-    /// Its name.
+    /// The topic's name.
     pub name: String,
-    /// What shall be otherwise, by key.
+    /// The changes, by key.
     pub changes: Vec<(String, Change)>,
-    /// What is not named goes back to its default.
+    /// Resets all other settings to their defaults.
     pub replace: bool,
-    /// Only says what it would refuse.
+    /// Validates the request without applying it.
     pub validate_only: bool,
 }
 
-/// Deletes the topic of this name.
+/// Deletes a topic by name.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct DeleteTopic(pub String);
 
-/// Asks for a producer id that was never given before.
+/// Allocates a producer id that was never issued before.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
 pub struct NewProducer;
 
-/// Has a change of the metadata committed that a node makes by itself: what it says of itself, what it has purged.
+/// Commits a metadata command that a node issues by itself, such as its announcement or the completion of a
+/// purge.
 #[derive(Clone, Debug)]
 pub struct ChangeMetadata(pub Box<Command>);
 
-/// Asks for the newest version of the metadata, to wait until another node has come so far.
+/// Requests the latest metadata version, so that another node can wait until it has applied it.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
 pub struct MetadataVersion;
 
-/// Asks for the applied state of a group, for another replica of it that was away for long.
+/// Requests a snapshot of a Raft group's applied state, for a replica that is too far behind to catch up from
+/// the log.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
 pub struct FetchSnapshot(pub RaftGroupId);
 
-/// Asks for stored records of a partition, for another replica of it that lacks them: from the first offset up to the second.
+/// Requests a partition's stored records in a half-open offset range, for a replica that backfills them.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
 pub struct MissingRecords(pub RaftGroupId, pub (Offset, Offset));
 
-/// Has other nodes lead what the shard leads, before its node ends. Answered when that is so, or took too long.
+/// Transfers all of the shard's leaderships to other nodes before shutdown. Responds when the transfers have
+/// finished or timed out.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
 pub struct TransferLeadership;
 
-/// A request with an answer of its own.
+/// A request type with its response type.
 pub trait Request: Into<AnyRequest> + 'static {
-    /// What a request that was not refused brings.
+    /// The response to a successful request.
     type Response: 'static;
 
-    /// Does it at the desk of its shard. What keeps an order is done before this returns.
+    /// Starts to handle the request. Steps that determine ordering are done before this returns.
     fn serve<B: IoBackend>(
         self,
         service: Rc<ShardService<B>>,
     ) -> impl Future<Output = Result<Self::Response>> + 'static;
 
-    /// The answer of this request.
+    /// Extracts this request's response.
     ///
     /// # Panics
-    /// When it is the answer of another one.
+    /// If it is the response to another kind of request.
     fn from_any(response: AnyResponse) -> Self::Response;
 }
 
-/// Asks for the leader epoch of the batch that holds each offset, or the current epoch at the log end. The answer is `None`
-/// where there is no such batch.
+/// Requests the leader epoch of the batch that holds each offset, or the current epoch at the log end. The
+/// result is `None` where there is no such batch.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct EpochsAt(pub Vec<(RaftGroupId, Offset)>);
 
 macro_rules! requests {
     ($($name:ident($request:ty) -> $response:ty, by $serve:ident;)*) => {
-        /// Any request, to carry to its shard.
+        /// A request of any kind.
         #[derive(Clone, Debug)]
         pub enum AnyRequest { $(#[doc = concat!("See [`", stringify!($request), "`].")] $name($request),)* }
 
-        /// Any answer, to carry back.
+        /// A response of any kind.
         #[derive(Debug)]
-        pub enum AnyResponse { $(#[doc = concat!("Of [`", stringify!($request), "`].")] $name($response),)* }
+        pub enum AnyResponse { $(#[doc = concat!("The response to [`", stringify!($request), "`].")] $name($response),)* }
 
         impl AnyRequest {
-            /// Has it done at the desk of its shard, in a task of its own, and hands over what came of it.
+            /// Handles the request in a task of its own and passes the result to `then`.
             pub(crate) fn serve_in_background<B: IoBackend>(
                 self,
                 service: Rc<ShardService<B>>,
@@ -272,7 +280,7 @@ macro_rules! requests {
                 type Response = $response;
 
                 fn serve<B: IoBackend>(self, service: Rc<ShardService<B>>) -> impl Future<Output = Result<$response>> + 'static {
-                    // Reads that rely on a leader's lease must see it aged.
+                    // Reads that rely on the leader lease must account for a pause of the process.
                     service.shard().detect_pause();
                     service.$serve(self)
                 }
@@ -280,7 +288,7 @@ macro_rules! requests {
                 fn from_any(response: AnyResponse) -> $response {
                     match response {
                         AnyResponse::$name(response) => response,
-                        other => unreachable!("a request got the answer of another one: {other:?}"),
+                        other => unreachable!("the response does not match its request: {other:?}"),
                     }
                 }
             }
@@ -289,7 +297,7 @@ macro_rules! requests {
 }
 
 requests! {
-    // Of a partition's owner.
+    // Handled by the shard of a partition.
     Append(Append) -> AppendsDone, by append;
     Fetch(Fetch) -> Vec<Result<FetchedPart>>, by fetch;
     CompleteFetch(CompleteFetch) -> (), by complete_fetch;
@@ -317,9 +325,9 @@ requests! {
     PollLeaderships(PollLeaderships) -> NodeLeaderships, by leaderships;
     OutOfSync(OutOfSync) -> OutOfSyncReport, by out_of_sync;
     EpochsAt(EpochsAt) -> Vec<Result<Option<u32>>>, by epochs_at;
-    // Of shard 0 of any node.
+    // Handled by shard 0 of any node.
     ExchangeDefaults(DefaultsRequest) -> DefaultsResponse, by exchange_defaults;
-    // Of the controller.
+    // Handled by the controller.
     Order(Order) -> Progress, by admin_operation;
     Reassign(Reassign) -> Vec<Result<()>>, by reassign;
     NoteReader(ReaderHeartbeat) -> u64, by reader_heartbeat;
@@ -330,6 +338,6 @@ requests! {
     NewProducer(NewProducer) -> ProducerId, by new_producer;
     ChangeMetadata(ChangeMetadata) -> (), by change_metadata;
     MetadataVersion(MetadataVersion) -> u64, by metadata_version;
-    // Of the coordinator of consumer groups.
+    // Handled by the group coordinator.
     Groups(groups::Ask) -> groups::Answer, by coordinator_request;
 }

@@ -1,6 +1,6 @@
-//! From any core to any shard: a request is done here when its shard is here, else it is sent to the shard's core, done
-//! there, and its answer brought back. Appends to one shard are taken in the order in which they were asked for. How
-//! messages travel, and whether to another core or another node, is decided by whoever gives the way.
+//! The router of one core. It handles a request locally if the shard is on this core; otherwise it sends the
+//! request to the shard's core and waits for the response. Appends to one shard keep the order of the calls.
+//! The transport to other cores and nodes is supplied by the caller.
 
 mod validation;
 
@@ -24,62 +24,62 @@ use std::rc::Rc;
 use validation::Validation;
 pub use validation::needs_validation;
 
-/// The shard that makes changes of the metadata and coordinates the consumer groups.
+/// The shard that runs the controller and the group coordinator.
 pub const CONTROLLER: ShardId = ShardId(0);
 
-/// What routers say to each other: plain values.
+/// A message between the routers of two cores.
 #[derive(Debug)]
 pub enum Message {
-    /// A request for a shard of the hearer.
+    /// A request for a shard of the receiving core.
     Request {
-        /// Names it to whoever asked.
+        /// The call id, which the response repeats.
         id: usize,
-        /// The shard.
+        /// The target shard.
         shard: ShardId,
-        /// What is asked.
+        /// The request.
         request: Box<AnyRequest>,
     },
-    /// What came of it.
+    /// The response to a request.
     Response {
-        /// The request.
+        /// The call id.
         id: usize,
-        /// Its answer.
+        /// The result.
         response: Box<Result<AnyResponse>>,
     },
-    /// A shard of a fetch that the hearer has asked for has found more, or less; it goes on waiting.
+    /// Progress of a multi-shard fetch that the receiving core sent. The shard keeps waiting.
     FetchProgress {
         /// The fetch.
         fetch_id: FetchId,
-        /// So much more.
+        /// The change in the bytes found; negative if records were deleted.
         bytes: i64,
     },
-    /// Who leads some groups now.
+    /// Leadership updates.
     Leaderships(UpdateSource, Vec<Leadership>),
     /// All replicas of the cluster that are outside their partition's ISR.
     OutOfSync(Replicas),
 }
 
-/// Somebody who waits for an answer of another core.
+/// A call that waits for a response from another core.
 struct PendingCall {
     core: usize,
     sender: Sender<Result<AnyResponse>>,
 }
 
-/// One core's way to all shards.
+/// Routes one core's requests to all shards.
 pub struct Router<B: IoBackend> {
     backend: B,
-    /// This core, of so many.
+    /// This core's number, and the number of cores.
     core: usize,
     cores: usize,
-    /// Takes a message to another core; false when that is gone.
+    /// Sends a message to another core; returns false if that core has stopped.
     send: Box<dyn Fn(usize, Message) -> bool>,
     services: RefCell<BTreeMap<ShardId, Rc<ShardService<B>>>>,
     leaders: Leaders,
     pub(crate) isr: IsrReports,
     pending: RefCell<Slab<PendingCall>>,
-    /// The way to other nodes, if there are any.
+    /// Calls to other nodes; unset on a standalone node.
     pub(crate) remote: OnceCell<RemoteCalls>,
-    /// Fetches of this core that several shards work at, by number.
+    /// This core's fetches that span several shards, by number.
     pub(crate) multi_shard_fetches: RefCell<BTreeMap<u64, MultiShardFetch>>,
     fetches: Cell<u64>,
     validation: Validation,
@@ -87,8 +87,8 @@ pub struct Router<B: IoBackend> {
 }
 
 impl<B: IoBackend> Router<B> {
-    /// The way from `core`, counted within the node, to `cores` in all. `send` takes a message to another core, in order, or says that the core is
-    /// gone; what comes back is for [`Router::hear`].
+    /// The router of `core`, one of the node's `cores`. `send` sends a message to another core, in order, and
+    /// returns false if that core has stopped. Pass received messages to [`Router::receive`].
     pub fn new(
         backend: B,
         core: usize,
@@ -117,7 +117,7 @@ impl<B: IoBackend> Router<B> {
         self.core
     }
 
-    /// The core that has a shard.
+    /// The core that owns a shard.
     pub fn core_of(&self, shard: ShardId) -> usize {
         usize::from(shard.0) % self.cores
     }
@@ -126,13 +126,13 @@ impl<B: IoBackend> Router<B> {
         &self.backend
     }
 
-    /// A name for a new fetch.
+    /// Allocates the id of a new fetch.
     pub(crate) fn next_fetch_id(&self) -> FetchId {
         self.fetches.set(self.fetches.get() + 1);
         FetchId { node: self.node(), core: self.core, number: self.fetches.get() }
     }
 
-    /// Takes requests for a shard of this core from now on.
+    /// Starts to serve requests for a shard of this core.
     pub fn open(self: &Rc<Self>, shard: Rc<Shard<B>>) {
         let service = ShardService::new(shard.clone(), Rc::downgrade(self));
         drop(self.backend.spawn(service.clone().run()));
@@ -146,7 +146,7 @@ impl<B: IoBackend> Router<B> {
         drop(self.backend.spawn(self.clone().publish_shard_leaderships(shard)));
     }
 
-    /// Tells every core who leads the groups of a shard here, until it ends.
+    /// Publishes a local shard's leadership updates to every core until the shard stops.
     async fn publish_shard_leaderships(self: Rc<Self>, shard: Rc<Shard<B>>) {
         loop {
             let updates = shard.next_leadership_updates().await;
@@ -171,12 +171,12 @@ impl<B: IoBackend> Router<B> {
         self.leaders.set_out_of_sync(replicas);
     }
 
-    /// Who leads which group, as this core knows.
+    /// This core's leader cache.
     pub fn leaders(&self) -> &Leaders {
         &self.leaders
     }
 
-    /// Who leads a group; of one that this node has not heard of, whoever shall lead it, who knows more.
+    /// The leader of a Raft group. If this node has no report on it, the preferred leader, which knows more.
     pub fn leader_of(&self, view: &MetadataView, raft_group: RaftGroupId) -> Option<(NodeId, ShardId)> {
         match self.leaders.of(raft_group) {
             Some(known) => known.leader,
@@ -188,16 +188,17 @@ impl<B: IoBackend> Router<B> {
         self.services.borrow().get(&shard).cloned().ok_or_else(|| match self.closed.get() {
             true => shutting_down(),
             false => {
-                Error::new(Code::NotReady, format!("shard {shard} is being opened: try again after a moment"))
+                Error::new(Code::NotReady, format!("shard {shard} is still starting; retry in a moment"))
             }
         })
     }
 
-    /// Has a request done by a shard, wherever that is. Appends have their places in the line, and a fetch can be hurried, when
-    /// this returns and the shard is here; else when all that was sent there before has come there.
+    /// Calls a shard of this node. For a local shard, appends are queued and fetches are registered when this
+    /// returns. For a
+    /// shard on another core, that happens after all earlier messages to that core have arrived.
     ///
     /// # Errors
-    /// What the shard refuses with, or [`Code::Closed`] when the node ends meanwhile.
+    /// The shard's error, or [`Code::Closed`] if the node shuts down meanwhile.
     pub fn call<R: Request>(
         &self,
         shard: ShardId,
@@ -218,7 +219,7 @@ impl<B: IoBackend> Router<B> {
         }
     }
 
-    /// As [`Router::ask`], for requests of any kind.
+    /// Like [`Router::call`], for a request of any kind.
     pub(crate) fn call_any(&self, shard: ShardId, request: AnyRequest) -> Receiver<Result<AnyResponse>> {
         let core = self.core_of(shard);
         if core != self.core {
@@ -242,23 +243,23 @@ impl<B: IoBackend> Router<B> {
         receiver
     }
 
-    /// Tells whoever asked for a fetch how much more a shard has found.
+    /// Reports to the core that sent a fetch how many more bytes a shard has found.
     pub(crate) fn report_fetch_progress(self: &Rc<Self>, fetch_id: FetchId, bytes: i64) {
         match fetch_id.core == self.core {
-            // Shards of other nodes never share a fetch.
+            // A fetch never spans shards of different nodes.
             _ if fetch_id.node != self.node() => {}
             true => self.add_fetched_bytes(fetch_id, bytes),
-            // A core that is gone waits for nothing.
+            // A stopped core needs no report.
             false => drop((self.send)(fetch_id.core, Message::FetchProgress { fetch_id, bytes })),
         }
     }
 
-    /// Takes in what another core says.
+    /// Handles a message from another core.
     pub fn receive(self: &Rc<Self>, core: usize, message: Message) {
         match message {
             Message::Request { id, shard, request } => {
                 let this = self.clone();
-                // A core that is gone waits for nothing.
+                // A stopped core needs no response.
                 let response = move |response| {
                     let _ = (this.send)(core, Message::Response { id, response: Box::new(response) });
                 };
@@ -279,18 +280,18 @@ impl<B: IoBackend> Router<B> {
         }
     }
 
-    /// Another core is gone: whoever waits for it is told so.
+    /// Fails all pending calls to a core that has stopped.
     pub fn fail_calls_to_core(&self, core: usize) {
         let mut lost = Vec::new();
         let mut pending = self.pending.borrow_mut();
         let ids: Vec<usize> = pending.iter().filter(|(_, one)| one.core == core).map(|(id, _)| id).collect();
         lost.extend(ids.into_iter().map(|id| pending.remove(id)));
         drop(pending);
-        // Outside of the borrow: a giver wakes its taker.
+        // Outside the borrow: dropping a sender wakes its receiver.
         drop(lost);
     }
 
-    /// Takes no more appends for this core's shards, and ends the waits of fetches.
+    /// Rejects further appends to this core's shards, and completes their waiting fetches.
     pub fn close(&self) {
         self.services.borrow().values().for_each(|service| service.close());
     }
@@ -299,7 +300,7 @@ impl<B: IoBackend> Router<B> {
         self.closed.get()
     }
 
-    /// Ends everything, when the shards have ended: who still waits for an answer is told that the node is closing.
+    /// Releases the shards after they have stopped, and fails all pending calls.
     pub fn shut_down(&self) {
         self.closed.set(true);
         self.services.take();
@@ -315,5 +316,5 @@ enum Call<F> {
 }
 
 pub(crate) fn shutting_down() -> Error {
-    Error::new(Code::Closed, "the node is closing")
+    Error::new(Code::Closed, "the node is shutting down")
 }

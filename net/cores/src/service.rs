@@ -1,6 +1,6 @@
-//! A shard's desk: takes what connections of any core want of its partitions. Appends are proposed in the order in
-//! which they were handed in, and wait here when the journal has no room; reads wait for records without holding up
-//! anybody. It decides nothing that the shard decides.
+//! `ShardService`: handles requests from any core for the partitions of one shard. Appends are proposed in
+//! arrival order and queue here while the journal is full. Long-polling fetches do not block other requests.
+//! The service never duplicates a decision of the shard.
 
 mod admin_operations;
 mod append;
@@ -31,25 +31,25 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
-/// So much is proposed before others have a turn on this core: checking it takes some 100 µs.
+/// The service yields the core after proposing this many bytes. Validating them takes about 100 µs.
 const YIELD_EVERY_BYTES: usize = 256 * 1024;
 
-/// The desk of one shard.
+/// The request handler of one shard.
 pub struct ShardService<B: IoBackend> {
     shard: Rc<Shard<B>>,
-    /// Whoever asked hears through it how a fetch gets on.
+    /// Reports the progress of a fetch to the core that sent it.
     router: Weak<Router<B>>,
     appends: LocalQueue<Proposal>,
-    /// Fetches that wait for records.
+    /// Long-polling fetches and acquire requests.
     fetches: RefCell<BTreeMap<FetchId, Rc<FetchWaiter>>>,
     read_ahead: ReadAhead,
     readers: RefCell<readers::Readers>,
-    /// Of the controller: how far its moves are, and in which version of the metadata.
+    /// On the controller: the progress of reassignments, and the metadata version that it refers to.
     pub(crate) progress: RefCell<Option<(u64, Progress)>>,
 }
 
 impl<B: IoBackend> ShardService<B> {
-    /// The desk of a shard that follows the metadata. [`Desk::run`] must run beside it.
+    /// The service of a shard that follows the metadata. The caller must spawn [`ShardService::run`].
     pub(crate) fn new(shard: Rc<Shard<B>>, router: Weak<Router<B>>) -> Rc<ShardService<B>> {
         Rc::new(ShardService {
             shard,
@@ -71,7 +71,8 @@ impl<B: IoBackend> ShardService<B> {
         self.router.upgrade().ok_or_else(shutting_down)
     }
 
-    /// Proposes appends as they come, until the desk closes. What has gathered goes to the journal together.
+    /// Proposes appends in arrival order until the service closes. Appends that have queued up share a
+    /// journal write.
     pub(crate) async fn run(self: Rc<Self>) {
         let mut sequence_gaps = SequenceGaps::default();
         while let Some(first) = self.appends.pop().await {
@@ -90,14 +91,14 @@ impl<B: IoBackend> ShardService<B> {
         }
     }
 
-    /// Takes nothing more, and ends every wait.
+    /// Rejects further appends and completes all waiting fetches.
     pub(crate) fn close(&self) {
         self.appends.close();
         self.read_ahead.clear();
         self.fetches.borrow().values().for_each(|fetch| fetch.complete());
     }
 
-    /// A partition whose leader's epoch is the one that the asker knows, if it knows one (KIP-320).
+    /// Looks up a partition and checks the client's leader epoch, if it sent one (KIP-320).
     fn partition(&self, raft_group: RaftGroupId, leader_epoch: Option<u32>) -> Result<Rc<Partition<B>>> {
         self.shard.detect_pause();
         let partition = self.shard.partition(raft_group)?;

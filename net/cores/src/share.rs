@@ -1,4 +1,5 @@
-//! What is asked of partitions in the name of a share group: as in `queue.rs`, where the group is always the queue's own.
+//! Requests to partitions on behalf of a Kafka share group. They mirror those in `queue.rs`, which always use
+//! the queue's own share group.
 
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, QueueStatus};
 use crate::remote::is_retriable;
@@ -13,72 +14,74 @@ use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// As [`Take`], of as many partitions as fill the answer. Who wants no record is only told when there is one.
+/// Like [`Acquire`], from as many partitions as fill the response. With `records_max` 0, it only waits until
+/// a record is available.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct AcquireShared {
-    /// In whose name.
+    /// The share group.
     pub share: Share,
-    /// What is wanted.
+    /// The partitions and limits.
     pub acquire: Acquire,
-    /// The rest of the last batch may come too.
+    /// The last batch may be acquired whole, beyond the record limit.
     pub whole_batches: bool,
 }
 
-/// What the partitions have answered that had something to say.
+/// The results of the partitions that had records or failed.
 #[derive(Clone, Debug, Default)]
 pub struct AcquireOutcome {
-    /// Their records.
+    /// The acquired records.
     pub acquired: Vec<AcquiredRecords>,
-    /// Their refusals.
+    /// The errors.
     pub refused: Vec<(RaftGroupId, Error)>,
 }
 
-/// As [`SettleLent`], and as strict as Kafka: only of what the member has at this moment.
+/// Like [`Acknowledge`], but as strict as Kafka: the member must hold every record at this moment.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct AcknowledgeShared {
-    /// In whose name.
+    /// The share group.
     pub share: Box<str>,
-    /// What is said.
+    /// The acknowledgements.
     pub acknowledge: Acknowledge,
 }
 
-/// Asks how a share group stands in partitions; answered with none where it has not begun.
+/// Requests a share group's status in partitions; `None` where the group has not started.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct CountShared {
-    /// The group.
+    /// The share group.
     pub share: Box<str>,
     /// The partitions.
     pub raft_groups: Vec<RaftGroupId>,
 }
 
-/// Has partitions forget a share group, which begins anew where an offset is named.
+/// Deletes a share group's state in partitions, and restarts the group where an offset is given.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct ResetShared {
-    /// The group.
+    /// The share group.
     pub share: Box<str>,
-    /// The partitions.
+    /// The partitions, each with its new start offset.
     pub starts: Vec<(RaftGroupId, Option<Offset>)>,
 }
 
-/// What a member of a share group wants of a node.
+/// A share group member's request for records from one node.
 #[derive(Clone, Debug)]
 pub struct ShareAcquireParams {
-    /// Its group.
+    /// The share group.
     pub share: Share,
-    /// Itself.
+    /// The member and its connection.
     pub holder: Holder,
-    /// The partitions by their shards, in the order in which they are looked at.
+    /// The partitions by shard, in the order in which they are scanned.
     pub raft_groups: Vec<(ShardId, Vec<RaftGroupId>)>,
-    /// As in [`Take`].
+    /// As in [`Acquire`].
     pub records_max: u32,
-    /// As in [`Take`].
+    /// As in [`Acquire`].
     pub bytes_max: usize,
-    /// As in [`TakeShared`].
+    /// As in [`AcquireShared`].
     pub whole_batches: bool,
 }
 
 impl<B: IoBackend> Router<B> {
-    /// Has the first shard of this node lend records that has any within `wait`. One alone does, so that the bounds hold.
+    /// Acquires records from the first shard of this node that has any within `wait`. Only one shard
+    /// contributes, so the limits hold.
     pub async fn acquire_shared(&self, params: &ShareAcquireParams, wait: Duration) -> AcquireOutcome {
         let until = self.backend().now().plus(wait);
         loop {
@@ -127,7 +130,8 @@ impl<B: IoBackend> Router<B> {
         AcquireShared { share: params.share.clone(), acquire, whole_batches }
     }
 
-    /// Waits until some shard has something to say. All are asked, so the group begins in every partition now.
+    /// Waits until some shard has a record or an error. All shards are called, so the share group starts in
+    /// every partition now.
     pub async fn wait_for_any(&self, params: &ShareAcquireParams, wait: Duration) {
         let (responded, mut fetch_ids) = (LocalQueue::unbounded(), Vec::new());
         for (shard, raft_groups) in &params.raft_groups {
@@ -144,7 +148,7 @@ impl<B: IoBackend> Router<B> {
         });
     }
 
-    /// How a share group stands in partitions, wherever they are led.
+    /// A share group's status in partitions, from their leaders.
     pub async fn count_shared(
         &self,
         view: &MetadataView,
@@ -155,7 +159,7 @@ impl<B: IoBackend> Router<B> {
             .await
     }
 
-    /// [`ResetShared`], wherever the partitions are led.
+    /// Sends [`ResetShared`] to the partitions' leaders.
     pub async fn reset_shared(
         &self,
         view: &MetadataView,
@@ -169,10 +173,10 @@ impl<B: IoBackend> Router<B> {
         self.call_leaders(view, starts.keys().copied(), request).await
     }
 
-    /// Has all partitions of topics forget a share group.
+    /// Deletes a share group's state in all partitions of the topics.
     ///
     /// # Errors
-    /// One has not: it may be asked again.
+    /// A partition failed; the call can be retried.
     pub async fn forget_shared(&self, view: &MetadataView, share: &str, topics: &[TopicId]) -> Result<()> {
         let topics = topics.iter().filter_map(|topic| view.topic_by_id(*topic));
         let all =
@@ -180,7 +184,8 @@ impl<B: IoBackend> Router<B> {
         self.reset_shared(view, share, &all.collect()).await.into_values().collect()
     }
 
-    /// Asks each leader once about its partitions. Of those without a replica here it is not known who that is: all are tried.
+    /// Calls each leader once for all its partitions. Where the leader is unknown, each replica is tried in
+    /// turn.
     async fn call_leaders<A, R: Request<Response = Vec<Result<A>>>>(
         &self,
         view: &MetadataView,
@@ -188,7 +193,7 @@ impl<B: IoBackend> Router<B> {
         request: impl Fn(Vec<RaftGroupId>) -> R,
     ) -> BTreeMap<RaftGroupId, Result<A>> {
         let unled =
-            || Err(Error::new(Code::NotReady, "the partition has no leader now: ask again after a moment"));
+            || Err(Error::new(Code::NotReady, "the partition has no leader; retry in a moment"));
         let mut responses: BTreeMap<RaftGroupId, Result<A>> =
             raft_groups.map(|raft_group| (raft_group, unled())).collect();
         for rank in 0.. {

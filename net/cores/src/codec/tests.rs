@@ -1,4 +1,4 @@
-//! Golden bytes of some kinds; of all, that they come back; and what is refused.
+//! Tests of the RPC codec: golden bytes for some kinds, round trips for all, and rejected frames.
 
 use super::*;
 use crate::fuzz_targets::{NOW, samples};
@@ -10,7 +10,7 @@ use flumen_model::RaftGroupId;
 
 const ID: u64 = 0x0102;
 
-/// A request and an answer of each kind, as the first release with clusters says them.
+/// A request and a response of each kind, as encoded by the first release with clusters.
 const FIRST_RELEASE: &str = include_str!("first_release.txt");
 
 fn joined(frame: Vec<Bytes>) -> Bytes {
@@ -21,16 +21,16 @@ fn encoded(request: impl Into<AnyRequest>) -> Bytes {
     joined(request.into().encode(ID).expect("it is small"))
 }
 
-/// A parcel's head.
+/// A frame header.
 fn header(kind: u8, description_bytes: u8) -> [u8; 16] {
     [2, 1, 0, 0, 0, 0, 0, 0, kind, 0, 0, 0, description_bytes, 0, 0, 0]
 }
 
 #[test]
-fn requests_and_answers_have_their_golden_bytes() {
+fn requests_and_responses_match_their_golden_bytes() {
     assert_eq!(encoded(NewProducer)[..], header(36, 0));
     assert_eq!(encoded(AnyRequest::Groups(Ask::ListGroups(ListGroups)))[..], header(70, 0));
-    // The groups, then where they begin, counted back from there, and how many there are.
+    // The Raft group ids, then their relative offset and their count.
     let epochs = [&header(7, 16)[..], &[17, 0, 0, 0, 0, 0, 0, 0], &[0xf8, 0xff, 0xff, 0xff, 1, 0, 0, 0]];
     assert_eq!(encoded(LeaderEpochs(vec![RaftGroupId(17)]))[..], epochs.concat());
     let append = Append { batches: vec![(RaftGroupId(17), BytesMut::from("batch"))], acks: Acks::Quorum };
@@ -41,7 +41,7 @@ fn requests_and_answers_have_their_golden_bytes() {
 }
 
 #[test]
-fn what_the_first_release_says_is_read_and_said_again_as_it_was() {
+fn frames_of_the_first_release_round_trip_unchanged() {
     for line in FIRST_RELEASE.lines() {
         let (what, hex) = line.split_once(' ').unwrap();
         let (_, hex) = hex.split_once(' ').unwrap();
@@ -63,7 +63,7 @@ fn what_the_first_release_says_is_read_and_said_again_as_it_was() {
 }
 
 #[test]
-fn whatever_is_asked_and_answered_comes_back_equal() {
+fn all_requests_and_responses_round_trip() {
     for seed in 0..300 {
         for (request, response) in samples(seed) {
             let expected = format!("{request:?}");
@@ -80,16 +80,16 @@ fn whatever_is_asked_and_answered_comes_back_equal() {
 }
 
 #[test]
-fn the_answer_of_another_request_is_refused() {
+fn a_response_of_the_wrong_kind_is_rejected() {
     let response = joined(AnyResponse::encode(Ok(AnyResponse::LeaderEpochs(vec![Ok(1)])), ID));
     let read = |kind| AnyResponse::decode(response.clone(), NOW, |_| kind);
     assert!(read(Some(7)).unwrap().1.is_ok());
     assert_eq!(read(Some(8)).unwrap().1.unwrap_err().code, Code::InvalidRequest);
-    assert!(read(None).is_err(), "nobody asked");
+    assert!(read(None).is_err(), "no call is pending");
 }
 
 #[test]
-fn what_is_too_large_for_the_way_is_refused_before_it_leaves() {
+fn an_oversized_request_is_rejected_before_it_is_sent() {
     let batch = BytesMut::zeroed(PEER_RPC_BYTES_MAX);
     let append = AnyRequest::from(Append { batches: vec![(RaftGroupId(17), batch)], acks: Acks::Quorum });
     assert_eq!(append.encode(ID).unwrap_err().code, Code::LimitReached);

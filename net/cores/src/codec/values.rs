@@ -1,5 +1,5 @@
-//! How each value travels: as a checked archive of itself, but what has a form of its own, and records, which are never
-//! copied into one.
+//! The encoding of each RPC value. Most are checked rkyv archives of themselves; some have a custom
+//! description. Record batches are never copied into an archive.
 
 use super::{RpcFrame, malformed};
 use crate::ReaderHeartbeat;
@@ -35,23 +35,23 @@ use rkyv::api::high::to_bytes_in;
 use rkyv::from_bytes;
 use rkyv::rancor::Failure;
 
-/// A value that may cross nodes.
+/// A value that can be sent between nodes.
 pub(super) trait Codec: Sized {
-    /// Puts it behind `front`, and its records into `records`.
+    /// Appends the value's description to `buffer`, and its record batches to `records`.
     fn encode(self, buffer: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8>;
 
-    /// What came.
+    /// Decodes the value from a received frame.
     fn decode(from: &RpcFrame) -> Result<Self>;
 }
 
-/// The archive of a value behind `$front`.
+/// Appends the archive of a value to a buffer.
 macro_rules! archive {
     ($value:expr, $buffer:expr) => {
-        to_bytes_in::<_, Failure>($value, $buffer).expect("memory takes whatever it is given")
+        to_bytes_in::<_, Failure>($value, $buffer).expect("serializing to memory cannot fail")
     };
 }
 
-/// The value of an archive.
+/// Validates and deserializes the archive in a frame.
 macro_rules! unarchive {
     ($type:ty, $from:expr) => {
         from_bytes::<$type, Failure>(&$from.description).map_err(|_| malformed())
@@ -82,7 +82,7 @@ archived! {
     AcquireShared, AcknowledgeShared, CountShared, ResetShared, ShareHeartbeat, DescribeShareGroups, AlterShareGroup,
     Survey, ElectPreferred, ForceReconfigure, PollLeaderships, OutOfSync, Order, Reassign, ReaderHeartbeat,
     DefaultsRequest, EpochsAt, ClearOffsets, AlterGroupSettings, ListGroupSettings,
-    // Answers.
+    // Responses.
     DefaultsResponse, Vec<Result<Option<u32>>>, Vec<(String, ConsumerSettings)>,
     Vec<Holding>, NodeLeaderships, OutOfSyncReport, Progress,
     Error, (), u64, ProducerId, JoinResponse, SyncResponse, HeartbeatResponse,
@@ -93,13 +93,13 @@ archived! {
     Vec<Result<Option<QueueStatus>>>, Vec<Result<ShareGroupDescription>>, ShareGroup,
 }
 
-/// So many bytes off the front of what came.
+/// Splits `bytes` bytes off the front of the received records.
 fn split_off_front(records: &mut Bytes, bytes: u32) -> Result<Bytes> {
     let bytes = bytes as usize;
     if bytes <= records.len() { Ok(records.split_to(bytes)) } else { Err(malformed()) }
 }
 
-/// The partitions with the bytes of their batches, and the acks.
+/// The partitions with the sizes of their batches, and the acks level.
 type AppendDescription = (Vec<(RaftGroupId, u32)>, u8);
 
 impl Codec for Append {
@@ -135,7 +135,8 @@ impl Codec for Append {
     }
 }
 
-/// Base offset, append time and log start of each; nanoseconds from the place in the log to the ack.
+/// Base offset, append time and log start offset of each batch, and the nanoseconds from offset assignment to
+/// the ack.
 type AppendsDoneDescription = (Vec<Result<(Offset, Option<UnixMillis>, Offset)>>, u64);
 
 impl Codec for AppendsDone {
@@ -164,7 +165,7 @@ impl Codec for AppendsDone {
 }
 
 impl Codec for Fetch {
-    /// Asks for no more than an answer between nodes has room for.
+    /// Caps the size limits to what a response between nodes can hold.
     fn encode(mut self, buffer: Vec<u8>, _: &mut Vec<Bytes>) -> Vec<u8> {
         self.bytes_max = self.bytes_max.min(PEER_FETCH_BYTES_MAX);
         self.bytes_min = self.bytes_min.min(PEER_FETCH_BYTES_MAX);
@@ -177,7 +178,7 @@ impl Codec for Fetch {
     }
 }
 
-/// High watermark, log start, whether there is more, and the bytes of its runs.
+/// High watermark, log start offset, whether the result is truncated, and the size of each run of batches.
 type FetchedDescription = Vec<Result<(Offset, Offset, bool, Vec<u32>)>>;
 
 impl Codec for Vec<Result<FetchedPart>> {
@@ -239,7 +240,7 @@ impl Codec for Records {
     }
 }
 
-/// The partition, what is lent, and the bytes of the runs.
+/// The partition, the acquired ranges, and the size of each run of batches.
 type AcquiredDescription = (RaftGroupId, Vec<Acquired>, Vec<u32>);
 
 impl AcquiredRecords {

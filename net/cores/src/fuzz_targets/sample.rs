@@ -39,7 +39,7 @@ use flumen_model::{
 };
 use std::time::Duration;
 
-/// Numbers that look drawn; the same ones for a seed.
+/// A deterministic pseudo-random generator.
 pub(super) struct Rng(pub(super) u64);
 
 impl Rng {
@@ -55,7 +55,7 @@ impl Rng {
     }
 }
 
-/// Something that can be drawn.
+/// A type of which random values can be generated.
 pub(super) trait Sample {
     fn draw(rng: &mut Rng) -> Self;
 }
@@ -100,7 +100,7 @@ macro_rules! structs {
     )* };
 }
 
-/// One of these, each as likely as the others.
+/// Picks one of the values with equal probability.
 macro_rules! one_of {
     ($($type:ty: $rng:ident => $($value:expr,)*;)*) => { $(
         impl Sample for $type {
@@ -277,7 +277,7 @@ impl Sample for NewProducer {
     }
 }
 
-/// A number of bytes that may be asked for, of a core, or of anything else that is counted.
+/// A byte count within the fetch limit. Also used for core numbers and other counts.
 impl Sample for usize {
     fn draw(rng: &mut Rng) -> usize {
         rng.below(PEER_FETCH_BYTES_MAX as u64) as usize
@@ -309,7 +309,7 @@ impl Sample for Code {
     }
 }
 
-/// Short, with letters of more than one byte.
+/// Short, and with multi-byte characters.
 impl Sample for String {
     fn draw(rng: &mut Rng) -> String {
         (0..rng.below(12)).map(|_| ['a', 'b', '-', 'ß', '流'][rng.below(5) as usize]).collect()

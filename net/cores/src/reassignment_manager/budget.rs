@@ -1,22 +1,22 @@
-//! How much may be on its way to each node. What makes good a node that is away has a budget of its own, and waits for nothing else.
-//! Pure.
+//! The reassignment budget: how much data may be in transit to each node. Re-replication for an offline node
+//! has a separate budget, so it never waits for other reassignments. No I/O.
 
 use flumen_engine::metadata::{MetadataView, Place};
 use flumen_model::NodeId;
 use std::collections::BTreeMap;
 
-/// Moves under way to one node, however small they are.
+/// The maximum number of concurrent reassignments to one node, however small.
 const REASSIGNMENTS_MAX: usize = 32;
 
-/// See the head of this file.
+/// The reassignments in transit to each node, against their limits.
 pub(super) struct Budget<'a> {
     view: &'a MetadataView,
     bytes_max: u64,
-    /// Moves and their bytes, by node and by whether they are repairs.
+    /// The number and bytes of reassignments, by node and by whether they are repairs.
     reserved: BTreeMap<(NodeId, bool), (usize, u64)>,
 }
 
-/// The nodes to which a move copies.
+/// The nodes to which a reassignment copies data.
 pub(super) fn receivers(from: &[Place], to: &[Place]) -> impl Iterator<Item = NodeId> {
     to.iter().filter(|place| !from.contains(place)).map(|(node, _)| *node)
 }
@@ -26,7 +26,7 @@ impl<'a> Budget<'a> {
         Budget { view, bytes_max, reserved: BTreeMap::new() }
     }
 
-    /// Whether a move may begin. One always may, however large it is.
+    /// Whether a reassignment may start. The first one to a node always may, however large.
     pub(super) fn admits(&self, from: &[Place], to: &[Place], bytes: u64) -> bool {
         let (is_repair, each) = (self.view.is_any_offline(from), bytes_each(from, to, bytes));
         let mut reserved = receivers(from, to).filter_map(|node| self.reserved.get(&(node, is_repair)));
@@ -54,7 +54,7 @@ mod tests {
     use flumen_model::ShardId;
 
     #[test]
-    fn each_node_takes_one_move_of_any_size_and_more_within_its_own_budget() {
+    fn each_node_admits_one_reassignment_of_any_size_and_more_within_its_budget() {
         let (view, on) = (MetadataView::default(), |node| [(NodeId(node), ShardId(0))]);
         let mut budget = Budget::new(&view, 100);
         assert!(budget.admits(&on(1), &on(2), 1_000));

@@ -1,4 +1,5 @@
-//! How far moves are, by what their replicas have said: what has arrived, what is left, and what stands in the way. Pure.
+//! The progress of reassignments, from replica reports: which are complete, how many bytes remain, and what
+//! blocks them. No I/O.
 
 use super::PlanState;
 use crate::reassignment::ReplicaReports;
@@ -14,8 +15,9 @@ fn report<'a>(partition: &Partition, replica: &Replica, reports: &'a ReplicaRepo
         .find(|report| report.replica == replica.id.0)
 }
 
-/// The ticket of a move whose leavers may be deleted: they vote no more, and all that they had is on the disks of those that stay.
-/// Of these only one that was there before may be away, or full.
+/// The ticket of a reassignment whose old replicas may be deleted: they no longer vote, and the remaining
+/// replicas have all their data on disk. A remaining replica may be offline or full only if it is not a new
+/// one.
 pub(super) fn is_complete(
     view: &MetadataView,
     partition: &Partition,
@@ -36,14 +38,14 @@ pub(super) fn is_complete(
     is_safe.then_some(ticket)
 }
 
-/// What is still to be copied for a move.
+/// The bytes that a reassignment has yet to copy.
 pub(super) fn bytes_left(partition: &Partition, reports: &ReplicaReports) -> u64 {
     let all = reports.of(partition.raft_group).iter().map(|(_, report)| report.bytes).max().unwrap_or(0);
     let newcomers = partition.target_replicas().iter().filter(|replica| partition.is_adding(replica));
     newcomers.map(|replica| all - report(partition, replica, reports).map_or(0, |one| one.bytes)).sum()
 }
 
-/// Nodes that hold something up, and what a person can do.
+/// The nodes that block progress, each with a remedy for the operator.
 pub(super) fn obstacles(
     view: &MetadataView,
     state: &PlanState,
@@ -58,18 +60,21 @@ pub(super) fn obstacles(
         let is_awaited = shape.balance.is_some() && shape.awaited() == Some(node);
         if is_awaited || (node.offline && reassigning.iter().any(awaits)) {
             return Some(format!(
-                "node {id} is away, and moves wait for it: start it, or `flumen cluster remove {id}`"
+                "node {id} is offline and reassignments are waiting for it; start it, or run `flumen \
+                 cluster remove {id}`"
             ));
         }
         if state.full.contains(&id) && reassigning.iter().any(awaits) {
             return Some(format!(
-                "node {id} has a full disk, and moves wait for it: give it room, or take them back"
+                "node {id} has a full disk and reassignments are waiting for it; free some space, or \
+                 cancel them"
             ));
         }
         let is_stranded = |one: &&Partition| awaits(one) && reports.leader(one.raft_group).is_none();
         if reassigning.iter().any(is_stranded) {
             return Some(format!(
-                "node {id} waits for partitions without a leader: start the nodes that are away, or see `flumen cluster recover`"
+                "node {id} is waiting for partitions that have no leader; start the offline nodes, or \
+                 see `flumen cluster recover`"
             ));
         }
         let must_be_empty = node.state != NodeState::Active || shape.dead.contains(&id);
@@ -81,10 +86,12 @@ pub(super) fn obstacles(
         match view.partitions().filter(|partition| partition.on(id).is_some()).count() {
             0 => None,
             kept if state.leaderless + leaderless.len() > 0 => Some(format!(
-                "node {id} keeps replicas ({kept}) of partitions without a leader: start the nodes that are away, or see `flumen cluster recover`"
+                "node {id} still has replicas ({kept}) of partitions that have no leader; start the \
+                 offline nodes, or see `flumen cluster recover`"
             )),
             kept => Some(format!(
-                "node {id} keeps replicas ({kept}) that no other node can take: let one join, make room, or start those that are away"
+                "node {id} still has replicas ({kept}) that no other node can take; add a node, free \
+                 disk space, or start the offline nodes"
             )),
         }
     };

@@ -1,4 +1,5 @@
-//! What people order of the controller: it is written into the metadata, and the steward sees to it from there.
+//! Admin operations on the controller. Each is committed to the metadata; the reassignment manager then
+//! carries it out.
 
 use super::ShardService;
 use crate::reassignment::{ElectPreferred, ForceReconfigure, Reassign};
@@ -15,9 +16,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How often it is looked whether the steward has seen an order.
+/// How often the handler checks whether the reassignment manager has seen an operation.
 const PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// So many times.
+/// The number of such checks before it times out.
 const PROGRESS_POLLS_MAX: usize = 500;
 
 impl<B: IoBackend> ShardService<B> {
@@ -37,11 +38,11 @@ impl<B: IoBackend> ShardService<B> {
         let view = self.latest_metadata()?;
         if !view.is_cluster() {
             return Err(invalid(
-                "this node is alone: start it with --peer, and others with --join".to_owned(),
+                "this node is not part of a cluster; start it with --peer, and the other nodes with --join".to_owned(),
             ));
         }
         if operation != Order::Look {
-            tracing::info!(order = ?operation, "the cluster has an order");
+            tracing::info!(order = ?operation, "admin operation requested");
         }
         match operation {
             Order::Finalize => self.shard.finalize_all().await?,
@@ -60,7 +61,8 @@ impl<B: IoBackend> ShardService<B> {
         self.progress().await
     }
 
-    /// Commits what needs moves. What would be refused turns nothing on.
+    /// Commits a command that needs the reassignment feature. The command is validated first, so a rejected
+    /// one enables no feature.
     pub(super) async fn reshape(&self, command: &Command) -> Result<()> {
         self.shard
             .require_controller()?
@@ -107,7 +109,8 @@ impl<B: IoBackend> ShardService<B> {
                     && (2..=REPLICAS_MAX).contains(&view.size()) =>
             {
                 return Err(invalid(format!(
-                    "without node {node} an ack would mean one disk, and everything would stop with that one: let another node join first, or say --shrink"
+                    "removing node {node} would leave acks on a single disk, whose loss would stop the \
+                     cluster; add another node first, or pass --shrink"
                 )));
             }
             Order::Remove(node, _) => vec![set(node, NodeState::Leaving)],
@@ -121,7 +124,8 @@ impl<B: IoBackend> ShardService<B> {
         })
     }
 
-    /// How far things are, once the steward has seen all that is committed now.
+    /// The progress of reassignments, once the reassignment manager has seen everything that is committed
+    /// now.
     async fn progress(&self) -> Result<Progress> {
         let (view, router) = (self.latest_metadata()?, self.router()?);
         if !view.has_reassignments() {
@@ -147,7 +151,7 @@ impl<B: IoBackend> ShardService<B> {
             }
             self.shard.backend().sleep(PROGRESS_POLL_INTERVAL).await;
         }
-        Err(Error::new(Code::Timeout, "the controller is still making its plan: ask again"))
+        Err(Error::new(Code::Timeout, "the controller is still planning the reassignments; retry"))
     }
 
     pub(crate) async fn reassign(self: Rc<Self>, Reassign(request): Reassign) -> Result<Vec<Result<()>>> {
@@ -176,7 +180,7 @@ impl<B: IoBackend> ShardService<B> {
     }
 }
 
-/// Finds shards for replicas of which only the node is named.
+/// Chooses shards for replicas of which the request names only the node.
 struct ReplicaPlacer<'a> {
     metadata: &'a Metadata,
     assigned: BTreeMap<Place, u32>,
@@ -184,7 +188,7 @@ struct ReplicaPlacer<'a> {
 }
 
 impl ReplicaPlacer<'_> {
-    /// None where all is as it is asked for.
+    /// Returns `None` if the partition already has the requested assignment.
     fn assign(&mut self, raft_group: RaftGroupId, to: &[Target]) -> Result<Option<Assignment>> {
         let view = self.metadata.view();
         let (_, partition) = view
@@ -198,7 +202,8 @@ impl ReplicaPlacer<'_> {
             ([_, _], _) if view.size() >= REPLICAS_MAX => {
                 return Err(Error::new(
                     Code::InvalidReplication,
-                    "two voters would stop when either is lost: name one node, or three",
+                    "a partition with two voters becomes unavailable when either fails; name one node, \
+                     or three",
                 ));
             }
             ([(first, _), (second, _)], _)
@@ -207,7 +212,7 @@ impl ReplicaPlacer<'_> {
                 return Err(Error::new(
                     Code::InvalidReplication,
                     format!(
-                        "of two nodes the one that votes leads, and that is node {second}: name it first"
+                        "with two nodes the voter must be the leader; name node {second} first"
                     ),
                 ));
             }
@@ -242,7 +247,8 @@ impl ReplicaPlacer<'_> {
 fn full(node: NodeId, limit: usize) -> Error {
     Error::new(
         Code::LimitReached,
-        format!("node {node} has the {limit} partitions there that a shard may hold: name another one"),
+        format!("node {node} has reached the limit of {limit} partitions on that shard; choose another \
+             node or shard"),
     )
 }
 

@@ -1,4 +1,4 @@
-//! Appends on their way into a shard, and the answers of one request gathered again.
+//! The append path: batches queued for a shard, and the collection of one request's results.
 
 use super::ShardService;
 use super::sequence_gaps::SequenceGaps;
@@ -14,7 +14,7 @@ use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::rc::Rc;
 
-/// What an append that nobody waits for is answered when it was proposed.
+/// The result of an `acks=0` append once it is proposed.
 const PROPOSED: Appended = Appended { base_offset: Offset(0), append_time: None, log_start: Offset(0) };
 
 /// One batch that waits to be proposed.
@@ -37,7 +37,8 @@ impl Proposal {
 
     pub(super) fn propose<B: IoBackend>(self, shard: &Shard<B>, gaps: &mut SequenceGaps) {
         let sequence = BatchView::parse(&self.batch).ok().and_then(|batch| BatchSequence::of(&batch));
-        // One that takes nothing now refuses for that reason.
+        // A replica that is not serving counts as knowing the producer, so that the shard rejects the batch
+        // with its own error.
         let is_known = |producer| {
             shard
                 .partition(self.raft_group)
@@ -68,10 +69,10 @@ impl Proposal {
     }
 }
 
-/// Results, and when the last batch had its place in the log.
+/// The results, and the time at which the last batch was assigned its offset.
 type Completed = (Vec<Result<Appended>>, Mono);
 
-/// The results of one request's appends, given as a whole.
+/// Collects the results of one request's appends and returns them together.
 struct AppendResults {
     accepted: Cell<Mono>,
     results: RefCell<Vec<Option<Result<Appended>>>>,
@@ -87,14 +88,14 @@ impl AckSink for AppendResults {
             && let Some(sender) = self.sender.take()
         {
             let results = self.results.take().into_iter();
-            let results = results.map(|result| result.expect("none is missing")).collect();
+            let results = results.map(|result| result.expect("every batch has a result")).collect();
             sender.send((results, self.accepted.get()));
         }
     }
 }
 
 impl<B: IoBackend> ShardService<B> {
-    /// The batches have their places in the line when this returns.
+    /// The batches are queued, in order, when this returns.
     pub(crate) fn append(
         self: Rc<Self>,
         request: Append,
@@ -110,12 +111,12 @@ impl<B: IoBackend> ShardService<B> {
         });
         for (slot, (raft_group, batch)) in batches.into_iter().enumerate() {
             let (collector, slot) = (collector.clone(), slot as u64);
-            // The queue is closed when the node ends, and then nobody is told.
+            // The queue is closed at shutdown; the dropped sender then fails the request.
             drop(self.appends.try_push(Proposal { raft_group, batch, acks, collector, slot }));
         }
         drop(collector);
         async move {
-            let closing = || Error::new(Code::Closed, "the node is closing");
+            let closing = || Error::new(Code::Closed, "the node is shutting down");
             let (results, accepted) = receiver.receive().await.ok_or_else(closing)?;
             Ok(AppendsDone { results, accepted, durable: backend.now() })
         }

@@ -1,5 +1,6 @@
-//! Dead letters: a queue's record that is given up goes to the topic `dlq.NAME`, with headers that say where it was and why. It
-//! is gone from its queue once the letter is durable, and not before: a crash between the two writes it twice.
+//! The dead-letter writer. A queue record that is rejected or out of delivery attempts is copied to the topic
+//! `dlq.NAME`, with headers that give its origin and the reason. It leaves its queue only after the copy is
+//! durable, so a crash in between writes it twice.
 
 use super::ShardService;
 use crate::request::{AlterTopic, Append, CreateTopic};
@@ -23,9 +24,9 @@ const RETRY_PARTITION_AFTER: Duration = Duration::from_secs(1);
 const RETRY_RECORD_AFTER: Duration = Duration::from_secs(15);
 /// The largest batch after decompression: what the native client can open.
 const UNCOMPRESSED_BYTES_MAX: usize = 16 * ORDINARY_BATCH_BYTES_MAX;
-/// How often it is looked whether this node knows the topic that was just made.
+/// How often the writer checks whether this node has the metadata of a topic that it just created.
 const METADATA_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How long it may take to hear of it.
+/// How long it waits for that metadata.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The dead-letter topic of a queue.
@@ -58,7 +59,7 @@ impl From<Error> for WriteFailure {
 }
 
 impl<B: IoBackend> ShardService<B> {
-    /// Writes the letters of this shard's partitions, one batch after the other, until the shard ends.
+    /// Writes the dead-letter records of this shard's partitions, one batch at a time, until the shard stops.
     pub(crate) async fn run_dead_letter_writer(self: Rc<Self>) {
         // For each partition with a failure: records below the offset are skipped until the time.
         let mut skipped: BTreeMap<RaftGroupId, (Offset, Mono)> = BTreeMap::new();
@@ -109,7 +110,8 @@ impl<B: IoBackend> ShardService<B> {
             }
             written_to = record.offset.plus(1);
         }
-        // What is written is not written again, and no letter is owed for offsets that a repair has left without records.
+        // Written records are not written again. Offsets that a repair left without records need no
+        // dead-letter record.
         let written_to = if failed.is_none() { end } else { written_to };
         if written_to > dead.range.start {
             self.shard.complete_dead_letters(dead, written_to).await?;
@@ -138,15 +140,15 @@ impl<B: IoBackend> ShardService<B> {
         };
         if dead_letter.len() > bytes_max {
             let message = format!(
-                "the dead letter of offset {} has {} bytes, over the limit of {bytes_max}: raise max.message.bytes of \
-                 {DEAD_LETTERS_BEFORE}{}",
+                "the dead-letter record for offset {} is {} bytes, over the limit of {bytes_max}; \
+                 raise max.message.bytes of {DEAD_LETTERS_BEFORE}{}",
                 record.offset,
                 dead_letter.len(),
                 dead.share
             );
             return Err(Error::new(Code::BatchTooLarge, message));
         }
-        let no_leader = || Error::new(Code::NotReady, "the topic of dead letters has no leader now");
+        let no_leader = || Error::new(Code::NotReady, "the dead-letter topic has no leader");
         let (node, shard) = router.leader_of(&self.shard.view(), topic.partition).ok_or_else(no_leader)?;
         let batches = vec![(topic.partition, BytesMut::from(dead_letter))];
         let done = router.call_node(node, shard, Append { batches, acks: Acks::Quorum }).await?;
@@ -228,7 +230,7 @@ fn timestamp_for(settings: &TopicSettings, job: UnixMillis, now: UnixMillis) -> 
     if settings.retention_ms().is_some() || is_too_old { job.max(now) } else { job }
 }
 
-/// The record as it was, behind headers in Kafka's words.
+/// Builds a batch with the original record, plus the headers of Kafka's dead-letter queues.
 fn dead_letter<B: IoBackend>(
     dead: &DeadLetterRange<B>,
     record: &Record<'_>,

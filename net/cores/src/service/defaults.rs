@@ -1,4 +1,4 @@
-//! The handler of another node's announcement of its defaults.
+//! The handler for another node's announcement of its retention defaults.
 
 use super::ShardService;
 use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};

@@ -1,5 +1,5 @@
-//! Reading several partitions of one shard for one fetch, and waiting until they have enough. Batches come as the log
-//! keeps them. Only partitions that have moved are read again.
+//! Delayed fetch on one shard: reads several partitions and waits until they have enough data. Batches are
+//! returned as the log stores them. After a wake-up, only the partitions that advanced are read again.
 
 use super::ShardService;
 use crate::request::{CompleteFetch, Fetch, FetchPart, FetchedPart};
@@ -15,24 +15,24 @@ use std::future::{Future, ready};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// So long a client that was refused waits when it asks for the same again: some never pause by themselves.
+/// The delay of a fetch that repeats one that just failed. Some clients never back off by themselves.
 pub const REFUSED_WAIT: Duration = Duration::from_millis(100);
-/// So many partitions are read before others have a turn on this core: they take some 100 µs.
+/// The core is yielded after reading this many partitions, which takes about 100 µs.
 const YIELD_EVERY_PARTS: usize = 1000;
 
-/// What the parts of a fetch have brought so far, with its sums.
+/// The results of a fetch so far, with running totals.
 struct FetchState {
     request: Fetch,
     parts: Vec<Result<FetchedPart>>,
     bytes: usize,
     refused: usize,
     truncated: usize,
-    /// What of `bytes` the asker knows.
+    /// The part of `bytes` that was reported to the requesting core.
     reported: usize,
 }
 
 impl FetchState {
-    /// Takes what a part has now, in place of what it had.
+    /// Replaces the result of one partition.
     fn replace(&mut self, part: usize, now: Result<FetchedPart>) {
         let counts = |part: &Result<FetchedPart>| match part {
             Ok(part) => (bytes_of(&part.records), 0, usize::from(part.is_truncated)),
@@ -46,32 +46,32 @@ impl FetchState {
         self.truncated = self.truncated + truncated - truncated_before;
     }
 
-    /// Whether an answer is worth it now, whatever other shards have found.
+    /// Whether the fetch can complete now, regardless of what other shards have found.
     fn is_enough(&self) -> bool {
         self.bytes >= self.request.bytes_min
             || self.truncated > 0
             || (self.refused > 0 && !self.request.was_refused)
     }
 
-    /// How much more there is than the asker knows, where that matters to him.
+    /// The change in bytes since the last report, if the fetch spans several shards.
     fn take_delta(&mut self) -> Option<i64> {
         let delta = self.bytes as i64 - self.reported as i64;
         self.reported = self.bytes;
         (self.request.is_multi_shard && delta != 0).then_some(delta)
     }
 
-    /// How long to wait for more in all.
+    /// The total time to wait for more data.
     fn wait(&self) -> Duration {
         if self.refused > 0 { self.request.wait.min(REFUSED_WAIT) } else { self.request.wait }
     }
 }
 
-/// What a waiting fetch is woken for.
+/// The wake-up state of a waiting fetch.
 #[derive(Default)]
 pub(super) struct FetchWaiter {
-    /// The parts that have moved.
+    /// The indexes of the partitions that have advanced.
     advanced: RefCell<BTreeSet<usize>>,
-    /// It shall answer with what it has.
+    /// The fetch must complete now with the data that it has.
     must_complete: Cell<bool>,
     wake: Notify,
 }
@@ -86,7 +86,7 @@ impl FetchWaiter {
         self.must_complete.get()
     }
 
-    /// Waits until something has moved, or it is hurried.
+    /// Waits until a partition advances or the fetch must complete.
     pub(super) async fn woken(&self) {
         self.wake.notified().await;
         self.advanced.borrow_mut().clear();
@@ -101,7 +101,7 @@ impl Watcher for FetchWaiter {
 }
 
 impl<B: IoBackend> ShardService<B> {
-    /// From this call on it can be hurried.
+    /// The fetch is registered when this returns, so a later [`CompleteFetch`] finds it.
     pub(crate) fn fetch(
         self: Rc<Self>,
         request: Fetch,
@@ -122,7 +122,8 @@ impl<B: IoBackend> ShardService<B> {
         }
     }
 
-    /// Whether a fetch shall be answered now. If not, and other shards belong to it, its asker adds up what there is.
+    /// Whether the fetch can complete now. If not, and it spans several shards, reports the progress to the
+    /// requesting core, which keeps the total.
     fn is_enough(&self, state: &mut FetchState) -> bool {
         let is_enough = state.is_enough();
         if !is_enough
@@ -144,7 +145,7 @@ impl<B: IoBackend> ShardService<B> {
                 Some((partition, watch))
             })
             .collect();
-        // What came between the first look and the watch would wake nobody.
+        // Records that arrived between the first read and the watch would cause no wake-up.
         *waiter.advanced.borrow_mut() = (0..state.parts.len()).collect();
         let backend = self.shard.backend();
         let began = backend.now();
@@ -175,7 +176,7 @@ impl<B: IoBackend> ShardService<B> {
     }
 
     async fn read_parts(&self, state: &mut FetchState, parts: &[usize]) {
-        // What they had makes room for what they have.
+        // Clear the old results first, so that they do not count against the size limit.
         parts.iter().for_each(|part| state.replace(*part, Ok(FetchedPart::default())));
         for some in parts.chunks(YIELD_EVERY_PARTS) {
             for &part in some {
@@ -195,7 +196,7 @@ impl<B: IoBackend> ShardService<B> {
         let usual = part.bytes_max.min(state.request.bytes_max);
         let bytes_max = usual.min(state.request.bytes_max.saturating_sub(state.bytes));
         let is_first = state.bytes == 0;
-        // What leaves for sure.
+        // The size up to which the records are certain to fit the response.
         let capacity = match (is_first, state.request.is_multi_shard) {
             (true, false) => usize::MAX,
             (true, true) => state.request.bytes_max,
@@ -212,18 +213,19 @@ impl<B: IoBackend> ShardService<B> {
         }
         let next = match records.is_empty() {
             true => (!is_first).then_some(part.offset),
-            // Only whoever waits for more needs to know.
+            // Only needed if the fetch would otherwise wait for more.
             false if state.bytes + bytes_of(&records) < state.request.bytes_min => end_of(&records),
             false => None,
         };
-        // A new leader does not know yet how far others have read: an end never falls.
+        // A new leader does not know the previous high watermark yet, and a client must never see it
+        // decrease.
         let high_watermark = partition.readable_end()?;
         let is_truncated = next.is_some_and(|next| next < high_watermark);
         Ok(FetchedPart { high_watermark, log_start: partition.log_start(), records, is_truncated })
     }
 
-    /// Reads from memory, or what was read ahead, or from disk; then ahead of what the client will ask for next, in
-    /// pieces of the `usual` size. One batch that has no `room` is kept: it may have to be asked for again.
+    /// Reads from the in-memory tail, the read-ahead cache or the disk, then reads ahead in chunks of the
+    /// `usual` size. A batch that exceeds `capacity` is cached, since the client may have to fetch it again.
     async fn read(
         &self,
         partition: &Rc<Partition<B>>,
@@ -237,7 +239,8 @@ impl<B: IoBackend> ShardService<B> {
             return Ok(records);
         }
         if part.bytes_max < usual && !is_first {
-            // The others have left too little room to go to the disk for it: this one comes first next time.
+            // The remaining budget is too small to justify a disk read. This partition comes first in the
+            // next fetch.
             self.read_ahead.start(&self.shard, partition, FetchPart { bytes_max: usual, ..part });
             return Ok(records);
         }
@@ -259,7 +262,7 @@ fn bytes_of(runs: &[Bytes]) -> usize {
     runs.iter().map(Bytes::len).sum()
 }
 
-/// The offset behind the last batch of some runs.
+/// The offset after the last batch.
 fn end_of(runs: &[Bytes]) -> Option<Offset> {
     Batches::new(runs.last()?).last().map(|batch| batch.next_offset())
 }

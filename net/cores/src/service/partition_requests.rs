@@ -1,4 +1,4 @@
-//! What is asked of a shard beside appends and fetches: each is done by the shard, one partition after the other.
+//! Handlers for the requests other than appends and fetches. Each calls the shard, one partition at a time.
 
 use super::ShardService;
 use crate::request::{
@@ -14,11 +14,11 @@ use flumen_io::IoBackend;
 use flumen_model::{Offset, ProducerId, Result, UnixMillis};
 use std::rc::Rc;
 
-/// Other tasks run after this many questions of one request.
+/// The core is yielded after this many items of one request.
 const YIELD_EVERY: usize = 256;
 
 impl<B: IoBackend> ShardService<B> {
-    /// The answers of questions, one by one. That one is refused harms no other.
+    /// Handles the items of a request one by one. An error for one item does not affect the others.
     async fn each<Q, A>(
         &self,
         requests: Vec<Q>,
@@ -90,7 +90,7 @@ impl<B: IoBackend> ShardService<B> {
     ) -> Result<Vec<Result<Vec<ProducerState>>>> {
         let producers = |raft_group| {
             let partition = self.shard.partition(raft_group)?;
-            // A follower's may be older.
+            // A follower's producer state may be stale.
             partition.readable_end().map(|_| partition.producers())
         };
         Ok(request.0.into_iter().map(producers).collect())
@@ -161,7 +161,7 @@ impl<B: IoBackend> ShardService<B> {
 
     pub(crate) async fn change_metadata(self: Rc<Self>, request: ChangeMetadata) -> Result<()> {
         match &*request.0 {
-            // A node that cannot read what comes then would stop.
+            // Needs a check of all nodes: one that cannot read the new format would stop.
             Command::FinalizeFeatures { features } => self.shard.finalize(*features).await,
             command @ (Command::Topology(_) | Command::SetNodeState { .. }) => self.reshape(command).await,
             Command::DeleteTopic { topic } => self.shard.delete_topic_by_id(*topic).await,

@@ -1,4 +1,5 @@
-//! Workers at the queues of a shard: each waits for records of its own.
+//! Queue requests on one shard: workers acquire and acknowledge records. Each worker long-polls for records
+//! of its own.
 
 use super::ShardService;
 use super::fetch::FetchWaiter;
@@ -14,21 +15,22 @@ use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// So many partitions are looked at before others have a turn on this core.
+/// The core is yielded after scanning this many partitions.
 const YIELD_EVERY_PARTITIONS: usize = 64;
-/// A look at a partition's loans costs some microseconds.
+/// The minimum pause between scans; scanning one partition's acquired records takes a few microseconds.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
-/// How a worker takes.
+/// The protocol by which a worker acquires records.
 pub(super) enum AcquireMode {
-    /// In the name of each queue's own group, of one partition at a time.
+    /// As a member of each queue's own share group, from one partition per request.
     Native,
-    /// As a member of Kafka's share groups.
+    /// As a member of a Kafka share group.
     Shared { share: Share, whole_batches: bool },
 }
 
 impl<B: IoBackend> ShardService<B> {
-    /// From this call on it can be hurried.
+    /// The request is registered when this returns, so a later [`CompleteFetch`](crate::CompleteFetch) finds
+    /// it.
     pub(crate) fn acquire(
         self: Rc<Self>,
         request: Acquire,
@@ -75,7 +77,7 @@ impl<B: IoBackend> ShardService<B> {
     ) -> Result<AcquireOutcome> {
         let backend = self.shard.backend();
         let until = backend.now().plus(request.wait);
-        // Whoever is gone must get nothing: it would be lent to nobody.
+        // A worker that has disconnected must not acquire records: they would stay locked.
         while !waiter.must_complete() {
             let (outcome, retry_at) = self.scan(mode, request).await;
             if waiter.must_complete() {
@@ -87,7 +89,7 @@ impl<B: IoBackend> ShardService<B> {
                 break;
             }
             let is_refused = match mode {
-                // Its answer has no place for one partition that is led elsewhere by now.
+                // A native response cannot report that a single partition has a new leader.
                 AcquireMode::Native => outcome.refused.len() == request.raft_groups.len(),
                 AcquireMode::Shared { .. } => !outcome.refused.is_empty(),
             };
@@ -96,14 +98,15 @@ impl<B: IoBackend> ShardService<B> {
             if !outcome.acquired.is_empty() || is_refused || left.is_zero() {
                 return Ok(outcome);
             }
-            // What a worker keeps for too long, and what waits for its next delivery, comes back without any news.
+            // Expired locks and delayed redeliveries make records available without a wake-up.
             let pause = retry_at.map_or(left, |again| again.since(now).max(PAUSE_MIN).min(left));
             let _ = timeout(backend, pause, waiter.woken()).await;
         }
         Ok(AcquireOutcome::default())
     }
 
-    /// Takes from one partition after the other until the worker has enough. Beside that, when there may be more.
+    /// Acquires from one partition after another until the limits are reached. Also returns when more records
+    /// may become available.
     async fn scan(&self, mode: &AcquireMode, request: &Acquire) -> (AcquireOutcome, Option<Mono>) {
         let (mut outcome, mut retry_at) = (AcquireOutcome::default(), None);
         let whole_batches = matches!(mode, AcquireMode::Shared { whole_batches: true, .. });

@@ -1,5 +1,6 @@
-//! Reading ahead: what a client will ask for next is read from disk while it still has the last answer to look at, and
-//! what an answer had no room for is kept. Bounded in bytes: what nobody comes for makes room.
+//! The read-ahead cache. The data that a client will fetch next is read from disk while it processes the last
+//! response, and data that did not fit a response is kept. The cache is bounded in bytes: unclaimed entries
+//! are evicted.
 
 use crate::request::FetchPart;
 use bytes::Bytes;
@@ -12,30 +13,32 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A client that reads many partitions comes back to each after a while: so long its pieces are not given up for others.
+/// An entry is not evicted before this age: a client that reads many partitions needs a while to return to
+/// each.
 const EVICTION_AGE: Duration = Duration::from_secs(1);
 
-/// Records on their way from disk, or there.
+/// A disk read, in progress or complete.
 pub(super) type PendingRead = Pin<Box<dyn Future<Output = Result<Vec<Bytes>>>>>;
 
 struct Entry {
     raft_group: RaftGroupId,
     from: Offset,
-    /// What was asked for, and the memory that it takes.
+    /// The size limit of the read; `bytes` is the memory that it uses.
     bytes_max: usize,
     bytes: usize,
     since: Mono,
     read: PendingRead,
 }
 
-/// What one shard reads ahead.
+/// The read-ahead cache of one shard.
 #[derive(Default)]
 pub(super) struct ReadAhead {
     entries: RefCell<Vec<Entry>>,
 }
 
 impl ReadAhead {
-    /// Begins to read what `part` asks for, unless that is done, or memory has it, or there is no room.
+    /// Starts to read `part`, unless it is already cached, is in the partition's in-memory tail, or the cache
+    /// is full.
     pub(super) fn start<B: IoBackend>(
         &self,
         shard: &Rc<Shard<B>>,
@@ -51,7 +54,7 @@ impl ReadAhead {
         }
     }
 
-    /// Keeps what was read of a part, and perhaps may not leave yet.
+    /// Caches records that were read for `part` but may not fit the response.
     pub(super) fn cache<B: IoBackend>(&self, shard: &Rc<Shard<B>>, part: FetchPart, records: &[Bytes]) {
         let bytes = records.iter().map(Bytes::len).sum();
         if !self.contains(&part) && self.make_space(shard, bytes) {
@@ -85,7 +88,7 @@ impl ReadAhead {
         self.entries.borrow_mut().push(Entry { raft_group, from, bytes_max, bytes, since, read });
     }
 
-    /// Takes what was read ahead of a part, if that is no more than the part may have.
+    /// Removes the entry for `part` and returns it, if it is within the part's size limit.
     pub(super) fn take(&self, part: &FetchPart) -> Option<PendingRead> {
         let mut entries = self.entries.borrow_mut();
         let matches = |entry: &Entry| (entry.raft_group, entry.from) == (part.raft_group, part.offset);
@@ -94,7 +97,7 @@ impl ReadAhead {
         (entry.bytes_max <= part.bytes_max).then_some(entry.read)
     }
 
-    /// Lets go of everything.
+    /// Drops all entries.
     pub(super) fn clear(&self) {
         self.entries.take();
     }

@@ -1,5 +1,6 @@
-//! Who reads under a subscription's name without being a member of its group. The controller knows them in memory, for as long as
-//! their nodes say so again. Nothing is decided by it: it is for people, who are warned.
+//! The registry of readers that use a subscription's name without being members of its consumer group. The
+//! controller keeps them in memory for as long as their nodes send heartbeats. It is only used to warn
+//! operators.
 
 use super::ShardService;
 use flumen_io::{IoBackend, Mono};
@@ -9,17 +10,17 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A reader is told of again after so long, and forgotten after three times that.
+/// The interval of a reader's heartbeats. The controller forgets a reader after three intervals.
 pub const READER_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Tells of a reader. Answered with the number of the others.
+/// Registers or unregisters a reader. The response is the number of other readers.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct ReaderHeartbeat {
-    /// The name.
+    /// The subscription's name.
     pub subscription: String,
-    /// A number that is no other reader's.
+    /// A unique id of the reader.
     pub reader: u64,
-    /// Whether it reads; else it is forgotten.
+    /// False unregisters the reader.
     pub is_active: bool,
 }
 

@@ -1,26 +1,30 @@
-//! Batches of idempotent producers that were refused for now. A partition takes the first batch of a producer that it does
-//! not know whatever its sequence (Kafka's rule). Kafka's clients have several in flight from the first one on: were one
-//! refused and the next one taken, the first could never come any more. So what lies behind a refused batch is refused
-//! until that has come again, as if the producer were known. Pure; it never judges a batch by itself.
+//! Sequence gaps of idempotent producers: batches that were rejected with a retriable error.
+//!
+//! A partition accepts the first batch of an unknown producer with any sequence number (Kafka's rule), and
+//! Kafka clients have several batches in flight from the start. If one were rejected and the next accepted,
+//! the first could never be appended. So later batches are rejected until the rejected one is retried, as if
+//! the producer were known. No I/O; a batch is never rejected for any other reason.
 
 use flumen_engine::producers::BatchSequence;
 use flumen_model::{Code, Error, Kind, ProducerId, RaftGroupId, Result};
 use std::collections::BTreeMap;
 
-/// Half of all sequences: whatever is farther ahead lies behind.
+/// Half of the sequence space: a sequence that is further ahead has wrapped around and is older.
 const AHEAD_MAX: i64 = 1 << 30;
 const SEQUENCES: i64 = 1 << 31;
 
-/// The batches of one shard that must come first, by epoch and sequence.
+/// The epoch and sequence that must be appended first, by partition and producer, for one shard.
 #[derive(Debug, Default)]
 pub(super) struct SequenceGaps(BTreeMap<(RaftGroupId, ProducerId), (i16, i32)>);
 
 impl SequenceGaps {
-    /// Whether a batch may be proposed. `is_known` tells whether the partition knows its producer by now, and so judges it
-    /// by itself: what was refused here may have been taken while another node led.
+    /// Checks whether a batch may be proposed. `is_known` says whether the partition knows the producer by
+    /// now and so checks
+    /// sequences itself: the batch that was rejected here may have been accepted while another node was the
+    /// leader.
     ///
     /// # Errors
-    /// [`Code::OutOfOrderSequence`] while one before it is missing: clients send both again.
+    /// [`Code::OutOfOrderSequence`] while an earlier batch is missing. Clients then resend both.
     pub(super) fn check(
         &self,
         raft_group: RaftGroupId,
@@ -33,13 +37,14 @@ impl SequenceGaps {
             return Ok(());
         }
         let message = format!(
-            "producer {} has sequence {first} missing, which was refused: send it again first",
+            "out-of-order sequence from producer {}: the batch with sequence {first} was rejected; \
+             resend it first",
             batch.producer
         );
         Err(Error::new(Code::OutOfOrderSequence, message))
     }
 
-    /// Takes note of what came of a batch that [`Gaps::check`] let pass. Only the newest `gaps_max` are known.
+    /// Records the result of a batch that passed [`SequenceGaps::check`]. At most `gaps_max` gaps are kept.
     pub(super) fn record(
         &mut self,
         raft_group: RaftGroupId,
@@ -49,14 +54,15 @@ impl SequenceGaps {
     ) {
         let key = (raft_group, batch.producer);
         match result {
-            // A new topic is known to its partition's core a moment later than to others: clients send again then too.
+            // A partition's core learns of a new topic slightly later than other cores may, and clients retry
+            // that error too.
             Err(error) if !matches!(error.kind(), Kind::Invalid) || error.code == Code::UnknownTopic => {
                 if self.0.len() >= gaps_max && !self.0.contains_key(&key) {
                     self.0.pop_first();
                 }
                 self.0.insert(key, (batch.epoch, batch.base_sequence));
             }
-            // What can never succeed is its producer's to make good.
+            // After a permanent error, the producer has to repair its own sequence.
             _ => drop(self.0.remove(&key)),
         }
     }
@@ -79,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_behind_a_refused_batch_waits_until_that_has_come_again() {
+    fn later_batches_are_rejected_until_the_rejected_one_is_retried() {
         let mut gaps = refused(Code::DiskFull);
         assert_eq!(
             gaps.check(RAFT_GROUP, &batch(0, 6), || false).unwrap_err().code,
@@ -94,13 +100,13 @@ mod tests {
     }
 
     #[test]
-    fn what_another_leader_took_meanwhile_holds_up_nobody() {
+    fn a_batch_accepted_by_another_leader_leaves_no_gap() {
         let gaps = refused(Code::NotLeader);
         assert_eq!(gaps.check(RAFT_GROUP, &batch(0, 6), || true), Ok(()));
     }
 
     #[test]
-    fn a_topic_that_is_too_new_for_its_core_makes_a_gap_too() {
+    fn an_unknown_topic_error_leaves_a_gap() {
         let gaps = refused(Code::UnknownTopic);
         assert_eq!(
             gaps.check(RAFT_GROUP, &batch(0, 6), || false).unwrap_err().code,
@@ -109,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_can_never_be_taken_holds_up_nobody() {
+    fn a_permanent_error_leaves_no_gap() {
         assert_eq!(refused(Code::BatchTooLarge).check(RAFT_GROUP, &batch(0, 6), || false), Ok(()));
     }
 

@@ -1,4 +1,5 @@
-//! Kafka's share groups at the partitions of a shard; and at their coordinator, what needs the way to other shards.
+//! Kafka share groups: the requests for a shard's partitions, and the coordinator's operations that involve
+//! other shards.
 
 use super::ShardService;
 use super::queue::AcquireMode;
@@ -16,7 +17,7 @@ use flumen_model::Result;
 use std::future::Future;
 use std::rc::Rc;
 
-/// So many partitions have a command under way for one request: they share the journal's writes.
+/// The number of partitions for which one request has a command in flight. They share journal writes.
 const CONCURRENCY_MAX: usize = 256;
 
 impl<B: IoBackend> ShardService<B> {
@@ -28,14 +29,15 @@ impl<B: IoBackend> ShardService<B> {
         self.acquire_as(AcquireMode::Shared { share, whole_batches }, take)
     }
 
-    /// A group that begins at the end does so in all partitions at once: what comes to one while another is read is not passed by.
+    /// Starts a share group in all partitions at once. A group that starts at the latest offset must not skip
+    /// records that reach one partition while another is being read.
     pub(super) async fn open_all(&self, share: &Share, partitions: impl Iterator<Item = &Rc<Partition<B>>>) {
         let new = partitions.filter(|partition| !self.shard.has_share(partition, &share.name));
         let opening = new.cloned().map(|partition| {
             let (shard, share) = (self.shard.clone(), share.clone());
             async move { shard.open_share(&partition, &share).await }
         });
-        // Whoever takes is told what is wrong.
+        // Errors are reported by the acquire that follows.
         self.run_concurrently(opening).await;
     }
 
@@ -86,7 +88,8 @@ impl<B: IoBackend> ShardService<B> {
         Ok(self.run_concurrently(resets).await)
     }
 
-    /// Before a question makes a share group, all nodes must be able to read what follows from that.
+    /// Enables the share-group feature before a request creates the first group: all nodes must be able to
+    /// read its state.
     pub(super) async fn allow_share_groups(&self, request: &Ask) -> Result<()> {
         let group = match request {
             Ask::ShareHeartbeat(request) if request.is_join()? => &request.group,
@@ -104,7 +107,8 @@ impl<B: IoBackend> ShardService<B> {
         self.router.upgrade().ok_or_else(shutting_down)?.call_controller(finalize).await
     }
 
-    /// Partitions forget a share group before its coordinator does, who alone knows which they are.
+    /// Deletes a group. The partitions drop a share group's state first, since only the coordinator knows
+    /// which partitions have any.
     pub(super) async fn delete_group(&self, group: String) -> Result<()> {
         let groups = vec![group];
         if let Ok(shared) =

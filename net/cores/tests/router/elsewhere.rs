@@ -1,4 +1,5 @@
-//! Other nodes, of which only the first core's router knows: what is asked of them is kept here, and answered by the tests.
+//! Tests of calls to other nodes. A fake remote node records the first core's requests, and the tests
+//! respond.
 
 use crate::node::{Node, run};
 use crate::{PROMPT, SECOND};
@@ -28,7 +29,7 @@ impl RemoteNode {
         node.router.connect_nodes(HERE.0, move |at, frame| {
             assert_eq!(at, THERE);
             if far.is_gone.get() {
-                return Err(Error::new(Code::NotReady, "nobody is there"));
+                return Err(Error::new(Code::NotReady, "the node is unreachable"));
             }
             let (id, request) = AnyRequest::decode(frame.concat().into())?;
             far.requests.borrow_mut().push((id, request?));
@@ -37,7 +38,7 @@ impl RemoteNode {
         remote
     }
 
-    /// An answer to what was asked last.
+    /// Encodes a response to the latest request.
     fn response(&self, response: AnyResponse) -> Bytes {
         AnyResponse::encode(Ok(response), self.requests.borrow().last().unwrap().0).concat().into()
     }
@@ -58,14 +59,14 @@ fn topic() -> CreateTopic {
 }
 
 #[test]
-fn what_may_have_been_done_is_only_asked_for_again_where_twice_is_the_same_as_once() {
+fn a_request_that_may_have_been_executed_is_retried_only_if_idempotent() {
     run((1, 1, PROMPT), &MemWorld::new(), |node| async move {
         node.lead().await;
         let remote = RemoteNode::connect(&node);
         lead(&node, Some(THERE));
         let created = node.router.call_controller(topic());
         let producer = node.router.call_controller(NewProducer);
-        assert_eq!(remote.requests.borrow().len(), 2, "both have left, in order");
+        assert_eq!(remote.requests.borrow().len(), 2, "both were sent, in order");
         node.router.fail_calls_to(THERE, true);
         assert_eq!(created.await.unwrap_err().code, Code::Timeout);
         let response = async {
@@ -81,7 +82,7 @@ fn what_may_have_been_done_is_only_asked_for_again_where_twice_is_the_same_as_on
 }
 
 #[test]
-fn what_never_left_is_done_by_the_next_leader() {
+fn an_unsent_request_goes_to_the_next_leader() {
     run((1, 1, PROMPT), &MemWorld::new(), |node| async move {
         node.lead().await;
         let remote = RemoteNode::connect(&node);
@@ -97,7 +98,7 @@ fn what_never_left_is_done_by_the_next_leader() {
 }
 
 #[test]
-fn without_a_leader_a_change_waits_some_seconds_and_is_refused_with_what_clients_repeat() {
+fn without_a_leader_a_call_waits_a_few_seconds_and_fails_with_a_retriable_error() {
     run((1, 1, PROMPT), &MemWorld::new(), |node| async move {
         node.lead().await;
         RemoteNode::connect(&node);
@@ -110,7 +111,7 @@ fn without_a_leader_a_change_waits_some_seconds_and_is_refused_with_what_clients
 }
 
 #[test]
-fn only_whoever_was_asked_answers_and_only_what_was_asked() {
+fn a_response_must_come_from_the_called_shard_and_match_the_request() {
     run((1, 1, PROMPT), &MemWorld::new(), |node| async move {
         let remote = RemoteNode::connect(&node);
         let call = || node.router.call_node(THERE.0, THERE.1, LeaderEpochs(vec![RaftGroupId(17)]));
@@ -120,7 +121,7 @@ fn only_whoever_was_asked_answers_and_only_what_was_asked() {
         assert!(node.router.receive_response(unknown, epochs.clone()).is_err());
         node.router.receive_response(THERE, epochs.clone()).unwrap();
         assert_eq!(requests.await, Ok(vec![Ok(3)]));
-        assert!(node.router.receive_response(THERE, epochs).is_err(), "nobody waits for it any more");
+        assert!(node.router.receive_response(THERE, epochs).is_err(), "the call is no longer pending");
         let requests = call();
         node.router.receive_response(THERE, remote.response(AnyResponse::CompleteFetch(()))).unwrap();
         let refused: Result<_> = requests.await;

@@ -1,4 +1,5 @@
-//! What a router owes to whoever asks: order, an answer of his own, and an end.
+//! Tests of the router's guarantees: requests keep their order, each gets its own response, and every call
+//! completes.
 #![allow(clippy::unwrap_used, unreachable_pub, reason = "a test, helpers included")]
 
 mod elsewhere;
@@ -19,12 +20,12 @@ use std::future::Future;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
-/// More than a line holds.
+/// More than a channel holds.
 const REQUESTS: u64 = 1_000;
-/// There from the start.
+/// No startup delay.
 const PROMPT: Duration = Duration::ZERO;
 
-/// Messages between cores are often late.
+/// A world in which messages between cores are often delayed.
 fn late_messages() -> MemWorld {
     let world = MemWorld::new();
     let late_message = Rate::per_million(200_000);
@@ -39,7 +40,7 @@ fn batch() -> BytesMut {
     BytesMut::from(&builder.finish()[..])
 }
 
-/// Makes a topic with a partition on each core, and says which groups they are.
+/// Creates a topic with a partition on each core, and returns their shards and Raft groups.
 async fn create(node: &Node, partitions: u32) -> Vec<(ShardId, RaftGroupId)> {
     node.lead().await;
     let wanted = CreateTopic {
@@ -64,7 +65,7 @@ async fn create(node: &Node, partitions: u32) -> Vec<(ShardId, RaftGroupId)> {
     homes
 }
 
-/// Asks for the epoch of one partition; of one that is not there the refusal names it.
+/// Requests the leader epoch of one partition. The error for an unknown partition names its Raft group.
 fn epoch(node: &Node, shard: ShardId, raft_group: RaftGroupId) -> impl Future<Output = Result<u32>> + use<> {
     let call = node.router.call(shard, LeaderEpochs(vec![raft_group]));
     async move { call.await?.remove(0) }
@@ -78,7 +79,7 @@ fn append(
     async move { call.await?.results.remove(0).map(|appended| appended.base_offset) }
 }
 
-/// What partitions have from their start on.
+/// Fetches partitions from offset 0.
 async fn fetch(
     node: &Node,
     bytes_min: usize,
@@ -93,7 +94,7 @@ async fn fetch(
 }
 
 #[test]
-fn appends_to_one_shard_are_taken_in_the_order_in_which_they_were_asked_for() {
+fn appends_to_one_shard_keep_the_order_of_the_calls() {
     for seed in 0..3 {
         run((seed, 3, PROMPT), &late_messages(), |node| async move {
             let homes = create(&node, 3).await;
@@ -106,7 +107,7 @@ fn appends_to_one_shard_are_taken_in_the_order_in_which_they_were_asked_for() {
 }
 
 #[test]
-fn an_answer_that_nobody_waits_for_any_more_goes_to_nobody_else() {
+fn the_response_to_a_dropped_call_completes_no_other_call() {
     run((1, 2, PROMPT), &late_messages(), |node| async move {
         let homes = create(&node, 2).await;
         for round in 0..100 {
@@ -115,12 +116,12 @@ fn an_answer_that_nobody_waits_for_any_more_goes_to_nobody_else() {
             let refused = epoch(&node, homes[1].0, unknown).await.unwrap_err();
             assert!(refused.message.contains(&unknown.to_string()), "{refused}");
         }
-        assert_eq!(append(&node, homes[1]).await.unwrap(), Offset(100), "and all was done");
+        assert_eq!(append(&node, homes[1]).await.unwrap(), Offset(100), "all dropped appends were executed");
     });
 }
 
 #[test]
-fn a_core_that_stands_still_holds_up_nobody_else() {
+fn a_stalled_core_does_not_block_the_others() {
     run((1, 3, 10 * SECOND), &MemWorld::new(), |node| async move {
         let began = node.backend.now();
         let late: Vec<_> = (0..REQUESTS).map(|n| epoch(&node, ShardId(2), RaftGroupId(1_000 + n))).collect();
@@ -135,14 +136,14 @@ fn a_core_that_stands_still_holds_up_nobody_else() {
         }
         assert!(node.backend.now().since(began) < 5 * SECOND);
         for late in late {
-            assert_eq!(late.await.unwrap_err().code, Code::NotReady, "it was asked before it had its shard");
+            assert_eq!(late.await.unwrap_err().code, Code::NotReady, "the request arrived before the shard was open");
         }
         assert!(node.backend.now().since(began) >= 9 * SECOND);
     });
 }
 
 #[test]
-fn cores_that_ask_each_other_for_more_than_their_lines_hold_all_get_their_answers() {
+fn cores_that_overfill_each_others_channels_get_all_responses() {
     run((1, 2, PROMPT), &late_messages(), |node| async move {
         create(&node, 2).await;
         node.channels.send(1, CoreMessage::Request(REQUESTS));
@@ -151,7 +152,7 @@ fn cores_that_ask_each_other_for_more_than_their_lines_hold_all_get_their_answer
 }
 
 #[test]
-fn whoever_waits_for_a_core_that_ends_is_told_so() {
+fn calls_to_a_stopping_core_fail() {
     for seed in 0..3 {
         run((seed, 3, PROMPT), &late_messages(), |node| async move {
             let homes = create(&node, 3).await;
@@ -160,7 +161,7 @@ fn whoever_waits_for_a_core_that_ends_is_told_so() {
                 node.backend.sleep(SECOND).await;
                 node.channels.send(1, CoreMessage::Stop);
             };
-            // It may still say that there is nothing; the others, which belong to the same answer, do.
+            // The stopping core may still return an empty result; the other shards of the fetch do.
             let waits = fetch(&node, 1, 60 * SECOND, &homes);
             let (fetched, ()) = join2(waits, stop).await;
             for (part, (shard, _)) in fetched.into_iter().zip(&homes) {
@@ -172,13 +173,13 @@ fn whoever_waits_for_a_core_that_ends_is_told_so() {
             while append(&node, homes[1]).await.is_ok() {}
             assert_eq!(append(&node, homes[1]).await.unwrap_err().code, Code::Closed);
             assert!(node.backend.now().since(began) < 5 * SECOND);
-            assert_eq!(append(&node, homes[2]).await.unwrap(), Offset(0), "the others go on");
+            assert_eq!(append(&node, homes[2]).await.unwrap(), Offset(0), "the other cores keep serving");
         });
     }
 }
 
 #[test]
-fn nobody_waits_for_a_core_that_is_gone_without_a_word() {
+fn calls_to_a_core_that_vanishes_fail() {
     run((1, 3, PROMPT), &MemWorld::new(), |node| async move {
         let homes = create(&node, 3).await;
         let vanish = async {
@@ -192,7 +193,7 @@ fn nobody_waits_for_a_core_that_is_gone_without_a_word() {
 }
 
 #[test]
-fn shards_that_have_enough_together_wait_no_longer() {
+fn a_multi_shard_fetch_completes_when_the_total_is_enough() {
     for seed in 0..3 {
         run((seed, 3, PROMPT), &late_messages(), |node| async move {
             let homes = create(&node, 3).await;
@@ -216,7 +217,7 @@ fn shards_that_have_enough_together_wait_no_longer() {
 }
 
 #[test]
-fn whoever_knows_another_leader_is_told_whether_it_is_an_older_or_a_newer_one() {
+fn a_stale_leader_epoch_is_fenced_and_a_future_one_is_unknown() {
     run((1, 2, PROMPT), &MemWorld::new(), |node| async move {
         for (shard, raft_group) in create(&node, 2).await {
             let ours = epoch(&node, shard, raft_group).await.unwrap();

@@ -1,4 +1,5 @@
-//! Cores of one shard each on the simulated machine, with nothing in front of them: the first one asks.
+//! A test node on the simulated machine: one shard per core and no servers. The first core sends the
+//! requests.
 
 use flumen_cores::{ChannelEnds, CoreChannels, LeaderEpochs, Router, create_channels};
 use flumen_engine::controller::{MetadataUpdate, ShardReport};
@@ -18,18 +19,18 @@ use std::time::Duration;
 use uuid::Uuid;
 
 const NODE: Uuid = Uuid::from_u128(7);
-/// Longer than any test takes; a fetch that nobody ends waits for a minute.
+/// Longer than any test takes; a fetch that is never completed waits for a minute.
 const TIME_LIMIT: Duration = Duration::from_secs(100);
 
-/// What these cores say to each other.
+/// The test's messages between cores.
 pub enum CoreMessage {
     Follow(MetadataUpdate),
     Report(ShardReport),
-    /// Ask the first core's shard for so many partitions that are not there.
+    /// Send this many requests for unknown partitions to the first core's shard.
     Request(u64),
-    /// End cleanly.
+    /// Shut down cleanly.
     Stop,
-    /// Be gone, with all that is under way.
+    /// Stop abruptly, dropping everything in progress.
     Vanish,
 }
 
@@ -77,7 +78,7 @@ impl Node {
         Node { backend, router, channels, shard, inbox, cores }
     }
 
-    /// Lets all shards follow the metadata: from now on there can be topics.
+    /// Starts the controller and has all shards follow the metadata, so that topics can be created.
     pub async fn lead(&self) {
         let inboxes: Inboxes = (0..self.cores).map(|_| LocalQueue::unbounded()).collect();
         for (core, inbox) in inboxes.iter().cloned().enumerate() {
@@ -92,7 +93,7 @@ impl Node {
         self.shard.start_standalone(NODE, NODE, self.cores as u16).await.unwrap();
     }
 
-    /// Asks a shard for partitions that are not there, all at once.
+    /// Sends concurrent requests for unknown partitions to a shard.
     pub async fn request_unknown_partitions(&self, shard: ShardId, count: u64) {
         let raft_groups = (1_000..1_000 + count).map(RaftGroupId);
         let call: Vec<_> =
@@ -120,7 +121,7 @@ impl Node {
     }
 }
 
-/// Runs so many cores until `script` is done on the first one; the last one comes to life after `late`.
+/// Runs the cores until `script` finishes on the first one. The last core starts after `late`.
 pub fn run<F: Future<Output = ()> + 'static>(
     (seed, cores, late): (u64, usize, Duration),
     world: &MemWorld,
@@ -154,5 +155,5 @@ pub fn run<F: Future<Output = ()> + 'static>(
         })
     }));
     machine.run(mains).unwrap();
-    assert_eq!(world.last_run().unwrap().outcome, Outcome::Finished, "somebody waits for ever");
+    assert_eq!(world.last_run().unwrap().outcome, Outcome::Finished, "a task never finished");
 }
