@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::net::SocketAddr;
 
-/// Finds hosts by their names. Called on a node's cores: it must not block.
+/// Resolves host names. Called on a node's cores, so it must not block.
 pub trait Names: Debug + Send + Sync + 'static {
     /// The preferred address, as far as it is known now. A caller that gets none retries.
     fn resolve(&self, host: &str, port: u16) -> Option<SocketAddr>;
@@ -21,7 +21,8 @@ pub trait Names: Debug + Send + Sync + 'static {
 /// Runs `call` for each address of a host until one succeeds.
 ///
 /// # Errors
-/// A node's refusal, if there was one: it says more than an address where nothing listens. Otherwise the last error.
+/// A node's rejection, if there was one: it says more than an address where nothing listens. Otherwise the
+/// last error.
 pub(crate) async fn try_each<T>(
     resolver: &dyn Names,
     at: &Address,
@@ -38,8 +39,8 @@ pub(crate) async fn try_each<T>(
     Err(failure)
 }
 
-/// Addresses of peers that the metadata do not have. Without them, nodes that all moved at once could never elect the controller
-/// that records their new addresses.
+/// Peer addresses that are not in the metadata. Without them, nodes that all moved at once could never elect
+/// the controller that records their new addresses.
 #[derive(Debug, Default)]
 pub(crate) struct DiscoveredAddresses(BTreeMap<NodeId, Discovery>);
 

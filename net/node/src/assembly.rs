@@ -1,6 +1,6 @@
-//! A node's cores at work. The first one owns the directory, shard 0 and the door; every core opens its shards,
-//! follows the metadata and serves the connections that want them. Shards are not CPUs: fewer cores than shards
-//! each take several.
+//! Startup and shutdown of a node's cores. The first core owns the data directory, shard 0 and the listeners.
+//! Every core opens its shards, follows the metadata and serves the connections for those shards. With fewer
+//! cores than shards, a core owns several.
 
 use crate::core_message::{Channels, CoreMessage};
 use crate::core_shards::CoreShards;
@@ -29,32 +29,32 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-/// How often a core beats and looks whether it shall stop.
+/// How often a core sends its heartbeat and checks for a stop request.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A node that has found no controller after so long lets in whoever wants to recover the cluster.
+/// A node that has found no controller after this time accepts connections for `flumen cluster recover`.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What every core of a node shares; only counters and settings.
+/// The settings and counters that all cores of a node share.
 #[derive(Clone)]
 pub(crate) struct NodeContext {
     pub(crate) config: NodeConfig,
     pub(crate) cores: usize,
     pub(crate) observer: Arc<dyn Observer>,
     pub(crate) handle: Arc<Handle>,
-    /// Connections that are open.
+    /// The number of open client connections.
     pub(crate) open_connections: Arc<AtomicUsize>,
-    /// Shards that are open.
+    /// The number of shards that have been recovered.
     pub(crate) recovered: Arc<AtomicUsize>,
 }
 
-/// What one core runs.
+/// The main function of one core.
 pub type Main<B> = Box<dyn FnOnce(B) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
 /// Runs a node on `cores` cores until it is stopped or fails.
 ///
 /// # Errors
-/// What keeps the machine itself from running; everything else goes to the observer.
+/// The machine failed to run. All other errors are reported to the observer.
 pub fn run<M: Machine>(
     mut machine: M,
     cores: usize,
@@ -66,7 +66,7 @@ pub fn run<M: Machine>(
     machine.run(mains)
 }
 
-/// What each core of a node runs, for a machine that runs others beside them.
+/// The main functions of a node's cores, for a machine that also runs other code.
 pub fn mains<M: Machine>(
     machine: &mut M,
     cores: usize,
@@ -95,7 +95,7 @@ async fn run_core<B: IoBackend>(
     ends: ChannelEnds<B, CoreMessage<B::Parts>>,
 ) {
     let (router, channels) = ends.connect(&backend);
-    // Not the host's number: other nodes may run on the same machine.
+    // Not the backend's core number: other nodes may run on the same machine.
     match router.core() {
         0 => first_core(&backend, &context, &router, &channels).await,
         _ => other_core(&backend, &context, &router, &channels).await,
@@ -152,7 +152,8 @@ async fn serve<B: IoBackend>(
     drop(backend.spawn(acceptor.clone().run(listener.clone(), move || handle.is_stopped())));
     if started.is_none() {
         tracing::warn!(
-            "most nodes of the cluster do not answer: start them, or see `flumen cluster recover` if they are lost"
+            "a majority of the cluster's nodes is unreachable; start them, or see `flumen cluster \
+             recover` if they are lost"
         );
         acceptor.only_for_recovery(startup).await?;
     }
@@ -177,7 +178,7 @@ async fn serve<B: IoBackend>(
         backend.sleep(HEARTBEAT_INTERVAL).await;
     }
     if context.config.cluster.is_some() {
-        // All shards at once, while their clients are still served.
+        // Transfer leadership on all shards concurrently, while their clients are still served.
         let transfers = (0..superblock.shards)
             .map(|shard| backend.spawn(router.call(ShardId(shard), TransferLeadership)));
         for transfer in transfers.collect::<Vec<_>>() {
@@ -194,14 +195,15 @@ async fn serve<B: IoBackend>(
     Ok(())
 }
 
-/// Takes in what is said to the first core.
+/// Handles the messages for the first core.
 async fn receive_messages<B: IoBackend>(core_shards: Rc<CoreShards<B>>, channels: Channels<B>) {
     while let Some(message) = channels.receive().await {
         core_shards.handle(message);
     }
 }
 
-/// Where each shard takes its news from: its own queue here, or one that is carried to its core.
+/// The queue of metadata updates for each shard: its inbox if it is on this core, or else a queue that is
+/// forwarded to its core.
 fn inboxes<B: IoBackend>(
     backend: &B,
     superblock: &Superblock,
@@ -224,7 +226,7 @@ fn inboxes<B: IoBackend>(
     (0..superblock.shards).map(ShardId).map(inbox).collect()
 }
 
-/// Listens for Kafka's clients, if the node speaks with them.
+/// Opens the Kafka listeners, if any are configured.
 async fn open_kafka_listeners<B: IoBackend>(
     backend: &B,
     context: &NodeContext,
@@ -234,7 +236,7 @@ async fn open_kafka_listeners<B: IoBackend>(
 ) -> Result<Option<KafkaListeners<B>>> {
     let Some(config) = &context.config.kafka else { return Ok(None) };
     let data = context.config.data.display().to_string();
-    // Its addresses were free a moment ago: whoever took one may go again.
+    // The addresses were free a moment ago, so the process that took one may release it again.
     let listeners = KafkaListeners::open(backend, config, context.cores, superblock, data).await;
     let listeners = listeners.map_err(|error| Error::new(Code::Busy, error.message))?;
     let handle = context.handle.clone();

@@ -1,7 +1,9 @@
-//! `backup`: all that a running node or cluster has, as the directory of a node that is alone. Done again, it copies what is new.
+//! `flumen backup`: copies a running node or cluster into the data directory of a standalone node. Repeated
+//! runs are incremental.
 //!
-//! Positions are taken first and written last, so none points beyond its records. All partitions say where they end before any is
-//! copied: that is the backup's moment.
+//! Committed offsets are read first and written last, so none points beyond the copied records. The end
+//! offsets of all partitions
+//! are read before any is copied; they define the backup's point in time.
 
 pub(crate) mod label;
 
@@ -21,26 +23,27 @@ use flumen_model::{Code, Error, Kind, RaftGroupId, Result, ShardId, UnixMillis};
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
-/// What the states of groups may hold: they are not looked into.
+/// Features that the Raft groups' snapshots may use. They are always enabled, since the snapshots are not
+/// inspected.
 const FEATURES: [Feature; 4] =
     [Feature::SettingsAsText, Feature::Queues, Feature::ShareGroups, Feature::Delays];
 
-/// How a run has ended.
+/// The result of a backup run.
 pub struct BackupOutcome {
-    /// The topics that the backup has.
+    /// The metadata of the backup.
     pub view: MetadataView,
-    /// It has all that was acked before then.
+    /// The backup has every record that was acked before this time.
     pub moment: UnixMillis,
-    /// But of these partitions, as `topic/number`: they have what was copied of them before.
+    /// The exceptions: partitions, as `topic/number`, that have only what earlier runs copied.
     pub missing: Vec<(String, Error)>,
-    /// And of these topics, which were deleted meanwhile. The next run deletes them here.
+    /// Topics that were deleted during the run. The next run deletes them from the backup.
     pub deleted: BTreeSet<String>,
 }
 
 impl BackupOutcome {
-    /// Notes an error that is one partition's own. Any other ends the run.
+    /// Records an error that affects only one partition. Any other error aborts the run.
     fn record_error(&mut self, raft_group: RaftGroupId, error: Error) -> Result<()> {
-        let (topic, partition) = self.view.partition(raft_group).expect("the view has what is copied");
+        let (topic, partition) = self.view.partition(raft_group).expect("the metadata has every copied partition");
         let name = format!("{}/{}", topic.name.as_str(), partition.number);
         match error.kind() {
             _ if error.code == Code::UnknownTopic => drop(self.deleted.insert(topic.name.to_string())),
@@ -51,10 +54,11 @@ impl BackupOutcome {
     }
 }
 
-/// Makes a backup in the directory of `config`, or brings it up to date.
+/// Creates or updates a backup in the data directory of `config`.
 ///
 /// # Errors
-/// The directory holds something else; or the original's, or the disk's. What was copied before stays.
+/// The directory holds something else, the source fails, or the disk fails. Data that was already copied is
+/// kept.
 pub async fn back_up<B: IoBackend>(
     backend: &B,
     config: &NodeConfig,
@@ -86,7 +90,7 @@ pub async fn back_up<B: IoBackend>(
                     .unwrap_or_default();
                 records += snapshot.next_offset.0.saturating_sub(here.max(snapshot.log_start).0);
             }
-            // Without a node nothing is to be had of the others either.
+            // If no node is reachable, the other partitions would fail too.
             Err(error) if error.kind() == Kind::Closed => return Err(error.clone()),
             Err(_) => {}
         }
@@ -99,7 +103,7 @@ pub async fn back_up<B: IoBackend>(
         for (raft_group, snapshot) in std::mem::take(&mut snapshots[number]) {
             if let Err(error) = async { shard.copy(raft_group, snapshot?, source).await }.await {
                 outcome.record_error(raft_group, error)?;
-                let (topic, partition) = view.partition(raft_group).expect("the view has what is copied");
+                let (topic, partition) = view.partition(raft_group).expect("the metadata has every copied partition");
                 ends.insert((topic.id, partition.number), shard.checkpoint_partial(raft_group).await?);
             }
         }
@@ -154,16 +158,18 @@ async fn snapshot(source: &mut impl BackupSource, raft_group: RaftGroupId) -> Re
     RaftGroupState::decode(source.snapshot(raft_group).await?, raft_group)
 }
 
-/// Whoever names the directory of a running node means to copy that, and must not be told to stop it.
+/// An operator who names a running node's directory meant it as the source, and must not be told to stop the
+/// node.
 fn in_use(config: &NodeConfig, error: Error) -> Error {
     let message = format!(
-        "{} is in use by a node, a check or another backup: name the directory to copy to, and the node with --server",
+        "{} is in use by a node, a check or another backup; pass the directory to copy to, and the \
+         source node with --server",
         config.data.display()
     );
     if error.code == Code::Busy { Error::new(error.code, message) } else { error }
 }
 
-/// That of a new directory, or of an earlier backup of the same original.
+/// The superblock of a new directory, or of an earlier backup of the same cluster.
 async fn superblock<B: IoBackend>(backend: &B, config: &NodeConfig, of: Uuid) -> Result<Superblock> {
     let Some(existing) = Superblock::load(backend, &config.data).await? else {
         label::begin(backend, &config.data).await?;
@@ -178,8 +184,8 @@ async fn superblock<B: IoBackend>(backend: &B, config: &NodeConfig, of: Uuid) ->
     let data = config.data.display();
     let why = match Label::of(&existing) {
         Some(label) if label.of == of && existing.member.is_none() => return Ok(existing),
-        None if existing.node_name == label::RESTORED => format!("a node has run on this backup in {data}"),
-        _ => format!("{data} holds a node, or the backup of another one"),
+        None if existing.node_name == label::RESTORED => format!("a node has run on the backup in {data}"),
+        _ => format!("{data} holds a node, or a backup of another cluster"),
     };
-    Err(Error::new(Code::InvalidRequest, format!("{why}: name an empty directory")))
+    Err(Error::new(Code::InvalidRequest, format!("{why}; use an empty directory")))
 }

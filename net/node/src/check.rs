@@ -1,5 +1,5 @@
-//! `check`: what a stopped node's directory holds, and everything in it that is damaged, with file and position.
-//! Reads only; memory is bounded by twice the journal's size.
+//! `flumen check`: reports the contents of a stopped node's data directory and all corruption in it, with
+//! file and byte position. Read-only; memory use is bounded by twice the journal size.
 
 use crate::backup::Label;
 use crate::directory::{holds_no_node, lock, on_one_core, shard_spec};
@@ -16,86 +16,88 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// One partition as it was found.
+/// The check result of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionReport {
-    /// The topic's name; empty when the metadata do not know it.
+    /// The topic's name; empty if it is not in the metadata.
     pub topic: String,
     /// The topic's id.
     pub topic_id: TopicId,
     /// The partition's number.
     pub partition: PartitionNumber,
-    /// Its group.
+    /// The partition's Raft group.
     pub raft_group: RaftGroupId,
-    /// Its shard.
+    /// The shard that holds it.
     pub shard: ShardId,
-    /// The first offset that it still has.
+    /// The log start offset.
     pub log_start: Offset,
-    /// The offset behind the last record that is known to be committed. Records that were durable without that
-    /// knowledge come back at the next start.
+    /// The offset after the last record that is known to be committed. Durable records beyond it are
+    /// recovered at the next start.
     pub end: Offset,
-    /// Bytes of batches.
+    /// The total size of its batches.
     pub bytes: u64,
-    /// Acked data that is missing or cannot be served, in the journal or in its segments.
+    /// Acked data that is missing or unreadable, in the journal or in the partition's segments.
     pub corrupt: Option<CorruptRange>,
-    /// Offset ranges, half open, that are damaged in its segments: a repair would give them up.
+    /// The corrupt offset ranges in its segments, half-open. A repair would discard them.
     pub lost: Vec<(Offset, Offset)>,
 }
 
-/// One damaged place.
+/// One instance of corruption.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CorruptionReport {
     /// The file.
     pub file: PathBuf,
-    /// Where in it.
+    /// The byte position in the file.
     pub position: u64,
-    /// What is wrong, for a person.
+    /// A description for the operator.
     pub what: String,
-    /// Whose it is: topic and partition, where that is known. The journal belongs to all of its shard.
+    /// The affected topic and partition, if known. A journal is shared by all partitions of its shard.
     pub owner: Option<(String, PartitionNumber)>,
 }
 
-/// Everything that was found.
+/// The result of a check.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// The filesystem is read-only, so that no lock was to be had: a node may write to it from elsewhere.
+    /// The filesystem is read-only, so the directory could not be locked. A node may be writing to it through
+    /// another mount.
     pub unlocked: bool,
-    /// What it says of itself, if it is a backup on which no node has run.
+    /// The label, if the directory is a backup on which no node has run.
     pub backup: Option<Label>,
-    /// Shards.
+    /// The number of shards.
     pub shards: u16,
-    /// Topics that the metadata know.
+    /// The number of topics in the metadata.
     pub topics: usize,
-    /// Partitions, by group.
+    /// The partitions, ordered by Raft group.
     pub partitions: Vec<PartitionReport>,
-    /// Damage.
+    /// All corruption that was found.
     pub corruption: Vec<CorruptionReport>,
     /// Bytes of intact journal writes.
     pub journal_bytes: u64,
-    /// Frames in them.
+    /// The number of frames in those writes.
     pub journal_frames: u64,
-    /// Writes that a crash cut off, never acked: no damage.
+    /// Writes that were torn by a crash. They were never acked and are not corruption.
     pub torn: usize,
 }
 
-/// Checks a directory on one core of a machine, which need not be able to write.
+/// Checks a data directory on one core. The machine does not need write access.
 ///
 /// # Errors
-/// A running node has the directory, it holds none, or it is of a newer format. Damage is no error.
+/// The directory is in use by a running node, holds no node, or has a newer format. Corruption is reported,
+/// not an error.
 pub fn check<M: Machine>(machine: M, data: PathBuf, limits: Limits) -> Result<Report> {
     on_one_core(machine, |backend| async move { check_directory(&backend, &data, &limits).await })
 }
 
-/// Checks a directory.
+/// Checks a data directory.
 ///
 /// # Errors
-/// As [`check`].
+/// See [`check`].
 pub async fn check_directory<B: IoBackend>(backend: &B, data: &Path, limits: &Limits) -> Result<Report> {
     let lock = lock_if_writable(backend, data).await?;
     let (superblock, corrupt_copies) =
         Superblock::read(backend, data).await?.ok_or_else(|| holds_no_node(data))?;
     for name in corrupt_copies {
-        tracing::warn!(copy = name, "a copy of the superblock is damaged: the next start writes it again");
+        tracing::warn!(copy = name, "a copy of the superblock is corrupt; the next start rewrites it");
     }
     let mut report = Report {
         unlocked: lock.is_none(),
@@ -119,7 +121,7 @@ pub async fn check_directory<B: IoBackend>(backend: &B, data: &Path, limits: &Li
     Ok(report)
 }
 
-/// Takes the directory's lock; none where no file can be written.
+/// Locks the directory; `None` on a read-only filesystem.
 async fn lock_if_writable<B: IoBackend>(backend: &B, data: &Path) -> Result<Option<Lock>> {
     match backend.lock(&data.join("lock")).await {
         Ok(lock) => Ok(Some(lock)),
@@ -159,7 +161,7 @@ async fn add_partitions<B: IoBackend>(
         }
     }
     for log in found.raft_groups.iter().filter(|log| !log.raft_group().is_state()) {
-        // A topic that was deleted leaves groups behind until its shard has purged them.
+        // A deleted topic's Raft groups remain until the shard has purged them.
         let Some((topic, _)) = view.partition(log.raft_group()) else { continue };
         let mut partition = partition_report(topic.name.as_str(), shard, log);
         if let Some(segments) = log.segments() {
@@ -179,7 +181,7 @@ async fn add_partitions<B: IoBackend>(
     }
 }
 
-/// A partition that the metadata know and of which the journal has no state.
+/// Reports a partition that is in the metadata but has no state in the journal.
 fn add_lost(
     report: &mut Report,
     topic: &Topic,
@@ -208,7 +210,7 @@ fn add_lost(
     });
 }
 
-/// Damage that an earlier start found has a name too, when the place itself is gone meanwhile.
+/// Reports corruption that an earlier start found, even if the corrupt bytes are gone by now.
 fn add_known(report: &mut Report, partition: &PartitionReport, journal_dir: &Path) {
     let Some(corrupt) = partition.corrupt else { return };
     let owner = Some((partition.topic.clone(), partition.partition));
@@ -218,7 +220,7 @@ fn add_known(report: &mut Report, partition: &PartitionReport, journal_dir: &Pat
         .any(|one| one.owner == owner || (one.owner.is_none() && one.file.starts_with(journal_dir)));
     if !is_named {
         let what = format!(
-            "an earlier start found the partition damaged from offset {} on and marked it",
+            "an earlier start found corruption from offset {} on and marked the partition as corrupt",
             corrupt.from
         );
         report.corruption.push(CorruptionReport {
@@ -246,7 +248,7 @@ fn partition_report<B: IoBackend>(topic: &str, shard: ShardId, log: &Rc<RaftGrou
     }
 }
 
-/// Damage in its segments names a partition as damaged, whether or not a reader has met it yet.
+/// Marks a partition as corrupt if its segments are, even if no consumer has read that range yet.
 fn note_lost(partition: &mut PartitionReport) {
     let log_start = partition.log_start;
     let Some(&(from, _)) = partition.lost.iter().find(|(_, to)| *to > log_start) else { return };
@@ -256,7 +258,7 @@ fn note_lost(partition: &mut PartitionReport) {
     partition.corrupt = Some(CorruptRange { from, to: known.map_or(from, |known| known.to) });
 }
 
-/// What the check of one partition's segments finds.
+/// Collects the corruption found in one partition's segments.
 struct Collector<'a> {
     owner: (String, PartitionNumber),
     corruption: &'a mut Vec<CorruptionReport>,

@@ -1,5 +1,6 @@
-//! How a node takes its place among others: it finds out who they are, and its directory keeps that before it first votes.
-//! It joins a cluster, begins one by itself, or forms one with others: then all of them have to be there once.
+//! How a data directory becomes a cluster member. The node identifies its peers and stores the result before
+//! it first votes. It joins an existing cluster, starts one alone, or forms one with its initial members, all
+//! of which must be online at the same time once.
 
 use crate::addresses::{Names, try_each};
 use crate::directory::shard_spec;
@@ -15,36 +16,38 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long after one try to meet all others comes the next.
+/// The delay between attempts to reach all initial members.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
-/// So many tries in vain go by between two lines in the log.
+/// One in this many failed attempts is logged.
 const LOG_EVERY_ATTEMPTS: u32 = 40;
 
-/// A node's place in its cluster.
+/// The cluster settings of a node.
 #[derive(Clone, Debug)]
 pub struct ClusterConfig {
-    /// Its number, where that is said; one that forms a cluster has one.
+    /// The node id, if configured. Initial members must have one.
     pub node: Option<NodeId>,
-    /// Where it listens for the others.
+    /// The address on which it listens for peers.
     pub listen: SocketAddr,
-    /// The nodes that form the cluster, this one among them, and where the others reach each. Else none.
+    /// The initial members, including this node, with their peer addresses. Empty if the node does not form a
+    /// cluster.
     pub members: BTreeMap<NodeId, Address>,
-    /// Nodes of the cluster that an empty directory joins. With neither, it begins a cluster that others may join.
+    /// Seed nodes through which an empty directory joins. With no seeds and no `members`, the node starts a
+    /// cluster that others can join.
     pub join: Vec<Address>,
-    /// What it fails together with; empty when that is not known.
+    /// The node's failure domain; empty if unknown.
     pub rack: String,
-    /// Where the others reach this one, when `members` does not say it.
+    /// The advertised peer address, if `members` does not give it.
     pub peer_advertised: Option<Advertised>,
-    /// Where native clients reach this node, when that is not where it listens.
+    /// The advertised address for native clients, if it differs from the listen address.
     pub native_advertised: Option<Advertised>,
-    /// What all nodes know and strangers do not; none is for one machine.
+    /// The shared secret that authenticates peers; `None` is allowed only on loopback.
     pub secret: Option<Secret>,
-    /// Finds hosts by their names.
+    /// Resolves host names.
     pub resolver: Arc<dyn Names>,
 }
 
 impl ClusterConfig {
-    /// Where the others reach this node.
+    /// This node's advertised peer address.
     pub(crate) fn own_address(&self) -> Address {
         match (&self.peer_advertised, self.node.and_then(|node| self.members.get(&node))) {
             (None, Some(known)) => known.clone(),
@@ -53,13 +56,13 @@ impl ClusterConfig {
     }
 }
 
-/// Where others reach what listens there.
+/// The address to advertise for a listener.
 pub(crate) fn advertised_address(advertised: Option<&Advertised>, at: SocketAddr) -> Address {
     let backend = advertised.map_or_else(|| at.ip().to_string(), |advertised| advertised.host.clone());
     Address { host: backend, port: advertised.and_then(|advertised| advertised.port).unwrap_or(at.port()) }
 }
 
-/// What a node says of itself to others.
+/// The identity that a node presents to its peers.
 pub(crate) fn identity(configured: Option<NodeId>, superblock: &Superblock) -> Identity {
     Identity {
         cluster: superblock.member.is_some().then_some(superblock.cluster_id),
@@ -67,21 +70,21 @@ pub(crate) fn identity(configured: Option<NodeId>, superblock: &Superblock) -> I
         directory: superblock.directory_id,
         shards: superblock.shards,
         batch_bytes_max: flumen_engine::batch_bytes_max(superblock.journal_file_bytes) as u32,
-        // The directory has taken on what the cluster has.
+        // The directory has enabled the cluster's features.
         features_needed: superblock.features & !FEATURES_OF_MEMBERS,
         features_known: FEATURES_KNOWN,
     }
 }
 
-/// The id that clients know a node's cluster by. A node that is alone is one by itself.
+/// The cluster id that clients see. A standalone node uses its directory id.
 pub(crate) fn cluster_id(superblock: &Superblock) -> uuid::Uuid {
     if superblock.member.is_some() { superblock.cluster_id } else { superblock.directory_id }
 }
 
-/// Makes a directory a member of the cluster that is configured, if it is not yet.
+/// Makes a directory a member of the configured cluster, unless it already is.
 ///
 /// # Errors
-/// It belongs elsewhere, or `is_over` says that the node ends meanwhile.
+/// The directory belongs to another cluster or node, or `is_stopping` returns true meanwhile.
 pub(crate) async fn join<B: IoBackend>(
     backend: &B,
     config: &NodeConfig,
@@ -95,7 +98,7 @@ pub(crate) async fn join<B: IoBackend>(
         refuse_used(backend, config, &superblock).await?;
     }
     let (id, member) = match &superblock.member {
-        // Looks only whether it is started as who it is.
+        // Only verifies that the configured node id matches the directory.
         Some(member) => (
             superblock.cluster_id,
             Member { node: cluster.node.unwrap_or(member.node), known: member.known.clone() },
@@ -103,7 +106,8 @@ pub(crate) async fn join<B: IoBackend>(
         None if is_founder && cluster.node.is_some_and(|node| node != NodeId::FIRST) => {
             return Err(Error::new(
                 Code::InvalidSetting,
-                "whoever begins a cluster is node 1: leave --node out, or say with --join where the others are",
+                "the node that starts a cluster must be node 1; omit --node, or pass --join with the \
+                 address of an existing node",
             ));
         }
         None if is_founder => (
@@ -123,24 +127,25 @@ pub(crate) async fn join<B: IoBackend>(
     };
     Superblock::join(backend, &config.data, id, &member).await?;
     let joined = Superblock::load(backend, &config.data).await?;
-    joined.ok_or_else(|| Error::new(Code::LogFailed, "the superblock is gone that was there a moment ago"))
+    joined.ok_or_else(|| Error::new(Code::LogFailed, "the superblock disappeared while the node was joining its cluster"))
 }
 
-/// A node that was alone has metadata of its own, which the others would never agree with.
+/// Rejects a directory that was used standalone: its metadata would conflict with the cluster's.
 async fn refuse_used<B: IoBackend>(backend: &B, config: &NodeConfig, superblock: &Superblock) -> Result<()> {
     let spec = shard_spec(&config.data, superblock, ShardId(0), &config.limits);
     if flumen_engine::inspect(backend, spec).await?.raft_groups.is_empty() {
         return Ok(());
     }
     let message = format!(
-        "{} belongs to a node that was alone, with topics of its own: start it with --peer alone and let the others --join it, \
-         or give this node an empty directory",
+        "{} belongs to a standalone node with topics of its own; start it with only --peer and let the \
+         other nodes --join it, or give this node an empty directory",
         config.data.display()
     );
     Err(Error::new(Code::InvalidRequest, message))
 }
 
-/// Waits until all nodes have said who they are, and gives the cluster that they are.
+/// Waits until all initial members have identified themselves, and returns the cluster id and this node's
+/// membership.
 async fn form_cluster<B: IoBackend>(
     backend: &B,
     cluster: &ClusterConfig,
@@ -155,19 +160,19 @@ async fn form_cluster<B: IoBackend>(
         match identified {
             Ok(identified) => return Ok(identified),
             Err(error) if attempt.is_multiple_of(LOG_EVERY_ATTEMPTS) => {
-                tracing::info!(%error, "waiting for the other nodes: all are needed until this one is in their cluster");
+                tracing::info!(%error, "waiting for the other initial members; all must be online to form the cluster");
             }
             Err(_) => {}
         }
         if is_stopping() {
-            return Err(Error::new(Code::Closed, "the node was told to end"));
+            return Err(Error::new(Code::Closed, "the node is shutting down"));
         }
         backend.sleep(RETRY_INTERVAL).await;
     }
-    unreachable!("it is tried for ever")
+    unreachable!("the loop retries forever")
 }
 
-/// Asks all others who they are, one after the other.
+/// Requests the identity of each other initial member in turn.
 pub(crate) async fn identify_members<B: IoBackend>(
     backend: &B,
     cluster: &ClusterConfig,
@@ -181,8 +186,8 @@ pub(crate) async fn identify_members<B: IoBackend>(
             })?;
             if identity.node != Some(node) || identity.directory == roster.me().directory {
                 let is =
-                    identity.node.map_or("a node without a number".to_owned(), |is| format!("node {is}"));
-                let message = format!("{is} answers at {}:{}, where node {node} should be", at.host, at.port);
+                    identity.node.map_or("a node without an id".to_owned(), |is| format!("node {is}"));
+                let message = format!("found {is} at {}:{}, but expected node {node}", at.host, at.port);
                 return Err(Error::new(Code::InvalidRequest, message));
             }
             Ok((address, identity))
@@ -192,18 +197,19 @@ pub(crate) async fn identify_members<B: IoBackend>(
     Ok(identified)
 }
 
-/// All are there. The cluster has the id of its first node's directory, unless some of them know it by another already: then
-/// they have to know this node too. If it has lost its disk they will, since they have heard now who it is.
+/// Determines the cluster id once all initial members have responded. It is the first node's directory id,
+/// unless some members already belong to a cluster. These must then accept this node as a member. If it has
+/// lost its disk they eventually will, since its introduction has started the replacement.
 async fn agree_on_cluster<B: IoBackend>(
     backend: &B,
     roster: &Roster,
     identified: BTreeMap<NodeId, (SocketAddr, Identity)>,
 ) -> Result<(uuid::Uuid, Member)> {
     let me = roster.me();
-    let node = me.node.expect("who forms a cluster has a number");
+    let node = me.node.expect("an initial member has a node id");
     let directories = identified.iter().map(|(node, (_, identity))| (*node, identity.directory));
     let mut known: BTreeMap<_, _> = directories.chain([(node, me.directory)]).collect();
-    let first_directory = known.values().next().copied().expect("this node is one of them");
+    let first_directory = known.values().next().copied().expect("this node is a member");
     let id = identified.values().find_map(|(_, identity)| identity.cluster).unwrap_or(first_directory);
     let mut is_replacement = false;
     for (address, _) in identified.values().filter(|(_, identity)| identity.cluster.is_some()) {

@@ -1,5 +1,6 @@
-//! What the cores of a node say to each other beside requests for shards: the first core tells the others what to open, follow
-//! and serve, and hears what came of it. Connections move from core to core. It never leaves the node.
+//! The messages between a node's cores, other than RPC. The first core tells the others what to open, apply
+//! and serve, and receives their reports; connections migrate between cores. These messages never leave the
+//! node.
 
 use flumen_engine::controller::{MetadataUpdate, ShardReport};
 use flumen_engine::retention::RetentionPolicy;
@@ -11,14 +12,14 @@ use flumen_net::Handoff;
 use flumen_peers::Member;
 use std::rc::Rc;
 
-/// One core's lines to all others.
+/// One core's channels to all others.
 pub(crate) type Channels<B> = Rc<flumen_cores::CoreChannels<CoreMessage<<B as IoBackend>::Parts>>>;
 
-/// A word to one core.
+/// A message to one core.
 pub(crate) enum CoreMessage<P> {
-    /// Open your shards of this directory.
+    /// Open your shards of the directory with this superblock.
     Open(Box<Superblock>),
-    /// News of the metadata for one of your shards.
+    /// A metadata update for one of your shards.
     Follow(ShardId, MetadataUpdate),
     /// The retention policy for all of your shards.
     Retention(Box<RetentionPolicy>),
@@ -26,12 +27,12 @@ pub(crate) enum CoreMessage<P> {
     Serve(ShardId, Handoff<P>),
     /// A Kafka client's connection.
     ServeKafka(Arrival<P>),
-    /// Where the other nodes are, and the cluster's finalized features.
+    /// The members' addresses, and the cluster's finalized features.
     Members(Vec<(NodeId, Member)>, u64),
     /// Another node's connection to one of your shards.
     ServePeer(flumen_peers::Handoff<P>),
-    /// To the first core: a shard has something to say of what it follows.
+    /// For the first core: a shard's report on the metadata that it has applied.
     Report(ShardReport),
-    /// End cleanly. Whoever has done so closes his lines.
+    /// Shut down cleanly, then close your channels.
     Stop,
 }

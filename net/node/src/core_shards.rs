@@ -1,4 +1,4 @@
-//! The shards of one core at work, with what feeds them: news of the metadata, and connections.
+//! The running shards of one core, with their inputs: metadata updates and client connections.
 
 use crate::assembly::NodeContext;
 use crate::cluster::cluster_id;
@@ -19,10 +19,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Connections that wait for their shard.
+/// The maximum number of connections queued for a shard.
 const INCOMING_MAX: usize = 4096;
 
-/// One shard with what feeds it.
+/// One shard with its native server and input queues.
 struct RunningShard<B: IoBackend> {
     shard: Rc<Shard<B>>,
     server: Rc<Server<B>>,
@@ -30,19 +30,19 @@ struct RunningShard<B: IoBackend> {
     inbox: LocalQueue<MetadataUpdate>,
 }
 
-/// All of one core.
+/// All shards of one core.
 pub(crate) struct CoreShards<B: IoBackend> {
     shards: BTreeMap<ShardId, RunningShard<B>>,
     router: Rc<Router<B>>,
     kafka: Option<KafkaFrontend<B>>,
-    /// Links to other nodes, if there are any.
+    /// The links to other nodes; `None` on a standalone node.
     peers: Option<Rc<PeerLinks<B>>>,
-    /// Connections of the node.
+    /// The number of open client connections of the node.
     open: Arc<AtomicUsize>,
 }
 
 impl<B: IoBackend> CoreShards<B> {
-    /// Opens this core's shards and starts everything that serves them.
+    /// Opens this core's shards and starts their tasks.
     pub(crate) async fn open(
         backend: &B,
         context: &NodeContext,
@@ -82,7 +82,7 @@ impl<B: IoBackend> CoreShards<B> {
         Ok(opened)
     }
 
-    /// The shard that has the control groups, on the first core.
+    /// Shard 0, which has the metadata and offsets Raft groups. First core only.
     pub(crate) fn control(&self) -> &Rc<Shard<B>> {
         &self.shards[&CONTROLLER].shard
     }
@@ -91,13 +91,13 @@ impl<B: IoBackend> CoreShards<B> {
         self.shards.values().map(|running| running.shard.clone()).collect()
     }
 
-    /// Where a shard of this core takes its news from.
+    /// The queue of metadata updates for a shard of this core.
     pub(crate) fn inbox(&self, shard: ShardId) -> Option<&LocalQueue<MetadataUpdate>> {
         self.shards.get(&shard).map(|running| &running.inbox)
     }
 
-    /// Takes in what is said to this core while it serves. With a full queue it stands still, which the watchdog sees: then a
-    /// connection is dropped.
+    /// Handles a message for this core. A connection is dropped if its shard's queue is full; the core is
+    /// then stalled, which the watchdog detects.
     pub(crate) fn handle(&self, message: CoreMessage<B::Parts>) {
         match message {
             CoreMessage::Follow(shard, follow) => drop(self.shards[&shard].inbox.try_push(follow)),
@@ -129,7 +129,7 @@ impl<B: IoBackend> CoreShards<B> {
         }
     }
 
-    /// Ends connections, then shards, and waits until what was queued is durable.
+    /// Closes the connections, then the shards, and waits until all queued writes are durable.
     pub(crate) async fn close(&self) {
         for RunningShard { inbox, incoming, server, .. } in self.shards.values() {
             inbox.close();

@@ -1,5 +1,5 @@
-//! The data directory: found, locked, or formatted when it is new. One node at a time; a directory of a newer format
-//! or one that holds something else is refused, never touched.
+//! The data directory: locking it, and formatting it when it is new. Only one node can use it at a time. A
+//! directory with a newer format or with foreign files is rejected and never modified.
 
 use crate::NodeConfig;
 use crate::backup::label;
@@ -14,25 +14,25 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::channel;
 use uuid::Uuid;
 
-/// What may lie in a directory that was never formatted to the end.
+/// The files that an interrupted formatting may have left.
 const OWN_FILE_PREFIXES: [&str; 5] = ["shard-", "super.", "lock", "device-profile.", label::UNFINISHED];
 
-/// A directory that is ours now.
+/// A locked and formatted data directory.
 pub struct DataDirectory {
-    /// What it says about itself.
+    /// Its superblock.
     pub superblock: Superblock,
     /// It was formatted by this start.
     pub is_new: bool,
-    /// Keeps every other node out.
+    /// Keeps other processes out.
     pub lock: Lock,
 }
 
-/// Where a shard lies.
+/// The directory of a shard.
 pub fn shard_dir(data: &Path, shard: ShardId) -> PathBuf {
     data.join(format!("shard-{:02}", shard.0))
 }
 
-/// A shard's log as the superblock describes it.
+/// The layout of a shard's log according to the superblock.
 pub fn shard_spec(data: &Path, superblock: &Superblock, shard: ShardId, limits: &Limits) -> ShardLogSpec {
     ShardLogSpec {
         dir: shard_dir(data, shard),
@@ -51,13 +51,14 @@ pub(crate) fn journal_specs(config: &NodeConfig, superblock: &Superblock) -> Vec
     (0..superblock.shards).map(spec).collect()
 }
 
-/// A shard's part of the node's reserve, in whole blocks.
+/// A shard's share of the node's disk reserve, in whole blocks.
 fn reserve_bytes(limits: &Limits, shards: u16) -> u64 {
     let part = limits.disk_reserve_bytes / u64::from(shards.max(1));
     part - part % BLOCK_BYTES as u64
 }
 
-/// What a failure of the machine means for whoever would start the node again: a permission is a person's to give.
+/// The error code for an I/O failure. It tells a supervisor whether a restart can help: a missing permission
+/// needs an operator.
 pub fn code_of(error: &io::Error) -> Code {
     match error.kind() {
         io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => Code::LimitReached,
@@ -68,7 +69,7 @@ pub fn code_of(error: &io::Error) -> Code {
 pub(crate) fn failed(action: &str, path: &Path, error: &io::Error) -> Error {
     let hint = match error.kind() {
         io::ErrorKind::PermissionDenied => {
-            "; the node's user must own the data directory and all that is in it"
+            "; the node's user must own the data directory and everything in it"
         }
         _ => "",
     };
@@ -78,7 +79,7 @@ pub(crate) fn failed(action: &str, path: &Path, error: &io::Error) -> Error {
 /// Locks the directory of an existing node, or formats a new one.
 ///
 /// # Errors
-/// Another node has it, it holds something else, it is of a newer format, or the disk says no.
+/// The directory is in use, holds foreign files or has a newer format, or the disk fails.
 pub async fn open_directory<B: IoBackend>(
     backend: &B,
     config: &NodeConfig,
@@ -88,31 +89,31 @@ pub async fn open_directory<B: IoBackend>(
     open_claimed(backend, config, lock, progress).await
 }
 
-/// Takes the directory for this node. One that is no place for it is refused, and left as it is.
+/// Locks the directory for this node. An unsuitable directory is rejected and left unchanged.
 ///
 /// # Errors
-/// Another node has it, or it holds something else, or it should hold a node and does not.
+/// The directory is in use, holds foreign files, or holds no node although `require_existing` is set.
 pub(crate) async fn claim_directory<B: IoBackend>(backend: &B, config: &NodeConfig) -> Result<Lock> {
     let data = &config.data;
     let names = match backend.list_dir(data).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        listed => names_of(listed.map_err(|error| failed("cannot list", data, &error))?),
+        listed => names_of(listed.map_err(|error| failed("failed to list", data, &error))?),
     };
-    // Nothing else: somebody's `super.txt` makes no node of a directory.
+    // Only these exact names count: a foreign `super.txt` is no superblock.
     if !names.iter().any(|name| ["super.A", "super.B"].contains(&name.as_str())) {
         if config.require_existing {
             return Err(no_node(data, names.iter().any(|name| name.starts_with("shard-"))));
         }
         refuse_foreign(data, &names)?;
-        backend.create_dir_all(data).await.map_err(|error| failed("cannot create", data, &error))?;
+        backend.create_dir_all(data).await.map_err(|error| failed("failed to create", data, &error))?;
     }
     lock(backend, data).await
 }
 
-/// Reads what the directory says about itself, or formats a new one.
+/// Reads the superblock of a locked directory, or formats the directory.
 ///
 /// # Errors
-/// As [`open_directory`].
+/// See [`open_directory`].
 pub(crate) async fn open_claimed<B: IoBackend>(
     backend: &B,
     config: &NodeConfig,
@@ -120,7 +121,7 @@ pub(crate) async fn open_claimed<B: IoBackend>(
     mut progress: impl FnMut(u64, u64),
 ) -> Result<DataDirectory> {
     let data = &config.data;
-    let entries = backend.list_dir(data).await.map_err(|error| failed("cannot list", data, &error))?;
+    let entries = backend.list_dir(data).await.map_err(|error| failed("failed to list", data, &error))?;
     label::refuse_unfinished(data, &names_of(entries))?;
     let existing = Superblock::load(backend, &config.data).await?;
     let is_new = existing.is_none();
@@ -137,49 +138,51 @@ pub(crate) async fn open_claimed<B: IoBackend>(
     Ok(DataDirectory { superblock, is_new, lock })
 }
 
-/// Why a node that must be there is not started: its mount may still come, a formatting that was cut off is not gone on
-/// with by itself.
+/// The error for `require_existing` without a node. A missing mount may still appear; an interrupted
+/// formatting is never resumed automatically.
 fn no_node(data: &Path, is_partly_formatted: bool) -> Error {
     let data = data.display();
     if is_partly_formatted {
         let message = format!(
-            "{data} was never formatted to the end, and require_existing is set: clear the setting to go on with it"
+            "the formatting of {data} was interrupted and require_existing is set; clear the setting \
+             to finish formatting"
         );
         return Error::new(Code::InvalidRequest, message);
     }
     let message = format!(
-        "{data} holds no node, and require_existing is set: is its disk mounted? Clear the setting to format it"
+        "{data} holds no node and require_existing is set; check that its disk is mounted, or clear \
+         the setting to format it"
     );
     Error::new(Code::NotReady, message)
 }
 
-/// Takes the directory's lock.
+/// Locks the directory.
 ///
 /// # Errors
-/// [`Code::Busy`] when another process has it.
+/// [`Code::Busy`] if another process holds the lock.
 pub(crate) async fn lock<B: IoBackend>(backend: &B, data: &Path) -> Result<Lock> {
     let path = data.join("lock");
     backend.lock(&path).await.map_err(|error| match error.kind() {
         io::ErrorKind::WouldBlock => Error::new(
             Code::Busy,
             format!(
-                "another node runs on {}: stop it first, or give this one a directory of its own",
+                "another node runs on {}; stop it first, or give this node its own data directory",
                 data.display()
             ),
         ),
-        _ => failed("cannot lock", &path, &error),
+        _ => failed("failed to lock", &path, &error),
     })
 }
 
-/// What a tool says that was pointed at something else.
+/// The error of an offline tool for a directory that is not a data directory.
 pub(crate) fn holds_no_node(data: &Path) -> Error {
-    Error::new(Code::InvalidRequest, format!("{} holds no node: name its data directory", data.display()))
+    Error::new(Code::InvalidRequest, format!("{} holds no node; pass a node's data directory", data.display()))
 }
 
-/// Does a tool's work on one core of a machine, and gives its result.
+/// Runs an offline tool's `work` on one core and returns its result.
 ///
 /// # Errors
-/// The work's, or the machine does not start.
+/// The error of `work`, or the machine failed to start.
 pub fn on_one_core<M, T, F>(machine: M, work: impl FnOnce(M::Backend) -> F + Send + 'static) -> Result<T>
 where
     M: Machine,
@@ -192,17 +195,18 @@ where
     };
     machine
         .run(vec![main])
-        .map_err(|error| Error::new(Code::LogFailed, format!("the machine failed: {error}")))?;
-    receiver.recv().map_err(|_| Error::new(Code::Closed, "the machine ended without an answer"))?
+        .map_err(|error| Error::new(Code::LogFailed, format!("failed to run the I/O backend: {error}")))?;
+    receiver.recv().map_err(|_| Error::new(Code::Closed, "the I/O backend stopped without a result"))?
 }
 
-/// Has a stopped node's directory take on the formats that a new one has, on one core of a machine; false when it had them.
+/// Upgrades a stopped node's directory to the format features of a new one. Returns false if it already had
+/// them.
 ///
 /// # Errors
-/// A running node has the directory, it holds none, or the disk.
+/// The directory is in use by a running node or holds no node, or the disk fails.
 pub fn finalize<M: Machine>(machine: M, data: PathBuf) -> Result<bool> {
     on_one_core(machine, |backend| async move {
-        // Before the lock, which would leave a file in somebody else's directory.
+        // Checked before locking, which would leave a lock file in a foreign directory.
         Superblock::read(&backend, &data).await?.ok_or_else(|| holds_no_node(&data))?;
         let _lock = lock(&backend, &data).await?;
         let had =
@@ -216,7 +220,7 @@ fn names_of(entries: Vec<PathBuf>) -> Vec<String> {
     names.map(|name| name.to_string_lossy().into_owned()).collect()
 }
 
-/// A directory with somebody else's files in it is a mistake, not a new node.
+/// Rejects a directory with foreign files: that is a configuration mistake, not a new node.
 fn refuse_foreign(data: &Path, names: &[String]) -> Result<()> {
     let is_ours = |name: &String| {
         OWN_FILE_PREFIXES.iter().any(|ours| name.starts_with(ours))
@@ -227,7 +231,8 @@ fn refuse_foreign(data: &Path, names: &[String]) -> Result<()> {
         None => Ok(()),
         Some(name) => {
             let message = format!(
-                "{} is not empty and holds no node (there is {name}): give the node a directory of its own",
+                "{} is not empty and holds no node (it contains {name}); give the node its own data \
+                 directory",
                 data.display()
             );
             Err(Error::new(Code::InvalidRequest, message))
@@ -258,24 +263,24 @@ pub(crate) async fn format<B: IoBackend>(
         created_ms: backend.wall_ms(),
         member: None,
     };
-    tracing::info!(data = %config.data.display(), shards = superblock.shards, journal_bytes, "formatting a new directory");
+    tracing::info!(data = %config.data.display(), shards = superblock.shards, journal_bytes, "formatting a new data directory");
     discard_extra_shards(backend, config, &superblock).await?;
     create_journals(&journal_specs(config, &superblock)).await?;
-    backend.sync_dir(&config.data).await.map_err(|error| failed("cannot sync", &config.data, &error))?;
+    backend.sync_dir(&config.data).await.map_err(|error| failed("failed to fsync", &config.data, &error))?;
     sync_ancestors(backend, &config.data).await?;
-    // Last: a directory that has it is a node's.
+    // Written last: the superblock marks the directory as formatted.
     superblock.create(backend, &config.data).await?;
     Ok(superblock)
 }
 
-/// Removes what a formatting that was cut off left of shards that this one does not have.
+/// Removes the shards that an interrupted formatting with a higher shard count left behind.
 async fn discard_extra_shards<B: IoBackend>(
     backend: &B,
     config: &NodeConfig,
     superblock: &Superblock,
 ) -> Result<()> {
     let data = &config.data;
-    let entries = backend.list_dir(data).await.map_err(|error| failed("cannot list", data, &error))?;
+    let entries = backend.list_dir(data).await.map_err(|error| failed("failed to list", data, &error))?;
     let shards = names_of(entries).into_iter().filter_map(|name| name.strip_prefix("shard-")?.parse().ok());
     for shard in shards.filter(|shard| *shard >= superblock.shards).map(ShardId) {
         let journal = shard_spec(data, superblock, shard, &config.limits).journal_spec();
@@ -283,7 +288,7 @@ async fn discard_extra_shards<B: IoBackend>(
         for dir in [&journal.dir, &shard_dir(data, shard)] {
             match backend.remove_dir(dir).await {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(failed("cannot remove", dir, &error));
+                    return Err(failed("failed to remove", dir, &error));
                 }
                 _ => {}
             }
@@ -292,24 +297,24 @@ async fn discard_extra_shards<B: IoBackend>(
     Ok(())
 }
 
-/// Makes the directory's own name durable, and those above it.
+/// Fsyncs all ancestors, so that the data directory's own entry is durable.
 async fn sync_ancestors<B: IoBackend>(backend: &B, data: &Path) -> Result<()> {
     for parent in data.ancestors().skip(1) {
-        // A relative path begins in the working directory.
+        // A relative path starts at the working directory.
         let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
         match backend.sync_dir(parent).await {
-            // What cannot be opened or flushed as a matter of principle was not written by us either: a directory
-            // that we made lies on the filesystem of its parent.
+            // An ancestor that cannot be opened or fsynced at all was not modified by this node: a directory
+            // that it created is on its parent's filesystem.
             Err(error) if is_fsync_unsupported(&error) => {
-                tracing::debug!(dir = %parent.display(), %error, "a directory above the data is not flushed");
+                tracing::debug!(dir = %parent.display(), %error, "skipping the fsync of an ancestor of the data directory");
             }
-            synced => synced.map_err(|error| failed("cannot sync", parent, &error))?,
+            synced => synced.map_err(|error| failed("failed to fsync", parent, &error))?,
         }
     }
     Ok(())
 }
 
-/// Whether this is the answer of a filesystem that never flushes a directory, or not for us.
+/// Whether the filesystem never fsyncs directories, or does not allow this user to.
 fn is_fsync_unsupported(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
     matches!(error.kind(), InvalidInput | PermissionDenied | ReadOnlyFilesystem | Unsupported)

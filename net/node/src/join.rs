@@ -1,6 +1,7 @@
-//! The one question at the door of a cluster: "who am I, and who are you all?" An empty directory gets a number by it. A member asks
-//! when it hears of no controller, since all whom it knew may have been replaced while it was away; so it also learns that it was
-//! removed. Both sides of such an inquiry learn each other's current address.
+//! Membership inquiries, which return a node's id and the cluster's member list. An empty directory joins
+//! with one. A member sends one when it knows no controller, since all nodes that it knew may have been
+//! replaced while it was offline; this is also how it learns that it was removed. Both sides of an inquiry
+//! learn each other's current address.
 
 use crate::addresses::try_each;
 use crate::assembly::NodeContext;
@@ -21,25 +22,25 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 use uuid::Uuid;
 
-/// Between two tries to join.
+/// The delay between attempts to join.
 const JOIN_RETRY_INTERVAL: Duration = Duration::from_millis(250);
-/// So many tries in vain go by between two lines in the log.
+/// One in this many failed attempts is logged.
 const LOG_EVERY_ATTEMPTS: usize = 40;
-/// How often a member looks whether it is one.
+/// How often a member checks whether it needs to send an inquiry.
 const INQUIRY_INTERVAL: Duration = Duration::from_secs(1);
-/// After so many looks one that does not vote asks around, whatever it believes.
+/// A non-voter sends an inquiry once in this many checks, even if it knows a controller.
 const NON_VOTER_CHECK_EVERY: usize = 5;
 
-/// The nodes of a cluster, as one of them knows.
+/// The members of a cluster, as one node knows them.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default)]
 pub(crate) struct MemberList {
     pub(crate) cluster: Uuid,
-    /// Of the metadata; 0 before their birth.
+    /// The metadata version; 0 before the bootstrap.
     pub(crate) version: u64,
     pub(crate) nodes: Vec<ListedNode>,
 }
 
-/// A node that may speak.
+/// A node that is allowed to connect.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub(crate) struct ListedNode {
     pub(crate) node: NodeId,
@@ -69,11 +70,11 @@ impl MemberList {
     }
 }
 
-/// What is said to whoever asks. The question is where the others reach him.
+/// The response to an inquiry. The request is the sender's advertised peer address.
 #[derive(Archive, Serialize, Deserialize, Debug)]
 enum InquiryResponse {
     Nodes(MemberList),
-    /// He was a node of this cluster.
+    /// The sender was removed from this cluster.
     Removed,
     Refused(Error),
 }
@@ -83,10 +84,10 @@ fn is_removed_or_lost(view: &MetadataView, node: NodeId) -> bool {
 }
 
 fn unreadable(_: Failure) -> Error {
-    Error::new(Code::InvalidRequest, "what another node says cannot be read: let all have the same release")
+    Error::new(Code::InvalidRequest, "failed to decode a membership inquiry or its response; run the same release on all nodes")
 }
 
-/// Answers the inquiries of other nodes.
+/// Handles the inquiries of other nodes.
 pub(crate) struct InquiryHandler<B: IoBackend> {
     pub(crate) cluster: ClusterConfig,
     pub(crate) peers: Weak<PeerLinks<B>>,
@@ -101,7 +102,7 @@ impl<B: IoBackend> InquiryHandler<B> {
             Err(failure) => Err(unreadable(failure)),
         };
         rkyv::to_bytes::<Failure>(&response.unwrap_or_else(InquiryResponse::Refused))
-            .expect("memory takes whatever it is given")
+            .expect("serializing to memory cannot fail")
             .to_vec()
     }
 
@@ -109,13 +110,13 @@ impl<B: IoBackend> InquiryHandler<B> {
         let (Some(peers), Some(shard), Some(router)) =
             (self.peers.upgrade(), self.shard.upgrade(), self.router.upgrade())
         else {
-            return Err(Error::new(Code::Closed, "the node is closing"));
+            return Err(Error::new(Code::Closed, "the node is shutting down"));
         };
         let control = shard.require_controller()?;
         let (view, id) = (control.view(), identity.node.unwrap_or_default());
         peers.discover(&self.cluster, &view, &identity, address.clone());
         if !view.is_cluster() || view.node(shard.node()).is_none_or(|own| own.peer_address().is_none()) {
-            return Err(Error::new(Code::NotReady, "the node there is still starting"));
+            return Err(Error::new(Code::NotReady, "the node at that address is still starting"));
         }
         let has_new_address = view.node(id).is_some_and(|node| {
             node.directory == identity.directory && node.offline && node.peer_address() != Some(&address)
@@ -136,7 +137,8 @@ impl<B: IoBackend> InquiryHandler<B> {
             None => join.await?,
             Some(cluster) if Some(cluster) != view.identity().map(|birth| birth.cluster) => {}
             Some(_) if is_removed_or_lost(&view, id) => return Ok(InquiryResponse::Removed),
-            // It cannot announce its address before the controller reaches it. The response must not wait for a controller.
+            // The sender cannot announce its new address before the controller reaches it. The response must
+            // not wait for a controller.
             Some(_) if has_new_address && view.has_reassignments() => drop(shard.backend().spawn(join)),
             Some(_) => {}
         }
@@ -155,15 +157,15 @@ async fn send_inquiry<B: IoBackend>(
     address: SocketAddr,
 ) -> Result<(Identity, InquiryResponse)> {
     let request =
-        rkyv::to_bytes::<Failure>(&cluster.own_address()).expect("memory takes whatever it is given");
+        rkyv::to_bytes::<Failure>(&cluster.own_address()).expect("serializing to memory cannot fail");
     let (identity, bytes) = inquire(backend, roster, address, &request).await?;
     Ok((identity, rkyv::from_bytes::<InquiryResponse, Failure>(&bytes).map_err(unreadable)?))
 }
 
-/// Asks for a number until there is one.
+/// Requests admission to the cluster until this node has an id.
 ///
 /// # Errors
-/// The cluster refuses for a reason that no time mends, or `is_over` says that the node ends.
+/// The cluster rejects the node permanently, or `is_stopping` returns true.
 pub(crate) async fn request_admission<B: IoBackend>(
     backend: &B,
     cluster: &ClusterConfig,
@@ -185,28 +187,29 @@ pub(crate) async fn request_admission<B: IoBackend>(
             Err(error) if error.kind() == Kind::Invalid || error.code == Code::LimitReached => {
                 return Err(Error::new(
                     Code::InvalidSetting,
-                    format!("cannot join the cluster at {at}: {}", error.message),
+                    format!("failed to join the cluster at {at}: {}", error.message),
                 ));
             }
             Err(error) if attempt % LOG_EVERY_ATTEMPTS < cluster.join.len() => {
-                tracing::warn!(%at, %error, "cannot join yet: --join takes the address that a running node has as its --peer");
+                tracing::warn!(%at, %error, "failed to join the cluster, retrying; --join needs the --peer address of a running node");
             }
             _ => {}
         }
         backend.sleep(JOIN_RETRY_INTERVAL).await;
     }
-    Err(Error::new(Code::Closed, "the node was told to end"))
+    Err(Error::new(Code::Closed, "the node is shutting down"))
 }
 
-/// Sends inquiries whenever this node may be out of date. Ends the node when it belongs to the cluster no more.
+/// Sends inquiries whenever this node's member list may be stale. Stops the node if it is no longer a member.
 pub(crate) struct Inquirer<B: IoBackend> {
     backend: B,
     context: NodeContext,
     peers: Rc<PeerLinks<B>>,
     shard: Weak<Shard<B>>,
-    /// Addresses from the latest response that the metadata here do not have. They count only once a node answers there.
+    /// Addresses from the latest response that are not in the local metadata. They count only once a node
+    /// responds there.
     hints: RefCell<Vec<Address>>,
-    /// Why the node must end, once a response has shown it.
+    /// Why the node must stop, once a response has shown it.
     fatal: RefCell<Option<String>>,
 }
 
@@ -227,7 +230,7 @@ impl<B: IoBackend> Inquirer<B> {
         })
     }
 
-    /// Sends at most one periodic inquiry a second, to one candidate after the other, until the node ends.
+    /// Sends at most one periodic inquiry per second, to each candidate in turn, until the node stops.
     pub(crate) async fn run(self: Rc<Self>) {
         let Some(cluster) = &self.context.config.cluster else { return };
         let mut sent = 0;
@@ -252,7 +255,7 @@ impl<B: IoBackend> Inquirer<B> {
         }
     }
 
-    /// The addresses that are worth an inquiry now.
+    /// The addresses to which an inquiry should be sent now.
     fn targets(
         &self,
         cluster: &ClusterConfig,
@@ -261,15 +264,15 @@ impl<B: IoBackend> Inquirer<B> {
         turn: usize,
     ) -> Vec<SocketAddr> {
         let me = shard.node();
-        // One that does not vote never misses its leader.
+        // A non-voter has no election timeout, so it never notices a missing leader.
         let must_verify = turn.is_multiple_of(NON_VOTER_CHECK_EVERY)
             && view.has_reassignments()
             && !shard.voters().contains(&me);
-        // Until its new address is committed, it may hear a controller that it cannot reach.
+        // Until its new address is committed, it may know a controller that it cannot reach.
         let recorded = view.node(me).and_then(|own| own.peer_address());
         let has_moved = recorded.is_some_and(|recorded| *recorded != cluster.own_address());
         let has_controller = shard.leader_of(RaftGroupId::METADATA).is_some() && !must_verify && !has_moved;
-        // Those who are away may have given this node up, and gone on.
+        // The offline nodes may have declared this node lost and continued without it.
         let others = view.nodes().iter().filter(|node| node.id != me && (!has_controller || node.offline));
         let is_new = view.nodes().len() == 1 && turn < 2 * cluster.join.len();
         let hints = self.hints.borrow();
@@ -309,7 +312,8 @@ impl<B: IoBackend> Inquirer<B> {
             InquiryResponse::Nodes(MemberList { cluster, .. }) if view.nodes().len() == 1 => {
                 let data = self.context.config.data.display();
                 self.fatal.replace(Some(format!(
-                    "{data} is a cluster of its own, and cannot join cluster {cluster}: give this node an empty directory"
+                    "{data} belongs to a cluster of its own and cannot join cluster {cluster}; give \
+                     this node an empty directory"
                 )));
             }
             _ => {}
@@ -320,7 +324,8 @@ impl<B: IoBackend> Inquirer<B> {
         let (me, data) =
             (self.peers.roster().me().node.unwrap_or_default(), self.context.config.data.display());
         format!(
-            "node {me} was removed from its cluster: to use this machine again, empty {data} and start it with --join"
+            "node {me} was removed from its cluster; to reuse this machine, empty {data} and start it \
+             with --join"
         )
     }
 }

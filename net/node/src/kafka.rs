@@ -1,5 +1,5 @@
-//! The Kafka side of a node: a server for each core, and the doors on the first one. There only when the node speaks
-//! Kafka.
+//! The Kafka front end of a node: a server on each core, and the listeners on the first core. It exists only
+//! if a Kafka listener is configured.
 
 use crate::assembly::NodeContext;
 use crate::cluster::cluster_id;
@@ -16,17 +16,17 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Connections that wait for their core.
+/// The maximum number of connections queued for a core.
 const ARRIVALS_MAX: usize = 4096;
 
-/// The Kafka side of one core.
+/// The Kafka server of one core.
 pub(crate) struct KafkaFrontend<B: IoBackend> {
     server: Rc<Server<B>>,
     incoming: LocalQueue<Arrival<B::Parts>>,
 }
 
 impl<B: IoBackend> KafkaFrontend<B> {
-    /// Begins to speak for a core that has `shard` among its own.
+    /// Starts the server on the core that owns `shard`.
     pub(crate) fn start(
         shard: &Rc<Shard<B>>,
         router: &Rc<Router<B>>,
@@ -41,35 +41,35 @@ impl<B: IoBackend> KafkaFrontend<B> {
         KafkaFrontend { server, incoming }
     }
 
-    /// Takes a connection for this core. With a full queue it is dropped.
+    /// Queues a connection for this core, or drops it if the queue is full.
     pub(crate) fn serve(&self, arrival: Arrival<B::Parts>) {
         drop(self.incoming.try_push(arrival));
     }
 
-    /// Ends the connections.
+    /// Closes all connections.
     pub(crate) fn close(&self) {
         self.incoming.close();
         self.server.close();
     }
 }
 
-/// The doors of a node, on its first core.
+/// The Kafka listeners of a node, on its first core.
 pub(crate) struct KafkaListeners<B: IoBackend> {
     listeners: Vec<BoundListener<B>>,
 }
 
-/// One port that is listened on.
+/// One listening port.
 struct BoundListener<B: IoBackend> {
     listener: Rc<B::Listener>,
-    /// What is said to whoever comes through it.
+    /// The broker identity presented to clients of this port.
     setup: Arc<Setup>,
-    /// The core that it leads to; none leads to all in turn.
+    /// The core that serves its connections; `None` distributes them round-robin.
     core: Option<usize>,
 }
 
 impl<B: IoBackend> KafkaListeners<B> {
-    /// Listens on every address: once, or once for each core on ports that follow each other. In a cluster a node is one broker,
-    /// by its number.
+    /// Listens on every configured address: once, or once per core on consecutive ports. In a cluster, each
+    /// node is one broker whose id is the node id.
     pub(crate) async fn open(
         backend: &B,
         config: &KafkaConfig,
@@ -101,13 +101,14 @@ impl<B: IoBackend> KafkaListeners<B> {
         Ok(KafkaListeners { listeners: bound })
     }
 
-    /// Where the first broker of each listener is.
+    /// The address of the first broker of each listener.
     pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
         let first = self.listeners.iter().filter(|port_index| port_index.core.is_none_or(|core| core == 0));
         first.map(|port_index| port_index.listener.local_addr()).collect()
     }
 
-    /// Accepts until [`Doors::close`]. Each core gets the connections of its own door, or all take turns.
+    /// Accepts connections until [`KafkaListeners::close`]. Each goes to the core of its port, or to the
+    /// cores round-robin.
     pub(crate) fn accept(
         &self,
         shard: &Rc<Shard<B>>,
@@ -134,13 +135,14 @@ impl<B: IoBackend> KafkaListeners<B> {
         }
     }
 
-    /// Frees the ports.
+    /// Releases the ports.
     pub(crate) fn close(&self) {
         self.listeners.iter().for_each(|port_index| port_index.listener.close());
     }
 }
 
-/// The ports of one listener and the brokers that they are, from the first id on: one, or one for each core.
+/// Binds the ports of one listener, one in all or one per core, and returns them with their brokers, whose
+/// ids start at `first`.
 async fn listen<B: IoBackend>(
     backend: &B,
     KafkaListener { listen, advertised }: &KafkaListener,

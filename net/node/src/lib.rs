@@ -1,6 +1,6 @@
-//! One node assembled, generic over the host: a data directory, its shards on their cores, the door in front.
-//! The binary runs it on a real machine, tests and the simulator on others. It picks no host and parses no
-//! configuration.
+//! The assembly of one node, generic over the I/O backend: a data directory, its shards on their cores, and
+//! the listeners. The binary runs it on a real machine; tests and the simulator run it on simulated ones.
+//! This crate neither chooses a backend nor parses configuration.
 #![forbid(unsafe_code)]
 
 mod addresses;
@@ -43,53 +43,53 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// What a node is started with.
+/// The configuration of a node.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
     /// The data directory; formatted when it is empty.
     pub data: PathBuf,
-    /// Refuse a directory that was never formatted: a missing mount is not an empty node.
+    /// Rejects a directory that was never formatted, so that a missing mount is not mistaken for a new node.
     pub require_existing: bool,
-    /// Where the native protocol listens; port 0 picks a free one.
+    /// The listen address of the native protocol; port 0 picks a free port.
     pub native: SocketAddr,
-    /// How the node speaks with Kafka's clients; none when it does not.
+    /// The Kafka listeners and their settings; `None` disables the Kafka protocol.
     pub kafka: Option<KafkaConfig>,
-    /// The other nodes; none when this one is alone.
+    /// The cluster settings; `None` for a standalone node.
     pub cluster: Option<ClusterConfig>,
-    /// Shards of a new directory; those of an old one stay.
+    /// The number of shards of a new directory. An existing directory keeps its own.
     pub shards: u16,
     /// The node's limits.
     pub limits: Limits,
-    /// What holds for topics that do not say otherwise.
+    /// The defaults for topic settings.
     pub topic_defaults: TopicSettings,
-    /// The release, for people.
+    /// The release version, for display.
     pub version: &'static str,
 }
 
-/// Where a node serves.
+/// The addresses on which a node listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listening {
     /// The native protocol.
     pub native: SocketAddr,
-    /// Kafka's, in the order of the configuration; none when it is not spoken.
+    /// The Kafka listeners, in configuration order; empty if there are none.
     pub kafka: Vec<SocketAddr>,
 }
 
-/// What a node tells whoever runs it. Called on its cores; must not block.
+/// Receives a node's lifecycle events. Called on the node's cores, so it must not block.
 pub trait Observer: Send + Sync + 'static {
-    /// A new directory is being formatted: bytes done and in all.
+    /// A new directory is being formatted: bytes done and total.
     fn formatting(&self, done: u64, total: u64);
-    /// Shards are being opened: how many are, and in all.
+    /// Shards are being recovered: shards done and total.
     fn recovering(&self, _done: usize, _total: usize) {}
-    /// The node cannot go on starting until other nodes of its cluster answer.
+    /// Startup is blocked until other nodes of the cluster respond.
     fn waiting_for_peers(&self) {}
-    /// The node serves.
+    /// The node is ready for clients.
     fn ready(&self, listening: Listening);
-    /// The node cannot go on: nothing more is acked, and the process must end.
+    /// The node has failed: it acks nothing more, and the process must exit.
     fn failed(&self, error: Error);
 }
 
-/// What whoever runs a node may do with it while it runs.
+/// Controls and monitors a running node from other threads.
 #[derive(Debug)]
 pub struct Handle {
     stop: AtomicBool,
@@ -97,7 +97,7 @@ pub struct Handle {
     reports: Vec<ReportSlot>,
 }
 
-/// Where a core leaves its newest report when somebody wants one.
+/// Holds a core's latest report until it is collected.
 #[derive(Debug)]
 struct ReportSlot {
     requested: AtomicBool,
@@ -105,7 +105,7 @@ struct ReportSlot {
 }
 
 impl Handle {
-    /// For a node of so many cores.
+    /// A handle for a node with this many cores.
     pub fn new(cores: usize) -> Handle {
         let slot = || ReportSlot { requested: AtomicBool::new(false), report: ArrayQueue::new(1) };
         Handle {
@@ -115,17 +115,17 @@ impl Handle {
         }
     }
 
-    /// Asks the node to end cleanly: what is acked is durable anyway, what is queued is written.
+    /// Requests a clean shutdown. Acked records are already durable, and queued ones are written.
     pub fn stop(&self) {
         self.stop.store(true, Ordering::Release);
     }
 
-    /// Whether it was asked to end.
+    /// Whether a shutdown was requested.
     pub fn is_stopped(&self) -> bool {
         self.stop.load(Ordering::Acquire)
     }
 
-    /// How often each core has said that it lives. One that stands still is for the watchdog.
+    /// The heartbeat count of each core. The watchdog detects a count that stops increasing.
     pub fn heartbeats(&self) -> Vec<u64> {
         self.heartbeats.iter().map(|beat| beat.load(Ordering::Relaxed)).collect()
     }
@@ -134,17 +134,17 @@ impl Handle {
         self.heartbeats[core].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Wants a report from every core. This wakes none: each leaves it with its next heartbeat.
+    /// Requests a report from every core without waking it: each publishes one with its next heartbeat.
     pub fn request_reports(&self) {
         self.reports.iter().for_each(|slot| slot.requested.store(true, Ordering::Relaxed));
     }
 
-    /// The report that a core has left since the last call, if it has.
+    /// The report that a core has published since the last call, if any.
     pub fn take_report(&self, core: usize) -> Option<CoreReport> {
         self.reports[core].report.pop()
     }
 
-    /// Whether a report is wanted; that is asked once for each.
+    /// Whether a report was requested; true once per request.
     pub(crate) fn is_report_requested(&self, core: usize) -> bool {
         let requested = &self.reports[core].requested;
         requested.load(Ordering::Relaxed) && requested.swap(false, Ordering::Relaxed)

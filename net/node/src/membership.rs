@@ -1,5 +1,5 @@
-//! A node alone, or as one of several, from its start on: the difference is here, so that nobody else has to ask. It takes the
-//! directory into the cluster, has the metadata born with it, and says where it listens.
+//! The membership of a node, standalone or clustered; the rest of the startup code need not know which. It
+//! joins the directory to its cluster, bootstraps the metadata, and announces the node's addresses.
 
 use crate::Listening;
 use crate::assembly::NodeContext;
@@ -26,16 +26,16 @@ use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-/// What is not possible yet is tried again after this long.
+/// The delay before a failed step is retried.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// A cluster that cannot take note now keeps a node from its clients no longer than this.
+/// The longest that startup waits for the cluster to commit the node's announcement.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 const ANNOUNCE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// See the head of this file.
+/// A node's superblock and, in a cluster, its peer links and peer listener.
 pub(crate) struct Membership<B: IoBackend> {
     superblock: Superblock,
-    /// Of a node that is alone there is nothing else.
+    /// `None` on a standalone node.
     cluster: Option<ClusterMember<B>>,
 }
 
@@ -46,10 +46,11 @@ struct ClusterMember<B: IoBackend> {
 }
 
 impl<B: IoBackend> Membership<B> {
-    /// Takes the directory into its cluster, before any of its replicas can vote.
+    /// Joins the directory to its cluster, before any of its replicas can vote.
     ///
     /// # Errors
-    /// The directory belongs elsewhere, the peers' port cannot be had, or the node ends meanwhile.
+    /// The directory belongs to another cluster or node, the peer port cannot be bound, or the node is
+    /// stopped meanwhile.
     pub(crate) async fn establish(
         backend: &B,
         context: &NodeContext,
@@ -59,7 +60,7 @@ impl<B: IoBackend> Membership<B> {
         let Some(cluster) = &context.config.cluster else {
             if let Some(member) = &superblock.member {
                 let message = format!(
-                    "{} belongs to node {} of a cluster: say where it listens for the others with --peer",
+                    "{} belongs to node {} of a cluster; pass its peer address with --peer",
                     context.config.data.display(),
                     member.node
                 );
@@ -68,14 +69,15 @@ impl<B: IoBackend> Membership<B> {
             return Ok(Membership { superblock, cluster: None });
         };
         let peers = Rc::new(PeerLinks::new(cluster, &superblock));
-        // Those who know this node from before call at once.
+        // Peers that already know this node connect immediately.
         peers.set_members(&peers.members(cluster, &superblock, &MetadataView::default()), 0);
         let listener = open_peer_listener(backend, context, cluster, peers.roster(), channels).await?;
         context.observer.waiting_for_peers();
         let is_stopping = || context.handle.is_stopped();
         let superblock =
             cluster::join(backend, &context.config, cluster, &peers, superblock, is_stopping).await?;
-        // Whoever hears that this node is in a cluster may ask at once whether it knows him.
+        // A peer that sees this node's cluster id may verify its own membership immediately, so the members
+        // are set first.
         peers.set_members(&peers.members(cluster, &superblock, &MetadataView::default()), 0);
         peers.roster().set_me(identity(cluster.node, &superblock));
         Ok(Membership {
@@ -84,7 +86,7 @@ impl<B: IoBackend> Membership<B> {
         })
     }
 
-    /// The directory as it is now.
+    /// The current superblock.
     pub(crate) fn superblock(&self) -> &Superblock {
         &self.superblock
     }
@@ -94,10 +96,10 @@ impl<B: IoBackend> Membership<B> {
         self.cluster.as_ref().map(|member| member.peers.clone())
     }
 
-    /// Waits until there are metadata, here and on the other nodes.
+    /// Waits until the metadata is bootstrapped, on this node and on the others.
     ///
     /// # Errors
-    /// They are damaged, or the node ends meanwhile.
+    /// The metadata is corrupt, or the node is stopped meanwhile.
     pub(crate) async fn start(
         &self,
         backend: &B,
@@ -147,8 +149,8 @@ impl<B: IoBackend> Membership<B> {
         control.start_in_cluster().await
     }
 
-    /// Tells the cluster where this node listens, and waits a moment until it knows: whoever is told that the node is ready may
-    /// look for it at any other one.
+    /// Announces this node's addresses and waits briefly for the commit: once the node reports that it is
+    /// ready, clients may look it up on any other node.
     pub(crate) async fn announce(
         &self,
         backend: &B,
@@ -183,13 +185,13 @@ impl<B: IoBackend> Membership<B> {
         }
     }
 
-    /// Lets nobody in any more.
+    /// Closes the peer listener.
     pub(crate) fn close(&self) {
         self.cluster.iter().for_each(|member| member.listener.close());
     }
 }
 
-/// Takes what this node wants committed by itself to the controller, wherever that is, each again and again until it is done.
+/// Forwards this node's own metadata commands to the controller, and retries each until it succeeds.
 pub(crate) async fn forward_proposals<B: IoBackend>(
     backend: B,
     router: Rc<Router<B>>,
@@ -201,16 +203,17 @@ pub(crate) async fn forward_proposals<B: IoBackend>(
             continue;
         };
         if last_logged != error.message {
-            tracing::info!(%error, wish = ?proposal, "the cluster has not taken note of something yet");
+            tracing::info!(%error, wish = ?proposal, "failed to commit a metadata change; retrying");
             last_logged = error.message;
         }
-        // Behind the others: what is refused for good must not keep them waiting.
+        // Requeued last, so that a permanently rejected command does not block the others.
         let _ = proposals.try_push(proposal);
         backend.sleep(RETRY_INTERVAL).await;
     }
 }
 
-/// Has the metadata of a new cluster born, if it falls to this node: all of its nodes have to say who they are once more.
+/// Bootstraps the metadata of a new cluster if this node becomes its leader. All initial members must
+/// identify themselves once more.
 async fn bootstrap_metadata<B: IoBackend>(
     backend: B,
     context: NodeContext,
@@ -229,7 +232,7 @@ async fn bootstrap_metadata<B: IoBackend>(
             && let Err(error) = propose_bootstrap(&backend, cluster, &superblock, &peers, &shard).await
             && last_logged != error.message
         {
-            tracing::info!(%error, "the cluster's metadata are not born yet");
+            tracing::info!(%error, "failed to bootstrap the cluster metadata; retrying");
             last_logged = error.message;
         }
         drop(shard);
@@ -246,7 +249,7 @@ async fn propose_bootstrap<B: IoBackend>(
 ) -> Result<()> {
     let now = UnixMillis(backend.wall_ms());
     if superblock.member.as_ref().is_some_and(|member| member.known.len() == 1) {
-        // By itself; it may have been alone before, with topics.
+        // The node starts a cluster alone. It may have topics from running standalone.
         let Superblock { directory_id, shards, .. } = *superblock;
         let init = Command::Init(Init::fresh(directory_id, directory_id, shards, 0, now));
         let was_empty = matches!(shard.commit(&init).await?, Outcome::Initialized);
@@ -263,15 +266,15 @@ async fn propose_bootstrap<B: IoBackend>(
         return Ok(());
     }
     let identified = cluster::identify_members(backend, cluster, peers.roster()).await?;
-    // One that votes already must not be another one under the same number.
+    // A node that already votes must not have been replaced by another directory with the same id.
     let known = superblock.member.iter().flat_map(|member| &member.known);
     for (node, directory) in known {
         if let Some((_, identity)) =
             identified.get(node).filter(|(_, identity)| identity.directory != *directory)
         {
             let message = format!(
-                "node {node} had directory {directory} when the cluster was formed, and has {} now: nothing is stored yet, so \
-                 empty the directories of all nodes and start them again",
+                "node {node} had directory {directory} when the cluster was formed and now has {}; no \
+                 data is stored yet, so empty the data directories of all nodes and restart them",
                 identity.directory
             );
             return Err(Error::new(Code::InvalidRequest, message));

@@ -1,5 +1,5 @@
-//! The other nodes of a cluster, as one core deals with them: messages of groups leave and come over the links of its shards,
-//! requests over links of its own. Where the others are is found out on the first core, and told to all.
+//! One core's links to the other nodes. Raft messages use the links of its shards, and RPC uses links of the
+//! core's own. The first core resolves the members' addresses and publishes them to all cores.
 
 use crate::addresses::DiscoveredAddresses;
 use crate::assembly::NodeContext;
@@ -21,22 +21,22 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-/// How often it is looked whether another node has another address.
+/// How often the members' addresses are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The links of one core and its shards.
 pub(crate) struct PeerLinks<B: IoBackend> {
     roster: Rc<Roster>,
     links: RefCell<BTreeMap<ShardId, Rc<Links<B>>>>,
-    /// For what the core asks.
+    /// The links for this core's RPC requests.
     own: RefCell<Option<Rc<Links<B>>>>,
-    /// The newest that another node has said of who the nodes are.
+    /// The newest member list received from another node.
     latest_member_list: RefCell<MemberList>,
     discovered: RefCell<DiscoveredAddresses>,
 }
 
 impl<B: IoBackend> PeerLinks<B> {
-    /// Knows who this node is, and nobody else.
+    /// Starts with this node's identity and no members.
     pub(crate) fn new(cluster: &ClusterConfig, superblock: &Superblock) -> PeerLinks<B> {
         let roster = Rc::new(Roster::new(identity(cluster.node, superblock), cluster.secret.clone()));
         let (links, own, latest_member_list, discovered) = Default::default();
@@ -47,7 +47,7 @@ impl<B: IoBackend> PeerLinks<B> {
         &self.roster
     }
 
-    /// Lets this core ask the shards of other nodes.
+    /// Enables RPC from this core to the shards of other nodes.
     pub(crate) fn connect_core(&self, backend: &B, router: &Rc<Router<B>>) {
         let inbound = Rc::new(RpcInbound { router: Rc::downgrade(router) });
         let links = Links::new(backend.clone(), self.roster.clone(), inbound);
@@ -65,20 +65,21 @@ impl<B: IoBackend> PeerLinks<B> {
         self.links.borrow_mut().insert(shard.id(), links);
     }
 
-    /// Takes a connection that another node has opened to a shard of this core.
+    /// Serves a connection that another node has opened to a shard of this core.
     pub(crate) fn serve(&self, handoff: Handoff<B::Parts>) {
         if let Some(links) = self.links.borrow().get(&handoff.shard) {
             links.serve(handoff);
         }
     }
 
-    /// Learns who the others are, and where; and which features the cluster has finalized, which all must be able to read.
+    /// Sets the members with their addresses, and the cluster's finalized features, which all of them must
+    /// support.
     pub(crate) fn set_members(&self, members: &[(NodeId, Member)], finalized: u64) {
         self.roster.set_members(members.iter().cloned());
         self.roster.require_features(finalized & !FEATURES_OF_MEMBERS);
     }
 
-    /// Keeps who the nodes are, until this node's own metadata have come so far.
+    /// Stores a member list, which is used until the local metadata reaches its version.
     pub(crate) fn update_member_list(&self, member_list: MemberList) {
         if member_list.version > self.latest_member_list.borrow().version {
             self.latest_member_list.replace(member_list);
@@ -102,7 +103,7 @@ impl<B: IoBackend> PeerLinks<B> {
         }
     }
 
-    /// The nodes as this one knows them, with the addresses that it has discovered.
+    /// The member list, with the addresses that this node has discovered.
     pub(crate) fn member_list_with_discovered(&self, view: &MetadataView) -> MemberList {
         let (mut member_list, discovered) = (MemberList::of(view), self.discovered.borrow());
         for listed in &mut member_list.nodes {
@@ -111,7 +112,8 @@ impl<B: IoBackend> PeerLinks<B> {
         member_list
     }
 
-    /// Where the nodes are. This one is among them: a partition may move from one of its shards to another.
+    /// The members and their addresses. This node is included, since a partition may be reassigned between
+    /// two of its shards.
     pub(crate) fn members(
         &self,
         cluster: &ClusterConfig,
@@ -143,7 +145,8 @@ impl<B: IoBackend> PeerLinks<B> {
                     }
                     (true, own) => vec![own],
                     (false, _) => {
-                        // What this start was told is newer than what the other one said at its last start.
+                        // The current configuration is newer than the address that the peer announced at its
+                        // last start.
                         let known = cluster.members.get(&node).or(address.as_ref());
                         let candidates = discovered.get(node).into_iter().chain(known);
                         let mut all = Vec::new();
@@ -162,13 +165,13 @@ impl<B: IoBackend> PeerLinks<B> {
         found.collect()
     }
 
-    /// Ends all links.
+    /// Closes all links.
     pub(crate) fn close(&self) {
         self.links.borrow().values().chain(&*self.own.borrow()).for_each(|links| links.close());
     }
 }
 
-/// What others say to a shard: messages are for it, requests for its desk.
+/// Inbound traffic for a shard: Raft messages go to the shard, and RPC requests to the router.
 struct ShardInbound<B: IoBackend> {
     shard: Weak<Shard<B>>,
     router: Weak<Router<B>>,
@@ -202,12 +205,12 @@ impl<B: IoBackend> LinkHandler for ShardInbound<B> {
             (Some(shard), Some(router)) => {
                 router.serve_remote(shard.id(), frame, move |response| responder.respond(response))
             }
-            _ => Err(Error::new(Code::Closed, "the node is closing")),
+            _ => Err(Error::new(Code::Closed, "the node is shutting down")),
         }
     }
 }
 
-/// What others answer to this core.
+/// Inbound RPC responses for this core.
 struct RpcInbound<B: IoBackend> {
     router: Weak<Router<B>>,
 }
@@ -226,7 +229,7 @@ impl<B: IoBackend> LinkHandler for RpcInbound<B> {
     }
 }
 
-/// What the shard says is for the links.
+/// Passes a shard's outbound Raft messages to its links.
 struct ShardOutbound<B: IoBackend> {
     links: Rc<Links<B>>,
 }
@@ -237,7 +240,7 @@ impl<B: IoBackend> Peers for ShardOutbound<B> {
     }
 }
 
-/// What a replica here lacks is asked of other nodes.
+/// Fetches snapshots and missing records from other nodes for a local replica.
 struct ReplicaSource<B: IoBackend> {
     router: Weak<Router<B>>,
 }
@@ -246,7 +249,7 @@ impl<B: IoBackend> ReplicaSource<B> {
     fn call<R: Request>(&self, (node, shard): (NodeId, ShardId), request: R) -> ResponseFuture<R::Response> {
         match self.router.upgrade() {
             Some(router) => Box::pin(router.call_node(node, shard, request)),
-            None => Box::pin(async { Err(Error::new(Code::Closed, "the node is closing")) }),
+            None => Box::pin(async { Err(Error::new(Code::Closed, "the node is shutting down")) }),
         }
     }
 }
@@ -266,7 +269,7 @@ impl<B: IoBackend> CatchUpSource for ReplicaSource<B> {
     }
 }
 
-/// Opens the door for other nodes, on the first core.
+/// Opens the peer listener, on the first core.
 pub(crate) async fn open_peer_listener<B: IoBackend>(
     backend: &B,
     context: &NodeContext,
@@ -283,7 +286,8 @@ pub(crate) async fn open_peer_listener<B: IoBackend>(
     Ok(listener)
 }
 
-/// Tells all cores where the other nodes are and what they must be able to read, whenever that changes, until the node ends.
+/// Publishes the members' addresses and the required features to all cores whenever they change, until the
+/// node stops.
 pub(crate) async fn publish_members<B: IoBackend>(
     backend: B,
     context: NodeContext,

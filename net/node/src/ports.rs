@@ -1,5 +1,5 @@
-//! The ports of a node, tried before anything that takes long. None is kept: until the node serves, a client is refused
-//! rather than left to wait.
+//! The node's ports, which are probed before any slow startup step. The probe releases them again, so that
+//! clients are refused rather than left waiting until the node is ready.
 
 use crate::{KafkaListener, NodeConfig};
 use flumen_io::{IoBackend, Listener};
@@ -11,15 +11,15 @@ use std::time::Duration;
 const TAKEN_PORT_WAIT: Duration = Duration::from_secs(2);
 const TAKEN_PORT_RETRY: Duration = Duration::from_millis(20);
 
-/// Sees whether the node can listen on all its addresses.
+/// Checks that the node can listen on all its addresses.
 ///
 /// # Errors
-/// The first one that it cannot listen on.
+/// The first address that cannot be bound.
 pub(crate) async fn try_all<B: IoBackend>(backend: &B, config: &NodeConfig, cores: usize) -> Result<()> {
-    // All at the same time: two of our own may want the same one.
+    // All are held at the same time, since two of the node's own listeners may conflict.
     let mut listeners = vec![listen(backend, config.native).await?];
     if let Some(cluster) = &config.cluster {
-        listeners.push(listen_when_free(backend, cluster.listen, " for other nodes", "--peer").await?);
+        listeners.push(listen_when_free(backend, cluster.listen, " for peers", "--peer").await?);
     }
     if let Some(kafka) = &config.kafka {
         for broker in 0..if kafka.broker_per_core { cores as u16 } else { 1 } {
@@ -37,21 +37,21 @@ pub(crate) async fn try_all<B: IoBackend>(backend: &B, config: &NodeConfig, core
 /// Listens for clients of the native protocol.
 ///
 /// # Errors
-/// The address is taken, or not ours.
+/// The address is in use or not local.
 pub(crate) async fn listen<B: IoBackend>(backend: &B, native: SocketAddr) -> Result<B::Listener> {
     listen_when_free(backend, native, "", "--native").await
 }
 
-/// Listens for Kafka's clients.
+/// Listens for Kafka clients.
 ///
 /// # Errors
-/// The address is taken, or not ours.
+/// The address is in use or not local.
 pub(crate) async fn listen_for_kafka<B: IoBackend>(backend: &B, kafka: SocketAddr) -> Result<B::Listener> {
     listen_when_free(backend, kafka, " for Kafka", "--kafka").await
 }
 
-/// The kernel closes the sockets of a killed node's ring a while after the process has gone: whoever starts it again at
-/// once would find its own port taken.
+/// Retries briefly on a port that is in use. The kernel closes the sockets of a killed node's io_uring some
+/// time after the process exits, so an immediate restart would find its own port taken.
 async fn listen_when_free<B: IoBackend>(
     backend: &B,
     address: SocketAddr,
@@ -67,17 +67,18 @@ async fn listen_when_free<B: IoBackend>(
             }
             Err(error) => {
                 let message =
-                    format!("cannot listen on {address}{what_for}: {error}; choose another with {flag}");
+                    format!("failed to listen on {address}{what_for}: {error}; choose another address with {flag}");
                 return Err(Error::new(code_of_port(&error), message));
             }
         }
     }
 }
 
-/// Linux' numbers for what the machine has none of at the moment: memory, descriptors, buffers.
+/// Linux error numbers for temporary exhaustion of memory, file descriptors or buffers.
 const EXHAUSTED: [i32; 4] = [12, 23, 24, 105];
 
-/// What it means that an address cannot be listened on: its owner may go, and an interface may still come up.
+/// The error code for a failure to listen. Some causes are temporary: the port's owner may exit, and an
+/// interface may still come up.
 pub fn code_of_port(error: &io::Error) -> Code {
     if error.raw_os_error().is_some_and(|number| EXHAUSTED.contains(&number)) {
         return Code::NotReady;

@@ -1,5 +1,6 @@
-//! The log starts of queues follow what their groups have committed. The commit is durable first: whatever is lost of this is done
-//! again by whoever coordinates the groups then.
+//! The queue trimmer, which advances the log start offset of queues to the offsets that their consumer groups
+//! have committed. The commit is durable first, so the next group coordinator repeats any deletion that was
+//! lost.
 
 use crate::Handle;
 use flumen_cores::{DeleteRecords, Router};
@@ -11,13 +12,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often it is looked what has been taken.
+/// How often the committed offsets are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Partitions, and up to where their records may go.
+/// Partitions, each with the offset below which its records may be deleted.
 type Deletions = Vec<(RaftGroupId, Option<Offset>)>;
 
-/// Does what the head of this file says, until the node is stopped.
+/// Deletes consumed records of queues until the node stops.
 pub(crate) async fn run_queue_trimmer<B: IoBackend>(
     backend: B,
     router: Rc<Router<B>>,
@@ -25,7 +26,7 @@ pub(crate) async fn run_queue_trimmer<B: IoBackend>(
     handle: Arc<Handle>,
 ) {
     let mut done: BTreeMap<RaftGroupId, Offset> = BTreeMap::new();
-    // Of which everything is done.
+    // The version of the committed offsets for which all deletions are done.
     let mut finished = None;
     while !handle.is_stopped() {
         backend.sleep(POLL_INTERVAL).await;
@@ -34,7 +35,7 @@ pub(crate) async fn run_queue_trimmer<B: IoBackend>(
             continue;
         }
         let (mut consumed, view) = (control.consumed_offsets(), control.view());
-        // Another node coordinates the groups, or nobody uses queues.
+        // Another node is the group coordinator, or there are no queues.
         if consumed.is_empty() {
             done.clear();
         }
@@ -47,14 +48,14 @@ pub(crate) async fn run_queue_trimmer<B: IoBackend>(
             }
         }
         for ((node, shard), records) in by_place {
-            // What cannot be done now is found again.
+            // Failed deletions are retried in the next round.
             let Ok(starts) = router.call_node(node, shard, DeleteRecords(records.clone())).await else {
                 continue;
             };
             for ((raft_group, to), start) in records.into_iter().zip(starts) {
                 match start {
                     Err(error) if error.code != Code::OffsetOutOfRange => {}
-                    _ => drop(done.insert(raft_group, to.expect("each has an offset"))),
+                    _ => drop(done.insert(raft_group, to.expect("every deletion has an offset"))),
                 }
             }
         }

@@ -1,5 +1,6 @@
-//! `repair`: lets an operator accept, in so many words, that damaged records of one partition are lost. It is the
-//! only thing in the house that gives acked data up, it runs on a stopped node, and it is logged.
+//! `flumen repair`: lets an operator explicitly accept the loss of one partition's corrupt records. It runs
+//! on a stopped node and is logged. Apart from `flumen cluster recover`, it is the only operation that
+//! discards acked data.
 
 use crate::directory::{holds_no_node, lock, on_one_core, shard_spec};
 use flumen_engine::{Shard, ShardConfig, inspect};
@@ -10,11 +11,10 @@ use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, NodeId, Offset, PartitionNumber, Result, ShardId};
 use std::path::{Path, PathBuf};
 
-/// Accepts the loss of a partition's damaged records, on one core of a machine. Returns the offset ranges that were
-/// given up, half open.
+/// Discards a partition's corrupt records, on one core. Returns the discarded offset ranges, half-open.
 ///
 /// # Errors
-/// A running node has the directory, the partition is unknown or not damaged, or the disk.
+/// The directory is in use by a running node, the partition is unknown or not corrupt, or the disk fails.
 pub fn accept_loss<M: Machine>(
     machine: M,
     data: PathBuf,
@@ -28,10 +28,10 @@ pub fn accept_loss<M: Machine>(
     )
 }
 
-/// Accepts the loss of a partition's damaged records.
+/// Discards a partition's corrupt records.
 ///
 /// # Errors
-/// As [`accept_loss`].
+/// See [`accept_loss`].
 pub async fn accept<B: IoBackend>(
     backend: &B,
     data: &Path,
@@ -44,15 +44,17 @@ pub async fn accept<B: IoBackend>(
     let spec = |shard| shard_spec(data, &superblock, shard, limits);
     let view = inspect(backend, spec(ShardId(0))).await?.view;
     let place = view.topic(topic).and_then(|topic| topic.partition(partition)).ok_or_else(|| {
-        Error::new(Code::UnknownTopic, format!("there is no partition {partition} of a topic {topic} here"))
+        Error::new(Code::UnknownTopic, format!("partition {partition} of topic {topic} does not exist in this directory"))
     })?;
     let alone = superblock.member.as_ref().map_or(NodeId::FIRST, |member| member.node);
     if place.replicas.iter().any(|replica| replica.node != alone) {
-        let message = "this directory belongs to a node of a cluster: the others have what is lost here, so nothing is given up";
+        let message = "this directory belongs to a node of a cluster, and other replicas have the records; \
+             nothing was discarded";
         return Err(Error::new(Code::InvalidRequest, message));
     }
     let (raft_group, home) = (place.raft_group, place.shard());
-    // The node's configuration is not known here, and may keep for ever what the house's default would delete meanwhile.
+    // The node's configuration is unknown here. It may retain forever what the built-in default would delete
+    // during the repair.
     let topic_defaults = TopicSettings::default().altered([("retention.ms", "-1")])?;
     let config = ShardConfig {
         node: alone,
@@ -62,8 +64,8 @@ pub async fn accept<B: IoBackend>(
         seed: backend.entropy(),
     };
     let (shard, _) = Shard::open(backend.clone(), config).await?;
-    shard.start(|error| tracing::error!(%error, "the repair failed"));
-    // A partition whose whole state is lost has its place once the shard knows that it should be there.
+    shard.start(|error| tracing::error!(%error, "failed to repair the partition"));
+    // A partition whose whole state is lost is created again when the shard applies the metadata.
     let accepted = match shard.apply_metadata(view).await {
         Ok(()) => shard.accept_loss(raft_group).await,
         Err(error) => Err(error),

@@ -1,5 +1,6 @@
-//! A node that has lost its disk is started again with an empty directory under its old number, and asks the others who they are.
-//! Whoever hears it has the controller give it the number.
+//! Disk replacement. A node that has lost its disk restarts with an empty directory and its old id, and
+//! introduces itself to its peers. A peer that sees this has the controller assign the id to the new
+//! directory.
 
 use crate::assembly::NodeContext;
 use flumen_cores::{ChangeMetadata, Router};
@@ -12,17 +13,18 @@ use std::rc::Rc;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// How often it is looked who has asked. He asks several times a second until he is known.
+/// How often claims are checked. The claiming node repeats its claim several times per second until it is
+/// accepted.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The disk may only not have been mounted: a person has so long to stop the node.
+/// The time that an operator has to stop the node, in case its disk is merely not mounted.
 const GRACE_PERIOD: Duration = Duration::from_secs(10);
-/// Whoever has not asked for so long has given up, and the old disk may be back.
+/// A claim expires if it is not repeated for this long, since the old disk may be back.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Since when a directory asks, and when it last did.
+/// The claiming directory, and the times of its first and its latest claim.
 type Claim = (Uuid, Mono, Mono);
 
-/// Does what the head of this file says, until the node ends.
+/// Replaces the directories of members that come back empty, until the node stops.
 pub(crate) async fn run_disk_replacement<B: IoBackend>(
     backend: B,
     context: NodeContext,
@@ -40,14 +42,14 @@ pub(crate) async fn run_disk_replacement<B: IoBackend>(
             if let Err(error) = replace_directory(&router, node, identity).await
                 && last_logged != error.message
             {
-                tracing::info!(node = node.0, %error, "a node with an empty directory cannot have its number back yet");
+                tracing::info!(node = node.0, %error, "failed to replace the data directory of a node; retrying");
                 last_logged = error.message;
             }
         }
     }
 }
 
-/// Notes that a directory asks, and says whether it has done so for long enough.
+/// Records a claim, and returns whether the directory has been claiming the id for the whole grace period.
 fn is_past_grace_period(
     claims: &mut BTreeMap<NodeId, Claim>,
     node: NodeId,
@@ -61,8 +63,8 @@ fn is_past_grace_period(
         let seconds = GRACE_PERIOD.as_secs();
         tracing::warn!(
             node = node.0, %directory, seconds,
-            "a node has come back with an empty directory, which soon takes the place of the old one for good: if its disk is \
-             only not mounted, stop the node now"
+            "node restarted with an empty directory, which will soon replace the old one permanently; \
+             if its disk is merely not mounted, stop the node now"
         );
     }
     claims.insert(node, (directory, since, now));
@@ -77,6 +79,6 @@ async fn replace_directory<B: IoBackend>(
     let Identity { directory, shards, batch_bytes_max, .. } = identity;
     let replace = Command::ReplaceNode(Member { id, directory, shards, batch_bytes_max });
     router.call_controller(ChangeMetadata(Box::new(replace))).await?;
-    tracing::warn!(node = id.0, %directory, "everything that the node had is copied to its new directory");
+    tracing::warn!(node = id.0, %directory, "replaced the data directory of a node; re-replicating all its partitions");
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! What a core says of itself when somebody wants figures: built on its own heartbeat, left where another thread picks
-//! it up. Nobody wakes a core for it, and no step of it holds the core for long.
+//! A core's metrics report. The core builds it on request during its heartbeat, and another thread collects
+//! it. A request never wakes a core, and building a report yields frequently.
 
 mod groups;
 
@@ -14,17 +14,17 @@ use flumen_model::{Offset, PartitionNumber, ShardId, TopicId};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Partitions that are looked at before others have a turn on the core.
+/// The core is yielded after this many partitions.
 const YIELD_EVERY_PARTITIONS: usize = 512;
 
-/// One core at one moment.
+/// A snapshot of one core's metrics.
 #[derive(Clone, Debug, Default)]
 pub struct CoreReport {
     /// Its shards.
     pub shards: Vec<ShardReport>,
-    /// Consumer groups and subscriptions, from the core that has them: the first so many by name.
+    /// Consumer groups and subscriptions, on the coordinator's core only; limited to the first ones by name.
     pub groups: Vec<GroupReport>,
-    /// All that there are.
+    /// Their total number.
     pub groups_count: usize,
     /// Partitions that these groups may read and that have no replica on this node, as their leaders describe them.
     pub remote_partitions: Vec<PartitionEnd>,
@@ -37,51 +37,51 @@ pub struct CoreReport {
 pub struct ShardReport {
     /// Its number.
     pub shard: ShardId,
-    /// Its partitions.
+    /// The offsets of its partitions.
     pub partitions: Vec<PartitionEnd>,
-    /// Those of them whose replica here is known to be damaged.
+    /// The number of partitions whose local replica is known to be corrupt.
     pub partitions_corrupt: usize,
-    /// How its groups stand in the cluster; none of a node that is alone.
+    /// The replication status of its Raft groups; `None` on a standalone node.
     pub status: Option<ShardStatus>,
-    /// What its journal's writer has done.
+    /// The counters of its journal writer.
     pub journal: Stats,
-    /// Journal files that hold something that is still needed.
+    /// Journal files with data that is still needed.
     pub journal_files_live: usize,
-    /// Journal files that may be written over.
+    /// Journal files that may be overwritten.
     pub journal_files_free: usize,
-    /// Committed records that its replicas have yet to fetch from others.
+    /// Committed records that its replicas have yet to backfill.
     pub records_missing: u64,
     /// What its last retention pass held back.
     pub retention: RetentionStatus,
-    /// What was spread, checkpointed and deleted.
+    /// The counters of segment flushes, checkpoints and deletions.
     pub log: LogStats,
-    /// Users' records are refused for want of space.
+    /// The shard rejects produced records for lack of disk space.
     pub is_full: bool,
-    /// The native protocol's connections.
+    /// The counters of native protocol connections.
     pub native: Counts,
-    /// Kafka's connections.
+    /// The counters of Kafka connections.
     pub kafka: Counts,
 }
 
-/// What a partition has.
+/// The offset range of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartitionEnd {
-    /// Its topic.
+    /// The topic.
     pub topic: TopicId,
-    /// Its number there.
+    /// The partition number.
     pub number: PartitionNumber,
-    /// Records below are deleted.
+    /// The log start offset.
     pub log_start: Offset,
-    /// The end that consumers can read to.
+    /// The high watermark.
     pub high_watermark: Offset,
 }
 
-/// How far a consumer group or subscription has come.
+/// The committed offsets of a consumer group or subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupReport {
     /// Its name.
     pub name: String,
-    /// The next offset to read of each partition that it has committed.
+    /// The committed offset of each partition that has one.
     pub committed_offsets: Vec<(TopicId, PartitionNumber, Offset)>,
     /// Partitions that it reads and has not committed yet.
     pub uncommitted: Vec<(TopicId, PartitionNumber)>,
@@ -89,7 +89,7 @@ pub struct GroupReport {
     pub partitions: usize,
 }
 
-/// Leaves a report of this core's shards if one is wanted.
+/// Publishes a report of this core's shards if one was requested.
 pub(crate) async fn report_if_requested<B: IoBackend>(
     backend: &B,
     router: &Router<B>,

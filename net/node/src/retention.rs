@@ -54,7 +54,7 @@ impl<B: IoBackend> RetentionTask<B> {
                 RetentionCoordinator::restore(own, &file::read(shard.backend(), &context.config.data).await)
             }
         };
-        shard.controller().expect("shard 0 has the control groups").set_retention_coordinator(coordinator);
+        shard.controller().expect("shard 0 has the metadata and offsets Raft groups").set_retention_coordinator(coordinator);
         RetentionTask {
             context: context.clone(),
             shard: shard.clone(),
@@ -71,7 +71,7 @@ impl<B: IoBackend> RetentionTask<B> {
     pub(crate) async fn run(mut self) {
         let shard = self.shard.clone();
         let (backend, control) =
-            (shard.backend(), shard.controller().expect("shard 0 has the control groups"));
+            (shard.backend(), shard.controller().expect("shard 0 has the metadata and offsets Raft groups"));
         while !self.context.handle.is_stopped() {
             self.exchange().await;
             let has_majority = self.publish().await != ClusterTime::Unknown;

@@ -1,5 +1,6 @@
-//! The node on the simulated machine, compiled once: tests and the simulator call these instead of the generic
-//! functions, which each of their programs would compile anew, for minutes. It adds nothing of its own.
+//! The node's entry points for the simulated machine, compiled once. Tests and the simulator call these
+//! instead of the generic functions, which each binary would otherwise spend minutes instantiating. They add
+//! no behaviour.
 
 use crate::check::Report;
 use crate::directory::{on_one_core, shard_spec};
@@ -31,7 +32,7 @@ pub fn mains(
 /// [`crate::check::check`].
 ///
 /// # Errors
-/// Its errors.
+/// See that function.
 #[inline(never)]
 pub fn check(machine: MemMachine, data: PathBuf, limits: Limits) -> Result<Report> {
     crate::check::check(machine, data, limits)
@@ -40,7 +41,7 @@ pub fn check(machine: MemMachine, data: PathBuf, limits: Limits) -> Result<Repor
 /// [`crate::repair::accept_loss`].
 ///
 /// # Errors
-/// Its errors.
+/// See that function.
 #[inline(never)]
 pub fn accept_loss(
     machine: MemMachine,
@@ -52,10 +53,10 @@ pub fn accept_loss(
     crate::repair::accept_loss(machine, data, limits, topic, partition)
 }
 
-/// Formats a node's directory, and ends.
+/// Formats a data directory.
 ///
 /// # Errors
-/// As [`crate::open_directory`].
+/// See [`crate::open_directory`].
 #[inline(never)]
 pub fn format(machine: MemMachine, config: NodeConfig) -> Result<()> {
     on_one_core(machine, |backend| async move {
@@ -63,23 +64,23 @@ pub fn format(machine: MemMachine, config: NodeConfig) -> Result<()> {
     })
 }
 
-/// What a stopped node's directory has of a partition.
+/// The contents of one replica in a stopped node's directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Copy {
-    /// The topic's name; empty when these metadata do not know it.
+    /// The topic's name; empty if it is not in this node's metadata.
     pub topic: String,
     /// The partition's number.
     pub partition: PartitionNumber,
-    /// The first offset that it still has.
+    /// The log start offset.
     pub log_start: Offset,
-    /// All its batches that are known here to be committed, one behind the other.
+    /// All batches that this replica knows to be committed, concatenated.
     pub batches: Vec<u8>,
 }
 
-/// Everything that a stopped node's directory has of its partitions, to be compared with what other nodes have.
+/// Reads all replicas in a stopped node's directory, for comparison with other nodes.
 ///
 /// # Errors
-/// What makes the directory unreadable, or damage in it.
+/// The directory is unreadable or corrupt.
 #[inline(never)]
 pub fn copies(machine: MemMachine, data: PathBuf, limits: Limits) -> Result<Vec<Copy>> {
     on_one_core(machine, |backend| async move { copies_in(&backend, &data, &limits).await })

@@ -1,5 +1,6 @@
-//! What a backup says of itself: whose it is, of which moment, and whether it lacks something. That is the name in its superblock.
-//! Until its first run has ended a file keeps nodes out too, which is there before the superblock, and which a person can delete.
+//! The label of a backup: its source cluster, its point in time, and whether partitions are missing. It is
+//! stored as the node name in the superblock. Until the first run completes, a marker file also keeps nodes
+//! from starting; it is created before the superblock, and an operator can delete it.
 
 use crate::NodeConfig;
 use crate::directory::{failed, journal_specs};
@@ -12,22 +13,22 @@ use std::path::Path;
 use uuid::Uuid;
 
 pub(crate) const UNFINISHED: &str = "unfinished-backup";
-/// The name of a backup on which a node has run.
+/// The node name of a backup on which a node has run.
 pub(super) const RESTORED: &str = "restored";
 
-/// See the head of this file.
+/// The source, time and completeness of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Label {
     /// The cluster that was copied.
     pub of: Uuid,
-    /// When the last run began that came to its end; none before the first has.
+    /// The start time of the last completed run; `None` until the first run completes.
     pub moment: Option<UnixMillis>,
     /// Partitions that this run could not copy.
     pub missing: usize,
 }
 
 impl Label {
-    /// None of a directory that is no backup, or not any more.
+    /// `None` if the directory is not a backup, or no longer one.
     pub(crate) fn of(superblock: &Superblock) -> Option<Label> {
         match superblock.node_name.split(' ').collect::<Vec<_>>()[..] {
             ["backup", "of", of] => Some(Label { of: of.parse().ok()?, moment: None, missing: 0 }),
@@ -46,38 +47,40 @@ impl Label {
         }
     }
 
-    /// A run has come to its end.
+    /// Marks a run as complete.
     pub(super) async fn finish<B: IoBackend>(&self, backend: &B, data: &Path) -> Result<()> {
         let path = data.join(UNFINISHED);
         match backend.remove_file(&path).await {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(failed("cannot remove", &path, &error)),
-            // This flushes the directory too.
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(failed("failed to remove", &path, &error)),
+            // This also fsyncs the directory.
             _ => Superblock::rename(backend, data, &self.name()).await,
         }
     }
 }
 
-/// The first run begins.
+/// Creates the marker file at the start of the first run.
 pub(super) async fn begin<B: IoBackend>(backend: &B, data: &Path) -> Result<()> {
     let path = data.join(UNFINISHED);
-    backend.open(&path, Access::WRITE).await.map_err(|error| failed("cannot create", &path, &error))?;
-    backend.sync_dir(data).await.map_err(|error| failed("cannot sync", data, &error))
+    backend.open(&path, Access::WRITE).await.map_err(|error| failed("failed to create", &path, &error))?;
+    backend.sync_dir(data).await.map_err(|error| failed("failed to fsync", data, &error))
 }
 
-/// Keeps a node from starting on a backup that never came to its end.
+/// Keeps a node from starting on a backup whose first run never completed.
 pub(crate) fn refuse_unfinished(data: &Path, names: &[String]) -> Result<()> {
     if !names.iter().any(|name| name == UNFINISHED) {
         return Ok(());
     }
     let message = format!(
-        "{} is a backup that was cut off: run `flumen backup` on it again. To start with the part that it has, delete {}",
+        "{} is an incomplete backup; run `flumen backup` on it again, or delete {} to start with the \
+         data that it has",
         data.display(),
         data.join(UNFINISHED).display()
     );
     Err(Error::new(Code::Corrupt, message))
 }
 
-/// A node starts on the directory: if that is a backup it says so, preallocates the journals, and is none from then on.
+/// Turns a backup into a regular data directory when a node starts on it: logs its age and preallocates the
+/// journals.
 pub(crate) async fn restore<B: IoBackend>(
     backend: &B,
     config: &NodeConfig,
@@ -86,7 +89,7 @@ pub(crate) async fn restore<B: IoBackend>(
 ) -> Result<()> {
     let Some(Label { moment, missing, .. }) = Label::of(superblock) else { return Ok(()) };
     match moment {
-        None => tracing::warn!("starting from a backup that was cut off: records and positions are missing"),
+        None => tracing::warn!("starting from an incomplete backup; records and committed offsets are missing"),
         Some(moment) => {
             let age_minutes = backend.wall_ms().saturating_sub(moment.0) / 60_000;
             tracing::warn!(

@@ -66,7 +66,7 @@ fn of_group(view: &MetadataView, name: &str, subscription: &Subscription) -> Gro
     GroupReport { name: name.to_owned(), committed_offsets: offsets, uncommitted, partitions }
 }
 
-/// Asks the leaders for the ends of those partitions of some topics that have no replica on this node.
+/// Requests from their leaders the offsets of those partitions of `topics` that have no replica on this node.
 async fn remote_ends<B: IoBackend>(
     backend: &B,
     router: &Router<B>,
