@@ -1,5 +1,5 @@
-//! A connection between two nodes, as either end has it: frames come in, and silence is noticed. What goes out is the ends' own
-//! business.
+//! The receiving side of a connection between two nodes, used by both ends: it reads frames and tracks
+//! activity. Each end does its own writing.
 
 use crate::frame::{self, HEADER_BYTES, Next, RECEIVE_BYTES, ReceivedFrame};
 use bytes::BytesMut;
@@ -9,10 +9,10 @@ use std::cell::{Cell, RefCell};
 use std::net::Shutdown;
 use std::rc::Rc;
 
-/// So many times what has come is reserved at once for a large frame.
+/// For a large frame, at most this multiple of the bytes received so far is reserved.
 const GROWTH: usize = 4;
 
-/// See the head of this file.
+/// A peer connection's stream, with its activity flag and close reason.
 pub(crate) struct Connection<S> {
     pub(crate) stream: S,
     has_received: Cell<bool>,
@@ -24,29 +24,29 @@ impl<S: Stream> Connection<S> {
         Rc::new(Connection { stream, has_received: Cell::new(true), ended: RefCell::default() })
     }
 
-    /// Ends it both ways. Of several reasons the first counts.
+    /// Shuts down both directions. The first reason is kept.
     pub(crate) fn end(&self, reason: Error) {
         self.ended.borrow_mut().get_or_insert(reason);
         let _ = self.stream.shutdown(Shutdown::Both);
     }
 
-    /// Why it has ended, if it has.
+    /// The close reason, if the connection is closed.
     pub(crate) fn ended(&self) -> Option<Error> {
         self.ended.borrow().clone()
     }
 
-    /// The other end gives signs in another way.
+    /// Records other evidence that the peer is alive.
     pub(crate) fn note_activity(&self) {
         self.has_received.set(true);
     }
 
-    /// Whether anything came since this was last asked.
+    /// Whether the peer was active since the last call.
     pub(crate) fn take_activity(&self) -> bool {
         self.has_received.replace(false)
     }
 
-    /// Gives each frame to `take` until the connection ends, and says why it did. Before it waits for more it calls `rest`. It
-    /// reads `room` bytes at once, but of frames that are larger.
+    /// Passes each frame to `on_frame` until the connection closes, and returns the reason. Awaits
+    /// `before_wait` before each read. Reads `read_bytes` at a time, or more for larger frames.
     pub(crate) async fn read(
         &self,
         mut received: BytesMut,
@@ -68,7 +68,7 @@ impl<S: Stream> Connection<S> {
             };
             before_wait().await;
             if received.is_empty() && std::mem::replace(&mut had_large, false) {
-                // What is left of a large frame's buffer would keep all of it.
+                // The remainder of a large frame's buffer would keep the whole allocation alive.
                 received = BytesMut::new();
             }
             had_large |= missing > RECEIVE_BYTES;
@@ -80,14 +80,14 @@ impl<S: Stream> Connection<S> {
             }
             match read {
                 Ok(Read::Bytes(_)) => self.has_received.set(true),
-                Ok(Read::End) => return closed("the other node ended the connection"),
-                Err(error) => return closed(format!("the connection broke: {error}")),
+                Ok(Read::End) => return closed("the peer closed the connection"),
+                Err(error) => return closed(format!("the connection failed: {error}")),
             }
         }
     }
 }
 
-/// Makes room for what is missing, but never for more than a few times what has come.
+/// Reserves space for the missing bytes, but never more than a few times the bytes received.
 fn reserve(received: &mut BytesMut, missing: usize, read_bytes: usize) {
     let wanted = missing.min(received.len().saturating_mul(GROWTH).max(read_bytes));
     if received.capacity() - received.len() < wanted.max(HEADER_BYTES) {
@@ -95,10 +95,10 @@ fn reserve(received: &mut BytesMut, missing: usize, read_bytes: usize) {
     }
 }
 
-/// Nothing listens where a node should be: its process has ended.
+/// The error code for a refused connection to a node's address: its process has exited.
 pub(crate) const PROCESS_EXITED: Code = Code::NotReady;
 
-/// A connection that ended as connections do.
+/// The error for an ordinary close of a connection.
 pub(crate) fn closed(message: impl Into<String>) -> Error {
     Error::new(Code::Closed, message)
 }

@@ -1,5 +1,6 @@
-//! Frames of a link: messages of many groups in one, heads together in front and payloads behind, which are shared on the
-//! way out and slices of what was received on the way in. Pure. Nothing is believed before its checksum is right.
+//! The frames of a peer link. One frame carries Raft messages of many Raft groups: all message headers first,
+//! then the payloads. Payloads are shared when sent and are slices of the receive buffer when received. No
+//! I/O; nothing is trusted before the checksum is verified.
 
 use crate::greeting::refused;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -10,51 +11,51 @@ use flumen_replication::Message;
 use zerocopy::little_endian::{U16, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// Bytes in front of what a frame carries.
+/// The size of the frame header.
 pub(crate) const HEADER_BYTES: usize = size_of::<Header>();
-/// What the checksum does not cover: the length and itself.
+/// The bytes that the checksum does not cover: the length and the checksum itself.
 const UNCOVERED_BYTES: usize = 8;
-/// A payload is copied if its frame, or the buffer of an ordinary read, is more than so many times larger: else a small one
-/// that is kept for long would keep all of it.
+/// A payload is copied if its frame, or an ordinary read buffer, is more than this many times larger.
+/// Otherwise a small, long-lived payload would pin the whole buffer.
 const PART_MIN: usize = 16;
 
-/// Room for a read. Larger frames get more once a part of them is there.
+/// The size of an ordinary read. The buffer grows for a larger frame once part of it has arrived.
 pub(crate) const RECEIVE_BYTES: usize = 64 * 1024;
 
-/// Messages between replicas.
+/// Raft messages.
 const MESSAGES: u16 = 1;
-/// Nothing but a sign of life.
+/// A keepalive, without a body.
 const KEEPALIVE: u16 = 2;
-/// A request of the caller, or an answer to him.
+/// An RPC request or response.
 const RPC: u16 = 3;
 
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy, Debug)]
 #[repr(C)]
 struct Header {
-    /// Of the whole frame.
+    /// The length of the whole frame.
     bytes: U32,
     crc: U32,
     kind: U16,
     messages: U16,
-    /// Where the payloads begin, counted from behind the header.
+    /// The offset of the payloads from the end of the header.
     heads_bytes: U32,
 }
 
 const _: () = assert!(HEADER_BYTES == 16);
 
-/// A frame of messages in the making.
+/// Builds a frame of Raft messages.
 #[derive(Debug)]
 pub(crate) struct FrameBuilder {
-    /// The header's room, and the heads.
+    /// Space for the frame header, followed by the message headers.
     front: BytesMut,
-    /// The first is the front's place.
+    /// The first slice is a placeholder for `front`.
     slices: Vec<Bytes>,
     payload_bytes: usize,
     messages: u16,
 }
 
 impl FrameBuilder {
-    /// Empty. `spare` is a vector to use again.
+    /// An empty frame. `spare` is a vector to reuse.
     pub(crate) fn new(mut spare: Vec<Bytes>) -> FrameBuilder {
         spare.clear();
         spare.push(Bytes::new());
@@ -77,7 +78,7 @@ impl FrameBuilder {
         self.front.len() + self.payload_bytes
     }
 
-    /// As slices to write.
+    /// Finishes the frame and returns the slices to write.
     pub(crate) fn finish(mut self) -> Vec<Bytes> {
         let heads_bytes = self.front.len() - HEADER_BYTES;
         let mut header = Header {
@@ -96,19 +97,19 @@ impl FrameBuilder {
     }
 }
 
-/// A sign of life.
+/// A keepalive frame.
 pub(crate) fn keepalive() -> Bytes {
     header_of(KEEPALIVE, &[])
 }
 
-/// A frame of one parcel, whose bytes are its sender's business.
+/// A frame that wraps one opaque RPC frame.
 pub(crate) fn rpc_frame(mut slices: Vec<Bytes>) -> Vec<Bytes> {
     slices.retain(|slice| !slice.is_empty());
     slices.insert(0, header_of(RPC, &slices));
     slices
 }
 
-/// The header of a frame without messages.
+/// The header of a frame without Raft messages.
 fn header_of(kind: u16, body: &[Bytes]) -> Bytes {
     let mut header = Header {
         bytes: U32::new((HEADER_BYTES + body.iter().map(Bytes::len).sum::<usize>()) as u32),
@@ -122,54 +123,54 @@ fn header_of(kind: u16, body: &[Bytes]) -> Bytes {
     Bytes::copy_from_slice(header.as_bytes())
 }
 
-/// What the received bytes begin with.
+/// The result of parsing the start of the receive buffer.
 pub(crate) enum Next {
-    /// So many more are needed.
+    /// This many more bytes are needed.
     NeedMore(usize),
-    /// A whole frame, with a true checksum.
+    /// A complete frame with a valid checksum.
     Complete(ReceivedFrame),
 }
 
-/// A frame that came.
+/// A received frame.
 pub(crate) struct ReceivedFrame {
     header: Header,
-    /// Behind the header.
+    /// The bytes after the header.
     body: Bytes,
 }
 
-/// Takes the next frame off `received`.
+/// Splits the next frame off `received`.
 ///
 /// # Errors
-/// The bytes are no frame: nothing behind them can be read either.
+/// The bytes are not a valid frame, so the rest of the stream cannot be parsed either.
 pub(crate) fn next(received: &mut BytesMut) -> Result<Next> {
     let Ok((header, _)) = Header::read_from_prefix(received) else {
         return Ok(Next::NeedMore(HEADER_BYTES - received.len()));
     };
     let bytes = header.bytes.get() as usize;
     if !(HEADER_BYTES..=PEER_FRAME_BYTES_MAX).contains(&bytes) {
-        return Err(refused(format!("a frame of {bytes} bytes, where {PEER_FRAME_BYTES_MAX} is the most")));
+        return Err(refused(format!("invalid frame length of {bytes} bytes; the limit is {PEER_FRAME_BYTES_MAX}")));
     }
     if received.len() < bytes {
         return Ok(Next::NeedMore(bytes - received.len()));
     }
     let mut frame = received.split_to(bytes).freeze();
     if crc32c::crc32c(&frame[UNCOVERED_BYTES..]) != header.crc.get() {
-        return Err(refused("a frame was damaged on its way: look for a broken network card or memory"));
+        return Err(refused("a frame was corrupted in transit; check for faulty network hardware or memory"));
     }
     frame.advance(HEADER_BYTES);
     Ok(Next::Complete(ReceivedFrame { header, body: frame }))
 }
 
 impl ReceivedFrame {
-    /// The parcel, if it is one.
+    /// The RPC frame inside, if this is one.
     pub(crate) fn into_rpc(self) -> std::result::Result<Bytes, ReceivedFrame> {
         if self.header.kind.get() == RPC { Ok(self.body) } else { Err(self) }
     }
 
-    /// Gives each message with its group to `hear`, up to the first that is not sound.
+    /// Passes each Raft message and its Raft group to `on_message`, up to the first invalid one.
     ///
     /// # Errors
-    /// What no node of this version sends.
+    /// The frame is not one that a node of this version sends.
     pub(crate) fn read(self, mut on_message: impl FnMut(RaftGroupId, Message)) -> Result<()> {
         let ReceivedFrame { header, body } = self;
         match header.kind.get() {
@@ -177,19 +178,19 @@ impl ReceivedFrame {
             KEEPALIVE => return Ok(()),
             kind => {
                 return Err(refused(format!(
-                    "a frame of kind {kind}, which this build does not know: upgrade it"
+                    "this node does not support frames of kind {kind}; upgrade it"
                 )));
             }
         }
         let heads_bytes = header.heads_bytes.get() as usize;
         let Some((mut heads, _)) = body.split_at_checked(heads_bytes) else {
-            return Err(refused("the heads of a frame are longer than the frame"));
+            return Err(refused("the message headers are longer than the frame"));
         };
         let mut payloads = body.slice(heads_bytes..);
         let small = body.len().max(RECEIVE_BYTES) / PART_MIN;
         for _ in 0..header.messages.get() {
             let Some((raft_group, rest)) = heads.split_first_chunk() else {
-                return Err(refused("a frame has fewer messages than it says"));
+                return Err(refused("the frame has fewer messages than its header says"));
             };
             heads = rest;
             let message =
@@ -199,18 +200,18 @@ impl ReceivedFrame {
         }
         match heads.is_empty() && payloads.is_empty() {
             true => Ok(()),
-            false => Err(refused("a frame has more bytes than messages")),
+            false => Err(refused("the frame has more bytes than messages")),
         }
     }
 }
 
-/// Everything behind the link relies on it that an entry is one whole batch.
+/// Checks that an entry is exactly one batch, which all later stages rely on.
 fn check_batch(bytes: &[u8]) -> Result<()> {
     let batch = BatchView::parse(bytes)?;
     match batch.total_bytes() == bytes.len() {
         true => Ok(()),
         false => {
-            Err(Error::new(Code::InvalidBatch, "an entry between replicas has more bytes than its batch"))
+            Err(Error::new(Code::InvalidBatch, "a replicated entry has trailing bytes after its batch"))
         }
     }
 }

@@ -1,5 +1,5 @@
-//! One entry per kind of outside bytes, for a fuzz runner. Each takes any bytes, and panics only when a promise of this
-//! crate is broken.
+//! Fuzz targets, one per kind of untrusted input. Each accepts any bytes and panics only when an invariant of
+//! this crate is violated.
 
 use crate::frame::{self, FrameBuilder, Next};
 use crate::greeting::{GREETING_BYTES, Greeting, Purpose};
@@ -20,14 +20,14 @@ const ME: Identity = Identity {
     features_known: 0,
 };
 
-/// One frame, for seeds.
+/// One frame, as a fuzz seed.
 pub fn frame_of(messages: &[(RaftGroupId, Message)]) -> Vec<u8> {
     let mut frame = FrameBuilder::new(Vec::new());
     messages.iter().for_each(|(raft_group, message)| frame.add(*raft_group, message));
     frame.finish().concat()
 }
 
-/// The greeting of a member, or of a node without a cluster, for seeds.
+/// The greeting of a member, or of a node without a cluster, as a fuzz seed.
 pub fn greeting_of(is_member: bool) -> Vec<u8> {
     let newborn = Identity { cluster: None, node: None, ..ME };
     let (me, purpose) =
@@ -35,13 +35,13 @@ pub fn greeting_of(is_member: bool) -> Vec<u8> {
     Greeting::new(&me, purpose, [7; 32]).bytes().to_vec()
 }
 
-/// What comes over a link: frames, one behind the other.
+/// The byte stream of a link: consecutive frames.
 pub fn peer_frame(data: &[u8]) {
     let mut received = BytesMut::from(data);
     while let Ok(Next::Complete(frame)) = frame::next(&mut received) {
         let read = frame.read(|_, message| {
             for batch in message.batches() {
-                let view = BatchView::parse(batch).expect("batches were looked at");
+                let view = BatchView::parse(batch).expect("batches were validated");
                 assert_eq!(view.total_bytes(), batch.len(), "an entry is one batch");
             }
         });
@@ -51,7 +51,7 @@ pub fn peer_frame(data: &[u8]) {
     }
 }
 
-/// The first words of a stranger.
+/// The greeting of an unauthenticated peer.
 pub fn peer_greeting(data: &[u8]) {
     let Ok(greeting) = Greeting::read(data) else { return };
     assert!(Greeting::may_begin(data) && greeting.bytes() == &data[..GREETING_BYTES]);
@@ -60,6 +60,6 @@ pub fn peer_greeting(data: &[u8]) {
     assert_eq!(
         mine.negotiate(&greeting).ok(),
         greeting.negotiate(&mine).ok(),
-        "both sides come to the same end"
+        "both sides negotiate the same result"
     );
 }

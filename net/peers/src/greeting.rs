@@ -1,5 +1,5 @@
-//! The first words of both sides of a connection, and whether they can get on. Its layout never changes, so that nodes of
-//! all releases can tell each other what to upgrade. Pure.
+//! The greeting, the first message of both sides of a peer connection, and the compatibility check. Its
+//! layout never changes, so that nodes of any two releases can tell which of them needs an upgrade. No I/O.
 
 use crate::roster::Identity;
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
@@ -7,22 +7,22 @@ use uuid::Uuid;
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// How every greeting begins.
+/// The first bytes of every greeting.
 const MAGIC: [u8; 8] = *b"FLMNPEER";
-/// The oldest and the newest version of what follows the hello.
+/// The oldest and newest supported version of the protocol after the handshake.
 const VERSIONS: (u16, u16) = (1, 1);
 
-/// Bytes of a greeting.
+/// The size of a greeting.
 pub(crate) const GREETING_BYTES: usize = size_of::<Greeting>();
 
-/// What a connection is for.
+/// The purpose of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     /// Frames for a shard.
     Link(ShardId),
-    /// Only to know who is there.
+    /// Only an exchange of identities.
     Introduction,
-    /// One question and its answer: to join, or to hear who the nodes are.
+    /// One request and response: to join the cluster, or to get its member list.
     Inquiry,
 }
 
@@ -32,7 +32,7 @@ pub(crate) struct Greeting {
     magic: [u8; 8],
     version_min: U16,
     version_max: U16,
-    /// 1 is a link, 2 an introduction, 3 an inquiry. An answer repeats it.
+    /// 1 is a link, 2 an introduction, 3 an inquiry. The acceptor's greeting repeats it.
     purpose: U16,
     shard: U16,
     features_needed: U64,
@@ -49,7 +49,7 @@ pub(crate) struct Greeting {
 const _: () = assert!(GREETING_BYTES == 112, "nodes of all releases read this");
 
 impl Greeting {
-    /// `chance` must never come again.
+    /// `nonce` must never be reused.
     pub(crate) fn new(me: &Identity, purpose: Purpose, nonce: [u8; 32]) -> Greeting {
         let (purpose, shard) = match purpose {
             Purpose::Link(shard) => (1, shard.0),
@@ -74,16 +74,16 @@ impl Greeting {
         }
     }
 
-    /// Whether these bytes can still become a greeting: everything else is shown out at once.
+    /// Whether these bytes are a prefix of a greeting. Any other connection is closed immediately.
     pub(crate) fn may_begin(bytes: &[u8]) -> bool {
         bytes.iter().zip(MAGIC).all(|(byte, magic)| *byte == magic)
     }
 
-    /// The greeting at the start of `bytes`.
+    /// Parses the greeting at the start of `bytes`.
     pub(crate) fn read(bytes: &[u8]) -> Result<Greeting> {
         match Greeting::read_from_prefix(bytes) {
             Ok((greeting, _)) if greeting.magic == MAGIC => Ok(greeting),
-            _ => Err(refused("no node of a Flumen cluster speaks there: is it the address for peers?")),
+            _ => Err(refused("the other end is not a Flumen peer; check that this is a peer address")),
         }
     }
 
@@ -104,26 +104,28 @@ impl Greeting {
         }
     }
 
-    /// What the connection is for.
+    /// The purpose of the connection.
     pub(crate) fn purpose(&self) -> Result<Purpose> {
         match self.purpose.get() {
             1 => Ok(Purpose::Link(ShardId(self.shard.get()))),
             2 => Ok(Purpose::Introduction),
             3 => Ok(Purpose::Inquiry),
             other => {
-                Err(refused(format!("a connection for purpose {other} is newer than this build: upgrade it")))
+                Err(refused(format!("this node does not support connections of purpose {other}; upgrade it")))
             }
         }
     }
 
-    /// Whether `self`, here, can get on with `other`. Both sides ask, and come to the same end. Gives the version to speak.
+    /// Checks that this node (`self`) is compatible with `other`, and returns the protocol version to use.
+    /// Both sides reach the same result.
     pub(crate) fn negotiate(&self, other: &Greeting) -> Result<u16> {
         let (here, there) = (self.versions(), other.versions());
         let version = here.1.min(there.1);
         if version < here.0.max(there.0) {
             let outdated = if there.1 < here.0 { "the other node" } else { "this node" };
             return Err(refused(format!(
-                "the other node speaks versions {} to {} of the peers' protocol and this one {} to {}: upgrade {outdated}",
+                "the other node supports peer protocol versions {} to {} and this node {} to {}: \
+                 upgrade {outdated}",
                 there.0, there.1, here.0, here.1
             )));
         }
@@ -146,7 +148,8 @@ impl Greeting {
             (None, _) => Err(refused("this node belongs to no cluster yet")),
             (_, None) => Err(refused("the other node belongs to no cluster yet")),
             (Some(here), Some(there)) => Err(refused(format!(
-                "the other node belongs to cluster {there}, this one to {here}: check the peers' addresses of both"
+                "the other node belongs to cluster {there} and this node to {here}; check the peer \
+                 addresses of both"
             ))),
         }
     }
@@ -156,7 +159,7 @@ impl Greeting {
     }
 }
 
-/// An answer that ends a connection.
+/// An error that closes the connection.
 pub(crate) fn refused(message: impl Into<String>) -> Error {
     Error::new(Code::InvalidRequest, message)
 }

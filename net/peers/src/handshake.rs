@@ -1,11 +1,12 @@
-//! The hello of a connection, on both sides: greetings, proofs, and a last word. Until it is over the other side is a
-//! stranger, who gets a fixed buffer and a fixed time.
+//! Both sides of the peer handshake: greetings, proofs of the secret, and a final status. Until it completes,
+//! the other side is
+//! unauthenticated and gets a fixed-size buffer and a timeout.
 //!
 //! ```text
-//! caller ── greeting ──► called
-//!        ◄── greeting ──
-//!        ─── proof ────►            both prove the secret over both greetings
-//!        ◄── proof, or the reason
+//! initiator ── greeting ──► acceptor
+//!           ◄── greeting ──
+//!           ─── proof ────►            each proof is an HMAC of both greetings
+//!           ◄── proof, or the reason for the rejection
 //! ```
 
 use crate::connection::PROCESS_EXITED;
@@ -22,33 +23,35 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// The first byte of the last word.
+/// The first byte of the final status.
 const ACCEPTED: u8 = 1;
-/// As that, to a directory that took its number over from a lost one.
+/// Like `ACCEPTED`, for a directory that replaced a lost one under the same node id.
 const ACCEPTED_REPLACEMENT: u8 = 2;
 const REFUSED: u8 = 0;
-/// All that is ever read before the end of a hello.
+/// The most that is read before the handshake completes.
 const BUFFER_BYTES: usize = 1024;
 
 const _: () =
     assert!(GREETING_BYTES + PROOF_BYTES <= BUFFER_BYTES && 3 + PEER_REASON_BYTES_MAX <= BUFFER_BYTES);
 
-/// Asks the node at an address who it is: before there is a cluster, or when this node has lost its disk. Both have to
-/// know the secret.
+/// Requests the identity of the node at an address, before the cluster is formed or after this node has lost
+/// its disk. Both nodes
+/// must know the secret.
 ///
 /// # Errors
-/// Nobody answers in time, or it is no node, or it does not know the secret.
+/// The connection times out, the other end is not a Flumen peer, or it does not know the secret.
 pub async fn introduce<B: IoBackend>(backend: &B, roster: &Roster, address: SocketAddr) -> Result<Identity> {
     let established = call(backend, roster, &roster.me(), address, Purpose::Introduction).await?;
     let _ = established.stream.shutdown(std::net::Shutdown::Both);
     Ok(established.identity)
 }
 
-/// Asks a node of a cluster whether this one is the member that it says it is, before it says so to anybody else; and whether its
-/// directory came later than the cluster.
+/// Verifies with a cluster member that it accepts this node's id and directory, before this node claims
+/// membership elsewhere.
+/// Returns whether this directory is a replacement, added after the cluster was formed.
 ///
 /// # Errors
-/// As [`introduce`], or the number belongs to another directory there.
+/// Those of [`introduce`], or the member knows this node id with another directory.
 pub async fn verify_membership<B: IoBackend>(
     backend: &B,
     roster: &Roster,
@@ -61,11 +64,12 @@ pub async fn verify_membership<B: IoBackend>(
     Ok(established.is_replacement)
 }
 
-/// Puts a question to the clerk of the node at an address, whatever cluster that is in: see [`crate::Door::connect_clerk`].
-/// Returns which node answered, and its response.
+/// Sends an inquiry to the node at an address, whichever cluster it is in: see
+/// [`crate::PeerListener::set_inquiry_handler`].
+/// Returns that node's identity and its response.
 ///
 /// # Errors
-/// As [`introduce`]; [`Code::Closed`] while it has no clerk.
+/// Those of [`introduce`]; [`Code::Closed`] while it has no inquiry handler.
 pub async fn inquire<B: IoBackend>(
     backend: &B,
     roster: &Roster,
@@ -83,35 +87,35 @@ pub async fn inquire<B: IoBackend>(
     Ok((identity, accept?))
 }
 
-/// Gives up an inquiry that takes too long.
+/// Applies the timeout of an inquiry.
 pub(crate) async fn with_inquiry_timeout<B: IoBackend, T>(
     backend: &B,
     inquiry: impl Future<Output = Result<T>>,
 ) -> Result<T> {
-    let late = |_| Err(Error::new(Code::Timeout, "the other node does not answer in time"));
+    let late = |_| Err(Error::new(Code::Timeout, "the membership inquiry timed out"));
     timeout(backend, Duration::from_millis(2 * PEER_HELLO_MS_MAX), inquiry).await.unwrap_or_else(late)
 }
 
-/// Writes a question or an answer.
+/// Writes a length-prefixed request or response.
 pub(crate) async fn write_message<S: Stream>(stream: &S, transcript: &[u8]) -> Result<()> {
     write(stream, [&(transcript.len() as u32).to_le_bytes(), transcript].concat().into()).await
 }
 
-/// Reads one, of somebody who has proven the secret.
+/// Reads a length-prefixed request or response from an authenticated peer.
 pub(crate) async fn read_message<S: Stream>(stream: &S, unread: BytesMut) -> Result<Bytes> {
     let mut received = HandshakeBuffer(unread);
     let bytes = received.take(stream, size_of::<u32>()).await?.get_u32_le() as usize;
     if bytes > PEER_INQUIRY_BYTES_MAX {
         return Err(refused(format!(
-            "the other node says {bytes} bytes, where {PEER_INQUIRY_BYTES_MAX} is the most"
+            "the peer's inquiry message of {bytes} bytes exceeds the limit of {PEER_INQUIRY_BYTES_MAX}"
         )));
     }
     received.0.reserve(bytes);
     received.take(stream, bytes).await
 }
 
-/// Connects to the shard of a member at one of its addresses; after a failure, the next attempt uses another one. Beside the stream
-/// comes what the other end has said behind its hello.
+/// Connects to a member's shard at one of its addresses; after a failure, the next attempt uses another one.
+/// Returns the stream and any bytes received after the handshake.
 pub(crate) async fn connect<B: IoBackend>(
     backend: &B,
     roster: &Roster,
@@ -126,26 +130,28 @@ pub(crate) async fn connect<B: IoBackend>(
             return Ok((stream, unread));
         }
         Ok(Established { identity: found, .. }) => {
-            let who = found.node.map_or("a node without a number".into(), |node| format!("node {node}"));
+            let who = found.node.map_or("a node without an id".into(), |node| format!("node {node}"));
             refused(format!(
-                "{who} with data directory {} answers at {address}, where node {node} with {} should be: check its peers' address",
+                "{who} with data directory {} responded at {address}, but expected node {node} with \
+                 {}; check its peer address",
                 found.directory, member.directory
             ))
         }
         Err(error) => error,
     };
     let is_in_use = roster.note_unreached(node, address);
-    // A refusal at an address that the node may never have used does not show that its process has ended.
+    // A refused connection at an address that the node may never have used does not show that its process has
+    // exited.
     Err(if error.code == PROCESS_EXITED && !is_in_use { closed(error.message) } else { error })
 }
 
-/// Who answers a call.
+/// An outbound connection after its handshake.
 struct Established<S> {
     stream: S,
     identity: Identity,
-    /// It knows this node with a directory that came later than the cluster.
+    /// The peer knows this node's directory as a replacement, added after the cluster was formed.
     is_replacement: bool,
-    /// What came behind its hello.
+    /// Bytes received after the handshake.
     unread: BytesMut,
 }
 
@@ -160,7 +166,7 @@ async fn call<B: IoBackend>(
     let handshake = async {
         let stream = backend.connect(address).await.map_err(|error| match error.kind() {
             ErrorKind::ConnectionRefused => {
-                Error::new(PROCESS_EXITED, format!("nothing listens at {address}"))
+                Error::new(PROCESS_EXITED, format!("connection refused at {address}"))
             }
             _ => closed(format!("{address}: {error}")),
         })?;
@@ -170,7 +176,7 @@ async fn call<B: IoBackend>(
         Ok(Established { stream, identity, is_replacement, unread })
     };
     let limit = Duration::from_millis(PEER_HELLO_MS_MAX);
-    let late = |_| Err(Error::new(Code::Timeout, format!("nobody answers at {address} in time")));
+    let late = |_| Err(Error::new(Code::Timeout, format!("the connection to {address} timed out")));
     timeout(backend, limit, handshake).await.unwrap_or_else(late)
 }
 
@@ -187,7 +193,7 @@ async fn greet<B: IoBackend>(
     let theirs = Greeting::read(&received.take(stream, GREETING_BYTES).await?)?;
     mine.negotiate(&theirs)?;
     if purpose == Purpose::Inquiry && theirs.purpose()? != purpose {
-        return Err(refused("the other node runs a release that nobody can join: upgrade all nodes first"));
+        return Err(refused("the other node runs a release that does not support joining; upgrade all nodes first"));
     }
     let transcript = [mine.bytes(), theirs.bytes()];
     write(stream, Bytes::copy_from_slice(&prove(roster.secret(), Side::Initiator, transcript))).await?;
@@ -203,22 +209,23 @@ async fn greet<B: IoBackend>(
     }
 }
 
-/// Who called, and what for.
+/// The initiator of an accepted connection, and its purpose.
 pub(crate) struct Caller {
     pub(crate) identity: Identity,
     pub(crate) purpose: Purpose,
-    /// What came behind its hello.
+    /// Bytes received after the handshake.
     pub(crate) unread: BytesMut,
 }
 
-/// Hears who calls. Whoever cannot prove the secret learns nothing but who this node says it is.
+/// Runs the acceptor's side of the handshake. An initiator that cannot prove the secret learns only this
+/// node's identity.
 pub(crate) async fn accept<B: IoBackend>(backend: &B, roster: &Roster, stream: &B::Stream) -> Result<Caller> {
     let mut received = HandshakeBuffer::default();
     let theirs = Greeting::read(&received.take_greeting(stream).await?)?;
     let purpose = theirs.purpose();
     let mine = Greeting::new(&roster.me(), purpose.clone().unwrap_or(Purpose::Introduction), nonce(backend));
     write(stream, Bytes::copy_from_slice(mine.bytes())).await?;
-    // The caller comes to the same end by itself, and knows why.
+    // No reason is sent: the initiator reaches the same result by itself.
     mine.negotiate(&theirs)?;
     let purpose = purpose?;
     let transcript = [theirs.bytes(), mine.bytes()];
@@ -247,18 +254,19 @@ pub(crate) async fn accept<B: IoBackend>(backend: &B, roster: &Roster, stream: &
     Ok(Caller { identity, purpose, unread: received.0 })
 }
 
-/// Whether somebody may speak here; and whether he came later than the cluster.
+/// Checks that an authenticated node may connect for this purpose, and returns whether its directory is a
+/// replacement.
 fn authorize(roster: &Roster, identity: &Identity, purpose: Purpose) -> Result<bool> {
     match purpose {
         Purpose::Introduction | Purpose::Inquiry => Ok(false),
         Purpose::Link(shard) if shard.0 >= roster.me().shards => {
-            Err(refused(format!("there is no shard {shard} here: this node has {}", roster.me().shards)))
+            Err(refused(format!("this node has no shard {shard}; it has {} shards", roster.me().shards)))
         }
         Purpose::Link(_) => roster.check_member(identity).map(|member| member.is_replacement),
     }
 }
 
-/// What a stranger has sent. Never grows.
+/// The bytes received from an unauthenticated peer. The buffer never grows.
 struct HandshakeBuffer(BytesMut);
 
 impl Default for HandshakeBuffer {
@@ -275,7 +283,7 @@ impl HandshakeBuffer {
         Ok(Bytes::copy_from_slice(&self.0.split_to(bytes)))
     }
 
-    /// Whoever says anything else is shown out before it is done.
+    /// Returns early once the bytes cannot be a greeting, so that the connection is closed immediately.
     async fn take_greeting<S: Stream>(&mut self, stream: &S) -> Result<Bytes> {
         while self.0.len() < GREETING_BYTES && Greeting::may_begin(&self.0) {
             self.read(stream).await?;
@@ -285,21 +293,21 @@ impl HandshakeBuffer {
     }
 
     async fn read<S: Stream>(&mut self, stream: &S) -> Result<()> {
-        // Takes back the room of what was split off.
+        // Reclaims the space of the bytes that were split off.
         self.0.reserve(1);
         let (read, received) = stream.read(std::mem::take(&mut self.0)).await;
         self.0 = received;
         match read {
             Ok(Read::Bytes(_)) => Ok(()),
-            Ok(Read::End) => Err(closed("the other node left before the hello was over".into())),
-            Err(error) => Err(closed(format!("the connection broke before the hello was over: {error}"))),
+            Ok(Read::End) => Err(closed("the peer closed the connection during the handshake".into())),
+            Err(error) => Err(closed(format!("the connection failed during the handshake: {error}"))),
         }
     }
 }
 
 async fn write<S: Stream>(stream: &S, bytes: Bytes) -> Result<()> {
     let (written, _) = stream.write(vec![bytes]).await;
-    written.map_err(|error| closed(format!("the connection broke before the hello was over: {error}")))
+    written.map_err(|error| closed(format!("the connection failed during the handshake: {error}")))
 }
 
 fn nonce<B: IoBackend>(backend: &B) -> [u8; 32] {
@@ -308,13 +316,13 @@ fn nonce<B: IoBackend>(backend: &B) -> [u8; 32] {
     nonce
 }
 
-/// A reason from outside, as it may stand in a log.
+/// Sanitizes a peer's rejection reason for the log.
 fn printable(reason: &[u8]) -> String {
     String::from_utf8_lossy(reason).chars().map(|char| if char.is_control() { ' ' } else { char }).collect()
 }
 
 fn wrong_secret() -> Error {
-    refused("the other node has another secret, or none: give all nodes of the cluster the same file")
+    refused("the other node has another secret, or none; give all nodes of the cluster the same secret file")
 }
 
 fn closed(message: String) -> Error {

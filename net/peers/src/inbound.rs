@@ -1,5 +1,5 @@
-//! What another node says to a shard here: a connection that the door let in, on the core that owns the shard. Signs of life
-//! and answers go back. Whoever asks for more than there is room for is not read for a while.
+//! An inbound connection from another node to a local shard, served on the shard's core. Keepalives and RPC
+//! responses flow back. Reading pauses while the peer has too many request and response bytes outstanding.
 
 use crate::connection::{Connection, closed};
 use crate::frame::{self, HEADER_BYTES, RECEIVE_BYTES};
@@ -16,12 +16,12 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// What is being done for a caller, and what goes back.
+/// The outbound frames of a connection, and its outstanding bytes.
 struct ResponseQueue {
     frames: LocalQueue<Vec<Bytes>>,
-    /// Bytes of requests that are not answered yet.
+    /// Bytes of requests that have no response yet.
     request_bytes: Cell<usize>,
-    /// Bytes of what has not left yet.
+    /// Bytes of frames that are not written yet.
     unsent: Cell<usize>,
     drained: Notify,
 }
@@ -45,7 +45,7 @@ impl ResponseQueue {
     }
 }
 
-/// Somebody on another node who waits for an answer.
+/// The handle for responding to one request from another node.
 pub struct Responder {
     queue: Rc<ResponseQueue>,
     bytes: usize,
@@ -58,7 +58,7 @@ impl Responder {
         Responder { queue: queue.clone(), bytes }
     }
 
-    /// Sends the answer, unless he is gone.
+    /// Sends the response, unless the connection has closed.
     pub fn respond(self, rpc_frame: Vec<Bytes>) {
         self.queue.send(frame::rpc_frame(rpc_frame));
     }
@@ -71,12 +71,13 @@ impl Drop for Responder {
     }
 }
 
-/// Three tasks serve it: one reads, one writes, and one gives signs and notices silence.
+/// Spawns the connection's three tasks: a reader, a writer, and one that sends keepalives and detects
+/// silence.
 pub(crate) fn open<B: IoBackend>(links: &Rc<Links<B>>, handoff: Handoff<B::Parts>) {
     let Handoff { parts, caller, unread, .. } = handoff;
     let connection = match links.backend.adopt(parts) {
         Ok(stream) => Connection::new(stream),
-        Err(error) => return tracing::warn!(%error, "a peer's connection was lost between two cores"),
+        Err(error) => return tracing::warn!(%error, "failed to move a peer connection to its core"),
     };
     let queue = Rc::new(ResponseQueue {
         frames: LocalQueue::unbounded(),
@@ -87,7 +88,7 @@ pub(crate) fn open<B: IoBackend>(links: &Rc<Links<B>>, handoff: Handoff<B::Parts
 
     let (owner, socket, responses) = (links.clone(), connection.clone(), queue.clone());
     drop(links.backend.spawn(async move {
-        // A node that has lost its number, or its place, speaks no longer; nor does one that cannot follow.
+        // A node that was replaced or removed is disconnected, and so is one that lacks a required feature.
         let is_authorized = || {
             let roster = &owner.roster;
             !owner.is_closed()
@@ -95,7 +96,7 @@ pub(crate) fn open<B: IoBackend>(links: &Rc<Links<B>>, handoff: Handoff<B::Parts
                 && roster.supports_required_features(caller.features_known)
         };
         run_keepalive(&owner.backend, &socket, &responses, is_authorized).await;
-        socket.end(closed("the other node is silent, or no member any more"));
+        socket.end(closed("the peer is unresponsive or no longer a member"));
         responses.end();
     }));
 
@@ -106,9 +107,9 @@ pub(crate) fn open<B: IoBackend>(links: &Rc<Links<B>>, handoff: Handoff<B::Parts
             if socket.stream.write(slices).await.0.is_err() {
                 break;
             }
-            // A sign of life is a header alone.
+            // A keepalive is only a header.
             if bytes > HEADER_BYTES {
-                // He takes answers: nobody is heard while they leave.
+                // The peer is reading responses, which shows that it is alive while this node is not reading.
                 socket.note_activity();
             }
             responses.unsent.set(responses.unsent.get() - bytes);
@@ -122,7 +123,7 @@ pub(crate) fn open<B: IoBackend>(links: &Rc<Links<B>>, handoff: Handoff<B::Parts
     drop(links.backend.spawn(async move {
         let on_frame = |frame: frame::ReceivedFrame| {
             if owner.is_closed() {
-                return Err(closed("this node ends"));
+                return Err(closed("the node is shutting down"));
             }
             match frame.into_rpc() {
                 Ok(rpc_frame) => {
@@ -140,7 +141,7 @@ pub(crate) fn open<B: IoBackend>(links: &Rc<Links<B>>, handoff: Handoff<B::Parts
         };
         let reason = connection.read(unread, RECEIVE_BYTES, on_frame, before_wait).await;
         if reason.code != Code::Closed {
-            tracing::warn!(node = node.0, error = %reason, "a peer's connection ends: what came cannot be read");
+            tracing::warn!(node = node.0, error = %reason, "closing a peer connection after invalid data");
         }
         owner.remove_inbound(node);
         connection.end(reason);
@@ -157,9 +158,11 @@ async fn run_keepalive<B: IoBackend>(
     let mut missed = 0;
     while connection.ended().is_none() && is_authorized() && missed < PEER_KEEPALIVES_MISSED_MAX {
         missed += 1;
-        // Nobody can be heard while this node is busy with what he asked before.
+        // This node does not read while it is busy with the peer's earlier requests, so silence means nothing
+        // then.
         let is_busy = queue.is_full() && queue.unsent.get() == 0;
-        // A connection that is cut one way must look so at the other end: whoever hears nothing says nothing.
+        // A one-way partition must be visible at the other end too, so a node that receives nothing sends no
+        // keepalive.
         if connection.take_activity() || is_busy {
             missed = 0;
             queue.send(vec![frame::keepalive()]);

@@ -1,16 +1,21 @@
-//! Links between the nodes of a cluster: who may speak, frames, connections that come back. `FORMAT.md` has the bytes.
-//! Messages may be lost here, and Raft sends again; requests are answered, or their asker hears that the connection broke.
-//! Nothing here knows what they say, waits for a slow node, or lets a stranger speak.
+//! Links between the nodes of a cluster: authentication, framing and reconnection. `FORMAT.md` specifies the
+//! bytes.
+//! Raft messages may be dropped, and Raft resends them. An RPC request gets a response, or its caller learns
+//! that the connection broke.
+//! This crate does not interpret either, never blocks on a slow node, and accepts nothing from an
+//! unauthenticated peer.
 //!
 //! ```text
-//! shard ──► Links::send ──► queue ──► one connection to each shard elsewhere ──► Door ──► its core: Links::serve ──► Audience
-//! core  ──► Links::ask  ──► queue ──► one connection to each shard elsewhere ──► Door ──► its core: Links::serve ──► Audience
-//!       ◄── Audience::answered ◄───── the same connection ◄────────────────────────────────── Asker::answer ◄──────────┘
+//! shard ──► Links::send ─────────► queue ──► one connection per remote shard ──► PeerListener ──► Links::serve ──► LinkHandler
+//! core  ──► Links::send_request ─► queue ──► one connection per remote shard ──► PeerListener ──► Links::serve ──► LinkHandler
+//!       ◄── LinkHandler::on_response ◄────── the same connection ◄─────────────────── Responder::respond ◄─────────────┘
 //! ```
 //!
-//! Each shard has its [`Links`] for messages, and each core has others for requests, so that neither waits for the other. Each
-//! core has a [`Roster`]: who this node is, and whom it knows. One core has the [`Door`]. Nothing is encrypted, and only the
-//! hello is signed: peers belong on a network of their own.
+//! Each shard has its [`Links`] for Raft messages, and each core has separate ones for RPC, so that neither
+//! waits for the other. Each
+//! core has a [`Roster`] with this node's identity and the members. One core runs the [`PeerListener`].
+//! Nothing is encrypted, and only
+//! the handshake is authenticated: peers belong on a private network.
 #![forbid(unsafe_code)]
 
 mod connection;

@@ -1,5 +1,5 @@
-//! The way to one shard elsewhere: a queue, and a task that connects when there is something to say, writes, and begins
-//! anew after a growing pause when the connection breaks. It gives up on nobody.
+//! The outbound link to one remote shard: a queue, and a task that connects on demand, writes, and reconnects
+//! with exponential backoff. It retries forever.
 
 use crate::connection::{Connection, PROCESS_EXITED, closed};
 use crate::frame::{self, RECEIVE_BYTES, ReceivedFrame};
@@ -21,29 +21,29 @@ use std::net::Shutdown;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// To whoever does not ask, the other end gives only signs of life.
+/// The read size of a link without requests, which receives only keepalives.
 const KEEPALIVE_READ_BYTES: usize = 256;
 
-/// So often it is tried again after a break when there is nothing to say.
+/// The number of reconnection attempts after a failure when there is nothing to send.
 const PROBES: u32 = 5;
 
 /// Recent failures that are not logged again. Each address of a node fails with a message of its own.
 const REASONS_KEPT: usize = 8;
 
-/// See the head of this file.
+/// The send queue and connection state for one remote shard.
 pub(crate) struct Link {
     node: NodeId,
     shard: ShardId,
     outgoing: RefCell<Outgoing>,
     /// Wakes the writer.
     has_work: Notify,
-    /// Between two tries nothing is kept: it would be old when it arrives.
+    /// Nothing is queued during backoff: it would be stale on arrival.
     is_backing_off: Cell<bool>,
-    /// A sign of life is due.
+    /// A keepalive is due.
     keepalive_due: Cell<bool>,
-    /// Requests that wait here, or for their answers.
+    /// Requests that are queued or await their responses.
     requests_in_flight: Cell<usize>,
-    /// Since when there is a connection.
+    /// When the current connection was established.
     connected_since: Cell<Option<Mono>>,
 }
 
@@ -64,7 +64,7 @@ impl Link {
         link
     }
 
-    /// Queues a message, or gives it back when it cannot leave soon.
+    /// Queues a Raft message, or returns it if it cannot be sent soon.
     pub(crate) fn push(&self, raft_group: RaftGroupId, message: Message) -> Option<Message> {
         if self.is_backing_off.get() {
             return Some(message);
@@ -74,14 +74,14 @@ impl Link {
         refused
     }
 
-    /// Queues a request, or says why it cannot leave soon.
+    /// Queues a request, or returns why it cannot be sent soon.
     pub(crate) fn send_request(&self, rpc_frame: Vec<Bytes>) -> Result<()> {
         if self.is_backing_off.get() {
-            let message = format!("node {} cannot be reached: try again after a moment", self.node);
+            let message = format!("node {} is unreachable; retry in a moment", self.node);
             return Err(Error::new(Code::NotReady, message));
         }
         if !self.outgoing.borrow_mut().push_request(rpc_frame) {
-            let message = format!("too much waits for node {} already: try again after a moment", self.node);
+            let message = format!("the send queue for node {} is full; retry in a moment", self.node);
             return Err(Error::new(Code::Busy, message));
         }
         self.requests_in_flight.set(self.requests_in_flight.get() + 1);
@@ -96,7 +96,8 @@ impl Link {
     async fn run<B: IoBackend>(self: Rc<Self>, links: Rc<Links<B>>) {
         let mut pause_ms = PEER_BACKOFF_MS_MIN;
         let mut logged = VecDeque::new();
-        // When a connection has broken it is looked what became of the node, also by who has nothing to say.
+        // After a connection breaks, even an idle link reconnects, to find out whether the peer's process has
+        // exited.
         let mut probes = 0;
         loop {
             while self.outgoing.borrow().is_empty() && probes == 0 && !links.is_closed() {
@@ -122,9 +123,9 @@ impl Link {
                 pause_ms = PEER_BACKOFF_MS_MIN;
                 logged.clear();
             }
-            // The same reason again and again would fill a log.
+            // Repeats of a reason would flood the log.
             if !logged.contains(&error.message) {
-                tracing::warn!(node = %self.node, shard = %self.shard, %error, "no link to another node");
+                tracing::warn!(node = %self.node, shard = %self.shard, %error, "peer connection failed; retrying");
                 logged.truncate(REASONS_KEPT - 1);
                 logged.push_front(error.message);
             }
@@ -145,11 +146,11 @@ impl Link {
         }
     }
 
-    /// One connection, from its hello until it breaks. Ends well when there was nothing to say for long, or when this node
-    /// ends.
+    /// Runs one connection from its handshake until it fails. Returns `Ok` after the idle timeout or at
+    /// shutdown.
     async fn run_connection<B: IoBackend>(self: &Rc<Self>, links: &Rc<Links<B>>) -> Result<()> {
         let not_a_member =
-            || Error::new(Code::InvalidRequest, format!("node {} is no member of this cluster", self.node));
+            || Error::new(Code::InvalidRequest, format!("node {} is not a member of this cluster", self.node));
         let (member, address) = links.roster.route(self.node).ok_or_else(not_a_member)?;
         let connecting =
             handshake::connect(&links.backend, &links.roster, self.node, (&member, address), self.shard);
@@ -158,7 +159,7 @@ impl Link {
             Either::Right(()) => return Ok(()),
         };
         self.connected_since.set(Some(links.backend.now()));
-        tracing::debug!(node = %self.node, shard = %self.shard, "linked to another node");
+        tracing::debug!(node = %self.node, shard = %self.shard, "connected to a peer");
         let connection = Connection::new(stream);
         let (link, owner, socket) = (self.clone(), links.clone(), connection.clone());
         let read_bytes = if self.requests_in_flight.get() > 0 { RECEIVE_BYTES } else { KEEPALIVE_READ_BYTES };
@@ -182,7 +183,7 @@ impl Link {
         if let Err(reason) = &written {
             connection.end(reason.clone());
         }
-        // What was written last still arrives, and the other end closes behind it.
+        // A half-close: the last writes still arrive, and then the peer closes its side.
         let _ = connection.stream.shutdown(Shutdown::Write);
         reader.await;
         written
@@ -215,13 +216,13 @@ impl Link {
             if let Err(error) = written {
                 return Err(connection
                     .ended()
-                    .unwrap_or_else(|| closed(format!("the connection broke: {error}"))));
+                    .unwrap_or_else(|| closed(format!("the connection failed: {error}"))));
             }
             self.outgoing.borrow_mut().reuse(emptied);
         }
     }
 
-    /// Takes in what the other end says: signs of life, and answers.
+    /// Handles a frame from the peer: a keepalive or a response.
     fn receive<B: IoBackend>(&self, links: &Links<B>, frame: ReceivedFrame) -> Result<()> {
         match frame.into_rpc() {
             Ok(rpc_frame) => {
@@ -232,7 +233,8 @@ impl Link {
         }
     }
 
-    /// Has a sign of life sent whenever nothing was heard for a while, and ends a connection on which nothing comes back.
+    /// Requests a keepalive whenever nothing was received for an interval, and closes the connection if the
+    /// silence lasts.
     async fn run_keepalive<B: IoBackend>(
         &self,
         backend: &B,
@@ -248,10 +250,10 @@ impl Link {
                 self.wake();
             }
             if missed == PEER_KEEPALIVES_MISSED_MAX {
-                connection.end(closed("the other node is silent: it hangs, or the network is cut"));
+                connection.end(closed("the peer is unresponsive: it is hung, or the network is partitioned"));
             } else if !is_authorized() {
                 connection.end(closed(
-                    "the other node is no member any more, has another address, or is to be upgraded",
+                    "the peer is no longer a member, has a new address, or needs an upgrade",
                 ));
             }
         }

@@ -1,5 +1,5 @@
-//! All links of a shard, or of a core that asks: to others it speaks through one connection each, from others it hears through
-//! as many as they open. Sending never waits and never calls back.
+//! All links of a shard, or of a core's RPC: one outbound connection per remote shard, and any number of
+//! inbound ones. Sending never blocks and never calls back.
 
 use crate::connection::closed;
 use crate::greeting::refused;
@@ -16,59 +16,59 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Who hears what comes over the links of a shard. Called from tasks of their own, never from within
+/// Receives the traffic and events of [`Links`]. Called from the links' own tasks, never from within
 /// [`Links::send`].
 pub trait LinkHandler {
-    /// A message to a replica here; [`Message::to`] says which. Its batches are whole.
+    /// A Raft message for the local replica [`Message::to`]. Its batches are complete.
     fn on_message(&self, raft_group: RaftGroupId, message: Message);
 
-    /// Everything that came together was heard: a moment to write and to answer.
+    /// All messages of one read have been delivered: a good time to write and to respond.
     fn on_batch_end(&self) {}
 
-    /// A piece of a log did not fit and is lost: the group's leader should `report_unreachable`, or if it was a snapshot
-    /// `report_snapshot`.
+    /// A log message was dropped because the queue was full. The leader should call `report_unreachable`, or
+    /// `report_snapshot` for a snapshot.
     fn on_message_dropped(&self, raft_group: RaftGroupId, to: ReplicaId, was_snapshot: bool);
 
-    /// The connection to this shard broke or cannot be made: whatever was under way to its replicas may be lost, and no request
-    /// that was sent there before is answered any more. When there was no connection nothing `has_left`.
+    /// The connection to this shard broke or could not be established. Messages in flight may be lost, and
+    /// earlier requests get no response. `was_sent` is false if there was no connection.
     fn on_disconnect(&self, node: NodeId, shard: ShardId, was_sent: bool);
 
-    /// The node's process has ended: nothing listens at its address, and no connection of it is left here.
+    /// The node's process has exited: its address refuses connections, and it has no inbound connection here.
     fn on_process_exit(&self, _node: NodeId) {}
 
-    /// A request to the shard here.
+    /// An RPC request for the local shard.
     ///
     /// # Errors
-    /// It cannot be read, nor answered: the connection ends.
+    /// The request is so malformed that no response can be sent. The connection is closed.
     fn on_request(&self, _rpc_frame: Bytes, _asker: Responder) -> Result<()> {
-        Err(refused("nobody takes requests here"))
+        Err(refused("this link accepts no requests"))
     }
 
-    /// The answer of a shard elsewhere.
+    /// An RPC response from a remote shard.
     ///
     /// # Errors
-    /// As [`Audience::asked`].
+    /// See [`LinkHandler::on_request`].
     fn on_response(&self, _node: NodeId, _shard: ShardId, _rpc_frame: Bytes) -> Result<()> {
-        Err(refused("nobody has asked for anything here"))
+        Err(refused("received a response on a link that sends no requests"))
     }
 }
 
-/// The links of one shard, or of one core that asks.
+/// The links of one shard, or of one core's RPC.
 pub struct Links<B: IoBackend> {
     pub(crate) backend: B,
     pub(crate) roster: Rc<Roster>,
     pub(crate) handler: Rc<dyn LinkHandler>,
     links: RefCell<BTreeMap<(NodeId, ShardId), Rc<Link>>>,
-    /// Pieces of logs that found no room, until the audience has heard of them.
+    /// Dropped log messages that are not yet reported to the handler.
     dropped: RefCell<BTreeMap<(RaftGroupId, ReplicaId), bool>>,
-    /// How many connections of each node are open here.
+    /// The number of inbound connections from each node.
     inbound_counts: RefCell<BTreeMap<NodeId, usize>>,
     closed: Cell<bool>,
     pub(crate) closing: Notify,
 }
 
 impl<B: IoBackend> Links<B> {
-    /// Without any connection yet.
+    /// Starts without any connection.
     pub fn new(backend: B, roster: Rc<Roster>, handler: Rc<dyn LinkHandler>) -> Rc<Links<B>> {
         Rc::new(Links {
             backend,
@@ -82,8 +82,8 @@ impl<B: IoBackend> Links<B> {
         })
     }
 
-    /// Sends messages of a group to replicas on a shard elsewhere. What is sent before this task waits travels in one frame.
-    /// Whatever cannot leave soon is lost.
+    /// Sends a Raft group's messages to its replicas on a remote shard. All messages sent before the calling
+    /// task yields share one frame. Messages that cannot be sent soon are dropped.
     pub fn send(
         self: &Rc<Self>,
         node: NodeId,
@@ -103,19 +103,20 @@ impl<B: IoBackend> Links<B> {
         }
     }
 
-    /// Sends a request to a shard elsewhere, behind all others to it. It is answered, or the connection is cut.
+    /// Sends a request to a remote shard, after all earlier requests to it. The handler then gets a response
+    /// or a disconnect.
     ///
     /// # Errors
-    /// It does not leave: the node cannot be reached now, or too much waits for it.
+    /// The request was not sent: the node is unreachable, or its send queue is full.
     pub fn send_request(self: &Rc<Self>, node: NodeId, shard: ShardId, rpc_frame: Vec<Bytes>) -> Result<()> {
         if self.is_closed() {
-            return Err(closed("this node ends"));
+            return Err(closed("the node is shutting down"));
         }
         let mut links = self.links.borrow_mut();
         links.entry((node, shard)).or_insert_with(|| Link::open(self, node, shard)).send_request(rpc_frame)
     }
 
-    /// Remembers a piece of a log that is lost, and tells of it soon. Others are not missed.
+    /// Records a dropped log message and schedules its report. Other dropped messages need no report.
     fn record_dropped(self: &Rc<Self>, raft_group: RaftGroupId, message: &Message) {
         if !message.carries_log() {
             return;
@@ -133,7 +134,7 @@ impl<B: IoBackend> Links<B> {
         *lost.entry((raft_group, message.to())).or_default() |= message.is_snapshot();
     }
 
-    /// Hears what a connection brings that the [`crate::Door`] has let in for this shard.
+    /// Serves a connection that the [`crate::PeerListener`] has accepted for this shard.
     pub fn serve(self: &Rc<Self>, handoff: Handoff<B::Parts>) {
         inbound::open(self, handoff);
     }
@@ -146,12 +147,12 @@ impl<B: IoBackend> Links<B> {
         self.inbound_counts.borrow_mut().entry(node).and_modify(|open| *open -= 1);
     }
 
-    /// Whether a node has a connection here.
+    /// Whether a node has an inbound connection here.
     pub(crate) fn has_inbound_from(&self, node: NodeId) -> bool {
         self.inbound_counts.borrow().get(&node).is_some_and(|open| *open > 0)
     }
 
-    /// Ends all connections, and takes no more messages.
+    /// Closes all connections and drops further messages.
     pub fn close(&self) {
         self.closed.set(true);
         self.links.borrow().values().for_each(|link| link.wake());

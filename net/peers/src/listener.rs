@@ -1,5 +1,5 @@
-//! The peers' door: accepts connections on one core, hears their hello, and hands each to the core of the shard that it
-//! wants. Strangers are few, have little memory and little time.
+//! The peer listener. It accepts connections on one core, runs the handshake, and hands each connection to
+//! the core of its target shard. Unauthenticated connections are limited in number, memory and time.
 
 use crate::greeting::Purpose;
 use crate::handshake;
@@ -16,43 +16,43 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Reasons for turning somebody away that are remembered.
+/// The number of recent rejection reasons that are not logged again.
 const REASONS_KEPT: usize = 16;
 
-/// After a failed accept (no descriptors left, say) the door waits this long.
+/// The pause after a failed accept, for example when file descriptors are exhausted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A connection that was let in, on its way to its shard's core: [`crate::Links::serve`] takes it there.
+/// An authenticated connection in transit to its shard's core, where [`crate::Links::serve`] takes over.
 pub struct Handoff<P> {
-    /// The shard that it is for.
+    /// The target shard.
     pub shard: ShardId,
     pub(crate) parts: P,
     pub(crate) caller: Identity,
-    /// What came behind its hello.
+    /// Bytes received after the handshake.
     pub(crate) unread: BytesMut,
 }
 
-/// Answers who has a question.
+/// Responds to a membership inquiry.
 type InquiryHandler = Box<dyn Fn(Identity, Bytes) -> Pin<Box<dyn Future<Output = Vec<u8>>>>>;
 
-/// Accepts for the whole node.
+/// Accepts peer connections for the whole node.
 pub struct PeerListener<B: IoBackend> {
     backend: B,
     roster: Rc<Roster>,
     listener: B::Listener,
     closed: Cell<bool>,
     unauthenticated: Cell<usize>,
-    /// Why the last ones were turned away: the same reasons again and again would fill a log.
+    /// Recent rejection reasons, so that repeats do not flood the log.
     logged: RefCell<VecDeque<String>>,
     send: Box<dyn Fn(Handoff<B::Parts>)>,
     inquiry_handler: OnceCell<InquiryHandler>,
 }
 
 impl<B: IoBackend> PeerListener<B> {
-    /// Listens for peers. `send` must bring each connection to the core of its shard.
+    /// Listens for peers. `send` must deliver each connection to the core of its shard.
     ///
     /// # Errors
-    /// The address cannot be had, or may not be used without a secret.
+    /// The address cannot be bound, or needs a secret.
     pub async fn open(
         backend: B,
         roster: Rc<Roster>,
@@ -61,7 +61,7 @@ impl<B: IoBackend> PeerListener<B> {
     ) -> Result<Rc<PeerListener<B>>> {
         roster.check_address(address)?;
         let taken = |error| {
-            Error::new(Code::InvalidSetting, format!("cannot listen for peers at {address}: {error}"))
+            Error::new(Code::InvalidSetting, format!("failed to listen for peers at {address}: {error}"))
         };
         let listener = backend.listen(address).await.map_err(taken)?;
         Ok(Rc::new(PeerListener {
@@ -76,7 +76,7 @@ impl<B: IoBackend> PeerListener<B> {
         }))
     }
 
-    /// Has questions answered from now on, of whoever knows the secret. The first clerk stays.
+    /// Starts to answer inquiries from any node that knows the secret. Only the first call has an effect.
     pub fn set_inquiry_handler<F: Future<Output = Vec<u8>> + 'static>(
         &self,
         inquiry_handler: impl Fn(Identity, Bytes) -> F + 'static,
@@ -92,12 +92,12 @@ impl<B: IoBackend> PeerListener<B> {
         handshake::write_message(stream, &inquiry_handler(identity, question).await).await
     }
 
-    /// Where it listens, with the real port.
+    /// The listen address, with the actual port.
     pub fn address(&self) -> SocketAddr {
         self.listener.local_addr()
     }
 
-    /// Accepts until [`Door::close`].
+    /// Accepts connections until [`PeerListener::close`].
     pub async fn run(self: Rc<Self>) {
         while !self.closed.get() {
             match self.listener.accept().await {
@@ -107,14 +107,14 @@ impl<B: IoBackend> PeerListener<B> {
                 Ok(stream) => drop(stream.shutdown(Shutdown::Both)),
                 Err(_) if self.closed.get() => break,
                 Err(error) => {
-                    tracing::warn!(%error, "peers wait: no connection can be accepted now");
+                    tracing::warn!(%error, "failed to accept a peer connection; retrying");
                     self.backend.sleep(ACCEPT_PAUSE).await;
                 }
             }
         }
     }
 
-    /// Accepts nobody any more.
+    /// Stops accepting connections.
     pub fn close(&self) {
         self.closed.set(true);
         self.listener.close();
@@ -125,7 +125,7 @@ impl<B: IoBackend> PeerListener<B> {
         let this = self.clone();
         drop(self.backend.spawn(async move {
             let limit = Duration::from_millis(PEER_HELLO_MS_MAX);
-            let late = |_| Err(Error::new(Code::Timeout, "no hello came in time"));
+            let late = |_| Err(Error::new(Code::Timeout, "the handshake timed out"));
             let handshake =
                 timeout(&this.backend, limit, handshake::accept(&this.backend, &this.roster, &stream)).await;
             match handshake.unwrap_or_else(late) {
@@ -134,7 +134,7 @@ impl<B: IoBackend> PeerListener<B> {
                     (this.send)(handoff);
                 }
                 Ok(handshake::Caller { identity, purpose: Purpose::Inquiry, unread }) => {
-                    // Whoever gets no answer asks again.
+                    // The sender retries if it gets no response.
                     let _ = handshake::with_inquiry_timeout(
                         &this.backend,
                         this.serve_inquiry(&stream, identity, unread),
@@ -156,7 +156,7 @@ impl<B: IoBackend> PeerListener<B> {
         let _ = stream.shutdown(Shutdown::Both);
         let mut logged = self.logged.borrow_mut();
         if !logged.contains(&error.message) {
-            tracing::warn!(peer = %stream.peer_addr().ip(), %error, "a peer was turned away");
+            tracing::warn!(peer = %stream.peer_addr().ip(), %error, "rejected a peer connection");
             logged.truncate(REASONS_KEPT - 1);
             logged.push_front(error.message);
         }

@@ -1,6 +1,7 @@
-//! What waits for one link. Two queues of messages, so that no heartbeat or vote stands behind a megabyte of records: busy links
-//! would elect new leaders. Both are bounded; what does not fit is lost, and Raft sends it again. And one of requests, which
-//! takes turns with them. Pure.
+//! The send queues of one link. Control messages and log messages are queued separately, so that no heartbeat
+//! or vote waits behind a megabyte of records, which would cause elections on busy links. Both queues are
+//! bounded; overflow is dropped and Raft resends it. A third queue, of RPC requests, alternates with them. No
+//! I/O.
 
 use crate::frame::{self, FrameBuilder};
 use bytes::Bytes;
@@ -12,36 +13,36 @@ use flumen_model::node::limits::{
 use flumen_replication::Message;
 use std::collections::VecDeque;
 
-/// What a message takes beside its payloads.
+/// The memory of a message without its payloads.
 const MESSAGE_BYTES: usize = size_of::<(RaftGroupId, Message)>();
 
 type Queue = VecDeque<(RaftGroupId, Message)>;
 
-/// See the head of this file.
+/// The control, log and request queues of one link.
 #[derive(Debug, Default)]
 pub(crate) struct Outgoing {
-    /// Heartbeats, votes and answers.
+    /// Heartbeats, votes and responses.
     control: Queue,
-    /// Pieces of logs, whose order counts.
+    /// Log messages, whose order matters.
     log: Queue,
     log_bytes: usize,
     /// Requests, each a frame of its own.
     requests: VecDeque<Vec<Bytes>>,
     requests_bytes: usize,
-    /// What left last were requests.
+    /// The last write carried requests.
     sent_requests_last: bool,
-    /// A vector to use again.
+    /// A vector to reuse.
     spare: Vec<Bytes>,
 }
 
 impl Outgoing {
-    /// Queues a message, or gives it back when there is no room.
+    /// Queues a message, or returns it if the queue is full.
     pub(crate) fn push(&mut self, raft_group: RaftGroupId, message: Message) -> Option<Message> {
         let of_log = message.carries_log();
         let bytes = if of_log { bytes_of(&message) } else { 0 };
         let fits = !of_log || self.log.is_empty() || self.log_bytes + bytes <= PEER_QUEUE_BYTES_MAX;
         let queue = if of_log { &mut self.log } else { &mut self.control };
-        // One that the other end refuses would break the link, again and again.
+        // A message that the peer rejects as too large would break the link repeatedly.
         if !fits || queue.len() >= PEER_QUEUE_MESSAGES_MAX || bytes > PEER_MESSAGE_BYTES_MAX {
             return Some(message);
         }
@@ -50,7 +51,7 @@ impl Outgoing {
         None
     }
 
-    /// Queues a request, unless there is no room.
+    /// Queues a request; returns false if the queue is full.
     pub(crate) fn push_request(&mut self, rpc_frame: Vec<Bytes>) -> bool {
         let frame = frame::rpc_frame(rpc_frame);
         let bytes = bytes_in(&frame);
@@ -72,7 +73,7 @@ impl Outgoing {
         slices
     }
 
-    /// Everything that may leave together; none when nothing waits. Messages share one frame.
+    /// The slices for the next write; `None` if all queues are empty. Raft messages share one frame.
     pub(crate) fn take(&mut self) -> Option<Vec<Bytes>> {
         let has_messages = !(self.control.is_empty() && self.log.is_empty());
         let is_turn_of_messages = has_messages && self.sent_requests_last;
@@ -86,7 +87,7 @@ impl Outgoing {
         let mut frame = FrameBuilder::new(std::mem::take(&mut self.spare));
         let control = self.control.len().min(PEER_FRAME_MESSAGES_MAX);
         self.control.drain(..control).for_each(|(raft_group, message)| frame.add(raft_group, &message));
-        // The first piece always fits, however large it is, and however many signs there are.
+        // The first log message always fits, whatever its size and however many control messages there are.
         let bytes_max = frame.bytes() + PEER_FRAME_BYTES;
         for _ in 0..PEER_FRAME_MESSAGES_MAX {
             let Some((raft_group, message)) = self.log.pop_front_if(|_| frame.bytes() < bytes_max) else {
@@ -98,12 +99,12 @@ impl Outgoing {
         Some(frame.finish())
     }
 
-    /// Takes back the vector of what has left, emptied.
+    /// Takes back the emptied vector of the last write.
     pub(crate) fn reuse(&mut self, emptied: Vec<Bytes>) {
         self.spare = emptied;
     }
 
-    /// Forgets everything, and the memory of a burst.
+    /// Drops all queued data and frees the memory of a burst.
     pub(crate) fn clear(&mut self) {
         *self = Outgoing::default();
     }

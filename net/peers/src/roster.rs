@@ -1,5 +1,5 @@
-//! Who this node is, and which others it knows: what a core has to tell strangers from members. It never learns from a
-//! connection, only from who owns it.
+//! The roster: this node's identity and the cluster's members, which a core needs to authorize peers. Members
+//! are set only by the roster's owner, never learned from a connection.
 
 use crate::secret::Secret;
 use flumen_model::{Code, Error, NodeId, Result};
@@ -8,31 +8,32 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use uuid::Uuid;
 
-/// What a node says of itself.
+/// The identity that a node presents in its greeting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The cluster that it belongs to, if any.
     pub cluster: Option<Uuid>,
-    /// Its number there.
+    /// Its node id in that cluster.
     pub node: Option<NodeId>,
-    /// Its data directory: what votes and has records.
+    /// The id of its data directory, to which votes and records belong.
     pub directory: Uuid,
-    /// Its shards.
+    /// Its number of shards.
     pub shards: u16,
-    /// The largest batch that its journal takes.
+    /// The largest batch that its journal accepts.
     pub batch_bytes_max: u32,
-    /// What the cluster has taken on that its first release could not read, a feature bit each. Whoever lacks one may not speak.
+    /// The bit set of features that the cluster has enabled since its first release. A node that lacks one
+    /// may not connect.
     pub features_needed: u64,
-    /// What it can read, a feature bit each; the first release with clusters says 0.
+    /// The bit set of features that it supports; 0 in the first release with clusters.
     pub features_known: u64,
 }
 
-/// Another node, as the cluster knows it.
+/// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// The data directory that the number belongs to. A node that comes with another one has lost its disk.
+    /// The data directory that the node id belongs to. A node that presents another one has lost its disk.
     pub directory: Uuid,
-    /// The cluster was there before the directory, which took the number of a lost one over.
+    /// The directory replaced a lost one after the cluster was formed.
     pub is_replacement: bool,
     /// Where it may listen for peers, the most likely address first.
     pub addresses: Vec<SocketAddr>,
@@ -43,48 +44,49 @@ pub struct Member {
 struct Route {
     /// The address for the next connection attempt.
     next: Option<SocketAddr>,
-    /// The address at which the member last answered.
+    /// The address at which the member last responded.
     confirmed: Option<SocketAddr>,
 }
 
-/// Shared by the door and the links of one core.
+/// The identity and member list of one core, shared by its links and the peer listener.
 #[derive(Debug)]
 pub struct Roster {
     me: Cell<Identity>,
     members: RefCell<BTreeMap<NodeId, Member>>,
-    /// Directories without a cluster that came under a member's number.
+    /// Directories without a cluster that presented a member's node id.
     claims: RefCell<BTreeMap<NodeId, Identity>>,
-    /// What members can read, as they said when they last connected.
+    /// The features that each member supported when it last connected.
     features: RefCell<BTreeMap<NodeId, u64>>,
     routes: RefCell<BTreeMap<NodeId, Route>>,
     secret: Option<Secret>,
 }
 
 impl Roster {
-    /// Knows nobody yet.
+    /// Starts without members.
     pub fn new(me: Identity, secret: Option<Secret>) -> Roster {
         let (members, claims, features) = (RefCell::default(), RefCell::default(), RefCell::default());
         Roster { me: Cell::new(me), members, claims, features, routes: RefCell::default(), secret }
     }
 
-    /// This node.
+    /// This node's identity.
     pub fn me(&self) -> Identity {
         self.me.get()
     }
 
-    /// This node has joined or formed a cluster.
+    /// Updates the identity after this node has joined or formed a cluster.
     pub fn set_me(&self, me: Identity) {
         self.me.set(me);
     }
 
-    /// The cluster has taken these features on, for good. Links to and from nodes that lack them end.
+    /// Records features that the cluster has enabled permanently. Links to and from nodes that lack them are
+    /// closed.
     pub fn require_features(&self, features: u64) {
         let me = self.me.get();
         self.me.set(Identity { features_needed: me.features_needed | features, ..me });
     }
 
-    /// What a member can read, as it said when it last connected. Whoever speaks to any shard of this node has done so at the
-    /// [`crate::Door`], so that its roster knows all who do.
+    /// The features that a member supported when it last connected. Every inbound connection passes the
+    /// [`crate::PeerListener`], so that core's roster knows all connected members.
     pub fn features_of(&self, node: NodeId) -> Option<u64> {
         self.features.borrow().get(&node).copied()
     }
@@ -95,22 +97,22 @@ impl Roster {
         }
     }
 
-    /// Whether a node that can read these features may go on speaking.
+    /// Whether a node with these features may stay connected.
     pub(crate) fn supports_required_features(&self, features_known: u64) -> bool {
         self.me.get().features_needed & !features_known == 0
     }
 
-    /// Takes these members in place of all that were known. Links to and from others, or to old addresses, end.
+    /// Replaces all members. Links to and from other nodes, or to old addresses, are closed.
     pub fn set_members(&self, members: impl IntoIterator<Item = (NodeId, Member)>) {
         *self.members.borrow_mut() = members.into_iter().collect();
     }
 
-    /// A member.
+    /// Looks up a member.
     pub fn member(&self, node: NodeId) -> Option<Member> {
         self.members.borrow().get(&node).cloned()
     }
 
-    /// A member, and the address at which to call it next.
+    /// A member, and the address for the next connection attempt.
     pub(crate) fn route(&self, node: NodeId) -> Option<(Member, SocketAddr)> {
         let member = self.member(node)?;
         let next = self.routes.borrow().get(&node).and_then(|route| route.next);
@@ -119,7 +121,7 @@ impl Roster {
         Some((member, address))
     }
 
-    /// Records that a node answered at an address.
+    /// Records that a node responded at an address.
     pub(crate) fn note_reached(&self, identity: &Identity, address: SocketAddr) {
         if let Some(node) = identity.node.filter(|_| self.is_member(identity)) {
             self.routes.borrow_mut().insert(node, Route { next: Some(address), confirmed: Some(address) });
@@ -137,13 +139,13 @@ impl Roster {
         addresses == [failed] || route.confirmed == Some(failed)
     }
 
-    /// Whether a node belongs to this cluster, with the directory that its number is known with.
+    /// Whether a node belongs to this cluster and has the directory that is registered for its id.
     fn is_member(&self, identity: &Identity) -> bool {
         identity.cluster == self.me().cluster && self.check_member(identity).is_ok()
     }
 
-    /// Who wants the number of a member whose directory he does not have, since the last call. He knows the secret, and has no
-    /// other place: his disk was lost.
+    /// The nodes that have claimed a member's id with another directory since the last call. They know the
+    /// secret and belong to no cluster, so they have lost their disks.
     pub fn take_claims(&self) -> BTreeMap<NodeId, Identity> {
         self.claims.take()
     }
@@ -164,36 +166,37 @@ impl Roster {
         self.secret.as_ref()
     }
 
-    /// Whether an address may be listened on, or called: without a secret only this machine's own.
+    /// Checks that an address may be bound or connected to. Without a secret, only loopback is allowed.
     ///
     /// # Errors
-    /// Says how to get a secret.
+    /// The message explains how to set up a secret.
     pub fn check_address(&self, address: SocketAddr) -> Result<()> {
         if self.secret.is_some() || address.ip().to_canonical().is_loopback() {
             return Ok(());
         }
         let message = format!(
-            "peers at {address} need a secret, because whoever speaks there can vote: put the same secret of 16 bytes or \
-             more into a file on every node and name it, or use a loopback address"
+            "peers at {address} need a secret, because any node that connects can vote; configure a \
+             secret file of at least 16 bytes, the same on every node, or use a loopback address"
         );
         Err(Error::new(Code::InvalidSetting, message))
     }
 
-    /// The member that a node is which has proven to be of this cluster.
+    /// Looks up the member for an authenticated node of this cluster.
     pub(crate) fn check_member(&self, identity: &Identity) -> Result<Member> {
         let Some(node) = identity.node else {
             return Err(not_a_member(
-                "a node without a number may not speak: let it join the cluster first".into(),
+                "a node without an id may not connect; join it to the cluster first".into(),
             ));
         };
         match self.member(node) {
             Some(member) if member.directory == identity.directory => Ok(member),
             Some(member) => Err(not_a_member(format!(
-                "node {node} is known with data directory {}, and this one is {}: start it with its own directory; an empty one \
-                 gets the number when the node has been silent for some seconds",
+                "node {node} is registered with data directory {}, but this one is {}: start it with \
+                 its own directory; an empty directory takes over the id after the node has been \
+                 offline for a few seconds",
                 member.directory, identity.directory
             ))),
-            None => Err(not_a_member(format!("node {node} is no member of this cluster: let it join first"))),
+            None => Err(not_a_member(format!("node {node} is not a member of this cluster; join it first"))),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Nodes that speak with each other over the simulated network, one or two over real sockets. A node here is a door, the
-//! links of one shard, and ears that remember.
+//! The fixtures for link tests, on the simulated network or real sockets. A test node is a peer listener, the
+//! links of one shard, and a handler that records everything.
 
 mod authentication;
 mod faults;
@@ -28,7 +28,7 @@ const RAFT_GROUP: RaftGroupId = RaftGroupId(17);
 const SHARD: ShardId = ShardId(0);
 const LOOPBACK: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 0);
 
-/// A message of a kind by its number on the wire, with payloads of a kind of their own.
+/// A Raft message of the given wire kind, with entries of the given kinds.
 fn message(kind: u8, from: u64, index: u64, entries: &[(u32, Bytes)]) -> Message {
     let mut heads = BytesMut::new();
     [from, u64::MAX, index, 0, 0].into_iter().for_each(|field| heads.put_u64_le(field));
@@ -39,7 +39,7 @@ fn message(kind: u8, from: u64, index: u64, entries: &[(u32, Bytes)]) -> Message
         [5, data.len() as u32, *kind].into_iter().for_each(|field| heads.put_u32_le(field));
     }
     let mut payloads = Bytes::from(entries.iter().map(|(_, data)| &data[..]).collect::<Vec<_>>().concat());
-    Message::decode(&mut &heads[..], &mut payloads).expect("a sound message")
+    Message::decode(&mut &heads[..], &mut payloads).expect("a valid message")
 }
 
 /// Appends one command at `index`.
@@ -57,15 +57,15 @@ fn batch(value_bytes: usize) -> Bytes {
     builder.finish()
 }
 
-/// Remembers what it hears, and answers a request with itself.
+/// Records all traffic, and echoes requests.
 #[derive(Default)]
 struct Recorder {
     requests: RefCell<Vec<Bytes>>,
     responses: RefCell<Vec<Bytes>>,
-    /// Requests wait here once this is wanted.
+    /// Requests are held here while `holds_responses` is set.
     responders: RefCell<Vec<Responder>>,
     holds_responses: Cell<bool>,
-    /// Whether something had left, at each cut.
+    /// The `was_sent` flag of each disconnect.
     was_sent: RefCell<Vec<bool>>,
     messages: RefCell<Vec<(RaftGroupId, Message)>>,
     lost: RefCell<Vec<(RaftGroupId, ReplicaId, bool)>>,
@@ -107,7 +107,7 @@ impl LinkHandler for Recorder {
 }
 
 impl Recorder {
-    /// The places of the appends that came.
+    /// The log indexes of the received appends.
     fn indexes(&self) -> Vec<u64> {
         let received = self.messages.borrow();
         received
@@ -180,7 +180,7 @@ impl<B: IoBackend> Node<B> {
     }
 }
 
-/// So many nodes that know each other.
+/// Starts nodes that know each other as members.
 async fn cluster<B: IoBackend>(backend: &B, nodes: u32) -> Vec<Node<B>> {
     let mut all = Vec::new();
     for node in 1..=nodes {
@@ -194,7 +194,7 @@ fn share_members<B: IoBackend>(nodes: &[Node<B>]) {
     nodes.iter().for_each(|node| node.roster.set_members(nodes.iter().map(Node::as_member)));
 }
 
-/// Waits until it is so; fails after a minute.
+/// Waits for a condition; fails after a minute.
 async fn until<B: IoBackend>(backend: &B, what: &str, done: impl Fn() -> bool) {
     let start = backend.now();
     while !done() {
@@ -205,5 +205,5 @@ async fn until<B: IoBackend>(backend: &B, what: &str, done: impl Fn() -> bool) {
 
 /// Runs on one simulated core.
 fn run<F: Future<Output = ()> + 'static>(seed: u64, main: impl FnOnce(MemBackend) -> F + Send + 'static) {
-    MemMachine::new(MemWorld::new(), seed).run(vec![main]).expect("it ends");
+    MemMachine::new(MemWorld::new(), seed).run(vec![main]).expect("the machine finishes");
 }

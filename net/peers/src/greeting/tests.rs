@@ -1,4 +1,4 @@
-//! Golden bytes of a greeting, and who must do what when two nodes cannot get on.
+//! Tests of the greeting: golden bytes, and the errors for incompatible nodes.
 
 use super::*;
 
@@ -19,7 +19,7 @@ fn link(cluster: u128, node: u32) -> Greeting {
 }
 
 #[test]
-fn a_greeting_has_its_golden_bytes_and_comes_back() {
+fn a_greeting_matches_its_golden_bytes_and_round_trips() {
     let greeting = link(0xc1, 2);
     let mut golden = b"FLMNPEER\x01\0\x01\0\x01\0\x03\0".to_vec();
     golden.extend([0; 16]);
@@ -32,11 +32,11 @@ fn a_greeting_has_its_golden_bytes_and_comes_back() {
     assert_eq!(greeting.bytes(), golden);
     let read = Greeting::read(&golden).expect("whole");
     assert_eq!((read.identity(), read.purpose()), (identity(0xc1, 2), Ok(Purpose::Link(ShardId(3)))));
-    assert_eq!(link(0, 0).identity(), identity(0, 0), "neither a cluster nor a number");
+    assert_eq!(link(0, 0).identity(), identity(0, 0), "no cluster and no node id");
 }
 
 #[test]
-fn a_greeting_says_what_the_cluster_needs_and_what_this_release_can_read() {
+fn a_greeting_carries_required_and_supported_features() {
     let me = Identity { features_needed: 8, features_known: 0x010f, ..identity(1, 1) };
     let greeting = Greeting::new(&me, Purpose::Introduction, [9; 32]);
     assert_eq!(greeting.bytes()[16..32], [8, 0, 0, 0, 0, 0, 0, 0, 0x0f, 1, 0, 0, 0, 0, 0, 0]);
@@ -44,7 +44,7 @@ fn a_greeting_says_what_the_cluster_needs_and_what_this_release_can_read() {
 }
 
 #[test]
-fn what_is_no_greeting_is_known_by_its_first_bytes() {
+fn foreign_protocols_are_recognized_by_their_first_bytes() {
     assert!(
         Greeting::may_begin(b"") && Greeting::may_begin(b"FLMN") && Greeting::may_begin(link(1, 1).bytes())
     );
@@ -53,15 +53,15 @@ fn what_is_no_greeting_is_known_by_its_first_bytes() {
 }
 
 #[test]
-fn both_sides_agree_on_the_newest_version_that_both_speak() {
+fn both_sides_choose_the_newest_common_version() {
     let (old, mut new) = (link(1, 1), link(1, 2));
     (new.version_min, new.version_max) = (1.into(), 7.into());
     assert_eq!((old.negotiate(&new), new.negotiate(&old)), (Ok(1), Ok(1)));
 }
 
-/// What each of both says.
+/// The error that each side reports.
 fn quarrel(one: &Greeting, two: &Greeting) -> [String; 2] {
-    [one.negotiate(two), two.negotiate(one)].map(|said| said.expect_err("they cannot get on").message)
+    [one.negotiate(two), two.negotiate(one)].map(|said| said.expect_err("the nodes are incompatible").message)
 }
 
 #[test]
@@ -78,11 +78,11 @@ fn each_side_says_which_one_to_upgrade() {
     let [at_old, at_new] = quarrel(&old, &new);
     assert!(at_old.contains("0x4: upgrade this node") && at_new.contains("0x4: upgrade the other node"));
     new.features_needed = 0.into();
-    assert_eq!(old.negotiate(&new), Ok(1), "what it can do besides harms nobody");
+    assert_eq!(old.negotiate(&new), Ok(1), "additional supported features are harmless");
 }
 
 #[test]
-fn nodes_of_two_clusters_name_both_and_a_newborn_one_only_introduces_itself() {
+fn a_cluster_mismatch_names_both_ids_and_a_new_node_may_only_introduce_itself() {
     for said in quarrel(&link(0xc1, 1), &link(0xc2, 1)) {
         assert!(said.contains("00000000c1") && said.contains("00000000c2"), "{said}");
     }

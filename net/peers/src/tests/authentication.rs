@@ -1,5 +1,5 @@
-//! Who may not speak, and what it is told: strangers, other secrets, clusters, disks and releases. None of them costs more
-//! than a fixed buffer and a few seconds.
+//! Tests of peer authentication: foreign protocols, and wrong secrets, clusters, disks and releases. Each is
+//! rejected with a reason, and costs at most a fixed buffer and a few seconds.
 
 use super::*;
 use crate::greeting::{Greeting, Purpose};
@@ -12,7 +12,7 @@ async fn refusal(backend: &MemBackend, caller: &Node<MemBackend>, called: &Node<
     let (id, member) = called.as_member();
     let refused =
         handshake::connect(backend, &caller.roster, id, (&member, member.addresses[0]), SHARD).await;
-    let reason = refused.err().expect("it may not speak").message;
+    let reason = refused.err().expect("the connection is rejected").message;
     caller.links.send(id, SHARD, RAFT_GROUP, [heartbeat(1)]);
     backend.sleep(Duration::from_secs(3)).await;
     assert!(called.recorder.messages.borrow().is_empty() && caller.recorder.disconnects.get() > 0);
@@ -20,7 +20,7 @@ async fn refusal(backend: &MemBackend, caller: &Node<MemBackend>, called: &Node<
 }
 
 #[test]
-fn another_secret_cluster_or_disk_is_refused_with_what_to_do() {
+fn a_wrong_secret_cluster_or_disk_is_rejected_with_a_remedy() {
     run(1, |backend| async move {
         let called = Node::start(&backend, identity(1), secret("shared")).await;
         let foreign = Identity { cluster: Some(Uuid::from_u128(0xc2)), ..identity(2) };
@@ -31,7 +31,7 @@ fn another_secret_cluster_or_disk_is_refused_with_what_to_do() {
             (identity(2), None, "another secret"),
             (foreign, secret("shared"), "belongs to cluster 00000000-0000-0000-0000-0000000000c1"),
             (wiped, secret("shared"), "0000000000ee: start it with its own directory"),
-            (identity(3), secret("shared"), "node 3 is no member"),
+            (identity(3), secret("shared"), "node 3 is not a member"),
             (newborn, secret("shared"), "no cluster yet"),
         ] {
             let caller = Node::start(&backend, me, secret).await;
@@ -49,7 +49,7 @@ fn another_secret_cluster_or_disk_is_refused_with_what_to_do() {
 }
 
 #[test]
-fn a_node_that_answers_at_anothers_address_is_not_spoken_to() {
+fn a_node_at_another_members_address_is_rejected() {
     run(2, |backend| async move {
         let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
@@ -71,7 +71,7 @@ fn a_node_that_answers_at_anothers_address_is_not_spoken_to() {
 }
 
 #[test]
-fn a_release_that_is_too_new_or_too_old_hears_whom_to_upgrade() {
+fn a_version_mismatch_says_which_node_to_upgrade() {
     run(3, |backend| async move {
         let node = Node::start(&backend, identity(1), None).await;
         node.roster.set_members([node.as_member()]);
@@ -94,7 +94,7 @@ fn a_release_that_is_too_new_or_too_old_hears_whom_to_upgrade() {
 }
 
 #[test]
-fn a_member_whose_release_lacks_what_the_cluster_takes_on_is_cut_off_both_ways_and_hears_why() {
+fn a_member_that_lacks_a_required_feature_is_disconnected_with_a_reason() {
     run(9, |backend| async move {
         let old =
             Node::start(&backend, Identity { features_known: 0, ..identity(1) }, secret("shared")).await;
@@ -104,12 +104,12 @@ fn a_member_whose_release_lacks_what_the_cluster_takes_on_is_cut_off_both_ways_a
         let [old, new] = &nodes;
         assert_eq!(new.roster.features_of(old.id), None);
         old.send(new, [heartbeat(1)]);
-        until(&backend, "the new one knows whom it hears", || new.roster.features_of(old.id) == Some(0))
+        until(&backend, "the new node knows the old one's features", || new.roster.features_of(old.id) == Some(0))
             .await;
         new.send(old, [heartbeat(1)]);
-        until(&backend, "the old one knows who called", || old.roster.features_of(new.id) == Some(15)).await;
+        until(&backend, "the old node knows the new one's features", || old.roster.features_of(new.id) == Some(15)).await;
         backend.sleep(Duration::from_secs(1)).await;
-        assert_eq!((old.recorder.disconnects.get(), new.recorder.disconnects.get()), (0, 0), "they get on");
+        assert_eq!((old.recorder.disconnects.get(), new.recorder.disconnects.get()), (0, 0), "they are compatible");
         new.roster.require_features(8);
         until(&backend, "both links end", || {
             old.recorder.disconnects.get() > 0 && new.recorder.disconnects.get() > 0
@@ -128,7 +128,7 @@ async fn hears_the_end(backend: &MemBackend, stream: &<MemBackend as IoBackend>:
 }
 
 #[test]
-fn a_stranger_is_shown_out_at_its_first_wrong_byte_and_a_silent_one_in_time() {
+fn a_foreign_protocol_is_closed_at_its_first_wrong_byte_and_a_silent_client_times_out() {
     run(4, |backend| async move {
         let node = Node::start(&backend, identity(1), None).await;
         let start = backend.now();
@@ -149,7 +149,7 @@ fn a_stranger_is_shown_out_at_its_first_wrong_byte_and_a_silent_one_in_time() {
 }
 
 #[test]
-fn strangers_are_few_and_members_get_in_when_they_are_gone() {
+fn unauthenticated_connections_are_limited_and_members_connect_once_they_time_out() {
     run(5, |backend| async move {
         let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
@@ -174,7 +174,7 @@ fn strangers_are_few_and_members_get_in_when_they_are_gone() {
 }
 
 #[test]
-fn nodes_introduce_themselves_before_there_is_a_cluster_but_only_to_who_knows_the_secret() {
+fn introductions_need_no_cluster_but_need_the_secret() {
     run(6, |backend| async move {
         let newborn = Identity { cluster: None, node: None, ..identity(2) };
         let called = Node::start(&backend, newborn, secret("shared")).await;
@@ -183,19 +183,19 @@ fn nodes_introduce_themselves_before_there_is_a_cluster_but_only_to_who_knows_th
             introduce(&backend, &roster, called.listener.address()).await
         };
         assert_eq!(ask("shared").await, Ok(newborn));
-        assert!(ask("other").await.expect_err("a stranger").message.contains("another secret"));
+        assert!(ask("other").await.expect_err("a wrong secret").message.contains("another secret"));
         called.roster.set_me(identity(2));
-        assert_eq!(ask("shared").await, Ok(identity(2)), "a start over a wiped disk learns its cluster");
+        assert_eq!(ask("shared").await, Ok(identity(2)), "a node with a wiped disk learns its cluster");
         called.close();
-        let said = ask("shared").await.expect_err("nobody is there").message;
+        let said = ask("shared").await.expect_err("the listener is closed").message;
         assert!(said.contains(&called.listener.address().to_string()), "{said}");
     });
 }
 
 #[test]
-fn without_a_secret_only_this_machine_is_listened_on_or_called() {
+fn without_a_secret_only_loopback_is_allowed() {
     run(7, |backend| async move {
-        // A node that would answer, were it asked.
+        // A node that would respond if it were contacted.
         let elsewhere = SocketAddr::from(([10, 0, 0, 1], 7000));
         let guarded = Rc::new(Roster::new(identity(2), secret("shared")));
         let listener =
@@ -217,7 +217,7 @@ fn without_a_secret_only_this_machine_is_listened_on_or_called() {
 }
 
 #[test]
-fn a_member_that_sends_what_is_no_frame_is_cut_off_and_not_heard() {
+fn a_member_that_sends_an_invalid_frame_is_disconnected() {
     run(8, |backend| async move {
         let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };

@@ -1,5 +1,5 @@
-//! Links on a bad network: resets within a frame, cuts one way and both, a node that takes nothing. Messages come in order
-//! or not at all, memory stays bounded, and every link comes back by itself.
+//! Tests of links on a faulty network: resets within a frame, one-way and two-way partitions, and a node that
+//! stops reading. Messages arrive in order or not at all, memory stays bounded, and every link reconnects.
 
 use super::*;
 use flumen_io::mem::{Faults, NetFaults, Rate};
@@ -7,7 +7,7 @@ use flumen_model::node::limits::PEER_QUEUE_BYTES_MAX;
 
 const ALWAYS: Rate = Rate { per_million: 1_000_000, max: None };
 
-/// Only connections to this node's port are hit.
+/// Injects faults only into connections to this node's port.
 fn inject_faults(backend: &MemBackend, to: &Node<MemBackend>, set: impl FnOnce(&mut NetFaults)) {
     let mut faults = Faults::default();
     (faults.net.hit_per_million, faults.net.ports) = (1_000_000, vec![to.listener.address().port()]);
@@ -43,7 +43,7 @@ fn after_resets_within_frames_messages_come_in_order_or_are_lost() {
             assert!(received.is_sorted_by(|one, next| one < next), "each once, in order");
             assert!(
                 one.recorder.disconnects.get() > 0 && (received.len() as u64) < sent,
-                "some were lost, and it was told"
+                "some were lost, and the loss was reported"
             );
             for (_, message) in two.recorder.messages.borrow().iter() {
                 let entry = message.entries().next().expect("one");
@@ -53,13 +53,13 @@ fn after_resets_within_frames_messages_come_in_order_or_are_lost() {
     }
 }
 
-/// Cuts the link, waits until it is noticed, heals, and waits until it speaks again.
+/// Partitions the link, waits until that is detected, heals it, and waits until messages flow again.
 fn cut_and_heal(seed: u64, set: impl Fn(&mut NetFaults) + Send + 'static) {
     run(seed, |backend| async move {
         let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
         one.send(two, [heartbeat(1)]);
-        until(&backend, "they speak", || two.recorder.messages.borrow().len() == 1).await;
+        until(&backend, "messages flow", || two.recorder.messages.borrow().len() == 1).await;
         inject_faults(&backend, two, set);
         let start = backend.now();
         until(&backend, "silence is noticed", || {
@@ -68,11 +68,11 @@ fn cut_and_heal(seed: u64, set: impl Fn(&mut NetFaults) + Send + 'static) {
         })
         .await;
         assert!(backend.now().since(start) < Duration::from_secs(6), "{:?}", backend.now().since(start));
-        // However long it takes, a node that is back is not waited for.
+        // However long the outage, the link reconnects promptly.
         backend.sleep(Duration::from_secs(600)).await;
         heal(&backend);
         let (start, before) = (backend.now(), two.recorder.messages.borrow().len());
-        until(&backend, "it speaks again", || {
+        until(&backend, "messages flow again", || {
             one.send(two, [heartbeat(3)]);
             two.recorder.messages.borrow()[before..].iter().any(|(_, message)| message.from() == ReplicaId(3))
         })
@@ -82,7 +82,7 @@ fn cut_and_heal(seed: u64, set: impl Fn(&mut NetFaults) + Send + 'static) {
 }
 
 #[test]
-fn a_cut_of_one_way_is_noticed_and_heals() {
+fn a_one_way_partition_is_detected_and_heals() {
     (0..10).for_each(|seed| cut_and_heal(seed, |net| net.one_way_cut = ALWAYS));
 }
 
@@ -92,7 +92,7 @@ fn a_black_hole_is_noticed_and_heals() {
 }
 
 #[test]
-fn refused_and_lost_connects_are_tried_again_for_ever() {
+fn refused_and_lost_connects_are_retried_forever() {
     (0..10).for_each(|seed| {
         cut_and_heal(seed, |net| {
             (net.reset, net.refused_connect) = (ALWAYS, Rate::per_million(500_000));
@@ -102,17 +102,17 @@ fn refused_and_lost_connects_are_tried_again_for_ever() {
 }
 
 #[test]
-fn a_node_that_takes_nothing_costs_a_bounded_queue_and_nobody_else_waits() {
+fn a_node_that_stops_reading_costs_a_bounded_queue_and_blocks_no_other_link() {
     run(6, |backend| async move {
         let nodes = cluster(&backend, 3).await;
         let [one, stuck, good] = &nodes[..] else { panic!("three") };
         [stuck, good].into_iter().for_each(|node| one.send(node, [heartbeat(1)]));
-        until(&backend, "they speak", || {
+        until(&backend, "messages flow", || {
             !stuck.recorder.messages.borrow().is_empty() && !good.recorder.messages.borrow().is_empty()
         })
         .await;
         inject_faults(&backend, stuck, |net| net.black_hole = ALWAYS);
-        // Each piece is kept here too, so that whoever else holds it shows.
+        // The test keeps a reference to each payload, to see whether the link still holds it.
         let mut pieces = Vec::new();
         for index in 1..=200 {
             let message = append(index, Bytes::from(vec![0; 1 << 20]));
@@ -124,11 +124,11 @@ fn a_node_that_takes_nothing_costs_a_bounded_queue_and_nobody_else_waits() {
             let held = pieces.iter().filter(|piece| !piece.is_unique()).count();
             assert!(held << 20 <= PEER_QUEUE_BYTES_MAX + (2 << 20), "{held} MiB wait");
         }
-        assert_eq!(good.recorder.messages.borrow().len(), 201, "others are spoken to all the time");
+        assert_eq!(good.recorder.messages.borrow().len(), 201, "the other link keeps working");
         assert!(
             one.recorder.lost.borrow().contains(&(RAFT_GROUP, ReplicaId(u64::MAX), false)),
-            "what is lost is told"
+            "dropped messages are reported"
         );
-        until(&backend, "the queue is given up", || pieces.iter().all(Bytes::is_unique)).await;
+        until(&backend, "the queue is freed", || pieces.iter().all(Bytes::is_unique)).await;
     });
 }

@@ -1,5 +1,5 @@
-//! What nodes of the first release with clusters send, by its bytes: today's nodes have to understand them, and to say the same
-//! to them, as long as no feature is on that they lack.
+//! Golden bytes from the first release with clusters. Current nodes must parse them, and send the same bytes
+//! while no newer feature is enabled.
 
 use super::*;
 use crate::frame::{self, FrameBuilder, Next};
@@ -52,7 +52,7 @@ fn its_greeting_is_understood_until_the_cluster_needs_more() {
 }
 
 #[test]
-fn its_messages_are_read_and_said_again_as_they_were() {
+fn its_messages_round_trip_unchanged() {
     let sent = bytes(FRAME);
     let Ok(Next::Complete(received)) = frame::next(&mut BytesMut::from(&sent[..])) else { panic!("a frame") };
     let (mut again, mut heard) = (FrameBuilder::new(Vec::new()), 0);

@@ -1,4 +1,4 @@
-//! Golden bytes of frames, what shares one, and what is refused.
+//! Tests of frames: golden bytes, batching of messages, and invalid input.
 
 use super::*;
 use crate::frame::{self, FrameBuilder, Next};
@@ -26,7 +26,7 @@ fn frame_of(messages: &[Message]) -> Vec<u8> {
     joined(&frame.finish())
 }
 
-/// Puts the checksum right after a change.
+/// Recomputes the checksum after a change.
 fn mended(mut bytes: Vec<u8>) -> Vec<u8> {
     let crc = crc32c::crc32c(&bytes[8..]);
     bytes[4..8].copy_from_slice(&crc.to_le_bytes());
@@ -36,7 +36,7 @@ fn mended(mut bytes: Vec<u8>) -> Vec<u8> {
 #[test]
 fn a_frame_has_its_golden_bytes() {
     let bytes = frame_of(&[heartbeat(3), append(7, Bytes::from_static(b"do"))]);
-    // Length, checksum, kind, messages, bytes of the heads.
+    // Length, checksum, kind, message count, size of the message headers.
     let header = [&[158, 0, 0, 0][..], &bytes[4..8], &[1, 0, 2, 0, 140, 0, 0, 0]].concat();
     assert_eq!(bytes[..16], header);
     assert_eq!(u32::from_le_bytes(bytes[4..8].try_into().expect("four bytes")), crc32c::crc32c(&bytes[8..]));
@@ -44,13 +44,13 @@ fn a_frame_has_its_golden_bytes() {
         (&bytes[16..24], &bytes[80..88]),
         (&RAFT_GROUP.0.to_le_bytes()[..], &RAFT_GROUP.0.to_le_bytes()[..])
     );
-    assert_eq!(&bytes[156..], b"do", "payloads are behind all heads");
+    assert_eq!(&bytes[156..], b"do", "payloads follow all message headers");
     assert_eq!(frame::keepalive()[..4], [16, 0, 0, 0]);
     assert_eq!(frame::keepalive()[8..], [2, 0, 0, 0, 0, 0, 0, 0]);
 }
 
 #[test]
-fn payloads_leave_shared_and_only_small_ones_are_copied_when_they_come() {
+fn payloads_are_sent_shared_and_only_small_ones_are_copied_on_receipt() {
     let (small, large) = (Bytes::from(vec![1; 100]), Bytes::from(vec![2; 100_000]));
     let [small, large] = [append(1, small), append(2, large)];
     let mut frame = FrameBuilder::new(Vec::new());
@@ -65,11 +65,11 @@ fn payloads_leave_shared_and_only_small_ones_are_copied_when_they_come() {
     let hear =
         |_, message: Message| inside.extend(message.payloads().map(|data| buffer.contains(&data.as_ptr())));
     frame.read(hear).expect("sound");
-    assert_eq!(inside, [false, true], "a hundred bytes must not keep a hundred thousand");
+    assert_eq!(inside, [false, true], "a small payload must not pin a large buffer");
 }
 
 #[test]
-fn heartbeats_of_all_groups_share_a_frame_and_stand_before_records() {
+fn heartbeats_of_all_raft_groups_share_a_frame_and_precede_records() {
     let mut outgoing = Outgoing::default();
     for index in 1..=5 {
         assert!(outgoing.push(RAFT_GROUP, append(index, Bytes::from(vec![0; 100_000]))).is_none());
@@ -90,7 +90,7 @@ fn heartbeats_of_all_groups_share_a_frame_and_stand_before_records() {
 }
 
 #[test]
-fn heartbeats_without_end_do_not_keep_records_waiting() {
+fn a_flood_of_heartbeats_does_not_starve_records() {
     let mut outgoing = Outgoing::default();
     assert!(outgoing.push(RAFT_GROUP, append(1, Bytes::from_static(b"do"))).is_none());
     (0..20_000).for_each(|_| assert!(outgoing.push(RAFT_GROUP, heartbeat(1)).is_none()));
@@ -99,7 +99,7 @@ fn heartbeats_without_end_do_not_keep_records_waiting() {
 }
 
 #[test]
-fn a_queue_takes_the_largest_batch_and_is_bounded_for_either_sort() {
+fn the_queues_accept_the_largest_batch_and_are_bounded() {
     let mut outgoing = Outgoing::default();
     let largest = Bytes::from(vec![0; flumen_model::node::limits::BATCH_BYTES_HARD_MAX]);
     assert!(outgoing.push(RAFT_GROUP, append(1, largest)).is_none());
@@ -115,18 +115,18 @@ fn a_queue_takes_the_largest_batch_and_is_bounded_for_either_sort() {
     let taken = (0..100).take_while(|_| outgoing.push(RAFT_GROUP, piece.clone()).is_none()).count();
     assert_eq!(taken, (PEER_QUEUE_BYTES_MAX >> 20) - 1, "then it is full");
     let signs = (0..).take_while(|_| outgoing.push(RAFT_GROUP, heartbeat(1)).is_none()).count();
-    assert_eq!(signs, PEER_QUEUE_MESSAGES_MAX, "records leave heartbeats their room");
+    assert_eq!(signs, PEER_QUEUE_MESSAGES_MAX, "records do not use the capacity for heartbeats");
 }
 
 #[test]
-fn what_no_node_sends_is_refused_with_a_reason() {
+fn invalid_frames_are_rejected_with_a_reason() {
     let sound = frame_of(&[heartbeat(3), append(7, Bytes::from_static(b"do"))]);
     let changed = |at: usize, byte: u8| {
         let mut bytes = sound.clone();
         bytes[at] = byte;
         bytes
     };
-    let reason = |bytes: &[u8]| read(bytes).expect_err("it is not sound").message;
+    let reason = |bytes: &[u8]| read(bytes).expect_err("the frame is invalid").message;
     assert!(reason(&changed(157, b'!')).contains("damaged"));
     for (at, byte, why) in [
         (8, 9, "upgrade"),
@@ -140,7 +140,7 @@ fn what_no_node_sends_is_refused_with_a_reason() {
         assert!(said.contains(why), "{byte} at {at}: {said}");
     }
     let mut endless = BytesMut::from(&[0xff; 16][..]);
-    assert!(frame::next(&mut endless).is_err(), "a length is refused before anybody makes room for it");
+    assert!(frame::next(&mut endless).is_err(), "an oversized length is rejected before any allocation");
     assert!(frame::next(&mut BytesMut::from(&[3, 0, 0, 0].repeat(4)[..])).is_err());
 }
 

@@ -1,4 +1,5 @@
-//! Links on a good network: order, both ways, other cores, old members, the end.
+//! Tests of links on a healthy network: ordering, both directions, other cores, replaced members, and
+//! shutdown.
 
 use super::*;
 use flumen_io::{Receiver, Sender};
@@ -6,7 +7,7 @@ use flumen_model::node::limits::PEER_KEEPALIVE_MS;
 use std::pin::Pin;
 
 #[test]
-fn messages_arrive_whole_in_their_order_and_with_their_groups() {
+fn messages_arrive_intact_and_in_order_with_their_raft_groups() {
     run(1, |backend| async move {
         let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
@@ -18,7 +19,7 @@ fn messages_arrive_whole_in_their_order_and_with_their_groups() {
             }
         }
         two.send(one, [heartbeat(9)]);
-        until(&backend, "all are heard", || {
+        until(&backend, "all messages arrive", || {
             two.recorder.indexes().len() == 300 && !one.recorder.messages.borrow().is_empty()
         })
         .await;
@@ -33,7 +34,7 @@ fn messages_arrive_whole_in_their_order_and_with_their_groups() {
 }
 
 #[test]
-fn a_quiet_link_lives_and_one_that_nobody_needs_ends() {
+fn a_quiet_link_stays_open_and_an_idle_one_closes() {
     run(2, |backend| async move {
         let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
@@ -44,7 +45,7 @@ fn a_quiet_link_lives_and_one_that_nobody_needs_ends() {
         }
         assert!(Rc::strong_count(&two.links) > 2, "a connection is served");
         backend.sleep(Duration::from_secs(100)).await;
-        assert_eq!(Rc::strong_count(&two.links), 2, "the door's, and this one");
+        assert_eq!(Rc::strong_count(&two.links), 2, "the listener's reference and this one");
         one.send(two, [heartbeat(6)]);
         until(&backend, "it is opened again", || two.recorder.messages.borrow().len() == 6).await;
         assert_eq!(one.recorder.disconnects.get(), 0, "none of it is a fault");
@@ -56,7 +57,7 @@ fn a_quiet_link_lives_and_one_that_nobody_needs_ends() {
 }
 
 #[test]
-fn the_end_of_a_process_is_told_at_once_and_not_of_one_that_still_speaks() {
+fn a_process_exit_is_reported_at_once_but_not_while_the_node_has_a_connection() {
     run(4, |backend| async move {
         let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
@@ -64,14 +65,14 @@ fn the_end_of_a_process_is_told_at_once_and_not_of_one_that_still_speaks() {
             let received = |node: &Node<_>| node.recorder.messages.borrow().len();
             let before = (received(one), received(two));
             while received(one) == before.0 || received(two) == before.1 {
-                // A link that rests takes nothing.
+                // A link drops messages during backoff.
                 one.send(two, [heartbeat(1)]);
                 two.send(one, [heartbeat(1)]);
                 backend.sleep(Duration::from_millis(20)).await;
             }
         };
         speak().await;
-        // As a firewall that begins to refuse connections to a node that lives.
+        // Like a firewall that starts to refuse connections to a live node.
         let (id, member) = two.as_member();
         let refused = SocketAddr::new(member.addresses[0].ip(), 1);
         one.roster.set_members([(id, Member { addresses: vec![refused], ..member })]);
@@ -79,13 +80,13 @@ fn the_end_of_a_process_is_told_at_once_and_not_of_one_that_still_speaks() {
         assert!(one.recorder.ended.borrow().is_empty(), "its own connection is still there");
         share_members(&nodes);
         speak().await;
-        // Only a link that has held for a while is tried again at once.
+        // Only a link that was stable for a while reconnects immediately.
         backend.sleep(Duration::from_secs(2)).await;
         let began = backend.now();
         two.close();
-        until(&backend, "the end is told", || *one.recorder.ended.borrow() == [id]).await;
+        until(&backend, "the exit is reported", || *one.recorder.ended.borrow() == [id]).await;
         let took = backend.now().since(began);
-        // A node that closes in order ends what it hears with the next sign of life.
+        // After a clean shutdown, a node closes its inbound connections at the next keepalive.
         assert!(took < Duration::from_millis(PEER_KEEPALIVE_MS + 100), "{took:?}");
     });
 }
@@ -111,7 +112,7 @@ fn a_link_tries_every_address_and_only_a_refusal_at_the_working_one_means_that_t
 }
 
 #[test]
-fn a_connection_goes_to_the_core_of_the_shard_that_it_wants() {
+fn a_connection_goes_to_the_core_of_its_target_shard() {
     let mut machine = MemMachine::new(MemWorld::new(), 3);
     let (to_core, from_listener) = machine.channel(8);
     let (done, wait) = machine.channel::<()>(1);
@@ -149,8 +150,8 @@ fn a_connection_goes_to_the_core_of_the_shard_that_it_wants() {
             let handoff: crate::Handoff<_> = from_listener.recv().await.expect("a connection");
             assert_eq!(handoff.shard, ShardId(1));
             links.serve(handoff);
-            until(&backend, "it is heard there", || ears.indexes() == [1]).await;
-            done.send(()).await.expect("the door waits");
+            until(&backend, "the message arrives on that core", || ears.indexes() == [1]).await;
+            done.send(()).await.expect("the listener's core is waiting");
         })
     };
     type Main = Box<dyn FnOnce(MemBackend) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
@@ -158,13 +159,13 @@ fn a_connection_goes_to_the_core_of_the_shard_that_it_wants() {
 }
 
 #[test]
-fn a_member_that_is_replaced_is_neither_heard_nor_spoken_to() {
+fn a_replaced_member_is_disconnected_in_both_directions() {
     run(4, |backend| async move {
         let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
         one.send(two, [heartbeat(1)]);
-        until(&backend, "they speak", || two.recorder.messages.borrow().len() == 1).await;
-        // The disk of node 1 is lost, and the cluster has given its number to another.
+        until(&backend, "messages flow", || two.recorder.messages.borrow().len() == 1).await;
+        // Node 1 has lost its disk, and the cluster has assigned its id to another directory.
         let (id, member) = one.as_member();
         two.roster
             .set_members([(id, Member { directory: Uuid::from_u128(0xdd), ..member }), two.as_member()]);
@@ -180,13 +181,13 @@ fn a_member_that_is_replaced_is_neither_heard_nor_spoken_to() {
 }
 
 #[test]
-fn links_that_are_closed_end_both_ways_and_stay_silent() {
+fn closed_links_flush_their_queue_and_send_nothing_more() {
     run(5, |backend| async move {
         let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
         one.send(two, [heartbeat(1)]);
-        until(&backend, "they speak", || two.recorder.messages.borrow().len() == 1).await;
-        // A leader that goes hands over first.
+        until(&backend, "messages flow", || two.recorder.messages.borrow().len() == 1).await;
+        // A leader that shuts down transfers leadership first, so its last messages must arrive.
         (1..=40).for_each(|index| one.send(two, [append(index, Bytes::from(vec![0; 100_000]))]));
         one.close();
         one.send(two, [heartbeat(1)]);
@@ -197,6 +198,6 @@ fn links_that_are_closed_end_both_ways_and_stay_silent() {
             (41, 0),
             "and nothing behind it"
         );
-        assert_eq!(Rc::strong_count(&one.links), 2, "the door's, and this one: no task is left");
+        assert_eq!(Rc::strong_count(&one.links), 2, "the listener's reference and this one: no task is left");
     });
 }

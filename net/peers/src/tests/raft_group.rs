@@ -1,4 +1,5 @@
-//! Three drivers of one group that know each other only over links: they elect, commit, and agree again after every fault.
+//! A test of three Raft drivers connected only by links: they elect a leader, commit, and converge after
+//! every fault.
 
 use super::*;
 use flumen_io::mem::{Faults, Rate};
@@ -122,7 +123,7 @@ fn three_nodes_elect_commit_and_agree_after_resets_and_cuts() {
             let leaders = nodes.iter().filter(|(replica, ..)| replica.driver.borrow().is_leader());
             let answering: Vec<_> =
                 leaders.map(|(replica, ..)| replica.driver.borrow().responsive().count()).collect();
-            assert_eq!(answering, [3], "one leader, and all answer");
+            assert_eq!(answering, [3], "there is one leader, and all replicas respond");
         });
     }
 }

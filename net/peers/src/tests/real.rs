@@ -1,11 +1,11 @@
-//! The same links over the kernel's own sockets.
+//! A test of links over real loopback sockets.
 
 use super::*;
 use flumen_io::executor::{CoreBackend, CoreConfig, DsyncMethod, cpus_allowed};
 use flumen_io::plain_backend::PlainMachine;
 
 #[test]
-fn two_nodes_speak_over_loopback_and_a_node_that_went_is_found_again() {
+fn two_nodes_connect_over_loopback_and_reconnect_after_a_restart() {
     let cpus = cpus_allowed().expect("some");
     let config = CoreConfig { cpus, spin: Duration::ZERO, dsync: DsyncMethod::ODsync, read_only: false };
     let main = |backend: CoreBackend| async move {
@@ -13,7 +13,7 @@ fn two_nodes_speak_over_loopback_and_a_node_that_went_is_found_again() {
         let data = batch(3 << 20);
         let message = message(1, 1, 0, &[(1, data.clone())]);
         nodes[0].send(&nodes[1], [message.clone(), heartbeat(1)]);
-        until(&backend, "both are heard", || nodes[1].recorder.messages.borrow().len() == 2).await;
+        until(&backend, "both messages arrive", || nodes[1].recorder.messages.borrow().len() == 2).await;
         assert!(nodes[1].recorder.messages.borrow().iter().any(|(_, received)| *received == message));
 
         nodes[1].close();

@@ -1,4 +1,4 @@
-//! Requests and their answers: in order, bounded, and never lost without a word.
+//! Tests of RPC over links: ordered, bounded, and never lost silently.
 
 use super::*;
 use crate::outgoing::Outgoing;
@@ -21,7 +21,7 @@ fn numbers(requests: &RefCell<Vec<Bytes>>) -> Vec<u64> {
 }
 
 #[test]
-fn requests_come_in_their_order_and_answers_of_any_size_go_back() {
+fn requests_arrive_in_order_and_responses_of_any_size_return() {
     run(1, |backend| async move {
         let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
@@ -39,7 +39,7 @@ fn requests_come_in_their_order_and_answers_of_any_size_go_back() {
 }
 
 #[test]
-fn each_request_is_answered_or_its_asker_hears_that_the_link_broke() {
+fn each_request_gets_a_response_or_a_disconnect() {
     for seed in 0..20 {
         run(seed, |backend| async move {
             let nodes = cluster(&backend, 2).await;
@@ -62,7 +62,7 @@ fn each_request_is_answered_or_its_asker_hears_that_the_link_broke() {
                 }
                 seen = (answered.len(), one.recorder.disconnects.get());
             }
-            until(&backend, "nobody waits any more", || {
+            until(&backend, "no request is pending", || {
                 let answered = numbers(&one.recorder.responses);
                 open.iter().all(|number| answered.contains(number))
             })
@@ -77,7 +77,7 @@ fn each_request_is_answered_or_its_asker_hears_that_the_link_broke() {
 }
 
 #[test]
-fn a_node_that_is_not_there_is_told_from_one_that_went_away() {
+fn a_failed_connect_is_distinguished_from_a_broken_connection() {
     run(3, |backend| async move {
         let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
@@ -85,8 +85,8 @@ fn a_node_that_is_not_there_is_told_from_one_that_went_away() {
         one.request(two, "a").unwrap();
         until(&backend, "it is there", || two.recorder.requests.borrow().len() == 1).await;
         two.close();
-        until(&backend, "it went away", || one.recorder.disconnects.get() == 1).await;
-        assert_eq!(one.request(two, "b").unwrap_err().code, Code::NotReady, "for a moment nobody tries");
+        until(&backend, "the connection broke", || one.recorder.disconnects.get() == 1).await;
+        assert_eq!(one.request(two, "b").unwrap_err().code, Code::NotReady, "requests fail during backoff");
         until(&backend, "a new try", || one.request(two, "c").is_ok()).await;
         until(&backend, "it fails", || one.recorder.disconnects.get() == 2).await;
         assert_eq!(*one.recorder.was_sent.borrow(), [true, false]);
@@ -94,7 +94,7 @@ fn a_node_that_is_not_there_is_told_from_one_that_went_away() {
 }
 
 #[test]
-fn whoever_asks_for_more_than_there_is_room_for_waits_and_is_refused_in_the_end() {
+fn excess_requests_get_backpressure_and_are_finally_rejected() {
     run(4, |backend| async move {
         let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
