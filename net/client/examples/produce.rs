@@ -21,7 +21,7 @@ async fn main() -> Result<()> {
     let producer = client.producer(settings)?;
     let mut deliveries = Vec::new();
     for line in std::io::stdin().lines().map_while(std::io::Result::ok) {
-        // Waits while too much is under way.
+        // Waits while the buffer is full.
         producer.ready().await?;
         deliveries.push(producer.send(NewRecord::to(&topic[..]).value(line)));
     }

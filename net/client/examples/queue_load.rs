@@ -1,8 +1,10 @@
-//! The native load of `bench/peers/queues`; each verb prints its figures as JSON.
+//! The native-protocol load generator for `bench/peers/queues`. Each subcommand prints its results as JSON.
 //!
-//! - `queue_load ADDR settle QUEUE WORKERS TAKE SECONDS`: a producer and workers at once, as `bench/peers/workers` does it.
-//! - `queue_load ADDR latency QUEUE SECONDS`: one record at a time, by turns to a waiting worker and to a subscriber.
-//! - `queue_load ADDR idle NAME COUNT`: makes queues, and has one record of each done.
+//! - `queue_load ADDR settle QUEUE WORKERS TAKE SECONDS`: a producer and workers concurrently, like
+//!   `bench/peers/workers`.
+//! - `queue_load ADDR latency QUEUE SECONDS`: one record at a time, alternately to a waiting worker and to a
+//!   subscriber.
+//! - `queue_load ADDR idle NAME COUNT`: creates queues and processes one record in each.
 #![allow(clippy::print_stdout)]
 
 use bytes::Bytes;
@@ -21,7 +23,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 const VALUE: [u8; 256] = [7; 256];
-/// Records that are produced and not settled, at most.
+/// The maximum number of records that are produced and not yet acknowledged.
 const OPEN_MAX: usize = 10_000;
 /// The default of Kafka's Java client.
 const BATCH_BYTES: usize = 16 * 1024;
@@ -81,7 +83,7 @@ async fn work(mut worker: Worker, room: Arc<Semaphore>, settled: Arc<AtomicUsize
     }
 }
 
-/// A new topic of one partition, with a connection to write and one to read.
+/// A new single-partition topic, with one connection for writing and one for reading.
 struct Lane {
     group: RaftGroupId,
     batch: Bytes,
@@ -110,7 +112,7 @@ impl Lane {
         })
     }
 
-    /// How long a record takes until it is acked, and the reader has it if one waits.
+    /// The latency until a record is acked and, if a reader waits, delivered.
     fn produce(&mut self, is_awaited: bool) -> Result<Duration> {
         let began = Instant::now();
         self.writer.send_batch(self.group, Acks::Quorum, &self.batch)?;
@@ -121,7 +123,7 @@ impl Lane {
         Ok(began.elapsed())
     }
 
-    /// How long a record takes to a worker that waits, and how long its accept.
+    /// The latency of a record's delivery to a waiting worker, and of its acknowledgement.
     fn work(&mut self) -> Result<[Duration; 2]> {
         let (group, worker, first) = (self.group, 1, self.next);
         self.reader.send(&TakeRequest {

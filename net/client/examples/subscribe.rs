@@ -1,5 +1,5 @@
-//! Prints a topic's records as they come: `subscribe 127.0.0.1:9644 my-topic my-name`. With a name, it goes on where it
-//! was the last time.
+//! Prints a topic's records as they arrive: `subscribe 127.0.0.1:9644 my-topic my-name`. With a name, it
+//! resumes at its committed offsets.
 #![allow(clippy::print_stdout)]
 
 use flumen_client::model::Result;

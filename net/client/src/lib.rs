@@ -1,23 +1,31 @@
-//! The native client: producer, subscriber and admin, on tokio or blocking, over one [`core`] that knows neither. The
-//! core never reads a clock or a socket; only the faces do.
+//! The client for Flumen's native protocol: producer, subscriber, queue worker and admin client. The async
+//! and the blocking API
+//! share one sans-I/O [`core`], which never reads a clock or a socket.
 //!
-//! - On tokio: [`Client`], [`Producer`], [`Subscriber`], [`Admin`].
-//! - Blocking, for threads that count microseconds: [`blocking::Client`] and its kin, and [`blocking::RawConnection`]
-//!   for those who do everything themselves.
+//! - Async, on tokio: [`Client`], [`Producer`], [`Subscriber`], [`Worker`], [`Admin`].
+//! - Blocking, for the lowest latency: [`blocking::Client`] and the types that it creates.
+//!   [`blocking::RawConnection`] is for callers
+//!   that do their own routing and retries.
 //!
-//! What a producer promises with idempotence, which is on unless turned off: every record that was acked is in the log
-//! once, at the offset that the ack named, in the order of the calls within its partition, whatever connections and
-//! nodes did meanwhile. A record that fails with `Timeout` may be in the log or not; any other error says that it is not,
-//! unless it was sent before over a connection that was lost.
+//! **Producer guarantees**, with idempotence (the default): every acked record is in the log exactly once, at
+//! the offset in its ack,
+//! and in call order within its partition, across connection and node failures. A record that fails with
+//! `Timeout` may or may not be
+//! in the log. Any other error means that it is not, unless it was sent earlier over a connection that was
+//! lost.
 //!
-//! **Flush before you end.** A record is safe once its delivery has said so. Await each one, or [`Producer::flush`]: what is on its
-//! way when the producer is dropped, or the process ends, may be lost.
+//! **Flush before exiting.** A record is durable once its [`Delivery`] has resolved. Await each one, or call
+//! [`Producer::flush`]:
+//! records that are unacknowledged when the producer is dropped or the process exits may be lost.
 //!
-//! Workers share a topic as members of a group: [`Client::group`]. Nodes that do not answer are tried again without end, which is
-//! logged through `tracing`; [`Client::ping`] finds a wrong address at once.
+//! **Subscriber guarantees**: each record of a partition is returned once, in order and without gaps, across
+//! connection failures.
+//! Records that were read but not committed under the subscription's name are delivered again after a
+//! restart.
 //!
-//! What a subscriber promises: each record of a partition once, in order, without a gap, over all losses of
-//! connections. What was read and not committed under the subscription's name comes again after a restart.
+//! To divide a topic among several consumers, join a consumer group with [`Client::group`]. Unreachable nodes
+//! are retried forever,
+//! which is logged through `tracing`; [`Client::ping`] detects a wrong address immediately.
 //!
 //! ```no_run
 //! use flumen_client::{Client, NewRecord, ProducerSettings, Settings};
@@ -28,7 +36,7 @@
 //! let producer = client.producer(ProducerSettings::default())?;
 //! let first = producer.send(NewRecord::to("orders").key("7").value("two apples"));
 //! let second = producer.send(NewRecord::to("orders").key("7").value("one pear"));
-//! // Both are on their way, in this order; each tells its own fate.
+//! // Both are sent, in this order; each future resolves to its own result.
 //! assert!(first.await?.offset < second.await?.offset);
 //! # Ok(()) }
 //! ```

@@ -1,4 +1,5 @@
-//! Records as users write and read them. Plain values; bytes are shared, never copied on the way to a reader.
+//! The record types of the API. They are plain values, and the bytes of a received record are shared rather
+//! than copied.
 
 use bytes::Bytes;
 use flumen_model::{Offset, PartitionNumber, UnixMillis};
@@ -7,9 +8,9 @@ use std::sync::Arc;
 /// A header of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// Its key, UTF-8 by custom. Keys may repeat.
+    /// The key, UTF-8 by convention. Keys may repeat.
     pub key: Bytes,
-    /// Its value; none is not the same as empty.
+    /// The value; `None` differs from an empty value.
     pub value: Option<Bytes>,
 }
 
@@ -22,23 +23,23 @@ pub struct Header {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewRecord {
-    /// Where it goes.
+    /// The topic.
     pub topic: Arc<str>,
-    /// The partition; none lets the key choose, as Kafka's clients do, and without a key fills one batch after the
-    /// other.
+    /// The partition. `None` chooses it by key, as Kafka's clients do; records without a key stick to one
+    /// partition per batch.
     pub partition: Option<PartitionNumber>,
-    /// The key; none is not the same as empty.
+    /// The key; `None` differs from an empty key.
     pub key: Option<Bytes>,
-    /// The value; none is a tombstone, not an empty value.
+    /// The value; `None` is a tombstone, not an empty value.
     pub value: Option<Bytes>,
     /// The headers, in order.
     pub headers: Vec<Header>,
-    /// The time that it carries; none is now.
+    /// The timestamp; `None` uses the current time.
     pub timestamp: Option<UnixMillis>,
 }
 
 impl NewRecord {
-    /// A record to a topic, with nothing in it.
+    /// An empty record for a topic.
     pub fn to(topic: impl Into<Arc<str>>) -> NewRecord {
         NewRecord {
             topic: topic.into(),
@@ -50,44 +51,44 @@ impl NewRecord {
         }
     }
 
-    /// To this partition.
+    /// Sets the partition.
     pub fn partition(self, number: u32) -> NewRecord {
         NewRecord { partition: Some(PartitionNumber(number)), ..self }
     }
 
-    /// With this key.
+    /// Sets the key.
     pub fn key(self, key: impl Into<Bytes>) -> NewRecord {
         NewRecord { key: Some(key.into()), ..self }
     }
 
-    /// With this value.
+    /// Sets the value.
     pub fn value(self, value: impl Into<Bytes>) -> NewRecord {
         NewRecord { value: Some(value.into()), ..self }
     }
 
-    /// With one more header.
+    /// Adds a header.
     pub fn header(mut self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> NewRecord {
         self.headers.push(Header { key: key.into(), value: Some(value.into()) });
         self
     }
 
-    /// With this time instead of now.
+    /// Sets the timestamp.
     pub fn timestamp(self, time: UnixMillis) -> NewRecord {
         NewRecord { timestamp: Some(time), ..self }
     }
 }
 
-/// Where a sent record lies.
+/// The location of a sent record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordMetadata {
     /// Its topic.
     pub topic: Arc<str>,
     /// Its partition.
     pub partition: PartitionNumber,
-    /// Its offset. None with acks none, and in the rare case that it is known to be appended but the node no longer
-    /// remembers where.
+    /// Its offset. `None` with `acks=none`, and in the rare case that the record is known to be appended but
+    /// the node no longer remembers its offset.
     pub offset: Option<Offset>,
-    /// The time of the append, when the topic gives records that time.
+    /// The append time, if the topic uses `LogAppendTime`.
     pub append_time: Option<UnixMillis>,
 }
 
@@ -100,11 +101,11 @@ pub struct Record {
     pub partition: PartitionNumber,
     /// Its offset.
     pub offset: Offset,
-    /// Its time: the producer's, or the append's when the topic wants that.
+    /// Its timestamp: the producer's, or the append time if the topic uses `LogAppendTime`.
     pub timestamp: UnixMillis,
-    /// Its key; none is not the same as empty.
+    /// Its key; `None` differs from an empty key.
     pub key: Option<Bytes>,
-    /// Its value; none is a tombstone.
+    /// Its value; `None` is a tombstone.
     pub value: Option<Bytes>,
     /// Its headers, in order.
     pub headers: Vec<Header>,

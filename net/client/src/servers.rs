@@ -1,12 +1,14 @@
-//! The addresses that a client is given: of one node, or of several of a cluster. Only text; nothing is looked up here.
+//! The bootstrap addresses of a client: one node, or several of a cluster. They are only parsed here, not
+//! resolved.
 
 use flumen_model::{Code, Error, Result};
 use std::fmt::{self, Display, Formatter};
 use std::net::SocketAddr;
 use std::str::FromStr;
 
-/// Where nodes of one cluster listen, in the order in which they are tried: `host:port`, several with commas between. A host
-/// is a name or an address, one of IPv6 in brackets.
+/// The bootstrap addresses of one cluster, in the order in which they are tried: a comma-separated list of
+/// `host:port`. A host is a
+/// name or an IP address, with IPv6 in brackets.
 ///
 /// ```
 /// use flumen_client::Servers;
@@ -19,12 +21,12 @@ use std::str::FromStr;
 pub struct Servers(Vec<String>);
 
 impl Servers {
-    /// One address as it is. Whether it is one shows when it is connected to.
+    /// A single address without validation; an invalid one fails on connect.
     pub(crate) fn only(address: &str) -> Servers {
         Servers(vec![address.to_owned()])
     }
 
-    /// The addresses: at least one.
+    /// The addresses; never empty.
     pub fn addresses(&self) -> &[String] {
         &self.0
     }
@@ -38,7 +40,8 @@ impl FromStr for Servers {
         for address in text.split(',').map(str::trim) {
             if !is_address(address) {
                 let message = format!(
-                    "{address:?} is no server: give host:port, with commas between several, and an IPv6 address in brackets"
+                    "invalid server address {address:?}; use host:port, commas between several, and \
+                     brackets around an IPv6 address"
                 );
                 return Err(Error::new(Code::InvalidRequest, message));
             }
@@ -74,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_addresses_stand_with_commas_between_and_each_once() {
+    fn addresses_are_comma_separated_and_deduplicated() {
         let read = |text: &str| text.parse::<Servers>().map(|servers| servers.to_string());
         assert_eq!(read("a:1"), Ok("a:1".into()));
         assert_eq!(read("node-1.example:9644, [::1]:2,10.0.0.3:3,[::1]:2").unwrap(), {
@@ -83,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_server_is_refused_by_its_name() {
+    fn an_invalid_address_is_rejected_with_the_expected_syntax() {
         for wrong in
             ["", "a", "a:", ":1", "a:0", "a:99999", "::1:9644", "http://a:1", "a b:1", "[a]:1", "a:1,,b:1"]
         {

@@ -1,27 +1,27 @@
-//! How a client behaves: names, waits and seeds.
+//! The settings that all clients share: client id, timeouts, backoff and the RNG seed.
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 use uuid::Uuid;
 
-/// What all faces of a client share.
+/// The settings of both the async and the blocking client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// What the client calls itself in the node's logs and metrics; at most 255 bytes.
+    /// The client id in the node's logs and metrics; at most 255 bytes.
     pub client_id: String,
-    /// A connection must stand, handshake included, in this time.
+    /// The timeout for connecting, including the handshake.
     pub connect_timeout: Duration,
-    /// A connection on which an answer is due and nothing comes for this long is given up and opened again.
+    /// A connection is closed and reopened if it receives nothing for this long while a response is pending.
     pub request_timeout: Duration,
-    /// From the call to its answer, all tries together: a record, or an admin's request. Kafka's
+    /// The total time for a record or an admin request, including all retries. Like Kafka's
     /// `delivery.timeout.ms`.
     pub delivery_timeout: Duration,
-    /// The first wait before another try. It doubles with each.
+    /// The initial retry backoff. It doubles with each retry.
     pub backoff_min: Duration,
-    /// The longest wait before another try.
+    /// The maximum retry backoff.
     pub backoff_max: Duration,
-    /// Where the client's chance begins: jitter of waits, partitions of records without a key. Clients with different
-    /// seeds do not come back all at once. By default it is drawn.
+    /// The RNG seed for backoff jitter and for partitioning records without a key. Clients with different
+    /// seeds do not retry in step. Random by default.
     pub seed: u64,
 }
 
@@ -43,7 +43,7 @@ fn random() -> u64 {
     RandomState::new().hash_one(std::process::id())
 }
 
-/// Not from the seed: members with the same settings are still two.
+/// Independent of the seed, so that members with the same settings get different ids.
 pub(crate) fn member_id() -> Uuid {
     Uuid::from_u64_pair(random(), random())
 }

@@ -35,7 +35,10 @@ impl<B: IoBackend> Router<B> {
         let control = service.shard().require_controller()?;
         let mut found = self.losses(&control.view(), lost).await?;
         if is_confirmed {
-            tracing::warn!(?lost, "forced recovery: marking nodes as lost; data that only they had is discarded");
+            tracing::warn!(
+                ?lost,
+                "forced recovery: marking nodes as lost; data that only they had is discarded"
+            );
             found.retain(|(loss, ..)| loss.group.is_state());
             self.force_reconfigurations(&control.view(), &found).await?;
             self.mark_lost(&control.view(), lost).await?;

@@ -351,11 +351,11 @@ fn connection_lost(node: NodeId, was_sent: bool) -> Error {
     match was_sent {
         true => Error::new(
             Code::Timeout,
-            format!("lost the connection to node {node} before it responded; check whether the request \
-                 took effect, or retry"),
+            format!(
+                "lost the connection to node {node} before it responded; check whether the request \
+                 took effect, or retry"
+            ),
         ),
-        false => {
-            Error::new(Code::NotReady, format!("node {node} is unreachable; retry in a moment"))
-        }
+        false => Error::new(Code::NotReady, format!("node {node} is unreachable; retry in a moment")),
     }
 }

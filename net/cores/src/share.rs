@@ -192,8 +192,7 @@ impl<B: IoBackend> Router<B> {
         raft_groups: impl Iterator<Item = RaftGroupId>,
         request: impl Fn(Vec<RaftGroupId>) -> R,
     ) -> BTreeMap<RaftGroupId, Result<A>> {
-        let unled =
-            || Err(Error::new(Code::NotReady, "the partition has no leader; retry in a moment"));
+        let unled = || Err(Error::new(Code::NotReady, "the partition has no leader; retry in a moment"));
         let mut responses: BTreeMap<RaftGroupId, Result<A>> =
             raft_groups.map(|raft_group| (raft_group, unled())).collect();
         for rank in 0.. {

@@ -43,7 +43,8 @@ pub struct BackupOutcome {
 impl BackupOutcome {
     /// Records an error that affects only one partition. Any other error aborts the run.
     fn record_error(&mut self, raft_group: RaftGroupId, error: Error) -> Result<()> {
-        let (topic, partition) = self.view.partition(raft_group).expect("the metadata has every copied partition");
+        let (topic, partition) =
+            self.view.partition(raft_group).expect("the metadata has every copied partition");
         let name = format!("{}/{}", topic.name.as_str(), partition.number);
         match error.kind() {
             _ if error.code == Code::UnknownTopic => drop(self.deleted.insert(topic.name.to_string())),
@@ -103,7 +104,8 @@ pub async fn back_up<B: IoBackend>(
         for (raft_group, snapshot) in std::mem::take(&mut snapshots[number]) {
             if let Err(error) = async { shard.copy(raft_group, snapshot?, source).await }.await {
                 outcome.record_error(raft_group, error)?;
-                let (topic, partition) = view.partition(raft_group).expect("the metadata has every copied partition");
+                let (topic, partition) =
+                    view.partition(raft_group).expect("the metadata has every copied partition");
                 ends.insert((topic.id, partition.number), shard.checkpoint_partial(raft_group).await?);
             }
         }

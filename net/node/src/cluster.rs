@@ -127,7 +127,9 @@ pub(crate) async fn join<B: IoBackend>(
     };
     Superblock::join(backend, &config.data, id, &member).await?;
     let joined = Superblock::load(backend, &config.data).await?;
-    joined.ok_or_else(|| Error::new(Code::LogFailed, "the superblock disappeared while the node was joining its cluster"))
+    joined.ok_or_else(|| {
+        Error::new(Code::LogFailed, "the superblock disappeared while the node was joining its cluster")
+    })
 }
 
 /// Rejects a directory that was used standalone: its metadata would conflict with the cluster's.
@@ -185,8 +187,7 @@ pub(crate) async fn identify_members<B: IoBackend>(
                 Error::new(error.code, format!("node {node} at {}:{}: {}", at.host, at.port, error.message))
             })?;
             if identity.node != Some(node) || identity.directory == roster.me().directory {
-                let is =
-                    identity.node.map_or("a node without an id".to_owned(), |is| format!("node {is}"));
+                let is = identity.node.map_or("a node without an id".to_owned(), |is| format!("node {is}"));
                 let message = format!("found {is} at {}:{}, but expected node {node}", at.host, at.port);
                 return Err(Error::new(Code::InvalidRequest, message));
             }

@@ -176,7 +176,10 @@ pub(crate) async fn lock<B: IoBackend>(backend: &B, data: &Path) -> Result<Lock>
 
 /// The error of an offline tool for a directory that is not a data directory.
 pub(crate) fn holds_no_node(data: &Path) -> Error {
-    Error::new(Code::InvalidRequest, format!("{} holds no node; pass a node's data directory", data.display()))
+    Error::new(
+        Code::InvalidRequest,
+        format!("{} holds no node; pass a node's data directory", data.display()),
+    )
 }
 
 /// Runs an offline tool's `work` on one core and returns its result.

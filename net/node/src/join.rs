@@ -84,7 +84,10 @@ fn is_removed_or_lost(view: &MetadataView, node: NodeId) -> bool {
 }
 
 fn unreadable(_: Failure) -> Error {
-    Error::new(Code::InvalidRequest, "failed to decode a membership inquiry or its response; run the same release on all nodes")
+    Error::new(
+        Code::InvalidRequest,
+        "failed to decode a membership inquiry or its response; run the same release on all nodes",
+    )
 }
 
 /// Handles the inquiries of other nodes.

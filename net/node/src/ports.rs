@@ -66,8 +66,9 @@ async fn listen_when_free<B: IoBackend>(
                 backend.sleep(TAKEN_PORT_RETRY).await;
             }
             Err(error) => {
-                let message =
-                    format!("failed to listen on {address}{what_for}: {error}; choose another address with {flag}");
+                let message = format!(
+                    "failed to listen on {address}{what_for}: {error}; choose another address with {flag}"
+                );
                 return Err(Error::new(code_of_port(&error), message));
             }
         }

@@ -44,7 +44,10 @@ pub async fn accept<B: IoBackend>(
     let spec = |shard| shard_spec(data, &superblock, shard, limits);
     let view = inspect(backend, spec(ShardId(0))).await?.view;
     let place = view.topic(topic).and_then(|topic| topic.partition(partition)).ok_or_else(|| {
-        Error::new(Code::UnknownTopic, format!("partition {partition} of topic {topic} does not exist in this directory"))
+        Error::new(
+            Code::UnknownTopic,
+            format!("partition {partition} of topic {topic} does not exist in this directory"),
+        )
     })?;
     let alone = superblock.member.as_ref().map_or(NodeId::FIRST, |member| member.node);
     if place.replicas.iter().any(|replica| replica.node != alone) {

@@ -54,7 +54,10 @@ impl<B: IoBackend> RetentionTask<B> {
                 RetentionCoordinator::restore(own, &file::read(shard.backend(), &context.config.data).await)
             }
         };
-        shard.controller().expect("shard 0 has the metadata and offsets Raft groups").set_retention_coordinator(coordinator);
+        shard
+            .controller()
+            .expect("shard 0 has the metadata and offsets Raft groups")
+            .set_retention_coordinator(coordinator);
         RetentionTask {
             context: context.clone(),
             shard: shard.clone(),

@@ -148,7 +148,9 @@ pub(crate) fn next(received: &mut BytesMut) -> Result<Next> {
     };
     let bytes = header.bytes.get() as usize;
     if !(HEADER_BYTES..=PEER_FRAME_BYTES_MAX).contains(&bytes) {
-        return Err(refused(format!("invalid frame length of {bytes} bytes; the limit is {PEER_FRAME_BYTES_MAX}")));
+        return Err(refused(format!(
+            "invalid frame length of {bytes} bytes; the limit is {PEER_FRAME_BYTES_MAX}"
+        )));
     }
     if received.len() < bytes {
         return Ok(Next::NeedMore(bytes - received.len()));
@@ -177,9 +179,7 @@ impl ReceivedFrame {
             MESSAGES => {}
             KEEPALIVE => return Ok(()),
             kind => {
-                return Err(refused(format!(
-                    "this node does not support frames of kind {kind}; upgrade it"
-                )));
+                return Err(refused(format!("this node does not support frames of kind {kind}; upgrade it")));
             }
         }
         let heads_bytes = header.heads_bytes.get() as usize;
@@ -210,8 +210,6 @@ fn check_batch(bytes: &[u8]) -> Result<()> {
     let batch = BatchView::parse(bytes)?;
     match batch.total_bytes() == bytes.len() {
         true => Ok(()),
-        false => {
-            Err(Error::new(Code::InvalidBatch, "a replicated entry has trailing bytes after its batch"))
-        }
+        false => Err(Error::new(Code::InvalidBatch, "a replicated entry has trailing bytes after its batch")),
     }
 }

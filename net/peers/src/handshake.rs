@@ -193,7 +193,9 @@ async fn greet<B: IoBackend>(
     let theirs = Greeting::read(&received.take(stream, GREETING_BYTES).await?)?;
     mine.negotiate(&theirs)?;
     if purpose == Purpose::Inquiry && theirs.purpose()? != purpose {
-        return Err(refused("the other node runs a release that does not support joining; upgrade all nodes first"));
+        return Err(refused(
+            "the other node runs a release that does not support joining; upgrade all nodes first",
+        ));
     }
     let transcript = [mine.bytes(), theirs.bytes()];
     write(stream, Bytes::copy_from_slice(&prove(roster.secret(), Side::Initiator, transcript))).await?;

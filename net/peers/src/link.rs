@@ -149,8 +149,9 @@ impl Link {
     /// Runs one connection from its handshake until it fails. Returns `Ok` after the idle timeout or at
     /// shutdown.
     async fn run_connection<B: IoBackend>(self: &Rc<Self>, links: &Rc<Links<B>>) -> Result<()> {
-        let not_a_member =
-            || Error::new(Code::InvalidRequest, format!("node {} is not a member of this cluster", self.node));
+        let not_a_member = || {
+            Error::new(Code::InvalidRequest, format!("node {} is not a member of this cluster", self.node))
+        };
         let (member, address) = links.roster.route(self.node).ok_or_else(not_a_member)?;
         let connecting =
             handshake::connect(&links.backend, &links.roster, self.node, (&member, address), self.shard);
@@ -252,9 +253,8 @@ impl Link {
             if missed == PEER_KEEPALIVES_MISSED_MAX {
                 connection.end(closed("the peer is unresponsive: it is hung, or the network is partitioned"));
             } else if !is_authorized() {
-                connection.end(closed(
-                    "the peer is no longer a member, has a new address, or needs an upgrade",
-                ));
+                connection
+                    .end(closed("the peer is no longer a member, has a new address, or needs an upgrade"));
             }
         }
         self.wake();

@@ -83,7 +83,11 @@ mod tests {
         let same = [&b"0123456789abcdef"[..], b"0123456789abcdef\n", b"0123456789abcdef\r\n"];
         let [one, two, three] = same.map(|contents| Secret::from_file(contents).expect("long enough"));
         assert!(one == two && two == three);
-        assert_ne!(Secret::from_file(b"0123456789abcdef \n").expect("long enough"), one, "a space is part of the secret");
+        assert_ne!(
+            Secret::from_file(b"0123456789abcdef \n").expect("long enough"),
+            one,
+            "a space is part of the secret"
+        );
         for short in [&b""[..], b"\n", b"0123456789abcde\n"] {
             let error = Secret::from_file(short).expect_err("too short");
             assert!(error.message.contains("urandom"), "{error}");

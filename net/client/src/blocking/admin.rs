@@ -1,4 +1,4 @@
-//! The blocking admin: topics, offsets, subscriptions and the node's state, one question at a time.
+//! The blocking admin client: topics, offsets, subscriptions and node status, one request at a time.
 
 use crate::blocking::driver::Driver;
 use crate::core::admin::{self, AdminCall, AdminEngine, Subscription, TopicDescription};
@@ -7,7 +7,7 @@ use crate::settings::Settings;
 use flumen_model::{Offset, PartitionNumber, Result, ShardId, TopicId};
 use flumen_wire::*;
 
-/// An operator's hand. Get one from [`Client::admin`](crate::blocking::Client::admin).
+/// Manages topics, offsets and subscriptions. Created by [`Client::admin`](crate::blocking::Client::admin).
 #[derive(Debug)]
 pub struct Admin {
     driver: Driver<AdminEngine>,
@@ -24,11 +24,11 @@ impl Admin {
         let response = self.driver.run(None, |engine, _| {
             std::iter::from_fn(|| engine.next_response()).find(|(answered, _)| *answered == call)
         });
-        let (_, body) = response.expect("without a limit the wait ends with an answer: calls have deadlines");
+        let (_, body) = response.expect("every call completes by its deadline");
         decode_reply::<R>(&body?)
     }
 
-    /// Creates a topic. Settings are Kafka's; all others have their defaults.
+    /// Creates a topic. Settings use Kafka's names; the rest keep their defaults.
     pub fn create_topic(
         &mut self,
         name: &str,
@@ -38,7 +38,7 @@ impl Admin {
         Ok(self.call(admin::create_topic(name, partitions, settings))?.id)
     }
 
-    /// Changes settings of a topic, all or none. An empty value goes back to the default.
+    /// Changes a topic's settings atomically. An empty value restores the default.
     pub fn alter_topic(&mut self, name: &str, settings: &[(&str, &str)]) -> Result<()> {
         self.call(admin::alter_topic(name, settings)).map(drop)
     }
@@ -48,17 +48,17 @@ impl Admin {
         self.call(admin::delete_topic(name)).map(drop)
     }
 
-    /// All topics with their partitions and who owns each.
+    /// Lists all topics with their partitions and the shard of each.
     pub fn list_topics(&mut self) -> Result<Vec<TopicMetadata>> {
         Ok(self.call(admin::metadata(&[]))?.topics)
     }
 
-    /// One topic with its partitions and who owns each.
+    /// Returns one topic with its partitions and the shard of each.
     pub fn topic(&mut self, name: &str) -> Result<TopicMetadata> {
         admin::one_topic(name, self.call(admin::metadata(&[name]))?)
     }
 
-    /// One topic with the state of its partitions.
+    /// Returns one topic with the offsets and state of its partitions.
     pub fn describe_topic(&mut self, name: &str) -> Result<TopicDescription> {
         let topic = self.topic(name)?;
         let mut raft_groups = Vec::new();
@@ -68,38 +68,41 @@ impl Admin {
         admin::described(topic, raft_groups)
     }
 
-    /// How a queue's partitions stand, by number: how many records wait, are worked on, or are given up.
+    /// Returns the status of a queue's partitions, in order: how many records are waiting, acquired or being
+    /// dead-lettered.
     pub fn describe_queue(&mut self, name: &str) -> Result<Vec<QueueDescription>> {
         let topic = self.topic(name)?;
         Ok(self.call(admin::describe_queues(&topic))?.queues)
     }
 
-    /// Deletes a partition's records below an offset. Returns the first that is left.
+    /// Deletes a partition's records below an offset. Returns the new log start offset.
     pub fn trim(&mut self, topic: &str, partition: u32, before: Offset) -> Result<Offset> {
         let raft_group = admin::raft_group_of(&self.topic(topic)?, PartitionNumber(partition))?;
         Ok(self.call(admin::trim(topic, raft_group, before))?.log_start)
     }
 
-    /// The offset of a time, or of an end of a partition; none when no record is that late.
+    /// Looks up the offset for a timestamp, or a partition's start or end. `None` if no record is at or after
+    /// the timestamp.
     pub fn offset(&mut self, topic: &str, partition: u32, of: OffsetOf) -> Result<Option<Offset>> {
         let raft_group = admin::raft_group_of(&self.topic(topic)?, PartitionNumber(partition))?;
         Ok(self.call(admin::list_offsets(topic, raft_group, of))?.offset)
     }
 
-    /// The names of all subscriptions.
+    /// Lists the names of all subscriptions and consumer groups.
     pub fn list_subscriptions(&mut self) -> Result<Vec<String>> {
         Ok(self.call(admin::list_subscriptions())?.names)
     }
 
-    /// A subscription's positions.
+    /// Returns the committed offsets of a subscription or consumer group.
     pub fn describe_subscription(&mut self, name: &str) -> Result<Subscription> {
         let positions = self.call(admin::fetch_offsets(name))?.positions;
         let topics = self.call(admin::metadata(&[]))?;
         Ok(admin::named_offsets(name, &topics, positions))
     }
 
-    /// Moves a subscription in all partitions of a topic to a time or an end. It goes on from there when it starts
-    /// anew. Where no record is that late, it moves to the end.
+    /// Resets a subscription's committed offsets in all partitions of a topic to a timestamp, the start or
+    /// the end. Subscribers resume there at their next start. A partition with no record at or after the
+    /// timestamp is reset to its end.
     pub fn reset_subscription(&mut self, name: &str, topic: &str, to: OffsetOf) -> Result<()> {
         let metadata = self.topic(topic)?;
         let mut positions = Vec::new();
@@ -113,12 +116,12 @@ impl Admin {
         self.call(admin::commit_offsets(name, positions)).map(drop)
     }
 
-    /// Forgets a subscription and its positions.
+    /// Deletes a subscription and its committed offsets.
     pub fn delete_subscription(&mut self, name: &str) -> Result<()> {
         self.call(admin::delete_subscription(name)).map(drop)
     }
 
-    /// The state of each shard, as JSON objects.
+    /// Returns the status of each shard as a JSON object.
     pub fn status(&mut self) -> Result<Vec<String>> {
         let first = self.call(admin::status(ShardId(0)))?.json;
         let mut all = vec![first];

@@ -1,4 +1,4 @@
-//! Where blocking producers, subscribers and admins come from.
+//! The blocking client, a factory for producers, subscribers and admin clients.
 
 use crate::blocking::{Admin, Producer, RawConnection, Subscriber};
 use crate::core::producer::ProducerSettings;
@@ -7,7 +7,8 @@ use crate::servers::Servers;
 use crate::settings::{Settings, member_id};
 use flumen_model::Result;
 
-/// Where nodes are and how to behave towards them. Holds no connection: each producer, subscriber and admin has its own.
+/// The bootstrap addresses and client settings. It holds no connection: each producer, subscriber and admin
+/// client has its own.
 ///
 /// ```no_run
 /// use flumen_client::blocking::Client;
@@ -33,7 +34,7 @@ impl Client {
         Client { servers: Servers::only(addr), settings }
     }
 
-    /// A client of a cluster. It needs to know one of its nodes that is there, and several for when that dies.
+    /// A client of a cluster. One reachable bootstrap address is enough; list several for failover.
     ///
     /// ```
     /// use flumen_client::{blocking::Client, Settings};
@@ -47,30 +48,32 @@ impl Client {
         Client { servers, settings }
     }
 
-    /// Asks each server once, until one answers: else the error says why none does. Everything else waits, and tries again.
+    /// Tries each server once until one responds, and fails fast if none does. All other calls retry instead.
     pub fn ping(&self) -> Result<()> {
         RawConnection::connect_first(&self.servers, &self.settings).map(drop)
     }
 
-    /// A producer. It connects when it first sends. Flush before you end: what is on its way then may be lost.
+    /// Creates a producer, which connects on its first send. Flush it before exiting, or unacknowledged
+    /// records may be lost.
     pub fn producer(&self, settings: ProducerSettings) -> Result<Producer> {
         Producer::new(&self.servers, self.settings.clone(), settings)
     }
 
-    /// A subscriber. Add topics or partitions to it; it connects when it first reads.
+    /// Creates a subscriber. Add topics or partitions to it; it connects on its first read.
     pub fn subscriber(&self, settings: SubscriberSettings) -> Result<Subscriber> {
         Ok(Subscriber::new(&self.servers, SubscriberEngine::new(self.settings.clone(), settings)?))
     }
 
-    /// A member of a group: it shares the partitions of some topics with the others, Kafka's consumers among them. It begins where
-    /// the group stopped, waits for topics that are not there yet, and leaves when it is dropped: `commit` before that.
-    /// It is heard of during calls alone: after 45 s without one, others get its partitions.
+    /// Joins a consumer group, which divides the partitions of `topics` among its members, including Kafka
+    /// consumers. The member starts at the group's committed offsets and waits for topics that do not exist
+    /// yet. It leaves the group when dropped, so `commit` first. Heartbeats are sent only during calls: after
+    /// 45 s without one, its partitions are reassigned.
     pub fn group(&self, name: &str, topics: &[&str], settings: GroupSettings) -> Result<Subscriber> {
         let engine = SubscriberEngine::member(self.settings.clone(), (name, member_id()), topics, &settings)?;
         Ok(Subscriber::new(&self.servers, engine))
     }
 
-    /// An admin. It connects when it is first asked.
+    /// Creates an admin client, which connects on its first request.
     pub fn admin(&self) -> Result<Admin> {
         Admin::new(&self.servers, self.settings.clone())
     }

@@ -1,5 +1,5 @@
-//! Sockets on their way. Several may be under way at once, and one that leads nowhere holds up none that stands; only the
-//! system's look-up of a name does.
+//! Non-blocking connection attempts. Several can run at once, and one that hangs does not block established
+//! connections. Only DNS resolution blocks.
 
 use crate::blocking::socket::failed;
 use flumen_model::{Code, Error, Result};
@@ -9,20 +9,22 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, connect, socket_with};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::vec::IntoIter;
 
-/// A socket that is being opened.
+/// A connection attempt in progress.
 #[derive(Debug)]
 pub(crate) struct Connecting {
     pub(crate) stream: TcpStream,
     at: SocketAddr,
-    /// What else the name stands for.
+    /// The remaining addresses of the host name.
     rest: IntoIter<SocketAddr>,
 }
 
 impl Connecting {
-    /// Begins with one of the addresses that `host:port` stands for: another one after each that was `silent`.
+    /// Starts to connect to one of the addresses of `host:port`. `silent` counts abandoned attempts, so each
+    /// retry starts with another address.
     pub(crate) fn begin(address: &str, silent: usize) -> Result<Connecting> {
         let found = address.to_socket_addrs().map_err(|error| failed("resolved", &error))?;
-        let none = Error::new(Code::InvalidRequest, format!("{address} names no host; give host:port"));
+        let none =
+            Error::new(Code::InvalidRequest, format!("{address} resolves to no address; use host:port"));
         let mut found: Vec<_> = found.collect();
         let first = silent % found.len().max(1);
         found.rotate_left(first);
@@ -39,12 +41,14 @@ impl Connecting {
         Err(last)
     }
 
-    /// Looks what became of it, once there is something to see. An address that does not answer is followed by the next.
+    /// Checks the attempt once its socket is ready. After a failure, the next address is tried.
     pub(crate) fn check(self) -> Result<ConnectState> {
         match self.stream.take_error().and_then(|error| error.map_or(Ok(()), Err)) {
             Ok(()) => {
                 let ready = self.stream.set_nonblocking(false).and_then(|()| self.stream.set_nodelay(true));
-                ready.map(|()| ConnectState::Connected(self.stream)).map_err(|error| failed("set up", &error))
+                ready
+                    .map(|()| ConnectState::Connected(self.stream))
+                    .map_err(|error| failed("configure", &error))
             }
             Err(error) => {
                 Connecting::first_of(self.rest, unreachable(self.at, &error)).map(ConnectState::InProgress)
@@ -53,7 +57,7 @@ impl Connecting {
     }
 }
 
-/// What became of a socket.
+/// The state of a connection attempt.
 pub(crate) enum ConnectState {
     Connected(TcpStream),
     InProgress(Connecting),
@@ -71,5 +75,5 @@ fn begin(at: SocketAddr) -> rustix::io::Result<OwnedFd> {
 
 #[cold]
 pub(crate) fn unreachable(at: SocketAddr, error: &std::io::Error) -> Error {
-    Error::new(Code::Closed, format!("no connection to {at}: {error}; is the node running?"))
+    Error::new(Code::Closed, format!("failed to connect to {at}: {error}; is the node running?"))
 }

@@ -1,5 +1,6 @@
-//! Runs an engine on the caller's thread: opens its sockets, moves its bytes, and waits on the sockets themselves. One
-//! connection is read with a plain blocking read, so that an answer costs one system call.
+//! The driver that runs an engine on the caller's thread: it opens the sockets, moves the bytes and waits on
+//! the sockets directly. A single connection is read with a plain blocking read, so a response costs one
+//! system call.
 
 use crate::blocking::connecting::{ConnectState, Connecting};
 use crate::blocking::socket::{failed, gone, read_error, write_all};
@@ -13,13 +14,13 @@ use std::io::Read;
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-/// Shorter waits are not worth setting.
+/// The shortest wait.
 const WAIT_MIN: Duration = Duration::from_millis(1);
 
 #[derive(Debug)]
 struct Socket {
     stream: TcpStream,
-    /// What its reads wait at most, as the kernel knows it.
+    /// The read timeout that is currently set on the socket.
     read_timeout: Duration,
 }
 
@@ -30,7 +31,7 @@ pub(crate) struct Driver<E> {
     origin: Instant,
     sockets: BTreeMap<SocketId, Socket>,
     connecting: BTreeMap<SocketId, Connecting>,
-    /// Sockets that were given up before anybody answered.
+    /// The number of connection attempts that were abandoned without a response.
     timed_out_connects: usize,
 }
 
@@ -49,7 +50,7 @@ impl<E: Engine> Driver<E> {
         Moment(self.origin.elapsed())
     }
 
-    /// Goes on until `ready` has something, or none when `until` comes first.
+    /// Runs until `ready` returns a value, or returns `None` at `until`.
     pub(crate) fn run<T>(
         &mut self,
         until: Option<Moment>,
@@ -66,7 +67,7 @@ impl<E: Engine> Driver<E> {
                 return found;
             }
             if until.is_some_and(|until| until <= now) {
-                // Even who waits for nothing gets what is already here.
+                // Even with a zero timeout, read the data that has already arrived.
                 if std::mem::replace(&mut state, true) || !self.poll_ready() {
                     return None;
                 }
@@ -77,12 +78,13 @@ impl<E: Engine> Driver<E> {
         }
     }
 
-    /// Goes on as far as it can without a wait.
+    /// Makes as much progress as possible without waiting.
     pub(crate) fn turn(&mut self) {
         self.run(Some(Moment::default()), |_, _| None::<()>);
     }
 
-    /// The same, but all that is here is read before the clock is looked at: an answer that has waited is not late.
+    /// Like `turn`, but reads all available data before checking timeouts: a response that is waiting in a
+    /// socket is not late.
     pub(crate) fn catch_up(&mut self) {
         while self.poll_ready() {
             self.open_and_close(self.now());
@@ -90,7 +92,7 @@ impl<E: Engine> Driver<E> {
         self.turn();
     }
 
-    /// Reads what is already here. False when there is nothing.
+    /// Reads the available data without waiting. Returns false if there was none.
     fn poll_ready(&mut self) -> bool {
         if self.sockets.is_empty() && self.connecting.is_empty() {
             return false;
@@ -98,7 +100,7 @@ impl<E: Engine> Driver<E> {
         self.take_ready(Some(Duration::ZERO))
     }
 
-    /// Opens the sockets that are due and closes those that were given up. True when there was any.
+    /// Opens the sockets that are due and closes the abandoned ones. Returns whether there were any.
     fn open_and_close(&mut self, now: Moment) -> bool {
         let mut changed = false;
         while let Some(socket) = self.engine.session().next_given_up() {
@@ -108,7 +110,7 @@ impl<E: Engine> Driver<E> {
         }
         while let Some((socket, _)) = self.engine.session().next_connect(now) {
             changed = true;
-            let address = self.engine.session().address(socket).expect("the session was told of a server");
+            let address = self.engine.session().address(socket).expect("the session has a bootstrap address");
             match Connecting::begin(&address, self.timed_out_connects) {
                 Ok(connecting) => drop(self.connecting.insert(socket, connecting)),
                 Err(error) => self.lost(socket, error),
@@ -117,7 +119,7 @@ impl<E: Engine> Driver<E> {
         changed
     }
 
-    /// Something is to be seen of a socket that is being opened.
+    /// Handles an event on a connecting socket.
     fn check_connecting(&mut self, socket: SocketId, connecting: Connecting) {
         match connecting.check().and_then(|state| self.apply_connect_state(socket, state)) {
             Ok(()) => {}
@@ -134,7 +136,7 @@ impl<E: Engine> Driver<E> {
             }
         };
         let wait = self.engine.session().settings().request_timeout;
-        stream.set_write_timeout(Some(wait)).map_err(|error| failed("set up", &error))?;
+        stream.set_write_timeout(Some(wait)).map_err(|error| failed("configure", &error))?;
         let now = self.now();
         if self.engine.session().connected(socket, now) {
             self.sockets.insert(socket, Socket { stream, read_timeout: Duration::ZERO });
@@ -148,7 +150,7 @@ impl<E: Engine> Driver<E> {
         self.engine.session().lost(socket, error, now);
     }
 
-    /// Writes everything that is queued.
+    /// Writes all queued bytes.
     pub(crate) fn write(&mut self) {
         let mut lost = Vec::new();
         for (id, socket) in &mut self.sockets {
@@ -160,7 +162,7 @@ impl<E: Engine> Driver<E> {
         lost.into_iter().for_each(|(id, error)| self.lost(id, error));
     }
 
-    /// Waits until something came, or the time is over.
+    /// Waits for data or the timeout.
     fn wait(&mut self, wait: Option<Duration>) {
         let wait = wait.map(|wait| wait.max(WAIT_MIN));
         match (self.sockets.len(), self.connecting.is_empty()) {
@@ -173,7 +175,7 @@ impl<E: Engine> Driver<E> {
         }
     }
 
-    /// Reads the sockets that have something to read, and sees to those that are being opened. False when there was none.
+    /// Reads the readable sockets and advances the connecting ones. Returns false if none was ready.
     fn take_ready(&mut self, wait: Option<Duration>) -> bool {
         let ready = self.poll(wait);
         for id in &ready {
@@ -185,26 +187,26 @@ impl<E: Engine> Driver<E> {
         !ready.is_empty()
     }
 
-    /// The sockets of which there is news.
+    /// The sockets that are ready.
     fn poll(&self, wait: Option<Duration>) -> Vec<SocketId> {
         let connected = self.sockets.iter().map(|(id, one)| (id, PollFd::new(&one.stream, PollFlags::IN)));
         let connecting =
             self.connecting.iter().map(|(id, one)| (id, PollFd::new(&one.stream, PollFlags::OUT)));
         let (ids, mut fds): (Vec<&SocketId>, Vec<_>) = connected.chain(connecting).unzip();
         let wait = wait.and_then(|wait| Timespec::try_from(wait).ok());
-        // An interrupted wait is a short one.
+        // An interrupted poll counts as a short one.
         let _ = poll(&mut fds, wait.as_ref());
         let ready = ids.into_iter().zip(&fds).filter(|(_, fd)| !fd.revents().is_empty());
         ready.map(|(id, _)| *id).collect()
     }
 
-    /// One read, for so long at most.
+    /// Does one read, blocking for at most `wait`.
     fn read(&mut self, id: SocketId, wait: Option<Duration>) {
-        // What came over another one may have had it given up.
+        // A response on another socket may have closed this one.
         let Some(socket) = self.sockets.get_mut(&id) else { return };
         let Some(room) = self.engine.session().room(id) else { return };
         if let Err(error) = socket.wait_at_most(wait) {
-            return self.lost(id, failed("set up", &error));
+            return self.lost(id, failed("configure", &error));
         }
         match socket.stream.read(room) {
             Ok(0) => self.lost(id, gone()),
@@ -222,7 +224,8 @@ impl<E: Engine> Driver<E> {
 }
 
 impl Socket {
-    /// Sets what reads wait, but not for every small change: waking up early does no harm and a system call costs.
+    /// Sets the read timeout, rounded down to avoid a system call for every small change. Waking early is
+    /// harmless.
     fn wait_at_most(&mut self, wait: Option<Duration>) -> std::io::Result<()> {
         let millis = wait.unwrap_or(Duration::from_secs(3600)).as_millis().max(1) as u64;
         let rounded = Duration::from_millis(1 << millis.ilog2());

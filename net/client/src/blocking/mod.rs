@@ -1,5 +1,5 @@
-//! The blocking face: plain sockets on the caller's thread, for those who count microseconds. No runtime and no
-//! thread of its own, so that nothing stands between a call and its write.
+//! The blocking API, for the lowest latency: plain sockets on the caller's thread. It has no runtime and no
+//! background thread, so a call writes to the socket directly.
 
 mod admin;
 mod client;

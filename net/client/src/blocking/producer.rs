@@ -1,4 +1,4 @@
-//! The blocking producer: nothing happens but during its calls, all on the caller's thread.
+//! The blocking producer. It does all its work during calls, on the caller's thread.
 
 use crate::blocking::driver::Driver;
 use crate::core::producer::{Done, ProducerEngine, ProducerSettings, RecordRef};
@@ -9,21 +9,21 @@ use flumen_model::{Code, Error, Offset, PartitionNumber, Result, UnixMillis};
 use std::collections::VecDeque;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// What a record counts for at least when it is gathered.
+/// The minimum size that a buffered record counts for.
 const RECORD_BYTES_MIN: usize = 16;
 
-/// The name of a record that was sent and not waited for.
+/// Identifies a record that was sent without waiting for its result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// Sends records on the caller's thread. Get one from [`Client::producer`](crate::blocking::Client::producer).
+/// Sends records on the caller's thread. Created by [`Client::producer`](crate::blocking::Client::producer).
 #[derive(Debug)]
 pub struct Producer {
     driver: Driver<ProducerEngine>,
     last_tag: u64,
     completed: VecDeque<(Ticket, Result<RecordMetadata>)>,
     batch_bytes: usize,
-    /// Since the sockets were last looked after.
+    /// Bytes buffered since the sockets were last serviced.
     gathered_bytes: usize,
 }
 
@@ -34,8 +34,8 @@ impl Producer {
         Ok(Producer { driver, last_tag: 0, completed: VecDeque::new(), batch_bytes, gathered_bytes: 0 })
     }
 
-    /// Sends one record and waits until it is as durable as was asked: one write and one read when the connection
-    /// stands. Everything that goes wrong on the way is tried again until the delivery timeout.
+    /// Sends one record and waits for its ack. On an established connection this takes one write and one
+    /// read. Retriable errors are retried until the delivery timeout.
     pub fn send_and_wait(
         &mut self,
         topic: &str,
@@ -48,20 +48,20 @@ impl Producer {
         let tag = self.begin(&record);
         let metadata = self.wait_for(tag)?;
         metadata.offset.ok_or_else(|| {
-            let message = "the record is sent, but its offset is not known: with acks none nobody tells it";
+            let message = "the record was sent but its offset is unknown, as with acks=none";
             Error::new(Code::Unsupported, message)
         })
     }
 
-    /// Sends one record with everything that it may carry, and waits.
+    /// Sends one record with all its options, and waits for its ack.
     pub fn send_record(&mut self, record: &NewRecord) -> Result<RecordMetadata> {
         let tag = self.begin_owned(record);
         self.wait_for(tag)
     }
 
-    /// Takes one record, to be sent with others; waits only for room in the buffer. Sockets are looked after whenever
-    /// about a batch has been gathered, and in all other calls. Its fate comes from [`Producer::next_completed`], which
-    /// should be read every now and then: fates are kept until they are.
+    /// Buffers one record to be sent in a batch, and blocks only while the buffer is full. The sockets are
+    /// serviced after about a batch of records, and during all other calls. Call [`Producer::next_completed`]
+    /// regularly for the results: they accumulate until then.
     pub fn send(&mut self, record: &NewRecord) -> Result<Ticket> {
         if self.gathered_bytes >= self.batch_bytes {
             self.gathered_bytes = 0;
@@ -79,7 +79,7 @@ impl Producer {
         Ok(Ticket(self.begin_owned(record)))
     }
 
-    /// Sends everything that is gathered and waits until all of it has its fate.
+    /// Sends all buffered records and waits until each is acked or has failed.
     pub fn flush(&mut self) {
         self.last_tag += 1;
         let tag = self.last_tag;
@@ -88,7 +88,7 @@ impl Producer {
         self.driver.run(None, |engine, _| collect(engine, completed).contains(&tag).then_some(()));
     }
 
-    /// The fate of a record that was sent with [`Producer::send`], if one is known. Does not wait.
+    /// The next result of a record sent with [`Producer::send`], if one is available. Does not block.
     pub fn next_completed(&mut self) -> Option<(Ticket, Result<RecordMetadata>)> {
         if self.completed.is_empty() {
             self.driver.turn();
@@ -97,7 +97,7 @@ impl Producer {
         self.completed.pop_front()
     }
 
-    /// Flushes and ends. The first record that failed and was not asked for is the error.
+    /// Flushes and closes the producer. Returns the first error among the results that were not collected.
     pub fn close(mut self) -> Result<()> {
         self.flush();
         self.completed.drain(..).try_for_each(|(_, result)| result.map(drop))
@@ -135,11 +135,11 @@ impl Producer {
             }
             None
         });
-        result.expect("without a limit the wait ends with a fate: records have deadlines")
+        result.expect("every record completes by its deadline")
     }
 }
 
-/// Keeps records' fates and tells the flushes that ended.
+/// Collects the results of records, and returns the tags of the completed flushes.
 fn collect(
     engine: &mut ProducerEngine,
     completed: &mut VecDeque<(Ticket, Result<RecordMetadata>)>,

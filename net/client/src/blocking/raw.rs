@@ -1,5 +1,5 @@
-//! One bare connection with as many requests in flight as its user likes, for benchmarks and for clients that do
-//! their own routing. It never tries again and never chooses a shard.
+//! A single raw connection with any number of requests in flight, for benchmarks and for clients that do
+//! their own routing. It never retries and never chooses a shard.
 
 use crate::blocking::socket::{
     failed, is_pause, open_socket, read_some, set_timeout, speaks_kafka, write_all,
@@ -44,18 +44,19 @@ pub struct RawConnection {
     core: Connection,
     hello: HelloReply,
     header: BytesMut,
-    /// What came while a call waited for its own answer.
+    /// Events received while a call waited for its own response.
     set_aside: VecDeque<Event>,
     nonblocking: bool,
 }
 
 impl RawConnection {
-    /// Connects and shakes hands. `shard` none takes any; see [`RawConnection::hello`] for where it landed.
+    /// Connects and completes the handshake. With `shard` as `None` the server chooses;
+    /// [`RawConnection::hello`] returns its choice.
     pub fn connect(addr: impl ToSocketAddrs, shard: Option<ShardId>) -> Result<RawConnection> {
         RawConnection::connect_with(addr, shard, &Settings::default())
     }
 
-    /// Like [`RawConnection::connect`], with a client id and timeouts of one's own.
+    /// Like [`RawConnection::connect`], with a custom client id and timeouts.
     pub fn connect_with(
         addr: impl ToSocketAddrs,
         shard: Option<ShardId>,
@@ -64,13 +65,13 @@ impl RawConnection {
         RawConnection::greet(addr, Connection::open(&settings.client_id, shard)?, settings)
     }
 
-    /// Like [`RawConnection::connect`] in the newest version of the protocol, which has queues. The node passes nothing on then that
-    /// another one leads.
+    /// Like [`RawConnection::connect`], with the newest protocol version, which supports queues. The node
+    /// then does not proxy requests for partitions that another node leads.
     pub fn connect_following(addr: impl ToSocketAddrs, shard: Option<ShardId>) -> Result<RawConnection> {
         RawConnection::connect_following_with(addr, shard, &Settings::default())
     }
 
-    /// Like [`RawConnection::connect_following`], with a client id and timeouts of one's own.
+    /// Like [`RawConnection::connect_following`], with a custom client id and timeouts.
     pub fn connect_following_with(
         addr: impl ToSocketAddrs,
         shard: Option<ShardId>,
@@ -79,7 +80,7 @@ impl RawConnection {
         RawConnection::greet(addr, Connection::open_following(&settings.client_id, shard)?, settings)
     }
 
-    /// Connects to shard 0 of the first server that answers, and says which that is.
+    /// Connects to shard 0 of the first server that responds, and also returns its address.
     pub fn connect_first<'a>(servers: &'a Servers, settings: &Settings) -> Result<(&'a str, RawConnection)> {
         let mut last = None;
         for server in servers.addresses() {
@@ -88,17 +89,15 @@ impl RawConnection {
                 Err(error) => last = Some(error),
             }
         }
-        let last = last.expect("there is a server to ask");
+        let last = last.expect("there is at least one server");
         let is_one = servers.addresses().len() == 1;
         let message = match servers.addresses().iter().find(|server| speaks_kafka(server)) {
             Some(kafka) => {
-                let none = if is_one { String::new() } else { format!("none of {servers} answers; ") };
-                format!(
-                    "{none}{kafka}: this is Kafka's port, the native one is 9644 unless the node was told otherwise"
-                )
+                let none = if is_one { String::new() } else { format!("none of {servers} is reachable; ") };
+                format!("{none}{kafka}: this is the Kafka port; the native port is 9644 by default")
             }
             None if is_one => last.message.to_string(),
-            None => format!("none of {servers} answers; the last: {}", last.message),
+            None => format!("none of {servers} is reachable; last error: {}", last.message),
         };
         Err(Error::new(last.code, message))
     }
@@ -110,7 +109,9 @@ impl RawConnection {
         let hello = loop {
             match core.next_event()? {
                 Some(Event::Opened(hello)) => break hello,
-                Some(_) => unreachable!("nothing was asked yet, and the core refuses what is out of turn"),
+                Some(_) => {
+                    unreachable!("no request was sent yet, and the connection rejects unexpected responses")
+                }
                 None => read_some(&mut stream, &mut core)?,
             }
         };
@@ -119,36 +120,37 @@ impl RawConnection {
         Ok(RawConnection { stream, core, hello, header, set_aside: VecDeque::new(), nonblocking: false })
     }
 
-    /// Who is on the other side, and on which shard.
+    /// The server's handshake response, which names the node and the shard.
     pub fn hello(&self) -> &HelloReply {
         &self.hello
     }
 
-    /// The socket, for options and readiness. Reading or writing it breaks the connection.
+    /// The socket, for setting options and polling. Reading from or writing to it breaks the connection.
     pub fn socket(&self) -> &TcpStream {
         &self.stream
     }
 
-    /// Requests without an answer.
+    /// The number of requests without a response.
     pub fn in_flight(&self) -> usize {
         self.core.in_flight()
     }
 
-    /// How long a read or write may wait; none waits for ever.
+    /// Sets the read and write timeout; `None` blocks indefinitely.
     pub fn set_timeout(&mut self, timeout: Option<Duration>) -> Result<()> {
         set_timeout(&self.stream, timeout)
     }
 
-    /// Whether sends and [`RawConnection::poll`] return at once. Then [`RawConnection::flush`] sends what the socket
-    /// did not take, and [`RawConnection::recv`] must not be used.
+    /// Sets whether sends and [`RawConnection::poll`] return immediately. In that mode
+    /// [`RawConnection::flush`] sends the bytes that the socket did not accept, and [`RawConnection::recv`]
+    /// must not be used.
     pub fn set_nonblocking(&mut self, nonblocking: bool) -> Result<()> {
-        self.stream.set_nonblocking(nonblocking).map_err(|error| failed("set up", &error))?;
+        self.stream.set_nonblocking(nonblocking).map_err(|error| failed("configure", &error))?;
         self.nonblocking = nonblocking;
         Ok(())
     }
 
-    /// Sends one batch, header and batch in one write without a copy, and tells its correlation. With [`Acks::None`]
-    /// no answer comes.
+    /// Sends one batch with its header in a single write, without a copy, and returns its correlation id.
+    /// [`Acks::None`] gets no response.
     pub fn send_batch(&mut self, raft_group: RaftGroupId, acks: Acks, batch: &[u8]) -> Result<u32> {
         self.flush()?;
         let correlation = self.core.begin_batch(raft_group, acks, batch.len(), &mut self.header);
@@ -173,19 +175,19 @@ impl RawConnection {
         Ok(correlation)
     }
 
-    /// Queues one batch without a write, so that several leave in one [`RawConnection::flush`].
+    /// Queues one batch without writing it, so that one [`RawConnection::flush`] sends several.
     pub fn queue_batch(&mut self, raft_group: RaftGroupId, acks: Acks, batch: bytes::Bytes) -> u32 {
         self.core.send_batch(raft_group, acks, batch)
     }
 
-    /// Sends a request and tells its correlation.
+    /// Sends a request and returns its correlation id.
     pub fn send<R: Request>(&mut self, request: &R) -> Result<u32> {
         let correlation = self.core.send(request)?;
         self.flush()?;
         Ok(correlation)
     }
 
-    /// Sends a request and waits for its answer. What else comes meanwhile is kept for [`RawConnection::recv`].
+    /// Sends a request and waits for its response. Other events are kept for [`RawConnection::recv`].
     pub fn call<R: Request>(&mut self, request: &R) -> Result<R::Reply> {
         let asked = self.send(request)?;
         loop {
@@ -204,7 +206,7 @@ impl RawConnection {
         }
     }
 
-    /// Writes what is queued; in nonblocking mode, as much as the socket takes.
+    /// Writes the queued bytes; in non-blocking mode, as many as the socket accepts.
     pub fn flush(&mut self) -> Result<()> {
         match write_all(&mut self.stream, self.core.outgoing()) {
             Err(error) if self.nonblocking && error.code == Code::Timeout => Ok(()),
@@ -212,7 +214,7 @@ impl RawConnection {
         }
     }
 
-    /// The next thing that came, waiting for it. One read brings many.
+    /// Waits for the next event. One read can yield many.
     pub fn recv(&mut self) -> Result<Event> {
         loop {
             if let Some(event) = self.buffered()? {
@@ -222,7 +224,7 @@ impl RawConnection {
         }
     }
 
-    /// The next thing that has already been read, without a system call.
+    /// The next event that was already read, without a system call.
     pub fn buffered(&mut self) -> Result<Option<Event>> {
         match self.set_aside.pop_front() {
             Some(event) => Ok(Some(event)),
@@ -230,7 +232,7 @@ impl RawConnection {
         }
     }
 
-    /// The next thing that came, after at most one read. Only in nonblocking mode does it not wait.
+    /// The next event, after at most one read. It blocks unless the connection is in non-blocking mode.
     pub fn poll(&mut self) -> Result<Option<Event>> {
         if let Some(event) = self.buffered()? {
             return Ok(Some(event));

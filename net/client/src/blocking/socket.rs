@@ -1,4 +1,4 @@
-//! Plain sockets: opening, writing and reading them, and what their errors mean to a client.
+//! Helpers for blocking sockets: connect, write, read, and the mapping of I/O errors to client errors.
 
 use crate::blocking::connecting::unreachable;
 use crate::core::connection::Connection;
@@ -9,17 +9,17 @@ use std::io::{ErrorKind, IoSlice, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-/// Slices of one write.
+/// The maximum number of slices in one vectored write.
 const SLICES_MAX: usize = 64;
 
-/// Connects to the first address that answers.
+/// Connects to the first address that accepts.
 pub(crate) fn open_socket(addr: impl ToSocketAddrs, timeout: Duration) -> Result<TcpStream> {
     let addrs = addr.to_socket_addrs().map_err(|error| failed("resolved", &error))?;
-    let mut last = Error::new(Code::InvalidRequest, "the address names no host; give host:port");
+    let mut last = Error::new(Code::InvalidRequest, "the server name resolves to no address; use host:port");
     for addr in addrs {
         match TcpStream::connect_timeout(&addr, timeout) {
             Ok(stream) => {
-                stream.set_nodelay(true).map_err(|error| failed("set up", &error))?;
+                stream.set_nodelay(true).map_err(|error| failed("configure", &error))?;
                 return Ok(stream);
             }
             Err(error) => last = unreachable(addr, &error),
@@ -32,10 +32,10 @@ pub(crate) fn set_timeout(stream: &TcpStream, timeout: Option<Duration>) -> Resu
     stream
         .set_read_timeout(timeout)
         .and_then(|()| stream.set_write_timeout(timeout))
-        .map_err(|error| failed("set up", &error))
+        .map_err(|error| failed("configure", &error))
 }
 
-/// Writes everything that is queued. `Timeout` when the socket takes no more for now.
+/// Writes all queued bytes. Fails with `Timeout` if the socket accepts no more for now.
 pub(crate) fn write_all(stream: &mut TcpStream, out: &mut Outgoing) -> Result<()> {
     while out.has_remaining() {
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
@@ -50,7 +50,7 @@ pub(crate) fn write_all(stream: &mut TcpStream, out: &mut Outgoing) -> Result<()
     Ok(())
 }
 
-/// One read that brings something. `Timeout` when nothing came in time.
+/// Does one successful read. Fails with `Timeout` if no data arrives in time.
 pub(crate) fn read_some(stream: &mut TcpStream, core: &mut Connection) -> Result<()> {
     loop {
         match stream.read(core.room()) {
@@ -65,12 +65,12 @@ pub(crate) fn read_some(stream: &mut TcpStream, core: &mut Connection) -> Result
     }
 }
 
-/// The socket has nothing, or no room, for now.
+/// Whether the operation would block or has timed out.
 pub(crate) fn is_pause(error: &std::io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut)
 }
 
-/// Why a read ends the connection; none when nothing came in time.
+/// The error with which a failed read closes the connection; `None` for a timeout or an interrupt.
 pub(crate) fn read_error(error: &std::io::Error) -> Option<Error> {
     let harmless = is_pause(error) || error.kind() == ErrorKind::Interrupted;
     (!harmless).then(|| failed("read", error))
@@ -78,21 +78,21 @@ pub(crate) fn read_error(error: &std::io::Error) -> Option<Error> {
 
 #[cold]
 pub(crate) fn gone() -> Error {
-    Error::new(Code::Closed, "the node closed the connection; connect again")
+    Error::new(Code::Closed, "the node closed the connection; reconnect")
 }
 
 #[cold]
 pub(crate) fn failed(what: &str, error: &std::io::Error) -> Error {
     if is_pause(error) {
-        return Error::new(Code::Timeout, "the node did not answer in time; try again or raise the timeout");
+        return Error::new(Code::Timeout, "timed out waiting for the node; retry or raise the timeout");
     }
-    Error::new(Code::Closed, format!("the connection could not be {what}: {error}; connect again"))
+    Error::new(Code::Closed, format!("failed to {what} the connection: {error}; reconnect"))
 }
 
-/// Whether an address answers the question with which Kafka's clients begin.
+/// Whether an address responds to a Kafka ApiVersions request.
 pub(crate) fn speaks_kafka(address: &str) -> bool {
     const WITHIN: Duration = Duration::from_secs(1);
-    /// Length, ApiVersions of version 0, correlation, no client id.
+    /// Length, ApiVersions v0, correlation id, no client id.
     const ASKED: &[u8] = b"\0\0\0\x0a\0\x12\0\0flum\xff\xff";
     let Ok(mut stream) = open_socket(address, WITHIN) else { return false };
     let mut answer = [0; 8];

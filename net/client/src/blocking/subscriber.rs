@@ -1,4 +1,5 @@
-//! The blocking subscriber: records are pushed into the socket, and read from it during calls, on the caller's thread.
+//! The blocking subscriber. The node pushes records to the socket, and the caller's thread reads them during
+//! calls.
 
 use crate::blocking::driver::Driver;
 use crate::core::subscriber::{Read, Start, SubscriberEngine};
@@ -9,10 +10,11 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A member that is dropped waits so long for its group to take note.
+/// How long a dropped group member waits for the coordinator to confirm that it has left.
 const LEFT_WITHIN: Duration = Duration::from_secs(1);
 
-/// Reads records on the caller's thread. Get one from [`Client::subscriber`](crate::blocking::Client::subscriber).
+/// Reads records on the caller's thread. Created by
+/// [`Client::subscriber`](crate::blocking::Client::subscriber).
 #[derive(Debug)]
 pub struct Subscriber {
     driver: Driver<SubscriberEngine>,
@@ -23,19 +25,20 @@ impl Subscriber {
         Subscriber { driver: Driver::new(servers, engine) }
     }
 
-    /// Reads all partitions of a topic too; those that are added later are found within seconds and read from their start.
+    /// Subscribes to all partitions of a topic. Partitions that are added later are discovered within seconds
+    /// and read from their start.
     pub fn add_topic(&mut self, topic: &str) {
         self.driver.engine().add_topic(topic);
     }
 
-    /// Reads a partition too.
+    /// Subscribes to one partition.
     pub fn add_partition(&mut self, topic: &str, partition: u32) {
         let now = self.driver.now();
         self.driver.engine().add_partition(topic, PartitionNumber(partition), now);
     }
 
-    /// The next record, or none when none came in this time. Without a limit it waits for ever. An error ends one
-    /// partition; others go on with the next call.
+    /// The next record, or `None` after `wait`; without a `wait` it blocks indefinitely. An error stops one
+    /// partition, and the others continue with the next call.
     pub fn next(&mut self, wait: Option<Duration>) -> Result<Option<Record>> {
         let now = self.driver.now();
         if self.driver.engine().is_due(now) {
@@ -58,18 +61,19 @@ impl Subscriber {
         }
     }
 
-    /// Looks after the connections, and a member's heartbeat, without taking a record: for who is long at work on one.
+    /// Services the connections and a group member's heartbeat without consuming a record. Call it while
+    /// processing a record takes long.
     pub fn keep_alive(&mut self) {
         self.driver.catch_up();
     }
 
-    /// Makes the node keep how far this subscription has read, under its name.
+    /// Commits the current positions under the subscription's name.
     pub fn commit(&mut self) -> Result<()> {
         self.commit_before(&[], None)
     }
 
-    /// The same, but no position goes beyond a record that is `undone`. After the `wait` it ends with [`Code::Timeout`], and the
-    /// commit goes on during later calls.
+    /// Like [`Subscriber::commit`], but commits no offset beyond a record in `undone`. After `wait` it fails
+    /// with [`Code::Timeout`], and the commit continues during later calls.
     pub fn commit_before(&mut self, undone: &[Record], wait: Option<Duration>) -> Result<()> {
         let now = self.driver.now();
         let Some(call) = self.driver.engine().commit_before(undone, now)? else { return Ok(()) };
@@ -77,32 +81,37 @@ impl Subscriber {
         let ended = self.driver.run(wait.map(|wait| now.plus(wait)), |engine, _| {
             std::iter::from_fn(|| engine.next_committed()).find(|(ended, _)| *ended == call)
         });
-        ended.ok_or_else(|| Error::new(Code::Timeout, "the positions are not kept yet: commit again"))?.1
+        ended
+            .ok_or_else(|| {
+                Error::new(Code::Timeout, "the offset commit has not completed yet; commit again")
+            })?
+            .1
     }
 
-    /// The offsets that went away before they were read, since this was last asked.
+    /// The offset ranges that were deleted before they were read, since the last call.
     pub fn take_gaps(&mut self) -> Vec<(Arc<str>, PartitionNumber, Range<Offset>)> {
         self.driver.engine().take_gaps()
     }
 
-    /// How many others were reading under the same name when this one began, once the node has said so. Each gets every record.
+    /// The number of other readers with the same subscription name when this one started, once the node has
+    /// reported it. Each of them receives every record.
     pub fn other_readers(&mut self) -> Option<u32> {
         self.driver.engine().other_readers()
     }
 
-    /// Goes on somewhere else in a partition.
+    /// Changes the position in a partition.
     pub fn seek(&mut self, topic: &str, partition: u32, to: Start) -> Result<()> {
         let now = self.driver.now();
         self.driver.engine().seek(topic, PartitionNumber(partition), to, now)
     }
 
-    /// Why some partition cannot be read just now, if its node does not answer. It is tried again without end; an end to
-    /// the trouble is none here.
+    /// The connection error that currently blocks a partition, if any. The subscriber retries forever, and
+    /// this returns `None` once it has recovered.
     pub fn trouble(&mut self) -> Option<Error> {
         self.driver.engine().trouble()
     }
 
-    /// The next record to read of each partition of which that is known.
+    /// The position, the next offset to read, of each partition for which it is known.
     pub fn positions(&mut self) -> Vec<(Arc<str>, PartitionNumber, Offset)> {
         self.driver.engine().positions()
     }

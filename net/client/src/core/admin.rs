@@ -1,5 +1,5 @@
-//! What an operator asks of a node, each question with the shard that answers it and whether it may be asked twice.
-//! The engine only carries questions and answers.
+//! The admin requests, each with its route and whether it is safe to retry. The engine only sends requests
+//! and collects responses.
 
 use crate::core::calls::{CallId, OnLoss, Route};
 use crate::core::moment::Moment;
@@ -10,7 +10,7 @@ use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result, Sh
 use flumen_wire::*;
 use std::collections::{BTreeMap, VecDeque};
 
-/// A question.
+/// An admin request with its route and retry policy.
 #[derive(Clone, Debug)]
 pub(crate) struct AdminCall<R> {
     request: R,
@@ -41,7 +41,7 @@ pub(crate) fn alter_topic(name: &str, settings: &[(&str, &str)]) -> AdminCall<Al
     idempotent(AlterTopicRequest { name: name.to_string(), settings: owned(settings) }, FIRST)
 }
 
-/// Of these topics; of all when there is none.
+/// Requests the metadata of these topics, or of all if the list is empty.
 pub(crate) fn metadata(topics: &[&str]) -> AdminCall<MetadataRequest> {
     idempotent(MetadataRequest { topics: topics.iter().map(|name| name.to_string()).collect() }, FIRST)
 }
@@ -86,13 +86,13 @@ pub(crate) fn delete_subscription(name: &str) -> AdminCall<DeleteSubscriptionReq
     }
 }
 
-/// How partitions of queues stand.
+/// Requests the status of a queue's partitions.
 pub(crate) fn describe_queues(topic: &TopicMetadata) -> AdminCall<DescribeQueuesRequest> {
     let raft_groups = topic.partitions.iter().map(|partition| partition.group).collect();
     idempotent(DescribeQueuesRequest { groups: raft_groups }, FIRST)
 }
 
-/// What a worker says of records that it has: it may be said again.
+/// Acknowledges records that a worker has acquired. Safe to retry.
 pub(crate) fn acknowledge(
     queue: &str,
     raft_group: RaftGroupId,
@@ -110,7 +110,7 @@ fn owned(settings: &[(&str, &str)]) -> Vec<(String, String)> {
     settings.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
 }
 
-/// Carries questions and answers.
+/// The sans-I/O engine of an admin client.
 #[derive(Debug)]
 pub struct AdminEngine {
     session: Session,
@@ -118,12 +118,12 @@ pub struct AdminEngine {
 }
 
 impl AdminEngine {
-    /// An engine that was asked nothing.
+    /// An engine without pending requests.
     pub fn new(settings: Settings) -> Result<AdminEngine> {
         Ok(AdminEngine { session: Session::new(settings)?, responses: VecDeque::new() })
     }
 
-    /// How many shards the node has; 0 before the first answer.
+    /// The node's number of shards; 0 before the first response.
     pub fn shards(&self) -> u16 {
         self.session.shards()
     }
@@ -144,7 +144,8 @@ impl Engine for AdminEngine {
 
     fn work(&mut self, now: Moment) {
         while let Some(notice) = self.session.next_notice(now) {
-            // An admin has nothing else under way; fresh routes let calls go by themselves.
+            // An admin client has nothing else in progress, and the session sends waiting calls itself after
+            // a metadata refresh.
             if let Notice::CallCompleted { call, result } = notice {
                 self.responses.push_back((call, result));
             }
@@ -157,46 +158,50 @@ impl Engine for AdminEngine {
     }
 }
 
-/// A topic and its partitions' state.
+/// A topic and the state of its partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicDescription {
     /// Its name.
     pub name: String,
     /// Its id.
     pub id: TopicId,
-    /// What was set for it, by Kafka's key names.
+    /// The topic-level settings, by their Kafka names.
     pub settings: Vec<(String, String)>,
-    /// Its partitions, by number: the shard that owns each, and its state.
+    /// The partitions in order, each with its shard and state.
     pub partitions: Vec<(ShardId, GroupDescription)>,
 }
 
-/// A named subscription's positions.
+/// The committed offsets of a named subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subscription {
     /// Its name.
     pub name: String,
-    /// Its positions by topic and partition. Positions of deleted topics are not shown.
+    /// The committed offsets by topic and partition. Deleted topics are omitted.
     pub positions: Vec<(String, PartitionNumber, CommittedPosition)>,
 }
 
-/// The one topic that was asked for.
+/// Extracts the requested topic from a metadata response.
 pub(crate) fn one_topic(name: &str, reply: MetadataReply) -> Result<TopicMetadata> {
     let found = reply.topics.into_iter().find(|topic| topic.name == name);
-    found.ok_or_else(|| Error::new(Code::UnknownTopic, format!("there is no topic {name}: create it first")))
+    found.ok_or_else(|| {
+        Error::new(Code::UnknownTopic, format!("topic {name} does not exist; create it first"))
+    })
 }
 
-/// The group of a partition.
+/// The Raft group of a partition.
 pub(crate) fn raft_group_of(topic: &TopicMetadata, number: PartitionNumber) -> Result<RaftGroupId> {
     let found = topic.partitions.get(number.0 as usize).map(|partition| partition.group);
     found.ok_or_else(|| {
         let count = topic.partitions.len();
-        let message =
-            format!("topic {} has {count} partitions, numbered from 0; there is no {number}", topic.name);
+        let message = format!(
+            "topic {} has {count} partitions, numbered from 0; partition {number} does not exist",
+            topic.name
+        );
         Error::new(Code::UnknownTopic, message)
     })
 }
 
-/// A topic's groups by the shard to ask.
+/// A topic's Raft groups by shard.
 pub(crate) fn raft_groups_by_shard(topic: &TopicMetadata) -> BTreeMap<ShardId, Vec<RaftGroupId>> {
     let mut by_shard: BTreeMap<ShardId, Vec<RaftGroupId>> = BTreeMap::new();
     for partition in &topic.partitions {
@@ -205,7 +210,7 @@ pub(crate) fn raft_groups_by_shard(topic: &TopicMetadata) -> BTreeMap<ShardId, V
     by_shard
 }
 
-/// Puts a topic's description together from what the shards said.
+/// Assembles a topic's description from the shards' responses.
 pub(crate) fn described(
     topic: TopicMetadata,
     raft_groups: Vec<GroupDescription>,
@@ -222,12 +227,12 @@ pub(crate) fn described(
     Ok(TopicDescription { name: topic.name, id: topic.id, settings: topic.settings, partitions })
 }
 
-/// A position that somebody set by hand.
+/// The offset to commit for a manual reset.
 pub(crate) fn reset_position(partition: &PartitionMetadata, offset: Offset) -> Position {
     Position { group: partition.group, offset, leader_epoch: partition.leader_epoch, metadata: String::new() }
 }
 
-/// Names the positions of a subscription by topic and partition.
+/// Resolves a subscription's committed offsets to topic names and partition numbers.
 pub(crate) fn named_offsets(
     name: &str,
     topics: &MetadataReply,

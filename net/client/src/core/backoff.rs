@@ -1,9 +1,9 @@
-//! The client's chance, from a seed, and the waits between tries that it jitters. The same seed gives the same waits.
+//! The client's seeded RNG, and the jittered retry backoff. The same seed gives the same delays.
 
 use crate::settings::Settings;
 use std::time::Duration;
 
-/// A stream of random numbers (Steele, Lea, Flood: SplitMix64). For jitter, not for secrets.
+/// SplitMix64 (Steele, Lea, Flood). For jitter, not for cryptography.
 #[derive(Clone, Debug)]
 pub(crate) struct Rng(u64);
 
@@ -20,7 +20,8 @@ impl Rng {
     }
 }
 
-/// Waits that double up to a bound, each cut by up to a half so that clients do not come back together.
+/// Exponential backoff with a cap. Each delay is shortened by up to half, so that clients do not retry in
+/// step.
 #[derive(Clone, Debug)]
 pub(crate) struct Backoff {
     min: Duration,
@@ -28,7 +29,7 @@ pub(crate) struct Backoff {
     tries: u32,
 }
 
-/// Doublings beyond this do not change a bounded wait.
+/// More doublings than this cannot change a capped delay.
 const DOUBLINGS_MAX: u32 = 20;
 
 impl Backoff {
@@ -36,7 +37,7 @@ impl Backoff {
         Backoff { min: settings.backoff_min, max: settings.backoff_max.max(settings.backoff_min), tries: 0 }
     }
 
-    /// The wait before the next try.
+    /// The delay before the next retry.
     pub(crate) fn wait(&mut self, rng: &mut Rng) -> Duration {
         let whole = self.min.saturating_mul(1 << self.tries.min(DOUBLINGS_MAX)).min(self.max);
         self.tries = self.tries.saturating_add(1);
@@ -44,7 +45,7 @@ impl Backoff {
         whole - Duration::from_micros(rng.next() % (half_micros + 1))
     }
 
-    /// It worked: begin again with the shortest wait.
+    /// Returns to the shortest delay after a success.
     pub(crate) fn reset(&mut self) {
         self.tries = 0;
     }
@@ -55,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_double_up_to_their_bound_and_keep_at_least_half() {
+    fn delays_double_up_to_the_cap_and_keep_at_least_half() {
         let settings = Settings::default();
         let (mut backoff, mut rng) = (Backoff::new(&settings), Rng::new(1));
         for doubling in 0..40 {
@@ -68,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_seed_gives_the_same_waits() {
+    fn the_same_seed_gives_the_same_delays() {
         let waits = |seed| {
             let (mut backoff, mut rng) = (Backoff::new(&Settings::default()), Rng::new(seed));
             (0..20).map(|_| backoff.wait(&mut rng)).collect::<Vec<_>>()

@@ -1,23 +1,24 @@
-//! Which node a client asks, of those that it knows: the next one when that does not answer. Never a socket; a client that was
-//! told no address leaves that to its face.
+//! The list of bootstrap nodes. The client sends metadata and coordinator requests to one of them, and fails
+//! over to the next when it does not respond. No I/O; without any address, the I/O layer decides where to
+//! connect.
 
 use crate::core::moment::Moment;
 use flumen_model::{Error, Kind};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The addresses where a client may ask.
+/// The addresses of the bootstrap nodes, and the current one.
 #[derive(Debug, Default)]
 pub(crate) struct BootstrapNodes {
     all: Vec<Arc<str>>,
-    /// So many of them were given; the others are what the cluster has told.
+    /// The number of configured addresses; the rest were advertised by the cluster.
     configured: usize,
     at: usize,
-    /// Since when the present one answers.
+    /// Since when the current node has been responding.
     responsive_since: Option<Moment>,
-    /// Nodes that failed, one after the other, since one answered for a while.
+    /// The number of consecutive failures since a node last stayed responsive for a while.
     failed: usize,
-    /// Of those the last ones that can never be talked with.
+    /// How many of the latest failures were not retriable.
     fatal: usize,
 }
 
@@ -27,7 +28,7 @@ impl BootstrapNodes {
         self.configured = self.all.len();
     }
 
-    /// The cluster has told where its nodes listen: they are tried behind those that were given.
+    /// Adds the cluster's advertised addresses after the configured ones.
     pub(crate) fn learn<'a>(&mut self, advertised: impl Iterator<Item = &'a Arc<str>>) {
         let now = self.address();
         self.all.truncate(self.configured);
@@ -39,29 +40,29 @@ impl BootstrapNodes {
         self.at = self.all.iter().position(|one| Some(one) == now.as_ref()).unwrap_or(0);
     }
 
-    /// The node that is asked now.
+    /// The address of the current bootstrap node.
     pub(crate) fn address(&self) -> Option<Arc<str>> {
         self.all.get(self.at).cloned()
     }
 
-    /// Whether the cluster has told its address, and no person.
+    /// Whether the current address was advertised rather than configured.
     pub(crate) fn is_discovered(&self) -> bool {
         self.configured > 0 && self.at >= self.configured
     }
 
-    /// Whether there is another one to ask.
+    /// Whether there is another node to fail over to.
     pub(crate) fn has_others(&self) -> bool {
         self.all.len() > 1
     }
 
-    /// It has answered.
+    /// Records a response from the current node.
     pub(crate) fn mark_responsive(&mut self, now: Moment) {
         self.responsive_since.get_or_insert(now);
         self.fatal = 0;
     }
 
-    /// It does not answer, or not any more: the next one is asked. True when that may be done at once, since it did not fail
-    /// just now.
+    /// Fails over to the next node. Returns true if it can be tried without backoff, because it has not just
+    /// failed too.
     pub(crate) fn advance(&mut self, error: &Error, now: Moment, stable_after: Duration) -> bool {
         if self.responsive_since.take().is_some_and(|since| since.until(now) >= stable_after) {
             self.failed = 0;
@@ -72,16 +73,17 @@ impl BootstrapNodes {
         self.failed < self.all.len()
     }
 
-    /// Whether trying again does not help, wherever.
+    /// Whether every node has failed with an error that is not retriable.
     pub(crate) fn are_all_fatal(&self) -> bool {
         self.fatal >= self.all.len().max(1)
     }
 
-    /// What went wrong, for a person: with all of them when it was not only one.
+    /// Adds the list of addresses to an error if all of several nodes have failed.
     pub(crate) fn explain(&self, error: Error) -> Error {
         match self.has_others() && self.failed >= self.all.len() {
             true => {
-                let message = format!("none of {} answers; the last: {}", self.all.join(", "), error.message);
+                let message =
+                    format!("none of {} is reachable; last error: {}", self.all.join(", "), error.message);
                 Error::new(error.code, message)
             }
             false => error,
@@ -103,13 +105,13 @@ mod tests {
     }
 
     #[test]
-    fn each_is_tried_at_once_and_then_there_is_a_pause() {
+    fn each_node_is_tried_immediately_before_backoff_starts() {
         let (mut bootstrap, gone) = (bootstrap(), Error::new(Code::Closed, "gone"));
         let now = Moment::default();
         let tries: Vec<bool> = (0..5).map(|_| bootstrap.advance(&gone, now, SECOND)).collect();
         assert_eq!(tries, [true, true, false, false, false]);
-        assert!(bootstrap.explain(gone.clone()).message.contains("none of a, b, c answers"));
-        // One that only says hello and goes is no better.
+        assert!(bootstrap.explain(gone.clone()).message.contains("none of a, b, c is reachable"));
+        // A node that only completes the handshake and then disconnects does not reset the count.
         bootstrap.mark_responsive(now);
         assert!(!bootstrap.advance(&gone, now.plus(SECOND / 2), SECOND));
         bootstrap.mark_responsive(now);
@@ -118,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_cluster_tells_of_its_nodes_is_tried_behind_what_was_given() {
+    fn advertised_addresses_are_tried_after_the_configured_ones() {
         let (mut bootstrap, now) = (BootstrapNodes::default(), Moment::default());
         bootstrap.set(&["a".to_owned()]);
         let advertised: [Arc<str>; 3] = ["x".into(), "a".into(), "y".into()];
@@ -129,11 +131,11 @@ mod tests {
         };
         assert_eq!([next(&mut bootstrap), next(&mut bootstrap)].map(|one| one.to_string()), ["x", "y"]);
         bootstrap.learn(advertised[2..].iter());
-        assert_eq!(bootstrap.address().as_deref(), Some("y"), "it is not left without need");
+        assert_eq!(bootstrap.address().as_deref(), Some("y"), "the current node is kept");
     }
 
     #[test]
-    fn only_when_nobody_can_be_talked_with_it_is_hopeless() {
+    fn the_failure_is_fatal_only_if_it_is_fatal_for_every_node() {
         let (mut bootstrap, now) = (bootstrap(), Moment::default());
         let nonsense = Error::new(Code::InvalidRequest, "no node");
         for _ in 0..2 {

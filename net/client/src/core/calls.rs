@@ -1,5 +1,6 @@
-//! Requests that get one answer, tried until they have it: routed, sent again after losses and refusals that say so,
-//! and given up at their deadline. Batches and subscriptions have their own rules and never come here.
+//! Calls: requests with a single response. They are routed, retried after lost connections and retriable
+//! errors, and failed at their deadline. Produce batches and subscriptions have their own retry rules and do
+//! not use this.
 
 use crate::core::backoff::{Backoff, Rng};
 use crate::core::connection::Connection;
@@ -12,36 +13,37 @@ use flumen_wire::{PingRequest, decode_reply};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// A call's name; never used again.
+/// The id of a call; never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CallId(pub u64);
 
-/// Where a call must go.
+/// The destination of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Route {
-    /// To one shard of the node that is asked. Shard 0 answers what any or the first answers.
+    /// A shard of the bootstrap node. Shard 0 handles the requests that need no particular shard, and those
+    /// for the controller.
     Shard(ShardId),
-    /// To the owner of a group of a topic; the topic's name is needed to ask who that is.
+    /// The leader of a partition. The topic's name is needed to look the leader up.
     Leader {
         /// The topic.
         topic: String,
-        /// The group.
+        /// The partition's Raft group.
         raft_group: RaftGroupId,
     },
 }
 
-/// What becomes of a call whose connection is lost while its answer is due.
+/// What happens to a call whose connection is lost before the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OnLoss {
-    /// It changes nothing when carried out twice: send it again.
+    /// It is idempotent: send it again.
     Retry,
-    /// It may be done already: tell the caller.
+    /// It may have been executed: return the error to the caller.
     Fail,
 }
 
 type Send = Box<dyn Fn(&mut Connection) -> Result<u32> + std::marker::Send>;
 
-/// A call under way.
+/// A pending call.
 pub(crate) struct Call {
     pub(crate) route: Route,
     send: Send,
@@ -71,22 +73,22 @@ pub(crate) struct Calls {
     last: u64,
 }
 
-/// What an answer means.
+/// The outcome of a response.
 #[derive(Debug)]
 pub(crate) enum CallOutcome {
-    /// It is the caller's.
+    /// The call is complete.
     Complete(CallId, Result<Bytes>),
-    /// It is sent again later; `misrouted` when the routes are to blame.
+    /// The call is retried later.
     Retry {
-        /// Whether the routes must be fetched anew.
+        /// Whether the metadata must be refreshed.
         misrouted: bool,
     },
-    /// No call has asked this.
+    /// The response belongs to no call.
     Unknown,
 }
 
 impl Calls {
-    /// `send` puts it on a connection.
+    /// Adds a call. `send` writes its request to a connection.
     pub(crate) fn add(
         &mut self,
         send: impl Fn(&mut Connection) -> Result<u32> + std::marker::Send + 'static,
@@ -111,19 +113,19 @@ impl Calls {
         id
     }
 
-    /// An id that no call has or will have.
+    /// Allocates an id that no call uses.
     pub(crate) fn reserve(&mut self) -> CallId {
         self.last += 1;
         CallId(self.last)
     }
 
-    /// Calls that are to be sent now.
+    /// The calls that should be sent now.
     pub(crate) fn due(&self, now: Moment) -> Vec<(CallId, Route)> {
         let due = self.calls.iter().filter(|(_, call)| !call.in_flight && now >= call.not_before);
         due.map(|(id, call)| (*id, call.route.clone())).collect()
     }
 
-    /// Sends a call. An error is the caller's: the request is too large.
+    /// Sends a call. An error, such as a request that is too large, completes the call.
     pub(crate) fn send(&mut self, id: CallId, endpoint: Endpoint, connection: &mut Connection) -> Result<()> {
         let call = self.calls.get_mut(&id).expect("a due call is there");
         match (call.send)(connection) {
@@ -139,7 +141,7 @@ impl Calls {
         }
     }
 
-    /// An answer came.
+    /// Handles a response.
     pub(crate) fn on_response(
         &mut self,
         endpoint: Endpoint,
@@ -149,7 +151,7 @@ impl Calls {
         rng: &mut Rng,
     ) -> CallOutcome {
         let Some(id) = self.in_flight.remove(&(endpoint, correlation)) else { return CallOutcome::Unknown };
-        // Its caller may have given it up.
+        // The call may have expired.
         let Some(call) = self.calls.get_mut(&id) else { return CallOutcome::Retry { misrouted: false } };
         match refusal(body) {
             Some(error) if is_retriable(&error) => {
@@ -164,7 +166,7 @@ impl Calls {
         }
     }
 
-    /// A link went down. Tells the calls that end with it.
+    /// Handles a lost connection, and returns the calls that fail with it.
     pub(crate) fn lost(
         &mut self,
         endpoint: Endpoint,
@@ -182,9 +184,8 @@ impl Calls {
                 OnLoss::Retry => call.schedule_retry(error.clone(), now, rng),
                 OnLoss::Fail => {
                     self.calls.remove(&id);
-                    let message = format!(
-                        "{error}; the request may be carried out already: look before you send it again"
-                    );
+                    let message =
+                        format!("{error}; the request may have been executed, so check before you retry");
                     ended.push((id, Error::new(error.code, message)));
                 }
             }
@@ -192,7 +193,7 @@ impl Calls {
         ended
     }
 
-    /// Keeps why nothing gets through, for those who will run out of time.
+    /// Records the error that blocks all calls, for their timeout messages.
     pub(crate) fn note(&mut self, error: &Error) {
         self.calls
             .values_mut()
@@ -200,7 +201,7 @@ impl Calls {
             .for_each(|call| call.last_error = Some(error.clone()));
     }
 
-    /// The oldest call to the node that is asked that is being retried: when it began, and its last error.
+    /// The start time and last error of the oldest call to the bootstrap node that is being retried.
     pub(crate) fn oldest_retried(&self) -> Option<(Moment, &Error)> {
         let mut calls = self.calls.values().filter(|call| matches!(call.route, Route::Shard(_)));
         calls.find_map(|call| Some((call.began, call.last_error.as_ref()?)))
@@ -211,24 +212,24 @@ impl Calls {
         self.calls.values().any(|call| call.in_flight && call.on_loss == OnLoss::Fail)
     }
 
-    /// Gives up calls that are out of time.
+    /// Fails the calls whose deadline has passed.
     pub(crate) fn expire(&mut self, now: Moment) -> Vec<(CallId, Error)> {
         let late: Vec<CallId> =
             self.calls.iter().filter(|(_, call)| now >= call.deadline).map(|(id, _)| *id).collect();
         let expire = |id| {
             let call = self.calls.remove(&id).expect("it was just there");
-            (id, expired("the request was not answered in time", call.last_error.as_ref()))
+            (id, expired("the request timed out", call.last_error.as_ref()))
         };
         late.into_iter().map(expire).collect()
     }
 
-    /// Ends all calls.
+    /// Removes all calls and returns their ids.
     pub(crate) fn end_all(&mut self) -> Vec<CallId> {
         self.in_flight.clear();
         std::mem::take(&mut self.calls).into_keys().collect()
     }
 
-    /// Ends the calls to groups that fresh routes do not have.
+    /// Fails the calls to partitions that are missing from the refreshed metadata.
     pub(crate) fn fail_deleted(&mut self, is_gone: impl Fn(RaftGroupId) -> bool) -> Vec<(CallId, Error)> {
         let is_gone =
             |call: &Call| matches!(call.route, Route::Leader { raft_group, .. } if is_gone(raft_group));
@@ -240,18 +241,12 @@ impl Calls {
             .collect();
         let end = |id| {
             self.calls.remove(&id);
-            (
-                id,
-                Error::new(
-                    Code::UnknownTopic,
-                    "the topic of this partition is gone; look at the list of topics",
-                ),
-            )
+            (id, Error::new(Code::UnknownTopic, "the topic of this partition was deleted"))
         };
         gone.into_iter().map(end).collect()
     }
 
-    /// When something here must be looked at again. What waits for a link is woken by it.
+    /// The next deadline or retry time. Calls that wait for a connection are sent when it comes up.
     pub(crate) fn deadline(&self, now: Moment) -> Option<Moment> {
         self.calls.values().fold(None, |first, call| {
             let waits = !call.in_flight && call.not_before > now;
@@ -269,22 +264,22 @@ impl Call {
     }
 }
 
-/// Whether the same request may succeed later or elsewhere.
+/// Whether the same request may succeed later or on another node.
 pub(crate) fn is_retriable(error: &Error) -> bool {
     matches!(error.kind(), Kind::Retry | Kind::NotLeader | Kind::Closed)
 }
 
-/// The error of an out-of-time wait, with the reason that kept it.
+/// A timeout error that includes the last underlying error.
 pub(crate) fn expired(what: &str, last: Option<&Error>) -> Error {
-    let why = last.map_or(String::new(), |last| format!("; the last error: {last}"));
+    let why = last.map_or(String::new(), |last| format!("; last error: {last}"));
     Error::new(Code::Timeout, format!("{what}{why}"))
 }
 
-/// The error in a reply's body, whatever was asked.
+/// The error in the body of a response of any kind.
 fn refusal(body: &Bytes) -> Option<Error> {
     match body.starts_with(&[0, 0]) {
         true => None,
-        // An error has the same form for all kinds.
+        // Errors have the same encoding for all request kinds.
         false => decode_reply::<PingRequest>(body).err(),
     }
 }

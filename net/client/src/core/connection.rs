@@ -1,5 +1,6 @@
-//! One connection's protocol: the opening, correlations, requests in flight in their order, and what came back.
-//! Bytes in, events out. Never a socket, a clock, or a second try: who lost a connection opens another one.
+//! The protocol state of one connection: the handshake, correlation ids, and the order of requests in flight.
+//! Bytes go in and events come out. It has no socket, clock or retries; after a failure its owner opens a new
+//! connection.
 
 use crate::core::outgoing::Outgoing;
 use crate::core::receive::ReceiveBuffer;
@@ -13,24 +14,25 @@ use flumen_wire::{
 };
 use std::collections::VecDeque;
 
-/// The hello's correlation; requests have others, and a refusal of the whole connection has [`u32::MAX`].
+/// The correlation id of the hello. Requests use other ids, and an error for the whole connection uses
+/// [`u32::MAX`].
 const HELLO_CORRELATION: u32 = 0;
 
-/// What came from the server.
+/// An event from the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// The handshake is done.
     Opened(HelloReply),
-    /// The answer to a batch.
+    /// The response to a batch.
     Appended {
-        /// The batch's correlation.
+        /// The batch's correlation id.
         correlation: u32,
-        /// Where it lies, or the server's error.
+        /// The batch's offset, or the server's error.
         result: Result<ProduceReply>,
     },
-    /// The answer to any other request.
+    /// The response to any other request.
     Reply {
-        /// The request's correlation.
+        /// The request's correlation id.
         correlation: u32,
         /// The request's kind.
         kind: FrameKind,
@@ -41,7 +43,7 @@ pub enum Event {
     Push {
         /// The subscription's handle.
         handle: u32,
-        /// The batches; the first may begin before the wanted offset.
+        /// The batches; the first may start before the requested offset.
         push: Push,
     },
     /// The end of a subscription. The handle is free again.
@@ -53,7 +55,7 @@ pub enum Event {
     },
 }
 
-/// A request without its answer.
+/// A request that awaits its response.
 #[derive(Clone, Copy, Debug)]
 struct Pending {
     correlation: u32,
@@ -68,20 +70,21 @@ pub struct Connection {
     pending: VecDeque<Pending>,
     last_correlation: u32,
     hello: Option<HelloReply>,
-    /// New leaders that nobody has looked at.
+    /// Leader changes that have not been taken yet.
     led: Vec<Leader>,
     /// Skip frames that the session has not taken yet: handle and offset.
     skips: Vec<(u32, Offset)>,
 }
 
 impl Connection {
-    /// A connection that greets the server; `shard` none takes any. Requests may follow at once. The server takes everything, and
-    /// passes on what others lead.
+    /// Starts a connection by queueing the hello; with `shard` as `None` the server chooses. Requests may
+    /// follow immediately. The server accepts requests for all partitions and proxies those that other nodes
+    /// lead.
     pub fn open(client_id: &str, shard: Option<ShardId>) -> Result<Connection> {
         Connection::greet(&HelloRequest::new(client_id, shard))
     }
 
-    /// Like [`Connection::open`] for a client that takes records to their leaders itself.
+    /// Like [`Connection::open`], for a client that routes requests to the leaders itself.
     pub fn open_following(client_id: &str, shard: Option<ShardId>) -> Result<Connection> {
         Connection::greet(&HelloRequest::following(client_id, shard))
     }
@@ -115,39 +118,42 @@ impl Connection {
         })
     }
 
-    /// Whether the server leaves it to the client to find leaders. Known once its hello came.
+    /// Whether the client must route to leaders itself. Known after the handshake.
     pub fn follows(&self) -> bool {
         self.hello.as_ref().is_some_and(|hello| hello.version >= VERSION_FOLLOWING)
     }
 
-    /// Refuses a kind of request that the version which is spoken here does not have.
+    /// Rejects a request kind that the negotiated protocol version lacks.
     pub fn check_has(&self, kind: FrameKind) -> Result<()> {
         if self.hello.as_ref().is_some_and(|hello| hello.version >= kind.since()) {
             return Ok(());
         }
         let message = format!(
-            "{kind:?} needs version {} of the protocol: upgrade the node, and let this client reach all nodes",
+            "{kind:?} needs protocol version {}; upgrade the node, and make all nodes reachable from \
+             this client",
             kind.since()
         );
         Err(Error::new(Code::Unsupported, message))
     }
 
-    /// New leaders that the server has told of since the last call, beside what [`Connection::next_event`] gives.
+    /// The leader changes that the server has announced since the last call. They are not returned by
+    /// [`Connection::next_event`].
     pub fn take_led(&mut self) -> Vec<Leader> {
         std::mem::take(&mut self.led)
     }
 
-    /// The server's hello, once it came.
+    /// The server's hello, once it has arrived.
     pub fn hello(&self) -> Option<&HelloReply> {
         self.hello.as_ref()
     }
 
-    /// Requests without an answer.
+    /// The number of requests without a response.
     pub fn in_flight(&self) -> usize {
         self.pending.len()
     }
 
-    /// Queues a request and tells its correlation. `LimitReached`, and nothing queued, when it is too large.
+    /// Queues a request and returns its correlation id. Fails with `LimitReached`, and queues nothing, if it
+    /// is too large.
     pub fn send<R: Request>(&mut self, request: &R) -> Result<u32> {
         let correlation = self.next_correlation();
         encode_request(correlation, request, self.outgoing.pack())?;
@@ -158,7 +164,7 @@ impl Connection {
         Ok(correlation)
     }
 
-    /// Queues a batch and tells its correlation; with [`Acks::None`] no answer comes.
+    /// Queues a batch and returns its correlation id. [`Acks::None`] gets no response.
     pub fn send_batch(&mut self, raft_group: RaftGroupId, acks: Acks, batch: Bytes) -> u32 {
         let correlation = self.note_batch(acks);
         encode_produce_header(correlation, raft_group, acks, batch.len(), self.outgoing.pack());
@@ -166,8 +172,8 @@ impl Connection {
         correlation
     }
 
-    /// Like [`Connection::send_batch`] for a caller that writes the bytes itself: `header` becomes what goes before
-    /// the batch. Everything in [`Connection::outgoing`] must be written before it.
+    /// Like [`Connection::send_batch`], for a caller that writes the batch itself: `header` is set to the
+    /// bytes that precede it. Everything in [`Connection::outgoing`] must be written first.
     pub fn begin_batch(
         &mut self,
         raft_group: RaftGroupId,
@@ -197,23 +203,23 @@ impl Connection {
         }
     }
 
-    /// What is to be written.
+    /// The bytes to write to the socket.
     pub fn outgoing(&mut self) -> &mut Outgoing {
         &mut self.outgoing
     }
 
-    /// Room for the next read; never empty.
+    /// The buffer for the next read; never empty.
     pub fn room(&mut self) -> &mut [u8] {
         self.receive.spare()
     }
 
-    /// So many bytes were read into the room.
+    /// Records that `bytes` bytes were read into the buffer.
     pub fn received(&mut self, bytes: usize) {
         self.receive.filled(bytes);
     }
 
-    /// The next thing that came. An error ends the connection: it is the server's reason, or the server spoke
-    /// nonsense.
+    /// The next event. An error, either from the server or for a protocol violation, is fatal to the
+    /// connection.
     pub fn next_event(&mut self) -> Result<Option<Event>> {
         let (header, body) = loop {
             let Some((header, body)) = self.receive.next_frame()? else { return Ok(None) };
@@ -235,15 +241,15 @@ impl Connection {
                 self.led.extend(leader_told(&body));
                 Ok(Some(Event::PushEnd { handle: header.correlation(), error: decode_push_end(&body)? }))
             }
-            _ => Err(protocol_violation(format!("frame kind {:#06x} is none of a server's", header.kind()))),
+            _ => Err(protocol_violation(format!("unexpected frame kind {:#06x}", header.kind()))),
         }
     }
 
     fn hello_reply(&mut self, body: &Bytes) -> Result<Event> {
-        // An error is the server's refusal of the connection, at any time.
+        // An error here rejects the whole connection, and can arrive at any time.
         let hello = decode_reply::<HelloRequest>(body)?;
         if self.hello.is_some() {
-            return Err(protocol_violation("a second hello came"));
+            return Err(protocol_violation("received a second hello"));
         }
         self.hello = Some(hello.clone());
         Ok(Event::Opened(hello))
@@ -256,7 +262,7 @@ impl Connection {
             || !asked.is_some_and(|one| one.correlation == correlation && one.kind == kind)
         {
             return Err(protocol_violation(format!(
-                "an answer to {} {correlation} came out of its turn",
+                "out-of-order response to {} {correlation}",
                 kind.name()
             )));
         }
@@ -271,5 +277,5 @@ impl Connection {
 
 #[cold]
 fn protocol_violation(what: impl std::fmt::Display) -> Error {
-    Error::new(Code::InvalidRequest, format!("the server does not keep to the protocol: {what}"))
+    Error::new(Code::InvalidRequest, format!("protocol violation by the server: {what}"))
 }

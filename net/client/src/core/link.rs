@@ -1,4 +1,5 @@
-//! The way to one shard: down, connecting, or up, and when to try again. Decides nothing about what is sent over it.
+//! The link to one shard: its state (down, connecting or up), timeouts and reconnect backoff. It does not
+//! decide what is sent.
 
 use crate::core::backoff::{Backoff, Rng};
 use crate::core::connection::Connection;
@@ -8,48 +9,49 @@ use flumen_model::{Code, Error, NodeId, ShardId};
 use flumen_wire::PingRequest;
 use std::sync::Arc;
 
-/// A socket as the face and the core name it; never used again.
+/// Identifies a socket between the core and the I/O layer; never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SocketId(pub u64);
 
-/// A shard of a node, as links are named.
+/// The node and shard of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Endpoint {
     pub(crate) node: NodeId,
     pub(crate) shard: ShardId,
 }
 
-/// The node that is asked, whichever that is.
+/// The placeholder id of the current bootstrap node.
 pub(crate) const BOOTSTRAP: NodeId = NodeId(0);
 
 impl Endpoint {
-    /// A shard of the node that is asked.
+    /// A shard of the bootstrap node.
     pub(crate) fn bootstrap(shard: ShardId) -> Endpoint {
         Endpoint { node: BOOTSTRAP, shard }
     }
 }
 
-/// A socket that stands or is being opened.
+/// A socket that is connecting or connected.
 #[derive(Debug)]
 pub(crate) struct OpenSocket {
     pub(crate) socket: SocketId,
-    /// Where it leads, if anybody has said so.
+    /// Its address, if the session knows one.
     pub(crate) address: Option<Arc<str>>,
     /// None while the socket connects.
     pub(crate) connection: Option<Connection>,
     /// The handshake is done.
     pub(crate) up: bool,
-    /// When it began, and later when something was last heard while something was due.
+    /// The start of the connection attempt; later, the last time that data arrived or a wait for a response
+    /// began.
     pub(crate) last_activity: Moment,
-    /// Something came that is not looked at yet.
+    /// Received data has not been parsed yet.
     pub(crate) has_unread: bool,
 }
 
-/// The way to one shard.
+/// The link to one shard.
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) live: Option<OpenSocket>,
-    /// Somebody has something to send over it.
+    /// A request is waiting for this link.
     wanted: bool,
     not_before: Moment,
     backoff: Backoff,
@@ -76,12 +78,12 @@ impl Link {
         self.last_error.as_ref().filter(|_| self.wanted)
     }
 
-    /// Whether a socket is to be opened now.
+    /// Whether a socket should be opened now.
     pub(crate) fn is_due(&self, now: Moment) -> bool {
         self.wanted && self.live.is_none() && now >= self.not_before
     }
 
-    /// A socket is being opened.
+    /// Records the start of a connection attempt.
     pub(crate) fn connecting(&mut self, socket: SocketId, address: Option<Arc<str>>, now: Moment) {
         self.live = Some(OpenSocket {
             socket,
@@ -98,12 +100,12 @@ impl Link {
         self.live.as_ref()?.connection.as_ref()
     }
 
-    /// Whether requests may be sent over it.
+    /// Whether requests can be sent.
     pub(crate) fn is_up(&self) -> bool {
         self.live.as_ref().is_some_and(|live| live.up)
     }
 
-    /// The connection, when requests may be sent over it. The wait for an answer begins now unless one runs already.
+    /// The connection, if requests can be sent. Starts the request timeout unless it is already running.
     pub(crate) fn for_request(&mut self, now: Moment) -> Option<&mut Connection> {
         let live = self.live.as_mut().filter(|live| live.up)?;
         let connection = live.connection.as_mut()?;
@@ -113,38 +115,38 @@ impl Link {
         Some(connection)
     }
 
-    /// The handshake is done.
+    /// Records the end of the handshake.
     pub(crate) fn came_up(&mut self) {
         self.live.as_mut().expect("only a live link comes up").up = true;
         self.backoff.reset();
         if self.last_error.take().is_some() {
-            tracing::info!("a node answers again");
+            tracing::info!("reconnected to a node");
         }
     }
 
-    /// The socket is gone, or was never there. The next one may be opened after a pause, or `at_once`.
+    /// Records a closed socket or a failed attempt. The next attempt follows after a backoff, or `at_once`.
     pub(crate) fn went_down(&mut self, error: Error, at_once: bool, now: Moment, rng: &mut Rng) {
         let address = self.live.take().and_then(|live| live.address);
         if self.last_error.is_none() {
-            tracing::warn!(address = address.as_deref(), %error, "waiting for a node, and trying again");
+            tracing::warn!(address = address.as_deref(), %error, "connection to a node failed; retrying");
         }
         self.wanted = false;
         self.not_before = if at_once { now } else { now.plus(self.backoff.wait(rng)) };
         self.last_error = Some(error);
     }
 
-    /// Looks at the clock: asks a silent server whether it is there, and says when it is given up.
+    /// Checks the timeouts: pings an idle server, and returns an error if the link must be closed.
     pub(crate) fn check_time(&mut self, now: Moment, settings: &Settings) -> Option<Error> {
         let live = self.live.as_mut()?;
         let silent = live.last_activity.until(now);
         if !live.up {
             let late = silent >= settings.connect_timeout;
-            return late.then(|| timed_out("the connection was not there", settings.connect_timeout));
+            return late.then(|| timed_out("failed to connect", settings.connect_timeout));
         }
         let connection = live.connection.as_mut()?;
         if connection.in_flight() > 0 {
             let late = silent >= settings.request_timeout;
-            return late.then(|| timed_out("the node answered nothing", settings.request_timeout));
+            return late.then(|| timed_out("the node did not respond", settings.request_timeout));
         }
         if silent >= settings.request_timeout / 2 {
             live.last_activity = now;
@@ -153,7 +155,7 @@ impl Link {
         None
     }
 
-    /// When something here must be looked at again.
+    /// The next timeout or reconnect time.
     pub(crate) fn deadline(&self, settings: &Settings) -> Option<Moment> {
         let Some(live) = &self.live else { return self.wanted.then_some(self.not_before) };
         let wait = match &live.connection {
@@ -167,5 +169,5 @@ impl Link {
 
 #[cold]
 fn timed_out(what: &str, wait: std::time::Duration) -> Error {
-    Error::new(Code::Timeout, format!("{what} within {wait:?}; it is tried again"))
+    Error::new(Code::Timeout, format!("{what} within {wait:?}; retrying"))
 }

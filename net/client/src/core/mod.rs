@@ -1,5 +1,6 @@
-//! The client without a machine: bytes, values and moments in, bytes and events out. Both faces and the simulator
-//! run the same code. Never a clock, a socket, a thread or a runtime: a test reads these files to keep it so.
+//! The sans-I/O core of the client: bytes, values and times go in; bytes and events come out. The async API,
+//! the blocking API and the simulator all run this code. It never uses a clock, socket, thread or runtime,
+//! which a test checks in these files.
 
 pub mod admin;
 mod backoff;

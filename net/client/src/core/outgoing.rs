@@ -1,29 +1,29 @@
-//! What waits to be written to a server, in order. Small frames are packed into one buffer, large batches stay
-//! slices of their own and are never copied. Never writes anything itself.
+//! The send buffer of a connection. Small frames are packed into one buffer; large batches remain separate
+//! slices and are never copied. It does no I/O.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::collections::VecDeque;
 use std::io::IoSlice;
 
-/// A slice smaller than this is cheaper to copy than to send as one of its own.
+/// A smaller slice is cheaper to copy than to send separately.
 const COPY_BYTES_MAX: usize = 1024;
 
-/// A queue of bytes; read it as a [`Buf`], with [`Buf::chunks_vectored`] for all of it at once.
+/// A queue of bytes. Read it as a [`Buf`]; [`Buf::chunks_vectored`] returns all of it at once.
 #[derive(Debug, Default)]
 pub struct Outgoing {
     slices: VecDeque<Bytes>,
     slices_bytes: usize,
-    /// Behind all slices.
+    /// Follows all `slices`.
     pack: BytesMut,
 }
 
 impl Outgoing {
-    /// Where small frames are written to.
+    /// The buffer to which small frames are appended.
     pub(crate) fn pack(&mut self) -> &mut BytesMut {
         &mut self.pack
     }
 
-    /// Queues bytes behind everything queued.
+    /// Appends bytes to the queue.
     pub(crate) fn push(&mut self, slice: Bytes) {
         if slice.len() < COPY_BYTES_MAX {
             self.pack.put_slice(&slice);
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_leave_in_order_whatever_each_write_takes() {
+    fn bytes_are_sent_in_order_whatever_the_write_size() {
         for step in [1, 3, 1000, 10_000] {
             let mut out = Outgoing::default();
             let mut expected = Vec::new();

@@ -1,22 +1,22 @@
-//! What came from a server and is not read yet. Frames are cut out of it without a copy; a length field never
-//! decides how much memory is taken.
+//! The receive buffer of a connection. Frames are split off without a copy, and a length field never
+//! determines how much memory is allocated.
 
 use bytes::{Buf, Bytes, BytesMut};
 use flumen_model::Result;
 use flumen_model::limits::FRAME_BYTES_MAX;
 use flumen_wire::{FRAME_HEADER_BYTES, FrameHeader, Next, frame};
 
-/// Memory is taken in pieces of this size.
+/// Memory is allocated in chunks of this size.
 const CHUNK_BYTES: usize = 64 * 1024;
-/// A read into less room than this is not worth its call.
+/// A read into less space is not worth the system call.
 const READ_BYTES_MIN: usize = 4 * 1024;
-/// For a large frame, so many times what has come is taken at once.
+/// For a large frame, at most this multiple of the bytes received so far is allocated.
 const GROWTH: usize = 4;
 
 /// A receive buffer.
 #[derive(Debug, Default)]
 pub(crate) struct ReceiveBuffer {
-    /// What came, and behind it room that is zeroed once, so that a plain read may write into it.
+    /// The received bytes, followed by spare space that is zeroed once so that a plain read can write to it.
     buf: BytesMut,
     filled: usize,
     /// Bytes that the first frame still lacks.
@@ -24,7 +24,7 @@ pub(crate) struct ReceiveBuffer {
 }
 
 impl ReceiveBuffer {
-    /// Room for the next read; never empty.
+    /// The space for the next read; never empty.
     pub(crate) fn spare(&mut self) -> &mut [u8] {
         let earned = self.filled.saturating_mul(GROWTH).max(READ_BYTES_MIN);
         let wanted = self.missing.clamp(READ_BYTES_MIN, earned);
@@ -34,16 +34,16 @@ impl ReceiveBuffer {
         &mut self.buf[self.filled..]
     }
 
-    /// So many bytes were read into the room.
+    /// Records that `bytes` bytes were read into the spare space.
     ///
     /// # Panics
-    /// When that is more than the room.
+    /// If that exceeds the spare space.
     pub(crate) fn filled(&mut self, bytes: usize) {
-        assert!(bytes <= self.buf.len() - self.filled, "a read stays within its room");
+        assert!(bytes <= self.buf.len() - self.filled, "a read stays within its buffer");
         self.filled += bytes;
     }
 
-    /// Cuts out the first whole frame: its header and body. An error ends the connection.
+    /// Splits off the first complete frame as header and body. An error is fatal to the connection.
     pub(crate) fn next_frame(&mut self) -> Result<Option<(FrameHeader, Bytes)>> {
         match frame::next(&self.buf[..self.filled], FRAME_BYTES_MAX)? {
             Next::NeedMore(missing) => {
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_come_out_whole_however_they_came_in() {
+    fn frames_are_reassembled_from_any_chunk_size() {
         let mut bytes = BytesMut::new();
         for correlation in 0..3000 {
             encode_request(correlation, &PingRequest {}, &mut bytes).unwrap();
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_field_takes_only_a_few_times_what_came() {
+    fn a_length_field_allocates_only_a_multiple_of_the_received_bytes() {
         let mut receive = ReceiveBuffer::default();
         let header = [&(FRAME_BYTES_MAX as u32).to_le_bytes()[..], &[4, 0x80, 1, 0], &[0; 8]].concat();
         give(&mut receive, &header);

@@ -1,5 +1,5 @@
-//! What the client knows of topics, and where their partitions are led. Asks only for topics that somebody wants, and never
-//! gives a leader up for an older one. Knows nothing of connections: the session fetches.
+//! The metadata cache: topics and the leaders of their partitions. It tracks only the topics in use, and
+//! never replaces a leader with an older one. The session does the fetching.
 
 use crate::core::link::{BOOTSTRAP, Endpoint};
 use crate::core::moment::Moment;
@@ -8,36 +8,36 @@ use flumen_wire::{Leader, MetadataReply, NodeRoute, RoutesReply};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A topic as the client knows it.
+/// The cached metadata of a topic.
 #[derive(Clone, Debug)]
 pub(crate) struct Topic {
     /// Its name.
     pub(crate) name: Arc<str>,
     /// Its id.
     pub(crate) id: TopicId,
-    /// Its partitions' groups, by number.
+    /// The Raft group of each partition, in order.
     pub(crate) partitions: Vec<RaftGroupId>,
 }
 
 impl Topic {
-    /// The group of a partition.
+    /// The Raft group of a partition.
     pub(crate) fn raft_group(&self, number: PartitionNumber) -> Option<RaftGroupId> {
         self.partitions.get(number.0 as usize).copied()
     }
 }
 
-/// What is known of a name.
+/// The result of a topic lookup.
 #[derive(Debug)]
 pub(crate) enum Lookup<'a> {
     /// The topic.
     Known(&'a Topic),
-    /// The node has just said that there is none.
+    /// The latest refresh found no such topic.
     Absent,
-    /// It was not asked for yet; now it is.
+    /// The topic is not cached; the next refresh requests it.
     Pending,
 }
 
-/// Where a partition is led.
+/// The leader of a partition, with its epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct KnownLeader {
     place: Option<Endpoint>,
@@ -50,7 +50,8 @@ impl KnownLeader {
         KnownLeader { place, epoch: leader.epoch }
     }
 
-    /// What holds when this was known and that is told. A node that lags behind, or is cut off, names older leaders or none.
+    /// Merges an update into the cached leader. A node that lags or is partitioned reports an older leader or
+    /// none, which is ignored.
     fn or_newer(self, update: KnownLeader) -> KnownLeader {
         let is_proxy = update.place.is_some_and(|place| place.node == BOOTSTRAP);
         let is_older = update.place.is_none() || update.epoch < self.epoch;
@@ -58,7 +59,7 @@ impl KnownLeader {
     }
 }
 
-/// What a node says of topics, in whatever version.
+/// A metadata response, independent of the protocol version.
 #[derive(Debug)]
 pub(crate) struct MetadataUpdate {
     source: Option<NodeId>,
@@ -67,19 +68,19 @@ pub(crate) struct MetadataUpdate {
 }
 
 impl MetadataUpdate {
-    /// The node that has told it, if it has a number.
+    /// The id of the responding node, if the response has one.
     pub(crate) fn source(&self) -> Option<NodeId> {
         self.source
     }
 
-    /// Where nodes listen.
+    /// The advertised addresses of the nodes.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = &Arc<str>> {
         self.nodes.values()
     }
 }
 
 impl From<MetadataReply> for MetadataUpdate {
-    /// To clients of version 1 the node that is asked has every partition.
+    /// In protocol version 1, the bootstrap node serves every partition.
     fn from(reply: MetadataReply) -> MetadataUpdate {
         let topics = reply.topics.into_iter().map(|topic| {
             let known = |shard| KnownLeader { place: Some(Endpoint::bootstrap(shard)), epoch: 0 };
@@ -107,35 +108,35 @@ impl From<RoutesReply> for MetadataUpdate {
     }
 }
 
-/// The cache.
+/// The metadata cache.
 #[derive(Debug, Default)]
 pub(crate) struct Routes {
     topics: BTreeMap<Arc<str>, Topic>,
     absent: BTreeSet<Arc<str>>,
     interest: BTreeSet<Arc<str>>,
     leaders: BTreeMap<RaftGroupId, KnownLeader>,
-    /// Where nodes listen; nothing of one that is alone.
+    /// The nodes' advertised addresses; empty for a standalone node.
     nodes: BTreeMap<NodeId, Arc<str>>,
-    /// The number of the node that is asked.
+    /// The id of the bootstrap node.
     bootstrap_node: Option<NodeId>,
-    /// The leaders of the last answer.
+    /// The nodes that lead a partition according to the last response.
     named: BTreeSet<NodeId>,
-    /// The partitions for which the node that is asked has named no leader.
+    /// The partitions for which the bootstrap node reported no leader.
     leaderless: BTreeSet<RaftGroupId>,
     /// The first of them, as an error.
     missing_leader: Option<Error>,
-    /// Something may be wrong.
+    /// The cache may be stale.
     stale: bool,
-    /// Something is missing.
+    /// A requested topic is missing from the cache.
     is_incomplete: bool,
-    /// No refresh before this, so that errors do not flood the node with them.
+    /// The earliest time of the next refresh, so that errors do not flood the node with requests.
     not_before: Moment,
-    /// None for what is missing before this.
+    /// The same for a refresh of missing topics.
     incomplete_not_before: Moment,
 }
 
 impl Routes {
-    /// Looks a topic up, and asks for it when it is not known.
+    /// Looks up a topic, and schedules a refresh if it is not cached.
     pub(crate) fn topic(&mut self, name: &str) -> Lookup<'_> {
         if self.absent.contains(name) {
             return Lookup::Absent;
@@ -148,18 +149,18 @@ impl Routes {
         Lookup::Known(&self.topics[name])
     }
 
-    /// The topic, if it is known; asks nobody.
+    /// Looks up a topic without scheduling a refresh.
     pub(crate) fn known(&self, name: &str) -> Option<&Topic> {
         self.topics.get(name)
     }
 
-    /// Whether a group belongs to a topic that is known.
+    /// Whether a Raft group belongs to a cached topic.
     pub(crate) fn has(&self, raft_group: RaftGroupId) -> bool {
         self.leaders.contains_key(&raft_group)
     }
 
-    /// Where a group is led, as links name it. The node that is asked is reached over the connection on which it was asked, and
-    /// so is one that has told nobody where it listens.
+    /// The endpoint of a partition's leader. The bootstrap node is reached over the existing bootstrap
+    /// connection, and so is a node without an advertised address.
     pub(crate) fn endpoint(&self, raft_group: RaftGroupId) -> Option<Endpoint> {
         let place = self.leaders.get(&raft_group)?.place?;
         let is_asked = self.bootstrap_node == Some(place.node) && place.shard == ShardId(0);
@@ -167,22 +168,22 @@ impl Routes {
         Some(if is_asked || !is_known { Endpoint::bootstrap(place.shard) } else { place })
     }
 
-    /// Where a node listens, if it has said so.
+    /// A node's advertised address, if any.
     pub(crate) fn address(&self, node: NodeId) -> Option<Arc<str>> {
         self.nodes.get(&node).cloned()
     }
 
-    /// Whether a node led something by the last answer.
+    /// Whether a node led any partition according to the last response.
     pub(crate) fn is_named(&self, node: NodeId) -> bool {
         self.named.contains(&node)
     }
 
-    /// Whether the node that is asked serves a wanted partition, according to its last response.
+    /// Whether the bootstrap node serves a partition in use, according to its last response.
     pub(crate) fn bootstrap_node_leads(&self) -> bool {
         self.is_named(self.bootstrap_node.unwrap_or(BOOTSTRAP))
     }
 
-    /// A wanted partition for which the node that is asked knows no leader.
+    /// A partition in use for which the bootstrap node knows no leader.
     pub(crate) fn missing_leader(&self) -> Option<&Error> {
         self.missing_leader.as_ref()
     }
@@ -196,12 +197,13 @@ impl Routes {
         });
     }
 
-    /// An answer showed that something is wrong here.
+    /// Marks the cache as stale.
     pub(crate) fn invalidate(&mut self) {
         self.stale = true;
     }
 
-    /// A node does not answer: what is told next of its partitions holds, also by a node that knows no epochs.
+    /// Forgets the leader epochs of an unreachable node, so that the next update is accepted even from a node
+    /// that knows no epochs.
     pub(crate) fn lost(&mut self, node: NodeId) {
         let led =
             self.leaders.values_mut().filter(|known| known.place.is_some_and(|place| place.node == node));
@@ -209,19 +211,19 @@ impl Routes {
         self.stale = true;
     }
 
-    /// Another node is asked from now on.
+    /// Records a failover to another bootstrap node.
     pub(crate) fn change_bootstrap_node(&mut self) {
         self.bootstrap_node = None;
         self.stale = true;
     }
 
-    /// The node that is asked passes on what is for others.
+    /// Routes everything through the bootstrap node, which proxies requests to the leaders.
     pub(crate) fn use_proxy(&mut self) {
         self.nodes.clear();
         self.change_bootstrap_node();
     }
 
-    /// Another node answers now, with other data: nothing holds any more.
+    /// Clears the cache, because the address now belongs to another cluster.
     pub(crate) fn forget_all(&mut self) {
         self.topics.clear();
         self.leaders.clear();
@@ -230,13 +232,13 @@ impl Routes {
         self.is_incomplete = true;
     }
 
-    /// Names that the next refresh must ask for; none while none is due.
+    /// The topics for the next refresh; `None` while no refresh is due.
     pub(crate) fn due(&self, now: Moment) -> Option<Vec<String>> {
         let is_due = self.due_at().is_some_and(|at| now >= at);
         is_due.then(|| self.interest.iter().map(|name| name.to_string()).collect())
     }
 
-    /// When a refresh will be due.
+    /// When the next refresh is due.
     pub(crate) fn due_at(&self) -> Option<Moment> {
         let at = match (self.is_incomplete, self.stale) {
             (true, _) => self.incomplete_not_before,
@@ -246,20 +248,21 @@ impl Routes {
         (!self.interest.is_empty()).then_some(at)
     }
 
-    /// A refresh is under way; the next comes not before `next`, one for what is missing not before `soon`.
+    /// Records the start of a refresh. The next one starts no earlier than `next`, or `soon` if a topic is
+    /// missing.
     pub(crate) fn refreshing(&mut self, soon: Moment, next: Moment) {
         (self.stale, self.is_incomplete) = (false, false);
         (self.incomplete_not_before, self.not_before) = (soon, next);
     }
 
-    /// The refresh failed; the next comes not before `next`.
+    /// Records a failed refresh; the next one starts no earlier than `next`.
     pub(crate) fn refresh_failed(&mut self, next: Moment) {
         self.stale = true;
         (self.incomplete_not_before, self.not_before) = (next, next);
     }
 
-    /// Takes over the answer to a refresh that asked for `asked`. A topic that the node may create a moment later is
-    /// asked for again by whoever wants it then.
+    /// Applies the response to a refresh of the `requested` topics. An absent topic is requested again by its
+    /// next lookup, since it may be created at any time.
     pub(crate) fn learn(&mut self, requested: &[String], update: MetadataUpdate) {
         self.topics.retain(|name, _| !requested.iter().any(|one| **one == **name));
         let mut fresh = BTreeMap::new();
@@ -289,7 +292,7 @@ impl Routes {
         (self.bootstrap_node, self.nodes) = (update.source, update.nodes);
     }
 
-    /// Takes over new leaders. False when nothing is new.
+    /// Applies leader changes. Returns false if nothing changed.
     pub(crate) fn update_leaders(&mut self, leaders: &[Leader]) -> bool {
         let (mut is_new, leaderless) = (false, self.leaderless.len());
         for leader in leaders {
@@ -300,7 +303,7 @@ impl Routes {
             let now = known.or_newer(KnownLeader::of(leader));
             is_new |= now != *known;
             *known = now;
-            // It may have come since it was asked where the nodes are.
+            // The node may have joined after the last refresh.
             self.stale |=
                 leader.node.is_some_and(|node| !self.nodes.is_empty() && !self.nodes.contains_key(&node));
         }
@@ -310,7 +313,7 @@ impl Routes {
         is_new
     }
 
-    /// Absence holds for one look only: the topic may be created at any moment.
+    /// Forgets absent topics after one round of lookups, since they may be created at any time.
     pub(crate) fn forget_absent(&mut self) {
         self.absent.clear();
     }
@@ -342,7 +345,7 @@ mod tests {
         Leader { group: RAFT_GROUP, node: (node > 0).then_some(NodeId(node)), shard: ShardId(shard), epoch }
     }
 
-    /// What node 1 of three says.
+    /// A response from node 1 of three.
     fn update(leader: Leader) -> MetadataUpdate {
         let route = |node| NodeRoute { node: NodeId(node), host: format!("::{node}"), port: 9644 };
         let topic = TopicRoutes { name: "a".into(), id: TopicId::from_random(1), partitions: vec![leader] };
@@ -357,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_is_asked_for_once_and_then_known() {
+    fn a_topic_is_requested_once_and_then_cached() {
         let mut routes = Routes::default();
         assert!(matches!(routes.topic("a"), Lookup::Pending));
         let requested = routes.due(Moment::default()).unwrap();
@@ -371,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn absence_holds_for_one_look_only() {
+    fn an_absent_topic_is_not_cached() {
         let mut routes = asked_for(reply(&[]));
         assert!(matches!(routes.topic("a"), Lookup::Absent));
         routes.forget_absent();
@@ -379,14 +382,14 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_topic_takes_its_routes_along() {
+    fn a_deleted_topic_loses_its_routes() {
         let mut routes = asked_for(reply(&[("a", 16, 1)]));
         routes.learn(&["a".to_string()], reply(&[]));
         assert_eq!((routes.endpoint(RAFT_GROUP), routes.has(RAFT_GROUP)), (None, false));
     }
 
     #[test]
-    fn a_leader_never_gives_way_to_an_older_one_or_to_none() {
+    fn a_leader_is_never_replaced_by_an_older_one_or_by_none() {
         let mut routes = asked_for(update(leader(2, 1, 5)));
         let second = Some(Endpoint { node: NodeId(2), shard: ShardId(1) });
         for old in [leader(3, 0, 4), leader(0, 0, 9)] {
@@ -400,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn when_a_leader_is_lost_whoever_is_named_next_is_tried() {
+    fn after_a_leader_is_lost_any_update_is_accepted() {
         let mut routes = asked_for(update(leader(2, 1, 5)));
         routes.lost(NodeId(3));
         assert!(!routes.update_leaders(&[leader(3, 0, 0)]));
@@ -409,12 +412,16 @@ mod tests {
     }
 
     #[test]
-    fn the_node_that_is_asked_needs_no_second_connection() {
+    fn the_bootstrap_node_needs_no_second_connection() {
         let mut routes = asked_for(update(leader(1, 0, 5)));
         assert_eq!(routes.endpoint(RAFT_GROUP), Some(Endpoint::bootstrap(ShardId(0))));
         routes.change_bootstrap_node();
         assert_eq!(routes.endpoint(RAFT_GROUP), Some(Endpoint { node: NodeId(1), shard: ShardId(0) }));
         routes.use_proxy();
-        assert_eq!(routes.endpoint(RAFT_GROUP), Some(Endpoint::bootstrap(ShardId(0))), "it passes on");
+        assert_eq!(
+            routes.endpoint(RAFT_GROUP),
+            Some(Endpoint::bootstrap(ShardId(0))),
+            "the bootstrap node proxies"
+        );
     }
 }

@@ -1,9 +1,9 @@
-//! Who must be looked at, and when. Each stands on it once, for the earliest moment that was asked.
+//! A schedule of keys by due time. Each key appears once, at the earliest time that was requested.
 
 use crate::core::moment::Moment;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The agenda.
+/// Keys ordered by due time.
 #[derive(Debug)]
 pub(crate) struct Schedule<K> {
     by_moment: BTreeSet<(Moment, K)>,
@@ -33,7 +33,7 @@ impl<K: Copy + Ord> Schedule<K> {
         }
     }
 
-    /// Takes one whose moment has come.
+    /// Removes and returns a key that is due.
     pub(crate) fn take_due(&mut self, now: Moment) -> Option<K> {
         let (at, key) = *self.by_moment.first()?;
         if at > now {
@@ -43,7 +43,7 @@ impl<K: Copy + Ord> Schedule<K> {
         Some(key)
     }
 
-    /// The earliest moment on it.
+    /// The earliest due time.
     pub(crate) fn first(&self) -> Option<Moment> {
         self.by_moment.first().map(|(at, _)| *at)
     }
@@ -55,7 +55,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn each_stands_on_it_once_for_its_earliest_moment() {
+    fn each_key_is_scheduled_once_at_its_earliest_time() {
         let at = |seconds| Moment(Duration::from_secs(seconds));
         let mut schedule = Schedule::default();
         for (key, moment) in [(1, 5), (2, 3), (1, 4), (1, 9), (2, 3)] {

@@ -1,6 +1,7 @@
-//! Everything that producer, subscriber and admin share: links to shards that come back by themselves, routes that are
-//! refreshed when they prove wrong, and calls. One node is asked; records go straight to the leaders that it names. The face
-//! opens sockets and moves bytes when it is told to. Never knows what a batch or a subscription is for.
+//! The session that producers, subscribers and admin clients are built on: links that reconnect, a metadata
+//! cache that refreshes when it is stale, and calls. Metadata comes from one bootstrap node, and records go
+//! directly to the leaders. The I/O layer opens sockets and moves bytes on the session's instructions. The
+//! session does not interpret batches or subscriptions.
 
 use crate::core::backoff::Rng;
 use crate::core::bootstrap::BootstrapNodes;
@@ -26,24 +27,24 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// A leader that was never reached, and that the others still name after so long, is there, but hidden from this client. A new one
-/// is elected in less.
+/// A leader that was never reached and is still reported after this time is alive but unreachable from this
+/// client. An election takes less time.
 const PROXY_FALLBACK_AFTER: Duration = Duration::from_secs(3);
 
-/// What an engine must know.
+/// An event for the engine.
 #[derive(Debug)]
 pub(crate) enum Notice {
-    /// A connection stands that did not.
+    /// A connection was established.
     Up,
-    /// The connection is lost with all that was in flight on it.
+    /// A connection was lost, with all its requests in flight.
     Down(Endpoint),
-    /// The node wants no connection from this client, or is none: trying again does not help.
+    /// The server rejects this client or is not a Flumen node. Retrying does not help.
     Refused(Error),
-    /// The routes are new.
+    /// The metadata has changed.
     Routes,
-    /// The answer to a batch.
+    /// The response to a batch.
     Appended { place: Endpoint, correlation: u32, result: Result<ProduceReply> },
-    /// The answer to an engine's own request.
+    /// The response to a request that the engine sent itself.
     Reply { place: Endpoint, correlation: u32, body: Bytes },
     /// Batches of a subscription.
     Push { handle: u32, push: Push },
@@ -51,11 +52,11 @@ pub(crate) enum Notice {
     Skip { handle: u32, offset: Offset },
     /// The end of a subscription.
     PushEnd { handle: u32, error: Error },
-    /// The answer to a call.
+    /// The result of a call.
     CallCompleted { call: CallId, result: Result<Bytes> },
 }
 
-/// The state that all clients have.
+/// The connections, metadata and calls of one client.
 #[derive(Debug)]
 pub struct Session {
     settings: Settings,
@@ -63,15 +64,15 @@ pub struct Session {
     bootstrap: BootstrapNodes,
     links: BTreeMap<Endpoint, Link>,
     last_socket: u64,
-    /// Sockets that the core gave up; the face closes them.
+    /// Abandoned sockets that the I/O layer must close.
     to_close: Vec<SocketId>,
     routes: Routes,
-    /// Nodes that were reached, and since when others were not.
+    /// The nodes that were ever reached, and since when each of the others has been unreachable.
     reached: BTreeSet<NodeId>,
     missed: BTreeMap<NodeId, Moment>,
-    /// Leaders are hidden from this client: it leaves them to the node that it asks.
+    /// The leaders are unreachable from this client, so the bootstrap node proxies all requests.
     uses_proxy: bool,
-    /// The refresh under way and the names that it asked for.
+    /// The metadata refresh in flight, and the topics that it requested.
     refresh: Option<(CallId, Vec<String>)>,
     calls: Calls,
     /// The error of the latest batch, if that batch is being retried.
@@ -86,7 +87,7 @@ impl Session {
     /// A session without connections.
     pub fn new(settings: Settings) -> Result<Session> {
         if settings.client_id.len() > CLIENT_ID_BYTES_MAX {
-            let message = format!("a client id has at most {CLIENT_ID_BYTES_MAX} bytes; give a shorter one");
+            let message = format!("the client id exceeds {CLIENT_ID_BYTES_MAX} bytes; use a shorter one");
             return Err(Error::new(Code::InvalidRequest, message));
         }
         let rng = Rng::new(settings.seed);
@@ -116,12 +117,13 @@ impl Session {
         &self.settings
     }
 
-    /// The nodes that may be asked, in this order. A session that is told none leaves it to its face where sockets lead.
+    /// Sets the bootstrap addresses, which are tried in order. Without any, the I/O layer decides where to
+    /// connect.
     pub fn set_servers(&mut self, servers: &Servers) {
         self.bootstrap.set(servers.addresses());
     }
 
-    /// How many shards the node that is asked has; 0 before the first handshake.
+    /// The bootstrap node's number of shards; 0 before the first handshake.
     pub fn shards(&self) -> u16 {
         self.shards
     }
@@ -134,9 +136,9 @@ impl Session {
         &mut self.routes
     }
 
-    // What the face does.
+    // Methods for the I/O layer.
 
-    /// A socket that the face must open now, and the shard that it is for.
+    /// A socket that the I/O layer must open now, and its target shard.
     pub fn next_connect(&mut self, now: Moment) -> Option<(SocketId, ShardId)> {
         let (place, link) = self.links.iter_mut().find(|(_, link)| link.is_due(now))?;
         self.last_socket += 1;
@@ -146,12 +148,12 @@ impl Session {
         Some((socket, place.shard))
     }
 
-    /// Where a socket leads, as `host:port`; none when the session knows no servers, or has given it up.
+    /// The `host:port` of a socket; `None` if the session has no addresses or has abandoned the socket.
     pub fn address(&self, socket: SocketId) -> Option<Arc<str>> {
         self.links[&self.place_of(socket)?].live.as_ref()?.address.clone()
     }
 
-    /// The socket stands. False when it is not wanted any more: close it.
+    /// Reports that a socket has connected. Returns false if it is no longer needed and must be closed.
     pub fn connected(&mut self, socket: SocketId, now: Moment) -> bool {
         let Some(place) = self.place_of(socket) else { return false };
         let (id, shard) = (&self.settings.client_id, Some(place.shard));
@@ -165,24 +167,24 @@ impl Session {
         true
     }
 
-    /// The socket could not be opened, or has ended.
+    /// Reports that a socket failed to connect or was closed.
     pub fn lost(&mut self, socket: SocketId, error: Error, now: Moment) {
         if let Some(place) = self.place_of(socket) {
             self.went_down(place, error, now);
         }
     }
 
-    /// What is to be written to a socket; none when the core has given it up.
+    /// The bytes to write to a socket; `None` if the session has abandoned it.
     pub fn outgoing(&mut self, socket: SocketId) -> Option<&mut Outgoing> {
         self.connection(socket).map(Connection::outgoing)
     }
 
-    /// Room for a read from a socket; none when the core has given it up.
+    /// The buffer for the next read from a socket; `None` if the session has abandoned it.
     pub fn room(&mut self, socket: SocketId) -> Option<&mut [u8]> {
         self.connection(socket).map(Connection::room)
     }
 
-    /// So many bytes were read into the room.
+    /// Reports that `bytes` bytes were read into the buffer.
     pub fn received(&mut self, socket: SocketId, bytes: usize, now: Moment) {
         let Some(place) = self.place_of(socket) else { return };
         let live = self.live_mut(place);
@@ -193,7 +195,7 @@ impl Session {
         }
     }
 
-    /// A socket that the core has given up and the face must close.
+    /// An abandoned socket that the I/O layer must close.
     pub fn next_given_up(&mut self) -> Option<SocketId> {
         self.to_close.pop()
     }
@@ -209,13 +211,13 @@ impl Session {
     }
 
     fn live_mut(&mut self, place: Endpoint) -> &mut crate::core::link::OpenSocket {
-        let link = self.links.get_mut(&place).expect("the place of a socket has a link");
+        let link = self.links.get_mut(&place).expect("a socket's endpoint has a link");
         link.live.as_mut().expect("the link of a socket is live")
     }
 
-    // What the engines do.
+    // Methods for the engines.
 
-    /// The connection to a shard for a request. Opens it when it is not there: then `Up` will tell.
+    /// The connection to a shard, for sending a request. If there is none, one is opened and `Up` follows.
     pub(crate) fn link(&mut self, place: Endpoint, now: Moment) -> Option<&mut Connection> {
         let settings = &self.settings;
         let link = self.links.entry(place).or_insert_with(|| Link::new(settings));
@@ -223,7 +225,7 @@ impl Session {
         link.for_request(now)
     }
 
-    /// Begins a call; `Answered` will tell.
+    /// Starts a call; `CallCompleted` follows.
     pub(crate) fn call<R: Request + Send + 'static>(
         &mut self,
         request: R,
@@ -232,7 +234,7 @@ impl Session {
         now: Moment,
     ) -> CallId {
         if let Route::Leader { topic, .. } = &route {
-            // So that refreshes ask for it.
+            // Includes the topic in metadata refreshes.
             self.routes.topic(topic);
         }
         let send = move |connection: &mut Connection| {
@@ -241,12 +243,12 @@ impl Session {
         self.calls.add(send, route, on_loss, now, &self.settings)
     }
 
-    /// The id of something that will become a call, or end before it does.
+    /// Allocates the id of an operation that will become a call, or complete before it does.
     pub(crate) fn reserve_call(&mut self) -> CallId {
         self.calls.reserve()
     }
 
-    /// Why nothing gets through to a shard of the node that is asked, if so.
+    /// The connection error for a shard of the bootstrap node, if any.
     pub fn trouble(&self, shard: ShardId) -> Option<&Error> {
         self.trouble_at(Endpoint::bootstrap(shard))
     }
@@ -260,17 +262,17 @@ impl Session {
         self.stall.as_ref()?.missing_leader()
     }
 
-    /// The best explanation for a timeout of a request to this place.
+    /// The best explanation for a timeout of a request to this endpoint.
     pub(crate) fn timeout_cause(&self, place: Endpoint) -> Option<&Error> {
         self.missing_leader().or(self.trouble_at(place)).or(self.stall.as_ref().and_then(Stall::cause))
     }
 
-    /// Whether the node at a place sends Skip frames.
+    /// Whether the node at an endpoint sends Skip frames.
     pub(crate) fn reports_gaps(&self, place: Endpoint) -> bool {
         self.links.get(&place).and_then(Link::connection).is_some_and(Connection::reports_gaps)
     }
 
-    /// Looks at the clock and sends what is due.
+    /// Checks the timeouts and sends the requests that are due.
     pub(crate) fn run(&mut self, now: Moment) {
         self.check_stall(now);
         self.check_links(now);
@@ -281,7 +283,7 @@ impl Session {
         self.run_calls(now);
     }
 
-    /// The next thing that an engine must know.
+    /// The next event for the engine.
     pub(crate) fn next_notice(&mut self, now: Moment) -> Option<Notice> {
         loop {
             if let Some(notice) = self.notices.pop_front() {
@@ -297,7 +299,7 @@ impl Session {
         !self.notices.is_empty()
     }
 
-    /// When the clock must be looked at again.
+    /// The next time at which the session must run.
     pub(crate) fn deadline(&self, now: Moment) -> Option<Moment> {
         // A write has failed since the last step.
         if self.has_notices() {
@@ -343,7 +345,8 @@ impl Session {
         }
     }
 
-    /// Asks the next node from now on: the current one may be cut off from a majority that has leaders.
+    /// Switches to the next bootstrap node: the current one may be partitioned from a majority that has
+    /// leaders.
     fn fail_over(&mut self, error: &Error, now: Moment) {
         self.bootstrap.advance(error, now, self.settings.backoff_max);
         self.drop_links(|place| place.node == BOOTSTRAP, error, true, now);
@@ -363,7 +366,8 @@ impl Session {
         }
         let Some(topics) = self.routes.due(now) else { return };
         let Settings { backoff_min, backoff_max, .. } = self.settings;
-        // Who follows leaders hears of new ones by itself: there is no need to ask again and again.
+        // The node announces leader changes to a client that routes to leaders, so frequent refreshes are
+        // unnecessary.
         self.routes.refreshing(now.plus(backoff_min), now.plus(backoff_min.max(backoff_max / 4)));
         let routes = RoutesRequest { topics: topics.clone() };
         let metadata = MetadataRequest { topics: topics.clone() };
@@ -414,13 +418,13 @@ impl Session {
                 self.notices.push_back(Notice::Routes);
             }
             Err(_) => {
-                // Somebody still waits for it: those who do have deadlines of their own.
+                // The operations that need the metadata have their own deadlines.
                 self.routes.refresh_failed(now.plus(self.settings.backoff_max));
             }
         }
     }
 
-    /// What the node that is asked has just said, in the version that it speaks.
+    /// Decodes the bootstrap node's metadata response in the negotiated protocol version.
     fn decode_metadata(&self, body: &Bytes) -> Result<MetadataUpdate> {
         let link = self.links.get(&Endpoint::bootstrap(ShardId(0)));
         match link.and_then(Link::connection).is_some_and(Connection::follows) {
@@ -429,7 +433,7 @@ impl Session {
         }
     }
 
-    /// Turns bytes that came into notices. False when there were none.
+    /// Parses received bytes into notices. Returns false if there were none.
     fn read_fresh(&mut self, now: Moment) -> bool {
         let is_fresh = |link: &Link| link.live.as_ref().is_some_and(|live| live.has_unread);
         let Some(place) = self.links.iter().find(|(_, link)| is_fresh(link)).map(|(place, _)| *place) else {
@@ -441,7 +445,7 @@ impl Session {
         let (led, skips) = (connection.take_led(), connection.take_skips());
         self.notices.extend(skips.into_iter().map(|(handle, offset)| Notice::Skip { handle, offset }));
         if self.routes.update_leaders(&led) {
-            // Before what was refused for it.
+            // Reported before the error that the leader change caused.
             self.notices.push_back(Notice::Routes);
         }
         match event {
@@ -473,12 +477,14 @@ impl Session {
     fn opened(&mut self, place: Endpoint, hello: &HelloReply, now: Moment) {
         let is_other = self.node.is_some_and(|node| node != hello.node);
         if is_other && (place.node != BOOTSTRAP || self.bootstrap.is_discovered()) {
-            // Through a tunnel, say. Its groups have the same numbers, and it would take the records.
-            let message = "another cluster answers where one of this cluster's nodes says that it listens";
+            // This can happen through a tunnel, for example. That cluster uses the same Raft group ids and
+            // would accept the records.
+            let message =
+                "a node of another cluster responded at the advertised address of a node of this cluster";
             return self.close_link(place, Error::new(Code::Closed, message), now);
         }
         if is_other {
-            // Other data: group numbers mean other topics there.
+            // Another cluster: the same Raft group ids belong to other topics there.
             self.routes.forget_all();
         }
         self.node = Some(hello.node);
@@ -489,10 +495,10 @@ impl Session {
         self.reached.insert(place.node);
         if hello.shard != place.shard {
             self.routes.invalidate();
-            let message = format!("the node has no shard {}; the routes are fetched again", place.shard);
+            let message = format!("the node has no shard {}; refreshing metadata", place.shard);
             return self.close_link(place, Error::new(Code::WrongShard, message), now);
         }
-        self.links.get_mut(&place).expect("it has just answered").came_up();
+        self.links.get_mut(&place).expect("the link has just received data").came_up();
         self.notices.push_back(Notice::Up);
         self.run_calls(now);
     }
@@ -506,9 +512,9 @@ impl Session {
         }
     }
 
-    /// Ends a connection from this side.
+    /// Closes a connection from this side.
     fn close_link(&mut self, place: Endpoint, error: Error, now: Moment) {
-        // It may have gone with another one.
+        // It may have been closed together with another link.
         let Some(live) = self.links[&place].live.as_ref() else { return };
         self.to_close.push(live.socket);
         self.went_down(place, error, now);
@@ -521,13 +527,13 @@ impl Session {
         let was_up = self.links[&place].is_up();
         let is_other = |other: &Endpoint| other.node == BOOTSTRAP && *other != place;
         let has_others = self.links.iter().any(|(other, link)| is_other(other) && link.is_up());
-        // One of several connections may break by itself. The node that has no such shard is there.
+        // The node is still up if only one of several connections broke, or if it merely lacks the shard.
         let is_gone = error.code != Code::WrongShard && !(was_up && has_others);
         let at_once = is_gone && self.bootstrap.advance(&error, now, self.settings.backoff_max);
         let error = self.bootstrap.explain(error);
         self.drop_link(place, &error, at_once, now);
         if is_gone && self.bootstrap.has_others() {
-            // Another node is asked from now on: nothing is left with this one.
+            // Fail over: close all connections to the old bootstrap node.
             self.drop_links(|place| place.node == BOOTSTRAP, &error, at_once, now);
             self.routes.change_bootstrap_node();
         }
@@ -540,7 +546,7 @@ impl Session {
         }
     }
 
-    /// Another one may lead now: whoever is asked will say so.
+    /// Handles a lost connection to a leader. The next refresh shows whether the leader has changed.
     fn lost_leader(&mut self, place: Endpoint, error: &Error, now: Moment) {
         let began = self.links[&place].live.as_ref().map_or(now, |live| live.last_activity);
         self.drop_link(place, error, false, now);
@@ -550,15 +556,18 @@ impl Session {
         }
     }
 
-    /// Leaders that are still named and were never reached for long are hidden from this client, by a translation of addresses
-    /// perhaps: then the node that it can reach passes everything on, as for clients of version 1.
+    /// Falls back to proxying if a reported leader has never been reachable for a while, perhaps because of
+    /// NAT. The bootstrap node then forwards all requests, as for clients of protocol version 1.
     fn check_unreachable_leaders(&mut self, now: Moment) {
         self.missed.retain(|node, _| self.routes.is_named(*node) && !self.reached.contains(node));
         if self.missed.values().any(|since| since.until(now) >= PROXY_FALLBACK_AFTER) {
             self.uses_proxy = true;
             self.bootstrap.learn(std::iter::empty());
             self.routes.use_proxy();
-            let error = Error::new(Code::Closed, "the leaders cannot be reached: all goes through one node");
+            let error = Error::new(
+                Code::Closed,
+                "the leaders are unreachable; routing all requests through one node",
+            );
             self.drop_links(|_| true, &error, true, now);
         }
     }
@@ -583,22 +592,23 @@ impl Session {
     }
 }
 
-/// What a face drives: one session and what is done with it.
+/// A sans-I/O state machine on a session, driven by an I/O layer.
 pub trait Engine: Send + 'static {
     /// The session.
     fn session(&mut self) -> &mut Session;
 
-    /// Takes what has come and does what is due. Faces call [`Engine::step`].
+    /// Handles the session's events and does the work that is due. The I/O layer calls [`Engine::step`]
+    /// instead.
     fn work(&mut self, now: Moment);
 
-    /// When to call [`Engine::step`] even if nothing happens. Ask after the sockets that are due were begun.
+    /// When to call [`Engine::step`] even without an event. Query it after opening the sockets that are due.
     fn deadline(&self, now: Moment) -> Option<Moment>;
 
-    /// Goes on as far as it can: to be called after anything has happened, and at the deadline.
+    /// Makes as much progress as possible. Call it after every event, and at the deadline.
     fn step(&mut self, now: Moment) {
         self.session().run(now);
         self.work(now);
-        // What the work has asked leaves at once, and what comes of that is worked on.
+        // Send the engine's new requests immediately, and handle any events that result.
         self.session().run(now);
         while self.session().has_notices() {
             self.work(now);

@@ -1,5 +1,5 @@
-//! Stall detection. The client retries silently; when one obstacle lasts, it logs the cause once, and asks another node in case
-//! the current one is cut off from its cluster.
+//! Stall detection. The client retries silently; when one obstacle lasts, it logs the cause once and fails
+//! over to another node, in case the current one is partitioned from its cluster.
 
 use crate::core::moment::{Moment, earlier};
 use flumen_model::{Code, Error};
@@ -7,20 +7,21 @@ use std::time::Duration;
 
 /// Longer than a leader election.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
-/// A blocking client reads its sockets only during calls, so the news that ends a stall may be waiting there.
+/// A blocking client reads its sockets only during calls, so the response that ends a stall may be waiting
+/// there.
 const CONFIRMATION_DELAY: Duration = Duration::from_millis(200);
-/// After so many failovers in one stall, the cause is probably not the node that is asked.
+/// After this many failovers in one stall, the bootstrap node is probably not the cause.
 const FAST_FAILOVERS: u32 = 3;
 const SLOW_FAILOVER_INTERVAL: Duration = Duration::from_secs(30);
 
 /// What keeps a session from making progress.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Obstacle<'a> {
-    /// A partition, the metadata or the consumer groups have no leader, according to the node that is asked.
+    /// A partition, the metadata or the consumer groups have no leader, according to the bootstrap node.
     NoLeader(&'a Error),
-    /// The connection to the node that is asked is down.
+    /// The connection to the bootstrap node is down.
     Unreachable(&'a Error),
-    /// A node refuses with another retriable error.
+    /// A node returns another retriable error.
     Refused(&'a Error),
 }
 
@@ -78,7 +79,7 @@ impl Stall {
         self.cause().filter(|cause| cause.code == Code::NotReady)
     }
 
-    /// Whether another node should be asked now. If so, the next failover is scheduled.
+    /// Whether to fail over to another node now. If so, the next failover is scheduled.
     pub(crate) fn take_failover(&mut self, now: Moment) -> bool {
         if now < self.failover_at {
             return false;

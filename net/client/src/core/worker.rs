@@ -1,6 +1,6 @@
-//! A worker's way to a queue: it asks each leader of the queue's partitions for records, one request at a time, while it has
-//! none. What it says of them goes another way, so that it never waits behind a request for more. Records that the application
-//! does not fetch soon are returned to the queue, for other workers.
+//! The engine of a queue worker. While it has no records, it sends one acquire request at a time to each
+//! leader of the queue's partitions. Acknowledgements use a separate connection, so they never wait behind a
+//! long poll. Records that the application does not fetch soon are returned to the queue for other workers.
 
 use crate::core::calls::{CallId, OnLoss, Route};
 use crate::core::link::Endpoint;
@@ -25,13 +25,14 @@ const RECREATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after the queue or one of its partitions was not found.
 const MISSING_BACKOFF: Duration = Duration::from_millis(200);
 
-/// How a worker takes.
+/// The settings of a queue worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkerSettings {
-    /// The most records that it takes at once: more are faster, and fewer are fairer to other workers. Records that the
-    /// application has not fetched after half a second go back to the queue, which does not count as a delivery.
+    /// The maximum number of records to acquire at once: more gives higher throughput, and fewer is fairer to
+    /// other workers. Records that the application has not fetched after half a second go back to the queue,
+    /// which does not count as a delivery.
     pub records_max: u32,
-    /// The most bytes that it takes at once; one batch comes even when it is larger.
+    /// The maximum number of bytes to acquire at once; one batch is returned even if it is larger.
     pub bytes_max: u32,
 }
 
@@ -41,7 +42,7 @@ impl Default for WorkerSettings {
     }
 }
 
-/// A record that a worker has for itself.
+/// A record that the worker has acquired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AcquiredRecord {
     pub(crate) raft_group: RaftGroupId,
@@ -57,31 +58,31 @@ enum Presence {
     MissingSince(Moment),
 }
 
-/// See the head of this file.
+/// The sans-I/O engine of a queue worker.
 #[derive(Debug)]
 pub struct WorkerEngine {
     session: Session,
     queue: Arc<str>,
     worker: u64,
     settings: WorkerSettings,
-    /// Requests without an answer, by whom they ask.
+    /// Acquire requests without a response, with their endpoints.
     in_flight: BTreeMap<CallId, Endpoint>,
     /// Unanswered requests that return records. Their leaders get no other request, so that the records keep their order.
     returning: BTreeMap<CallId, RaftGroupId>,
     acquired: VecDeque<Result<AcquiredRecord>>,
-    /// When the records in `taken` are returned.
+    /// When the records in `acquired` are returned.
     return_at: Option<Moment>,
     refresh_at: Moment,
     /// No request is sent before this time.
     retry_at: Moment,
     presence: Presence,
     is_wanted: bool,
-    /// The partition that is looked at first; another one each time.
+    /// The partition that is scanned first; it rotates with each request.
     turn: usize,
 }
 
 impl WorkerEngine {
-    /// A worker at a queue, under a number that no other one has.
+    /// A worker for a queue. `worker` must be a unique id.
     pub fn new(settings: Settings, queue: &str, worker: u64, own: WorkerSettings) -> Result<WorkerEngine> {
         Ok(WorkerEngine {
             session: Session::new(settings)?,
@@ -100,30 +101,30 @@ impl WorkerEngine {
         })
     }
 
-    /// The next record, if one is here. Else more are asked for.
+    /// The next buffered record. If there is none, more are requested.
     pub(crate) fn next(&mut self) -> Option<Result<AcquiredRecord>> {
         let next = self.acquired.pop_front();
         self.is_wanted = next.is_none();
         next
     }
 
-    /// The records that are here, up to the next error. No more are asked for by that.
+    /// The buffered records up to the next error. Does not request more.
     pub(crate) fn drain_ready(&mut self) -> Vec<AcquiredRecord> {
         std::iter::from_fn(|| self.acquired.pop_front_if(|next| next.is_ok())?.ok()).collect()
     }
 
-    /// Whether there is something for [`WorkerEngine::next`].
+    /// Whether [`WorkerEngine::next`] has a result.
     pub(crate) fn has_acquired(&self) -> bool {
         !self.acquired.is_empty()
     }
 
-    /// The records that are here and that nobody has asked for yet.
+    /// The buffered records that the application has not fetched.
     pub(crate) fn buffered(&self) -> Vec<(RaftGroupId, Offset)> {
         let acquired = self.acquired.iter().flatten();
         acquired.map(|acquired| (acquired.raft_group, acquired.record.offset)).collect()
     }
 
-    /// Lets go of them, and asks for no more.
+    /// Drops the buffered records, returns their offsets, and requests no more.
     pub(crate) fn drain_all(&mut self) -> Vec<(RaftGroupId, Offset)> {
         let all = self.buffered();
         self.acquired.clear();
@@ -151,7 +152,7 @@ impl WorkerEngine {
                 None => self.session.routes().invalidate(),
             }
         }
-        // Less than what a connection without an answer is given.
+        // Shorter than the request timeout of the connection.
         let wait = (self.session.settings().request_timeout / 2).min(REFRESH_INTERVAL);
         for (place, raft_groups) in by_place {
             let is_returning = self.returning.values().any(|raft_group| raft_groups.contains(raft_group));
@@ -178,7 +179,7 @@ impl WorkerEngine {
         }
         let queue = &self.queue;
         let message = match self.presence {
-            Presence::NeverSeen => format!("there is no queue {queue}: create it with `queue=true`"),
+            Presence::NeverSeen => format!("queue {queue} does not exist; create it with `queue=true`"),
             Presence::MissingSince(since) if since.until(now) >= RECREATE_TIMEOUT => {
                 format!("the queue {queue} was deleted: create it again with `queue=true`")
             }
@@ -222,7 +223,7 @@ impl WorkerEngine {
         }
     }
 
-    /// Opens what came: of its batches those records that are the worker's.
+    /// Decodes a response and buffers the acquired records among those in its batches.
     fn unpack(&mut self, reply: TakeReply) -> Result<()> {
         let topic = self.session.routes().known(&self.queue);
         let number =
@@ -280,7 +281,7 @@ impl Engine for WorkerEngine {
     }
 }
 
-/// The same said of records, in as few words as it takes.
+/// Merges records into contiguous offset ranges with the same verdict, by partition.
 pub(crate) fn coalesce_ranges(
     mut records: Vec<(RaftGroupId, Offset)>,
     verdict: Verdict,

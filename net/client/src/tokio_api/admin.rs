@@ -1,4 +1,4 @@
-//! The tokio admin: topics, offsets, subscriptions and the node's state. Questions may be asked side by side.
+//! The async admin client: topics, offsets, subscriptions and node status. Requests may run concurrently.
 
 use crate::core::admin::{self, AdminCall, AdminEngine, Subscription, TopicDescription};
 use crate::core::calls::CallId;
@@ -11,7 +11,7 @@ use flumen_wire::*;
 use std::collections::BTreeMap;
 use tokio::sync::oneshot;
 
-/// Who waits for answers.
+/// The callers that await responses.
 #[derive(Default)]
 pub(crate) struct Waiters {
     calls: BTreeMap<CallId, oneshot::Sender<Result<Bytes>>>,
@@ -36,7 +36,7 @@ impl AsyncEngine for AdminEngine {
     }
 }
 
-/// An operator's hand. Get one from [`Client::admin`](crate::Client::admin).
+/// Manages topics, offsets and subscriptions. Created by [`Client::admin`](crate::Client::admin).
 pub struct Admin {
     owner: Owner<AdminEngine>,
 }
@@ -55,7 +55,7 @@ impl Admin {
         decode_reply::<R>(&response.await.unwrap_or_else(|_| Err(closed()))?)
     }
 
-    /// Creates a topic. Settings are Kafka's; all others have their defaults.
+    /// Creates a topic. Settings use Kafka's names; the rest keep their defaults.
     pub async fn create_topic(
         &self,
         name: &str,
@@ -65,7 +65,7 @@ impl Admin {
         Ok(self.call(admin::create_topic(name, partitions, settings)).await?.id)
     }
 
-    /// Changes settings of a topic, all or none. An empty value goes back to the default.
+    /// Changes a topic's settings atomically. An empty value restores the default.
     pub async fn alter_topic(&self, name: &str, settings: &[(&str, &str)]) -> Result<()> {
         self.call(admin::alter_topic(name, settings)).await.map(drop)
     }
@@ -75,17 +75,17 @@ impl Admin {
         self.call(admin::delete_topic(name)).await.map(drop)
     }
 
-    /// All topics with their partitions and who owns each.
+    /// Lists all topics with their partitions and the shard of each.
     pub async fn list_topics(&self) -> Result<Vec<TopicMetadata>> {
         Ok(self.call(admin::metadata(&[])).await?.topics)
     }
 
-    /// One topic with its partitions and who owns each.
+    /// Returns one topic with its partitions and the shard of each.
     pub async fn topic(&self, name: &str) -> Result<TopicMetadata> {
         admin::one_topic(name, self.call(admin::metadata(&[name])).await?)
     }
 
-    /// One topic with the state of its partitions.
+    /// Returns one topic with the offsets and state of its partitions.
     pub async fn describe_topic(&self, name: &str) -> Result<TopicDescription> {
         let topic = self.topic(name).await?;
         let mut raft_groups = Vec::new();
@@ -95,37 +95,40 @@ impl Admin {
         admin::described(topic, raft_groups)
     }
 
-    /// How a queue's partitions stand, by number: how many records wait, are worked on, or are given up.
+    /// Returns the status of a queue's partitions, in order: how many records are waiting, acquired or being
+    /// dead-lettered.
     pub async fn describe_queue(&self, name: &str) -> Result<Vec<QueueDescription>> {
         Ok(self.call(admin::describe_queues(&self.topic(name).await?)).await?.queues)
     }
 
-    /// Deletes a partition's records below an offset. Returns the first that is left.
+    /// Deletes a partition's records below an offset. Returns the new log start offset.
     pub async fn trim(&self, topic: &str, partition: u32, before: Offset) -> Result<Offset> {
         let raft_group = admin::raft_group_of(&self.topic(topic).await?, PartitionNumber(partition))?;
         Ok(self.call(admin::trim(topic, raft_group, before)).await?.log_start)
     }
 
-    /// The offset of a time, or of an end of a partition; none when no record is that late.
+    /// Looks up the offset for a timestamp, or a partition's start or end. `None` if no record is at or after
+    /// the timestamp.
     pub async fn offset(&self, topic: &str, partition: u32, of: OffsetOf) -> Result<Option<Offset>> {
         let raft_group = admin::raft_group_of(&self.topic(topic).await?, PartitionNumber(partition))?;
         Ok(self.call(admin::list_offsets(topic, raft_group, of)).await?.offset)
     }
 
-    /// The names of all subscriptions.
+    /// Lists the names of all subscriptions and consumer groups.
     pub async fn list_subscriptions(&self) -> Result<Vec<String>> {
         Ok(self.call(admin::list_subscriptions()).await?.names)
     }
 
-    /// A subscription's positions.
+    /// Returns the committed offsets of a subscription or consumer group.
     pub async fn describe_subscription(&self, name: &str) -> Result<Subscription> {
         let positions = self.call(admin::fetch_offsets(name)).await?.positions;
         let topics = self.call(admin::metadata(&[])).await?;
         Ok(admin::named_offsets(name, &topics, positions))
     }
 
-    /// Moves a subscription in all partitions of a topic to a time or an end. It goes on from there when it starts
-    /// anew. Where no record is that late, it moves to the end.
+    /// Resets a subscription's committed offsets in all partitions of a topic to a timestamp, the start or
+    /// the end. Subscribers resume there at their next start. A partition with no record at or after the
+    /// timestamp is reset to its end.
     pub async fn reset_subscription(&self, name: &str, topic: &str, to: OffsetOf) -> Result<()> {
         let metadata = self.topic(topic).await?;
         let mut positions = Vec::new();
@@ -140,16 +143,16 @@ impl Admin {
         self.call(admin::commit_offsets(name, positions)).await.map(drop)
     }
 
-    /// Forgets a subscription and its positions.
+    /// Deletes a subscription and its committed offsets.
     pub async fn delete_subscription(&self, name: &str) -> Result<()> {
         self.call(admin::delete_subscription(name)).await.map(drop)
     }
 
-    /// The state of each shard, as JSON objects.
+    /// Returns the status of each shard as a JSON object.
     pub async fn status(&self) -> Result<Vec<String>> {
         let first = self.call(admin::status(ShardId(0))).await?.json;
         let mut all = vec![first];
-        // Not in the loop's head, where the lock would be held across the waits.
+        // Not in the loop header, where the lock would be held across the awaits.
         let shards = self.owner.0.lock().engine.shards();
         for shard in 1..shards {
             all.push(self.call(admin::status(ShardId(shard))).await?.json);

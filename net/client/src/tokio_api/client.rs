@@ -1,4 +1,4 @@
-//! Where tokio producers, subscribers and admins come from.
+//! The async client, a factory for producers, subscribers, workers and admin clients.
 
 use crate::core::producer::ProducerSettings;
 use crate::core::subscriber::{GroupSettings, SubscriberEngine, SubscriberSettings};
@@ -8,7 +8,8 @@ use crate::settings::{Settings, member_id};
 use crate::tokio_api::{Admin, Producer, Subscriber, Worker};
 use flumen_model::Result;
 
-/// Where nodes are and how to behave towards them. Holds no connection: each producer, subscriber and admin has its own.
+/// The bootstrap addresses and client settings. It holds no connection: each producer, subscriber and admin
+/// client has its own.
 ///
 /// ```no_run
 /// use flumen_client::{Client, NewRecord, ProducerSettings, Settings, SubscriberSettings};
@@ -39,7 +40,7 @@ impl Client {
         Client { servers: Servers::only(addr), settings }
     }
 
-    /// A client of a cluster. It needs to know one of its nodes that is there, and several for when that dies.
+    /// A client of a cluster. One reachable bootstrap address is enough; list several for failover.
     ///
     /// ```
     /// use flumen_client::{Client, Settings};
@@ -53,7 +54,7 @@ impl Client {
         Client { servers, settings }
     }
 
-    /// Asks each server once, until one answers: else the error says why none does. Everything else waits, and tries again.
+    /// Tries each server once until one responds, and fails fast if none does. All other calls retry instead.
     pub async fn ping(&self) -> Result<()> {
         let client = crate::blocking::Client::of_servers(self.servers.clone(), self.settings.clone());
         tokio::task::spawn_blocking(move || client.ping())
@@ -61,18 +62,21 @@ impl Client {
             .unwrap_or_else(|_| Err(super::shared::closed()))
     }
 
-    /// A producer. It connects when it first sends. Flush before you end: what is on its way then may be lost.
+    /// Creates a producer, which connects on its first send. Flush it before exiting, or unacknowledged
+    /// records may be lost.
     pub fn producer(&self, settings: ProducerSettings) -> Result<Producer> {
         Producer::new(&self.servers, self.settings.clone(), settings)
     }
 
-    /// A subscriber. Add topics or partitions to it.
+    /// Creates a subscriber. Add topics or partitions to it.
     pub fn subscriber(&self, settings: SubscriberSettings) -> Result<Subscriber> {
         Subscriber::new(&self.servers, SubscriberEngine::new(self.settings.clone(), settings)?)
     }
 
-    /// A member of a group: it shares the partitions of some topics with the others, Kafka's consumers among them. It begins where
-    /// the group stopped, waits for topics that are not there yet, and leaves when it is dropped: `commit` before that.
+    /// Joins a consumer group, which divides the partitions of `topics` among its members, including Kafka
+    /// consumers. The member starts
+    /// at the group's committed offsets and waits for topics that do not exist yet. It leaves the group when
+    /// dropped, so `commit` first.
     ///
     /// ```no_run
     /// # use flumen_client::{Client, GroupSettings};
@@ -88,7 +92,7 @@ impl Client {
         Subscriber::new(&self.servers, engine)
     }
 
-    /// A worker at a queue: a topic with the setting `queue`.
+    /// Creates a worker for a queue, which is a topic with the setting `queue=true`.
     ///
     /// ```no_run
     /// # use flumen_client::{Client, Settings, WorkerSettings};
@@ -105,7 +109,7 @@ impl Client {
         Worker::new(&self.servers, self.settings.clone(), queue, settings)
     }
 
-    /// An admin. It connects when it is first asked.
+    /// Creates an admin client, which connects on its first request.
     pub fn admin(&self) -> Result<Admin> {
         Admin::new(&self.servers, self.settings.clone())
     }

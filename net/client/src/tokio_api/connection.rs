@@ -1,5 +1,5 @@
-//! One connection's task: opens the socket, reads it when there is something to read, and wakes writers when it takes
-//! more. What the bytes mean is the engine's business.
+//! The task of one connection: it opens the socket, reads it when it is readable, and resumes writing when it
+//! becomes writable. The engine interprets the bytes.
 
 use crate::core::outgoing::Outgoing;
 use crate::core::session::SocketId;
@@ -15,21 +15,21 @@ use tokio::io::Interest;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::Notify;
 
-/// Slices of one write.
+/// The maximum number of slices in one vectored write.
 const SLICES_MAX: usize = 64;
 
-/// A socket that stands.
+/// A connected socket.
 pub(crate) struct Socket {
     stream: TcpStream,
-    /// It took less than was there: its task waits until it takes more.
+    /// The last write was partial, so the task waits for the socket to become writable.
     blocked: AtomicBool,
     over: AtomicBool,
-    /// Tells its task to look again.
+    /// Wakes the task to recheck its state.
     pub(crate) changed: Notify,
 }
 
 impl Socket {
-    /// Writes as much as the socket takes.
+    /// Writes as much as the socket accepts.
     pub(crate) fn write(&self, out: &mut Outgoing) -> Result<()> {
         while out.has_remaining() {
             let mut slices = [IoSlice::new(&[]); SLICES_MAX];
@@ -49,7 +49,7 @@ impl Socket {
         Ok(())
     }
 
-    /// Reads what is there; 0 when there is nothing.
+    /// Reads the available bytes; returns 0 if there are none.
     pub(crate) fn read(&self, room: &mut [u8]) -> Result<usize> {
         match self.stream.try_read(room) {
             Ok(0) => Err(gone()),
@@ -59,7 +59,7 @@ impl Socket {
         }
     }
 
-    /// Ends its task.
+    /// Stops the task.
     pub(crate) fn end(&self) {
         self.over.store(true, Ordering::Relaxed);
         self.changed.notify_one();
@@ -81,7 +81,7 @@ impl Socket {
     }
 }
 
-/// Runs one connection from its opening to its end.
+/// Runs one connection from connect to close.
 pub(crate) async fn run<E: AsyncEngine>(shared: Arc<Shared<E>>, socket: SocketId) {
     let open_socket = match open(&shared, socket).await {
         Ok(stream) => Arc::new(Socket {
@@ -111,20 +111,20 @@ async fn open<E: AsyncEngine>(shared: &Arc<Shared<E>>, socket: SocketId) -> Resu
         let session = state.engine.session();
         (session.settings().connect_timeout, session.address(socket))
     };
-    let address = address.ok_or_else(|| Error::new(Code::Closed, "the socket is not wanted any more"))?;
-    let late = || Error::new(Code::Timeout, format!("no connection to {address} within {wait:?}"));
+    let address = address.ok_or_else(|| Error::new(Code::Closed, "the socket is no longer needed"))?;
+    let late = || Error::new(Code::Timeout, format!("failed to connect to {address} within {wait:?}"));
     let stream = tokio::time::timeout(wait, connect(&address, wait)).await.map_err(|_| late())?;
     let stream = stream.map_err(|error| {
-        Error::new(Code::Closed, format!("no connection to {address}: {error}; is the node running?"))
+        Error::new(Code::Closed, format!("failed to connect to {address}: {error}; is the node running?"))
     })?;
-    stream.set_nodelay(true).map_err(|error| failed("set up", &error))?;
+    stream.set_nodelay(true).map_err(|error| failed("configure", &error))?;
     Ok(stream)
 }
 
-/// Connects to the first address of a host that answers. None may take the time of the others.
+/// Connects to the first address of a host that accepts. Each address gets an equal share of the timeout.
 async fn connect(address: &str, wait: Duration) -> std::io::Result<TcpStream> {
     let found: Vec<SocketAddr> = lookup_host(address).await?.collect();
-    let mut last = std::io::Error::new(ErrorKind::NotFound, "the name has no address");
+    let mut last = std::io::Error::new(ErrorKind::NotFound, "the name resolves to no address");
     for at in &found {
         match tokio::time::timeout(wait / found.len() as u32, TcpStream::connect(at)).await {
             Ok(Ok(stream)) => return Ok(stream),
@@ -142,5 +142,5 @@ fn gone() -> Error {
 
 #[cold]
 fn failed(what: &str, error: &std::io::Error) -> Error {
-    Error::new(Code::Closed, format!("the connection could not be {what}: {error}"))
+    Error::new(Code::Closed, format!("failed to {what} the connection: {error}"))
 }

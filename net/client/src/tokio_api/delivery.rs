@@ -1,5 +1,5 @@
-//! The future of a record that was sent. Its place is in a table that all records of a producer share, so that a record
-//! costs no allocation of its own.
+//! The future of a sent record. Its slot is in a table that all records of a producer share, so a record
+//! needs no allocation of its own.
 
 use crate::core::producer::{Done, ProducerEngine};
 use crate::record::RecordMetadata;
@@ -15,18 +15,18 @@ use std::task::{Context, Poll, Waker};
 struct Slot {
     waker: Option<Waker>,
     result: Option<Result<RecordMetadata>>,
-    /// Nobody will ask.
+    /// The future was dropped.
     abandoned: bool,
 }
 
-/// The records and flushes of a producer whose callers wait.
+/// The result slots of a producer's pending records and flushes.
 #[derive(Default)]
 pub(crate) struct Waiters {
     slots: Slab<Slot>,
 }
 
 impl Waiters {
-    /// A place for a record's or a flush's fate.
+    /// Allocates the slot for the result of a record or a flush.
     pub(crate) fn reserve(&mut self) -> usize {
         self.slots.insert(Slot::default())
     }
@@ -67,7 +67,7 @@ impl AsyncEngine for ProducerEngine {
     }
 }
 
-/// What a flush is settled with; nobody looks at it.
+/// The placeholder result of a flush, which the caller discards.
 fn flushed() -> RecordMetadata {
     RecordMetadata {
         topic: "".into(),
@@ -77,9 +77,9 @@ fn flushed() -> RecordMetadata {
     }
 }
 
-/// The fate of a record: resolves when it is as durable as was asked, or cannot be. The record is on its way whether
-/// this is awaited or not; dropping it only means that nobody asks.
-#[must_use = "a record's error is only told here"]
+/// The result of a record: resolves when the record is acked or has failed. The record is sent whether or not
+/// this is awaited; dropping it only discards the result.
+#[must_use = "a record's error is only reported here"]
 pub struct Delivery {
     shared: Arc<Shared<ProducerEngine>>,
     slot_key: Option<usize>,

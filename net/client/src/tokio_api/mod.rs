@@ -1,5 +1,6 @@
-//! The tokio face: futures over the same core. Calls write to the socket themselves, so that nothing stands between a
-//! call and its write; one task for each connection reads, and one keeps the time. Works on a current-thread runtime.
+//! The async API on tokio: futures over the same core. Calls write to the socket directly, for the lowest
+//! latency. One task per connection reads, and one task runs the timers. It works on a current-thread
+//! runtime.
 
 mod admin;
 mod client;

@@ -1,4 +1,4 @@
-//! The tokio producer. Clones share everything: records, connections, the buffer.
+//! The async producer. Clones share the records, connections and buffer.
 
 use crate::blocking::wall_clock;
 use crate::core::producer::{ProducerEngine, ProducerSettings, RecordRef};
@@ -10,7 +10,7 @@ use crate::tokio_api::shared::{Owner, Shared, closed};
 use flumen_model::Result;
 use std::sync::Arc;
 
-/// Sends records. Get one from [`Client::producer`](crate::Client::producer).
+/// Sends records. Created by [`Client::producer`](crate::Client::producer).
 #[derive(Clone)]
 pub struct Producer {
     owner: Arc<Owner<ProducerEngine>>,
@@ -22,9 +22,9 @@ impl Producer {
         Ok(Producer { owner: Arc::new(Owner(shared)) })
     }
 
-    /// Sends a record. It is on its way when this returns, in the order of calls; the future tells its fate. While the
-    /// buffer is full it waits for room inside the producer: who sends without awaiting each record should
-    /// [`ready`](Producer::ready) first.
+    /// Sends a record. It is queued, in call order, when this returns; the future resolves to its result.
+    /// While the buffer is full the record waits inside the producer, so a caller that does not await each
+    /// record should await [`ready`](Producer::ready) first.
     pub fn send(&self, record: NewRecord) -> Delivery {
         let shared = &self.owner.0;
         let place = shared.update(|engine, waiters, now| {
@@ -45,7 +45,7 @@ impl Producer {
         Delivery::new(shared.clone(), place)
     }
 
-    /// Waits until the buffer has room: the back-pressure of those who send without awaiting each record.
+    /// Waits until the buffer has space. This is the backpressure for callers that do not await each record.
     pub async fn ready(&self) -> Result<()> {
         let shared = &self.owner.0;
         loop {
@@ -63,8 +63,7 @@ impl Producer {
         }
     }
 
-    /// Sends everything that is gathered and waits until all records that were sent before have their fate, good or
-    /// bad.
+    /// Sends all buffered records and waits until each record sent so far is acked or has failed.
     pub async fn flush(&self) -> Result<()> {
         let shared = &self.owner.0;
         let place = shared.update(|engine, waiters, _| {
@@ -75,7 +74,7 @@ impl Producer {
         Delivery::new(shared.clone(), place).await.map(drop)
     }
 
-    /// Flushes and ends the producer and all its clones.
+    /// Flushes and closes the producer and all its clones.
     pub async fn close(self) -> Result<()> {
         let flushed = self.flush().await;
         self.owner.0.close();

@@ -1,5 +1,5 @@
-//! What handles and tasks of one client share: the engine behind a lock that is never held across a wait, its sockets,
-//! and the keeper of its time.
+//! The state that a client's handles and tasks share: the engine, behind a lock that is never held across an
+//! await, its sockets, and its timer task.
 
 use crate::core::moment::Moment;
 use crate::core::session::{Engine, SocketId};
@@ -13,27 +13,27 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Timers are no finer than this; a nearer deadline would only spin.
+/// The timer resolution; a nearer deadline would only spin.
 const SLEEP_MIN: Duration = Duration::from_millis(1);
 
-/// An engine whose news are handed to those who wait for them.
+/// An engine whose results are delivered to waiting futures.
 pub(crate) trait AsyncEngine: Engine {
-    /// Who waits.
+    /// The futures that wait for results.
     type Waiters: Default + Send;
 
-    /// Hands out what has come.
+    /// Delivers the available results.
     fn deliver(&mut self, waiters: &mut Self::Waiters);
 
-    /// Tells everybody that nothing will come any more.
+    /// Fails all waiters.
     fn end(waiters: &mut Self::Waiters, error: &Error);
 }
 
-/// Under the lock.
+/// The state under the lock.
 pub(crate) struct State<E: AsyncEngine> {
     pub(crate) engine: E,
     pub(crate) waiters: E::Waiters,
     sockets: BTreeMap<SocketId, Arc<Socket>>,
-    /// When the keeper wakes up by itself.
+    /// When the timer task wakes next.
     armed: Option<Moment>,
     closed: bool,
 }
@@ -50,19 +50,19 @@ pub(crate) struct Shared<E: AsyncEngine> {
     pub(crate) servers: Servers,
     origin: Instant,
     runtime: Handle,
-    /// Wakes the keeper.
+    /// Wakes the timer task.
     timer: Notify,
-    /// Tells all who wait for a change that they must look for themselves.
+    /// Notifies all tasks that wait for a state change to recheck their condition.
     pub(crate) changed: Notify,
 }
 
 impl<E: AsyncEngine> Shared<E> {
-    /// Begins to run an engine on the current runtime.
+    /// Starts to run an engine on the current runtime.
     pub(crate) fn start(servers: &Servers, mut engine: E) -> Result<Arc<Shared<E>>> {
         let runtime = Handle::try_current().map_err(|_| {
             Error::new(
                 Code::InvalidRequest,
-                "this client runs on tokio: use it within a runtime, or use `blocking`",
+                "this client needs a tokio runtime; create it within one, or use the `blocking` API",
             )
         })?;
         engine.session().set_servers(servers);
@@ -89,13 +89,13 @@ impl<E: AsyncEngine> Shared<E> {
         Moment(self.origin.elapsed())
     }
 
-    /// The state, to look at. What changes the engine goes through [`Shared::act`].
+    /// Locks the state for reading. Changes to the engine go through [`Shared::update`].
     pub(crate) fn lock(&self) -> MutexGuard<'_, State<E>> {
-        // A panic under the lock has told its reason already; the state is whole between calls.
+        // A panic under the lock was already reported, and the state is consistent between calls.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Does something to the engine, and then everything that follows from it.
+    /// Applies a change to the engine, then drives it.
     pub(crate) fn update<T>(
         self: &Arc<Self>,
         update: impl FnOnce(&mut E, &mut E::Waiters, Moment) -> T,
@@ -108,7 +108,7 @@ impl<E: AsyncEngine> Shared<E> {
         result
     }
 
-    /// Steps the engine until nothing follows any more: sockets, writes, deliveries, time.
+    /// Steps the engine until it is idle: opens sockets, writes, delivers results and arms the timer.
     fn drive(self: &Arc<Self>, state: &mut State<E>, now: Moment) {
         if state.closed {
             return E::end(&mut state.waiters, &closed());
@@ -141,14 +141,15 @@ impl<E: AsyncEngine> Shared<E> {
         }
     }
 
-    /// Writes what the engine has queued without a step.
+    /// Writes the engine's queued bytes without a step.
     pub(crate) fn write_now(self: &Arc<Self>, state: &mut State<E>, now: Moment) {
         if self.write(state, now) {
             self.drive(state, now);
         }
     }
 
-    /// Writes what the sockets take. True when one was lost, so that there is more to do.
+    /// Writes as much as the sockets accept. Returns true if one failed, so that the engine needs another
+    /// step.
     fn write(&self, state: &mut State<E>, now: Moment) -> bool {
         let mut lost = Vec::new();
         for (socket, open_socket) in &state.sockets {
@@ -162,7 +163,7 @@ impl<E: AsyncEngine> Shared<E> {
         any
     }
 
-    /// A socket stands. False when it is not wanted any more.
+    /// Registers a connected socket. Returns false if it is no longer needed.
     pub(crate) fn connected(self: &Arc<Self>, socket: SocketId, open_socket: &Arc<Socket>) -> bool {
         let mut state = self.lock();
         let now = self.now();
@@ -174,7 +175,7 @@ impl<E: AsyncEngine> Shared<E> {
         true
     }
 
-    /// A socket could not be opened, or has ended.
+    /// Reports that a socket failed to connect or was closed.
     pub(crate) fn lost(self: &Arc<Self>, socket: SocketId, error: Error) {
         let mut state = self.lock();
         let now = self.now();
@@ -182,7 +183,7 @@ impl<E: AsyncEngine> Shared<E> {
         self.drive(&mut state, now);
     }
 
-    /// Reads what has come. False when the socket has ended.
+    /// Reads the available data. Returns false if the socket is closed.
     pub(crate) fn read(self: &Arc<Self>, socket: SocketId, open_socket: &Socket) -> bool {
         let mut state = self.lock();
         let now = self.now();
@@ -198,7 +199,7 @@ impl<E: AsyncEngine> Shared<E> {
         state.sockets.contains_key(&socket)
     }
 
-    /// Ends everything: tasks, sockets, and whoever waits.
+    /// Stops the tasks, closes the sockets and fails all waiters.
     pub(crate) fn close(&self) {
         let mut state = self.lock();
         state.closed = true;
@@ -216,7 +217,7 @@ fn drop_socket<E: AsyncEngine>(state: &mut State<E>, socket: SocketId, error: Er
     state.engine.session().lost(socket, error, now);
 }
 
-/// Keeps the time: steps the engine at its deadlines.
+/// The timer task: steps the engine at its deadlines.
 async fn run_timer<E: AsyncEngine>(shared: Arc<Shared<E>>) {
     loop {
         let next = {
@@ -225,7 +226,7 @@ async fn run_timer<E: AsyncEngine>(shared: Arc<Shared<E>>) {
                 return;
             }
             let now = shared.now();
-            // It is awake: nobody needs to wake it.
+            // The task is awake and needs no notification.
             state.armed = Some(Moment::default());
             shared.drive(&mut state, now);
             let deadline = state.engine.deadline(now);
@@ -245,7 +246,7 @@ async fn run_timer<E: AsyncEngine>(shared: Arc<Shared<E>>) {
     }
 }
 
-/// Ends the client when its last handle goes.
+/// Closes the client when its last handle is dropped.
 pub(crate) struct Owner<E: AsyncEngine>(pub(crate) Arc<Shared<E>>);
 
 impl<E: AsyncEngine> Drop for Owner<E> {
@@ -256,5 +257,5 @@ impl<E: AsyncEngine> Drop for Owner<E> {
 
 #[cold]
 pub(crate) fn closed() -> Error {
-    Error::new(Code::Closed, "the client was closed before the answer came")
+    Error::new(Code::Closed, "the client was closed before the response arrived")
 }

@@ -1,4 +1,5 @@
-//! The tokio subscriber. Records are pushed into it as they are committed; reading them is what lets more come.
+//! The async subscriber. The node pushes records as they are committed, and reading them grants credit for
+//! more.
 
 use crate::core::calls::CallId;
 use crate::core::subscriber::{Read, Start, SubscriberEngine};
@@ -14,7 +15,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use tokio::sync::oneshot;
 
-/// Who waits for records and commits.
+/// The futures that wait for records and commits.
 #[derive(Default)]
 pub(crate) struct Waiters {
     reader: Option<Waker>,
@@ -48,7 +49,7 @@ impl AsyncEngine for SubscriberEngine {
     }
 }
 
-/// Reads records. Get one from [`Client::subscriber`](crate::Client::subscriber).
+/// Reads records. Created by [`Client::subscriber`](crate::Client::subscriber).
 pub struct Subscriber {
     owner: Owner<SubscriberEngine>,
 }
@@ -58,19 +59,19 @@ impl Subscriber {
         Ok(Subscriber { owner: Owner(Shared::start(servers, engine)?) })
     }
 
-    /// Reads all partitions of a topic too; those that are added later are found within seconds and read from their start.
-    /// That there is no such topic is told by [`Subscriber::next`].
+    /// Subscribes to all partitions of a topic. Partitions that are added later are discovered within seconds
+    /// and read from their start. If the topic does not exist, [`Subscriber::next`] returns an error.
     pub fn add_topic(&mut self, topic: &str) {
         self.owner.0.update(|engine, _, _| engine.add_topic(topic));
     }
 
-    /// Reads a partition too.
+    /// Subscribes to one partition.
     pub fn add_partition(&mut self, topic: &str, partition: u32) {
         self.owner.0.update(|engine, _, now| engine.add_partition(topic, PartitionNumber(partition), now));
     }
 
-    /// The next record of any partition; those of one partition come in order. An error ends one partition; others go
-    /// on with the next call. Dropping the future loses nothing.
+    /// The next record of any partition; each partition's records are in order. An error stops one partition,
+    /// and the others continue with the next call. Cancel-safe: dropping the future loses no record.
     pub async fn next(&mut self) -> Result<Record> {
         poll_fn(|context| self.poll_record(context)).await
     }
@@ -85,7 +86,7 @@ impl Subscriber {
         let read = state.engine.next_read(now);
         match read {
             Some(read) => {
-                // Reading may have allowed more to come.
+                // Reading may have queued a credit grant.
                 shared.write_now(&mut state, now);
                 Poll::Ready(match read {
                     Read::Record(record) => Ok(record),
@@ -99,8 +100,8 @@ impl Subscriber {
         }
     }
 
-    /// Makes the node keep how far this subscription has read, under its name: everything that
-    /// [`Subscriber::next`] has returned counts as read.
+    /// Commits the current positions under the subscription's name. Every record that [`Subscriber::next`]
+    /// has returned counts as processed.
     pub async fn commit(&mut self) -> Result<()> {
         let (caller, answer) = oneshot::channel();
         let begun = self.owner.0.update(|engine, waiters, now| {
@@ -122,29 +123,30 @@ impl Subscriber {
         self.owner.0.lock().engine.take_gaps()
     }
 
-    /// How many others were reading under the same name when this one began, once the node has said so. Each gets every record.
+    /// The number of other readers with the same subscription name when this one started, once the node has
+    /// reported it. Each of them receives every record.
     pub fn other_readers(&self) -> Option<u32> {
         self.owner.0.lock().engine.other_readers()
     }
 
-    /// Goes on somewhere else in a partition.
+    /// Changes the position in a partition.
     pub fn seek(&mut self, topic: &str, partition: u32, to: Start) -> Result<()> {
         self.owner.0.update(|engine, _, now| engine.seek(topic, PartitionNumber(partition), to, now))
     }
 
-    /// Why some partition cannot be read just now, if its node does not answer. It is tried again without end; an end to
-    /// the trouble is none here.
+    /// The connection error that currently blocks a partition, if any. The subscriber retries forever, and
+    /// this returns `None` once it has recovered.
     pub fn trouble(&mut self) -> Option<Error> {
         self.owner.0.lock().engine.trouble()
     }
 
-    /// The next record to read of each partition of which that is known.
+    /// The position, the next offset to read, of each partition for which it is known.
     pub fn positions(&self) -> Vec<(Arc<str>, PartitionNumber, Offset)> {
         self.owner.0.lock().engine.positions()
     }
 }
 
-/// The same as [`Subscriber::next`], without an end.
+/// An endless stream of the results of [`Subscriber::next`].
 impl futures_core::Stream for Subscriber {
     type Item = Result<Record>;
 

@@ -1,5 +1,5 @@
-//! The tokio worker: records of a queue that are nobody else's while it works on them. They stay so by themselves, until they are
-//! settled or let go of.
+//! The async queue worker. It acquires records exclusively, and renews their locks automatically until they
+//! are acknowledged or dropped.
 
 use crate::core::admin;
 use crate::core::worker::{AcquiredRecord, WorkerEngine, WorkerSettings, coalesce_ranges};
@@ -20,14 +20,14 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// So long a queue lends its records when it says nothing else.
+/// The default of `queue.lock.ms`.
 const LOCK_MS_DEFAULT: u64 = 30_000;
-/// Held records are renewed so often while their time runs.
+/// The number of renewals per lock duration.
 const RENEWALS: u32 = 3;
 /// How often `queue.lock.ms` is read: the queue can be altered or recreated.
 const LOCK_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Who waits for records.
+/// The future that waits for records.
 #[derive(Default)]
 pub(crate) struct Waiters {
     worker: Option<Waker>,
@@ -51,19 +51,20 @@ impl AsyncEngine for WorkerEngine {
     }
 }
 
-/// A record that is the worker's own until it says what has become of it. One that is dropped without a word comes again, here or
-/// elsewhere, when its time is over.
+/// A record that the worker holds until it acknowledges it. A job that is dropped unacknowledged is
+/// redelivered, to any worker, when its lock expires.
 #[derive(Debug)]
 pub struct Job {
     record: Record,
     deliveries: u8,
     raft_group: RaftGroupId,
-    /// It is renewed while this is there.
+    /// The lock is renewed while this exists.
     _held: Arc<()>,
 }
 
 impl Job {
-    /// How often the record was delivered, this time counted. At least: a leader that dies forgets some.
+    /// The delivery count, including this delivery. It is a lower bound: a leader failover forgets some
+    /// deliveries.
     pub fn deliveries(&self) -> u8 {
         self.deliveries
     }
@@ -77,10 +78,11 @@ impl Deref for Job {
     }
 }
 
-/// Records that are worked on.
+/// The records that the application holds.
 type Held = Mutex<BTreeMap<(RaftGroupId, Offset), Weak<()>>>;
 
-/// Takes single records of a queue and says what has become of them. Get one from [`Client::worker`](crate::Client::worker).
+/// Acquires records from a queue and acknowledges them individually. Created by
+/// [`Client::worker`](crate::Client::worker).
 pub struct Worker {
     owner: Owner<WorkerEngine>,
     acknowledger: Arc<Admin>,
@@ -97,7 +99,7 @@ impl Worker {
         queue: &str,
         own: WorkerSettings,
     ) -> Result<Worker> {
-        // The standard library's own chance, which it draws from the machine.
+        // `RandomState` is seeded by the operating system.
         let number = RandomState::new().hash_one(queue);
         let engine = WorkerEngine::new(settings.clone(), queue, number, own)?;
         let owner = Owner(Shared::start(servers, engine)?);
@@ -113,12 +115,13 @@ impl Worker {
         Ok(Worker { owner, acknowledger, number, queue, held, renewing })
     }
 
-    /// The next record. Dropping the future loses nothing.
+    /// Acquires the next record. Cancel-safe: dropping the future loses no record.
     pub async fn next(&mut self) -> Result<Job> {
         poll_fn(|context| self.poll_next(context)).await.map(|acquired| self.hold(acquired))
     }
 
-    /// The next record, and all that have come with it. Dropping the future loses nothing.
+    /// Acquires the next record and all that arrived with it. Cancel-safe: dropping the future loses no
+    /// record.
     pub async fn next_all(&mut self) -> Result<Vec<Job>> {
         let first = self.next().await?;
         let others = self.owner.0.lock().engine.drain_ready();
@@ -149,52 +152,56 @@ impl Worker {
         })
     }
 
-    /// The record is done, and gone from the queue when this returns.
+    /// Acknowledges a record as processed. It is removed from the queue when this returns.
     ///
     /// # Errors
-    /// `NotLent` when it took too long, and somebody else has it by now.
+    /// `NotLent` if the lock has expired and another worker has acquired the record.
     pub async fn accept(&self, job: Job) -> Result<()> {
         self.acknowledge(&[job], Verdict::Accept).await
     }
 
-    /// As [`Worker::accept`] for many records, in the time of one for each partition.
+    /// Like [`Worker::accept`] for many records, with one request per partition.
     ///
     /// # Errors
-    /// As there. Then none is accepted of those that lie in the same partition, and they come again.
+    /// See [`Worker::accept`]. No record of the failing partition is then accepted, and all of them are
+    /// redelivered.
     pub async fn accept_all(&self, jobs: Vec<Job>) -> Result<()> {
         self.acknowledge(&jobs, Verdict::Accept).await
     }
 
-    /// Somebody shall try again: after this time, or when the queue says.
+    /// Releases a record for redelivery after the given delay, or after the queue's own delay.
     ///
     /// # Errors
-    /// As [`Worker::accept`].
+    /// See [`Worker::accept`].
     pub async fn release(&self, job: Job, after: Option<Duration>) -> Result<()> {
         let after = after.map(|after| u32::try_from(after.as_millis()).unwrap_or(u32::MAX - 1));
         self.acknowledge(&[job], Verdict::Release(after)).await
     }
 
-    /// The record can never be done: it goes to the dead letters, the topic `dlq.` and the queue's name.
+    /// Rejects a record that can never be processed. It is moved to the dead-letter topic, `dlq.` followed by
+    /// the queue's name.
     ///
     /// # Errors
-    /// As [`Worker::accept`].
+    /// See [`Worker::accept`].
     pub async fn reject(&self, job: Job) -> Result<()> {
         self.acknowledge(&[job], Verdict::Reject).await
     }
 
-    /// Returns a record that was not processed. It is available again at once, and this delivery does not count.
+    /// Returns a record that was not processed. It is available again at once, and this delivery does not
+    /// count.
     ///
     /// # Errors
-    /// As [`Worker::accept`].
+    /// See [`Worker::accept`].
     pub async fn put_back(&self, job: Job) -> Result<()> {
         self.acknowledge(&[job], Verdict::Return).await
     }
 
-    /// Ends the worker. What it has taken and not given out yet goes back at once, as if nobody had seen it.
+    /// Closes the worker. Acquired records that the application has not fetched are returned immediately,
+    /// without counting as a delivery.
     pub async fn close(self) {
         let unseen = self.owner.0.update(|engine, _, _| engine.drain_all());
         for (raft_group, acknowledgements) in coalesce_ranges(unseen, Verdict::Return) {
-            // If it does not get through, the end of the connection says about the same.
+            // If this fails, closing the connection releases the records too.
             let _ = self
                 .acknowledger
                 .call(admin::acknowledge(&self.queue, raft_group, self.number, acknowledgements))
@@ -235,7 +242,7 @@ impl std::fmt::Debug for Worker {
     }
 }
 
-/// Keeps what a worker has for it.
+/// Renews the locks of a worker's records.
 struct LockRenewer {
     acquirer: Arc<Shared<WorkerEngine>>,
     acknowledger: Arc<Admin>,
@@ -263,7 +270,7 @@ impl LockRenewer {
         lock.map_or(Some(LOCK_MS_DEFAULT), |(_, value)| value.parse().ok())
     }
 
-    /// Says of all that the worker has that it is still worked on, again and again.
+    /// Renews the locks of all acquired records periodically.
     async fn renew(&self, held: &Held, lock_ms: &AtomicU64) {
         loop {
             let every = Duration::from_millis(lock_ms.load(Ordering::Relaxed)) / RENEWALS;
@@ -276,7 +283,7 @@ impl LockRenewer {
             }
             for (raft_group, acknowledgements) in coalesce_ranges(all, Verdict::Renew) {
                 if self.acknowledge(raft_group, acknowledgements.clone()).await.is_err() {
-                    // One that is not the worker's any more must not take the others along.
+                    // One expired lock must not fail the renewal of the others.
                     for one in acknowledgements {
                         let _ = self.acknowledge(raft_group, vec![one]).await;
                     }

@@ -1,4 +1,4 @@
-//! The bytes that a client sends, fixed. Whoever changes them changes the protocol.
+//! Golden bytes of the client's requests. Changing them changes the protocol.
 
 use bytes::{Buf, Bytes};
 use flumen_client::core::connection::{Connection, Event};
@@ -62,7 +62,7 @@ fn a_connection_opens_with_the_preface_and_a_hello() {
 }
 
 #[test]
-fn who_follows_leaders_says_so_in_the_hello() {
+fn a_leader_routing_client_offers_newer_versions_in_its_hello() {
     let mut connection = Connection::open_following("c", None).unwrap();
     let hello = drain(connection.outgoing());
     assert_eq!(hex(&hello[24..28]), "01000400", "versions 1 to 4");
@@ -93,7 +93,7 @@ fn requests_and_batches_carry_rising_correlations() {
 }
 
 #[test]
-fn answers_and_pushes_are_told_apart() {
+fn responses_and_pushes_are_distinguished() {
     let mut connection = open();
     let batch = connection.send_batch(RaftGroupId(16), Acks::Quorum, Bytes::from_static(b"x"));
     let ping = connection.send(&PingRequest {}).unwrap();
@@ -123,7 +123,7 @@ fn answers_and_pushes_are_told_apart() {
 }
 
 #[test]
-fn a_refusal_of_the_connection_is_its_error_before_and_after_the_handshake() {
+fn a_connection_error_is_reported_before_and_after_the_handshake() {
     let mut early = Connection::open("c", None).unwrap();
     give(&mut early, &error(FrameKind::Hello, 0, Code::LimitReached));
     assert_eq!(early.next_event(), Err(Error::new(Code::LimitReached, "because")));
@@ -134,7 +134,7 @@ fn a_refusal_of_the_connection_is_its_error_before_and_after_the_handshake() {
 }
 
 #[test]
-fn a_server_that_does_not_keep_to_the_protocol_is_left() {
+fn a_protocol_violation_fails_the_connection() {
     let unasked = error(FrameKind::Ping, 1, Code::Busy);
     let mut wrong_kind = unasked.clone();
     wrong_kind[4] = 18;

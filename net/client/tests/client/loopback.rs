@@ -1,4 +1,5 @@
-//! Both faces over loopback: the same promises through real sockets, threads and a runtime.
+//! Tests of the async and the blocking API over loopback: the same guarantees through real sockets, threads
+//! and a runtime.
 
 mod blocking;
 mod several;
@@ -8,7 +9,7 @@ use crate::server::Server;
 use flumen_client::Settings;
 use std::time::Duration;
 
-/// Waits short enough for a test that kills its node.
+/// Backoff that is short enough for a test that kills its node.
 pub(crate) fn settings() -> Settings {
     Settings {
         backoff_min: Duration::from_millis(2),
@@ -18,7 +19,7 @@ pub(crate) fn settings() -> Settings {
     }
 }
 
-/// The records of a topic are `0..count` by partition, each once, in order.
+/// Asserts that the topic has the values `0..count` exactly once, in order within each partition.
 pub(crate) fn assert_all_once(server: &Server, partitions: usize, count: usize) {
     let node = server.node();
     let mut all = Vec::new();
@@ -32,7 +33,7 @@ pub(crate) fn assert_all_once(server: &Server, partitions: usize, count: usize) 
     assert_eq!(all, (0..count).collect::<Vec<_>>());
 }
 
-/// Kills the node again and again while a test runs. Stops when dropped.
+/// Kills and revives the node repeatedly until it is dropped.
 pub(crate) struct Killer {
     stop: std::sync::Arc<std::sync::atomic::AtomicBool>,
     thread: Option<std::thread::JoinHandle<()>>,

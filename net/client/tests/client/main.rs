@@ -1,4 +1,5 @@
-//! Tests of the client against a node made of values: over pipes of bytes for the cores, over loopback for the faces.
+//! Tests of the client against an in-memory fake node: the core over byte pipes, and the async and blocking
+//! APIs over loopback.
 #![forbid(unsafe_code)]
 // All of it is tests: an unwrap is an assertion.
 #![allow(clippy::unwrap_used)]

@@ -1,5 +1,5 @@
-//! A node made of values: bytes of a connection in, bytes out. It keeps an in-memory log for each partition and judges
-//! idempotent batches as a real one does. Faults are asked for by the tests.
+//! A fake node: a connection's bytes go in, and bytes come out. It keeps an in-memory log per partition and
+//! checks idempotent batches like a real node. Tests inject its faults.
 
 use bytes::{Bytes, BytesMut};
 use flumen_client::model::batch::{self, BatchView, validate_produced};
@@ -12,7 +12,7 @@ use flumen_wire::node::{FEATURE_SKIP, encode_skip};
 use std::collections::{BTreeMap, VecDeque};
 use uuid::Uuid;
 
-/// What a node remembers of a producer in a partition: first and last sequence and base offset of its last batches.
+/// A producer's latest batches in a partition: first sequence, last sequence and base offset.
 type Kept = VecDeque<(i32, i32, Offset)>;
 
 /// A partition.
@@ -22,7 +22,7 @@ pub(crate) struct Group {
     pub(crate) batches: Vec<Bytes>,
     pub(crate) log_start: Offset,
     pub(crate) next: Offset,
-    /// Nothing is served from here on.
+    /// The first corrupt offset; nothing is served from there on.
     pub(crate) damaged: Option<Offset>,
     /// As in a queue, a subscription below the log start continues there.
     pub(crate) is_queue: bool,
@@ -31,14 +31,14 @@ pub(crate) struct Group {
     producers: BTreeMap<ProducerId, Kept>,
 }
 
-/// What goes wrong with batches: asked for each before anything else.
+/// The fault injector, called first for each batch.
 pub(crate) type Fault = Box<dyn FnMut(RaftGroupId) -> Option<Code> + Send>;
 
 /// The node.
 pub(crate) struct Node {
     pub(crate) id: Uuid,
     pub(crate) shards: u16,
-    /// The newest version that it speaks.
+    /// The newest protocol version that it supports.
     pub(crate) version_max: u16,
     pub(crate) features: u64,
     pub(crate) topics: BTreeMap<String, (TopicId, Vec<RaftGroupId>)>,
@@ -56,7 +56,7 @@ pub(crate) struct Peer {
     shard: Option<u16>,
     received: BytesMut,
     pub(crate) out: BytesMut,
-    /// Group, next offset and credit by handle.
+    /// Raft group, next offset and credit by handle.
     subscriptions: BTreeMap<u32, (RaftGroupId, Offset, i64)>,
 }
 
@@ -144,7 +144,7 @@ impl Node {
         self.take_batch(id, &builder.finish()).unwrap();
     }
 
-    /// Takes bytes from a peer and answers what is whole. An error ends the connection.
+    /// Consumes a client's bytes and responds to complete requests. An error closes the connection.
     pub(crate) fn feed(&mut self, peer: &mut Peer, bytes: &[u8]) -> Result<()> {
         peer.received.extend_from_slice(bytes);
         if peer.shard.is_none() && !self.greet(peer)? {
@@ -199,7 +199,7 @@ impl Node {
             AnyRequest::Produce(request) => {
                 if let Some(code) = (self.fault)(request.group) {
                     if code == Code::Timeout && self.owned(request.group, peer).is_ok() {
-                        // A wait that ran out of time says nothing about what was waited for.
+                        // After a timeout, the batch may still have been appended.
                         let _ = self.take_batch(request.group, &request.batch);
                     }
                     return Err(Error::new(code, "a test's fault"));
@@ -373,7 +373,7 @@ impl Node {
         Ok(ListOffsetsReply { offset, timestamp })
     }
 
-    /// Judges a batch as a real node does, and appends it.
+    /// Checks a batch like a real node, and appends it.
     fn take_batch(&mut self, id: RaftGroupId, bytes: &[u8]) -> Result<Offset> {
         let view = validate_produced(bytes, BATCH_BYTES_HARD_MAX)?;
         let group = self.groups.get_mut(&id).expect("the owner was checked");
@@ -396,7 +396,7 @@ impl Node {
         Ok(base)
     }
 
-    /// Pushes what subscriptions may have.
+    /// Pushes the batches for which subscriptions have credit.
     pub(crate) fn push(&mut self, peer: &mut Peer) {
         let Peer { subscriptions, out, .. } = peer;
         let mut ended = Vec::new();
@@ -420,7 +420,7 @@ impl Node {
             for bytes in &group.batches {
                 let view = BatchView::parse(bytes).unwrap();
                 if group.damaged.is_some_and(|damaged| view.next_offset() > damaged) {
-                    encode_push_end(*handle, &Error::new(Code::Corrupt, "it is damaged"), out);
+                    encode_push_end(*handle, &Error::new(Code::Corrupt, "it is corrupt"), out);
                     ended.push(*handle);
                     break;
                 }
@@ -442,7 +442,7 @@ impl Node {
     }
 }
 
-/// The base offset of a repeat; none when the batch is the next one.
+/// The base offset of a duplicate; `None` if the batch is next in sequence.
 fn judge(kept: Option<&Kept>, first: i32, last: i32) -> Result<Option<Offset>> {
     // An unknown producer may begin with any sequence.
     let Some(kept) = kept else { return Ok(None) };

@@ -1,4 +1,4 @@
-//! The producer's core against a node made of values: nothing is lost, doubled or reordered, whatever breaks.
+//! Tests of the producer's core against the fake node: no fault loses, duplicates or reorders a record.
 
 use crate::node::Node;
 use crate::world::{NetworkFaults, Rng, World};
@@ -40,7 +40,7 @@ fn send_value(world: &mut World<ProducerEngine>, topic: &str, partition: u32, ta
 fn collect(world: &mut World<ProducerEngine>, fates: &mut Fates) {
     while let Some(done) = world.engine.next_done() {
         if let Done::Record { tag, result } = done {
-            assert!(fates.insert(tag, result).is_none(), "record {tag} has two fates");
+            assert!(fates.insert(tag, result).is_none(), "record {tag} has two results");
         }
     }
 }
@@ -54,7 +54,8 @@ fn run(world: &mut World<ProducerEngine>, count: usize) -> Fates {
     fates
 }
 
-/// Every record that was acked lies where its ack says; no record lies twice; all lie in the order of sending.
+/// Checks that every acked record is at the offset in its ack, that none is duplicated, and that all are in
+/// send order.
 fn check_log(world: &World<ProducerEngine>, partitions: usize, fates: &Fates) {
     let mut found = BTreeMap::new();
     for partition in 0..partitions {
@@ -84,7 +85,7 @@ fn a_record_is_acked_with_its_offset() {
 }
 
 #[test]
-fn batches_fill_while_as_many_as_may_be_are_in_flight() {
+fn batches_fill_while_the_in_flight_window_is_full() {
     let mut world = world(ProducerSettings::default(), Node::new(1).with_topic("t", 1), 1);
     (0..1000).for_each(|tag| send(&mut world, "t", 0, tag));
     let fates = run(&mut world, 1000);
@@ -155,13 +156,13 @@ fn compressed_batches_arrive_whole() {
 }
 
 #[test]
-fn lost_acks_are_asked_for_again_and_answered_with_the_first_offsets() {
+fn batches_with_lost_acks_are_retried_and_get_their_original_offsets() {
     let settings = ProducerSettings { batch_bytes: 1, ..ProducerSettings::default() };
     let mut world = world(settings, Node::new(1).with_topic("t", 1), 1);
     send(&mut world, "t", 0, 0);
     run(&mut world, 1);
     (1..=5).for_each(|tag| send(&mut world, "t", 0, tag));
-    // The node takes them all, and the next thing is that the connection is lost.
+    // The node appends all batches, and then the connection is lost.
     world.faults = NetworkFaults { drop: 1000, ..NetworkFaults::default() };
     world.round();
     assert_eq!(world.node.values("t", 0).len(), 6, "the node has all of them");
@@ -172,7 +173,7 @@ fn lost_acks_are_asked_for_again_and_answered_with_the_first_offsets() {
 }
 
 #[test]
-fn a_group_that_moves_is_found_again() {
+fn a_partition_that_moves_is_found_again() {
     let mut world = world(ProducerSettings::default(), Node::new(2).with_topic("t", 1), 1);
     send(&mut world, "t", 0, 0);
     run(&mut world, 1);
@@ -185,7 +186,7 @@ fn a_group_that_moves_is_found_again() {
 }
 
 #[test]
-fn a_topic_that_does_not_exist_is_told_at_once_and_found_once_it_does() {
+fn a_missing_topic_fails_immediately_and_works_once_created() {
     let mut world = world(ProducerSettings::default(), Node::new(1), 1);
     send(&mut world, "t", 0, 0);
     assert_eq!(run(&mut world, 1)[&0].as_ref().unwrap_err().code, Code::UnknownTopic);
@@ -209,14 +210,14 @@ fn a_deleted_topics_records_fail_and_a_new_one_of_its_name_gets_the_next() {
     let fates = run(&mut world, 1);
     let error = fates[&1].as_ref().unwrap_err();
     assert_eq!(error.code, Code::UnknownTopic);
-    assert!(error.message.contains("was deleted, and another of that name"), "{error}");
+    assert!(error.message.contains("was deleted and recreated"), "{error}");
     send(&mut world, "t", 0, 2);
     let fates = run(&mut world, 1);
     check_log(&world, 1, &fates);
 }
 
 #[test]
-fn a_partition_that_a_topic_has_since_a_while_is_found_after_the_first_refusal() {
+fn an_added_partition_is_found_after_the_first_error() {
     let mut world = world(ProducerSettings::default(), Node::new(1).with_topic("t", 1), 1);
     send(&mut world, "t", 0, 0);
     run(&mut world, 1);
@@ -230,7 +231,7 @@ fn a_partition_that_a_topic_has_since_a_while_is_found_after_the_first_refusal()
 }
 
 #[test]
-fn a_refused_batch_does_not_stop_those_behind_it() {
+fn a_rejected_batch_does_not_block_later_ones() {
     let settings = ProducerSettings { batch_bytes: 1, ..ProducerSettings::default() };
     let mut world = world(settings, Node::new(1).with_topic("t", 1), 1);
     send(&mut world, "t", 0, 0);
@@ -249,7 +250,7 @@ fn a_refused_batch_does_not_stop_those_behind_it() {
 }
 
 #[test]
-fn passing_refusals_keep_the_order() {
+fn retriable_errors_keep_the_order() {
     let settings = ProducerSettings { batch_bytes: 1, ..ProducerSettings::default() };
     let mut world = world(settings, Node::new(1).with_topic("t", 1), 1);
     let mut dice = Rng(5);
@@ -262,7 +263,7 @@ fn passing_refusals_keep_the_order() {
 }
 
 #[test]
-fn a_producer_that_the_node_fences_goes_on_under_a_new_id() {
+fn a_fenced_producer_continues_under_a_new_id() {
     let mut world = world(ProducerSettings::default(), Node::new(1).with_topic("t", 1), 1);
     let mut seen = 0;
     world.node.fault = Box::new(move |_| {
@@ -281,14 +282,14 @@ fn a_producer_that_the_node_fences_goes_on_under_a_new_id() {
 }
 
 #[test]
-fn records_are_told_when_their_time_is_up_and_later_ones_go_on() {
+fn records_time_out_and_later_ones_succeed() {
     let settings = Settings { delivery_timeout: Duration::from_millis(300), ..Settings::default() };
     let producer = ProducerSettings { batch_bytes: 1, ..ProducerSettings::default() };
     let engine = ProducerEngine::new(settings, producer).unwrap();
     let mut world = World::new(engine, Node::new(1).with_topic("t", 1), 3);
     send(&mut world, "t", 0, 0);
     run(&mut world, 1);
-    // All that is sent is taken, and no answer ever comes.
+    // Every batch is appended, but no response arrives.
     world.faults = NetworkFaults { drop: 1000, ..NetworkFaults::default() };
     (1..=8).for_each(|tag| send(&mut world, "t", 0, tag));
     let fates = run(&mut world, 8);
@@ -362,11 +363,11 @@ fn a_flush_waits_for_what_was_sent_before_and_for_nothing_else() {
 }
 
 #[test]
-fn another_node_with_other_data_gets_nothing_that_was_meant_for_the_first() {
+fn another_cluster_at_the_same_address_gets_no_misrouted_records() {
     let mut world = world(ProducerSettings::default(), Node::new(1).with_topic("t", 1), 1);
     send(&mut world, "t", 0, 0);
     run(&mut world, 1);
-    // Its groups have the same numbers, but belong to another topic.
+    // Its Raft groups have the same ids but belong to another topic.
     world.node = Node::new(1).with_topic("other", 1);
     world.node.id = uuid::Uuid::from_u128(2);
     world.cut();
@@ -377,7 +378,7 @@ fn another_node_with_other_data_gets_nothing_that_was_meant_for_the_first() {
 }
 
 #[test]
-fn a_silent_node_is_given_up_and_tried_again() {
+fn a_silent_node_times_out_and_is_retried() {
     let settings = Settings {
         connect_timeout: Duration::from_millis(50),
         request_timeout: Duration::from_millis(100),
@@ -398,7 +399,7 @@ fn a_silent_node_is_given_up_and_tried_again() {
 }
 
 #[test]
-fn a_connection_that_breaks_under_a_write_is_seen_to_at_once() {
+fn a_failed_write_makes_the_engine_due_immediately() {
     let engine = ProducerEngine::new(Settings::default(), ProducerSettings::default()).unwrap();
     let mut world = World::new(engine, Node::new(1).with_topic("t", 1), 1);
     send(&mut world, "t", 0, 0);
@@ -410,7 +411,7 @@ fn a_connection_that_breaks_under_a_write_is_seen_to_at_once() {
     assert_eq!(world.engine.deadline(now), Some(now));
 }
 
-/// A random life: drops, refusals, pieces of bytes, moves, and a random producer.
+/// A random run: lost connections, errors, partial reads, partition moves and random producer settings.
 fn random_life(seed: u64, permanent: bool, delivery_timeout: Duration) {
     let mut dice = Rng(seed);
     let partitions = 1 + dice.roll(3) as usize;
@@ -474,22 +475,22 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 100, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn no_schedule_of_drops_and_passing_refusals_loses_doubles_or_reorders(seed in any::<u64>()) {
+    fn no_schedule_of_drops_and_retriable_errors_loses_duplicates_or_reorders(seed in any::<u64>()) {
         random_life(seed, false, Duration::from_secs(1_000_000));
     }
 
     #[test]
-    fn lasting_refusals_and_new_identities_never_double_or_reorder(seed in any::<u64>()) {
+    fn fatal_errors_and_new_producer_ids_never_duplicate_or_reorder(seed in any::<u64>()) {
         random_life(seed, true, Duration::from_secs(1_000_000));
     }
 
     #[test]
-    fn records_that_run_out_of_time_never_double_or_reorder(seed in any::<u64>()) {
+    fn delivery_timeouts_never_duplicate_or_reorder(seed in any::<u64>()) {
         random_life(seed, false, Duration::from_millis(30 + seed % 100));
     }
 
     #[test]
-    fn everything_together_never_doubles_or_reorders(seed in any::<u64>()) {
+    fn all_faults_together_never_duplicate_or_reorder(seed in any::<u64>()) {
         random_life(seed, true, Duration::from_millis(30 + seed % 100));
     }
 }

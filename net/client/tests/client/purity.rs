@@ -1,4 +1,4 @@
-//! The core stays without a machine.
+//! A check that the client's core stays free of I/O.
 
 use std::path::Path;
 

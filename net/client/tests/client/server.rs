@@ -1,4 +1,4 @@
-//! The node made of values behind real sockets on loopback, with a door that a test can shut.
+//! The fake node behind real loopback sockets, which a test can kill and revive.
 
 use crate::node::{Node, Peer};
 use std::io::{ErrorKind, Read, Write};
@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// How long a connection's thread waits for bytes before it looks for something to push.
+/// How long a connection's thread waits for bytes before it checks for batches to push.
 const TURN: Duration = Duration::from_millis(1);
 
 #[derive(Clone)]
 pub(crate) struct Server {
     pub(crate) addr: String,
     node: Arc<Mutex<Node>>,
-    /// Connections of older lives end.
+    /// The incarnation; connections of earlier ones are closed.
     life: Arc<AtomicUsize>,
     down: Arc<AtomicBool>,
 }
@@ -24,7 +24,8 @@ impl Server {
         Server::listen(Arc::new(Mutex::new(node)))
     }
 
-    /// Another door to the same data, as a second node of a cluster that passes everything on. It has a life of its own.
+    /// Another listener for the same data, like a second cluster node that proxies everything. It is killed
+    /// independently.
     pub(crate) fn beside(&self) -> Server {
         Server::listen(self.node.clone())
     }
@@ -53,7 +54,7 @@ impl Server {
         self.node.lock().unwrap()
     }
 
-    /// Ends all connections wherever they are; new ones are refused until it is up again.
+    /// Closes all connections at any point, and refuses new ones until it is revived.
     pub(crate) fn kill(&self) {
         self.down.store(true, Ordering::SeqCst);
         self.life.fetch_add(1, Ordering::SeqCst);
@@ -80,7 +81,7 @@ impl Server {
             if !alive() || self.node().feed(&mut peer, &received[..bytes]).is_err() {
                 return;
             }
-            // What it did may be done although its answer is lost.
+            // A request may take effect although its response is lost.
             if !alive() || stream.write_all(&peer.out.split()).is_err() {
                 return;
             }

@@ -1,4 +1,5 @@
-//! The subscriber's core against a node made of values: every record once and in order, whatever breaks.
+//! Tests of the subscriber's core against the fake node: every record is returned once and in order under all
+//! faults.
 
 use crate::node::Node;
 use crate::world::{NetworkFaults, Rng, World};
@@ -57,7 +58,7 @@ pub(crate) fn read_values(world: &mut World<SubscriberEngine>, count: usize) -> 
     (0..count).map(|_| value(&read(world).unwrap())).collect()
 }
 
-/// Nothing more comes for a while.
+/// Asserts that no record arrives for a while.
 pub(crate) fn assert_silent(world: &mut World<SubscriberEngine>) {
     for _ in 0..50 {
         world.round();
@@ -80,7 +81,7 @@ fn records_come_in_order_with_what_they_carry() {
 }
 
 #[test]
-fn reading_begins_where_it_was_asked_to() {
+fn reading_begins_at_the_configured_start() {
     for (start, first) in [
         (Start::Earliest, Some(0)),
         (Start::Offset(Offset(9)), Some(9)),
@@ -123,7 +124,7 @@ fn a_trimmed_offset_follows_the_policy() {
 }
 
 #[test]
-fn a_partition_that_ended_begins_anew_with_a_seek() {
+fn a_seek_restarts_a_stopped_partition() {
     let mut node = node(1, 20);
     node.group_mut("t", 0).log_start = Offset(12);
     let start = Start::Offset(Offset(3));
@@ -138,7 +139,7 @@ fn a_partition_that_ended_begins_anew_with_a_seek() {
 }
 
 #[test]
-fn a_seek_forgets_what_was_queued() {
+fn a_seek_discards_buffered_records() {
     let mut world = world(SubscriberSettings::default(), node(1, 100), 1);
     assert_eq!(read_values(&mut world, 3), [0, 1, 2]);
     for (to, expected) in [
@@ -155,7 +156,7 @@ fn a_seek_forgets_what_was_queued() {
 }
 
 #[test]
-fn credit_bounds_what_comes_ahead_and_reading_brings_more() {
+fn credit_bounds_prefetching_and_reading_grants_more() {
     let settings = SubscriberSettings { credit_bytes: 1000, ..SubscriberSettings::default() };
     let mut node = Node::new(1).with_topic("t", 1);
     fill(&mut node, 0, 0, 1000, 1);
@@ -172,7 +173,7 @@ fn credit_bounds_what_comes_ahead_and_reading_brings_more() {
 }
 
 #[test]
-fn a_named_subscription_goes_on_where_it_was_committed() {
+fn a_named_subscription_resumes_at_its_committed_offsets() {
     let settings = SubscriberSettings { name: Some("s".to_string()), ..SubscriberSettings::default() };
     let mut first = world(settings.clone(), node(2, 20), 1);
     let mut read_first = BTreeMap::new();
@@ -208,7 +209,7 @@ fn named() -> SubscriberSettings {
     SubscriberSettings { name: Some("s".to_string()), ..SubscriberSettings::default() }
 }
 
-/// Commits and waits for the end; false when there was nothing to commit.
+/// Commits and waits for the result; returns false if there was nothing to commit.
 fn commit(world: &mut World<SubscriberEngine>) -> bool {
     let now = world.now;
     let Some(call) = world.engine.commit(now).unwrap() else { return false };
@@ -227,7 +228,7 @@ fn kept(world: &World<SubscriberEngine>, partition: usize) -> Option<Offset> {
 }
 
 #[test]
-fn a_commit_right_behind_a_seek_keeps_where_the_seek_leads() {
+fn a_commit_right_after_a_seek_commits_the_seek_target() {
     for (to, expected) in [
         (Start::Offset(Offset(11)), 11),
         (Start::Earliest, 4),
@@ -247,12 +248,12 @@ fn a_commit_right_behind_a_seek_keeps_where_the_seek_leads() {
         world.engine.seek("t", PartitionNumber(0), to, now).unwrap();
         assert!(commit(&mut world), "{to:?} has moved the partition");
         assert_eq!((kept(&world, 0), kept(&world, 1)), (Some(Offset(expected)), Some(Offset(7))), "{to:?}");
-        assert!(!commit(&mut world), "the node keeps it already");
+        assert!(!commit(&mut world), "it is already committed");
     }
 }
 
 #[test]
-fn a_commit_right_behind_a_seek_into_a_partition_that_nobody_found_yet_waits_for_it() {
+fn a_commit_after_a_seek_waits_until_the_partition_is_routed() {
     let mut world = world(named(), node(1, 20), 1);
     let now = world.now;
     world.engine.add_partition("t", PartitionNumber(0), now);
@@ -262,7 +263,7 @@ fn a_commit_right_behind_a_seek_into_a_partition_that_nobody_found_yet_waits_for
 }
 
 #[test]
-fn a_newer_commit_wins_although_it_goes_back_to_what_was_kept_before() {
+fn a_newer_commit_wins_even_if_it_restores_an_earlier_offset() {
     let mut world = world(named(), node(1, 20), 1);
     read_values(&mut world, 3);
     assert!(commit(&mut world));
@@ -270,7 +271,7 @@ fn a_newer_commit_wins_although_it_goes_back_to_what_was_kept_before() {
     let now = world.now;
     let further = world.engine.commit(now).unwrap().expect("five records further");
     world.engine.seek("t", PartitionNumber(0), Start::Offset(Offset(3)), now).unwrap();
-    let back = world.engine.commit(now).unwrap().expect("the one under way says otherwise");
+    let back = world.engine.commit(now).unwrap().expect("the commit in flight has another offset");
     world.cut();
     let mut ended = Vec::new();
     world.until(|world| {
@@ -282,7 +283,7 @@ fn a_newer_commit_wins_although_it_goes_back_to_what_was_kept_before() {
 }
 
 #[test]
-fn a_commit_keeps_the_positions_of_its_own_moment() {
+fn a_commit_captures_the_positions_at_the_time_of_the_call() {
     let mut world = world(named(), node(1, 20), 1);
     read_values(&mut world, 3);
     let now = world.now;
@@ -295,7 +296,7 @@ fn a_commit_keeps_the_positions_of_its_own_moment() {
 }
 
 #[test]
-fn a_commit_behind_a_seek_that_finds_no_node_ends_in_its_time() {
+fn a_commit_after_an_unresolved_seek_times_out() {
     let settings = Settings { delivery_timeout: Duration::from_millis(500), ..Settings::default() };
     let engine = SubscriberEngine::new(settings, named()).unwrap();
     let mut world = World::new(engine, node(1, 20), 1);
@@ -315,7 +316,7 @@ fn a_commit_behind_a_seek_that_finds_no_node_ends_in_its_time() {
 }
 
 #[test]
-fn a_kept_position_wins_over_the_start() {
+fn a_committed_offset_overrides_the_start_setting() {
     let mut node = node(1, 20);
     let group = node.topics["t"].1[0];
     let position = Position { group, offset: Offset(13), leader_epoch: 0, metadata: String::new() };
@@ -337,7 +338,7 @@ fn a_subscriber_without_a_name_has_nothing_to_commit() {
 }
 
 #[test]
-fn a_deleted_topic_ends_its_partitions_and_says_so() {
+fn a_deleted_topic_stops_its_partitions_with_an_error() {
     let mut world = world(SubscriberSettings::default(), node(1, 5), 1);
     assert_eq!(read_values(&mut world, 5), [0, 1, 2, 3, 4]);
     world.node.delete("t").unwrap();
@@ -347,7 +348,7 @@ fn a_deleted_topic_ends_its_partitions_and_says_so() {
 }
 
 #[test]
-fn a_reader_that_has_read_all_it_has_goes_on_when_its_place_is_trimmed_away() {
+fn a_caught_up_reader_continues_after_its_position_is_trimmed() {
     let settings = SubscriberSettings { out_of_range: OutOfRange::Earliest, ..SubscriberSettings::default() };
     let mut world = world(settings, node(1, 5), 1);
     assert_eq!(read_values(&mut world, 5), [0, 1, 2, 3, 4]);
@@ -362,7 +363,7 @@ fn a_reader_that_has_read_all_it_has_goes_on_when_its_place_is_trimmed_away() {
 }
 
 #[test]
-fn what_lies_in_front_of_damage_is_read_before_the_damage_is_told() {
+fn records_before_corruption_are_read_before_the_error() {
     let mut node = node(1, 5);
     fill(&mut node, 0, 5, 9, 7);
     node.group_mut("t", 0).damaged = Some(Offset(5));
@@ -382,7 +383,7 @@ fn a_topic_that_does_not_exist_is_an_error() {
 }
 
 #[test]
-fn a_group_that_moves_is_found_again() {
+fn a_partition_that_moves_is_found_again() {
     let mut world = world(SubscriberSettings::default(), node(1, 5), 1);
     assert_eq!(read_values(&mut world, 5), [0, 1, 2, 3, 4]);
     let group = world.node.group_mut("t", 0);
@@ -393,7 +394,7 @@ fn a_group_that_moves_is_found_again() {
 }
 
 #[test]
-fn damaged_batches_are_an_error_and_never_records() {
+fn corrupt_batches_are_an_error_and_never_records() {
     let mut node = node(1, 5);
     let batches = &mut node.group_mut("t", 0).batches;
     let mut bytes = batches[0].to_vec();
@@ -417,17 +418,17 @@ fn an_idle_subscriber_notices_a_node_that_has_gone_silent() {
     assert_eq!(read_values(&mut world, 1), [0]);
     let connections = world.connections;
     (0..2000).for_each(|_| world.round());
-    assert_eq!(world.connections, connections, "a node that answers is not given up");
+    assert_eq!(world.connections, connections, "a responsive node is not disconnected");
     world.mute = true;
     (0..200).for_each(|_| world.round());
-    assert!(world.connections > connections, "a node that does not answer is");
+    assert!(world.connections > connections, "an unresponsive node is disconnected");
     world.mute = false;
     fill(&mut world.node, 0, 1, 2, 1);
     assert_eq!(read_values(&mut world, 1), [1]);
 }
 
 #[test]
-fn a_node_that_is_away_is_told_as_trouble_until_every_partition_is_read_again() {
+fn an_offline_node_is_reported_until_every_partition_is_read_again() {
     let mut world = world(SubscriberSettings::default(), node(4, 5), 1);
     (0..20).for_each(|_| drop(read(&mut world)));
     assert_eq!(world.engine.trouble(), None);
@@ -441,7 +442,7 @@ fn a_node_that_is_away_is_told_as_trouble_until_every_partition_is_read_again() 
     assert_eq!(world.engine.trouble(), None);
 }
 
-/// A random life: drops, moves, trims never below what was read, appends between.
+/// A random run: lost connections, partition moves and concurrent appends.
 fn random_life(seed: u64) {
     let mut dice = Rng(seed);
     let partitions = 1 + dice.roll(3);

@@ -1,4 +1,5 @@
-//! A world of one engine, one node and pipes between them, with a clock of its own and faults by chance from a seed.
+//! A deterministic test world: one engine, one fake node and byte pipes between them, with a virtual clock
+//! and seeded faults.
 
 use crate::node::{Node, Peer};
 use bytes::Buf;
@@ -8,7 +9,7 @@ use flumen_client::model::{Code, Error};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Chance for tests: a linear congruence (Knuth's MMIX) with its high bits.
+/// A linear congruential generator (Knuth's MMIX) that returns its high bits.
 pub(crate) struct Rng(pub u64);
 
 impl Rng {
@@ -25,12 +26,12 @@ struct Pipe {
     peer: Peer,
 }
 
-/// How the network behaves, in chances of a thousand a round.
+/// Network faults, as probabilities per thousand per round.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct NetworkFaults {
     pub(crate) drop: u64,
     pub(crate) refuse_connect: u64,
-    /// Bytes come in pieces.
+    /// Bytes arrive in fragments.
     pub(crate) dribble: bool,
 }
 
@@ -41,7 +42,7 @@ pub(crate) struct World<E> {
     pub(crate) now: Moment,
     pub(crate) faults: NetworkFaults,
     pub(crate) rng: Rng,
-    /// The node hears nothing and says nothing.
+    /// The node neither reads nor responds.
     pub(crate) mute: bool,
     /// Connections so far.
     pub(crate) connections: usize,
@@ -49,7 +50,7 @@ pub(crate) struct World<E> {
 }
 
 impl<E: Engine> World<E> {
-    /// Odd seeds meet a node of today, even ones an old one.
+    /// Odd seeds get a node with protocol version 2, and even seeds one with version 1.
     pub(crate) fn new(engine: E, mut node: Node, seed: u64) -> World<E> {
         node.version_max = 1 + (seed % 2) as u16;
         World {
@@ -64,7 +65,7 @@ impl<E: Engine> World<E> {
         }
     }
 
-    /// One round: time passes, the engine steps, bytes move, things break.
+    /// Runs one round: advances the clock, steps the engine, moves bytes and injects faults.
     pub(crate) fn round(&mut self) {
         self.now = self.now.plus(Duration::from_millis(1));
         self.engine.step(self.now);
@@ -108,10 +109,10 @@ impl<E: Engine> World<E> {
             bytes.drain(..take as usize).collect()
         };
         let up = piece(&mut self.rng, &mut pipe.to_node, self.faults.dribble);
-        self.node.feed(&mut pipe.peer, &up).expect("the client keeps to the protocol");
+        self.node.feed(&mut pipe.peer, &up).expect("the client follows the protocol");
         pipe.to_client.extend_from_slice(&pipe.peer.out.split());
         if self.rng.roll(1000) < self.faults.drop {
-            // Whatever the node has done by now, its answers are lost.
+            // The node's responses are lost, whatever it has already done.
             self.pipes.remove(&socket);
             return self.engine.session().lost(socket, Error::new(Code::Closed, "dropped"), self.now);
         }
@@ -133,7 +134,7 @@ impl<E: Engine> World<E> {
         }
     }
 
-    /// Rounds until `done`, or a panic when it never comes.
+    /// Runs rounds until `done`, and panics if that never happens.
     pub(crate) fn until(&mut self, mut done: impl FnMut(&mut Self) -> bool) {
         for _ in 0..200_000 {
             self.round();
@@ -141,6 +142,6 @@ impl<E: Engine> World<E> {
                 return;
             }
         }
-        panic!("the world does not come to its end");
+        panic!("the condition never became true");
     }
 }

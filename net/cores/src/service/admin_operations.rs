@@ -38,7 +38,8 @@ impl<B: IoBackend> ShardService<B> {
         let view = self.latest_metadata()?;
         if !view.is_cluster() {
             return Err(invalid(
-                "this node is not part of a cluster; start it with --peer, and the other nodes with --join".to_owned(),
+                "this node is not part of a cluster; start it with --peer, and the other nodes with --join"
+                    .to_owned(),
             ));
         }
         if operation != Order::Look {
@@ -211,9 +212,7 @@ impl ReplicaPlacer<'_> {
             {
                 return Err(Error::new(
                     Code::InvalidReplication,
-                    format!(
-                        "with two nodes the voter must be the leader; name node {second} first"
-                    ),
+                    format!("with two nodes the voter must be the leader; name node {second} first"),
                 ));
             }
             _ => {
@@ -247,8 +246,10 @@ impl ReplicaPlacer<'_> {
 fn full(node: NodeId, limit: usize) -> Error {
     Error::new(
         Code::LimitReached,
-        format!("node {node} has reached the limit of {limit} partitions on that shard; choose another \
-             node or shard"),
+        format!(
+            "node {node} has reached the limit of {limit} partitions on that shard; choose another \
+             node or shard"
+        ),
     )
 }
 

@@ -136,7 +136,11 @@ fn a_stalled_core_does_not_block_the_others() {
         }
         assert!(node.backend.now().since(began) < 5 * SECOND);
         for late in late {
-            assert_eq!(late.await.unwrap_err().code, Code::NotReady, "the request arrived before the shard was open");
+            assert_eq!(
+                late.await.unwrap_err().code,
+                Code::NotReady,
+                "the request arrived before the shard was open"
+            );
         }
         assert!(node.backend.now().since(began) >= 9 * SECOND);
     });

@@ -51,7 +51,9 @@ impl Label {
     pub(super) async fn finish<B: IoBackend>(&self, backend: &B, data: &Path) -> Result<()> {
         let path = data.join(UNFINISHED);
         match backend.remove_file(&path).await {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(failed("failed to remove", &path, &error)),
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                Err(failed("failed to remove", &path, &error))
+            }
             // This also fsyncs the directory.
             _ => Superblock::rename(backend, data, &self.name()).await,
         }
@@ -89,7 +91,9 @@ pub(crate) async fn restore<B: IoBackend>(
 ) -> Result<()> {
     let Some(Label { moment, missing, .. }) = Label::of(superblock) else { return Ok(()) };
     match moment {
-        None => tracing::warn!("starting from an incomplete backup; records and committed offsets are missing"),
+        None => {
+            tracing::warn!("starting from an incomplete backup; records and committed offsets are missing")
+        }
         Some(moment) => {
             let age_minutes = backend.wall_ms().saturating_sub(moment.0) / 60_000;
             tracing::warn!(

@@ -104,12 +104,21 @@ fn a_member_that_lacks_a_required_feature_is_disconnected_with_a_reason() {
         let [old, new] = &nodes;
         assert_eq!(new.roster.features_of(old.id), None);
         old.send(new, [heartbeat(1)]);
-        until(&backend, "the new node knows the old one's features", || new.roster.features_of(old.id) == Some(0))
-            .await;
+        until(&backend, "the new node knows the old one's features", || {
+            new.roster.features_of(old.id) == Some(0)
+        })
+        .await;
         new.send(old, [heartbeat(1)]);
-        until(&backend, "the old node knows the new one's features", || old.roster.features_of(new.id) == Some(15)).await;
+        until(&backend, "the old node knows the new one's features", || {
+            old.roster.features_of(new.id) == Some(15)
+        })
+        .await;
         backend.sleep(Duration::from_secs(1)).await;
-        assert_eq!((old.recorder.disconnects.get(), new.recorder.disconnects.get()), (0, 0), "they are compatible");
+        assert_eq!(
+            (old.recorder.disconnects.get(), new.recorder.disconnects.get()),
+            (0, 0),
+            "they are compatible"
+        );
         new.roster.require_features(8);
         until(&backend, "both links end", || {
             old.recorder.disconnects.get() > 0 && new.recorder.disconnects.get() > 0

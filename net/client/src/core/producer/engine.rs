@@ -1,5 +1,5 @@
-//! The producer's engine: places records in lines, sends lines' batches to the shards that lead them, and reports each
-//! record's fate. The order of records of a partition is the order of calls. Never loses a record without a word.
+//! The producer's engine. It assigns records to per-partition send queues, sends their batches to the
+//! leaders, and reports a result for every record. Within a partition, records keep the order of the calls.
 
 use crate::core::backoff::Backoff;
 use crate::core::calls::{CallId, OnLoss, Route, expired, is_retriable};
@@ -22,14 +22,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-/// A connection that has so much to write gets no more.
+/// A connection with this many unsent bytes gets no more batches.
 const OUTGOING_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Why a record is in no line yet.
+/// Why a record cannot be enqueued.
 enum Obstacle {
-    /// Routes, identity or room must come first.
+    /// It needs metadata, a producer id or buffer space first.
     NotYet,
-    /// It never will be.
+    /// A permanent error.
     Never(Error),
 }
 
@@ -40,18 +40,19 @@ struct Waiting {
     since: Moment,
 }
 
-/// A line and where it belongs.
+/// A send queue and its partition.
 #[derive(Debug)]
 struct PartitionQueue {
     send_queue: SendQueue,
     topic: Arc<str>,
     topic_id: TopicId,
     partition: PartitionNumber,
-    /// Where its batches in flight are. Never on two shards at once: their order would be anybody's guess.
+    /// The shard to which its batches in flight were sent. Never two shards at once, since the order would be
+    /// undefined.
     place: Endpoint,
 }
 
-/// A producer without a machine.
+/// The sans-I/O engine of a producer.
 #[derive(Debug)]
 pub struct ProducerEngine {
     session: Session,
@@ -65,21 +66,21 @@ pub struct ProducerEngine {
     identity: Option<Identity>,
     identity_call: Option<CallId>,
     buffered_bytes: usize,
-    /// A connection had too much to write for more.
+    /// A batch was held back because its connection's send buffer was full.
     congested: bool,
     next_batch: u64,
     flushes: Flushes,
-    /// Records taken, and of those the ones that are in lines or finished.
+    /// The number of records accepted, and how many of those are enqueued or complete.
     accepted: u64,
     enqueued: u64,
     done: VecDeque<Done>,
 }
 
 impl ProducerEngine {
-    /// A producer without a record.
+    /// A producer with empty queues.
     pub fn new(settings: Settings, producer: ProducerSettings) -> Result<ProducerEngine> {
         producer.check()?;
-        // Tells early when this build lacks the codec.
+        // Fails early if this build lacks the compression codec.
         SendQueue::new(&producer, Backoff::new(&settings), None)?;
         Ok(ProducerEngine {
             session: Session::new(settings)?,
@@ -101,7 +102,8 @@ impl ProducerEngine {
         })
     }
 
-    /// Takes a record; [`ProducerEngine::next_done`] tells its fate under `tag`. Step afterwards.
+    /// Accepts a record; [`ProducerEngine::next_done`] returns its result under `tag`. Call `step`
+    /// afterwards.
     pub fn send(&mut self, record: &RecordRef<'_>, tag: u64, now: Moment) {
         self.accepted += 1;
         let enqueued = match self.waiting.is_empty() {
@@ -117,17 +119,19 @@ impl ProducerEngine {
         }
     }
 
-    /// Sends what is gathered without waiting for more; `Flushed` tells when all records taken before have their fate.
+    /// Sends all buffered records without lingering. `Flushed` is reported when all earlier records have
+    /// their results.
     pub fn flush(&mut self, tag: u64) {
         self.flushes.begin(tag, self.accepted);
     }
 
-    /// Whether another record would be placed at once. Senders that wait for this keep the buffer bounded.
+    /// Whether another record would be enqueued immediately. Callers that wait for this keep the buffer
+    /// bounded.
     pub fn has_room(&self) -> bool {
         self.waiting.is_empty() && self.buffered_bytes < self.settings.buffer_bytes_max
     }
 
-    /// What a caller waited for.
+    /// The next completed record or flush.
     pub fn next_done(&mut self) -> Option<Done> {
         self.done.pop_front()
     }
@@ -152,7 +156,7 @@ impl ProducerEngine {
             return Err(Obstacle::NotYet);
         }
         let raft_group = self.choose(record)?;
-        let queue = self.queues.get_mut(&raft_group).expect("the chosen group has a line");
+        let queue = self.queues.get_mut(&raft_group).expect("the chosen partition has a send queue");
         let batches_before = self.next_batch;
         let appended = queue.send_queue.append(record, tag, now, &mut self.next_batch);
         self.flushes.batches_closed(batches_before..self.next_batch);
@@ -161,7 +165,7 @@ impl ProducerEngine {
         Ok(())
     }
 
-    /// The group that a record goes to; it has a line then.
+    /// Chooses the partition for a record, creates its send queue if needed, and returns its Raft group.
     fn choose(&mut self, record: &RecordRef<'_>) -> std::result::Result<RaftGroupId, Obstacle> {
         let chance = self.session.chance().next();
         let topic = match self.session.routes().topic(record.topic) {
@@ -181,7 +185,8 @@ impl ProducerEngine {
             }
         };
         let Some(raft_group) = topic.raft_group(number) else {
-            // It may have got more partitions, or be another topic of that name: the next try knows.
+            // The topic may have more partitions by now, or have been recreated. Refresh for the next
+            // attempt.
             self.session.routes().invalidate();
             return Err(Obstacle::Never(no_partition(record.topic, number, count)));
         };
@@ -225,7 +230,7 @@ impl ProducerEngine {
             Notice::CallCompleted { call, result } if self.identity_call == Some(call) => {
                 self.identified(result, now)
             }
-            // A producer asks and subscribes to nothing else.
+            // A producer makes no other calls and has no subscriptions.
             Notice::CallCompleted { .. }
             | Notice::Reply { .. }
             | Notice::Push { .. }
@@ -239,16 +244,16 @@ impl ProducerEngine {
         let raft_groups: BTreeSet<RaftGroupId> =
             flights.into_iter().map(|(_, raft_group)| raft_group).collect();
         for raft_group in raft_groups {
-            // One that has moved has nothing to lose there.
+            // A queue that has moved to another leader has nothing in flight there.
             if let Some(queue) = self.queues.get_mut(&raft_group).filter(|queue| queue.place == place) {
                 queue.send_queue.on_disconnect();
             }
         }
-        // Whoever has something to send asks for the link again.
+        // Queues with pending batches request the link again.
         self.schedule_all(now);
     }
 
-    /// The routes are new: lines whose topic is gone end.
+    /// After a metadata refresh, fails the queues whose topic was deleted.
     fn check_routes(&mut self, now: Moment) {
         let routes = self.session.routes();
         let lives = |raft_group: &RaftGroupId, queue: &PartitionQueue| {
@@ -268,8 +273,9 @@ impl ProducerEngine {
         self.schedule_all(now);
     }
 
-    /// Lines that are led elsewhere now go on there at once. An idempotent one waits for no answer of the old leader: what that
-    /// has still taken is known to the new one, or is not in the log.
+    /// Switches queues to their new leaders immediately. An idempotent queue does not wait for the old
+    /// leader's responses: a batch that the old leader accepted is either known to the new one or not in the
+    /// log.
     fn follow_leaders(&mut self) {
         for (raft_group, queue) in &mut self.queues {
             if self.session.routes().endpoint(*raft_group).is_some_and(|place| place != queue.place) {
@@ -293,9 +299,10 @@ impl ProducerEngine {
 
     fn appended(&mut self, place: Endpoint, correlation: u32, result: Result<ProduceReply>, now: Moment) {
         let flight = self.flights.get_mut(&place).and_then(VecDeque::pop_front);
-        let (sent, raft_group) = flight.expect("an answer is to a batch that was sent");
-        assert_eq!(sent, correlation, "answers come in the order of the requests");
-        // Connections count by themselves: an answer of the old leader must not be taken for one of the new.
+        let (sent, raft_group) = flight.expect("every response belongs to a sent batch");
+        assert_eq!(sent, correlation, "responses arrive in request order");
+        // Correlation ids are per connection, so a response from the old leader must not be matched with a
+        // batch sent to the new one.
         let queue = self.queues.get_mut(&raft_group).filter(|queue| queue.place == place);
         let Some(queue) = queue else { return };
         let (finished, misrouted) =
@@ -318,7 +325,7 @@ impl ProducerEngine {
                 self.identity = Some(Identity { producer_id, producer_epoch });
                 self.schedule_all(now);
             }
-            // Whoever waits has a deadline of its own.
+            // The waiting records have their own deadlines.
             Err(error) if is_retriable(&error) => self.request_identity(now),
             Err(error) => self.refuse_waiting(&error),
         }
@@ -330,7 +337,7 @@ impl ProducerEngine {
         }
     }
 
-    /// Tells a batch's callers.
+    /// Reports the result of each record in a batch.
     fn finish(&mut self, topic: &Arc<str>, partition: PartitionNumber, finished: Finished) {
         self.buffered_bytes -= finished.weight;
         self.flushes.batch_finished(finished.batch);
@@ -350,7 +357,10 @@ impl ProducerEngine {
         while let Some(first) = self.waiting.pop_front() {
             if first.since.plus(timeout) <= now {
                 let why = self.session.timeout_cause(Endpoint::bootstrap(ShardId(0)));
-                let error = expired("the record found no room or no route in time; it is not appended", why);
+                let error = expired(
+                    "the record timed out waiting for buffer space or metadata, and was not appended",
+                    why,
+                );
                 self.refuse(first.tag, error);
                 continue;
             }
@@ -373,7 +383,7 @@ impl ProducerEngine {
         let record = RecordRef {
             topic: &record.topic,
             partition: record.partition,
-            timestamp: record.timestamp.expect("set when it was taken"),
+            timestamp: record.timestamp.expect("set when the record was accepted"),
             key: record.key.as_deref(),
             value: record.value.as_deref(),
             headers: &headers,
@@ -401,7 +411,7 @@ impl ProducerEngine {
         let timeout = self.session.settings().delivery_timeout;
         let place = self.session.routes().endpoint(raft_group).unwrap_or(Endpoint::bootstrap(ShardId(0)));
         let why = self.session.timeout_cause(place);
-        let queue = self.queues.get_mut(&raft_group).expect("a scheduled line is there");
+        let queue = self.queues.get_mut(&raft_group).expect("a scheduled queue exists");
         let mut late = Vec::new();
         queue.send_queue.expire(now, timeout, why, &mut late);
         let (topic, partition) = (queue.topic.clone(), queue.partition);
@@ -409,7 +419,7 @@ impl ProducerEngine {
     }
 
     fn renew(&mut self, raft_group: RaftGroupId, now: Moment) {
-        let queue = self.queues.get_mut(&raft_group).expect("a scheduled line is there");
+        let queue = self.queues.get_mut(&raft_group).expect("a scheduled queue exists");
         let Some(old) = queue.send_queue.wants_identity() else { return };
         match self.identity.filter(|identity| *identity != old) {
             Some(fresh) => queue.send_queue.renew(fresh),
@@ -417,9 +427,9 @@ impl ProducerEngine {
         }
     }
 
-    /// Sends the line's next batch, if there is one and a way.
+    /// Sends the queue's next batch, if there is one and its leader is connected.
     fn send_one(&mut self, raft_group: RaftGroupId, now: Moment) -> bool {
-        let queue = self.queues.get_mut(&raft_group).expect("a scheduled line is there");
+        let queue = self.queues.get_mut(&raft_group).expect("a scheduled queue exists");
         let batches_before = self.next_batch;
         let offered = queue.send_queue.offer(now, &mut self.next_batch);
         self.flushes.batches_closed(batches_before..self.next_batch);
@@ -429,7 +439,7 @@ impl ProducerEngine {
             return false;
         };
         if queue.place != leader && queue.send_queue.in_flight() > 0 {
-            // Their answers, or their loss, come first.
+            // Wait until the batches in flight are answered or lost.
             return false;
         }
         queue.place = leader;
@@ -478,7 +488,7 @@ impl Engine for ProducerEngine {
             self.enqueue_waiting(now);
             self.run_flushes(now);
             self.run_schedule(now);
-            // What was just finished may have made room for more.
+            // Completed batches may have freed buffer space.
             if self.waiting.is_empty() || before == (self.enqueued, self.buffered_bytes) {
                 break;
             }
@@ -499,14 +509,14 @@ impl Engine for ProducerEngine {
 
 #[cold]
 fn no_topic(topic: &str) -> Error {
-    Error::new(Code::UnknownTopic, format!("there is no topic {topic}: create it first"))
+    Error::new(Code::UnknownTopic, format!("topic {topic} does not exist; create it first"))
 }
 
-/// What was meant for a deleted topic does not go to its successor by itself.
+/// Records for a deleted topic are not sent to a new topic of the same name automatically.
 #[cold]
 fn another_topic(topic: &str) -> Error {
     let message = format!(
-        "topic {topic} was deleted, and another of that name was made since: send again for that one"
+        "topic {topic} was deleted and recreated; send the record again if it belongs in the new topic"
     );
     Error::new(Code::UnknownTopic, message)
 }

@@ -1,18 +1,18 @@
-//! Who waits for everything sent before: a flush ends when all records that were taken before it have their fate,
-//! whatever is sent meanwhile.
+//! Flush tracking. A flush completes when all records accepted before it have their results, regardless of
+//! later sends.
 
 use std::collections::BTreeSet;
 
 #[derive(Debug)]
 struct Flush {
     tag: u64,
-    /// Records taken before it; all of them must be in a batch first.
+    /// The number of records accepted before the flush. All must be in a batch first.
     accepted: u64,
-    /// Then all batches below this must be finished.
+    /// Then all batches with a lower id must complete.
     below: Option<u64>,
 }
 
-/// The flushes under way, and the batches that are not finished.
+/// The pending flushes, and the batches that have not completed.
 #[derive(Debug, Default)]
 pub(crate) struct Flushes {
     waiting: Vec<Flush>,
@@ -32,18 +32,18 @@ impl Flushes {
         self.open.extend(batches);
     }
 
-    /// Whether open batches must be closed now, because a flush has all its records in batches.
+    /// Whether the open batches must be closed now, because all records of a flush are enqueued.
     pub(crate) fn must_close(&self, enqueued: u64) -> bool {
         self.waiting.iter().any(|flush| flush.below.is_none() && flush.accepted <= enqueued)
     }
 
-    /// All open batches were closed; batches from `next_batch` on are later ones.
+    /// Records that all open batches were closed; batches from `next_batch` on are later ones.
     pub(crate) fn closed(&mut self, enqueued: u64, next_batch: u64) {
         let due = self.waiting.iter_mut().filter(|flush| flush.below.is_none() && flush.accepted <= enqueued);
         due.for_each(|flush| flush.below = Some(next_batch));
     }
 
-    /// A flush that has ended.
+    /// The tag of a completed flush.
     pub(crate) fn next_ended(&mut self) -> Option<u64> {
         let oldest = self.open.first().copied().unwrap_or(u64::MAX);
         let ended = self.waiting.iter().position(|flush| flush.below.is_some_and(|below| below <= oldest))?;

@@ -1,5 +1,5 @@
-//! The producer's core: records in, batches out, and each record's fate. A `Line` keeps one partition's
-//! batches in order; the engine routes lines over a session.
+//! The producer's core: records go in; batches and per-record results come out. A `SendQueue` keeps one
+//! partition's batches in order, and the engine routes the queues over a session.
 
 mod engine;
 mod flushes;

@@ -1,17 +1,23 @@
-//! One partition's records in line: gathered into batches, sent in order, kept until the node says what became of
-//! them, and sent again in the same order with the same sequences. The rules that make a retry harmless are all here:
+//! The send queue of one partition. Records are collected into batches, sent in order, kept until the node
+//! responds, and retried
+//! in the same order with the same sequence numbers. All rules that make retries safe are here:
 //!
-//! - a batch once sent stays in line until an answer settles it, even when its records' callers were told `Timeout`:
-//!   otherwise nobody would know which sequence comes next;
-//! - what is sent next is always the first in line that is not in flight, so after a refusal it goes on from there;
-//! - a batch that is given up leaves a gap. Those behind it are renumbered, but only when it is certain that none of
-//!   them is appended under its old number; those that may be are sent once more under it first;
-//! - when it is not certain whether the given-up batch was appended, its number must not be used again: the line goes
-//!   on under a new producer id;
-//! - until a producer id's first batch is answered, only one is in flight: a node takes an unknown producer's first
-//!   batch with any sequence, so a later one must not overtake it.
+//! - A batch that was sent stays queued until a response resolves it, even after its records have failed with
+//!   `Timeout`.
+//!   Otherwise the next sequence number would be unknown.
+//! - The next batch to send is always the first that is not in flight, so sending resumes there after an
+//!   error.
+//! - A discarded batch leaves a sequence gap. Later batches are renumbered, but only when none of them can
+//!   have been appended
+//!   under its old number; those that may have been are first resent under it.
+//! - If it is unknown whether the discarded batch was appended, its number must not be reused, and the queue
+//!   continues under a
+//!   new producer id.
+//! - Until the first batch of a producer id is acked, only one batch is in flight: a node accepts an unknown
+//!   producer's first
+//!   batch with any sequence number, so a later batch must not overtake it.
 //!
-//! Never a socket or a route.
+//! No I/O and no routing.
 
 use crate::core::backoff::{Backoff, Rng};
 use crate::core::calls::{expired, is_retriable};
@@ -27,53 +33,53 @@ use flumen_wire::{Acks, ProduceReply};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// An idempotent producer, as the node named it.
+/// The producer id and epoch that the node assigned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) producer_id: ProducerId,
     pub(crate) producer_epoch: i16,
 }
 
-/// Where a batch lies.
+/// The location of an appended batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct AppendLocation {
-    /// None when it is known to be appended but not where.
+    /// `None` if the batch is known to be appended, but not at which offset.
     pub(crate) base_offset: Option<Offset>,
     pub(crate) append_time: Option<UnixMillis>,
 }
 
-/// A batch whose callers now know.
+/// A batch whose result is reported to the callers.
 #[derive(Debug)]
 pub(crate) struct Finished {
     pub(crate) batch: u64,
     pub(crate) tags: Vec<u64>,
-    /// Bytes of the buffer that are free again.
+    /// The buffer bytes that it frees.
     pub(crate) weight: usize,
     pub(crate) result: Result<AppendLocation>,
 }
 
 #[derive(Debug)]
 struct Batch {
-    /// Among all batches of the producer.
+    /// Unique among the producer's batches.
     id: u64,
-    /// Among the batches of the line.
+    /// Its number within this queue.
     number: u64,
     bytes: Bytes,
     base_sequence: i32,
     records: u32,
-    /// One for each record; none once the callers know.
+    /// One per record; empty once the result is reported.
     tags: Vec<u64>,
     weight: usize,
     created: Moment,
-    /// The correlation while an answer is due.
+    /// The correlation id, while a response is pending.
     in_flight: Option<u32>,
-    /// It was sent, and it is not known what became of that.
+    /// It was sent, and the outcome is unknown.
     maybe_appended: bool,
-    /// Its callers were told that its time is up.
+    /// Its records have already failed with a timeout.
     is_reported: bool,
 }
 
-/// One partition's line.
+/// The send queue of one partition.
 #[derive(Debug)]
 pub(crate) struct SendQueue {
     acks: Acks,
@@ -82,7 +88,7 @@ pub(crate) struct SendQueue {
     in_flight_max: usize,
     builder: BatchBuilder,
     tags: Vec<u64>,
-    /// Since when the open batch has a record.
+    /// When the first record was added to the open batch.
     open_since: Moment,
     batches: VecDeque<Batch>,
     in_flight: usize,
@@ -90,18 +96,18 @@ pub(crate) struct SendQueue {
     backoff: Backoff,
     last_error: Option<Error>,
     identity: Option<Identity>,
-    /// The next batch's, when it is closed.
+    /// The number and sequence that the next batch gets when it is closed.
     next_number: u64,
     next_sequence: i32,
-    /// The sequence behind the last batch that is known to be appended, and that batch's number.
+    /// The sequence after the last batch that is known to be appended, and that batch's number.
     acked_next: i32,
     acked_number: u64,
-    /// A batch of this identity was answered.
+    /// A batch of this producer id was acked.
     proven: bool,
-    /// A batch was given up: the numbers behind it do not fit.
+    /// A batch was discarded, so later sequence numbers are wrong.
     gap: bool,
     needs_identity: bool,
-    /// The identity to go on under, once everything is settled under the old one.
+    /// The producer id to switch to once all batches under the old one are resolved.
     fresh: Option<Identity>,
 }
 
@@ -116,7 +122,7 @@ impl SendQueue {
             linger: settings.linger,
             batch_bytes: settings.effective_batch_bytes(),
             in_flight_max: settings.batches_in_flight_max,
-            // A record that is larger than a batch should be still gets one of its own.
+            // A record that exceeds the batch size gets a batch of its own.
             builder: BatchBuilder::new(ORDINARY_BATCH_BYTES_MAX, settings.compression)?,
             tags: Vec::new(),
             open_since: Moment::default(),
@@ -137,7 +143,8 @@ impl SendQueue {
         })
     }
 
-    /// Adds a record and tells the bytes that it takes. `next_batch` names batches as they are closed.
+    /// Adds a record and returns its size in the batch. `next_batch` assigns ids to batches as they are
+    /// closed.
     pub(crate) fn append(
         &mut self,
         record: &RecordRef<'_>,
@@ -160,7 +167,7 @@ impl SendQueue {
         Ok(after - before)
     }
 
-    /// Closes the open batch without waiting for more.
+    /// Closes the open batch without lingering.
     pub(crate) fn close_batch(&mut self, next_batch: &mut u64) {
         if !self.builder.is_empty() {
             self.close_open(next_batch);
@@ -192,13 +199,13 @@ impl SendQueue {
         self.next_number += 1;
     }
 
-    /// The batch to send now and its place, if there is one: then say [`Line::sent`].
+    /// The next batch to send and its index, if any. Call [`SendQueue::sent`] after sending it.
     pub(crate) fn offer(&mut self, now: Moment, next_batch: &mut u64) -> Option<(usize, Bytes)> {
         let index = self.next_index(now, next_batch)?;
         Some((index, self.batches[index].bytes.clone()))
     }
 
-    /// The offered batch is on its way. With acks none it is finished.
+    /// Records that the offered batch was sent. With `acks=none` this completes it.
     pub(crate) fn sent(&mut self, index: usize, correlation: u32) -> Option<Finished> {
         if self.acks == Acks::None {
             return self.finish(index, Ok(AppendLocation { base_offset: None, append_time: None }));
@@ -222,8 +229,8 @@ impl SendQueue {
             }
         }
         let window = if self.identity.is_some() && !self.proven { 1 } else { self.in_flight_max };
-        // Not the batches in flight count, but the distance to the oldest that is not settled: the node remembers the
-        // last ones only, whichever of them were answered.
+        // The window starts at the oldest unresolved batch and does not just count batches in flight: the
+        // node remembers only the latest batches, whether or not their responses arrived.
         let oldest = self.batches.front().map_or(self.next_number, |batch| batch.number);
         let fits = |number: u64| number - oldest < window as u64;
         match self.batches.iter().position(|batch| batch.in_flight.is_none()) {
@@ -240,7 +247,8 @@ impl SendQueue {
         !self.builder.is_empty() && now >= self.open_since.plus(self.linger)
     }
 
-    /// Numbers everything in line anew behind what is appended. False while a new identity is awaited.
+    /// Renumbers all queued batches to follow the last appended one. Returns false while waiting for a new
+    /// producer id.
     fn close_gap(&mut self) -> bool {
         if self.needs_identity {
             let Some(fresh) = self.fresh.take() else { return false };
@@ -250,7 +258,7 @@ impl SendQueue {
             self.acked_number = 0;
             self.proven = false;
         }
-        let identity = self.identity.expect("only an idempotent line has gaps");
+        let identity = self.identity.expect("only an idempotent queue has gaps");
         let mut next = self.acked_next;
         for batch in &mut self.batches {
             batch.bytes = restamp(&batch.bytes, sequence(identity, next));
@@ -262,23 +270,24 @@ impl SendQueue {
         true
     }
 
-    /// Batches without an answer.
+    /// The number of batches without a response.
     pub(crate) fn in_flight(&self) -> usize {
         self.in_flight
     }
 
-    /// Whether the line stands still until it gets an identity other than this.
+    /// The current producer id, if the queue is blocked until it gets another one.
     pub(crate) fn wants_identity(&self) -> Option<Identity> {
         self.identity.filter(|_| self.needs_identity && self.fresh.is_none())
     }
 
-    /// The identity to go on under.
+    /// Supplies the new producer id.
     pub(crate) fn renew(&mut self, identity: Identity) {
         self.fresh = Some(identity);
     }
 
-    /// The answer to a batch. True beside what is finished when the routes may be wrong. A node that lost its metadata
-    /// may give a group's id to another topic: the answer may be to a batch of that group's line before, which has ended.
+    /// Handles the response to a batch. Returns the completed batch, if any, and whether the metadata may be
+    /// stale. The response may match no batch: a node that lost its metadata can reuse a Raft group id for
+    /// another topic, so it may belong to an earlier queue.
     pub(crate) fn on_response(
         &mut self,
         correlation: u32,
@@ -313,7 +322,7 @@ impl SendQueue {
 
     fn appended(&mut self, index: usize, found: AppendLocation) -> Option<Finished> {
         let batch = &self.batches[index];
-        // A repeat of an older one may be answered after newer ones.
+        // The retry of an older batch may be acked after newer ones.
         if batch.number >= self.acked_number {
             self.acked_number = batch.number;
             self.acked_next = ahead(batch.base_sequence, batch.records);
@@ -326,9 +335,10 @@ impl SendQueue {
 
     fn on_retriable_error(&mut self, index: usize, error: Error, now: Moment, rng: &mut Rng) {
         let batch = &mut self.batches[index];
-        // Its wait may have run out, or it was a repeat that was refused before anybody looked whether it is one.
+        // The node may have timed out waiting for replication, or rejected a retry before checking for
+        // duplicates.
         batch.maybe_appended = true;
-        // One wait for all that are refused together.
+        // Batches that fail together share one backoff.
         if self.not_before <= now {
             self.not_before = now.plus(self.backoff.wait(rng));
         }
@@ -338,13 +348,14 @@ impl SendQueue {
         }
     }
 
-    /// The batches before it in line are not appended, or there is a gap: certainly this one is not.
+    /// Handles an out-of-order error. An earlier batch is not appended or there is a gap, so this batch is
+    /// certainly not appended.
     fn out_of_order(&mut self, index: usize, error: Error) -> Option<Finished> {
         let batch = &mut self.batches[index];
         batch.maybe_appended = false;
         let is_next = index == 0 && !self.gap && batch.base_sequence == self.acked_next;
         if is_next {
-            // The node has lost what it knew of this producer.
+            // The node has lost its state for this producer.
             self.gap = true;
             self.needs_identity = true;
             return self.finish(index, Err(error));
@@ -354,7 +365,7 @@ impl SendQueue {
         None
     }
 
-    /// It can never succeed.
+    /// Handles an error that is not retriable.
     fn on_fatal_error(&mut self, index: usize, error: Error) -> Option<Finished> {
         if self.identity.is_some() {
             self.gap = true;
@@ -363,26 +374,26 @@ impl SendQueue {
         self.finish(index, Err(error))
     }
 
-    /// Takes a batch out of the line.
+    /// Removes a batch from the queue.
     fn finish(&mut self, index: usize, result: Result<AppendLocation>) -> Option<Finished> {
-        let batch = self.batches.remove(index).expect("the place is in line");
+        let batch = self.batches.remove(index).expect("the index is in the queue");
         let finished = Finished { batch: batch.id, tags: batch.tags, weight: batch.weight, result };
         (!batch.is_reported).then_some(finished)
     }
 
-    /// Batches whose callers were told, and which are certainly not appended, are not needed any more.
+    /// Drops batches that have timed out and are certainly not appended.
     fn drop_reported(&mut self) {
         let before = self.batches.len();
         self.batches.retain(|batch| !batch.is_reported || batch.maybe_appended || batch.in_flight.is_some());
         self.gap |= self.identity.is_some() && self.batches.len() != before;
     }
 
-    /// Somebody else is asked next: there is no reason to wait.
+    /// Ends the backoff, because the next attempt goes to another leader.
     pub(crate) fn clear_backoff(&mut self) {
         self.not_before = Moment::default();
     }
 
-    /// The connection is lost, or leads to nobody any more: everything in flight is sent again.
+    /// Marks all batches in flight for resending, after the connection was lost or the leader changed.
     pub(crate) fn on_disconnect(&mut self) {
         for batch in self.batches.iter_mut().filter(|batch| batch.in_flight.is_some()) {
             batch.in_flight = None;
@@ -394,7 +405,7 @@ impl SendQueue {
         }
     }
 
-    /// Tells callers that their time is up. `why` is what keeps the line from going on, as far as is known.
+    /// Fails the records whose delivery timeout has passed. `why` is the known cause of the delay, if any.
     pub(crate) fn expire(
         &mut self,
         now: Moment,
@@ -429,7 +440,7 @@ impl SendQueue {
         }
     }
 
-    /// Ends everything: the partition is gone.
+    /// Fails all records, because the partition was deleted.
     pub(crate) fn fail(&mut self, error: &Error, out: &mut Vec<Finished>) {
         while !self.batches.is_empty() {
             out.extend(self.finish(0, Err(error.clone())));
@@ -443,11 +454,11 @@ impl SendQueue {
     fn discard_open(&mut self, error: Error) -> Finished {
         let weight = self.builder.bytes();
         self.builder.finish();
-        // It never had a number of its own.
+        // An open batch has no id.
         Finished { batch: u64::MAX, tags: std::mem::take(&mut self.tags), weight, result: Err(error) }
     }
 
-    /// When the line must be looked at again, beside answers and links.
+    /// The next timeout, linger or backoff deadline.
     pub(crate) fn deadline(&self, now: Moment, timeout: Duration) -> Option<Moment> {
         let oldest = self.batches.iter().find(|batch| !batch.is_reported).map(|batch| batch.created);
         let open = (!self.builder.is_empty()).then_some(self.open_since);
@@ -464,5 +475,5 @@ fn sequence(identity: Identity, base_sequence: i32) -> Sequence {
 
 #[cold]
 fn delivery_timeout_error(why: Option<&Error>) -> Error {
-    expired("the record was not acked in time; it may be appended or not", why)
+    expired("the record timed out before it was acked; it may or may not have been appended", why)
 }

@@ -1,4 +1,4 @@
-//! How a producer behaves.
+//! The producer's settings.
 
 use flumen_model::batch::Compression;
 use flumen_model::limits::{BATCH_BYTES_HARD_MAX, ORDINARY_BATCH_BYTES_MAX, PRODUCER_BATCHES_KEPT};
@@ -9,24 +9,24 @@ use std::time::Duration;
 /// A producer's settings, with Kafka's meaning where Kafka has one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducerSettings {
-    /// What an append waits for.
+    /// The durability that an ack stands for.
     pub acks: Acks,
-    /// Whether the node drops repeats, so that a retry never makes a duplicate and never breaks the order. Needs
-    /// acks other than none.
+    /// Whether the node drops duplicates, so that retries never duplicate or reorder records. Requires `acks`
+    /// other than none.
     pub idempotence: bool,
-    /// How long a record may wait for others to share its batch. Even with zero, batches fill while as many as may
-    /// be are in flight.
+    /// How long a record may wait for others to join its batch. Even with zero, batches fill up while the
+    /// maximum number is in flight.
     pub linger: Duration,
-    /// A batch is closed at this size, before compression. A larger record has one of its own. Values up to
-    /// [`BATCH_BYTES_HARD_MAX`] are accepted, but a batch is closed at [`ORDINARY_BATCH_BYTES_MAX`] at the latest: a frame
-    /// of the native protocol holds no more.
+    /// A batch is closed at this size, before compression. A larger record gets its own batch. Values up to
+    /// [`BATCH_BYTES_HARD_MAX`] are accepted, but a batch is closed at [`ORDINARY_BATCH_BYTES_MAX`] at the
+    /// latest: a frame of the native protocol holds no more.
     pub batch_bytes: usize,
-    /// How batches are compressed.
+    /// The compression codec for batches.
     pub compression: Compression,
-    /// Batches of one partition without an answer. At most 5 with idempotence: the node remembers no more. Without
-    /// idempotence, more than 1 lets a retry overtake what was sent before it.
+    /// The maximum number of unacknowledged batches per partition. At most 5 with idempotence, since the node
+    /// remembers no more. Without idempotence, more than 1 lets retries reorder records.
     pub batches_in_flight_max: usize,
-    /// Bytes of records that wait for their answers, all partitions together; more records wait for room.
+    /// The maximum size of unacknowledged records in all partitions. Further records wait for buffer space.
     pub buffer_bytes_max: usize,
 }
 
@@ -50,16 +50,17 @@ impl ProducerSettings {
         self.batch_bytes.min(ORDINARY_BATCH_BYTES_MAX)
     }
 
-    /// Refuses settings that contradict each other.
+    /// Rejects contradictory settings.
     pub(crate) fn check(&self) -> Result<()> {
         let wrong = if self.idempotence && self.acks == Acks::None {
-            "idempotence needs acks other than none: turn one of them off".to_string()
+            "idempotence requires acks other than none; change one of the two settings".to_string()
         } else if self.idempotence && self.batches_in_flight_max > PRODUCER_BATCHES_KEPT {
             format!(
-                "with idempotence at most {PRODUCER_BATCHES_KEPT} batches may be in flight: the node remembers no more"
+                "with idempotence, batches_in_flight_max must be at most {PRODUCER_BATCHES_KEPT}, \
+                 since the node remembers no more"
             )
         } else if self.batches_in_flight_max == 0 {
-            "at least one batch must be in flight".to_string()
+            "batches_in_flight_max must be at least 1".to_string()
         } else if self.batch_bytes > BATCH_BYTES_HARD_MAX {
             format!("batch_bytes must be at most {BATCH_BYTES_HARD_MAX}")
         } else {

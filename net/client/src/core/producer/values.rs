@@ -1,21 +1,21 @@
-//! What goes into a producer's core and what comes out: records by reference, and what became of them.
+//! The input and output types of the producer's core: borrowed records and their results.
 
 use crate::record::{Header, NewRecord, RecordMetadata};
 use bytes::Bytes;
 use flumen_model::{PartitionNumber, Result, UnixMillis};
 
-/// What a record costs in a batch beside its bytes, at most: lengths, deltas and attributes.
+/// The maximum overhead of a record in a batch: lengths, deltas and attributes.
 const RECORD_OVERHEAD_BYTES: usize = 32;
 const HEADER_OVERHEAD_BYTES: usize = 10;
 
-/// A record to be sent, borrowed.
+/// A borrowed record to be sent.
 #[derive(Clone, Copy, Debug)]
 pub struct RecordRef<'a> {
-    /// Where it goes.
+    /// The topic.
     pub topic: &'a str,
-    /// The partition; none lets the key choose.
+    /// The partition; `None` chooses it by key.
     pub partition: Option<PartitionNumber>,
-    /// The time that it carries.
+    /// The timestamp.
     pub timestamp: UnixMillis,
     /// The key.
     pub key: Option<&'a [u8]>,
@@ -26,7 +26,7 @@ pub struct RecordRef<'a> {
 }
 
 impl RecordRef<'_> {
-    /// Bytes that it takes in a batch, at most.
+    /// An upper bound on its size in a batch.
     pub(crate) fn bytes(&self) -> usize {
         let headers = self
             .headers
@@ -38,7 +38,7 @@ impl RecordRef<'_> {
             + headers.sum::<usize>()
     }
 
-    /// A copy that lasts.
+    /// An owned copy.
     pub(crate) fn keep(&self) -> NewRecord {
         let copy = |bytes: &[u8]| Bytes::copy_from_slice(bytes);
         let header =
@@ -54,19 +54,19 @@ impl RecordRef<'_> {
     }
 }
 
-/// What a caller waited for.
+/// A completed operation.
 #[derive(Debug)]
 pub enum Done {
-    /// A record's fate.
+    /// The result of a record.
     Record {
-        /// As it was given with the record.
+        /// The tag that was passed with the record.
         tag: u64,
-        /// Where it lies, or why it does not.
+        /// The record's offset, or the error.
         result: Result<RecordMetadata>,
     },
-    /// A flush has ended.
+    /// A flush has completed.
     Flushed {
-        /// As it was given with the flush.
+        /// The tag that was passed with the flush.
         tag: u64,
     },
 }

@@ -1,5 +1,6 @@
-//! The subscriber's engine: finds out where each partition begins, subscribes at its owner, allows more as records are
-//! read, and goes on without a gap or a repeat after every loss. Records of a partition come in order.
+//! The subscriber's engine. It finds each partition's start offset, subscribes at the leader, grants credit
+//! as records are read, and resumes after every failure without gaps or duplicates. Records of a partition
+//! are returned in order.
 
 mod committing;
 mod discovery;
@@ -26,24 +27,24 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// What a reader gets.
+/// The result of a read.
 #[derive(Debug)]
 pub enum Read {
     /// The next record.
     Record(Record),
-    /// A partition has ended, or a topic cannot be read, and why. Others go on.
+    /// A partition has stopped, or a topic cannot be read. The others continue.
     Error(Error),
 }
 
-/// A partition by its place among the parts.
+/// An index into `parts`.
 type PartId = usize;
 
-/// A subscriber without a machine.
+/// The sans-I/O engine of a subscriber.
 #[derive(Debug)]
 pub struct SubscriberEngine {
     session: Session,
     settings: SubscriberSettings,
-    /// Topics all of whose partitions are wanted and whose number is not known yet.
+    /// Subscribed topics whose partition count is not known yet.
     pending_topics: Vec<Arc<str>>,
     whole_topics: BTreeMap<Arc<str>, WholeTopic>,
     refresh_at: Option<Moment>,
@@ -51,31 +52,32 @@ pub struct SubscriberEngine {
     schedule: Schedule<PartId>,
     handles: BTreeMap<u32, PartId>,
     last_handle: u32,
-    /// Subscribe requests without an answer.
+    /// Subscribe requests without a response.
     subscribe_requests: BTreeMap<(Endpoint, u32), u32>,
     offset_calls: BTreeMap<CallId, PartId>,
     /// Requests for a log start, with the handle of the subscription that they are for.
     log_start_calls: BTreeMap<CallId, u32>,
     /// Offsets that were deleted unread, until the caller takes them: from the first gap to the end of the last.
     gaps: BTreeMap<PartId, Range<Offset>>,
-    /// What the node keeps under the subscription's name.
+    /// The committed offsets under the subscription's name, once fetched.
     committed_offsets: Option<BTreeMap<RaftGroupId, Offset>>,
     fetch_offsets_call: Option<CallId>,
     commits: Commits,
-    /// Parts with queued batches or a gap to pass, in turn.
+    /// Partitions with queued batches or a gap to pass, in round-robin order.
     ready: VecDeque<PartId>,
-    /// The records of the batch that is being read, whose they are, and the offset behind it.
+    /// The remaining records of the current batch, their partition, and the offset after the batch.
     records: VecDeque<Record>,
     reading: Option<(PartId, Offset)>,
     errors: VecDeque<Error>,
     member: Option<member::Member>,
-    /// The request that tells the node of this reader, over the connection that stands; and who else read when it began.
+    /// The request that registers this reader on the current connection, and the number of other readers when
+    /// it started.
     announced: Option<u32>,
     others: Option<u32>,
 }
 
 impl SubscriberEngine {
-    /// A subscriber of nothing.
+    /// A subscriber without topics.
     pub fn new(settings: Settings, subscriber: SubscriberSettings) -> Result<SubscriberEngine> {
         subscriber.check()?;
         Ok(SubscriberEngine {
@@ -105,7 +107,8 @@ impl SubscriberEngine {
         })
     }
 
-    /// Reads all partitions of a topic too; those that are added later are read from their start. Step afterwards.
+    /// Subscribes to all partitions of a topic; those that are added later are read from their start. Call
+    /// `step` afterwards.
     pub fn add_topic(&mut self, topic: &str) {
         match &mut self.member {
             Some(member) => member.topics.push(topic.into()),
@@ -113,9 +116,9 @@ impl SubscriberEngine {
         }
     }
 
-    /// Reads a partition too. Step afterwards.
+    /// Subscribes to one partition. Call `step` afterwards.
     pub fn add_partition(&mut self, topic: &str, number: PartitionNumber, now: Moment) {
-        let message = "a member reads the partitions that its group gives it: add the topic";
+        let message = "a consumer group assigns the partitions of its members; add the topic instead";
         match self.member {
             Some(_) => self.errors.push_back(Error::new(Code::InvalidRequest, message)),
             None => drop(self.part_of(topic, number, now)),
@@ -131,10 +134,11 @@ impl SubscriberEngine {
         })
     }
 
-    /// Goes on somewhere else in a partition; what is queued of it is forgotten. Step afterwards.
+    /// Changes the position in a partition and discards its buffered records. Call `step` afterwards.
     pub fn seek(&mut self, topic: &str, number: PartitionNumber, to: Start, now: Moment) -> Result<()> {
         let id = self.find(topic, number).filter(|id| self.may_read(*id)).ok_or_else(|| {
-            let message = format!("partition {number} of topic {topic} is not read here: add it first");
+            let message =
+                format!("partition {topic}/{number} is not assigned to this subscriber; add it first");
             Error::new(Code::InvalidRequest, message)
         })?;
         self.unsubscribe(id, now);
@@ -142,13 +146,13 @@ impl SubscriberEngine {
         Ok(())
     }
 
-    /// The next record to read of each partition of which that is known.
+    /// The position, the next offset to read, of each partition for which it is known.
     pub fn positions(&self) -> Vec<(Arc<str>, PartitionNumber, Offset)> {
         let position = |part: &PartitionState| Some((part.topic.clone(), part.number, part.position?));
         self.parts.iter().filter_map(position).collect()
     }
 
-    /// The offsets that went away before they were read, since this was last asked.
+    /// The offset ranges that were deleted before they were read, since the last call.
     pub fn take_gaps(&mut self) -> Vec<(Arc<str>, PartitionNumber, Range<Offset>)> {
         let gap = |(id, gap): (PartId, _)| (self.parts[id].topic.clone(), self.parts[id].number, gap);
         std::mem::take(&mut self.gaps).into_iter().map(gap).collect()
@@ -158,17 +162,17 @@ impl SubscriberEngine {
     fn note_gap(&mut self, id: PartId, from: Option<Offset>, to: Offset) {
         if let Some(from) = from.filter(|from| *from < to) {
             let part = &self.parts[id];
-            tracing::warn!(topic = &*part.topic, partition = %part.number, %from, %to, "records went away unread");
+            tracing::warn!(topic = &*part.topic, partition = %part.number, %from, %to, "records were deleted before they were read");
             self.gaps.entry(id).or_insert(from..to).end = to;
         }
     }
 
-    /// Whether [`SubscriberEngine::next_read`] has something to look at.
+    /// Whether [`SubscriberEngine::next_read`] has anything to process.
     pub fn has_read(&self) -> bool {
         !self.records.is_empty() || !self.errors.is_empty() || !self.ready.is_empty()
     }
 
-    /// The next record, if one is here. It may allow the node to push more: write what is queued afterwards.
+    /// The next buffered record, if any. It may queue a credit grant, so write the outgoing bytes afterwards.
     pub fn next_read(&mut self, now: Moment) -> Option<Read> {
         if let Some(member) = &mut self.member {
             member.is_processing = false;
@@ -176,7 +180,7 @@ impl SubscriberEngine {
         }
         loop {
             if let Some(record) = self.records.pop_front() {
-                let (id, behind) = self.reading.expect("records are some part's");
+                let (id, behind) = self.reading.expect("buffered records belong to a partition");
                 let position = if self.records.is_empty() { behind } else { record.offset.plus(1) };
                 let wanted = self.parts[id].position.replace(position);
                 self.note_gap(id, wanted, record.offset);
@@ -191,7 +195,7 @@ impl SubscriberEngine {
         }
     }
 
-    /// Why some partition cannot be read just now, if its node does not answer. It is tried again without end.
+    /// The connection error that currently blocks a partition, if any. The engine retries forever.
     pub fn trouble(&mut self) -> Option<Error> {
         // While a leader is missing the session tries other nodes, and their errors are not the cause.
         let error = self.connection_error()?;
@@ -202,7 +206,7 @@ impl SubscriberEngine {
         let cut_off = |part: &&PartitionState| !matches!(part.phase, Phase::Live { .. } | Phase::Ended);
         for part in self.parts.iter().filter(cut_off) {
             let leader = part.route.and_then(|(_, raft_group)| self.session.routes().endpoint(raft_group));
-            // Shard 0 tells where everything is.
+            // Metadata comes from shard 0.
             for place in [Some(Endpoint::bootstrap(ShardId(0))), leader].into_iter().flatten() {
                 if let Some(error) = self.session.trouble_at(place) {
                     return Some(error.clone());
@@ -213,12 +217,13 @@ impl SubscriberEngine {
         self.session.trouble(ShardId(0)).filter(|_| is_asking).cloned()
     }
 
-    /// How many others were reading under the same name when this one began, once the node has said so. Each gets every record.
+    /// The number of other readers with the same subscription name when this one started, once the node has
+    /// reported it. Each of them receives every record.
     pub fn other_readers(&self) -> Option<u32> {
         self.others
     }
 
-    /// Tells the node that this connection reads under a name.
+    /// Registers this connection as a reader of its subscription name.
     fn announce(&mut self, now: Moment) {
         if let (Some(name), None, None) = (&self.settings.name, &self.member, self.announced)
             && let Some(connection) = self.session.link(Endpoint::bootstrap(ShardId(0)), now)
@@ -235,7 +240,8 @@ impl SubscriberEngine {
         {
             tracing::warn!(
                 subscription = self.settings.name,
-                "others read under this name, and each gets every record: share them as a group"
+                "other readers use this subscription name and each receives every record; use a \
+                 consumer group to share the records"
             );
         }
     }
@@ -244,7 +250,7 @@ impl SubscriberEngine {
         self.parts.iter().position(|part| part.number == number && *part.topic == *topic)
     }
 
-    /// Opens a part's next batch and lets the node push as much again.
+    /// Decodes a partition's next batch and grants the node that much credit.
     fn open_next(&mut self, id: PartId, now: Moment) {
         let part = &mut self.parts[id];
         let Some(run) = part.queue.front_mut() else {
@@ -253,7 +259,7 @@ impl SubscriberEngine {
             part.position = from.map(|from| from.max(to));
             return self.note_gap(id, from, to);
         };
-        let from = part.position.expect("what is queued has a place");
+        let from = part.position.expect("a partition with queued batches has a position");
         let opened = open::open_first(run, from, (&part.topic, part.number), &mut self.records);
         let opened = match opened {
             Ok(opened) => opened,
@@ -283,17 +289,17 @@ impl SubscriberEngine {
         }
     }
 
-    /// Ends a part's subscription at the node.
+    /// Cancels a partition's subscription on the node.
     fn unsubscribe(&mut self, id: PartId, now: Moment) {
         let Phase::Live { place, handle } = self.parts[id].phase else { return };
         self.handles.remove(&handle);
         if let Some(connection) = self.session.link(place, now) {
-            // Its answer says nothing.
+            // The response is ignored.
             connection.send(&UnsubscribeRequest { handle }).expect("a request is far below the frame limit");
         }
     }
 
-    /// Begins a part anew, somewhere else.
+    /// Restarts a partition at another offset.
     fn move_to(&mut self, id: PartId, target: Target, now: Moment) {
         self.drop_open(id);
         self.parts[id].seek(target);
@@ -308,7 +314,7 @@ impl SubscriberEngine {
         }
     }
 
-    /// Ends a part. Its position stays.
+    /// Stops a partition and keeps its position.
     fn stop(&mut self, id: PartId, now: Moment) {
         self.unsubscribe(id, now);
         self.drop_open(id);
@@ -378,7 +384,7 @@ impl SubscriberEngine {
         self.schedule_all(now);
     }
 
-    /// The routes are new: parts whose topic is gone end.
+    /// After a metadata refresh, stops the partitions whose topic was deleted.
     fn check_routes(&mut self, now: Moment) {
         for id in 0..self.parts.len() {
             let part = &self.parts[id];
@@ -394,7 +400,7 @@ impl SubscriberEngine {
         self.schedule_all(now);
     }
 
-    /// A part that is led elsewhere now goes on there behind what it has.
+    /// If a partition has a new leader, resubscribes there after the records already received.
     fn follow_leader(&mut self, id: PartId, now: Moment) {
         let part = &self.parts[id];
         let (Phase::Live { place, .. }, Some((_, raft_group))) = (part.phase, part.route) else { return };
@@ -419,11 +425,11 @@ impl SubscriberEngine {
         }
     }
 
-    /// A subscription was refused, or has ended.
+    /// Handles a subscription that was rejected or has ended.
     fn refused(&mut self, id: PartId, error: Error, now: Moment) {
         self.parts[id].phase = Phase::Ready;
         if error.code == Code::OffsetOutOfRange {
-            // What is queued was received in order and is still good.
+            // The queued batches were received in order and remain valid.
             return self.out_of_range(id, error, now);
         }
         if is_retriable(&error) || error.code == Code::UnknownTopic {
@@ -438,7 +444,8 @@ impl SubscriberEngine {
         self.end(id, error, now);
     }
 
-    /// Whether records of a part are here that nobody has read. They are read first; then the same answer comes again.
+    /// Whether a partition has unread records. They are returned first; the retry then gets the same error
+    /// again.
     fn has_unread(&self, id: PartId) -> bool {
         let is_open = !self.records.is_empty() && self.reading.is_some_and(|(reading, _)| reading == id);
         is_open || !self.parts[id].queue.is_empty()

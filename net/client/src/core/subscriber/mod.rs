@@ -1,5 +1,6 @@
-//! The subscriber's core: which partitions are read from where, how much may be pushed, and the records that came. A
-//! `Part` is one partition's state; the engine routes parts over a session.
+//! The subscriber's core: which partitions are read from which offsets, their flow-control credit, and the
+//! received records. A `PartitionState` holds one partition's state, and the engine routes the partitions
+//! over a session.
 
 mod engine;
 pub(crate) mod open;

@@ -1,4 +1,4 @@
-//! Opens batches that were pushed: checks them and makes records of them that share their bytes.
+//! Decoding of pushed batches: validates them and turns them into records that share their bytes.
 
 use crate::record::{Header, Record};
 use bytes::Bytes;
@@ -10,10 +10,10 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// A batch may grow so much when it is decompressed: enough for text that repeats itself, not for a bomb.
+/// The maximum decompressed size of a batch: enough for repetitive text, but not for a decompression bomb.
 const OPEN_BYTES_MAX: usize = 16 * ORDINARY_BATCH_BYTES_MAX;
 
-/// Checks a run of whole batches: framing and checksums. Tells the offset behind the last.
+/// Validates the framing and checksums of a run of whole batches, and returns the offset after the last.
 pub(crate) fn check(run: &Bytes) -> Result<Offset> {
     let mut batches = Batches::new(run);
     let mut next = None;
@@ -23,34 +23,34 @@ pub(crate) fn check(run: &Bytes) -> Result<Offset> {
     }
     match batches.stop() {
         Some(Stop::Malformed(error)) => Err(error.clone()),
-        Some(Stop::Partial) => Err(Error::new(Code::InvalidBatch, "the node pushed a batch that is cut off")),
+        Some(Stop::Partial) => Err(Error::new(Code::InvalidBatch, "the node pushed a truncated batch")),
         Some(Stop::End) | None => {
-            next.ok_or_else(|| Error::new(Code::InvalidBatch, "the node pushed nothing; a push has a batch"))
+            next.ok_or_else(|| Error::new(Code::InvalidBatch, "the node pushed no batch"))
         }
     }
 }
 
-/// What was in a batch.
+/// The summary of a decoded batch.
 pub(crate) struct Opened {
-    /// The offset behind it.
+    /// The offset after the batch.
     pub(crate) next: Offset,
-    /// Its leader's epoch.
+    /// Its leader epoch.
     pub(crate) leader_epoch: u32,
-    /// Its bytes as they were pushed.
+    /// Its size as it was pushed.
     pub(crate) bytes: usize,
 }
 
-/// Takes the first batch off a run and puts its records from `from` on into `out`.
+/// Splits the first batch off a run and appends its records from offset `from` on to `out`.
 ///
 /// # Panics
-/// When the run has no whole batch: it was checked.
+/// If the run has no whole batch. It was validated on arrival.
 pub(crate) fn open_first(
     run: &mut Bytes,
     from: Offset,
     (topic, partition): (&Arc<str>, PartitionNumber),
     out: &mut VecDeque<Record>,
 ) -> Result<Opened> {
-    let total = BatchView::parse(run).expect("the run was checked when it came").total_bytes();
+    let total = BatchView::parse(run).expect("the run was validated on arrival").total_bytes();
     let bytes = run.split_to(total);
     let batch = BatchView::parse(&bytes).expect("it was just parsed");
     let leader_epoch = u32::try_from(batch.leader_epoch()).unwrap_or(0);

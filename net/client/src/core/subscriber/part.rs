@@ -1,5 +1,5 @@
-//! One partition's state in a subscriber: where it is, what is queued, and how much more may come. Values only; the
-//! engine moves it.
+//! One partition's state in a subscriber: its position, queued batches and credit. Plain data; the engine
+//! drives it.
 
 use crate::core::backoff::Backoff;
 use crate::core::calls::CallId;
@@ -11,24 +11,24 @@ use flumen_model::{Offset, PartitionNumber, RaftGroupId, TopicId};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// How far a part is.
+/// The phase of a partition's subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// Its group is not known.
+    /// Its Raft group is not known.
     Unrouted,
-    /// Its first offset is not known.
+    /// Its start offset is not known.
     NeedsOffset,
-    /// The node was asked for its first offset.
+    /// Its start offset was requested from the node.
     ListingOffset(CallId),
-    /// It knows what it wants and has no subscription.
+    /// It has a fetch offset and no subscription.
     Ready,
-    /// It has a subscription, or has asked for one.
+    /// It has a subscription, or has requested one.
     Live { place: Endpoint, handle: u32 },
-    /// It has ended with an error; a seek begins anew.
+    /// It has stopped with an error; a seek restarts it.
     Ended,
 }
 
-/// One partition.
+/// The state of one partition.
 #[derive(Debug)]
 pub(crate) struct PartitionState {
     pub(crate) topic: Arc<str>,
@@ -36,26 +36,26 @@ pub(crate) struct PartitionState {
     pub(crate) route: Option<(TopicId, RaftGroupId)>,
     pub(crate) phase: Phase,
     pub(crate) target: Target,
-    /// It was moved and has not found its new place yet.
+    /// A seek has not resolved its offset yet.
     seeking: bool,
-    /// The next offset that is not received; everything below is queued or read.
+    /// The next offset to receive; all lower offsets are queued or read.
     pub(crate) fetch_offset: Offset,
     /// The latest high watermark that the node has sent.
     pub(crate) high_watermark: Offset,
-    /// The next offset to read, once it is known where that is.
+    /// The next offset to return to the caller, once it is known.
     pub(crate) position: Option<Offset>,
-    /// The position that the node keeps.
+    /// The committed offset.
     pub(crate) committed: Option<Offset>,
-    /// Where it was when the node said that this is gone, until its new place is known.
+    /// The position that was out of range, until the reset has resolved its new offset.
     pub(crate) reset_from: Option<Offset>,
-    /// Of the last batch read.
+    /// The leader epoch of the last batch read.
     pub(crate) leader_epoch: u32,
     pub(crate) not_before: Moment,
     pub(crate) backoff: Backoff,
     /// Runs of whole batches.
     pub(crate) queue: VecDeque<Bytes>,
     pub(crate) queued_bytes: usize,
-    /// Bytes that were read and not allowed again yet.
+    /// Bytes that were read and not yet granted again as credit.
     spent_bytes: u32,
 }
 
@@ -82,7 +82,7 @@ impl PartitionState {
         }
     }
 
-    /// It is known where to begin.
+    /// Sets the resolved start offset.
     pub(crate) fn begin_at(&mut self, offset: Offset) {
         self.fetch_offset = offset;
         self.position = Some(offset);
@@ -90,7 +90,7 @@ impl PartitionState {
         self.seeking = false;
     }
 
-    /// Forgets what is queued and begins somewhere else.
+    /// Discards the queued batches and restarts at `target`.
     pub(crate) fn seek(&mut self, target: Target) {
         self.queue.clear();
         self.queued_bytes = 0;
@@ -101,19 +101,19 @@ impl PartitionState {
         self.not_before = Moment::default();
     }
 
-    /// Whether it was moved and will find its new place.
+    /// Whether a seek is still resolving its offset.
     pub(crate) fn is_seeking(&self) -> bool {
         self.seeking && self.phase != Phase::Ended
     }
 
-    /// The credit of a new subscription: what is queued already counts.
+    /// The initial credit of a new subscription, less the bytes already queued.
     pub(crate) fn first_credit(&mut self, credit_bytes: u32) -> u32 {
         self.spent_bytes = 0;
         let queued = u32::try_from(self.queued_bytes).unwrap_or(u32::MAX);
         credit_bytes.saturating_sub(queued).max(1)
     }
 
-    /// So many bytes were read. Tells how many to allow again, once that is half of all.
+    /// Records that `bytes` were read. Returns the credit to grant once that reaches half of the total.
     pub(crate) fn spend(&mut self, bytes: usize, credit_bytes: u32) -> Option<u32> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         self.spent_bytes = self.spent_bytes.saturating_add(bytes);

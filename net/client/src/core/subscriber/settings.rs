@@ -1,46 +1,50 @@
-//! How a subscriber behaves.
+//! The settings of subscribers and consumer group members.
 
 use flumen_model::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::topic::check_name;
 use flumen_model::{Code, Error, Offset, Result, UnixMillis};
 use flumen_wire::OffsetOf;
 
-/// Where reading begins.
+/// The offset at which reading starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// At the first record that is left.
+    /// At the log start offset.
     Earliest,
-    /// Behind the last record: only what comes from now on.
+    /// At the end of the log: only new records are read.
     Latest,
     /// At this offset.
     Offset(Offset),
-    /// At the first record of this time or later; behind the last when there is none.
+    /// At the first record at or after this timestamp, or at the end if there is none.
     Time(UnixMillis),
 }
 
-/// What to do when the wanted offset is trimmed away, or lies behind the last record.
+/// What to do when the position is below the log start offset or beyond the end, like Kafka's
+/// `auto.offset.reset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum OutOfRange {
-    /// Go on at the first record that is left.
+    /// Continue at the log start offset.
     #[default]
     Earliest,
-    /// Go on behind the last record.
+    /// Continue at the end of the log.
     Latest,
-    /// End the partition with an error.
+    /// Stop the partition with an error.
     Error,
 }
 
 /// A subscriber's settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubscriberSettings {
-    /// The name under which the node keeps positions; none keeps none. A partition with a kept position begins there.
+    /// The subscription name under which offsets are committed; `None` disables commits. A partition with a
+    /// committed offset starts there.
     pub name: Option<String>,
-    /// Where a partition without a kept position begins. Of a topic that is read as a whole, a partition begins at its start
-    /// instead if it was added while the subscriber ran, or if another partition has a kept position.
+    /// Where a partition without a committed offset starts. In a topic that is read as a whole, a partition
+    /// starts at its log start offset instead if it was added while the subscriber ran, or if another
+    /// partition has a committed offset.
     pub start: Start,
-    /// What to do when the wanted offset is not there.
+    /// What to do when the position is out of range.
     pub out_of_range: OutOfRange,
-    /// Bytes of batches that a partition may have sent ahead of what was read.
+    /// The flow-control window: how many bytes of batches the node may push per partition ahead of the
+    /// reader.
     pub credit_bytes: u32,
 }
 
@@ -56,7 +60,7 @@ impl Default for SubscriberSettings {
 }
 
 impl SubscriberSettings {
-    /// Refuses settings that cannot work.
+    /// Rejects invalid settings.
     pub(crate) fn check(&self) -> Result<()> {
         if self.credit_bytes < 2 {
             return Err(Error::new(Code::InvalidSetting, "a subscriber needs credit_bytes of at least 2"));
@@ -65,14 +69,14 @@ impl SubscriberSettings {
     }
 }
 
-/// Where a part is to begin, as far as it is known.
+/// The start offset of a partition, as far as it is resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Target {
-    /// Where the node's kept position is, or else at the start.
+    /// The committed offset, or else the `start` setting.
     Committed,
     /// At this offset.
     Offset(Offset),
-    /// Where the node says that this is.
+    /// An offset that the node must look up.
     Of(OffsetOf),
 }
 
@@ -87,15 +91,17 @@ impl From<Start> for Target {
     }
 }
 
-/// How a member of a group behaves.
+/// The settings of a consumer group member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupSettings {
-    /// Where a topic begins in which the group has no position. Partitions that are added later are read from their start.
+    /// Where a topic starts if the group has no committed offset in it. Partitions that are added later are
+    /// read from their start.
     pub start: Start,
-    /// What to do when the wanted offset is not there.
+    /// What to do when the position is out of range.
     pub out_of_range: OutOfRange,
-    /// Whether a record counts as done when the next one is asked for; that is kept about each second, and before a partition goes to
-    /// another member. Else only `commit` keeps positions, and such a partition waits ten seconds for it.
+    /// Whether a record counts as processed when the next one is requested. Offsets are then committed about
+    /// once a second, and before a partition is reassigned. Otherwise only `commit` commits them, and a
+    /// revoked partition waits ten seconds for that call.
     pub auto_commit: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The blocking face.
+//! Tests of the blocking API.
 
 use super::{Killer, assert_all_once, settings};
 use crate::node::Node;
@@ -58,7 +58,7 @@ fn an_admin_resets_and_deletes_subscriptions() {
 }
 
 #[test]
-fn send_and_wait_tells_each_offset() {
+fn send_and_wait_returns_each_offset() {
     let server = Server::start(Node::new(2).with_topic("t", 2));
     let mut producer = client(&server).producer(ProducerSettings::default()).unwrap();
     for number in 0..20 {
@@ -71,7 +71,7 @@ fn send_and_wait_tells_each_offset() {
 }
 
 #[test]
-fn a_node_that_dies_under_load_costs_no_record_and_makes_no_duplicate() {
+fn node_failures_under_load_cause_no_loss_and_no_duplicates() {
     let server = Server::start(Node::new(2).with_topic("t", 3));
     let mut producer = client(&server).producer(ProducerSettings::default()).unwrap();
     let killer = Killer::start(&server);
@@ -91,7 +91,7 @@ fn a_node_that_dies_under_load_costs_no_record_and_makes_no_duplicate() {
 }
 
 #[test]
-fn who_waits_for_nothing_gets_what_is_here() {
+fn a_zero_timeout_still_reads_available_data() {
     let server = Server::start(Node::new(2).with_topic("t", 2));
     let mut producer = client(&server).producer(ProducerSettings::default()).unwrap();
     producer.send(&NewRecord::to("t").partition(0).value("0")).unwrap();
@@ -107,7 +107,7 @@ fn who_waits_for_nothing_gets_what_is_here() {
 }
 
 #[test]
-fn a_full_buffer_waits_for_room_and_keeps_all_fates() {
+fn a_full_buffer_blocks_and_keeps_all_results() {
     let server = Server::start(Node::new(1).with_topic("t", 1));
     let settings =
         ProducerSettings { buffer_bytes_max: 2000, batch_bytes: 300, ..ProducerSettings::default() };
@@ -123,7 +123,7 @@ fn a_full_buffer_waits_for_room_and_keeps_all_fates() {
 }
 
 #[test]
-fn closing_tells_the_first_error() {
+fn close_returns_the_first_error() {
     let server = Server::start(Node::new(1).with_topic("t", 1));
     let mut producer = client(&server).producer(ProducerSettings::default()).unwrap();
     producer.send(&NewRecord::to("t").value("0")).unwrap();
@@ -133,7 +133,7 @@ fn closing_tells_the_first_error() {
 }
 
 #[test]
-fn a_node_that_is_not_there_is_told_when_the_time_is_up() {
+fn an_unreachable_node_is_reported_at_the_delivery_timeout() {
     let settings = flumen_client::Settings { delivery_timeout: Duration::from_secs(2), ..settings() };
     let client = Client::new("127.0.0.1:1", settings);
     let error = client.admin().unwrap().list_topics().unwrap_err();
@@ -145,7 +145,7 @@ fn a_node_that_is_not_there_is_told_when_the_time_is_up() {
 }
 
 #[test]
-fn who_is_no_node_is_told_at_once() {
+fn a_foreign_server_fails_immediately() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || {
@@ -201,7 +201,7 @@ fn a_raw_connection_keeps_many_batches_in_flight() {
     let sent: Vec<u32> = (0..100)
         .map(|number| raw.send_batch(group, Acks::Quorum, &batch(&number.to_string())).unwrap())
         .collect();
-    // A call between them waits for its own answer and keeps what comes before it.
+    // A call waits for its own response and keeps the events that precede it.
     raw.call(&PingRequest {}).unwrap();
     assert!(raw.call(&StatusRequest {}).unwrap().json.contains("shard"));
     for (number, expected) in sent.into_iter().enumerate() {
@@ -238,7 +238,7 @@ fn a_raw_connection_takes_pushes_without_waiting() {
 }
 
 #[test]
-fn a_large_batch_goes_through_a_raw_connection_whatever_each_write_takes() {
+fn a_large_batch_survives_partial_writes_on_a_raw_connection() {
     let server = Server::start(Node::new(1).with_topic("t", 1));
     let group = server.node().topics["t"].1[0];
     let mut builder = BatchBuilder::new(4 << 20, Compression::None).unwrap();

@@ -1,4 +1,4 @@
-//! Several servers: whoever is there is found, and when one dies its clients go on with the next.
+//! Tests with several bootstrap addresses: the client finds a live node and fails over when it dies.
 
 use super::{assert_all_once, settings};
 use crate::node::Node;
@@ -9,7 +9,7 @@ use flumen_client::{Client, NewRecord, ProducerSettings, Servers, Settings, Subs
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-/// An address on which nobody listens any more.
+/// An address with no listener.
 fn dead() -> String {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
 }
@@ -18,7 +18,7 @@ fn servers(of: &[&str]) -> Servers {
     of.join(",").parse().unwrap()
 }
 
-/// Two nodes of one cluster, and a list that begins with none of them.
+/// Two nodes of one cluster, and an address list that starts with a dead address.
 fn two() -> (Server, Server, Servers) {
     let one = Server::start(Node::new(2).with_topic("t", 3));
     let other = one.beside();
@@ -27,7 +27,7 @@ fn two() -> (Server, Server, Servers) {
 }
 
 #[test]
-fn a_blocking_client_goes_on_with_the_next_server() {
+fn a_blocking_client_fails_over_to_the_next_server() {
     let (one, other, all) = two();
     let client = blocking::Client::of_servers(all, settings());
     let mut producer = client.producer(ProducerSettings::default()).unwrap();
@@ -57,7 +57,7 @@ fn a_blocking_client_goes_on_with_the_next_server() {
 }
 
 #[tokio::test(flavor = "current_thread")]
-async fn a_tokio_client_goes_on_with_the_next_server() {
+async fn a_tokio_client_fails_over_to_the_next_server() {
     let (one, other, all) = two();
     let client = Client::of_servers(all, settings());
     let producer = client.producer(ProducerSettings::default()).unwrap();
@@ -80,7 +80,7 @@ async fn a_tokio_client_goes_on_with_the_next_server() {
 }
 
 #[test]
-fn a_host_may_have_a_name_that_stands_for_more_than_one_address() {
+fn a_host_name_may_resolve_to_several_addresses() {
     let server = Server::start(Node::new(1).with_topic("t", 1));
     let port = server.addr.rsplit_once(':').unwrap().1;
     let client = blocking::Client::of_servers(servers(&[&format!("localhost:{port}")]), settings());
@@ -88,19 +88,19 @@ fn a_host_may_have_a_name_that_stands_for_more_than_one_address() {
 }
 
 #[test]
-fn a_list_of_the_dead_is_told_by_name_when_the_time_is_up() {
+fn a_timeout_lists_all_unreachable_servers() {
     let (one, other) = (dead(), dead());
     let settings = Settings { delivery_timeout: Duration::from_secs(2), ..settings() };
     let client = blocking::Client::of_servers(servers(&[&one, &other]), settings);
     let began = Instant::now();
     let error = client.admin().unwrap().list_topics().unwrap_err();
     assert_eq!(error.code, Code::Timeout);
-    assert!(error.message.contains(&format!("none of {one}, {other} answers")), "{error}");
+    assert!(error.message.contains(&format!("none of {one}, {other} is reachable")), "{error}");
     assert!(began.elapsed() < Duration::from_secs(60));
 }
 
 #[test]
-fn one_that_is_no_node_does_not_hide_the_others() {
+fn a_foreign_server_does_not_prevent_failover() {
     let server = Server::start(Node::new(1).with_topic("t", 1));
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let stranger = listener.local_addr().unwrap().to_string();
@@ -112,5 +112,5 @@ fn one_that_is_no_node_does_not_hide_the_others() {
     let client = blocking::Client::of_servers(servers(&[&stranger, &server.addr]), settings());
     assert_eq!(client.admin().unwrap().list_topics().unwrap().len(), 1);
     let client = blocking::Client::of_servers(servers(&[&stranger]), settings());
-    assert_ne!(client.admin().unwrap().list_topics().unwrap_err().code, Code::Timeout, "told at once");
+    assert_ne!(client.admin().unwrap().list_topics().unwrap_err().code, Code::Timeout, "fails immediately");
 }

@@ -1,4 +1,4 @@
-//! The tokio face, on a current-thread runtime.
+//! Tests of the async API, on a current-thread runtime.
 
 use super::{Killer, assert_all_once, settings};
 use crate::node::Node;
@@ -22,7 +22,7 @@ async fn an_admin_creates_describes_trims_and_deletes() {
     let admin = client(&server).admin().unwrap();
     admin.create_topic("t", 4, &[]).await.unwrap();
     server.node().append("t", 2, &["a".to_string(), "b".to_string()]);
-    // Questions may be asked side by side.
+    // Requests may run concurrently.
     let (described, offset) = tokio::join!(admin.describe_topic("t"), admin.offset("t", 2, OffsetOf::Latest));
     assert_eq!(described.unwrap().partitions[2].1.log_end, Offset(2));
     assert_eq!(offset, Ok(Some(Offset(2))));
@@ -54,7 +54,7 @@ async fn records_keep_the_order_of_calls_however_they_are_awaited() {
 }
 
 #[tokio::test]
-async fn a_node_that_dies_under_load_costs_no_record_and_makes_no_duplicate() {
+async fn node_failures_under_load_cause_no_loss_and_no_duplicates() {
     let server = Server::start(Node::new(2).with_topic("t", 3));
     let producer = client(&server).producer(ProducerSettings::default()).unwrap();
     let killer = Killer::start(&server);
@@ -73,7 +73,7 @@ async fn a_node_that_dies_under_load_costs_no_record_and_makes_no_duplicate() {
 }
 
 #[tokio::test]
-async fn the_buffer_bounds_those_who_wait_for_room() {
+async fn ready_keeps_the_buffer_bounded() {
     let server = Server::start(Node::new(1).with_topic("t", 1));
     let settings =
         ProducerSettings { buffer_bytes_max: 1000, batch_bytes: 200, ..ProducerSettings::default() };
@@ -87,7 +87,7 @@ async fn the_buffer_bounds_those_who_wait_for_room() {
 }
 
 #[tokio::test]
-async fn a_dropped_producer_tells_those_who_wait() {
+async fn dropping_a_producer_fails_its_pending_deliveries() {
     let server = Server::start(Node::new(1).with_topic("t", 1));
     server.kill();
     let producer = client(&server).producer(ProducerSettings::default()).unwrap();
@@ -97,7 +97,7 @@ async fn a_dropped_producer_tells_those_who_wait() {
 }
 
 #[tokio::test]
-async fn a_closed_producer_takes_nothing_more() {
+async fn a_closed_producer_rejects_records() {
     let server = Server::start(Node::new(1).with_topic("t", 1));
     let producer = client(&server).producer(ProducerSettings::default()).unwrap();
     producer.send(record(0, 0)).await.unwrap();
@@ -109,7 +109,7 @@ async fn a_closed_producer_takes_nothing_more() {
 }
 
 #[tokio::test]
-async fn a_subscriber_reads_all_shards_through_restarts_and_goes_on_by_name() {
+async fn a_subscriber_reads_all_shards_through_restarts_and_resumes_by_name() {
     let server = Server::start(Node::new(3).with_topic("t", 3));
     let settings = SubscriberSettings { name: Some("s".to_string()), ..SubscriberSettings::default() };
     let mut subscriber = client(&server).subscriber(settings.clone()).unwrap();
@@ -141,7 +141,7 @@ async fn a_subscriber_reads_all_shards_through_restarts_and_goes_on_by_name() {
 }
 
 #[tokio::test]
-async fn a_next_that_is_given_up_loses_nothing() {
+async fn next_is_cancel_safe() {
     let server = Server::start(Node::new(1).with_topic("t", 1));
     let mut subscriber = client(&server).subscriber(SubscriberSettings::default()).unwrap();
     subscriber.add_partition("t", 0);
@@ -151,7 +151,7 @@ async fn a_next_that_is_given_up_loses_nothing() {
 }
 
 #[tokio::test]
-async fn what_is_pushed_comes_while_the_reader_waits() {
+async fn pushed_records_wake_a_waiting_reader() {
     let server = Server::start(Node::new(1).with_topic("t", 1));
     let producer = client(&server).producer(ProducerSettings::default()).unwrap();
     let mut subscriber = client(&server).subscriber(SubscriberSettings::default()).unwrap();

@@ -1,5 +1,5 @@
-//! Keeping positions at the node: one commit after the other, so that none is overtaken by an older one. A commit
-//! takes the positions of its own moment; where a seek is still looking for its offset, it waits for that.
+//! Offset commits. They are sent one at a time, so an older commit never overwrites a newer one. A commit
+//! captures the positions at the time of the call, and waits for any seek that is still resolving its offset.
 
 use super::{PartId, SubscriberEngine};
 use crate::core::calls::{CallId, OnLoss, Route, expired};
@@ -13,15 +13,15 @@ use std::collections::VecDeque;
 /// A commit that is not sent yet.
 #[derive(Debug)]
 struct PendingCommit {
-    /// What the caller knows it by.
+    /// The id that the caller received.
     id: CallId,
     positions: Vec<(PartId, Offset)>,
-    /// Parts whose sought offset is not known yet.
+    /// Partitions whose seek has not resolved its offset yet.
     missing: Vec<PartId>,
     deadline: Moment,
 }
 
-/// A commit that is sent.
+/// A commit that awaits its response.
 #[derive(Debug)]
 struct InFlightCommit {
     id: CallId,
@@ -29,13 +29,13 @@ struct InFlightCommit {
     changed: Vec<(PartId, Offset)>,
 }
 
-/// All commits that have not ended, and those whose end nobody has looked at.
+/// The pending commits, and the results that have not been collected.
 #[derive(Debug, Default)]
 pub(super) struct Commits {
     waiting: VecDeque<PendingCommit>,
     sent: Option<InFlightCommit>,
     ended: VecDeque<(CallId, Result<()>)>,
-    /// The last one that a member began by itself: nobody looks at its end.
+    /// The latest auto-commit, whose result the caller never collects.
     auto_commit: Option<CallId>,
 }
 
@@ -44,7 +44,7 @@ impl Commits {
         self.ended.pop_front()
     }
 
-    /// A part has found its place.
+    /// Records that a partition's seek has resolved.
     pub(super) fn placed(&mut self, part: PartId, offset: Offset) {
         for waiting in &mut self.waiting {
             if let Some(place) = waiting.missing.iter().position(|missing| *missing == part) {
@@ -54,23 +54,23 @@ impl Commits {
         }
     }
 
-    /// A part has ended: there is no place to wait for.
+    /// Stops waiting for a partition that has stopped.
     pub(super) fn lost(&mut self, part: PartId) {
         self.waiting.iter_mut().for_each(|waiting| waiting.missing.retain(|missing| *missing != part));
     }
 
-    /// Nothing will ever be sent.
+    /// Fails all unsent commits.
     pub(super) fn end_all(&mut self, error: &Error) {
         let ended = self.waiting.drain(..).map(|waiting| (waiting.id, Err(error.clone())));
         self.ended.extend(ended);
     }
 
-    /// When something here must be looked at again.
+    /// The earliest deadline of an unsent commit.
     pub(super) fn deadline(&self) -> Option<Moment> {
         self.waiting.iter().fold(None, |first, waiting| earlier(first, Some(waiting.deadline)))
     }
 
-    /// A part is another member's now.
+    /// Removes a partition that was assigned to another member.
     pub(super) fn forget(&mut self, part: PartId) {
         let waiting = self.waiting.iter_mut().map(|waiting| &mut waiting.positions);
         waiting
@@ -83,25 +83,25 @@ impl Commits {
     }
 
     fn expire(&mut self, now: Moment) {
-        // Who came first runs out of time first.
+        // Deadlines are in queue order.
         while let Some(waiting) = self.waiting.pop_front_if(|waiting| now >= waiting.deadline) {
-            let error = expired("the positions were not kept in time", None);
+            let error = expired("the offset commit timed out", None);
             self.ended.push_back((waiting.id, Err(error)));
         }
     }
 }
 
 impl SubscriberEngine {
-    /// Makes the node keep all positions; none when it keeps them already. A partition that a seek has moved is kept
-    /// where the seek leads. [`SubscriberEngine::next_committed`] tells the end. Step afterwards.
+    /// Commits all positions; returns `None` if they are already committed. After a seek, the seek's target
+    /// is committed. [`SubscriberEngine::next_committed`] returns the result. Call `step` afterwards.
     pub fn commit(&mut self, now: Moment) -> Result<Option<CallId>> {
         self.commit_before(&[], now)
     }
 
-    /// The same, but no position goes beyond a record that is `undone`.
+    /// Like [`SubscriberEngine::commit`], but commits no offset beyond a record in `undone`.
     pub fn commit_before(&mut self, undone: &[Record], now: Moment) -> Result<Option<CallId>> {
         if self.settings.name.is_none() {
-            let message = "a subscriber without a name has no positions to keep: name it in its settings";
+            let message = "a subscriber without a name cannot commit offsets; set the name in its settings";
             return Err(Error::new(Code::InvalidRequest, message));
         }
         let (mut positions, mut missing) = (Vec::new(), Vec::new());
@@ -134,12 +134,12 @@ impl SubscriberEngine {
         self.commits.auto_commit = self.commit(now).ok().flatten();
     }
 
-    /// A commit that has ended.
+    /// The result of a completed commit.
     pub fn next_committed(&mut self) -> Option<(CallId, Result<()>)> {
         self.commits.next_ended()
     }
 
-    /// Sends the next commit when nothing keeps it.
+    /// Sends the next commit, unless one is in flight or it waits for a seek.
     pub(super) fn send_commits(&mut self, now: Moment) {
         self.commits.expire(now);
         while self.commits.sent.is_none()
@@ -186,7 +186,7 @@ impl SubscriberEngine {
         self.commits.sent = Some(InFlightCommit { id, call, changed });
     }
 
-    /// Takes the answer to a call if it is a commit's.
+    /// Handles the result of a call if it is a commit.
     pub(super) fn on_commit_response(&mut self, call: CallId, result: Result<Bytes>, now: Moment) {
         let Some(InFlightCommit { id, changed, .. }) = self.commits.sent.take_if(|sent| sent.call == call)
         else {
@@ -194,10 +194,10 @@ impl SubscriberEngine {
         };
         let result = result.and_then(|body| decode_reply::<CommitPositionsRequest>(&body)).map(drop);
         if let Err(error) = &result {
-            tracing::warn!(subscription = self.settings.name, %error, "positions are not kept");
+            tracing::warn!(subscription = self.settings.name, %error, "failed to commit offsets");
         }
         for (part, offset) in changed {
-            // What the node keeps after a failure is not known.
+            // After a failure, the committed offset is unknown.
             self.parts[part].committed = result.is_ok().then_some(offset);
         }
         self.commits.ended.push_back((id, result));

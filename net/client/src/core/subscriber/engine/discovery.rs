@@ -30,7 +30,7 @@ impl WholeTopic {
 }
 
 impl SubscriberEngine {
-    /// Refreshes the metadata, which also shows whether the node that is asked still knows the leaders.
+    /// Refreshes the metadata, which also shows whether the bootstrap node still knows the leaders.
     pub(super) fn refresh_if_due(&mut self, now: Moment) {
         if self.parts.is_empty() {
             return;

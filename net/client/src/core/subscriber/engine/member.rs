@@ -1,5 +1,6 @@
-//! A subscriber as a member of a group: the coordinator says which partitions it reads. One that it shall give up stands still until
-//! its position is kept, so the next member goes on exactly there. Only what a member had read when it died comes twice.
+//! Consumer group membership: the coordinator assigns the subscriber's partitions. A revoked partition is
+//! paused until its offset is committed, so the next owner resumes exactly there. Only the uncommitted
+//! records of a member that failed are delivered twice.
 
 use super::{PartId, SubscriberEngine};
 use crate::core::backoff::Backoff;
@@ -18,10 +19,10 @@ use std::time::Duration;
 use uuid::Uuid;
 
 const SESSION: Duration = Duration::from_millis(CONSUMER_SESSION_MS as u64);
-/// A partition waits for its commit so long.
+/// How long a revoked partition waits for its commit.
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(10);
 const COMMIT_EVERY: Duration = Duration::from_secs(1);
-/// After a heartbeat that was refused.
+/// The delay after a failed heartbeat.
 const HEARTBEAT_RETRY_DELAY: Duration = Duration::from_secs(1);
 const LEAVE_EPOCH: i32 = -1;
 
@@ -33,16 +34,16 @@ pub(super) struct Member {
     pub(super) epoch: i32,
     pub(super) topics: Vec<String>,
     owned: BTreeMap<Partition, PartId>,
-    /// Those of them that it shall give up, and until when.
+    /// The revoked partitions among `owned`, each with its deadline.
     revoked: BTreeMap<Partition, Moment>,
-    /// The heartbeat under way, and when it was begun.
+    /// The heartbeat in flight and its start time.
     heartbeat: Option<(CallId, Moment)>,
     heartbeat_at: Moment,
-    /// From then on the coordinator may have given its partitions to others.
+    /// After this time, the coordinator may have reassigned the member's partitions.
     session_expires_at: Moment,
-    /// When it commits by itself, if it does.
+    /// The time of the next auto-commit, if that is enabled.
     commit_at: Option<Moment>,
-    /// The caller has a record, and has not asked for the next one.
+    /// The caller holds a record and has not requested the next one.
     pub(super) is_processing: bool,
 }
 
@@ -58,7 +59,7 @@ impl Member {
 }
 
 impl SubscriberEngine {
-    /// A member of a group that reads some topics. Nobody else may have its `id`.
+    /// A consumer group member that reads `topics`. Its `id` must be unique.
     pub fn member(
         settings: Settings,
         (name, id): (&str, Uuid),
@@ -70,7 +71,7 @@ impl SubscriberEngine {
             settings,
             SubscriberSettings { start, out_of_range, ..Default::default() },
         )?;
-        // As with Kafka's clients, any name will do.
+        // As with Kafka's clients, any name is valid.
         engine.settings.name = Some(name.to_owned());
         let topics = topics.iter().map(|topic| (*topic).to_owned()).collect();
         engine.member = Some(Member {
@@ -82,7 +83,7 @@ impl SubscriberEngine {
         Ok(engine)
     }
 
-    /// Leaves the group, if it is in one, and commits nothing. Step afterwards.
+    /// Leaves the consumer group, if any, without committing. Call `step` afterwards.
     pub fn leave(&mut self, now: Moment) {
         let Some(member) = self.member.as_mut().filter(|member| member.epoch != LEAVE_EPOCH) else { return };
         member.epoch = LEAVE_EPOCH;
@@ -90,7 +91,8 @@ impl SubscriberEngine {
         self.heartbeat(now);
     }
 
-    /// Whether a member has something to say or to hear: then it needs steps, however many records are here.
+    /// Whether a member has a heartbeat or commit to send or receive. It then needs steps even while records
+    /// are buffered.
     pub fn is_due(&self, now: Moment) -> bool {
         self.member.as_ref().is_some_and(|member| {
             member.heartbeat.is_some()
@@ -99,13 +101,13 @@ impl SubscriberEngine {
         })
     }
 
-    /// What must be done before another record is handed out.
+    /// Checks the session timeout and auto-commits. Must run before another record is returned.
     pub(super) fn check_session(&mut self, now: Moment) {
         let Some(member) = self.member.as_mut().filter(|member| !member.owned.is_empty()) else { return };
         if now >= member.session_expires_at {
             tracing::warn!(
                 group = self.settings.name,
-                "the coordinator has not heard this member in time: others get its partitions"
+                "the consumer group session timed out; the partitions are reassigned to other members"
             );
             (member.epoch, member.heartbeat) = (0, None);
             return self.lose_all(now);
@@ -148,7 +150,7 @@ impl SubscriberEngine {
             Some((self.session.call(request, Route::Shard(ShardId(0)), OnLoss::Retry, now), now));
     }
 
-    /// Takes the answer to a call if it is the heartbeat's.
+    /// Handles the result of a call if it is the heartbeat.
     pub(super) fn on_heartbeat_response(&mut self, call: CallId, result: &Result<Bytes>, now: Moment) {
         let Some(member) = &mut self.member else { return };
         let Some((_, began)) = member.heartbeat.take_if(|(heartbeat, _)| *heartbeat == call) else { return };
@@ -157,12 +159,13 @@ impl SubscriberEngine {
             _ if member.epoch == LEAVE_EPOCH => {}
             Ok(reply) => {
                 (member.epoch, member.session_expires_at) = (reply.epoch, began.plus(SESSION));
-                // A blocking member reads this answer one call late, and must not lose another one before its next heartbeat.
+                // A blocking member reads this response one call late, and must not lose another call before
+                // its next heartbeat.
                 member.heartbeat_at = began.plus(Duration::from_millis(reply.again_ms.into()));
                 self.apply_assignment(&reply, now);
             }
             Err(error) if matches!(error.code, Code::UnknownMember | Code::FencedMemberEpoch) => {
-                tracing::warn!(group = self.settings.name, %error, "this member was dropped, and joins again");
+                tracing::warn!(group = self.settings.name, %error, "this member was removed from its consumer group; rejoining");
                 member.epoch = 0;
                 self.lose_all(now);
             }
@@ -185,14 +188,14 @@ impl SubscriberEngine {
                 self.stop(*id, now);
             }
         }
-        // A topic may have gone and come again under its name: the old one is given up first.
+        // A topic may have been recreated under the same name, so revoked partitions are released first.
         for (partition, name) in assigned.into_iter().filter(|_| member.revoked.is_empty()) {
             let id = self.part_of(name, partition.1, now);
             self.parts[id] =
                 PartitionState::new(name.as_str().into(), partition.1, Backoff::new(self.session.settings()));
             self.schedule.schedule(id, now);
             member.owned.insert(partition, id);
-            // Others have read there since the positions were asked for.
+            // Other members have committed offsets there since they were fetched.
             (self.committed_offsets, self.fetch_offsets_call) = (None, None);
         }
         self.member = Some(member);
@@ -210,7 +213,7 @@ impl SubscriberEngine {
         (self.parts[id].route, self.parts[id].position) = (None, None);
     }
 
-    /// Whether a part is this subscriber's to read.
+    /// Whether a partition is assigned to this subscriber.
     pub(super) fn may_read(&self, id: PartId) -> bool {
         self.member.as_ref().is_none_or(|member| {
             member.owned.iter().any(|(partition, own)| *own == id && !member.revoked.contains_key(partition))

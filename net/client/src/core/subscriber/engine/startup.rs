@@ -1,5 +1,5 @@
-//! How a part comes to its subscription: its group, its first offset, its owner. Each step asks the node at most once
-//! and goes on when the answer is there.
+//! The startup of a partition's subscription: resolve its Raft group, then its start offset, then subscribe
+//! at its leader. Each step sends at most one request and continues when the response arrives.
 
 use super::discovery::WholeTopic;
 use super::{PartId, SubscriberEngine};
@@ -53,7 +53,7 @@ impl SubscriberEngine {
         let part = &mut self.parts[id];
         let missing = match self.session.routes().topic(&part.topic) {
             Lookup::Pending => return,
-            // The coordinator knows of a new topic, or of new partitions, before these routes do.
+            // The coordinator learns of a new topic or new partitions before this cache does.
             found if self.member.as_ref().is_some_and(|member| !member.is_routed(&found, part.number)) => {
                 self.session.routes().invalidate();
                 return self.retry_later(id, now);
@@ -75,7 +75,7 @@ impl SubscriberEngine {
     }
 
     fn resolve_offset(&mut self, id: PartId, now: Moment) {
-        let (_, raft_group) = self.parts[id].route.expect("a routed part has a home");
+        let (_, raft_group) = self.parts[id].route.expect("a routed partition has a route");
         if self.parts[id].target == Target::Committed {
             if let (Some(name), None) = (&self.settings.name, &self.committed_offsets) {
                 if self.fetch_offsets_call.is_none() {
@@ -117,7 +117,7 @@ impl SubscriberEngine {
         }
     }
 
-    /// It is known where the part begins.
+    /// Sets a partition's resolved start offset.
     fn begin_at(&mut self, id: PartId, offset: Offset) {
         let overtaken = self.parts[id].reset_from.take();
         self.note_gap(id, overtaken, offset);
@@ -127,7 +127,7 @@ impl SubscriberEngine {
 
     fn subscribe(&mut self, id: PartId, now: Moment) {
         let part = &mut self.parts[id];
-        let (_, raft_group) = part.route.expect("a routed part has a home");
+        let (_, raft_group) = part.route.expect("a routed partition has a route");
         let Some(place) = self.session.routes().endpoint(raft_group) else {
             return self.session.routes().invalidate();
         };
@@ -149,7 +149,7 @@ impl SubscriberEngine {
                     reply.positions.into_iter().map(|position| (position.group, position.offset));
                 self.committed_offsets = Some(committed_offsets.collect());
             }
-            // It begins with its first commit.
+            // A subscription is created by its first commit.
             Err(error) if error.code == Code::UnknownSubscription => {
                 self.committed_offsets = Some(BTreeMap::new())
             }
@@ -171,7 +171,7 @@ impl SubscriberEngine {
         part.phase = Phase::NeedsOffset;
         match result.and_then(|body| decode_reply::<ListOffsetsRequest>(&body)).map(|reply| reply.offset) {
             Ok(Some(offset)) => self.begin_at(id, offset),
-            // No record is that late: what comes next is.
+            // No record is at or after the timestamp, so start at the end.
             Ok(None) => part.target = Target::Of(OffsetOf::Latest),
             Err(error) if is_retriable(&error) => return self.retry_later(id, now),
             // The leader of an added partition may not know it yet. The refreshed metadata shows whether the topic was deleted.
@@ -187,5 +187,5 @@ impl SubscriberEngine {
 
 #[cold]
 fn no_topic(topic: &str) -> Error {
-    Error::new(Code::UnknownTopic, format!("there is no topic {topic}: create it first"))
+    Error::new(Code::UnknownTopic, format!("topic {topic} does not exist; create it first"))
 }
