@@ -1,5 +1,6 @@
-//! What a backup is made of: the state of a group and its records, as another replica would get them, in pieces that fit a frame.
-//! All of it comes from leaders that have confirmed their leadership: this node's own replicas may lag.
+//! The Copy request, which backups use. It returns a Raft group's snapshot and records, as a new replica
+//! would receive them, in chunks that fit a frame. All data comes from leaders that have confirmed their
+//! leadership, because this node's own replicas may lag.
 
 use crate::connection::Connection;
 use crate::forward::ShardAddress;
@@ -19,10 +20,10 @@ impl<B: IoBackend> Connection<B> {
         let out_of_order = || {
             Error::new(
                 Code::InvalidRequest,
-                "ask for one piece of a copy after the other, from position 0 on",
+                "request the chunks of a copy in order, starting at position 0",
             )
         };
-        // Taken out meanwhile: a connection never has two in memory.
+        // Taken out while the request runs, so that a connection never holds two copies in memory.
         let last = self.backup_copy.take().ok_or_else(out_of_order)?;
         let taken = if request.position == 0 { self.new_copy(&request).await } else { Ok(last) };
         self.backup_copy.set(Some(Default::default()));
@@ -46,15 +47,17 @@ impl<B: IoBackend> Connection<B> {
             return Ok((self.router.call_node(node, shard, FetchSnapshot(request.group)).await?, request.to));
         }
         match self.copy_partition(request).await {
-            // A backup reports the topic as deleted and succeeds without it, so a lagging node must not say this.
+            // On this error a backup reports the topic as deleted and succeeds without it, so a lagging node
+            // must not return it.
             Err(error) if error.code == Code::UnknownTopic && !self.is_deleted(request.group).await? => {
-                Err(Error::new(Code::NotReady, "a node does not know the new topic yet; retry"))
+                Err(Error::new(Code::NotReady, "a node has not received the new topic's metadata yet; retry"))
             }
             copied => copied,
         }
     }
 
-    /// The leader of the metadata or of the committed offsets, once it has applied all that was acked before this call.
+    /// The leader of the metadata or offsets Raft group. Returns once that leader has applied everything
+    /// acked before this call.
     async fn confirmed_leader(&self, raft_group: RaftGroupId) -> Result<ShardAddress> {
         if self.router.is_alone() {
             return Ok((self.shard.node(), self.shard.id()));
@@ -63,10 +66,11 @@ impl<B: IoBackend> Connection<B> {
             self.router.leaders().of(raft_group).and_then(|known| known.leader).ok_or_else(|| {
                 Error::new(
                     Code::NotReady,
-                    "no controller or coordinator is known; a backup needs a majority of the nodes",
+                    "no controller or group coordinator is available; a backup needs a majority of the \
+                     nodes",
                 )
             })?;
-        // The leader answers each of these only after it has committed an entry.
+        // The leader responds to either request only after it has committed an entry.
         if raft_group == RaftGroupId::METADATA {
             self.router.call_node(node, shard, MetadataVersion).await?;
         } else {
@@ -76,7 +80,7 @@ impl<B: IoBackend> Connection<B> {
         Ok((node, shard))
     }
 
-    /// Whether it is certain that the cluster has no such partition.
+    /// Whether the controller confirms that the partition no longer exists.
     async fn is_deleted(&self, raft_group: RaftGroupId) -> Result<bool> {
         let newest = match self.router.is_alone() {
             true => 0,
@@ -94,14 +98,14 @@ impl<B: IoBackend> Connection<B> {
         let home = home.ok_or_else(|| Error::new(Code::UnknownTopic, "the topic was deleted"))?;
         let own = if self.router.is_alone() { home } else { (self.shard.node(), self.shard.id()) };
         let (node, shard) = self.remote_leader(raft_group).unwrap_or(Ok(own))?;
-        // Whoever answers this has all that was acked.
+        // A replica that responds to this request has all acked records.
         let described =
             single_result(self.router.call_node(node, shard, DescribePartitions(vec![raft_group])).await?)?;
         if let Some(from) = from {
             if from < described.log_start {
                 return Err(Error::new(
                     Code::OffsetOutOfRange,
-                    format!("offset {from} is deleted: go on at the log start"),
+                    format!("offset {from} has been deleted; continue at the log start offset"),
                 ));
             }
             let records = self.router.call_node(node, shard, MissingRecords(raft_group, (from, to))).await?;

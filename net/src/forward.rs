@@ -1,6 +1,6 @@
-//! What another node has to do: clients may ask any node for anything, and the one that is asked passes it on to the partition's
-//! leader, or to the cluster's. That is slower, and the client need not know. Those that follow leaders take their records there
-//! themselves.
+//! Forwarding of requests to other nodes. A client may send any request to any node, which forwards it to the
+//! partition leader or the controller. Forwarding is transparent but slower, so clients that follow leaders
+//! send produce and fetch requests directly to the leader.
 
 use crate::connection::Connection;
 use bytes::BytesMut;
@@ -12,14 +12,16 @@ use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Batches that one connection has under way to other nodes; beyond it the connection is not read.
+/// The limit on batches that one connection has in flight to other nodes. Above it, the connection is not
+/// read.
 const FORWARDED_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// A shard of a node.
+/// A node and one of its shards.
 pub(crate) type ShardAddress = (NodeId, ShardId);
 
 impl<B: IoBackend> Connection<B> {
-    /// Where a partition is led, if that is not this shard. Nowhere is where nobody leads it now.
+    /// The partition's leader, or `None` if this shard should handle the request. An error while the
+    /// partition has no leader.
     pub(crate) fn remote_leader(&self, raft_group: RaftGroupId) -> Option<Result<ShardAddress>> {
         if self.router.is_alone() {
             return None;
@@ -27,7 +29,7 @@ impl<B: IoBackend> Connection<B> {
         let here = (self.shard.node(), self.shard.id());
         let leader = match self.router.leaders().of(raft_group) {
             Some(Leadership { leader, .. }) => leader,
-            // This node has no replica: whoever shall lead it knows more.
+            // This node has no replica. Forward to the preferred leader, which knows the current one.
             None => self.shard.view().first_place(raft_group)?.filter(|(node, _)| *node != here.0),
         };
         match leader {
@@ -40,7 +42,8 @@ impl<B: IoBackend> Connection<B> {
         }
     }
 
-    /// As [`Connection::elsewhere`] for records: clients that follow leaders are sent there.
+    /// Like [`Connection::remote_leader`], for requests that carry records: a client that follows leaders is
+    /// redirected with `NotLeader`.
     pub(crate) fn remote_leader_or_redirect(&self, raft_group: RaftGroupId) -> Option<Result<ShardAddress>> {
         let place = self.remote_leader(raft_group)?;
         Some(place.and_then(|(node, shard)| match self.follows_leaders() {
@@ -52,7 +55,7 @@ impl<B: IoBackend> Connection<B> {
         }))
     }
 
-    /// Asks a partition's leader, here or elsewhere.
+    /// Sends a request to the partition's leader, local or remote.
     pub(crate) async fn call_leader<R: Request>(
         &self,
         raft_group: RaftGroupId,
@@ -63,7 +66,7 @@ impl<B: IoBackend> Connection<B> {
         self.router.call_node(node, shard, request).await
     }
 
-    /// Has the controller change the metadata, and waits until this shard knows it.
+    /// Sends a metadata change to the controller, and waits until this shard has applied it.
     pub(crate) async fn change_metadata<R: Request>(&self, change: R) -> Result<R::Response> {
         self.shard.require_controller()?;
         let response = self.router.call_controller(change).await?;
@@ -71,14 +74,15 @@ impl<B: IoBackend> Connection<B> {
         Ok(response)
     }
 
-    /// Waits until a connection that appends elsewhere may pass on more.
+    /// Waits until the connection is below its limit of forwarded bytes.
     pub(crate) async fn wait_for_forwarding_capacity(&self) {
         while self.forwarded_bytes.get() > FORWARDED_BYTES_MAX && !self.is_closed() {
             self.drained.notified().await;
         }
     }
 
-    /// Passes a batch on, behind all before it. Whoever wants no ack hears of no failure.
+    /// Forwards a batch, in order with earlier ones. Without a response slot (acks=0), failures are not
+    /// reported.
     pub(crate) fn forward_produce(
         self: &Rc<Self>,
         (node, shard): ShardAddress,
@@ -100,7 +104,8 @@ impl<B: IoBackend> Connection<B> {
         }));
     }
 
-    /// Reads a partition from its leader, and waits there for so many bytes. None when the client is gone.
+    /// Fetches from the partition's leader, which waits for `bytes_min`. Returns `None` if the client
+    /// disconnects.
     pub(crate) async fn fetch_from(
         &self,
         place: ShardAddress,

@@ -1,4 +1,5 @@
-//! Subscriptions and groups: their positions, their members and their readers. The coordinator is the one of Kafka's clients.
+//! Subscriptions and consumer groups: committed offsets, members and readers. Native and Kafka clients share
+//! one group coordinator.
 
 use crate::connection::Connection;
 use flumen_cores::{READER_HEARTBEAT_INTERVAL, ReaderHeartbeat, single_result};
@@ -50,13 +51,13 @@ impl<B: IoBackend> Connection<B> {
         let committed =
             self.router.call_coordinator(FetchOffsets { group: name.clone(), partitions: None }).await?;
         if committed.is_empty() {
-            // A group without positions is told from none.
+            // Distinguish a group without committed offsets from one that does not exist.
             let describe = DescribeGroups { groups: vec![name.clone()] };
             single_result(self.router.call_coordinator(describe).await?).map_err(|error| {
                 match error.code {
                     Code::UnknownSubscription => {
                         let message =
-                            format!("there is no subscription {name}: it begins with its first commit");
+                            format!("subscription {name} does not exist; its first commit creates it");
                         Error::new(error.code, message)
                     }
                     _ => error,
@@ -97,7 +98,7 @@ impl<B: IoBackend> Connection<B> {
             owned: Some(request.owned.into_iter().map(|(topic, number)| (topic, vec![number])).collect()),
         };
         let (response, view) = (self.router.call_coordinator(heartbeat).await?, self.shard.view());
-        // A topic that is not known here yet is told next time.
+        // A topic that this node does not know yet is included in a later heartbeat response.
         let named = |(id, partitions)| {
             Some(AssignedTopic { name: view.topic_by_id(id)?.name.as_str().to_owned(), id, partitions })
         };
@@ -122,7 +123,7 @@ impl<B: IoBackend> Connection<B> {
             is_active: registration.is_active && !self.is_reader.replace(true),
             ..registration
         };
-        // A controller of an earlier release knows of nobody.
+        // A controller of an older release does not track readers.
         let readers = self.router.call_controller(registration.clone()).await.unwrap_or(0) as u32;
         if registration.is_active {
             drop(self.shard.backend().spawn(self.clone().keep_reader_registered(registration.clone())));
@@ -141,7 +142,7 @@ impl<B: IoBackend> Connection<B> {
         }
     }
 
-    /// None of a name that never had any.
+    /// The client id and host of each member. `None` if the name has never been used by a consumer group.
     async fn members(&self, name: String) -> Result<Option<Vec<(String, String)>>> {
         let groups = vec![name];
         let client_and_host = |id: &str, host: &str| (id.to_owned(), host.trim_start_matches('/').to_owned());

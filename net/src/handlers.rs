@@ -1,5 +1,5 @@
-//! The requests beside produce, one function each: a frame's body in, the reply's frames out. What needs a wait
-//! runs in a task of its own and keeps its place among the replies.
+//! Dispatch and handlers for all requests except Produce. A handler takes a frame body and returns response
+//! frames. A request that has to wait runs in its own task and keeps its slot in the response order.
 
 use crate::backup::CHUNK_BYTES_MAX;
 use crate::connection::Connection;
@@ -23,25 +23,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Groups that one describe request may name.
+/// The maximum number of partitions in one Describe request.
 const DESCRIBE_MAX: usize = 20_000;
-/// The longest wait of a fetch.
+/// The upper bound on a fetch's wait time.
 const FETCH_WAIT_MS_MAX: u32 = 60_000;
 
 fn reply<R: Request>(correlation: u32, body: &R::Reply) -> Vec<Bytes> {
     let mut out = BytesMut::new();
     encode_reply::<R>(correlation, body, &mut out);
-    // A reply over the frame limit became a short error, which must not keep that memory while it is queued.
+    // A response over the frame limit was replaced by a short error, which must not pin the large buffer
+    // while it is queued.
     vec![if out.len() < out.capacity() / 4 { Bytes::copy_from_slice(&out) } else { out.freeze() }]
 }
 
 impl<B: IoBackend> Connection<B> {
-    /// Handles any request but produce.
+    /// Handles any request except Produce.
     pub(crate) fn handle_any(self: &Rc<Self>, header: FrameHeader, body: Bytes) -> Result<()> {
         let correlation = header.correlation();
         let kind = match FrameKind::of_number(header.kind()) {
             Some((kind, Role::Request)) if kind.since() <= self.version => kind,
-            // There is no telling what the peer waits for: end it, and say why.
+            // The response that the client expects is unknown, so close the connection with an error.
             _ => return Err(unknown_kind(header.kind())),
         };
         let request = match AnyRequest::decode(header.kind(), &body) {
@@ -76,11 +77,11 @@ impl<B: IoBackend> Connection<B> {
         Ok(())
     }
 
-    /// What a request counts for while it runs: its own bytes, and a reservation if a few bytes can ask for a large reply or
-    /// much work. The connection is not read while its running requests are over the limit.
+    /// The memory charged to a running request: its own size, plus a reservation if a small request can cause
+    /// a large response or much work. The connection is not read while its running requests exceed the limit.
     fn memory_charge(&self, request: &AnyRequest, body_bytes: usize) -> usize {
         match request {
-            // These reserve memory when they have their turn.
+            // These reserve memory later, in `read_with_capacity`.
             AnyRequest::Fetch(_) | AnyRequest::Take(_) | AnyRequest::Copy(_) => body_bytes,
             AnyRequest::ListOffsets(ListOffsetsRequest {
                 of: OffsetOf::Earliest | OffsetOf::Latest, ..
@@ -96,7 +97,7 @@ impl<B: IoBackend> Connection<B> {
         }
     }
 
-    /// The answer to what needs no wait.
+    /// Handles the request if that needs no waiting.
     fn handle_immediate(
         self: &Rc<Self>,
         correlation: u32,
@@ -124,7 +125,7 @@ impl<B: IoBackend> Connection<B> {
         })
     }
 
-    /// The answer to what waits for a commit, a disk or a record.
+    /// Handles a request that waits for a commit, the disk or new records.
     async fn handle_deferred(
         self: &Rc<Self>,
         slot: u64,
@@ -148,12 +149,12 @@ impl<B: IoBackend> Connection<B> {
                 };
                 self.read_with_capacity(slot, bytes_max, acquire).await
             }
-            // Boxed, so that the thousands of reads that may wait for their turn are small.
+            // Boxed to keep the future small: thousands of reads may be waiting for capacity.
             other => Box::pin(self.handle_without_records(slot, correlation, other)).await,
         }
     }
 
-    /// The answer to a request that waits and returns no records.
+    /// Handles a request that waits but returns no records.
     async fn handle_without_records(
         self: &Rc<Self>,
         slot: u64,
@@ -199,14 +200,16 @@ impl<B: IoBackend> Connection<B> {
                 Ok(reply::<ListSubscriptionsRequest>(correlation, &self.list_subscriptions().await?))
             }
             AnyRequest::CommitPositions(CommitPositionsRequest { subscription, positions }) => {
-                // Of no member: it counts while the group of that name has none.
+                // A commit without a member id is accepted only while the consumer group of that name is
+                // empty.
                 let request =
                     CommitAsMemberRequest { subscription, member: String::new(), epoch: -1, positions };
                 self.commit_offsets(request).await?;
                 Ok(reply::<CommitPositionsRequest>(correlation, &Empty))
             }
             AnyRequest::DeleteSubscription(request) => {
-                // The same as deleting the consumer group of that name: refused while it has members.
+                // Equivalent to deleting the consumer group of that name, so it fails while the group has
+                // members.
                 let deleted =
                     self.router.call_coordinator(DeleteGroups { groups: vec![request.subscription] }).await?;
                 deleted.into_iter().collect::<Result<()>>()?;
@@ -217,7 +220,7 @@ impl<B: IoBackend> Connection<B> {
         }
     }
 
-    /// Rare requests that only shard 0 answers.
+    /// Handles the rare requests that only shard 0 serves.
     async fn handle_on_shard_zero(
         self: &Rc<Self>,
         slot: u64,
@@ -276,7 +279,7 @@ impl<B: IoBackend> Connection<B> {
         };
         let create = CreateTopic { name: name.clone(), partitions, replicas, settings, validate_only: false };
         self.change_metadata(create).await?;
-        let gone = || Error::new(Code::UnknownTopic, "the topic was deleted again meanwhile");
+        let gone = || Error::new(Code::UnknownTopic, "the topic was deleted right after its creation");
         let id = self.shard.view().topic(&name).ok_or_else(gone)?.id;
         Ok(CreateTopicReply { id, metadata_version: self.metadata_version() })
     }
@@ -302,7 +305,8 @@ impl<B: IoBackend> Connection<B> {
     }
 
     fn topic_metadata(&self, topic: &Topic) -> TopicMetadata {
-        // Whoever is asked passes on what others lead: to its clients it has every partition.
+        // This node forwards requests for partitions that other nodes lead, so it reports every partition as
+        // its own.
         let here = self.shard.node();
         let shards = self.shard.view().node(here).map_or(1, |node| u64::from(node.shards));
         let partition = |partition: &flumen_engine::metadata::Partition| PartitionMetadata {
@@ -327,10 +331,10 @@ impl<B: IoBackend> Connection<B> {
 
     async fn describe(&self, request: &DescribeRequest) -> Result<DescribeReply> {
         if request.groups.len() > DESCRIBE_MAX {
-            let message = format!("at most {DESCRIBE_MAX} groups are described at once: ask in parts");
+            let message = format!("a Describe request may name at most {DESCRIBE_MAX} partitions; split the request");
             return Err(Error::new(Code::InvalidRequest, message));
         }
-        // Each leader is asked once, for all that it leads.
+        // One request per leader, for all of its partitions.
         let mut by_leader: BTreeMap<ShardAddress, Vec<RaftGroupId>> = BTreeMap::new();
         let mut described = BTreeMap::new();
         for &raft_group in distinct(&request.groups) {
@@ -368,7 +372,7 @@ impl<B: IoBackend> Connection<B> {
         Ok(ListOffsetsReply { offset, timestamp: Some(timestamp).filter(|timestamp| timestamp.0 >= 0) })
     }
 
-    /// Waits for the minimum of bytes or the end of the time, then answers with what there is.
+    /// Waits for `bytes_min` or the timeout, then returns the available records.
     async fn fetch(
         self: &Rc<Self>,
         correlation: u32,
@@ -379,7 +383,7 @@ impl<B: IoBackend> Connection<B> {
         if let Some(place) = self.remote_leader_or_redirect(request.group) {
             let bytes = (bytes_max, (request.bytes_min as usize).min(bytes_max));
             let fetched = self.fetch_from(place?, (request.group, request.offset), bytes, wait).await;
-            let gone = || Err(Error::new(Code::Closed, "the client is gone"));
+            let gone = || Err(Error::new(Code::Closed, "the client has disconnected"));
             let fetched = fetched.unwrap_or_else(gone)?;
             let batches = fit_to_frame(fetched.records)?;
             let head = FetchReplyHead::new(fetched.high_watermark, fetched.log_start);
@@ -417,15 +421,15 @@ fn distinct<T: Ord + Copy>(items: impl IntoIterator<Item = T>) -> impl Iterator<
     items.into_iter().filter(move |item| seen.insert(*item))
 }
 
-/// Removes `replication.factor`, which is not a topic setting, from the settings of a new topic. Without it the topic follows
-/// the cluster.
+/// Removes `replication.factor`, which is not a topic setting, from the settings of a new topic. Without it
+/// the topic uses the cluster's default.
 fn take_replication_factor(settings: &mut Vec<(String, String)>) -> Result<i16> {
     let Some(at) = settings.iter().position(|(key, _)| key == "replication.factor") else { return Ok(-1) };
-    let message = "replication.factor must be 1 to 3, or -1 to follow the cluster";
+    let message = "replication.factor must be 1 to 3, or -1 for the cluster's default";
     settings.remove(at).1.parse().map_err(|_| Error::new(Code::InvalidReplication, message))
 }
 
-/// The group whose records a request is about.
+/// The Raft group of the partition that a request reads or acknowledges.
 fn raft_group_of(request: &AnyRequest) -> Option<RaftGroupId> {
     match request {
         AnyRequest::Fetch(request) => Some(request.group),
@@ -436,7 +440,7 @@ fn raft_group_of(request: &AnyRequest) -> Option<RaftGroupId> {
     }
 }
 
-/// The runs of batches that a reply carries.
+/// Keeps the leading runs of batches that fit one frame.
 fn fit_to_frame(mut runs: Vec<Bytes>) -> Result<Vec<Bytes>> {
     runs.truncate(frame::carried(&runs)?);
     Ok(runs)
@@ -456,9 +460,9 @@ impl flumen_engine::Watcher for AppendWaker {
     }
 }
 
-/// Changes from text; an empty value goes back to the default.
+/// Parses setting changes. An empty value resets a setting to its default.
 fn changes(settings: Vec<(String, String)>) -> Result<Vec<(String, Change)>> {
-    // Refuses keys that nobody knows, and those that stand there twice.
+    // Rejects unknown and duplicate keys.
     let pairs = settings.iter().map(|(key, value)| (key.as_str(), value.as_str()));
     metadata::AlterTopic::from_pairs(TopicId::INTERNAL, pairs)?;
     let change = |value: String| if value.is_empty() { Change::Unset } else { Change::Set(value) };

@@ -1,5 +1,6 @@
-//! The health part of a shard's status: corruption, retention, risky topic settings and, in a cluster, the partitions that it
-//! leads and the replicas that lag. Shard 0 adds the members and what the loss of one more node would mean.
+//! The health part of a shard's status: corruption, retention, risky topic settings and, in a cluster, the
+//! partitions that it leads and the replicas that lag. Shard 0 adds the members and the effect of losing one
+//! more node.
 
 use flumen_engine::metadata::{Address, MetadataView, Node, Topic};
 use flumen_engine::{Feature, Shard};
@@ -8,10 +9,10 @@ use flumen_model::{NodeId, RaftGroupId};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// Topics that are named at most.
+/// The maximum number of topic names in a list.
 const TOPICS_NAMED_MAX: usize = 100;
 
-/// Adds the keys of this file to a shard's status.
+/// Adds the health keys to a shard's status.
 pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>) {
     let view = shard.view();
     status["node_id"] = shard.node().0.into();
@@ -32,12 +33,12 @@ pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>) {
     }
 }
 
-/// The fewest replicas that a partition of the topic has.
+/// The smallest replica count among the topic's partitions.
 fn assigned(topic: &Topic) -> usize {
     topic.partitions.iter().map(|partition| partition.target_replicas().len()).min().unwrap_or(1)
 }
 
-/// The number of topics that match, and the first of their names.
+/// The number of matching topics, and the first of their names.
 fn topics(view: &MetadataView, matches: impl Fn(&Topic) -> bool) -> Value {
     let names: Vec<&str> =
         view.topics().filter(|topic| matches(topic)).map(|topic| topic.name.as_str()).collect();
@@ -70,7 +71,7 @@ fn cluster_status<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value 
     value
 }
 
-/// What shard 0 knows of all nodes.
+/// The cluster-wide status that shard 0 reports.
 fn cluster_overview<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value {
     let status = view.availability(|node| view.node(node).is_some_and(|node| !node.offline));
     let by_node = |counts: &BTreeMap<NodeId, usize>| {

@@ -1,6 +1,6 @@
-//! The native protocol on a node: connections, the requests on them, pushes and the acceptor. It turns frames into
-//! calls of the engine and results into frames; it decides nothing about records, and reaches sockets only through
-//! the host seam.
+//! The server for Flumen's native protocol: handshake, framing, request handlers and pushed subscriptions. It
+//! translates frames into engine calls and results into frames. It holds no record logic, and leaves socket
+//! handling to `flumen-connection`.
 #![forbid(unsafe_code)]
 
 mod acceptor;

@@ -1,6 +1,7 @@
-//! Push: batches go to a subscriber as they are committed, as far as its credit reaches. From memory at once, from
-//! disk through a read of its own, from another node through a fetch that waits there. Each turn looks anew who leads, so a
-//! subscription follows the leader. One never holds up another, nor a slow client anybody else.
+//! Pushed subscriptions. Batches are sent to a subscriber as they are committed, as far as its credit allows.
+//! They come from memory, from a disk read in a separate task, or from a long-polling fetch to another node.
+//! Each round looks up the leader again, so a subscription follows leader changes. Subscriptions do not block
+//! each other, and a slow client does not block other clients.
 
 use crate::connection::Connection;
 use crate::forward::ShardAddress;
@@ -18,38 +19,39 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// What one push from memory carries at most, so that many subscriptions share a connection fairly. One batch
-/// always fits.
+/// The maximum size of one push from memory, so that many subscriptions share a connection fairly. A single
+/// batch may exceed it.
 const PUSH_BYTES_MAX: usize = 1024 * 1024;
-/// What a subscription that is passed on asks for at least.
+/// The minimum size of a fetch from another node.
 const REMOTE_FETCH_BYTES_MIN: usize = 64 * 1024;
-/// What one read from disk pushes at most, in many pushes: long, since the device is idle between two.
+/// The maximum size of one disk read, which is sent as many pushes. It is large because the device is idle
+/// between reads.
 const DISK_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// How long a fetch from another node waits for records; then it is looked who leads now.
+/// How long a fetch from another node waits for records before the leader is looked up again.
 const REMOTE_FETCH_WAIT: Duration = Duration::from_secs(5);
-/// A leader that cannot answer is asked again after this long, or when there is another one.
+/// The delay before retrying an unavailable leader. A leader change ends it early.
 const LEADER_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 struct Subscription<B: IoBackend> {
-    /// Tells it from one that had the handle before.
+    /// Distinguishes this subscription from an earlier one with the same handle.
     serial: u64,
     raft_group: RaftGroupId,
     /// This shard's replica, if it has one.
     local: Option<(Rc<Partition<B>>, Watch)>,
     next: Offset,
-    /// Bytes that may still be pushed. One batch may overdraw it.
+    /// Bytes that may still be pushed. One batch may take it below zero.
     credit: i64,
     queued: bool,
-    /// A read from disk or from another node is under way.
+    /// A read from disk or from another node is in flight.
     reading: bool,
 }
 
-/// The subscriptions of one connection, by the client's handles.
+/// The subscriptions of one connection, by client handle.
 pub(crate) struct Subscriptions<B: IoBackend> {
     by_handle: BTreeMap<u32, Subscription<B>>,
     ready: VecDeque<u32>,
-    /// Subscriptions that there ever were.
+    /// The number of subscriptions ever created.
     count: u64,
 }
 
@@ -60,7 +62,7 @@ impl<B: IoBackend> Default for Subscriptions<B> {
 }
 
 impl<B: IoBackend> Subscriptions<B> {
-    /// Queues a subscription for the pusher; true when the pusher must be woken.
+    /// Queues a subscription for the pusher. Returns whether the pusher must be woken.
     pub(crate) fn wake(&mut self, handle: u32) -> bool {
         match self.by_handle.get_mut(&handle) {
             Some(one) if !one.queued && !one.reading => {
@@ -76,13 +78,13 @@ impl<B: IoBackend> Subscriptions<B> {
         self.by_handle.is_empty()
     }
 
-    /// The subscription that a turn is of; none when it has ended meanwhile.
+    /// The subscription of a round, unless it has ended since.
     fn get_mut(&mut self, round: &PushRound<B>) -> Option<&mut Subscription<B>> {
         self.by_handle.get_mut(&round.handle).filter(|one| one.serial == round.serial)
     }
 }
 
-/// What the next push needs.
+/// The state of a subscription at the start of one push.
 struct PushRound<B: IoBackend> {
     handle: u32,
     serial: u64,
@@ -93,7 +95,7 @@ struct PushRound<B: IoBackend> {
 }
 
 impl<B: IoBackend> Connection<B> {
-    /// Begins a subscription.
+    /// Starts a subscription.
     pub(crate) fn subscribe(self: &Rc<Self>, request: &SubscribeRequest) -> Result<SubscribeReply> {
         let limits = self.shard.limits();
         let remote_leader = self.remote_leader_or_redirect(request.group);
@@ -106,7 +108,7 @@ impl<B: IoBackend> Connection<B> {
             Err(_) if is_remote => None,
             Err(error) => return Err(error),
         };
-        // Who leads elsewhere says in the first turn whether there is such an offset.
+        // A remote leader validates the offset in the first round.
         if let Some(partition) = local.as_ref().filter(|_| !is_remote) {
             partition.check_readable(request.offset)?;
         }
@@ -114,12 +116,12 @@ impl<B: IoBackend> Connection<B> {
         let mut subscriptions = self.subscriptions.borrow_mut();
         if subscriptions.by_handle.contains_key(&request.handle) {
             let message =
-                format!("handle {} has a subscription already: take another number", request.handle);
+                format!("subscription handle {} is already in use on this connection", request.handle);
             return Err(Error::new(Code::InvalidRequest, message));
         }
         if subscriptions.by_handle.len() >= limits.pushes_per_connection_max {
             let message = format!(
-                "{} subscriptions on one connection are the most: open another",
+                "this connection has reached its limit of {} subscriptions; open another connection",
                 limits.pushes_per_connection_max
             );
             return Err(Error::new(Code::LimitReached, message));
@@ -152,7 +154,7 @@ impl<B: IoBackend> Connection<B> {
         Ok(reply)
     }
 
-    /// Adds credit. An unknown handle has ended meanwhile.
+    /// Adds credit. An unknown handle is ignored: that subscription has ended.
     pub(crate) fn credit(&self, handle: u32, bytes: u32) {
         let credit_max = i64::from(self.shard.limits().credit_bytes_max);
         let mut subscriptions = self.subscriptions.borrow_mut();
@@ -164,7 +166,7 @@ impl<B: IoBackend> Connection<B> {
         }
     }
 
-    /// Ends a subscription; nothing of it is pushed any more.
+    /// Ends a subscription. No further batches are pushed for it.
     pub(crate) fn unsubscribe(self: &Rc<Self>, handle: u32) {
         let ended = self.subscriptions.borrow_mut().by_handle.remove(&handle);
         if let Some((partition, watch)) = ended.and_then(|one| one.local) {
@@ -177,7 +179,7 @@ impl<B: IoBackend> Connection<B> {
         handles.into_iter().for_each(|handle| self.unsubscribe(handle));
     }
 
-    /// Pushes what is ready until the connection closes.
+    /// The pusher task: serves ready subscriptions until the connection closes.
     pub(crate) async fn run_pusher(self: Rc<Self>) {
         let mut slices = Vec::new();
         while !self.is_closed() {
@@ -227,7 +229,8 @@ impl<B: IoBackend> Connection<B> {
             Some(leader) => return self.push_from_leader(round, leader),
         }
         let Some(partition) = round.local.clone() else {
-            // Its topic is gone, or it has moved here: whoever subscribes again is told which.
+            // The topic was deleted, or the partition was reassigned to this shard. The client finds out
+            // which when it resubscribes.
             let moved = || Error::new(Code::NotReady, "the partition has moved: subscribe again");
             return self.end(&round, &self.shard.partition(round.raft_group).err().unwrap_or_else(moved));
         };
@@ -238,7 +241,7 @@ impl<B: IoBackend> Connection<B> {
             }
             Ok(TailRead::AtEnd) => self.skip(&round, partition.high_watermark()),
             Ok(TailRead::OnDisk) => self.push_from_disk(round, partition),
-            // It has just lost its leadership, or won it.
+            // This replica has just lost or won leadership.
             Err(error) if is_retriable(&error) && !self.router.is_alone() => {
                 self.push_from_leader(round, Err(error));
             }
@@ -246,8 +249,8 @@ impl<B: IoBackend> Connection<B> {
         }
     }
 
-    /// Pushes what the leader elsewhere has, or soon gets, in a task of its own. While nobody is known to lead, another turn
-    /// looks again after a moment.
+    /// Long-polls a remote leader in a separate task and pushes the result. If there is no leader, requeues
+    /// the subscription after a delay.
     fn push_from_leader(self: &Rc<Self>, round: PushRound<B>, leader: Result<ShardAddress>) {
         if let Some(one) = self.subscriptions.borrow_mut().get_mut(&round) {
             one.reading = true;
@@ -256,7 +259,7 @@ impl<B: IoBackend> Connection<B> {
         drop(self.shard.backend().spawn(async move {
             let fetched = match leader {
                 Ok(place) => {
-                    // All that a slow client has asked for may come at once.
+                    // Divide the limit among the subscriptions, since all their fetches may complete at once.
                     let count = this.subscriptions.borrow().by_handle.len().max(1);
                     let share = (this.push_bytes_max() / count).clamp(REMOTE_FETCH_BYTES_MIN, PUSH_BYTES_MAX);
                     let bytes = (round.bytes_max.min(share), 1);
@@ -270,7 +273,8 @@ impl<B: IoBackend> Connection<B> {
                     this.skip(&round, found.log_start);
                     None
                 }
-                // Dropped and fetched again later: thousands of subscriptions could each hold a batch here.
+                // Drop the records and fetch them again later. Otherwise thousands of subscriptions could
+                // each hold a batch here.
                 Ok(_) if this.is_congested() => None,
                 Ok(mut found) => {
                     this.push(&round, (found.high_watermark, found.log_start), &mut found.records);
@@ -293,13 +297,13 @@ impl<B: IoBackend> Connection<B> {
         }));
     }
 
-    /// Pushes what is on disk, in a task of its own, as it comes from the device and while the client takes it.
+    /// Streams records from disk in a separate task, at the rate at which the client reads them.
     fn push_from_disk(self: &Rc<Self>, round: PushRound<B>, partition: Rc<Partition<B>>) {
         if let Some(one) = self.subscriptions.borrow_mut().get_mut(&round) {
             one.reading = true;
         }
-        // What is in flight for this read and what waits for that, done before the client has room for it. The credit is no
-        // bound: a read returns a whole batch.
+        // Account for the reads in flight and for completed reads that wait for the client. Credit is no
+        // bound here, because a read returns whole batches.
         let ahead = 2 * self.shard.limits().read_bytes_in_flight_max;
         self.pushing_bytes.set(self.pushing_bytes.get() + ahead);
         let this = self.clone();
@@ -320,11 +324,11 @@ impl<B: IoBackend> Connection<B> {
                 one.reading = false;
             }
             match read {
-                // Nothing is left up to where the end was: only what is new is worth another turn.
+                // No records remain below the high watermark. Only a new append needs another round.
                 Ok(()) if !has_records && partition.high_watermark() == end => this.skip(&round, end),
                 Ok(()) => this.requeue(round.handle),
-                // The log start has passed where the read began; the subscription may be beyond that by now. Its next
-                // turn says.
+                // The log start offset has passed the start of the read, but the subscription may have
+                // advanced too. The next round decides.
                 Err(error) if error.code == Code::OffsetOutOfRange || error.code == Code::NotLeader => {
                     this.requeue(round.handle);
                 }
@@ -333,8 +337,9 @@ impl<B: IoBackend> Connection<B> {
         }));
     }
 
-    /// Sends batches and moves the subscription behind them. False when it has ended, perhaps while the disk was
-    /// read: then nothing of it may leave any more; and when not all were sent, for the next turn to go on.
+    /// Sends batches and advances the subscription past them. Returns false if the caller must stop: either
+    /// the subscription has ended, possibly during a disk read, or some batches did not fit and are left for
+    /// the next round.
     fn push(
         self: &Rc<Self>,
         round: &PushRound<B>,
@@ -367,7 +372,8 @@ impl<B: IoBackend> Connection<B> {
         is_all
     }
 
-    /// Tells the client that no record is left between its position and `offset`. Older clients see the gap in the next push.
+    /// Notifies the client that no records remain between its position and `offset`. Older clients see the
+    /// gap in the next push.
     fn skip(self: &Rc<Self>, round: &PushRound<B>, offset: Offset) {
         if self.features.get() & FEATURE_SKIP == 0 || offset <= round.from {
             return;
@@ -379,7 +385,7 @@ impl<B: IoBackend> Connection<B> {
         self.out(|out| out.pack(|pack| encode_skip(round.handle, offset, pack)));
     }
 
-    /// Queues a subscription again: there may be more.
+    /// Queues a subscription again, since more records may be available.
     fn requeue(&self, handle: u32) {
         if self.subscriptions.borrow_mut().wake(handle) {
             self.pushable.notify_one();
@@ -395,12 +401,12 @@ impl<B: IoBackend> Connection<B> {
     }
 }
 
-/// Whether another moment, or another leader, will do.
+/// Whether a later retry, or another leader, may succeed.
 fn is_retriable(error: &Error) -> bool {
     matches!(error.kind(), Kind::Retry | Kind::NotLeader | Kind::Closed)
 }
 
-/// The offset behind the last batch of a run.
+/// The offset after the last batch of a run.
 fn end_of(run: &Bytes) -> Option<Offset> {
     Batches::new(run).last().map(|batch| batch.next_offset())
 }

@@ -1,4 +1,5 @@
-//! Workers at queues: what they take is theirs until they settle it, their connection ends, or their time is over.
+//! Queue requests. A worker holds acquired records until it acknowledges them, its connection closes, or the
+//! acquisition lock expires.
 
 use crate::connection::Connection;
 use crate::forward::ShardAddress;
@@ -16,15 +17,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The longest wait of a worker.
+/// The upper bound on a worker's wait time.
 const ACQUIRE_WAIT_MS_MAX: u32 = 60_000;
-/// While others lead partitions of the same request, those here are waited for no longer: they have their turn with the next.
+/// The upper bound on the wait when other shards lead some of the requested partitions, so that the next
+/// request can try those.
 const SHARED_WAIT_MAX: Duration = Duration::from_millis(500);
-/// Partitions that one request may name.
+/// The maximum number of partitions in one request.
 const QUEUES_MAX: usize = 10_000;
 
 impl<B: IoBackend> Connection<B> {
-    /// Lends records to a worker, which loses them with this connection.
+    /// Acquires records for a worker. They are released when this connection closes.
     pub(crate) async fn acquire(
         self: &Rc<Self>,
         correlation: u32,
@@ -34,7 +36,7 @@ impl<B: IoBackend> Connection<B> {
         let mut raft_groups = request.groups;
         let first = *raft_groups
             .first()
-            .ok_or_else(|| Error::new(Code::InvalidRequest, "a worker must name a partition to take from"))?;
+            .ok_or_else(|| Error::new(Code::InvalidRequest, "an acquire request must name at least one partition"))?;
         let here = (self.shard.node(), self.shard.id());
         let place = self.remote_leader_or_redirect(first).unwrap_or(Ok(here))?;
         let mut named = BTreeSet::new();
@@ -58,9 +60,10 @@ impl<B: IoBackend> Connection<B> {
             self.release_workers();
             return Err(disconnected());
         }
-        // More than one batch comes only while all of them fit.
+        // Several batches are returned only if they all fit a frame, so only a single batch can be too large.
         if let Err(error) = frame::carried(&records) {
-            // No worker of this protocol can have it: it must not come first again and again.
+            // No native worker can receive this batch. Release it, so that it does not block the head of the
+            // queue.
             let unseen = acquired
                 .iter()
                 .map(|acquired| (acquired.first, acquired.end, Meant::Release(None)))
@@ -83,7 +86,7 @@ impl<B: IoBackend> Connection<B> {
         Ok(std::iter::once(out.freeze()).chain(records).collect())
     }
 
-    /// What a worker says of its records.
+    /// Applies a worker's acknowledgements.
     pub(crate) async fn acknowledge(&self, request: SettleRequest) -> Result<()> {
         let acknowledgements = request.settlements.into_iter();
         let acknowledgements = acknowledgements
@@ -96,7 +99,7 @@ impl<B: IoBackend> Connection<B> {
         self.call_leader(request.group, acknowledge).await
     }
 
-    /// Gives back what workers of this connection have: it is gone.
+    /// Releases all records held by this connection's workers, after it has closed.
     pub(crate) fn release_workers(self: &Rc<Self>) {
         let acquired_from = self.acquired_from.take();
         if acquired_from.is_empty() {
@@ -105,13 +108,13 @@ impl<B: IoBackend> Connection<B> {
         let this = self.clone();
         drop(self.shard.backend().spawn(async move {
             for raft_group in acquired_from {
-                // If it does not get through, their time is over soon.
+                // If this request fails, the acquisition locks expire soon anyway.
                 let _ = this.call_leader(raft_group, LeaveQueue { raft_group, connection: this.id }).await;
             }
         }));
     }
 
-    /// How queues stand.
+    /// Returns the status of queue partitions.
     pub(crate) async fn describe_queues(
         &self,
         request: &DescribeQueuesRequest,
@@ -145,14 +148,14 @@ impl<B: IoBackend> Connection<B> {
 }
 
 fn disconnected() -> Error {
-    Error::new(Code::Closed, "the client is gone")
+    Error::new(Code::Closed, "the client has disconnected")
 }
 
 fn check_count(raft_groups: usize) -> Result<()> {
     if raft_groups <= QUEUES_MAX {
         return Ok(());
     }
-    let message = format!("at most {QUEUES_MAX} partitions are asked at once: ask in parts");
+    let message = format!("a request may name at most {QUEUES_MAX} partitions; split the request");
     Err(Error::new(Code::InvalidRequest, message))
 }
 

@@ -1,5 +1,6 @@
-//! Clients of version 2 follow leaders by themselves: they are told who leads what and where the nodes are, and then of each new
-//! leader. Those of version 1 ask one node for everything.
+//! Routing information for clients that follow leaders (protocol version 2 and later). They receive the
+//! partition leaders and node addresses, then a push for each leader change. Version 1 clients send
+//! everything to one node.
 
 use crate::connection::Connection;
 use flumen_engine::metadata::{MetadataView, Topic};
@@ -14,13 +15,13 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// What else comes in this time is told together.
+/// Leader changes within this time are sent in one frame.
 const COALESCE_DELAY: Duration = Duration::from_millis(20);
 
-/// What a client was told of a topic.
+/// The leaders that the client knows for one topic.
 pub(crate) struct FollowedTopic {
     topic: TopicId,
-    /// The epochs of its partitions' leaders, by number; 0 where it knows none.
+    /// The leader epoch by partition number; 0 if the client knows no leader.
     epochs: Vec<u32>,
 }
 
@@ -32,12 +33,12 @@ impl FollowedTopic {
 }
 
 impl<B: IoBackend> Connection<B> {
-    /// Whether the client takes records to their leaders itself.
+    /// Whether the client sends produce and fetch requests directly to partition leaders.
     pub(crate) fn follows_leaders(&self) -> bool {
         self.version >= VERSION_FOLLOWING
     }
 
-    /// Who leads the partitions of topics. The client is told of every change from now on.
+    /// Returns the partition leaders of topics, and subscribes the client to leader changes.
     pub(crate) fn routes(self: &Rc<Self>, request: &RoutesRequest) -> RoutesReply {
         let view = self.shard.view();
         let names: BTreeSet<&String> = request.topics.iter().collect();
@@ -72,7 +73,7 @@ impl<B: IoBackend> Connection<B> {
         TopicRoutes { name: topic.name.as_str().to_string(), id: topic.id, partitions }
     }
 
-    /// Who leads a partition, as far as this node knows.
+    /// The partition's leader, as far as this node knows.
     fn leader(&self, raft_group: RaftGroupId) -> Leader {
         let known = self.router.leaders().of(raft_group);
         let place = match known.filter(|_| !self.router.is_alone()) {
@@ -83,13 +84,13 @@ impl<B: IoBackend> Connection<B> {
         Leader { group: raft_group, node, shard, epoch: known.map_or(0, |known| known.epoch) }
     }
 
-    /// Where a client that is refused finds the leader, if it looks for leaders and there is one.
+    /// The leader to include in a `NotLeader` error, if the client follows leaders and one is known.
     pub(crate) fn leader_hint(&self, error: &Error, raft_group: Option<RaftGroupId>) -> Option<Leader> {
         let raft_group = raft_group.filter(|_| self.follows_leaders() && error.kind() == Kind::NotLeader)?;
         Some(self.leader(raft_group)).filter(|leader| leader.node.is_some())
     }
 
-    /// Tells of new leaders until the connection closes.
+    /// Pushes leader changes until the connection closes.
     async fn push_leader_updates(self: Rc<Self>) {
         while !self.is_closed() {
             let updates = self.new_leaders();
@@ -102,7 +103,7 @@ impl<B: IoBackend> Connection<B> {
         }
     }
 
-    /// Leaders that the client does not know yet. From now on it does.
+    /// Returns the leaders that the client does not know yet, and marks them as sent.
     fn new_leaders(&self) -> Vec<Leader> {
         let view = self.shard.view();
         let mut updates = Vec::new();
@@ -120,7 +121,7 @@ impl<B: IoBackend> Connection<B> {
     }
 }
 
-/// Where the nodes of a cluster listen for clients, as they have said themselves.
+/// The advertised native addresses of the cluster's nodes.
 fn nodes(view: &MetadataView) -> Vec<NodeRoute> {
     let route = |node: &flumen_engine::metadata::Node| {
         let at = &node.addresses.as_ref()?.native;
