@@ -1,13 +1,15 @@
-//! Which core a connection belongs to. A node may be one broker to its clients, and then they connect to any core of
-//! it: whoever keeps asking for the partitions of one other core moves there, and saves a hop each way. Pure.
+//! Core affinity of a connection. When a node is a single broker, a client's connection may land on any core.
+//! A connection that keeps using the partitions of one other core migrates there, which saves a cross-core
+//! hop in each direction. No I/O.
 
-/// So many requests in a row for one other core's partitions move a connection: a move costs about as much as they do. After
-/// each it takes twice as many, so that no client keeps its connection on the road.
+/// This many consecutive requests for one other core's partitions trigger a migration, which costs about as
+/// much as they do. The threshold doubles after each migration, so that a connection cannot migrate
+/// constantly.
 const REQUESTS_TO_MIGRATE: u32 = 2;
-/// Larger requests and answers do not count: their copying is better shared between two cores.
+/// Larger requests and responses do not count, because it is better to split their copying between two cores.
 const BYTES_MAX: usize = 64 * 1024;
 
-/// How strongly another core pulls at a connection.
+/// The core that a connection's recent requests went to.
 #[derive(Debug, Default)]
 pub(crate) struct CoreAffinity {
     core: usize,
@@ -16,17 +18,18 @@ pub(crate) struct CoreAffinity {
 }
 
 impl CoreAffinity {
-    /// That of a connection that has moved so often.
+    /// The affinity of a connection that has already migrated this many times.
     pub(crate) fn after_migrations(migrations: u32) -> CoreAffinity {
         CoreAffinity { migrations, ..CoreAffinity::default() }
     }
 
-    /// How often it has moved.
+    /// How many times the connection has migrated.
     pub(crate) fn migrations(&self) -> u32 {
         self.migrations
     }
 
-    /// A request went to partitions of these cores; the larger of it and its answer has so many bytes.
+    /// Records a request for partitions on the cores `owners`. `bytes` is the size of the request or the
+    /// response, whichever is larger.
     pub(crate) fn record(&mut self, owners: impl IntoIterator<Item = usize>, bytes: usize) {
         let mut owners = owners.into_iter();
         let Some(core) = owners.next().filter(|_| bytes <= BYTES_MAX) else { return };
@@ -39,7 +42,7 @@ impl CoreAffinity {
         }
     }
 
-    /// Where a connection shall go that is `here`.
+    /// The core that a connection on core `here` should migrate to.
     pub(crate) fn preferred_core(&self, here: usize) -> Option<usize> {
         let wanted = REQUESTS_TO_MIGRATE.saturating_mul(1 << self.migrations.min(16));
         (self.core != here && self.requests >= wanted).then_some(self.core)
@@ -56,16 +59,16 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_goes_where_all_that_it_asks_for_is() {
+    fn a_connection_migrates_to_the_core_that_owns_its_partitions() {
         let mut affinity = CoreAffinity::default();
-        assert_eq!(preferred_after(&mut affinity, &[0], 100), None, "it is there already");
+        assert_eq!(preferred_after(&mut affinity, &[0], 100), None, "it is already on that core");
         assert_eq!(preferred_after(&mut affinity, &[1, 1], REQUESTS_TO_MIGRATE - 1), None);
-        assert_eq!(preferred_after(&mut affinity, &[], 100), None, "what is nowhere pulls nowhere");
+        assert_eq!(preferred_after(&mut affinity, &[], 100), None, "a request without partitions does not count");
         assert_eq!(preferred_after(&mut affinity, &[1], 1), Some(1));
     }
 
     #[test]
-    fn whoever_asks_everywhere_stays() {
+    fn a_connection_that_uses_several_cores_stays() {
         let mut affinity = CoreAffinity::default();
         for _ in 0..100 {
             assert_eq!(preferred_after(&mut affinity, &[1], REQUESTS_TO_MIGRATE - 1), None);
@@ -74,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn each_move_makes_the_next_one_rarer() {
+    fn each_migration_doubles_the_threshold() {
         let mut affinity = CoreAffinity::after_migrations(1);
         assert_eq!(preferred_after(&mut affinity, &[1], 2 * REQUESTS_TO_MIGRATE - 1), None);
         assert_eq!(preferred_after(&mut affinity, &[1], 1), Some(1));

@@ -1,5 +1,5 @@
-//! The brokers as a client sees them that came through one of the node's listeners, and who of them leads what. Of a node that
-//! is alone they are itself, or its cores; of a cluster its nodes, as far as they are there.
+//! The brokers and partition leaders as advertised to the clients of one listener. A standalone node appears
+//! as one broker, or as one per core. In a cluster, each online node is one broker.
 
 use crate::setup::{Broker, Setup};
 use flumen_cores::Leaders;
@@ -8,10 +8,10 @@ use flumen_kafka::messages::BrokerId;
 use flumen_kafka::{CurrentLeader, Endpoint, StrBytes, codes};
 use flumen_model::{NodeId, RaftGroupId, ShardId};
 
-/// An epoch that is not known. A wrong one would have clients take what is newer for older.
+/// An unknown leader epoch. A wrong epoch would make clients discard newer metadata as stale.
 const NO_EPOCH: i32 = -1;
 
-/// The brokers of one moment.
+/// A snapshot of the broker list.
 pub(crate) struct Brokers<'a> {
     setup: &'a Setup,
     leaders: &'a Leaders,
@@ -19,9 +19,9 @@ pub(crate) struct Brokers<'a> {
     view: MetadataView,
 }
 
-/// A partition as clients are told of it.
+/// A partition's leader and replicas, as reported to clients.
 pub(crate) struct PartitionPlacement {
-    /// [`codes::LEADER_NOT_AVAILABLE`] while nobody leads it.
+    /// [`codes::LEADER_NOT_AVAILABLE`] while the partition has no leader.
     pub(crate) error: i16,
     pub(crate) leader: BrokerId,
     pub(crate) epoch: i32,
@@ -39,12 +39,12 @@ impl<'a> Brokers<'a> {
         Brokers { setup, leaders, all, view: view.clone() }
     }
 
-    /// All of them, by id.
+    /// All brokers, sorted by id.
     pub(crate) fn all(&self) -> &[Broker] {
         &self.all
     }
 
-    /// Where one stands, if anybody has said.
+    /// The broker's rack, if one is configured.
     pub(crate) fn rack(&self, broker: &Broker) -> Option<StrBytes> {
         let node = self.view.node(NodeId(broker.id as u32)).filter(|node| !node.rack.is_empty())?;
         Some(StrBytes::from_string(node.rack.clone()))
@@ -61,7 +61,7 @@ impl<'a> Brokers<'a> {
         }
     }
 
-    /// Who leads a group, and in which epoch; none while nobody does who can be reached.
+    /// The leader of a Raft group and its epoch. `None` while there is no reachable leader.
     fn leader(&self, raft_group: RaftGroupId) -> Option<(&Broker, i32)> {
         let known = self.leaders.of(raft_group)?;
         let (node, shard) = known.leader?;
@@ -75,13 +75,14 @@ impl<'a> Brokers<'a> {
         }
     }
 
-    /// Who makes changes of the metadata.
+    /// The broker that runs the controller.
     pub(crate) fn controller(&self) -> BrokerId {
         BrokerId(self.internal_leader(RaftGroupId::METADATA).map_or(-1, |broker| broker.id))
     }
 
-    /// The broker that Metadata names as the controller. Any node forwards admin requests, so each names itself: the real
-    /// controller may have just died, and librdkafka would wait for it without asking again.
+    /// The broker that Metadata names as the controller. Any node forwards admin requests, so each names
+    /// itself: the real controller may have just died, and librdkafka would wait for it without refreshing
+    /// its metadata.
     pub(crate) fn admin_broker(&self) -> BrokerId {
         match self.setup.listener.is_none() || self.leaders.is_unreachable(RaftGroupId::METADATA) {
             true => self.controller(),
@@ -89,21 +90,21 @@ impl<'a> Brokers<'a> {
         }
     }
 
-    /// Who coordinates the consumer groups.
+    /// The broker that runs the group coordinator.
     pub(crate) fn coordinator(&self) -> Option<&Broker> {
         self.internal_leader(RaftGroupId::POSITIONS)
     }
 
-    /// Where a partition is.
+    /// The leader, replicas and ISR of a partition.
     pub(crate) fn placement(&self, partition: &Partition) -> PartitionPlacement {
-        // One that moves between two shards of a node is one to clients.
+        // A replica that is being reassigned between two shards of one node is listed once.
         let each = partition.replicas.iter().filter(|replica| partition.on(replica.node) == Some(replica));
         let replicas: Vec<BrokerId> =
             each.map(|replica| BrokerId(self.id_at(replica.node, replica.shard))).collect();
         let (mut in_sync, offline): (Vec<_>, Vec<_>) =
             replicas.iter().partition(|replica| self.find(replica.0).is_some());
-        // A node that is alone leads in a moment what it does not lead yet. And it may hear nothing of a group that it has no
-        // replica of: whoever has one knows more.
+        // Guess the leader in two cases. A standalone node will soon lead every partition. A node without a
+        // replica may receive no leadership updates, and the replica that it names will redirect the client.
         let is_guessed = self.setup.listener.is_none() || partition.on(self.setup.node).is_none();
         let known = self.leader(partition.raft_group).map(|(broker, epoch)| (BrokerId(broker.id), epoch));
         if let Some(moving) = &partition.reassignment {
@@ -125,8 +126,9 @@ impl<'a> Brokers<'a> {
         PartitionPlacement { error, leader, epoch, replicas, in_sync, offline }
     }
 
-    /// The likely leader of a partition that has a majority online, and yet no leader that this node can reach. A client that
-    /// hears "no leader" keeps asking the same node, while a wrong guess is corrected by the broker that it names.
+    /// The likely leader of a partition that has a majority online but no leader that this node can reach. A
+    /// client that gets "no leader" keeps asking the same node, whereas the broker named in a wrong guess
+    /// corrects it.
     fn unreachable_leader(&self, partition: &Partition, online: &[BrokerId]) -> Option<BrokerId> {
         let leaders = self.leaders;
         // Without a controller this node does not know which nodes are online.
@@ -143,8 +145,9 @@ impl<'a> Brokers<'a> {
         others.min_by_key(|broker| Some(broker.0) != last)
     }
 
-    /// A partition as Metadata lists it. A topic with replication factor 2 has three copies, but tools compare the list with the
-    /// factor that they asked for: it shows the first two, with the leader in second place if that is the third.
+    /// A partition as Metadata lists it. A topic with replication factor 2 has three replicas, but tools
+    /// compare the list with the factor that they requested. The list therefore shows the first two, with the
+    /// leader in second place if it is the third replica.
     pub(crate) fn listed(&self, topic: &Topic, partition: &Partition) -> PartitionPlacement {
         let mut placement = self.placement(partition);
         if topic.replication == ReplicationFactor::Fixed(2) {
@@ -159,14 +162,14 @@ impl<'a> Brokers<'a> {
         placement
     }
 
-    /// Who leads a group that a client was refused for here; none when nobody else is known to.
+    /// The leader to return with a not-leader error (KIP-951). `None` unless another broker is known to lead.
     pub(crate) fn new_leader(&self, raft_group: RaftGroupId, error: i16) -> Option<CurrentLeader> {
         let is_moved = matches!(error, codes::NOT_LEADER_OR_FOLLOWER | codes::FENCED_LEADER_EPOCH);
         let (broker, epoch) = self.leader(raft_group).filter(|_| is_moved)?;
         (broker.id != self.setup.own().id).then_some(CurrentLeader { broker: broker.id, epoch })
     }
 
-    /// Where leaders are that an answer names.
+    /// The endpoints of the leaders that a response names.
     pub(crate) fn endpoints(&self, named: impl IntoIterator<Item = CurrentLeader>) -> Vec<Endpoint<'_>> {
         let mut ids: Vec<i32> = named.into_iter().map(|leader| leader.broker).collect();
         ids.sort_unstable();
@@ -176,13 +179,13 @@ impl<'a> Brokers<'a> {
     }
 }
 
-/// A node of a cluster is one broker.
+/// In a cluster, the broker id is the node id.
 fn id_of(node: NodeId) -> i32 {
     node.0 as i32
 }
 
-/// The nodes that are there and have told where they listen. This one always is: there are clients that never find back from an
-/// answer without brokers.
+/// The online nodes that have advertised this listener. This node is always included, because some clients
+/// never recover from a response without brokers.
 fn cluster_brokers(setup: &Setup, listener: usize, view: &MetadataView, leaders: &Leaders) -> Vec<Broker> {
     // A node that the controller cannot reach may still lead partitions, and clients need its address.
     let others = view.nodes().iter().filter(|node| !node.offline || leaders.leads_any(node.id));

@@ -1,5 +1,5 @@
-//! Memory that the connections of one core may take for one purpose, counted before it is taken. Who needs it waits for
-//! it; one request always has its turn, however large.
+//! Per-core memory budgets for Kafka connections. Memory is reserved before it is allocated, and a task waits
+//! until its reservation fits. One request always proceeds, however large it is.
 
 use flumen_io::local::Notify;
 use flumen_kafka::Api;
@@ -7,13 +7,14 @@ use flumen_model::node::limits::{KAFKA_SESSION_BYTES_MAX, Limits};
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// The budgets of one core. They are separate so that requests of one kind, stalled or waiting, hold up no other kind.
+/// The budgets of one core. They are separate so that stalled or waiting requests of one kind do not block
+/// other kinds.
 pub(crate) struct Budgets {
     /// Large Produce requests that are still arriving.
     arriving: Rc<Budget>,
     /// Produce requests from their last byte to their response.
     pub(crate) appends: Rc<Budget>,
-    /// Other large requests until their response. They take several times their size once decoded.
+    /// Other large requests, until their response. They take several times their size once decoded.
     requests: Rc<Budget>,
     /// Metadata responses that are being built.
     pub(crate) metadata: Rc<Budget>,
@@ -41,13 +42,13 @@ impl Budgets {
         if api == Some(Api::Produce) { &self.arriving } else { &self.requests }
     }
 
-    /// Whether a large request waits for the memory to be received in.
+    /// Whether a large request is waiting for receive memory.
     pub(crate) fn is_receiving_contended(&self) -> bool {
         self.arriving.is_contended() || self.requests.is_contended()
     }
 }
 
-/// The memory of one core for one purpose.
+/// One core's memory limit for one purpose.
 #[derive(Debug)]
 pub(crate) struct Budget {
     bytes_max: usize,
@@ -57,7 +58,7 @@ pub(crate) struct Budget {
     freed: Notify,
 }
 
-/// Some of it, until dropped.
+/// Memory reserved from a budget, released on drop.
 #[derive(Debug)]
 pub(crate) struct Reservation {
     budget: Rc<Budget>,
@@ -74,7 +75,7 @@ impl Budget {
         })
     }
 
-    /// Waits until so many bytes are free, or all are.
+    /// Reserves `bytes`, waiting until they fit or the budget is unused.
     pub(crate) async fn reserve(self: &Rc<Self>, bytes: usize) -> Reservation {
         while self.reserved.get() > 0 && self.reserved.get() + bytes > self.bytes_max {
             self.is_contended.set(true);
@@ -92,14 +93,15 @@ impl Budget {
         self.reserved.get() > self.bytes_max
     }
 
-    /// Nothing yet, for somebody who does without what he does not get.
+    /// An empty reservation, for callers that resize it without waiting.
     pub(crate) fn empty_reservation(self: &Rc<Self>) -> Reservation {
         Reservation { budget: self.clone(), bytes: 0 }
     }
 }
 
 impl Reservation {
-    /// Takes or gives back until it has so many bytes; false, and nothing changes, when that is more than is free.
+    /// Grows or shrinks the reservation to `bytes`. Returns false, and changes nothing, if that exceeds the
+    /// budget.
     pub(crate) fn resize(&mut self, bytes: usize) -> bool {
         let reserved = self.budget.reserved.get() - self.bytes + bytes;
         let fits = bytes <= self.bytes || reserved <= self.budget.bytes_max;
@@ -110,7 +112,7 @@ impl Reservation {
         fits
     }
 
-    /// Counts memory that is in use already, even beyond the budget. A smaller size wakes no waiter.
+    /// Accounts for memory that is already in use, even beyond the budget. Shrinking wakes no waiter.
     pub(crate) fn set(&mut self, bytes: usize) {
         self.budget.reserved.set(self.budget.reserved.get() - self.bytes + bytes);
         self.bytes = bytes;

@@ -1,5 +1,6 @@
-//! A fetch session (KIP-227): its client names once what it reads, and then only what changes; it is told only what is
-//! new. A connection has one at most, which goes where the connection goes; over another one a client begins anew. Pure.
+//! Fetch sessions (KIP-227). A client lists its partitions once and afterwards only changes, and responses
+//! omit unchanged partitions. A connection has at most one session, which migrates with it; on another
+//! connection the client creates a new one. No I/O.
 
 use bytes::Bytes;
 use flumen_kafka::fetch::{FetchPartition, FetchRequest, FetchTopic};
@@ -7,19 +8,19 @@ use flumen_kafka::{CurrentLeader, TopicRef, codes};
 use flumen_model::Offset;
 use std::collections::BTreeMap;
 
-/// The memory that a topic of a session takes beside its name and its partitions: mostly one node of a B-tree.
+/// The memory per topic of a session, apart from its name and partitions. Most of it is one B-tree node.
 const TOPIC_BYTES: usize = 8 * size_of::<(i32, SessionPartition)>();
 
-/// What the answer to a fetch says of one partition.
+/// One partition of a fetch response.
 #[derive(Clone, Default)]
 pub(crate) struct PartitionResponse {
     pub(crate) error: i16,
     pub(crate) high_watermark: Offset,
     pub(crate) log_start: Offset,
     pub(crate) records: Vec<Bytes>,
-    /// Who leads, when that is another broker.
+    /// The current leader, if that is another broker.
     pub(crate) leader: Option<CurrentLeader>,
-    /// The client has heard all this in its session.
+    /// Nothing has changed since the session's last response, so the partition is omitted.
     pub(crate) is_unchanged: bool,
 }
 
@@ -33,31 +34,31 @@ impl PartitionResponse {
     }
 }
 
-/// What a client reads, and what it was told.
+/// The partitions that a client fetches, and the state last sent for each.
 #[derive(Debug)]
 pub(crate) struct FetchSession {
     id: i32,
-    /// The version of its requests: a later one may name topics otherwise.
+    /// The version of the session's requests. Another version may identify topics differently.
     version: i16,
-    /// What the next request must say.
+    /// The epoch expected in the next request.
     epoch: i32,
     /// By topic first, so that a name is stored and compared once, however many partitions it has.
     topics: BTreeMap<TopicRef, BTreeMap<i32, SessionPartition>>,
-    /// The next place at the end of the line, where those go that are new or have brought records.
+    /// The highest rank in the fetch order. New partitions, and those that returned records, go after it.
     last_rank: u64,
 }
 
 #[derive(Debug)]
 struct SessionPartition {
     requested: FetchPartition,
-    /// High watermark and log start as the client knows them, if it does.
+    /// The high watermark and log start offset last sent to the client.
     sent: Option<(Offset, Offset)>,
-    /// Its place in the line: who has waited longest is served first.
+    /// The rank in the fetch order. The partition that has waited longest is served first.
     rank: u64,
 }
 
 impl FetchSession {
-    /// Begins with a request that names all that it wants.
+    /// Creates a session from a full fetch request.
     pub(crate) fn begin(id: i32, version: i16, request: &FetchRequest) -> FetchSession {
         let mut session = FetchSession { id, version, epoch: 1, topics: BTreeMap::new(), last_rank: 0 };
         session.apply(request);
@@ -68,7 +69,7 @@ impl FetchSession {
         self.id
     }
 
-    /// Memory that it takes, about.
+    /// The approximate memory usage.
     pub(crate) fn bytes(&self) -> usize {
         let topics = self.topics.iter();
         topics
@@ -78,7 +79,7 @@ impl FetchSession {
             .sum()
     }
 
-    /// Takes the next request. The error is Kafka's.
+    /// Applies an incremental request. The error is a Kafka error code.
     pub(crate) fn advance(
         &mut self,
         id: i32,
@@ -119,7 +120,7 @@ impl FetchSession {
         }
     }
 
-    /// All that is to be read, and the place in the line of each partition.
+    /// All partitions of the session, and the rank of each.
     pub(crate) fn partitions_to_fetch(&self) -> (Vec<FetchTopic>, Vec<u64>) {
         let topics = self.topics.iter().map(|(topic, parts)| FetchTopic {
             topic: topic.clone(),
@@ -128,7 +129,7 @@ impl FetchSession {
         (topics.collect(), self.topics.values().flat_map(BTreeMap::values).map(|part| part.rank).collect())
     }
 
-    /// Takes what was found of `topics`, and marks what the client knows already.
+    /// Records the results for `topics`, and marks those that are unchanged.
     pub(crate) fn record_response(&mut self, topics: &[FetchTopic], fetched: &mut [PartitionResponse]) {
         let mut found = fetched.iter_mut();
         let mut served = Vec::new();
@@ -146,7 +147,8 @@ impl FetchSession {
                 }
             }
         }
-        // They keep their order: by name, the first ones would be back in front sooner than the others.
+        // Keep their relative order. Ordered by name, the first partitions would return to the front sooner
+        // than the others.
         served.sort_unstable_by_key(|(rank, ..)| *rank);
         for (_, topic, number) in served {
             if let Some(known) = self.topics.get_mut(topic).and_then(|parts| parts.get_mut(&number)) {
@@ -171,7 +173,7 @@ mod tests {
 
     const VERSION: i16 = 12;
 
-    /// A request for partitions of topics, each from an offset on.
+    /// A request for the given partitions and offsets.
     fn request(wanted: &[(&str, i32, i64)], forgotten: &[(&str, i32)]) -> FetchRequest {
         let topic = |name: &str| TopicRef::Name(name.to_owned());
         let part = |number, offset| FetchPartition { number, leader_epoch: -1, offset, bytes_max: 1 };
@@ -189,7 +191,7 @@ mod tests {
         }
     }
 
-    /// What would be read: each with its offset.
+    /// The partitions and offsets that the next fetch would read.
     fn wanted(session: &FetchSession) -> Vec<(String, i32, i64)> {
         let all = session.partitions_to_fetch().0.into_iter().flat_map(|requested| {
             let TopicRef::Name(name) = requested.topic else { panic!("by name") };
@@ -198,7 +200,7 @@ mod tests {
         all.collect()
     }
 
-    /// Lets each partition that would be read answer, and returns whom the client hears of.
+    /// Records a result for every partition, and returns those that the response would list.
     fn sent(session: &mut FetchSession, response: impl Fn(i32) -> PartitionResponse) -> Vec<i32> {
         let (topics, _) = session.partitions_to_fetch();
         let numbers: Vec<i32> =
@@ -218,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_names_only_what_changes() {
+    fn an_incremental_request_lists_only_changes() {
         let mut session =
             FetchSession::begin(9, VERSION, &request(&[("a", 0, 5), ("a", 1, 6), ("b", 0, 7)], &[]));
         let change = request(&[("a", 1, 60), ("c", 3, 8)], &[("a", 0), ("x", 0)]);
@@ -239,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_is_not_the_next_one_is_refused_and_changes_nothing() {
+    fn a_request_with_the_wrong_id_or_epoch_is_rejected_and_changes_nothing() {
         let mut session = FetchSession::begin(9, VERSION, &request(&[("a", 0, 5)], &[]));
         let other = request(&[("a", 0, 6)], &[]);
         assert_eq!(session.advance(8, 1, VERSION, &other), Err(codes::FETCH_SESSION_ID_NOT_FOUND));
@@ -248,23 +250,23 @@ mod tests {
         assert_eq!(wanted(&session)[0].2, 5);
         session.epoch = i32::MAX;
         session.advance(9, i32::MAX, VERSION, &other).unwrap();
-        assert_eq!(session.epoch, 1, "0 and -1 mean something else");
+        assert_eq!(session.epoch, 1, "epochs 0 and -1 are reserved");
     }
 
     #[test]
-    fn a_client_is_told_what_is_new() {
+    fn a_response_lists_only_changed_partitions() {
         let mut session = FetchSession::begin(9, VERSION, &request(&[("a", 0, 0), ("a", 1, 0)], &[]));
-        assert_eq!(sent(&mut session, |_| at(5)), [0, 1], "nothing is known yet");
+        assert_eq!(sent(&mut session, |_| at(5)), [0, 1], "the first response lists all");
         assert_eq!(sent(&mut session, |_| at(5)), [0; 0]);
         assert_eq!(sent(&mut session, |number| at(5 + number as u64)), [1]);
         let moved = |_| PartitionResponse { log_start: Offset(3), ..at(5) };
         assert_eq!(sent(&mut session, moved), [0, 1]);
         let fails = |_| PartitionResponse { error: 3, ..moved(0) };
-        assert_eq!([sent(&mut session, fails), sent(&mut session, fails)], [[0, 1]; 2], "an error each time");
-        assert_eq!(sent(&mut session, moved), [0, 1], "and that it is over");
+        assert_eq!([sent(&mut session, fails), sent(&mut session, fails)], [[0, 1]; 2], "an error is repeated");
+        assert_eq!(sent(&mut session, moved), [0, 1], "so is the recovery from it");
     }
 
-    /// The partitions' numbers in the order in which they are served.
+    /// The partition numbers in fetch order.
     fn fetch_order(session: &FetchSession) -> Vec<i32> {
         let (topics, ranks) = session.partitions_to_fetch();
         let numbers = topics.iter().flat_map(|requested| &requested.partitions).map(|part| part.number);
@@ -274,10 +276,10 @@ mod tests {
     }
 
     #[test]
-    fn who_brought_records_goes_to_the_end_of_the_line_and_nobody_else_loses_his_place() {
+    fn only_partitions_that_returned_records_move_to_the_back() {
         let parts = [("b", 2, 0), ("a", 0, 0), ("a", 1, 0), ("a", 3, 0)];
         let mut session = FetchSession::begin(9, VERSION, &request(&parts, &[]));
-        assert_eq!(fetch_order(&session), [2, 0, 1, 3], "as they were named");
+        assert_eq!(fetch_order(&session), [2, 0, 1, 3], "in request order");
         let records = |of: &'static [i32]| {
             move |number: i32| match of.contains(&number) {
                 true => PartitionResponse { records: vec![Bytes::from_static(b"batch")], ..at(5) },
@@ -285,18 +287,18 @@ mod tests {
             }
         };
         sent(&mut session, |_| at(5));
-        assert_eq!(sent(&mut session, records(&[0, 3])), [0, 3], "records are always new");
+        assert_eq!(sent(&mut session, records(&[0, 3])), [0, 3], "records always count as a change");
         assert_eq!(fetch_order(&session), [2, 1, 0, 3]);
         sent(&mut session, records(&[1]));
         assert_eq!(fetch_order(&session), [2, 0, 3, 1]);
-        // A client that has enough of a partition for now forgets it, and names it again later.
+        // A client that has buffered enough of a partition removes it, and adds it again later.
         session.advance(9, 1, VERSION, &request(&[], &[("b", 2)])).unwrap();
         session.advance(9, 2, VERSION, &request(&[("b", 2, 7), ("a", 0, 8)], &[])).unwrap();
         assert_eq!(fetch_order(&session), [0, 3, 1, 2]);
     }
 
     #[test]
-    fn three_that_share_room_for_two_are_served_alike() {
+    fn three_partitions_share_capacity_for_two_fairly() {
         let mut session =
             FetchSession::begin(9, VERSION, &request(&[("a", 0, 0), ("a", 1, 0), ("a", 2, 0)], &[]));
         for next in [[2, 0, 1], [1, 2, 0], [0, 1, 2]] {

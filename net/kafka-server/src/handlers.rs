@@ -1,5 +1,6 @@
-//! One function for each API beside produce: a request in, an answer out. What an answer says of topics and
-//! partitions comes from the metadata that every core has; what only an owner knows is asked there.
+//! Dispatch of all Kafka APIs except Produce, and helpers that the handlers share. Topic and partition
+//! metadata comes from the core's own copy. Partition state is requested from the shard that owns the
+//! partition.
 
 mod bounded;
 mod cluster;
@@ -37,14 +38,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// News of a change reach all cores within milliseconds, and new partitions are led within a second.
+/// How long to wait for a metadata change to reach this core. Changes reach all cores within milliseconds,
+/// and new partitions have a leader within a second.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl<B: IoBackend> Connection<B> {
-    /// Answers any request but produce.
+    /// Handles any request except Produce.
     pub(crate) async fn dispatch(self: &Rc<Self>, header: Header, body: Bytes) -> Result<Vec<Bytes>> {
-        /// Decodes the request, has it handled, and encodes the answer.
+        /// Decodes the request, calls the handler, and encodes the response.
         macro_rules! cold {
             ($handler:ident) => {
                 encode_reply(header, &self.$handler(decode(header, body)?, header.version))?
@@ -52,17 +54,17 @@ impl<B: IoBackend> Connection<B> {
             ($handler:ident, await) => {
                 encode_reply(header, &self.$handler(decode(header, body)?, header.version).await)?
             };
-            // The handler encodes the response itself, piece by piece.
+            // The handler encodes the response itself, incrementally.
             ($handler:ident, in pieces) => {
                 return Box::pin(self.$handler(decode(header, body)?, header)).await
             };
         }
         if is_group_member_api(header.api) {
-            // The coordinator of all groups is there.
+            // The group coordinator runs on shard 0.
             self.record_owners([ShardId(0)], body.len());
         }
         let response = match header.api {
-            Api::Produce => unreachable!("appends are handed in by the reader"),
+            Api::Produce => unreachable!("the reader handles Produce"),
             Api::Fetch => return self.fetch(header, &body).await,
             Api::ApiVersions => cold!(versions),
             Api::Metadata => cold!(metadata, await),
@@ -113,10 +115,10 @@ impl<B: IoBackend> Connection<B> {
         Ok(vec![response])
     }
 
-    /// The topic that a request names.
+    /// Looks up a topic by name or id.
     ///
     /// # Errors
-    /// Kafka's code for a name or an id that there is not.
+    /// Kafka's error code for an unknown name or id.
     fn topic(&self, topic: &TopicRef) -> KafkaResult<Arc<Topic>> {
         let view = self.view();
         match topic {
@@ -127,10 +129,10 @@ impl<B: IoBackend> Connection<B> {
 }
 
 impl<B: IoBackend> Connection<B> {
-    /// Where this node has a partition that a request names.
+    /// The shard and Raft group of this node's replica of a partition.
     ///
     /// # Errors
-    /// Kafka's code for one that there is not, or not here.
+    /// Kafka's error code if the partition does not exist or has no replica here.
     fn locate(&self, topic: &TopicName, number: i32) -> KafkaResult<(ShardId, RaftGroupId)> {
         let view = self.view();
         let topic = view.topic(topic.as_str()).ok_or(codes::UNKNOWN_TOPIC_OR_PARTITION)?;
@@ -138,9 +140,10 @@ impl<B: IoBackend> Connection<B> {
         Ok((self.shard_of(partition)?, partition.raft_group))
     }
 
-    /// The shard that has this node's replica of a partition. Whether that leads is the shard's to say.
+    /// The shard that holds this node's replica of a partition. That shard checks whether the replica is the
+    /// leader.
     fn shard_of(&self, partition: &Partition) -> KafkaResult<ShardId> {
-        // While it moves, the node may have two.
+        // During a reassignment the node may hold two replicas.
         let leader = partition
             .reassignment
             .as_ref()
@@ -150,12 +153,13 @@ impl<B: IoBackend> Connection<B> {
         here.ok_or(codes::NOT_LEADER_OR_FOLLOWER)
     }
 
-    /// Waits until this core knows a topic with so many partitions, and their leaders: the client who had them made may ask here
-    /// next. They come by themselves, so what takes long is not waited for.
+    /// Waits until this core knows the topic, at least `partitions` of its partitions, and their leaders,
+    /// because the client that created them may use them here next. Returns after a timeout, since the
+    /// metadata arrives eventually anyway.
     async fn wait_for_topic(&self, topic: &str, partitions: usize) {
         let (backend, leaders, node) = (self.server.backend(), self.router().leaders(), self.setup.node);
         let is_led = |partition: &Partition| {
-            // Of a group that this node has no replica of it may hear nothing.
+            // A node may receive no leadership updates for a partition without a local replica.
             let known = leaders.of(partition.raft_group);
             known.is_some_and(|known| known.leader.is_some()) || partition.on(node).is_none()
         };
@@ -170,7 +174,7 @@ impl<B: IoBackend> Connection<B> {
         }
     }
 
-    /// Waits until this core knows that a topic is gone: the client may make it anew here next.
+    /// Waits until this core knows that a topic is deleted, because the client may recreate it here next.
     async fn wait_for_topic_deletion(&self, topic: TopicId) {
         let backend = self.server.backend();
         let until = backend.now().plus(PROPAGATION_TIMEOUT);
@@ -179,8 +183,8 @@ impl<B: IoBackend> Connection<B> {
         }
     }
 
-    /// Has questions about partitions answered by their shards, all shards at once: `request` makes one of those that are for
-    /// the same shard. The answers come in the order of the questions.
+    /// Sends per-partition queries to their shards concurrently. `request` builds one request from the
+    /// queries for one shard. Results are in query order.
     async fn call_shards<Q, A, R>(
         &self,
         queries: Vec<(ShardId, Q)>,
@@ -211,7 +215,7 @@ impl<B: IoBackend> Connection<B> {
                 }
             }
         }
-        responses.into_iter().map(|response| response.expect("a shard answers every question")).collect()
+        responses.into_iter().map(|response| response.expect("a shard responds to every query")).collect()
     }
 }
 
@@ -223,7 +227,7 @@ fn is_group_member_api(api: Api) -> bool {
     )
 }
 
-/// The partition of a stranger's number.
+/// Looks up a partition by an untrusted number.
 fn partition(topic: &Topic, number: i32) -> KafkaResult<&Partition> {
     let number = u32::try_from(number).ok().map(PartitionNumber);
     number.and_then(|number| topic.partition(number)).ok_or(codes::UNKNOWN_TOPIC_OR_PARTITION)
@@ -237,28 +241,28 @@ fn name_of(topic: &Topic) -> TopicName {
     TopicName(text(topic.name.as_str()))
 }
 
-/// Kafka's code and sentence of a result that brings nothing else, for the clients of an API.
+/// Kafka's error code and message for a result, as the clients of `api` expect them.
 fn outcome<T>(api: Api, result: &Result<T>) -> (i16, Option<StrBytes>) {
     let message = result.as_ref().err().map(|error| text(error.message.as_str()));
     (code_of(api, result), message)
 }
 
-/// The same of an error, for answers that are written by hand.
+/// Kafka's error code and message, for hand-encoded responses.
 fn refusal(api: Api, error: &Error) -> KafkaError {
     KafkaError(kafka_code(api, error), Some(error.message.clone()))
 }
 
-/// The code alone.
+/// Kafka's error code for a result.
 fn code_of<T>(api: Api, result: &Result<T>) -> i16 {
     result.as_ref().map_or_else(|error| kafka_code(api, error), |_| codes::NONE)
 }
 
-/// A leader's epoch as a client knows it; −1 knows none.
+/// The leader epoch that a client sent; −1 means unknown.
 fn known_epoch(epoch: i32) -> Option<u32> {
     u32::try_from(epoch).ok()
 }
 
-/// A number of Kafka's signed fields from one of ours, which stay far below the sign.
+/// Converts to one of Kafka's signed fields. Real values stay far below `i64::MAX`.
 fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }

@@ -1,6 +1,6 @@
-//! Redirection of clients away from a node that is cut off from its peers. Kafka's clients retry on a connection that they
-//! have, and the protocol has no error for "ask another broker". So the node responds with what it knows, and then closes the
-//! connection. It still serves the partitions that it leads.
+//! Redirection of clients away from a node that is cut off from its peers. Kafka clients retry on an existing
+//! connection, and the protocol has no error for "ask another broker". So the node responds with what it
+//! knows and then closes the connection. It still serves the partitions that it leads.
 
 use crate::connection::Connection;
 use flumen_io::{IoBackend, Stream};
@@ -8,7 +8,8 @@ use flumen_kafka::Api;
 use flumen_model::RaftGroupId;
 use std::time::Duration;
 
-/// A newer connection stays open. Clients send Metadata first, and could otherwise never reach the partitions that are led here.
+/// A connection younger than this stays open. Clients send Metadata first, and could otherwise never reach
+/// the partitions that this node leads.
 const GRACE: Duration = Duration::from_millis(500);
 
 impl<B: IoBackend> Connection<B> {
@@ -18,13 +19,13 @@ impl<B: IoBackend> Connection<B> {
             .is_some_and(|raft_group| self.router().leaders().is_unreachable(raft_group));
         if is_isolated && self.server.backend().now().since(self.opened) > GRACE {
             let (peer, api) = (self.stream.peer_addr(), api.row().name);
-            tracing::debug!(%peer, api, "closed a Kafka connection: this node reaches no majority");
+            tracing::debug!(%peer, api, "closed Kafka connection: this node cannot reach a majority");
             self.close();
         }
     }
 }
 
-/// The internal Raft group whose leader a current response depends on.
+/// The internal Raft group whose leader is needed for an up-to-date response.
 fn required_raft_group(api: Api) -> Option<RaftGroupId> {
     match api {
         Api::ApiVersions

@@ -1,6 +1,6 @@
-//! Kafka's protocol on a node. A client's connection lives on any core; what it asks of a partition is done on the
-//! core that owns it. This room turns Kafka's requests into those of `flumen-cores` and results into answers; it decides
-//! nothing about records, and reaches sockets only through the host seam.
+//! The server for the Kafka protocol. A connection may be served by any core; requests for a partition run on
+//! the core that owns it. This crate translates Kafka requests into shard requests and results into
+//! responses. It holds no record logic, and leaves socket handling to `flumen-connection`.
 #![forbid(unsafe_code)]
 
 mod acceptor;
@@ -24,10 +24,10 @@ pub use acceptor::{Arrival, accept};
 pub use server::Server;
 pub use setup::{Advertised, Broker, KafkaConfig, KafkaListener, Setup};
 
-/// Kafka's code of an error as the clients of an API understand it.
+/// Kafka's error code for an error, as the clients of `api` expect it.
 pub(crate) fn kafka_code(api: Api, error: &Error) -> i16 {
     error.code.kafka_on(api.row().key)
 }
 
-/// A result, or the error code that Kafka has for what is wrong.
+/// A result whose error is a Kafka error code.
 pub(crate) type KafkaResult<T> = std::result::Result<T, i16>;

@@ -1,73 +1,74 @@
-//! What the Kafka side of a node is told once, before its first connection.
+//! The configuration of a node's Kafka listeners, fixed before the first connection.
 
 use flumen_model::{NodeId, ShardId};
 use std::net::SocketAddr;
 
-/// How a node shows itself to Kafka's clients.
+/// How a node presents itself to Kafka clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KafkaConfig {
-    /// Where it listens. Whoever comes through one of them is told addresses of that one.
+    /// The listeners. A client receives the broker addresses of the listener that it connected through.
     pub listeners: Vec<KafkaListener>,
-    /// Shows each core as a broker with a port of its own, so that clients reach the owning core themselves.
+    /// Advertises each core as a broker with its own port, so that clients connect directly to the owning
+    /// core.
     pub broker_per_core: bool,
-    /// Creates a topic when a client asks for one that is not there, and lets the node.
+    /// Creates an unknown topic on a Metadata request that allows auto-creation.
     pub auto_create_topics: bool,
-    /// Partitions of a topic whose creator does not say how many.
+    /// The default number of partitions of a new topic.
     pub default_partitions: u32,
 }
 
-/// An address that a node listens on.
+/// One Kafka listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KafkaListener {
-    /// The address; port 0 picks a free one.
+    /// The address to bind; port 0 picks a free port.
     pub listen: SocketAddr,
-    /// Where clients are told to connect to; none tells the address that is listened on.
+    /// The advertised address; defaults to the bound address.
     pub advertised: Option<Advertised>,
 }
 
-/// Where clients reach a node, when that is not where it listens.
+/// The address at which clients reach a node, if it differs from the bound address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Advertised {
-    /// The name or address.
+    /// The host name or IP address.
     pub host: String,
-    /// The port of the first broker; none is the one that is listened on.
+    /// The port of the first broker; defaults to the bound port.
     pub port: Option<u16>,
 }
 
 /// A broker as clients see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broker {
-    /// Its id, from 1.
+    /// The broker id, from 1.
     pub id: i32,
-    /// Where clients reach it.
+    /// The advertised host.
     pub host: String,
-    /// And on which port.
+    /// The advertised port.
     pub port: u16,
 }
 
-/// What every connection of one listener may know of the node; the same on all cores.
+/// The node information shared by all connections of one listener, on all cores.
 #[derive(Clone, Debug)]
 pub struct Setup {
     /// The configuration.
     pub config: KafkaConfig,
-    /// Which node this is.
+    /// This node's id.
     pub node: NodeId,
-    /// The place of the listener among the node's: clients are told what the other nodes have at the same place. None for a node
-    /// that is alone.
+    /// The index of this listener. Clients receive the other nodes' addresses at the same index. `None` on a
+    /// standalone node.
     pub listener: Option<usize>,
-    /// The node's own brokers: one, or one for each core in their order.
+    /// This node's brokers: one, or one per core in core order.
     pub brokers: Vec<Broker>,
-    /// The one of them that the client connected to.
+    /// The index in `brokers` of the broker that the client connected to.
     pub broker: usize,
-    /// The cluster's id.
+    /// The cluster id.
     pub cluster: String,
-    /// The data directory, for people.
+    /// The path of the data directory.
     pub data: String,
 }
 
 impl Setup {
-    /// Of a node that is alone, the broker that clients of a shard's partitions are sent to. A core has every shard whose
-    /// number leaves its own when divided by the number of cores.
+    /// On a standalone node, the broker that leads a shard's partitions. A shard runs on core
+    /// `shard % cores`.
     pub(crate) fn broker_of(&self, shard: ShardId) -> &Broker {
         &self.brokers[usize::from(shard.0) % self.brokers.len()]
     }

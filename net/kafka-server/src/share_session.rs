@@ -1,5 +1,5 @@
-//! Share sessions (KIP-932): which partitions a member reads at this node, and which have lent it something. A session belongs to
-//! its connection, and ends with it. Pure.
+//! Share sessions (KIP-932): the partitions that a member reads on this node, and those on which it has
+//! acquired records. A session ends with its connection. No I/O.
 
 use crate::KafkaResult;
 use flumen_engine::groups::ShareGroup;
@@ -12,21 +12,21 @@ use flumen_model::{Code, Error, Offset, RaftGroupId, Result, ShardId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-/// Epochs with a meaning of their own.
+/// The special epochs that open and close a session.
 const INITIAL_EPOCH: i32 = 0;
 pub(crate) const FINAL_EPOCH: i32 = -1;
-/// What a session takes in memory with its names and settings, and each partition or topic in it.
+/// The memory of a session, including its names and settings, and of each partition or topic in it.
 const SESSION_BYTES: usize = 2048;
 const PARTITION_BYTES: usize = 40;
 
-/// The sessions of a connection, by group and member; clients have one.
+/// The sessions of a connection, by group and member. Real clients have only one.
 #[derive(Debug, Default)]
 pub(crate) struct ShareSessions {
     all: BTreeMap<(String, String), ShareSession>,
     bytes: usize,
 }
 
-/// One member at this node.
+/// One member's session on this node.
 #[derive(Debug)]
 pub(crate) struct ShareSession {
     pub(crate) holder: Holder,
@@ -34,18 +34,20 @@ pub(crate) struct ShareSession {
     pub(crate) partitions: BTreeSet<SharePartition>,
     /// Partitions whose start offset is decided: by the group's settings, or because they were opened as added partitions.
     pub(crate) started: BTreeSet<SharePartition>,
-    /// Counts its fetches: each begins with another partition, so that a full one starves no other.
+    /// The number of fetches so far. Each starts at a different partition, so that a busy partition cannot
+    /// starve the others.
     pub(crate) rotation: usize,
     pub(crate) acquired_from: BTreeSet<(ShardId, RaftGroupId)>,
-    /// The group as its coordinator told it, and when to ask again.
+    /// The group's state as last received from the coordinator, and when to refresh it.
     pub(crate) group: ShareGroup,
     pub(crate) refresh_at: Mono,
-    /// So long records are lent to it, at least.
+    /// The shortest acquisition lock duration among the session's topics.
     pub(crate) lock_ms: i32,
 }
 
 impl ShareSessions {
-    /// Takes out the session that a request begins or goes on with. `line` draws a number for a new one.
+    /// Removes and returns the session that a request opens or continues. `connection_id` generates the id of
+    /// a new session.
     pub(crate) fn check_out(
         &mut self,
         request: &ShareRequest,
@@ -84,13 +86,13 @@ impl ShareSessions {
         Ok(session)
     }
 
-    /// Puts it back.
+    /// Returns a session after its request has been handled.
     pub(crate) fn check_in(&mut self, request: ShareRequest, session: ShareSession) {
         self.bytes += session.bytes();
         self.all.insert((request.group, request.member), session);
     }
 
-    /// What those take that are not taken out.
+    /// The memory of the sessions that are not checked out.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -102,7 +104,7 @@ impl ShareSessions {
 
 impl ShareSession {
     fn new(member: &str, connection_id: u64) -> ShareSession {
-        // Only this process ever sees the number.
+        // The hash never leaves this process, so it need not be stable.
         let member = Member(BuildHasherDefault::<DefaultHasher>::new().hash_one(member));
         ShareSession {
             holder: Holder { member, connection: connection_id },
@@ -126,15 +128,16 @@ impl ShareSession {
                     + 3 * self.group.topics.len())
     }
 
-    /// Whether the coordinator knows that the group reads a topic. Until then no partition must.
+    /// Whether the coordinator has recorded that the group reads a topic. No partition may hold state for the
+    /// group before that.
     pub(crate) fn may_read(&self, topic: TopicId) -> bool {
         self.group.topics.binary_search(&topic).is_ok()
     }
 
-    /// What a member means, in runs of neighbours.
+    /// Converts acknowledgements to ranges of consecutive offsets with the same verdict.
     ///
     /// # Errors
-    /// [`Code::InvalidRequest`] says what is wrong with it.
+    /// [`Code::InvalidRequest`] for a malformed acknowledgement.
     pub(crate) fn verdicts(
         &self,
         acknowledgements: &[Acknowledgement],
@@ -143,15 +146,15 @@ impl ShareSession {
         let mut runs: Vec<(Offset, Offset, AcknowledgeType)> = Vec::new();
         for Acknowledgement { first, last, types } in acknowledgements {
             if !(0..=*last).contains(first) {
-                return invalid("an acknowledgement names its first offset, then its last");
+                return invalid("an acknowledgement's first offset must be between 0 and its last offset");
             }
             let (mut from, count) = (Offset(*first as u64), last.abs_diff(*first) + 1);
             if ![1, count].contains(&(types.len() as u64)) {
-                return invalid("an acknowledgement has one type, or one for each record");
+                return invalid("an acknowledgement must have one type, or one per record");
             }
             for kind in types {
                 let verdict = match kind {
-                    // A gap: there was no record to do.
+                    // Type 0 is a gap: there was no record to process.
                     0 | 1 => AcknowledgeType::Accept,
                     2 => AcknowledgeType::Release(None),
                     3 => AcknowledgeType::Reject,
@@ -162,7 +165,7 @@ impl ShareSession {
                             "the group's share.renew.acknowledge.enable is false",
                         ));
                     }
-                    _ => return invalid("an acknowledgement's type is 0 to 4"),
+                    _ => return invalid("an acknowledgement type must be 0 to 4"),
                 };
                 let end = from.plus(count / types.len() as u64);
                 match runs.last_mut().filter(|last| (last.1, last.2) == (from, verdict)) {

@@ -1,4 +1,5 @@
-//! Helpers that bound the memory and core time of a response. A request may name millions of things, or one large thing repeatedly.
+//! Helpers that bound the memory and CPU time of a response. A request may name millions of resources, or one
+//! large resource repeatedly.
 
 use crate::connection::Connection;
 use flumen_io::IoBackend;
@@ -7,11 +8,11 @@ use flumen_kafka::client::Encodable;
 use flumen_model::node::limits::KAFKA_REPEATED_BYTES_MAX;
 use std::collections::BTreeSet;
 
-/// A handler lets other tasks run after this many elements.
+/// A handler yields after this many elements.
 pub(super) const SLICE: usize = 128;
 
 impl<B: IoBackend> Connection<B> {
-    /// Lets other tasks run once in [`SLICE`] elements.
+    /// Yields once per [`SLICE`] elements.
     pub(super) async fn pace(&self, elements: usize) {
         if elements % SLICE == SLICE - 1 {
             self.server.backend().yield_now().await;
@@ -26,8 +27,9 @@ impl<B: IoBackend> Connection<B> {
     }
 }
 
-/// The things that a response has described. A repetition is described again until all repetitions together reach
-/// [`KAFKA_REPEATED_BYTES_MAX`], and left out after that. Record only things that exist, so that the cluster's state bounds the set.
+/// The resources that a response has described. A repeated resource is described again until all repetitions
+/// together reach [`KAFKA_REPEATED_BYTES_MAX`], and omitted after that. Record only resources that exist, so
+/// that the cluster's state bounds the set.
 pub(super) struct Repeats<K> {
     described: BTreeSet<K>,
     repeated_bytes: usize,

@@ -1,4 +1,5 @@
-//! What the node says of itself: its APIs, its brokers and their disk, who coordinates, and ids for producers.
+//! Handlers for cluster-level APIs: ApiVersions, DescribeCluster, DescribeLogDirs, FindCoordinator and
+//! InitProducerId.
 
 use super::metadata::{CLUSTER_OPERATIONS, OPERATIONS_OMITTED};
 use crate::connection::Connection;
@@ -19,26 +20,26 @@ use flumen_kafka::{APIS, Api, EncodedList, Header, StrBytes, codes, encode_reply
 use flumen_model::Result;
 use std::rc::Rc;
 
-/// Coordinates a consumer group.
+/// The FindCoordinator key type of a consumer group.
 const GROUP: i8 = 0;
-/// Coordinates the transactions of a producer.
+/// The FindCoordinator key type of a transactional producer.
 const TRANSACTION: i8 = 1;
-/// `TRANSACTIONAL_ID_AUTHORIZATION_FAILED`: the one word on transactions that ends every client's wait. For any other
-/// librdkafka asks again until its time is over.
+/// The only transaction error that every client treats as fatal. On any other, librdkafka retries until its
+/// timeout.
 const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: i16 = 53;
-/// Where there is no coordinator, as Kafka has it.
+/// Kafka's placeholder for a missing coordinator.
 static NO_BROKER: Broker = Broker { id: -1, host: String::new(), port: 0 };
-/// The endpoints of brokers, not of controllers (KIP-919).
+/// DescribeCluster endpoint types (KIP-919).
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
-/// `MISMATCHED_ENDPOINT_TYPE`: the address that was given for a controller's is a broker's.
+/// The client expected a controller at this address, but it is a broker.
 const MISMATCHED_ENDPOINT_TYPE: i16 = 114;
-/// The features by which brokers say that they share partitions among consumers (KIP-848), and have share groups (KIP-932).
+/// The features that advertise server-side assignment (KIP-848) and share groups (KIP-932).
 const FEATURES: [&str; 2] = ["group.version", "share.version"];
-/// The longest name that a client's software is logged with.
+/// The maximum length of a client's software name and version in logs.
 const SOFTWARE_CHARS_MAX: usize = 100;
-const NO_COORDINATOR: &str = "nobody coordinates consumer groups at the moment: ask again";
-const NO_TRANSACTIONS: &str = "transactions are not spoken here: use a producer without transactional.id";
+const NO_COORDINATOR: &str = "no group coordinator is available; retry";
+const NO_TRANSACTIONS: &str = "transactions are not supported; use a producer without transactional.id";
 
 impl<B: IoBackend> Connection<B> {
     pub(super) fn versions(&self, request: ApiVersionsRequest, version: i16) -> ApiVersionsResponse {
@@ -66,8 +67,9 @@ impl<B: IoBackend> Connection<B> {
             .with_finalized_features(finalized.into())
     }
 
-    /// The answer to a version of `ApiVersions` that is newer than this node: in version 0, which everybody reads, with
-    /// the table, so that the client asks again in a version that is in it (KIP-511).
+    /// The response to an ApiVersions request that is newer than this node supports. It uses version 0, which
+    /// every client can read, and lists the supported versions so that the client can retry with one
+    /// (KIP-511).
     pub(crate) fn versions_unsupported(&self, header: Header) -> Result<Bytes> {
         let response = ApiVersionsResponse::default()
             .with_error_code(codes::UNSUPPORTED_VERSION)
@@ -82,7 +84,7 @@ impl<B: IoBackend> Connection<B> {
     ) -> DescribeClusterResponse {
         let response = DescribeClusterResponse::default().with_endpoint_type(BROKERS);
         if request.endpoint_type != BROKERS {
-            let message = "there are no controllers to connect to: ask for brokers";
+            let message = "there are no controller endpoints; request broker endpoints";
             let is_known = request.endpoint_type == CONTROLLERS;
             return response
                 .with_error_code(if is_known {
@@ -112,8 +114,8 @@ impl<B: IoBackend> Connection<B> {
             })
     }
 
-    /// What lies on disk. With a broker for each core a partition is shown by its owner alone, and the size of the disk by the
-    /// first, so that whoever adds up what the brokers say counts everything once.
+    /// DescribeLogDirs. With one broker per core, only the owning broker lists a partition and only the first
+    /// reports the disk size, so that a sum over all brokers counts everything once.
     pub(super) async fn describe_disk(
         self: &Rc<Self>,
         request: DescribeLogDirsRequest,
@@ -153,7 +155,7 @@ impl<B: IoBackend> Connection<B> {
                 None => (&NO_BROKER, codes::COORDINATOR_NOT_AVAILABLE, Some(NO_COORDINATOR)),
             },
             TRANSACTION => (&NO_BROKER, TRANSACTIONAL_ID_AUTHORIZATION_FAILED, Some(NO_TRANSACTIONS)),
-            _ => (&NO_BROKER, codes::INVALID_REQUEST, Some("there are only coordinators of groups here")),
+            _ => (&NO_BROKER, codes::INVALID_REQUEST, Some("only group coordinators are supported")),
         };
         let message = message.map(StrBytes::from_static_str);
         if header.version < 4 {
@@ -178,7 +180,7 @@ impl<B: IoBackend> Connection<B> {
         coordinators.finish(|coordinators| FindCoordinatorResponse::default().with_coordinators(coordinators))
     }
 
-    /// A new id for every plain idempotent producer, as in Kafka: what it had before needs no fencing.
+    /// Assigns a new id to every non-transactional producer, as Kafka does. Its previous id needs no fencing.
     pub(super) async fn init_producer(
         self: &Rc<Self>,
         request: InitProducerIdRequest,
@@ -208,7 +210,7 @@ fn supported_apis() -> Vec<ApiVersion> {
     APIS.iter().map(row).collect()
 }
 
-/// Kafka's rule for the name and the version of a client's software: it stands in logs and metrics.
+/// Kafka's rule for client software names and versions, which appear in logs and metrics.
 fn is_valid_software_name(word: &str) -> bool {
     let edge = |c: char| c.is_ascii_alphanumeric();
     word.starts_with(edge) && word.ends_with(edge) && word.chars().all(|c| edge(c) || c == '-' || c == '.')

@@ -1,4 +1,5 @@
-//! Settings of topics, brokers and groups, shown and altered. Which there are, and what they may be, is the model's word.
+//! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs for topics, brokers and groups. `flumen-model`
+//! defines the settings and their valid values.
 
 mod broker;
 mod group;
@@ -26,11 +27,11 @@ use flumen_model::node::topic::{Change, Effective, SettingType, Source};
 use flumen_model::{Code, Error, Result};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A topic's settings (`ConfigResource.Type`).
+/// The `ConfigResource.Type` of a topic.
 const TOPIC: i8 = 2;
-/// A broker's.
+/// The `ConfigResource.Type` of a broker.
 const BROKER: i8 = 4;
-/// A group's.
+/// The `ConfigResource.Type` of a group.
 const GROUP: i8 = 32;
 /// `AlterConfigOp.OpType`.
 const SET: i8 = 0;
@@ -38,9 +39,9 @@ const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
-/// `ConfigSource` of a group's own value.
+/// The `ConfigSource` of a value set on a group.
 const GROUP_CONFIG_SOURCE: i8 = 8;
-/// Of a broker's that was set while it ran.
+/// The `ConfigSource` of a broker value that was set at run time.
 const DYNAMIC_BROKER_CONFIG_SOURCE: i8 = 2;
 
 /// `ConfigSource`: a topic's own value, the node's configuration, or the default.
@@ -64,11 +65,11 @@ fn type_of(setting: SettingType) -> i8 {
     }
 }
 
-/// A setting of a topic or a broker as it is shown.
+/// One setting of a topic, broker or group in a DescribeConfigs response.
 struct ConfigEntry {
     name: String,
     setting_type: SettingType,
-    /// What holds, and what would hold without it: each with the name that it has there.
+    /// The effective value, followed by those that it overrides. Each has the name used at its source.
     values: Vec<(String, Source, String)>,
     about: &'static str,
     read_only: bool,
@@ -126,12 +127,13 @@ impl<B: IoBackend> Connection<B> {
     ) -> Result<Vec<Bytes>> {
         let (synonyms, documentation) = (request.include_synonyms, request.include_documentation);
         let (mut results, mut repeats) = (EncodedList::new(header), Repeats::new());
-        // Every name has group settings, so only this bounds their number: the groups, and as many that have only settings.
+        // Every group name has settings, so only this limit bounds the response. It allows all groups, and as
+        // many again that have only settings.
         let mut groups_left = 2 * self.shard().limits().consumer_groups_max;
         for (done, resource) in request.resources.into_iter().enumerate() {
             self.pace(done).await;
             let kind = resource.resource_type;
-            // A broker's number has many spellings.
+            // Normalize the broker id, which has many spellings.
             let number = resource.resource_name.parse::<i32>().ok().filter(|_| kind == BROKER);
             let key =
                 (kind, number.map_or_else(|| resource.resource_name.clone(), |id| text(id.to_string())));
@@ -140,7 +142,7 @@ impl<B: IoBackend> Connection<B> {
             }
             let found = match kind {
                 GROUP if groups_left == 0 => {
-                    Err(Error::new(Code::InvalidRequest, "name fewer groups in one request"))
+                    Err(Error::new(Code::InvalidRequest, "too many groups in one request"))
                 }
                 _ => self.requested_settings(&resource).await,
             };
@@ -188,13 +190,13 @@ impl<B: IoBackend> Connection<B> {
         }
     }
 
-    /// What holds for a topic on this node.
+    /// The effective settings of a topic on this node.
     pub(super) fn settings_of(&self, topic: &Topic) -> Vec<Effective> {
         let shard = self.shard();
         topic.settings.effective_over(shard.topic_defaults(), shard.limits())
     }
 
-    /// Replaces all that was set: what is not named goes back to its default.
+    /// Replaces all settings: those that the request omits are reset to their defaults.
     pub(super) async fn alter_configs(
         &self,
         request: AlterConfigsRequest,
@@ -235,7 +237,7 @@ impl<B: IoBackend> Connection<B> {
                 let (key, value) = (config.name.as_str().to_owned(), config.value.as_ref());
                 let change = change(config.config_operation, value.map(|value| value.as_str().to_owned()));
                 change.map(|change| (key.clone(), change)).ok_or_else(|| {
-                    let message = format!("{key} needs a value, and an operation from {SET} to {SUBTRACT}");
+                    let message = format!("{key} needs a value and an operation from {SET} to {SUBTRACT}");
                     Error::new(Code::InvalidRequest, message)
                 })
             });
@@ -263,7 +265,7 @@ impl<B: IoBackend> Connection<B> {
         results.finish(|results| IncrementalAlterConfigsResponse::default().with_responses(results))
     }
 
-    /// Changes a topic's settings, all or none.
+    /// Changes the settings of one resource. A topic's settings change atomically.
     async fn alter(&self, requested: ConfigChange) -> Result<()> {
         if requested.kind == BROKER {
             return self.alter_broker(requested).await;
@@ -277,23 +279,23 @@ impl<B: IoBackend> Connection<B> {
         }
         let mut keys = BTreeSet::new();
         if !changes.iter().all(|(key, _)| keys.insert(key)) {
-            return Err(Error::new(Code::InvalidRequest, "name each setting of a topic once in a request"));
+            return Err(Error::new(Code::InvalidRequest, "the request names a topic setting more than once"));
         }
         self.router().call_controller(AlterTopic { name, changes, replace, validate_only }).await
     }
 }
 
-/// What a request wants of one topic or broker.
+/// The requested changes to one topic, broker or group.
 struct ConfigChange {
     kind: i8,
     name: String,
     changes: Vec<(String, Change)>,
-    /// What is not named goes back to its default.
+    /// Whether omitted settings are reset to their defaults.
     replace: bool,
     validate_only: bool,
 }
 
-/// The settings that some keys name. No keys select all.
+/// Filters settings by key. An empty list selects all.
 fn selected(settings: Vec<ConfigEntry>, keys: &[StrBytes]) -> impl Iterator<Item = ConfigEntry> + use<> {
     let mut named: BTreeMap<String, bool> =
         settings.iter().map(|one| (one.name.clone(), keys.is_empty())).collect();
@@ -317,12 +319,13 @@ fn change(operation: i8, value: Option<String>) -> Option<Change> {
 
 fn unknown_topic(name: &str) -> Error {
     let name: String = name.chars().take(flumen_model::node::limits::NAME_BYTES_MAX).collect();
-    Error::new(Code::UnknownTopic, format!("there is no topic {name}: create it first, or look at the list"))
+    Error::new(Code::UnknownTopic, format!("topic {name} does not exist"))
 }
 
 fn unsupported(kind: i8) -> Error {
     let message = format!(
-        "settings of resource type {kind} are not kept: only topics ({TOPIC}), brokers ({BROKER}) and groups ({GROUP}) have some here"
+        "resource type {kind} is not supported; only topics ({TOPIC}), brokers ({BROKER}) and groups \
+         ({GROUP}) have settings"
     );
     Error::new(Code::InvalidRequest, message)
 }

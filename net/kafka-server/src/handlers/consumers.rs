@@ -1,5 +1,5 @@
-//! Consumers whose partitions the coordinator shares (KIP-848): their one request, and their groups as admins see them. Who gets
-//! what is decided there.
+//! ConsumerGroupHeartbeat and ConsumerGroupDescribe (KIP-848). The group coordinator computes the
+//! assignments.
 
 use crate::connection::Connection;
 use crate::handlers::groups::{GROUP_OPERATIONS, owned, owned_option, shared};
@@ -20,12 +20,12 @@ use flumen_kafka::{Api, Header, StrBytes, codes};
 use flumen_model::{PartitionNumber, Result, TopicId};
 use std::rc::Rc;
 
-/// `MemberType` of a member of the classic protocol, and of the newer one.
+/// The `MemberType` of the classic protocol and of the consumer protocol.
 const CLASSIC: i8 = 0;
 const CONSUMER: i8 = 1;
 
 impl<B: IoBackend> Connection<B> {
-    /// Answered when what the member asks for is durable.
+    /// Responds once the member's changes are durable.
     pub(super) async fn consumer_heartbeat(
         self: &Rc<Self>,
         request: ConsumerGroupHeartbeatRequest,
@@ -37,10 +37,10 @@ impl<B: IoBackend> Connection<B> {
                 .with_error_message(Some(text(message)))
         };
         if version >= 1 && request.member_id.is_empty() {
-            return refused(codes::INVALID_REQUEST, "a member makes its own id");
+            return refused(codes::INVALID_REQUEST, "the member id must not be empty; the client generates it");
         }
         if request.rack_id.as_ref().is_some_and(|rack| rack.is_empty()) {
-            return refused(codes::INVALID_REQUEST, "a rack's name is not empty");
+            return refused(codes::INVALID_REQUEST, "the rack id must not be empty");
         }
         let has = request.topic_partitions.map(|topics| {
             let numbers = |numbers: Vec<i32>| {
@@ -127,7 +127,7 @@ impl<B: IoBackend> Connection<B> {
             .with_member_type(if member.is_classic { CLASSIC } else { CONSUMER })
     }
 
-    /// Deleted topics have no name any more.
+    /// Adds topic names to an assignment, omitting deleted topics.
     fn named(&self, assigned: Assigned) -> DescribedAssignment {
         let view = self.view();
         let topics = assigned.into_iter().filter_map(|(id, partitions)| {

@@ -1,6 +1,7 @@
-//! Fetch: each shard reads its partitions and waits until all together have enough. The answer holds the log's own slices.
-//! In a session the client names only what has changed, and hears only what is new. Whoever came to the wrong node is told the
-//! right one.
+//! The Fetch handler. Each shard reads its partitions, and the request waits until they have `min_bytes`
+//! between them. The response references the log's buffers without copying. In a fetch session, requests and
+//! responses list only the partitions that changed. A client that fetched from the wrong node receives the
+//! current leader.
 
 use crate::connection::Connection;
 use crate::fetch_session::{FetchSession, PartitionResponse};
@@ -17,28 +18,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The longest wait of a fetch.
+/// The upper bound on a fetch's wait time.
 pub(super) const WAIT_MS_MAX: i32 = 60_000;
-/// The limit of a response while the core holds too many responses that clients have not read.
+/// The response size limit while the core holds too many responses that clients have not read.
 const CONGESTED_BYTES_MAX: usize = 64 * 1024;
 
-/// What is read of each shard, with the places of the parts in the request.
+/// The partitions to read on each shard, with their indexes in the request.
 type ShardFetches = BTreeMap<ShardId, Vec<(usize, FetchPart)>>;
 
-/// A fetch as it shall be answered.
+/// A fetch request after its session has been applied.
 struct FetchPlan {
     request: FetchRequest,
-    /// The session that it is of, or 0.
+    /// The session id, or 0.
     session: i32,
-    /// The places of its partitions in the session's line; none where the order of the request counts.
+    /// The rank of each partition in the session's fetch order. Empty if the request's order applies.
     fetch_order: Vec<u64>,
 }
 
 impl<B: IoBackend> Connection<B> {
-    /// Answers a fetch when it has enough bytes, or its time is over.
+    /// Responds once enough bytes are available or the wait time has passed.
     ///
     /// # Errors
-    /// A request that cannot be read.
+    /// The request is malformed.
     pub(crate) async fn fetch(self: &Rc<Self>, header: Header, body: &[u8]) -> Result<Vec<Bytes>> {
         let plan = match self.enter_session(header.version, FetchRequest::read(header, body)?) {
             Ok(plan) => plan,
@@ -64,8 +65,8 @@ impl<B: IoBackend> Connection<B> {
         })
     }
 
-    /// Begins, goes on with or ends the connection's session, as the request says. In a session that goes on all that
-    /// it reads takes the place of what the request names.
+    /// Creates, advances or closes the connection's fetch session. For an incremental request, the session's
+    /// full partition list replaces the request's.
     fn enter_session(&self, version: i16, mut request: FetchRequest) -> std::result::Result<FetchPlan, i16> {
         drop_repeats(&mut request.topics);
         let mut kept = self.session.borrow_mut();
@@ -90,7 +91,8 @@ impl<B: IoBackend> Connection<B> {
         }
     }
 
-    /// Sorts the partitions by shard, each shard's as they shall be served. What is refused already stands in the answer.
+    /// Groups the partitions by shard, in fetch order. Errors that are already known are written to
+    /// `fetched`.
     fn group_by_shard(&self, plan: &FetchPlan, fetched: &mut [PartitionResponse]) -> ShardFetches {
         let mut shard_fetches = ShardFetches::new();
         let mut indexes = 0..;
@@ -133,8 +135,8 @@ impl<B: IoBackend> Connection<B> {
         if shard_fetches.is_empty() && was_refused {
             return self.server.backend().sleep(wait.min(REFUSED_WAIT)).await;
         }
-        // Partitions that there are not hold up nobody, as in Kafka; a wrong offset and a wrong node are for the client to mend at
-        // once.
+        // As in Kafka, unknown partitions do not end the wait. An invalid offset or a wrong node does, so
+        // that the client can correct it at once.
         let client_errors = [Code::OffsetOutOfRange.kafka(), codes::NOT_LEADER_OR_FOLLOWER];
         let is_urgent = !was_refused && fetched.iter().any(|part| client_errors.contains(&part.error));
         let bytes_max = usize::try_from(request.bytes_max).unwrap_or(0);
@@ -142,8 +144,9 @@ impl<B: IoBackend> Connection<B> {
         if self.server.budgets().unsent.is_exceeded() {
             bytes_max = bytes_max.min(CONGESTED_BYTES_MAX);
         }
-        // Clients that take no larger answers count all of its bytes. Counted in steps: what was read ahead for one share is
-        // read again for a smaller one, and each request names a few partitions more or less.
+        // Some clients apply their size limit to the whole response, headers included. Round the header size
+        // up to a coarse step: each request names slightly different partitions, and data that was read ahead
+        // for one limit is read again for a smaller one.
         let heads_bytes = request.heads_bytes().next_multiple_of((bytes_max / 256).max(1));
         let bytes_max = bytes_max - heads_bytes.min(bytes_max / 2);
         let bounds = FetchBounds {
@@ -199,8 +202,9 @@ fn drop_repeats(topics: &mut [FetchTopic]) {
     }
 }
 
-/// Keeps an answer of several shards to its limit. Each may have brought one batch that exceeds its share: then who has
-/// waited longest goes first, and the first one always fits (KIP-74). What must stay is asked for again.
+/// Trims a response from several shards to its limit. Each shard may have returned one batch beyond its
+/// share. The partition that has waited longest goes first, and the first always fits (KIP-74). The client
+/// fetches dropped records again.
 fn fit(fetched: &mut [PartitionResponse], fetch_order: &[u64], bytes_max: usize) {
     if fetched.iter().map(PartitionResponse::bytes).sum::<usize>() <= bytes_max {
         return;

@@ -1,5 +1,5 @@
-//! Membership of consumer groups: the questions of Kafka's classic protocol, taken to the node's coordinator and back.
-//! Who belongs to a group and when it rebalances is decided there.
+//! Handlers for the classic consumer group protocol. They translate requests for the group coordinator, which
+//! manages membership and rebalances.
 
 use super::bounded::{Repeats, SLICE};
 use crate::connection::Connection;
@@ -26,10 +26,11 @@ use flumen_model::{Code, Result};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// The types of groups (`GroupType`), by who shares the partitions: a member, or the coordinator.
+/// `GroupType` names. A member computes the assignment of a classic group, the coordinator that of a consumer
+/// group.
 const CLASSIC: &str = "classic";
 const CONSUMER: &str = "consumer";
-/// All that can be done with a group, a bit for each of `AclOperation`.
+/// All operations on a group, as a bit mask of `AclOperation`.
 pub(super) const GROUP_OPERATIONS: i32 = 0b1_0100_1000;
 
 pub(super) fn owned(text: &StrBytes) -> String {
@@ -45,7 +46,7 @@ pub(super) fn shared(text: &Option<Box<str>>) -> Option<StrBytes> {
 }
 
 impl<B: IoBackend> Connection<B> {
-    /// Answered when the generation's members are all there.
+    /// Responds once all members of the generation have joined.
     pub(super) async fn join_group(
         self: &Rc<Self>,
         request: JoinGroupRequest,
@@ -85,7 +86,7 @@ impl<B: IoBackend> Connection<B> {
         }
     }
 
-    /// Answered when the leader has brought the assignment, and it is durable.
+    /// Responds once the group leader's assignment is durable.
     pub(super) async fn sync_group(
         self: &Rc<Self>,
         request: SyncGroupRequest,
@@ -169,13 +170,13 @@ impl<B: IoBackend> Connection<B> {
         request: ListGroupsRequest,
         _version: i16,
     ) -> ListGroupsResponse {
-        // The filters of states and types are read without regard to case, as Kafka does.
+        // State and type filters are case-insensitive, as in Kafka.
         let fits = |filter: &[StrBytes], word: &str| {
             filter.is_empty() || filter.iter().any(|wanted| wanted.eq_ignore_ascii_case(word))
         };
         let response = ListGroupsResponse::default();
-        // Whoever wants all groups asks every broker, and each names those that it coordinates. While nobody does, no answer
-        // may look as if there were none.
+        // Clients list all groups by asking every broker for those that it coordinates. Without a coordinator
+        // the response must be an error, not an empty list.
         let coordinator = self.brokers().coordinator().map(|broker| broker.id);
         let is_elsewhere = coordinator.is_some_and(|id| id != self.setup.own().id);
         if is_elsewhere {
@@ -185,7 +186,7 @@ impl<B: IoBackend> Connection<B> {
             Err(error) => return response.with_error_code(kafka_code(Api::ListGroups, &error)),
             Ok(all) => all,
         };
-        // The filters may be long, and there are few different states and types.
+        // Cache the result: the filters may be long, and there are few distinct states and types.
         let mut verdicts = BTreeMap::new();
         let groups = listed.into_iter().filter_map(|group| {
             let (state, kind) = match consumers.get(&group.group) {
@@ -206,7 +207,7 @@ impl<B: IoBackend> Connection<B> {
         response.with_groups(groups.collect())
     }
 
-    /// All groups, and where those stand whose partitions the coordinator shares.
+    /// All groups, and the state of those that use the consumer protocol (KIP-848).
     async fn list_all(&self) -> Result<(Vec<GroupListing>, BTreeMap<Box<str>, ConsumerStatus>)> {
         let listed = self.router().call_coordinator(groups::ListGroups).await?;
         let consumers = self.router().call_coordinator(groups::ListConsumerGroups).await?;
@@ -285,7 +286,7 @@ fn joined_response(joined: Joined) -> JoinGroupResponse {
         .with_members(members.collect())
 }
 
-/// A group that is not there is *Dead* without an error before version 6 (KIP-1043).
+/// Before version 6, an unknown group is reported as *Dead* without an error (KIP-1043).
 fn described_group(described: Result<groups::GroupDescription>, version: i16) -> DescribedGroup {
     let dead =
         DescribedGroup::default().with_group_state(StrBytes::from_static_str(GroupStatus::Dead.name()));

@@ -1,4 +1,4 @@
-//! Offsets by time, of the ends of a log, and of the ends of its leaders' epochs.
+//! ListOffsets and OffsetForLeaderEpoch.
 
 use crate::connection::Connection;
 use crate::handlers::{known_epoch, signed};
@@ -15,19 +15,19 @@ use flumen_model::{RaftGroupId, ShardId};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// The start of what is stored here, which without tiered storage is the log's (KIP-405).
+/// The earliest local offset (KIP-405). Without tiered storage it is the log start offset.
 const EARLIEST_LOCAL: i64 = -4;
 /// The record with the highest timestamp (KIP-734).
 const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
-/// The end of what is stored elsewhere (KIP-1005): nothing.
+/// The latest offset in tiered storage (KIP-1005). There is never one.
 const LATEST_TIERED: i64 = -5;
 /// The version from which an offset carries its leader epoch.
 const EPOCHS_FROM: i16 = 4;
-/// The version from which clients know that a leader may have no end yet.
+/// The version from which clients understand `OFFSET_NOT_AVAILABLE`.
 const OFFSET_NOT_AVAILABLE_FROM: i16 = 5;
-/// How often one request may name a partition. Each lookup may read from disk; Kafka refuses the second one.
+/// How often one request may name a partition. Each lookup may read from disk; Kafka rejects the second one.
 const LOOKUPS_MAX: usize = 16;
 
 /// The lookups of one request, counted by partition.
@@ -79,7 +79,7 @@ impl<B: IoBackend> Connection<B> {
             if part.error_code != codes::NONE {
                 continue;
             }
-            match found.next().expect("every known partition was asked for") {
+            match found.next().expect("every known partition was queried") {
                 ((LATEST_TIERED, ..), Ok(_)) => {}
                 ((_, shard, raft_group), Ok((offset, timestamp))) => {
                     part.offset = offset.map_or(-1, |offset| signed(offset.0));
@@ -100,7 +100,7 @@ impl<B: IoBackend> Connection<B> {
             }
         }
         for (epoch, found) in epochs.into_iter().zip(self.call_shards(offsets, EpochsAt).await) {
-            // The offset is valid without an epoch too.
+            // The offset is valid even without an epoch.
             *epoch = found.ok().flatten().map_or(-1, |found| found as i32);
         }
         ListOffsetsResponse::default().with_topics(topics)
@@ -119,7 +119,7 @@ impl<B: IoBackend> Connection<B> {
                 let mut response = EpochEndOffset::default().with_partition(part.partition);
                 match self.locate(&topic.topic, part.partition).and_then(|at| lookups.admit(at)) {
                     Ok((shard, raft_group)) => {
-                        // A negative one is later than any: there never was such a leader.
+                        // A negative epoch wraps around to one that no leader has had.
                         let epoch = part.leader_epoch as u32;
                         requested.push((shard, (raft_group, known_epoch(part.current_leader_epoch), epoch)));
                     }
@@ -135,7 +135,7 @@ impl<B: IoBackend> Connection<B> {
             if part.error_code != codes::NONE {
                 continue;
             }
-            match found.next().expect("every known partition was asked for") {
+            match found.next().expect("every known partition was queried") {
                 Ok(end) => {
                     let end = end.map_or((-1, -1), |(epoch, offset)| (epoch as i32, signed(offset.0)));
                     (part.leader_epoch, part.end_offset) = end;
@@ -147,7 +147,7 @@ impl<B: IoBackend> Connection<B> {
     }
 }
 
-/// A time as it is asked for here, where all that there is is stored.
+/// Maps the special timestamps of tiered storage to their local equivalents.
 fn without_tiering(time: i64) -> i64 {
     match time {
         EARLIEST_LOCAL => EARLIEST,
@@ -156,7 +156,7 @@ fn without_tiering(time: i64) -> i64 {
     }
 }
 
-/// Whether a number is a time that this version may ask for: the special ones came one by one.
+/// Whether this version allows the timestamp. The special values were added in different versions.
 fn is_valid_timestamp(time: i64, version: i16) -> bool {
     match time {
         MAX_TIMESTAMP => version >= 7,

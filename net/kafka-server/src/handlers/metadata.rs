@@ -1,5 +1,5 @@
-//! Metadata: brokers, topics and partitions, from the memory of the accepting core. Only a topic that is created by
-//! being asked for makes an answer wait.
+//! Metadata and DescribeTopicPartitions, served from the core's own copy of the metadata. Only topic
+//! auto-creation waits for the controller.
 
 use crate::brokers::Brokers;
 use crate::connection::Connection;
@@ -25,20 +25,20 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The answer to whoever does not ask what it may do.
+/// The authorized operations of a response whose request did not ask for them.
 pub(super) const OPERATIONS_OMITTED: i32 = i32::MIN;
-/// All that can be done with a topic, a bit for each of `AclOperation`: nobody is kept from anything yet.
+/// All operations on a topic, as a bit mask of `AclOperation`. There is no authorization yet.
 const TOPIC_OPERATIONS: i32 = 0b1101_1111_1000;
-/// All that can be done with a cluster.
+/// All operations on a cluster.
 pub(super) const CLUSTER_OPERATIONS: i32 = 0b1_1111_1010_0000;
-/// So many are described before others have a turn on this core.
+/// The handler yields after this many partitions.
 const PARTITIONS_AT_ONCE: usize = 500;
-/// The memory that a topic or a partition takes in a response before that is encoded.
+/// The memory of one topic or partition in a response before it is encoded.
 const ENTRY_BYTES: usize = 256;
-/// Partitions in one answer of `DescribeTopicPartitions`, Kafka's default.
+/// The maximum number of partitions in one DescribeTopicPartitions response, Kafka's default.
 const PAGE_PARTITIONS_MAX: i32 = 2000;
 
-/// A topic that a request names, or the entry that refuses it.
+/// A requested topic, or its error entry.
 type Lookup = Result<Arc<Topic>, MetadataResponseTopic>;
 
 impl<B: IoBackend> Connection<B> {
@@ -49,7 +49,7 @@ impl<B: IoBackend> Connection<B> {
     ) -> MetadataResponse {
         let with_operations = request.include_topic_authorized_operations;
         let create = request.allow_auto_topic_creation && self.setup.config.auto_create_topics;
-        // An empty list asked for everything before there was a null.
+        // Version 0 has no null list, and an empty one means all topics.
         let wanted = request.topics.filter(|topics| version > 0 || !topics.is_empty());
         let found = match wanted {
             None => self.view().topics().cloned().map(Ok).collect(),
@@ -57,9 +57,10 @@ impl<B: IoBackend> Connection<B> {
         };
         let entries = |topic: &Lookup| 1 + topic.as_ref().map_or(0, |topic| topic.partitions.len());
         let bytes = found.iter().map(entries).sum::<usize>() * ENTRY_BYTES;
-        // Responses are built in turns with other tasks: without a limit, all of them would be in memory at once.
+        // Building a response yields to other tasks. Without a budget, all concurrent responses would be in
+        // memory at once.
         let _memory = self.server.budgets().metadata.reserve(bytes).await;
-        // One picture of the brokers for all: no leader is named that is not among them.
+        // Use one snapshot of the brokers, so that every leader in the response is also in its broker list.
         let known = self.brokers();
         let (mut topics, mut partitions) = (Vec::with_capacity(found.len()), 0);
         for topic in found {
@@ -91,7 +92,7 @@ impl<B: IoBackend> Connection<B> {
             .with_cluster_authorized_operations(operations)
     }
 
-    /// The topics that a request names, each once.
+    /// Looks up the requested topics, without duplicates.
     async fn find_all(
         &self,
         wanted: Vec<MetadataRequestTopic>,
@@ -107,7 +108,7 @@ impl<B: IoBackend> Connection<B> {
                 continue;
             }
             let topic = self.find(&requested, create).await;
-            // Without a controller each would wait for one.
+            // Without a controller, each further creation would wait for its own timeout.
             create &= !matches!(topic, Err(codes::LEADER_NOT_AVAILABLE));
             // A topic may be named once by name and once by id.
             if topic.as_ref().map_or(true, |topic| described.insert(topic.id)) {
@@ -117,7 +118,7 @@ impl<B: IoBackend> Connection<B> {
         found
     }
 
-    /// The topic that is asked for by name or id, created when that is allowed.
+    /// Looks up a topic by name or id, and creates it if `create` is set.
     async fn find(&self, requested: &MetadataRequestTopic, create: bool) -> KafkaResult<Arc<Topic>> {
         let Some(name) = requested_name(requested) else {
             return self.topic(&TopicRef::Id(TopicId(requested.topic_id)));
@@ -126,17 +127,17 @@ impl<B: IoBackend> Connection<B> {
         match self.topic(&named) {
             Err(_) if create && check_not_reserved(name.as_str()).is_ok() => {
                 self.auto_create_topic(name.as_str()).await?;
-                // It is there, and its clients come again.
+                // The topic exists now, and this error makes the client retry.
                 self.topic(&named).map_err(|_| codes::LEADER_NOT_AVAILABLE)
             }
-            // A name that no topic can have is told apart from one that none has yet.
+            // An invalid name gets a different error than an unknown one.
             Err(code) => Err(check_name("topic", name.as_str())
                 .map_or_else(|error| kafka_code(Api::Metadata, &error), |()| code)),
             found => found,
         }
     }
 
-    /// Creates a topic because somebody asked for it. This core knows it when this returns.
+    /// Auto-creates a topic, and waits until this core knows it.
     async fn auto_create_topic(&self, name: &str) -> KafkaResult<()> {
         let partitions = self.setup.config.default_partitions;
         let wanted = CreateTopic {
@@ -147,7 +148,7 @@ impl<B: IoBackend> Connection<B> {
             validate_only: false,
         };
         match self.router().call_controller(wanted).await {
-            // Somebody else was faster.
+            // Another client has just created it.
             Err(error) if error.code == Code::TopicExists => {}
             Err(error) => return Err(kafka_code(Api::Metadata, &error)),
             Ok(()) => {}
@@ -156,7 +157,7 @@ impl<B: IoBackend> Connection<B> {
         Ok(())
     }
 
-    /// Topics in the order of their names, a page of partitions at a time.
+    /// Lists topics in name order, one page of partitions per response.
     pub(super) async fn describe_topic_partitions(
         &self,
         request: DescribeTopicPartitionsRequest,
@@ -178,7 +179,7 @@ impl<B: IoBackend> Connection<B> {
             if from_topic.as_ref() != Some(&name) {
                 from = 0;
             }
-            // Unknown topics have no partitions, and fill a page too.
+            // Unknown topics have no partitions, but also count towards the page size.
             if remaining == 0 || response.topics.len() >= PAGE_PARTITIONS_MAX as usize {
                 response.next_cursor = Some(Cursor::default().with_topic_name(name));
                 break;
@@ -206,7 +207,7 @@ impl<B: IoBackend> Connection<B> {
     }
 }
 
-/// Clients that ask by id send any name with it, and look for the id in the answer.
+/// Clients that request a topic by id send an arbitrary name with it, and match the response by id.
 fn requested_name(requested: &MetadataRequestTopic) -> Option<&TopicName> {
     requested.name.as_ref().filter(|_| requested.topic_id.is_nil())
 }
@@ -215,7 +216,7 @@ fn refused(requested: MetadataRequestTopic, code: i16, version: i16) -> Metadata
     let response = MetadataResponseTopic::default().with_error_code(code);
     match requested_name(&requested) {
         Some(_) => response.with_name(requested.name),
-        // Before version 12 an answer cannot be without a name.
+        // Before version 12 the name must not be null.
         None => response.with_topic_id(requested.topic_id).with_name((version < 12).then(TopicName::default)),
     }
 }
@@ -255,7 +256,7 @@ fn page_of(
             .with_replica_nodes(placed.replicas)
             .with_isr_nodes(placed.in_sync)
             .with_offline_replicas(placed.offline)
-            // The Java client takes no null here.
+            // The Java client does not accept null here.
             .with_eligible_leader_replicas(Some(Vec::new()))
             .with_last_known_elr(Some(Vec::new()))
     });

@@ -1,4 +1,5 @@
-//! The ACL and quota APIs. Neither feature exists here; tools that probe for them get an error and keep their connection.
+//! The ACL and quota APIs. Flumen has neither feature; tools that probe for them get an error and keep their
+//! connection.
 
 use crate::connection::Connection;
 use flumen_io::IoBackend;

@@ -1,5 +1,5 @@
-//! Committed offsets of consumer groups, which are those of the native subscriptions of the same names: committed and deleted; and
-//! the groups themselves deleted.
+//! OffsetCommit, OffsetDelete and DeleteGroups. A consumer group shares its committed offsets with the native
+//! subscription of the same name.
 
 use super::bounded::SLICE;
 use crate::connection::Connection;
@@ -39,7 +39,7 @@ impl<B: IoBackend> Connection<B> {
         request: OffsetCommitRequest,
         version: i16,
     ) -> OffsetCommitResponse {
-        // Of two entries for one partition the later counts.
+        // If a partition is listed twice, the last entry wins.
         let (view, mut latest) = (self.view(), BTreeMap::new());
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
@@ -71,7 +71,7 @@ impl<B: IoBackend> Connection<B> {
         };
         if let Err(error) = committed {
             let code = match error.code {
-                // Older clients do not know that a group can be missing.
+                // Older clients do not understand `GROUP_ID_NOT_FOUND` here.
                 Code::UnknownSubscription if version < 9 => Code::IllegalGeneration.kafka(),
                 _ => kafka_code(Api::OffsetCommit, &error),
             };
@@ -81,10 +81,10 @@ impl<B: IoBackend> Connection<B> {
         OffsetCommitResponse::default().with_topics(topics)
     }
 
-    /// Commits, and deletes the committed offsets of other partitions.
+    /// Commits some offsets and clears others.
     ///
-    /// A queue's own group is never told that it has no offset, but that it has offset 0. A member that clears its offset because
-    /// that is out of range would do so forever, so it is moved to the log start instead.
+    /// A queue's own group reports a missing offset as 0. A member that clears its offset because it is out
+    /// of range would do so forever, so its offset is set to the log start offset instead.
     async fn clear_offsets(
         &self,
         view: &MetadataView,
@@ -105,7 +105,7 @@ impl<B: IoBackend> Connection<B> {
             }
         }
         match self.router().call_coordinator(ClearOffsets { commit: commit.clone(), cleared }).await {
-            // A coordinator of an older release cannot clear offsets. The valid part must not be lost for that.
+            // A coordinator of an older release cannot clear offsets. Commit the others anyway.
             Err(error) if error.code == Code::Unsupported => {
                 self.router().call_coordinator(commit).await?;
                 Err(Error::new(Code::InvalidRequest, error.message))

@@ -20,7 +20,7 @@ use flumen_model::node::limits::TOPIC_PARTITIONS_MAX;
 use flumen_model::{PartitionNumber, Result, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Topics with their partitions, as a client names them.
+/// The requested topics and partitions.
 type RequestedTopics = Vec<(TopicName, Vec<i32>)>;
 type Partition = (TopicId, PartitionNumber);
 /// A group with one of its partitions, or with `None` for all of them.

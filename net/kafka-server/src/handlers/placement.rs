@@ -1,5 +1,6 @@
-//! Manual replica assignments of new partitions. They are validated first; then the controller creates the partitions where it
-//! would anyway, and the empty partitions are reassigned before the client gets its response.
+//! Manual replica assignments for new partitions. They are validated first. The controller then creates the
+//! partitions with its usual placement, and the empty partitions are reassigned before the client gets its
+//! response.
 
 use super::reassignments::{PREFERRED, listed_count};
 use crate::connection::Connection;
@@ -15,31 +16,33 @@ use flumen_model::{Error, NodeId, RaftGroupId, Result};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Kafka's code and why.
+/// A Kafka error code and a constant message.
 pub(super) type StaticError = (i16, &'static str);
 
-/// The response does not wait longer for replicas and leaders to arrive. They arrive later all the same.
+/// The response waits at most this long for replicas and leaders to be in place. The reassignment continues
+/// afterwards.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_EVERY: Duration = Duration::from_millis(10);
 
 const SINGLE_NODE: StaticError = (
     codes::INVALID_REPLICA_ASSIGNMENT,
-    "there is one node, which places partitions on its cores itself: name no other broker, or ask for a number of them",
+    "a standalone node places partitions on its cores itself; name no other broker, or give a \
+     partition count",
 );
 const MISPLACED: StaticError = (
     codes::INVALID_REPLICA_ASSIGNMENT,
-    "assign every partition of the topic to the same number of different brokers, from 1 to 3, that are in the cluster and not \
-     leaving it",
+    "assign every partition of the topic to the same number of distinct brokers, from 1 to 3, that are \
+     in the cluster and not leaving it",
 );
-const GAPS: StaticError = (codes::INVALID_REPLICA_ASSIGNMENT, "partitions are numbered from 0, without gaps");
+const GAPS: StaticError = (codes::INVALID_REPLICA_ASSIGNMENT, "partitions must be numbered from 0, without gaps");
 const MISCOUNTED: StaticError =
-    (codes::INVALID_REPLICA_ASSIGNMENT, "give as many assignments as there are to be new partitions");
+    (codes::INVALID_REPLICA_ASSIGNMENT, "the number of assignments must equal the number of new partitions");
 const BOTH: StaticError = (
     codes::INVALID_REQUEST,
-    "beside an assignment, the number of partitions and the replication factor are -1",
+    "with a replica assignment, the number of partitions and the replication factor must be -1",
 );
 
-/// How many partitions a new topic is to have, and how many replicas each; -1 is for the cluster to say.
+/// The partition count and replication factor of a new topic. A factor of -1 selects the cluster's default.
 pub(super) fn size_of(
     requested: &CreatableTopic,
     setup: &Setup,
@@ -69,7 +72,7 @@ pub(super) fn size_of(
     if is_valid { Ok((numbers.len() as u32, replicas as i16)) } else { Err(misplaced(setup)) }
 }
 
-/// Why a topic can't grow as it is asked to.
+/// Validates the assignments of a CreatePartitions request.
 pub(super) fn check_new_assignments(
     requested: &CreatePartitionsTopic,
     topic: &Topic,
@@ -86,7 +89,7 @@ pub(super) fn check_new_assignments(
     (!counts.into_iter().any(fits)).then(|| misplaced(setup))
 }
 
-/// Whether these are as many different brokers as a partition has replicas. A core that is shown as a broker can't be chosen.
+/// Whether `brokers` are `replicas` distinct brokers. A per-core broker cannot be chosen.
 fn is_valid_assignment(brokers: &[BrokerId], replicas: usize, setup: &Setup, view: &MetadataView) -> bool {
     if setup.listener.is_none() {
         return matches!((brokers, &setup.brokers[..]), ([replica], [node]) if replica.0 == node.id);
@@ -102,7 +105,7 @@ fn misplaced(setup: &Setup) -> StaticError {
 }
 
 impl<B: IoBackend> Connection<B> {
-    /// Moves partitions that were just created to their assigned brokers, the first of which leads.
+    /// Reassigns newly created partitions to their requested brokers, with the first as the leader.
     pub(super) async fn follow_assignments<'a>(
         &self,
         topic: &str,
@@ -121,7 +124,7 @@ impl<B: IoBackend> Connection<B> {
                 .iter()
                 .zip(brokers)
                 .all(|(has, named)| has.node.0 as i32 == named.0);
-            // In a cluster of two only one node votes, and it leads whatever the order.
+            // In a cluster of two only one node votes, and it leads regardless of the order.
             let is_fixed = brokers.len() == 2 && view.size() == 2;
             (!is_there && !is_fixed).then_some((partition.raft_group, brokers))
         });
@@ -132,7 +135,8 @@ impl<B: IoBackend> Connection<B> {
         let moved = self.reassign(&view, &differing).await;
         moved.and_then(|results| results.into_values().collect::<Result<()>>()).map_err(|error| {
             let message = format!(
-                "created the partitions of topic {topic}, but failed to move them to the assigned brokers: {}; then reassign them",
+                "created the partitions of topic {topic}, but failed to reassign them to the requested \
+                 brokers: {}; reassign them manually",
                 error.message
             );
             Error::new(error.code, message)
@@ -141,7 +145,8 @@ impl<B: IoBackend> Connection<B> {
         Ok(())
     }
 
-    /// Waits until the partitions have moved and their first replicas lead, unless a replica is offline.
+    /// Waits until the reassignments are complete and the preferred replicas lead, unless a replica is
+    /// offline.
     async fn await_arrival(&self, raft_groups: &[RaftGroupId]) {
         let backend = self.server.backend();
         let deadline = backend.now().plus(ARRIVAL_TIMEOUT);

@@ -1,6 +1,6 @@
-//! Produce: batches go to their partitions' shards in the order of the request, and the answer follows when all are
-//! as durable as the producer wants. The connection goes on reading meanwhile. Whoever came to the wrong node is told the right
-//! one.
+//! The Produce handler. Batches are sent to their partitions' shards in request order, and the response
+//! follows once all of them meet the requested acks. The connection keeps reading in the meantime. A client
+//! that produced to the wrong node receives the current leader.
 
 use crate::budget::Reservation;
 use crate::connection::Connection;
@@ -21,14 +21,14 @@ use std::rc::Rc;
 
 /// The version from which a producer may compress with zstd (KIP-110).
 const ZSTD_FROM: i16 = 7;
-/// The memory that a partition of a request takes beside its batch, until the response is written.
+/// The memory per partition of a request, apart from its batch, until the response is written.
 const ENTRY_BYTES: usize = 256;
-const NO_LOCAL_REPLICA: &str = "this node has no replica of the partition: refresh the metadata";
+const NO_LOCAL_REPLICA: &str = "this node has no replica of the partition; refresh metadata and retry";
 
-/// The answer as it fills: topics with their partitions.
+/// The response under construction: results by topic and partition.
 type ProduceResults = Vec<(TopicRef, Vec<ProducePartitionResult>)>;
 
-/// What goes to one shard, and the places of its answers: topic and partition in the request, and the group.
+/// The batches for one shard. For each, the topic and partition index of its result, and its Raft group.
 #[derive(Default)]
 struct ShardAppend {
     batches: Vec<(RaftGroupId, BytesMut)>,
@@ -36,11 +36,11 @@ struct ShardAppend {
 }
 
 impl<B: IoBackend> Connection<B> {
-    /// Hands in the batches of a request. When this returns their order is fixed. `received` counts a large request's memory
-    /// until then.
+    /// Submits the batches of a request. Their order is fixed when this returns. `received` accounts for a
+    /// large request's memory until then.
     ///
     /// # Errors
-    /// A request that cannot be read.
+    /// The request is malformed.
     pub(crate) async fn produce(
         self: &Rc<Self>,
         header: Header,
@@ -51,12 +51,12 @@ impl<B: IoBackend> Connection<B> {
         let request = ProduceRequest::read(header, body)?;
         let (acks, overhead) = (acks_of(request.acks), overhead(&request));
         let (mut response, appends) = self.sort(header.version, request, acks.as_ref().err()).await;
-        // Taken only now, so that a batch that is slow to validate holds up no other append.
+        // Reserved only now, so that a batch that is slow to validate does not block other appends.
         let share = self.server.budgets().appends.reserve(bytes + overhead).await;
         drop(received);
         let acks = acks.unwrap_or(Acks::Leader);
         match acks {
-            // Whoever waits for nothing saves nothing by a shorter way.
+            // A producer with acks=0 gains no latency from migrating to the owning core.
             Acks::None => self.unacked_produces.set(self.unacked_produces.get() + 1),
             _ => self.record_owners(appends.keys().copied(), bytes),
         }
@@ -112,7 +112,8 @@ impl<B: IoBackend> Connection<B> {
                     this.unacked_produces.set(this.unacked_produces.get() - 1);
                     this.drained.notify_all();
                     if failed {
-                        // Nobody reads an answer: that the connection ends is how Kafka tells of a failure.
+                        // With acks=0 there is no response, and Kafka signals a failure by closing the
+                        // connection.
                         this.close();
                     }
                 }
@@ -121,7 +122,8 @@ impl<B: IoBackend> Connection<B> {
         Ok(())
     }
 
-    /// Sorts batches by shard. What is refused already stands in the answer; `all` refuses everything.
+    /// Validates the batches and groups them by shard. Errors that are already known go into the results;
+    /// `all` rejects every batch.
     async fn sort(
         &self,
         version: i16,
@@ -135,7 +137,7 @@ impl<B: IoBackend> Connection<B> {
             let mut parts = Vec::with_capacity(requested.partitions.len());
             for ProducePartition { number, mut records } in requested.partitions {
                 let known = topic.as_ref().map_err(|code| *code).and_then(|topic| partition(topic, number));
-                let known = known.map_err(|code| refusal(code, "there is no such partition".to_owned()));
+                let known = known.map_err(|code| refusal(code, "the partition does not exist".to_owned()));
                 let here = known.and_then(|to| {
                     let shard =
                         self.shard_of(to).map_err(|code| refusal(code, NO_LOCAL_REPLICA.to_owned()))?;
@@ -163,8 +165,8 @@ impl<B: IoBackend> Connection<B> {
         (response, appends)
     }
 
-    /// What this protocol asks of a batch beside what the log does, which judges everything else. The base offset is the
-    /// client's own count, which some begin elsewhere than at 0; no checksum covers it.
+    /// Applies Kafka's own rules to a batch, then the log's validation. Resets the base offset, which some
+    /// clients do not start at 0 and which the checksum does not cover.
     async fn prepare(
         &self,
         version: i16,
@@ -174,7 +176,7 @@ impl<B: IoBackend> Connection<B> {
         let Ok(batch) = BatchView::parse(records) else { return Ok(()) };
         if batch.compression() == Compression::Zstd && version < ZSTD_FROM {
             let message =
-                format!("zstd needs Produce {ZSTD_FROM} or later: use a newer client or another codec");
+                format!("zstd requires Produce version {ZSTD_FROM} or later; use a newer client or another codec");
             return Err(refusal(codes::UNSUPPORTED_COMPRESSION_TYPE, message));
         }
         flumen_model::batch::assign(records, Offset(0), 0);
@@ -190,11 +192,11 @@ fn acks_of(acks: i16) -> std::result::Result<Acks, ProducePartitionResult> {
         0 => Ok(Acks::None),
         1 => Ok(Acks::Leader),
         -1 => Ok(Acks::Quorum),
-        other => Err(refusal(codes::INVALID_REQUIRED_ACKS, format!("acks are 0, 1 or -1, not {other}"))),
+        other => Err(refusal(codes::INVALID_REQUIRED_ACKS, format!("acks must be 0, 1 or -1, not {other}"))),
     }
 }
 
-/// The memory that a request takes beside its own bytes.
+/// The memory that a request needs in addition to its own bytes.
 fn overhead(request: &ProduceRequest) -> usize {
     request.topics.iter().map(|topic| topic.partitions.len().max(1) * ENTRY_BYTES).sum()
 }

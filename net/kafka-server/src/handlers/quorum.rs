@@ -15,9 +15,9 @@ use flumen_model::RaftGroupId;
 use flumen_model::cluster::{Holding, Survey};
 use std::time::Duration;
 
-/// Kafka's name of the metadata log. It has one partition.
+/// Kafka's name for the metadata log. It has one partition.
 const METADATA_TOPIC: &str = "__cluster_metadata";
-/// A node that takes longer is shown with an unknown log end.
+/// A node that takes longer to respond is shown with an unknown log end offset.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl<B: IoBackend> Connection<B> {

@@ -1,4 +1,5 @@
-//! Reassignments and elections: Kafka's words for the moves that the cluster makes by itself too.
+//! AlterPartitionReassignments, ListPartitionReassignments and ElectLeaders. They use the same mechanisms as
+//! the cluster's own balancer.
 
 use super::placement::StaticError;
 use crate::connection::Connection;
@@ -30,26 +31,26 @@ use std::collections::{BTreeMap, BTreeSet};
 /// `ElectionType`.
 pub(super) const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
-/// Admin clients look for the controller anew, and ask again.
+/// On this error, admin clients look up the controller again and retry.
 const NOT_CONTROLLER: i16 = 41;
 
-const UNKNOWN: StaticError = (codes::UNKNOWN_TOPIC_OR_PARTITION, "there is no such partition");
+const UNKNOWN: StaticError = (codes::UNKNOWN_TOPIC_OR_PARTITION, "the partition does not exist");
 const NOT_PREFERRED: StaticError =
-    (80, "the replica that shall lead is away, or lacks something: see `flumen cluster status`");
+    (80, "the preferred replica is offline or out of sync; see `flumen cluster status`");
 const NOT_UNCLEAN: StaticError =
-    (83, "most replicas are away: start them, or give them up with `flumen cluster recover`");
-const NOT_NEEDED: StaticError = (84, "the partition has the leader that is asked for");
-const NO_REASSIGNMENT: StaticError = (85, "the partition is not moving");
+    (83, "a majority of the replicas is offline; restart them, or discard them with `flumen cluster recover`");
+const NOT_NEEDED: StaticError = (84, "the partition already has the requested leader");
+const NO_REASSIGNMENT: StaticError = (85, "no reassignment is in progress for the partition");
 const NO_BROKERS: StaticError =
     (codes::INVALID_REPLICA_ASSIGNMENT, "name one to three brokers of the cluster");
 const ALONE: StaticError =
-    (codes::INVALID_REPLICA_ASSIGNMENT, "this node is alone: start it with --peer, and others with --join");
+    (codes::INVALID_REPLICA_ASSIGNMENT, "this node is standalone; restart it with --peer, and add nodes with --join");
 const OTHER_FACTOR: StaticError = (
     codes::INVALID_REPLICATION_FACTOR,
     "this would change the replication factor, which the request forbids",
 );
 
-/// The replication factor that is stored with three copies and listed with two.
+/// The replication factor that is stored with three replicas and listed with two.
 const TWO: ReplicationFactor = ReplicationFactor::Fixed(2);
 
 type Checked<T> = std::result::Result<T, StaticError>;
@@ -58,13 +59,13 @@ fn find<'a>(view: &'a MetadataView, topic: &TopicName, number: i32) -> Checked<&
     view.topic(topic.as_str()).and_then(|topic| partition(topic, number).ok()).ok_or(UNKNOWN)
 }
 
-/// The number of replicas that Kafka's clients see of a partition that is not moving.
+/// The number of replicas that Kafka clients see for a partition that is not being reassigned.
 pub(super) fn listed_count(topic: &Topic, partition: &Partition) -> usize {
     partition.target_replicas().len().min(if topic.replication == TWO { 2 } else { REPLICAS_MAX })
 }
 
-/// The nodes for a partition that a client assigns to some brokers. Two get a third where there is one, since two voters stop when
-/// either fails. If it can, the third is a node that already has a copy.
+/// The target nodes for a client's broker list. A list of two gets a third node if there is one, because two
+/// voters lose their quorum when either fails. A node that already has a replica is preferred.
 fn targets(view: &MetadataView, raft_group: RaftGroupId, brokers: &[BrokerId]) -> Vec<Target> {
     let mut nodes: Vec<NodeId> = brokers.iter().map(|broker| NodeId(broker.0 as u32)).collect();
     if let ([_, _], Some((_, partition))) = (brokers, view.partition(raft_group)) {
@@ -85,8 +86,9 @@ fn targets(view: &MetadataView, raft_group: RaftGroupId, brokers: &[BrokerId]) -
     nodes.into_iter().map(|node| (node, None)).collect()
 }
 
-/// The topics whose replication factor changes between 2 and 3 when partitions get so many brokers. The factor belongs to the topic,
-/// and setting it makes every partition replicated, so it waits until no partition has a single replica.
+/// The topics whose replication factor changes between 2 and 3, given each reassigned partition's broker
+/// count. The factor belongs to the topic and setting it replicates every partition, so the change is
+/// deferred until no partition has a single replica.
 fn factor_changes(view: &MetadataView, counts: &BTreeMap<RaftGroupId, usize>) -> Vec<TopologyChange> {
     let replicated = counts.iter().filter(|(_, count)| **count > 1 && view.size() >= REPLICAS_MAX);
     let by_topic: BTreeMap<_, _> = replicated
@@ -113,7 +115,7 @@ impl<B: IoBackend> Connection<B> {
         let mut response = AlterPartitionReassignmentsResponse::default()
             .with_allow_replication_factor_change(may_resize)
             .with_error_message(None);
-        // Of two entries for one partition the later counts.
+        // If a partition is listed twice, the last entry wins.
         let (mut planned, mut response_indexes) = (BTreeMap::new(), Vec::new());
         for topic in &request.topics {
             let mut responses = Vec::with_capacity(topic.partitions.len());
@@ -165,7 +167,8 @@ impl<B: IoBackend> Connection<B> {
         response
     }
 
-    /// Starts moving partitions to these brokers; an empty list cancels a move. This core knows of it when this returns.
+    /// Starts reassigning partitions to the given brokers; an empty list cancels a reassignment. Returns once
+    /// this core has applied the change.
     pub(super) async fn reassign(
         &self,
         view: &MetadataView,
@@ -182,12 +185,12 @@ impl<B: IoBackend> Connection<B> {
         for change in factor_changes(view, &counts) {
             self.router().call_controller(ChangeMetadata(Box::new(change.into()))).await?;
         }
-        // A client that lists reassignments next must not take them for done.
+        // Otherwise a client that lists reassignments next would see none and consider them complete.
         self.router().catch_up(self.shard()).await;
         Ok(planned.keys().copied().zip(results).collect())
     }
 
-    /// What the controller is asked for a partition, if anything.
+    /// Validates one partition's reassignment. Returns what to send to the controller, if anything.
     fn plan_reassignment<'a>(
         &self,
         view: &MetadataView,
@@ -278,7 +281,7 @@ impl<B: IoBackend> Connection<B> {
                     .with_partition_id(number)
                     .with_error_code(refusal.map_or(codes::NONE, |(code, _)| code))
                     .with_error_message(refusal.map(|(_, why)| StrBytes::from_static_str(why)));
-                // Whoever asks for all hears of those that needed it.
+                // A request for all partitions reports only those that needed an election.
                 if !is_for_all || refusal != Some(NOT_NEEDED) {
                     self.push(&mut results, result).await;
                 }
@@ -290,7 +293,7 @@ impl<B: IoBackend> Connection<B> {
         topics.finish(|topics| ElectLeadersResponse::default().with_replica_election_results(topics))
     }
 
-    /// Gives the partitions that have got no new leader, and why.
+    /// Runs leader elections. Returns the partitions whose leader did not change, with the reason.
     pub(super) async fn elect(
         &self,
         partitions: impl Iterator<Item = &Partition>,
@@ -312,7 +315,7 @@ impl<B: IoBackend> Connection<B> {
                 (PREFERRED | UNCLEAN, Some(_)) => NOT_NEEDED,
                 (PREFERRED, None) => NOT_PREFERRED,
                 (UNCLEAN, None) => NOT_UNCLEAN,
-                _ => (codes::INVALID_REQUEST, "an election is preferred (0) or unclean (1)"),
+                _ => (codes::INVALID_REQUEST, "the election type must be preferred (0) or unclean (1)"),
             };
             refused.insert(*raft_group, refusal);
         }

@@ -1,4 +1,4 @@
-//! What partitions hold: records deleted up to an offset, bytes on disk, producers that are remembered.
+//! DeleteRecords, DescribeLogDirs and DescribeProducers.
 
 use super::bounded::{Repeats, SLICE};
 use crate::connection::Connection;
@@ -23,7 +23,7 @@ use flumen_model::{Code, Offset, RaftGroupId, Result};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// Deletes everything that can be read.
+/// The special offset that deletes all records below the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
 impl<B: IoBackend> Connection<B> {
@@ -59,7 +59,7 @@ impl<B: IoBackend> Connection<B> {
             if part.error_code != codes::NONE {
                 continue;
             }
-            match trimmed.next().expect("every known partition was asked for") {
+            match trimmed.next().expect("every known partition was queried") {
                 Ok(log_start) => part.low_watermark = signed(log_start.0),
                 Err(error) => part.error_code = kafka_code(Api::DeleteRecords, &error),
             }
@@ -90,7 +90,7 @@ impl<B: IoBackend> Connection<B> {
             let name = name_of(topic);
             let mut partitions = Vec::new();
             for part in topic.partitions.iter().filter(|part| is_wanted(part.raft_group)) {
-                // Each broker speaks of its own disk.
+                // Each broker reports only its own replicas.
                 let Ok(shard) = self.shard_of(part) else { continue };
                 requested.push((shard, part.raft_group));
                 let number = part.number.0 as i32;
@@ -158,14 +158,14 @@ impl<B: IoBackend> Connection<B> {
     }
 }
 
-/// A producer as Kafka shows it.
+/// Converts a producer's state to Kafka's format.
 fn shown(known: &flumen_engine::producers::ProducerState) -> ProducerState {
     ProducerState::default()
         .with_producer_id(ProducerId(known.producer.0))
         .with_producer_epoch(i32::from(known.epoch))
         .with_last_sequence(known.newest.last_sequence())
         .with_last_timestamp(known.newest.timestamp.0)
-        // No transaction, so no coordinator and no first offset of one.
+        // There are no transactions, so there is no coordinator epoch or transaction start offset.
         .with_coordinator_epoch(-1)
         .with_current_txn_start_offset(-1)
 }

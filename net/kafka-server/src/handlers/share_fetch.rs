@@ -1,5 +1,5 @@
-//! ShareFetch and ShareAcknowledge: what a member says of its records is durable first, then it gets more. The partitions decide
-//! all of it, as for workers of the native protocol.
+//! ShareFetch and ShareAcknowledge. A member's acknowledgements are made durable before it acquires more
+//! records. The partitions hold all delivery state, as they do for native queue workers.
 
 mod added;
 
@@ -25,15 +25,16 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A session asks so often for its group's settings; without an answer so soon it goes on with the old ones.
+/// How often a session refreshes its group's settings, and how long it waits before continuing with the old
+/// ones.
 const SETTINGS_REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 const SETTINGS_REFRESH_TIMEOUT: Duration = Duration::from_millis(50);
 
 impl<B: IoBackend> Connection<B> {
-    /// Answers either request.
+    /// Handles a ShareFetch or ShareAcknowledge request.
     ///
     /// # Errors
-    /// One that cannot be read.
+    /// The request is malformed.
     pub(super) async fn share(self: &Rc<Self>, header: Header, body: &[u8]) -> Result<Vec<Bytes>> {
         let request = ShareRequest::read(header, body)?;
         let reply = self.in_session(request, header.api == Api::ShareFetch).await;
@@ -81,10 +82,10 @@ impl<B: IoBackend> Connection<B> {
         Ok(reply)
     }
 
-    /// Others get at once what the member still has.
+    /// Releases the member's acquired records, so that other members get them at once.
     pub(crate) async fn end_share_session(&self, session: ShareSession) {
         for (shard, raft_group) in session.acquired_from {
-            // If it does not get through, their time is over soon.
+            // If this request fails, the acquisition locks expire soon anyway.
             let _ = self
                 .router()
                 .call(shard, LeaveQueue { raft_group, connection: session.holder.connection })
@@ -98,7 +99,7 @@ impl<B: IoBackend> Connection<B> {
         Ok((self.shard_of(partition)?, partition.raft_group))
     }
 
-    /// All partitions at once: they share a write.
+    /// Acknowledges all partitions concurrently, so that they share a journal write.
     async fn acknowledge(&self, request: &ShareRequest, session: &ShareSession) -> ShareReply {
         let (mut reply, mut requested) = (ShareReply::default(), Vec::new());
         for (named, acknowledgements) in &request.partitions {
@@ -141,7 +142,7 @@ impl<B: IoBackend> Connection<B> {
                 }
                 (Err(code), _) => reply.part(*named).fetched = KafkaError(code, None),
                 (_, Err(error)) => reply.part(*named).fetched = refusal(Api::ShareFetch, error),
-                // This core has heard of the topic just now.
+                // This core learned of the topic only after the group was refreshed.
                 _ => {}
             }
         }
@@ -178,13 +179,14 @@ impl<B: IoBackend> Connection<B> {
                 acquired.iter().map(|acquired| (acquired.first..acquired.end, acquired.deliveries)).collect();
             part.records = records;
         }
-        // Clients ask again at once, whatever they were told.
+        // Back off here, because clients retry immediately after any error.
         if self.last_fetch_failed.replace(is_refused) && is_refused {
             self.server.backend().sleep(wait_of(request).min(REFUSED_WAIT)).await;
         }
     }
 
-    /// Tells the coordinator of topics that are new to the session, and learns the group's settings. Whether there were any.
+    /// Registers the session's new topics with the coordinator, and refreshes the group's settings. Returns
+    /// whether there were new topics.
     async fn refresh_group(&self, name: &str, session: &mut ShareSession) -> Result<bool> {
         let (backend, view) = (self.server.backend(), self.view());
         let mut topics: Vec<TopicId> = session.partitions.iter().map(|(topic, _)| *topic).collect();
@@ -222,7 +224,7 @@ fn wait_of(request: &ShareRequest) -> Duration {
     Duration::from_millis(request.wait_ms.clamp(0, WAIT_MS_MAX) as u64)
 }
 
-/// Shards and their partitions, so that each is the very first in some turn.
+/// Rotates shards and partitions so that each partition comes first in some fetch.
 fn rotated(by_shard: BTreeMap<ShardId, Vec<RaftGroupId>>, turn: usize) -> Vec<(ShardId, Vec<RaftGroupId>)> {
     let mut shards = Vec::from_iter(by_shard);
     let count = shards.len().max(1);

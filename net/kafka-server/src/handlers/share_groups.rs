@@ -1,5 +1,5 @@
-//! Share groups at their coordinator: a member's heartbeat, and what admins ask. How far a group has come its partitions know,
-//! wherever they are led.
+//! ShareGroupHeartbeat and the admin APIs for share groups. The coordinator manages membership; each
+//! partition's leader holds the group's start offset.
 
 use super::consumers::numbers;
 use super::groups::{GROUP_OPERATIONS, owned};
@@ -71,7 +71,7 @@ impl<B: IoBackend> Connection<B> {
         )
     }
 
-    /// What is durable of a share group; nothing of one that is not there yet.
+    /// The durable state of a share group, or the default if it does not exist yet.
     pub(super) async fn stored_share_group(&self, group: &str) -> Result<ShareGroup> {
         or_default(self.share_group(group).await.map(|group| group.stored))
     }
@@ -258,7 +258,8 @@ fn or_default(group: Result<ShareGroup>) -> Result<ShareGroup> {
     }
 }
 
-/// What passes is said of the whole group: only then admin clients ask again.
+/// Reports a retriable partition error for the whole group, because admin clients retry only group-level
+/// errors.
 fn fail_if_retriable<T>(
     responses: BTreeMap<RaftGroupId, Result<T>>,
 ) -> Result<BTreeMap<RaftGroupId, Result<T>>> {
@@ -271,10 +272,10 @@ fn raft_group_of(view: &MetadataView, topic: &str, number: i32) -> Result<RaftGr
     let found = view.topic(topic).and_then(|topic| partition(topic, number).ok());
     found
         .map(|partition| partition.raft_group)
-        .ok_or_else(|| Error::new(Code::UnknownTopic, "there is no such topic or partition"))
+        .ok_or_else(|| Error::new(Code::UnknownTopic, "the topic or partition does not exist"))
 }
 
-/// Zeros of a topic that there is not.
+/// The topic's id, or zeros if it does not exist.
 fn id_of(view: &MetadataView, topic: &str) -> TopicId {
     view.topic(topic).map_or(TopicId(Default::default()), |topic| topic.id)
 }

@@ -1,5 +1,5 @@
-//! Topics created, deleted and grown. The controller makes each change, wherever it is, and it is answered when this core knows
-//! of it.
+//! CreateTopics, DeleteTopics and CreatePartitions. The controller makes each change, on whichever node it
+//! runs. The response is sent once this core has applied the change.
 
 use crate::connection::Connection;
 use crate::handlers::{outcome, text};
@@ -24,12 +24,12 @@ use std::collections::BTreeSet;
 use super::configs::source_of;
 use super::placement::{StaticError, check_new_assignments, size_of};
 
-/// Kafka's code and sentence in an answer.
+/// Kafka's error code and message.
 type ErrorAndMessage = (i16, Option<StrBytes>);
 
-const REPEATED: StaticError = (codes::INVALID_REQUEST, "name each topic once in a request");
+const REPEATED: StaticError = (codes::INVALID_REQUEST, "the request names the topic more than once");
 const OTHER_NAME: StaticError =
-    (codes::INVALID_REQUEST, "the topic with this id has another name: give only one of them");
+    (codes::INVALID_REQUEST, "the topic with this id has a different name; give either the id or the name");
 
 impl<B: IoBackend> Connection<B> {
     pub(super) async fn create_topics(
@@ -41,7 +41,7 @@ impl<B: IoBackend> Connection<B> {
         let repeated = self.repeated(request.topics.iter().map(|topic| &topic.name)).await;
         for topic in request.topics.into_iter().filter(|topic| !repeated.contains(&topic.name)) {
             results.push(&self.create_topic_result(topic, request.validate_only, header.version).await);
-            // Validating alone places thousands of partitions without ever waiting.
+            // A validate-only request places thousands of partitions without ever yielding.
             self.server.backend().yield_now().await;
         }
         let (code, message) = refused(REPEATED);
@@ -52,7 +52,7 @@ impl<B: IoBackend> Connection<B> {
         results.finish(|results| CreateTopicsResponse::default().with_topics(results))
     }
 
-    /// The names that come more than once. Nothing is done for any of them, as in Kafka.
+    /// The names that occur more than once. As in Kafka, all their entries fail.
     async fn repeated(&self, names: impl Iterator<Item = &TopicName>) -> BTreeSet<TopicName> {
         let (mut seen, mut repeated) = (BTreeSet::new(), BTreeSet::new());
         for (done, name) in names.enumerate() {
@@ -92,8 +92,8 @@ impl<B: IoBackend> Connection<B> {
         result.with_topic_id(topic.id.0).with_configs(Some(configs.collect()))
     }
 
-    /// Creates a topic and returns how many partitions it has and how many replicas these have, or Kafka's code and why not.
-    /// Whoever asks for one that is there is told so before anything else is looked at.
+    /// Creates a topic and returns its partition count and replication factor. An existing topic is reported
+    /// before any other error.
     async fn create_topic(
         &self,
         requested: &CreatableTopic,
@@ -102,7 +102,7 @@ impl<B: IoBackend> Connection<B> {
         let to_kafka = |error: Error| outcome(Api::CreateTopics, &Err::<(), _>(error));
         let name = requested.name.as_str().to_owned();
         if self.topic(&TopicRef::Name(name.clone())).is_ok() {
-            // It may have been deleted on another node a moment ago.
+            // Check with the controller: the topic may just have been deleted through another node.
             let settings = Vec::new();
             let again = CreateTopic {
                 name: name.clone(),
@@ -124,7 +124,8 @@ impl<B: IoBackend> Connection<B> {
         for pair in &requested.configs {
             let value = pair.value.as_ref().map_or("", |value| value.as_str());
             if pair.value.is_some() && value.is_empty() {
-                // In Kafka that is a value, and of `cleanup.policy` one that keeps records for ever; none is the default.
+                // In Kafka the empty string is a value, and only null selects the default. An empty
+                // `cleanup.policy` keeps records forever.
                 TopicSettings::default().set(pair.name.as_str(), value).map_err(to_kafka)?;
             }
             settings.push((pair.name.as_str().to_owned(), value.to_owned()));
@@ -159,7 +160,8 @@ impl<B: IoBackend> Connection<B> {
         results.finish(|results| DeleteTopicsResponse::default().with_responses(results))
     }
 
-    /// The controller is asked even if this node does not know the topic: it may just have been created elsewhere.
+    /// Asks the controller even if this node does not know the topic, which may just have been created
+    /// through another node.
     async fn delete_by_name(&self, name: TopicName) -> DeletableTopicResult {
         let id = self.view().topic(name.as_str()).map_or(TopicId(uuid::Uuid::nil()), |topic| topic.id);
         let deleted = self.router().call_controller(DeleteTopic(name.as_str().to_owned())).await;
@@ -169,7 +171,7 @@ impl<B: IoBackend> Connection<B> {
         deletion(Some(name), id, outcome(Api::DeleteTopics, &deleted))
     }
 
-    /// The controller gets the id: by now the name may belong to a newer topic.
+    /// Sends the id to the controller, because the name may by now belong to a newer topic.
     async fn delete_by_id(&self, id: TopicId, given_name: Option<TopicName>) -> DeletableTopicResult {
         let name = self.view().topic_by_id(id).map(|topic| super::name_of(topic));
         // Clients that delete by id may send an empty name with it.
@@ -215,10 +217,10 @@ impl<B: IoBackend> Connection<B> {
     ) -> CreatePartitionsTopicResult {
         let result = CreatePartitionsTopicResult::default().with_name(requested.name.clone());
         if requested.assignments.as_ref().is_some_and(|assignments| !assignments.is_empty()) {
-            // The assignments are checked against the topic as it is now.
+            // Validate the assignments against the topic's current metadata.
             self.router().catch_up(self.shard()).await;
         }
-        // The controller refuses a topic that it does not know.
+        // The controller rejects an unknown topic.
         let known = self.topic(&TopicRef::Name(requested.name.as_str().to_owned()));
         let refusal =
             known.ok().and_then(|topic| check_new_assignments(&requested, &topic, &self.setup, &self.view()));

@@ -1,5 +1,5 @@
-//! A broker's settings under Kafka's names, as far as its tools read them: what the node's configuration says, and what is
-//! always so here. All are read-only, since they change with the configuration.
+//! The broker settings that Kafka's tools read, under Kafka's names. Values come from the node's
+//! configuration or are constants. All are read-only, since only the configuration can change them.
 
 use super::ConfigEntry;
 use crate::setup::Setup;
@@ -8,13 +8,13 @@ use flumen_model::node::limits::{KAFKA_FRAME_BYTES_MAX, Limits};
 use flumen_model::node::topic::{SettingType, Source, TopicSettings};
 use flumen_model::{Code, Error, Result};
 
-/// The newest release of Kafka whose stable APIs for clients are all spoken here, but for what `PROTOCOL.md` leaves out.
-/// Tools take it for the cluster's version.
+/// The newest Kafka release whose stable client APIs are all supported, apart from the exceptions in
+/// `PROTOCOL.md`. Tools report it as the cluster's version.
 const KAFKA_RELEASE: &str = "4.1";
 const HOUR_MS: u64 = 3_600_000;
 const MINUTE_MS: u64 = 60_000;
 
-/// Kafka's name of a node's default for a topic's setting (`ServerTopicConfigSynonyms`); some have none.
+/// Kafka's name for the broker default of a topic setting (`ServerTopicConfigSynonyms`), if it has one.
 pub(super) fn name_of(topic_setting: &str) -> Option<String> {
     Some(match topic_setting {
         "durability" => return None,
@@ -36,8 +36,8 @@ pub(super) fn name_of(topic_setting: &str) -> Option<String> {
     })
 }
 
-/// The settings of a broker that this node is, in a cluster of so many. Without a name they are those that hold for all brokers and were changed while
-/// they ran, of which there are none.
+/// The settings of one of this node's brokers, in a cluster of `nodes` nodes. An empty name selects the
+/// dynamic cluster-wide defaults, of which there are none.
 pub(super) fn settings(
     broker: &str,
     setup: &Setup,
@@ -54,7 +54,8 @@ pub(super) fn settings(
         Error::new(
             Code::InvalidRequest,
             format!(
-                "this is broker {}, not {broker:?}: each says only its own settings, and DescribeCluster lists them all",
+                "this is broker {}, not {broker:?}; each broker describes only its own settings, and \
+                 DescribeCluster lists the brokers",
                 setup.own().id
             ),
         )
@@ -68,7 +69,7 @@ pub(super) fn settings(
     Ok(topic_defaults.chain(broker_settings(id, setup, replicas, defaults, limits)).collect())
 }
 
-/// What is no default of a topic's.
+/// The broker settings that are not topic defaults.
 fn broker_settings(
     id: i32,
     setup: &Setup,
@@ -97,14 +98,14 @@ fn identity_settings(id: i32, setup: &Setup, replicas: usize) -> Vec<ConfigEntry
             String,
             KAFKA_RELEASE,
             KAFKA_RELEASE,
-            "The release of Kafka whose protocol is spoken.",
+            "The Kafka release whose protocol is supported.",
         ),
         entry(
             "replica.selector.class",
             String,
             "",
             "",
-            "None: consumers read from leaders, whatever their client.rack says.",
+            "Not set: consumers fetch from leaders regardless of client.rack.",
         ),
         entry("log.dirs", String, &setup.data, "", "The data directory."),
         entry(
@@ -112,7 +113,7 @@ fn identity_settings(id: i32, setup: &Setup, replicas: usize) -> Vec<ConfigEntry
             Boolean,
             config.auto_create_topics,
             true,
-            "Whether a topic comes into being by being asked for.",
+            "Whether a Metadata request for an unknown topic creates it.",
         ),
         entry("delete.topic.enable", Boolean, true, true, "Topics can be deleted."),
         entry(
@@ -120,19 +121,19 @@ fn identity_settings(id: i32, setup: &Setup, replicas: usize) -> Vec<ConfigEntry
             Int,
             config.default_partitions,
             1,
-            "Partitions of a topic whose creator does not say how many.",
+            "The default number of partitions of a new topic.",
         ),
         entry(
             "default.replication.factor",
             Int,
             replicas,
             replicas,
-            "Replicas of a topic whose creator does not say how many.",
+            "The default replication factor of a new topic.",
         ),
     ]
 }
 
-/// Kafka has these a second time, in hours.
+/// Settings that Kafka also exposes in hours.
 fn hour_settings(defaults: &TopicSettings) -> Vec<ConfigEntry> {
     use SettingType::Int;
     let unset = TopicSettings::default();
@@ -144,7 +145,7 @@ fn hour_settings(defaults: &TopicSettings) -> Vec<ConfigEntry> {
             Int,
             retention(defaults),
             retention(&unset),
-            "log.retention.ms in whole hours; -1 keeps records for ever.",
+            "log.retention.ms in whole hours; -1 keeps records forever.",
         ),
         entry("log.roll.hours", Int, roll(defaults), roll(&unset), "log.roll.ms in whole hours."),
     ]
@@ -159,35 +160,35 @@ fn group_settings(limits: &Limits, built_in: &Limits) -> Vec<ConfigEntry> {
             Int,
             kept(limits),
             kept(built_in),
-            "For how long a group's offsets are kept after its last member went.",
+            "How long committed offsets are kept after a group's last member has left.",
         ),
         entry(
             "group.min.session.timeout.ms",
             Int,
             limits.group_session_ms_min,
             built_in.group_session_ms_min,
-            "The shortest session that a member may ask for.",
+            "The minimum session timeout that a member may request.",
         ),
         entry(
             "group.max.session.timeout.ms",
             Int,
             limits.group_session_ms_max,
             built_in.group_session_ms_max,
-            "The longest session that a member may ask for.",
+            "The maximum session timeout that a member may request.",
         ),
         entry(
             "group.initial.rebalance.delay.ms",
             Int,
             limits.group_initial_rebalance_delay_ms,
             built_in.group_initial_rebalance_delay_ms,
-            "How long an empty group waits for more members.",
+            "How long the first rebalance of an empty group waits for more members.",
         ),
         entry(
             "group.max.size",
             Int,
             limits.group_members_max,
             built_in.group_members_max,
-            "Members of one group.",
+            "The maximum number of members in one group.",
         ),
     ]
 }
@@ -200,26 +201,27 @@ fn connection_settings(limits: &Limits, built_in: &Limits) -> Vec<ConfigEntry> {
             Long,
             limits.idle_ms_max,
             built_in.idle_ms_max,
-            "A connection that is silent for so long is closed.",
+            "Connections that are idle for this long are closed.",
         ),
         entry(
             "max.connections",
             Int,
             limits.connections_max,
             built_in.connections_max,
-            "Connections of the whole node.",
+            "The maximum number of connections to the node.",
         ),
         entry(
             "socket.request.max.bytes",
             Int,
             KAFKA_FRAME_BYTES_MAX,
             KAFKA_FRAME_BYTES_MAX,
-            "The largest request.",
+            "The maximum size of a request.",
         ),
     ]
 }
 
-/// A time in whole units, never less than one: Kafka's numbers have 32 bits, and 0 would mean something else.
+/// Rounds a duration up to whole units, at least 1, because 0 has a special meaning. Saturates at Kafka's 32
+/// bits.
 fn whole_units(ms: u64, unit_ms: u64) -> i32 {
     i32::try_from(ms.div_ceil(unit_ms)).unwrap_or(i32::MAX).max(1)
 }

@@ -27,7 +27,7 @@ fn config_entry(
 }
 
 impl<B: IoBackend> Connection<B> {
-    /// All settings, as they are for a group.
+    /// The effective settings of a group.
     pub(super) async fn group_settings(&self, name: &str) -> Result<Vec<ConfigEntry>> {
         let (consumer, share) =
             (self.consumer_settings_of(name).await?, self.stored_share_group(name).await?);
@@ -46,13 +46,13 @@ impl<B: IoBackend> Connection<B> {
         Ok(of_consumers.chain(of_share_group).collect())
     }
 
-    /// The stored `consumer.*` settings of one group or of all.
+    /// The stored `consumer.*` settings of one group or of all groups.
     pub(super) async fn consumer_settings(
         &self,
         group: Option<&str>,
     ) -> Result<Vec<(String, ConsumerSettings)>> {
         match self.router().call_coordinator(ListGroupSettings { group: group.map(str::to_owned) }).await {
-            // A coordinator of an older release has none.
+            // A coordinator of an older release stores none.
             Err(error) if error.code == Code::Unsupported => Ok(Vec::new()),
             listed => listed,
         }

@@ -12,7 +12,7 @@ use flumen_kafka::{Api, codes};
 use flumen_model::Result;
 use std::collections::BTreeSet;
 
-/// Kafka's other resource types. There are no resources of them here.
+/// Kafka's other resource types. Flumen has no such resources.
 const BROKER_LOGGER: i8 = 8;
 const CLIENT_METRICS: i8 = 16;
 

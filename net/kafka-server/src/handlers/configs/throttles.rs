@@ -1,5 +1,5 @@
-//! The only settings of a broker that change while it runs: the throttles that Kafka's tools set around a reassignment. They hold
-//! for all partitions that move, whatever the topics' lists of throttled replicas say.
+//! Replication throttles, the only dynamic broker settings. Kafka's tools set them around a reassignment.
+//! They apply to all partitions being reassigned, regardless of the topics' lists of throttled replicas.
 
 use super::{ConfigChange, ConfigEntry};
 use crate::connection::Connection;
@@ -13,17 +13,18 @@ const RATES: [(&str, ThrottleSide); 2] = [
     ("leader.replication.throttled.rate", ThrottleSide::Leader),
     ("follower.replication.throttled.rate", ThrottleSide::Follower),
 ];
-/// The tools take it back with the others. A node has one directory.
+/// The tools delete this setting together with the others. It has no effect, since a node has one log
+/// directory.
 const BETWEEN_DIRECTORIES: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
-/// Those that are set.
+/// The throttles that are set on a node.
 pub(super) fn settings(node: &Node) -> impl Iterator<Item = ConfigEntry> {
     let rates = RATES.map(|(name, side)| (name, node.throttles[side as usize]));
     rates.into_iter().filter(|(_, rate)| *rate > 0).map(|(name, rate)| ConfigEntry {
         name: name.to_owned(),
         setting_type: SettingType::Long,
         values: vec![(name.to_owned(), Source::Topic, rate.to_string())],
-        about: "Bytes a second that partitions may take which move.",
+        about: "The rate limit for partition reassignments, in bytes per second.",
         read_only: false,
     })
 }
@@ -33,7 +34,7 @@ impl<B: IoBackend> Connection<B> {
         let read_only = || {
             Error::new(
                 Code::InvalidRequest,
-                "a broker's settings are read-only: change the node's configuration, and start it again",
+                "broker settings are read-only; change the node's configuration and restart it",
             )
         };
         self.router().catch_up(self.shard()).await;
@@ -42,7 +43,7 @@ impl<B: IoBackend> Connection<B> {
         let mut rates = if requested.replace { [0; 2] } else { node.throttles };
         for (key, change) in &requested.changes {
             let wrong = || {
-                Error::new(Code::InvalidSetting, format!("{key} is a number of bytes a second, from 1 on"))
+                Error::new(Code::InvalidSetting, format!("{key} must be a positive number of bytes per second"))
             };
             match (RATES.iter().find(|(name, _)| name == key), change) {
                 (Some((_, side)), Change::Unset) => rates[*side as usize] = 0,

@@ -1,5 +1,5 @@
-//! Partitions that were added to a topic after a share group began to read it. The group starts at their first record: members
-//! learn of a new partition later than producers do.
+//! Partitions that were added to a topic after a share group began to read it. The group starts at their
+//! first record, because members learn of a new partition later than producers do.
 
 use crate::connection::Connection;
 use crate::share_session::ShareSession;
@@ -11,7 +11,8 @@ use flumen_model::{RaftGroupId, Result, ShardId};
 use std::time::Duration;
 
 impl<B: IoBackend> Connection<B> {
-    /// Opens the share group at the log start of an added partition, unless it is open there. Does nothing for other partitions.
+    /// Opens the share group at the log start offset of an added partition, unless it is already open there.
+    /// Does nothing for other partitions.
     pub(super) async fn open_if_added(
         &self,
         name: &str,
