@@ -1,5 +1,6 @@
-//! The one table of Kafka's APIs that are spoken here: key, versions, and why where Kafka speaks more. Dispatch,
-//! `ApiVersions` and the documentation use it; an API that is not in it does not exist.
+//! The table of supported Kafka APIs: key, versions, and the reason wherever Kafka supports newer versions.
+//! Dispatch, `ApiVersions` and the documentation all derive from it; an API that is not listed is
+//! unsupported.
 
 use crate::shape::Field;
 use crate::shapes;
@@ -10,34 +11,35 @@ use std::ops::RangeInclusive;
 pub struct ApiRow {
     /// The API.
     pub api: Api,
-    /// Its number in a request's header.
+    /// The API key in a request header.
     pub key: i16,
-    /// Kafka's name of it.
+    /// Kafka's name for the API.
     pub name: &'static str,
-    /// The versions that are answered.
+    /// The supported versions.
     pub versions: RangeInclusive<i16>,
-    /// The newest version of Kafka 4.4.
+    /// The newest version in Kafka 4.4.
     pub kafka_last: i16,
-    /// Why not all of Kafka's versions are answered; empty when they are.
+    /// Why some of Kafka's versions are unsupported; empty if all are supported.
     pub cap_reason: &'static str,
     /// The first version with compact lengths and tagged fields (KIP-482).
     pub(crate) flexible_from: i16,
-    /// The largest request, known before it is read. Decoded, one takes a few times its bytes.
+    /// The maximum request size, checked before the request is read. Decoding takes a few times as much
+    /// memory.
     pub request_bytes_max: usize,
     pub(crate) shape: &'static [Field],
 }
 
-/// A version that never comes.
+/// The `flexible_from` of an API without flexible versions.
 const NEVER: i16 = i16::MAX;
 
 macro_rules! apis {
     ($($(#[$doc:meta])* $name:ident = $key:literal, $first:literal to $last:literal of $kafka:literal,
        flexible $flexible:expr, $bytes:expr, $shape:ident, $cap_reason:literal;)*) => {
-        /// An API that is spoken here.
+        /// A supported API.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Api { $($(#[$doc])* $name,)* }
 
-        /// All of them, by number.
+        /// All supported APIs, ordered by key.
         pub static APIS: &[ApiRow] = &[$(ApiRow {
             api: Api::$name,
             key: $key,
@@ -58,115 +60,115 @@ const WITHOUT_RECORDS: usize = KAFKA_CONTROL_REQUEST_BYTES_MAX;
 apis! {
     /// Appends record batches.
     Produce = 0, 3 to 13 of 13, flexible 9, WITH_RECORDS, BY_HAND, "";
-    /// Reads record batches, waiting for them a while.
+    /// Reads record batches, with long polling.
     Fetch = 1, 4 to 18 of 18, flexible 12, WITHOUT_RECORDS, BY_HAND, "";
-    /// Offsets of times and of the ends of a log.
+    /// Looks up offsets by timestamp, and the start and end of a log.
     ListOffsets = 2, 1 to 10 of 11, flexible 6, WITHOUT_RECORDS, LIST_OFFSETS,
         "11 asks for offsets that wait for tiered storage, which does not exist here";
-    /// Brokers, topics and partitions.
+    /// Lists brokers, topics and partitions.
     Metadata = 3, 0 to 13 of 13, flexible 9, WITHOUT_RECORDS, METADATA, "";
-    /// Commits positions of a group.
+    /// Commits a group's offsets.
     OffsetCommit = 8, 2 to 9 of 10, flexible 8, WITHOUT_RECORDS, OFFSET_COMMIT,
         "10 names topics by id; clients go on with 9";
-    /// Positions that a group has committed.
+    /// Returns a group's committed offsets.
     OffsetFetch = 9, 1 to 9 of 10, flexible 6, WITHOUT_RECORDS, OFFSET_FETCH,
         "10 names topics by id; clients go on with 9";
-    /// Which broker coordinates a group.
+    /// Returns the broker that coordinates a group.
     FindCoordinator = 10, 0 to 6 of 6, flexible 3, WITHOUT_RECORDS, FIND_COORDINATOR, "";
     /// Joins a group.
     JoinGroup = 11, 0 to 9 of 9, flexible 6, WITHOUT_RECORDS, JOIN_GROUP, "";
-    /// Tells that a member lives.
+    /// Keeps a member's session alive.
     Heartbeat = 12, 0 to 4 of 4, flexible 4, WITHOUT_RECORDS, HEARTBEAT, "";
-    /// Takes members out of a group.
+    /// Removes members from a group.
     LeaveGroup = 13, 0 to 5 of 5, flexible 4, WITHOUT_RECORDS, LEAVE_GROUP, "";
-    /// Brings and takes the assignment of a group.
+    /// Distributes a group's assignment.
     SyncGroup = 14, 0 to 5 of 5, flexible 4, WITHOUT_RECORDS, SYNC_GROUP, "";
-    /// Groups with their members.
+    /// Describes groups and their members.
     DescribeGroups = 15, 0 to 6 of 6, flexible 5, WITHOUT_RECORDS, DESCRIBE_GROUPS, "";
-    /// All groups.
+    /// Lists all groups.
     ListGroups = 16, 0 to 5 of 5, flexible 3, WITHOUT_RECORDS, LIST_GROUPS, "";
-    /// This table.
+    /// Returns this table.
     ApiVersions = 18, 0 to 4 of 5, flexible 3, WITHOUT_RECORDS, API_VERSIONS,
         "5 names the cluster that is meant (KIP-1242); clients go on with 4";
     /// Creates topics.
     CreateTopics = 19, 2 to 7 of 7, flexible 5, WITHOUT_RECORDS, CREATE_TOPICS, "";
     /// Deletes topics and their records.
     DeleteTopics = 20, 1 to 6 of 6, flexible 4, WITHOUT_RECORDS, DELETE_TOPICS, "";
-    /// Moves log starts forward.
+    /// Advances log start offsets.
     DeleteRecords = 21, 0 to 2 of 2, flexible 2, WITHOUT_RECORDS, DELETE_RECORDS, "";
-    /// An id for an idempotent producer.
+    /// Assigns an id to an idempotent producer.
     InitProducerId = 22, 0 to 5 of 5, flexible 2, WITHOUT_RECORDS, INIT_PRODUCER_ID, "";
-    /// Where a leader's epoch ends.
+    /// Returns the end offset of a leader epoch.
     OffsetForLeaderEpoch = 23, 2 to 4 of 4, flexible 4, WITHOUT_RECORDS, OFFSET_FOR_LEADER_EPOCH, "";
-    /// Says that ACLs are not enabled.
+    /// Reports that ACLs are not enabled.
     DescribeAcls = 29, 1 to 3 of 3, flexible 2, WITHOUT_RECORDS, DESCRIBE_ACLS, "";
-    /// Says that ACLs are not enabled.
+    /// Reports that ACLs are not enabled.
     CreateAcls = 30, 1 to 3 of 3, flexible 2, WITHOUT_RECORDS, LIST_OF_ACLS, "";
-    /// Says that ACLs are not enabled.
+    /// Reports that ACLs are not enabled.
     DeleteAcls = 31, 1 to 3 of 3, flexible 2, WITHOUT_RECORDS, LIST_OF_ACLS, "";
-    /// Settings of topics and brokers.
+    /// Describes the settings of topics, brokers and groups.
     DescribeConfigs = 32, 1 to 4 of 4, flexible 4, WITHOUT_RECORDS, DESCRIBE_CONFIGS, "";
     /// Replaces settings of topics.
     AlterConfigs = 33, 0 to 2 of 2, flexible 2, WITHOUT_RECORDS, ALTER_CONFIGS, "";
-    /// Bytes of partitions on disk.
+    /// Returns the disk usage of partitions.
     DescribeLogDirs = 35, 1 to 4 of 5, flexible 2, WITHOUT_RECORDS, DESCRIBE_LOG_DIRS,
         "5 tells whether a directory is cordoned (KIP-1066), which none can be here";
     /// Adds partitions to topics.
     CreatePartitions = 37, 0 to 3 of 3, flexible 2, WITHOUT_RECORDS, CREATE_PARTITIONS, "";
-    /// Deletes groups without members.
+    /// Deletes empty groups.
     DeleteGroups = 42, 0 to 2 of 3, flexible 2, WITHOUT_RECORDS, DELETE_GROUPS,
         "3 adds sentences to errors (KIP-1331)";
-    /// Has partitions be led by their first replicas.
+    /// Runs preferred leader elections.
     ElectLeaders = 43, 0 to 2 of 2, flexible 2, WITHOUT_RECORDS, ELECT_LEADERS, "";
-    /// Changes single settings of topics.
+    /// Changes individual settings.
     IncrementalAlterConfigs = 44, 0 to 1 of 1, flexible 1, WITHOUT_RECORDS, INCREMENTAL_ALTER_CONFIGS, "";
-    /// Moves partitions to other brokers, or takes that back.
+    /// Starts or cancels partition reassignments.
     AlterPartitionReassignments = 45, 0 to 1 of 1, flexible 0, WITHOUT_RECORDS, ALTER_PARTITION_REASSIGNMENTS, "";
-    /// The partitions that move.
+    /// Lists the reassignments in progress.
     ListPartitionReassignments = 46, 0 to 0 of 0, flexible 0, WITHOUT_RECORDS, LIST_PARTITION_REASSIGNMENTS, "";
-    /// Deletes positions of a group.
+    /// Deletes a group's committed offsets.
     OffsetDelete = 47, 0 to 0 of 0, flexible NEVER, WITHOUT_RECORDS, OFFSET_DELETE, "";
-    /// Says that quotas are not enabled.
+    /// Reports that quotas are not enabled.
     DescribeClientQuotas = 48, 0 to 1 of 1, flexible 1, WITHOUT_RECORDS, DESCRIBE_CLIENT_QUOTAS, "";
-    /// Says that quotas are not enabled.
+    /// Reports that quotas are not enabled.
     AlterClientQuotas = 49, 0 to 1 of 1, flexible 1, WITHOUT_RECORDS, ALTER_CLIENT_QUOTAS, "";
-    /// The leader and the replicas of the metadata log.
+    /// Describes the leader and replicas of the metadata log.
     DescribeQuorum = 55, 0 to 2 of 2, flexible 0, WITHOUT_RECORDS, DESCRIBE_QUORUM, "";
-    /// The cluster's brokers.
+    /// Lists the cluster's brokers.
     DescribeCluster = 60, 0 to 2 of 2, flexible 0, WITHOUT_RECORDS, DESCRIBE_CLUSTER, "";
-    /// The producers that a partition remembers.
+    /// Lists the active producers of a partition.
     DescribeProducers = 61, 0 to 0 of 0, flexible 0, WITHOUT_RECORDS, DESCRIBE_PRODUCERS, "";
-    /// What a member says of itself whose partitions the coordinator shares (KIP-848).
+    /// The heartbeat of the consumer protocol with server-side assignment (KIP-848).
     ConsumerGroupHeartbeat = 68, 0 to 1 of 1, flexible 0, WITHOUT_RECORDS, CONSUMER_GROUP_HEARTBEAT, "";
-    /// Groups of such members.
+    /// Describes groups that use that protocol.
     ConsumerGroupDescribe = 69, 0 to 1 of 1, flexible 0, WITHOUT_RECORDS, CONSUMER_GROUP_DESCRIBE, "";
-    /// The topics, brokers and groups that have settings.
+    /// Lists the topics, brokers and groups that have settings.
     ListConfigResources = 74, 0 to 1 of 1, flexible 0, WITHOUT_RECORDS, LIST_CONFIG_RESOURCES, "";
-    /// Topics with their partitions, a page at a time.
+    /// Lists topics and their partitions, with pagination.
     DescribeTopicPartitions = 75, 0 to 0 of 0, flexible 0, WITHOUT_RECORDS, DESCRIBE_TOPIC_PARTITIONS, "";
-    /// What a member of a share group says of itself (KIP-932).
+    /// The heartbeat of a share group member (KIP-932).
     ShareGroupHeartbeat = 76, 1 to 1 of 1, flexible 0, WITHOUT_RECORDS, SHARE_GROUP_HEARTBEAT, "";
-    /// Share groups with their members.
+    /// Describes share groups and their members.
     ShareGroupDescribe = 77, 1 to 1 of 1, flexible 0, WITHOUT_RECORDS, CONSUMER_GROUP_DESCRIBE, "";
-    /// Settles records of a share group, and takes more.
+    /// Acknowledges a share group's records and acquires more.
     ShareFetch = 78, 1 to 2 of 2, flexible 0, WITHOUT_RECORDS, BY_HAND, "";
-    /// Settles records of a share group.
+    /// Acknowledges a share group's records.
     ShareAcknowledge = 79, 1 to 2 of 2, flexible 0, WITHOUT_RECORDS, BY_HAND, "";
-    /// How far share groups have come.
+    /// Returns the start offsets and lag of share groups.
     DescribeShareGroupOffsets = 90, 0 to 1 of 1, flexible 0, WITHOUT_RECORDS, DESCRIBE_SHARE_GROUP_OFFSETS, "";
-    /// Has a share group begin elsewhere.
+    /// Resets the start offsets of a share group.
     AlterShareGroupOffsets = 91, 0 to 0 of 0, flexible 0, WITHOUT_RECORDS, ALTER_SHARE_GROUP_OFFSETS, "";
-    /// Has topics forget a share group.
+    /// Deletes a share group's state for some topics.
     DeleteShareGroupOffsets = 92, 0 to 0 of 0, flexible 0, WITHOUT_RECORDS, DELETE_SHARE_GROUP_OFFSETS, "";
 }
 
 impl Api {
-    /// The API of a number.
+    /// Looks up an API by key.
     pub fn of_key(key: i16) -> Option<Api> {
         APIS.iter().find(|row| row.key == key).map(|row| row.api)
     }
 
-    /// Its row in the table.
+    /// The API's row in the table.
     pub fn row(self) -> &'static ApiRow {
         &APIS[self as usize]
     }
@@ -178,8 +180,8 @@ impl Api {
 }
 
 impl ApiRow {
-    /// The lowest version to advertise. Older librdkafka turn features off when Produce does not begin at 0, and
-    /// never send one below 3 (KAFKA-18659).
+    /// The lowest version to advertise. Older librdkafka releases disable features unless Produce starts at
+    /// version 0, although they never send a version below 3 (KAFKA-18659).
     pub fn advertised_first(&self) -> i16 {
         if self.api == Api::Produce { 0 } else { *self.versions.start() }
     }
@@ -190,13 +192,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_stand_in_the_order_of_their_apis_and_numbers() {
+    fn rows_are_ordered_by_api_and_key() {
         assert!(APIS.iter().enumerate().all(|(place, row)| row.api as usize == place));
         assert!(APIS.is_sorted_by(|one, next| one.key < next.key));
     }
 
     #[test]
-    fn whoever_speaks_less_than_kafka_says_why() {
+    fn every_version_cap_has_a_reason() {
         for row in APIS {
             assert_eq!(row.cap_reason.is_empty(), *row.versions.end() == row.kafka_last, "{}", row.name);
         }

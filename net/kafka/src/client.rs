@@ -1,5 +1,5 @@
-//! The client's side of the frames: requests written, answers cut out of what was received and read. For whatever speaks
-//! to a node as Kafka's clients do; a node itself never needs it. Bytes in, values out, and back.
+//! The client side of the protocol: encodes requests, and splits and decodes responses. Used by tests and
+//! tools that act as Kafka clients; a node does not need it. No I/O.
 
 use crate::messages::RequestHeader;
 use crate::reader::malformed;
@@ -10,7 +10,7 @@ use flumen_model::Result;
 use kafka_protocol::protocol::StrBytes;
 pub use kafka_protocol::protocol::{Decodable, Encodable};
 
-/// A whole request around a body that is encoded already, its length included.
+/// Frames an already encoded request body, including the length prefix.
 pub fn frame(header: Header, client: &str, body: &[u8]) -> Vec<u8> {
     let written = RequestHeader::default()
         .with_request_api_key(header.api.row().key)
@@ -26,19 +26,19 @@ pub fn frame(header: Header, client: &str, body: &[u8]) -> Vec<u8> {
     out
 }
 
-/// A whole request, its length included.
+/// Encodes a request, including the length prefix.
 ///
 /// # Panics
-/// When the request says something that its version has no place for.
+/// When the request sets a field that its version does not have.
 pub fn request(header: Header, client: &str, request: &impl Encodable) -> Vec<u8> {
     let mut body = Vec::new();
     if let Err(error) = request.encode(&mut body, header.version) {
-        panic!("{header:?} has no place for what is asked: {error}");
+        panic!("failed to encode {header:?}: {error}");
     }
     frame(header, client, &body)
 }
 
-/// Cuts the next answer off, without its length; none while it is not whole.
+/// Splits off the next complete response, without its length prefix.
 pub fn next_response(received: &mut BytesMut) -> Option<Bytes> {
     let length = received.first_chunk::<LENGTH_BYTES>().map(|length| u32::from_be_bytes(*length) as usize)?;
     if received.len() - LENGTH_BYTES < length {
@@ -48,20 +48,21 @@ pub fn next_response(received: &mut BytesMut) -> Option<Bytes> {
     Some(received.split_to(length).freeze())
 }
 
-/// Reads the answer to a request.
+/// Decodes the response to a request.
 ///
 /// # Errors
-/// [`flumen_model::Code::InvalidRequest`] when it answers another request, or is none.
+/// [`flumen_model::Code::InvalidRequest`] when it belongs to another request or is malformed.
 pub fn read_response<A: Decodable>(header: Header, mut response: Bytes) -> Result<A> {
-    let wrong = |what: &str| malformed(&format!("the answer to {header:?} {what}"));
+    let wrong = |what: &str| malformed(&format!("the response to {header:?} {what}"));
     if response.len() < 4 || response.get_i32() != header.correlation {
-        return Err(wrong("is that to another request"));
+        return Err(wrong("has the wrong correlation id"));
     }
-    // A client must be able to read this one before it knows any version.
+    // ApiVersions has no tagged fields in its header, so that a client can read it before negotiating
+    // versions.
     let has_tags = header.api != Api::ApiVersions && header.api.is_flexible(header.version);
     if has_tags && (response.is_empty() || response.get_u8() != 0) {
-        return Err(wrong("has tags in its header that nobody knows"));
+        return Err(wrong("has unknown tagged fields in its header"));
     }
     let read = A::decode(&mut response, header.version).map_err(|error| wrong(&error.to_string()))?;
-    if response.is_empty() { Ok(read) } else { Err(wrong("goes on behind its end")) }
+    if response.is_empty() { Ok(read) } else { Err(wrong("has trailing bytes")) }
 }

@@ -1,4 +1,4 @@
-//! One request of each API with something in every list, as a client writes it in a version: for tests and fuzzing.
+//! An example request for each API and version, with an element in every list. For tests and fuzzing.
 
 mod share;
 mod tools;
@@ -21,16 +21,16 @@ const ID: Uuid = Uuid::from_u128(0x1234);
 
 fn body(message: &impl Encodable, version: i16) -> Vec<u8> {
     let mut out = Vec::new();
-    message.encode(&mut out, version).expect("the example has only what the version has");
+    message.encode(&mut out, version).expect("the example uses only fields of this version");
     out
 }
 
-/// A whole frame around a body, its length included.
+/// Frames a body, including the length prefix.
 pub fn frame(header: Header, body: &[u8]) -> Vec<u8> {
     crate::client::frame(header, "example", body)
 }
 
-/// The body of the example.
+/// The body of the example request.
 pub fn example(Header { api, version, .. }: Header) -> Vec<u8> {
     match api {
         Api::Produce => body(&produce(version), version),
@@ -330,7 +330,7 @@ pub fn produce(version: i16) -> ProduceRequest {
     ProduceRequest::default().with_acks(-1).with_timeout_ms(30_000).with_topic_data(topics)
 }
 
-/// Two partitions of one topic, and one that a session shall forget.
+/// Two partitions of one topic, and some to remove from the session.
 pub fn fetch(version: i16) -> FetchRequest {
     let part = |number: i32| {
         let part = fetch_request::FetchPartition::default()

@@ -1,5 +1,5 @@
-//! Fetch by hand: the answer is a list of slices, and the records among them are the log's own, never copied
-//! (`FetchRequest.json`, `FetchResponse.json`, versions 4 to 18).
+//! A hand-written codec for Fetch (`FetchRequest.json`, `FetchResponse.json`, versions 4 to 18). The response
+//! is a list of slices that references the log's buffers without copying.
 
 use crate::leader::{CurrentLeader, Endpoint};
 use crate::reader::Reader;
@@ -9,46 +9,46 @@ use crate::writer::Writer;
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::Result;
 
-/// The version from which topics are named by id.
+/// The version from which topics are identified by id.
 const IDS_FROM: i16 = 13;
-/// The versions from which a new leader is told, and where it is.
+/// The versions from which a response names a new leader, and its endpoint.
 const LEADER_FROM: i16 = 12;
 const ENDPOINTS_FROM: i16 = 16;
-/// What an answer has at most for a partition beside its records, and for a topic beside its name.
+/// The maximum response overhead per partition (without records) and per topic (without its name).
 const PARTITION_HEAD_BYTES: usize = 48;
 const TOPIC_HEAD_BYTES: usize = 22;
-/// The same for the answer itself.
+/// The maximum overhead of the response itself.
 const RESPONSE_HEAD_BYTES: usize = 22;
 
-/// A request to read.
+/// A Fetch request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchRequest {
     /// How long to wait for [`FetchRequest::bytes_min`].
     pub wait_ms: i32,
-    /// The least that is worth an answer before the wait is over.
+    /// The response waits for this many bytes, or for the wait time.
     pub bytes_min: i32,
-    /// The most that an answer should hold. One batch may always exceed it.
+    /// The response size limit. A single batch may always exceed it.
     pub bytes_max: i32,
-    /// Whether a fetch session comes into it.
+    /// The request's use of a fetch session.
     pub session: SessionMode,
-    /// What is read, in the order in which it shall be served. In a session that goes on, only what has changed.
+    /// The partitions to read, in fetch order. An incremental request lists only changes.
     pub topics: Vec<FetchTopic>,
-    /// What the session shall forget: topics and numbers.
+    /// The partitions to remove from the session.
     pub forgotten: Vec<(TopicRef, Vec<i32>)>,
 }
 
-/// How a request stands to fetch sessions (KIP-227).
+/// A request's use of fetch sessions (KIP-227).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionMode {
-    /// It names all that it wants, and wants no session.
+    /// A full fetch without a session.
     Sessionless,
-    /// The same, and a session shall begin with it.
+    /// A full fetch that creates a session.
     Create,
-    /// It names what has changed since the session's last request.
+    /// An incremental fetch, which lists the changes since the session's last request.
     Incremental {
-        /// The session.
+        /// The session id.
         id: i32,
-        /// The number of the request in it, from 1.
+        /// The request's sequence number in the session, from 1.
         epoch: i32,
     },
 }
@@ -56,7 +56,7 @@ pub enum SessionMode {
 /// One topic of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchTopic {
-    /// Which one.
+    /// The topic's name or id.
     pub topic: TopicRef,
     /// Its partitions.
     pub partitions: Vec<FetchPartition>,
@@ -65,21 +65,21 @@ pub struct FetchTopic {
 /// One partition of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchPartition {
-    /// Its number; a stranger's.
+    /// The partition number, not yet validated.
     pub number: i32,
-    /// The leader epoch that the client knows; -1 for none.
+    /// The leader epoch that the client knows; -1 if none.
     pub leader_epoch: i32,
-    /// The first offset that is wanted.
+    /// The offset to fetch from.
     pub offset: i64,
-    /// The most that should come of this partition.
+    /// The size limit for this partition.
     pub bytes_max: i32,
 }
 
 impl FetchRequest {
-    /// Reads a request's body.
+    /// Decodes a request body.
     ///
     /// # Errors
-    /// [`flumen_model::Code::InvalidRequest`] for lengths that promise more than is there, and for too many partitions.
+    /// [`flumen_model::Code::InvalidRequest`] for a truncated request or too many partitions.
     pub fn read(header: Header, body: &[u8]) -> Result<FetchRequest> {
         let version = header.version;
         let mut reader = Reader::new(body, header.api.is_flexible(version));
@@ -87,7 +87,7 @@ impl FetchRequest {
             let _replica_id = reader.i32()?;
         }
         let (wait_ms, bytes_min, bytes_max) = (reader.i32()?, reader.i32()?, reader.i32()?);
-        // Without transactions both levels read the same.
+        // Without transactions, both isolation levels return the same records.
         let _isolation_level = reader.i8()?;
         let session = if version >= 7 { SessionMode::read(&mut reader)? } else { SessionMode::Sessionless };
         let topics = (0..reader.count(1)?.unwrap_or(0))
@@ -102,7 +102,7 @@ impl FetchRequest {
         Ok(FetchRequest { wait_ms, bytes_min, bytes_max, session, topics, forgotten })
     }
 
-    /// What an answer for all of its partitions has at most beside records.
+    /// An upper bound on the size of a response for all partitions, without records.
     pub fn heads_bytes(&self) -> usize {
         let topic = |requested: &FetchTopic| {
             let name = if let TopicRef::Name(name) = &requested.topic { name.len() } else { 0 };
@@ -115,7 +115,7 @@ impl FetchRequest {
 impl SessionMode {
     fn read(reader: &mut Reader<'_>) -> Result<SessionMode> {
         let (id, epoch) = (reader.i32()?, reader.i32()?);
-        // A request that begins or wants none may name a session that ends with it.
+        // A full fetch may name an existing session, which it closes.
         Ok(match epoch {
             0 => SessionMode::Create,
             -1 => SessionMode::Sessionless,
@@ -144,7 +144,7 @@ impl FetchPartition {
             let _last_fetched_epoch = reader.i32()?;
         }
         if version >= 5 {
-            // Only followers have one.
+            // Only followers set this field.
             let _log_start = reader.i64()?;
         }
         let bytes_max = reader.i32()?;
@@ -153,7 +153,7 @@ impl FetchPartition {
     }
 }
 
-/// Partitions that a session shall read no more, each topic as `name` reads it.
+/// Decodes the partitions to remove from a session. `name` decodes a topic.
 pub(crate) fn read_forgotten<T>(
     reader: &mut Reader<'_>,
     name: impl Fn(&mut Reader<'_>) -> Result<T>,
@@ -168,22 +168,22 @@ pub(crate) fn read_forgotten<T>(
     (0..reader.count(1)?.unwrap_or(0)).map(|_| topic(reader)).collect()
 }
 
-/// What one partition has to say.
+/// One partition of a response, without its records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchPartitionResult {
-    /// The partition's number, as it was asked.
+    /// The partition number from the request.
     pub number: i32,
     /// Kafka's error code; 0 for none.
     pub error: i16,
-    /// The end of what readers may see; -1 with an error.
+    /// The high watermark; -1 on error.
     pub high_watermark: i64,
-    /// The first offset that there still is; -1 with an error.
+    /// The log start offset; -1 on error.
     pub log_start: i64,
-    /// Who leads, when that is another broker.
+    /// The current leader, if that is another broker.
     pub leader: Option<CurrentLeader>,
 }
 
-/// An answer to a fetch as it grows: first a topic, then its partitions with their records.
+/// An incremental encoder for a Fetch response: a topic, then its partitions and their records.
 #[derive(Debug)]
 pub struct FetchReply {
     header: Header,
@@ -192,11 +192,11 @@ pub struct FetchReply {
 }
 
 impl FetchReply {
-    /// An answer with so many topics behind it, in a session or in none (0).
+    /// Starts a response with `topics` topics. `session` is 0 without a session.
     pub fn new(header: Header, error: i16, session: i32, topics: usize) -> FetchReply {
         let mut out = BytesMut::with_capacity(512);
         put_header(header, &mut out);
-        // Nobody is throttled.
+        // throttle_time_ms
         out.put_i32(0);
         if header.version >= 7 {
             out.put_i16(error);
@@ -207,7 +207,7 @@ impl FetchReply {
         FetchReply { header, writer, slices: Vec::new() }
     }
 
-    /// Begins a topic with so many partitions behind it.
+    /// Starts a topic with `partitions` partitions.
     pub fn topic(&mut self, topic: &TopicRef, partitions: usize) {
         topic.write(&mut self.writer);
         self.writer.length(partitions);
@@ -218,7 +218,7 @@ impl FetchReply {
         self.writer.no_tags();
     }
 
-    /// Adds a partition; whole batches lie in `records`.
+    /// Adds a partition. `records` contains whole batches.
     pub fn partition(&mut self, fetched: FetchPartitionResult, records: Vec<Bytes>) {
         let version = self.header.version;
         let out = &mut self.writer.out;
@@ -233,7 +233,7 @@ impl FetchReply {
         // No aborted transactions.
         self.writer.length(0);
         if version >= 11 {
-            // No replica is better to read from.
+            // No preferred read replica.
             self.writer.out.put_i32(-1);
         }
         self.writer.length(records.iter().map(Bytes::len).sum());
@@ -250,7 +250,8 @@ impl FetchReply {
         }
     }
 
-    /// The slices of the answer, without its length. `endpoints` has the leaders that it names.
+    /// Returns the slices of the response, without the length prefix. `endpoints` lists the leaders that it
+    /// names.
     pub fn finish(mut self, endpoints: &[Endpoint<'_>]) -> Vec<Bytes> {
         self.writer.endpoints(if self.header.version >= ENDPOINTS_FROM { endpoints } else { &[] });
         self.seal();
@@ -265,7 +266,7 @@ mod tests {
     use flumen_model::TopicId;
 
     #[test]
-    fn what_an_answer_has_beside_records_is_never_more_than_was_said_before() {
+    fn the_response_overhead_never_exceeds_its_estimate() {
         for version in Api::Fetch.row().versions.clone() {
             let header = Header { api: Api::Fetch, version, correlation: 7 };
             let topic = match version < IDS_FROM {

@@ -1,5 +1,5 @@
-//! One entry per kind of outside bytes, for a fuzz runner. Each takes any bytes, and panics only when a promise of
-//! this crate is broken.
+//! Fuzz targets, one per kind of untrusted input. Each accepts any bytes and panics only when an invariant of
+//! this crate is violated.
 
 use crate::api::{APIS, Api};
 use crate::fetch::FetchRequest;
@@ -11,16 +11,16 @@ use crate::share_offsets;
 use bytes::{Bytes, BytesMut};
 use flumen_model::Result;
 
-/// The bytes of a connection: frames, headers and bodies, as a listener reads them.
+/// A connection's byte stream: frames, headers and bodies, as the server reads them.
 pub fn kafka_frame(data: &[u8]) {
     match Frame::next(data) {
         Ok(Frame::Whole { bytes }) => {
-            assert!(bytes <= data.len(), "the request is in what came");
+            assert!(bytes <= data.len(), "the request lies within the input");
             if let Ok(ParsedHeader::Request { header, body_at, .. }) = parse_header(&data[4..bytes]) {
                 let _ = read_any(header, &data[4 + body_at..bytes]);
             }
         }
-        Ok(Frame::Partial { bytes }) => assert!(bytes == 0 || bytes > data.len(), "more is missing"),
+        Ok(Frame::Partial { bytes }) => assert!(bytes == 0 || bytes > data.len(), "a partial frame is longer than the input"),
         Err(_) => {}
     }
 }

@@ -1,34 +1,34 @@
-//! A partition's new leader, told to whoever came to another node (KIP-951): who it is, and where. In tagged fields, which
-//! clients that do not know them pass over.
+//! Leader hints for clients that contacted the wrong broker (KIP-951): the leader's id, epoch and endpoint.
+//! They are tagged fields, which older clients skip.
 
 use crate::writer::Writer;
 use bytes::BufMut;
 
-/// A leader's broker, its epoch, and no tags of its own.
+/// The size of a leader hint: broker id, epoch and an empty tag list.
 const LEADER_BYTES: u32 = 9;
 
-/// A partition's leader as an answer names it.
+/// A partition's leader in a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CurrentLeader {
-    /// The broker's id.
+    /// The broker id.
     pub broker: i32,
-    /// Its epoch: clients follow only a later one than they know.
+    /// The leader epoch. Clients follow the hint only if it is newer than theirs.
     pub epoch: i32,
 }
 
-/// Where a broker is that an answer names as a leader.
+/// The address of a broker that a response names as a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Endpoint<'a> {
-    /// The broker's id.
+    /// The broker id.
     pub broker: i32,
-    /// Its name or address.
+    /// The host name or IP address.
     pub host: &'a str,
-    /// Its port.
+    /// The port.
     pub port: u16,
 }
 
 impl Writer {
-    /// The tagged fields of a partition: its new leader under this tag, or none.
+    /// Writes a partition's tagged fields: the leader hint under `tag`, if there is one.
     pub(crate) fn leader(&mut self, tag: u32, leader: Option<CurrentLeader>) {
         let Some(CurrentLeader { broker, epoch }) = leader else { return self.no_tags() };
         [1, tag, LEADER_BYTES].into_iter().for_each(|number| self.varint(number));
@@ -37,7 +37,7 @@ impl Writer {
         self.no_tags();
     }
 
-    /// The tagged fields of an answer: where the leaders are that it names.
+    /// Writes a response's tagged fields: the endpoints of the leaders that it names.
     pub(crate) fn endpoints(&mut self, endpoints: &[Endpoint<'_>]) {
         if endpoints.is_empty() {
             return self.no_tags();
@@ -48,7 +48,7 @@ impl Writer {
         self.out.put_slice(&field.out);
     }
 
-    /// The same as a field of its own.
+    /// Writes the endpoints as a regular field.
     pub(crate) fn endpoint_list(&mut self, endpoints: &[Endpoint<'_>]) {
         self.length(endpoints.len());
         for Endpoint { broker, host, port } in endpoints {

@@ -1,7 +1,7 @@
-//! Kafka's protocol: frames, the one table of its APIs, and what is in them. Produce and fetch are framed by hand,
-//! since records are never copied here; the rest goes through the `kafka-protocol` crate, and only behind
-//! [`request::decode`], which has walked every length before. Bytes in, values out, and back: never a socket, a clock
-//! or a decision.
+//! The Kafka wire protocol: framing, the table of supported APIs, and their messages. Produce and Fetch have
+//! hand-written codecs so that records are never copied. Everything else uses the `kafka-protocol` crate,
+//! always through [`request::decode`], which validates every length first. This crate does no I/O, reads no
+//! clock and makes no decisions.
 #![forbid(unsafe_code)]
 
 pub mod api;
@@ -31,10 +31,10 @@ pub use list::EncodedList;
 pub use request::{Frame, Header, decode, encode_reply};
 pub use topic::TopicRef;
 
-/// Kafka's error codes that no error of the house has, because only its protocol can ask for them
-/// (`org.apache.kafka.common.protocol.Errors`).
+/// The Kafka error codes that have no equivalent in `flumen_model::Code`, because only this protocol needs
+/// them (`org.apache.kafka.common.protocol.Errors`).
 pub mod codes {
-    /// All is well.
+    /// No error.
     pub const NONE: i16 = 0;
     /// No such topic or partition.
     pub const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
@@ -42,23 +42,23 @@ pub mod codes {
     pub const LEADER_NOT_AVAILABLE: i16 = 5;
     /// Another broker leads the partition.
     pub const NOT_LEADER_OR_FOLLOWER: i16 = 6;
-    /// Nobody coordinates groups at the moment.
+    /// No group coordinator is available at the moment.
     pub const COORDINATOR_NOT_AVAILABLE: i16 = 15;
     /// Acks other than 0, 1 and -1.
     pub const INVALID_REQUIRED_ACKS: i16 = 21;
-    /// The API or its version is not spoken.
+    /// The API or its version is not supported.
     pub const UNSUPPORTED_VERSION: i16 = 35;
     /// More replicas than brokers.
     pub const INVALID_REPLICATION_FACTOR: i16 = 38;
-    /// A manual placement of replicas.
+    /// An invalid manual replica assignment.
     pub const INVALID_REPLICA_ASSIGNMENT: i16 = 39;
-    /// The request contradicts itself.
+    /// The request is malformed or contradicts itself.
     pub const INVALID_REQUEST: i16 = 42;
     /// There is no authorizer.
     pub const SECURITY_DISABLED: i16 = 54;
-    /// The fetch session is not known (KIP-227).
+    /// The fetch session does not exist (KIP-227).
     pub const FETCH_SESSION_ID_NOT_FOUND: i16 = 70;
-    /// A request of a fetch session that is not the next one (KIP-227).
+    /// The fetch session's epoch is not the expected one (KIP-227).
     pub const INVALID_FETCH_SESSION_EPOCH: i16 = 71;
     /// The client's leader epoch is older than the leader's (KIP-320).
     pub const FENCED_LEADER_EPOCH: i16 = 74;
@@ -66,7 +66,7 @@ pub mod codes {
     pub const UNKNOWN_LEADER_EPOCH: i16 = 75;
     /// The batch is compressed with a codec that the version of the request does not allow (KIP-110).
     pub const UNSUPPORTED_COMPRESSION_TYPE: i16 = 76;
-    /// A new leader does not know yet where the log ends (KIP-207).
+    /// A new leader does not know its high watermark yet (KIP-207).
     pub const OFFSET_NOT_AVAILABLE: i16 = 78;
     /// A new member must join again with the id that it was given (KIP-394).
     pub const MEMBER_ID_REQUIRED: i16 = 79;
@@ -74,12 +74,12 @@ pub mod codes {
     pub const INVALID_RECORD: i16 = 87;
     /// No topic has this id (KIP-516).
     pub const UNKNOWN_TOPIC_ID: i16 = 100;
-    /// The endpoints of controllers were asked of a broker (KIP-919).
+    /// Controller endpoints were requested from a broker (KIP-919).
     pub const UNSUPPORTED_ENDPOINT_TYPE: i16 = 115;
-    /// The share session is not known (KIP-932).
+    /// The share session does not exist (KIP-932).
     pub const SHARE_SESSION_NOT_FOUND: i16 = 122;
-    /// A request of a share session that is not the next one.
+    /// The share session's epoch is not the expected one.
     pub const INVALID_SHARE_SESSION_EPOCH: i16 = 123;
-    /// There is no room for another share session.
+    /// There is no memory for another share session.
     pub const SHARE_SESSION_LIMIT_REACHED: i16 = 133;
 }

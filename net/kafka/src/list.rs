@@ -9,7 +9,7 @@ use flumen_model::{Error, Result};
 use kafka_protocol::protocol::Encodable;
 use std::marker::PhantomData;
 
-/// The bytes are kept in pieces of about this size, so that no large buffer is ever grown.
+/// The bytes are kept in pieces of about this size, so that no large buffer is ever reallocated.
 const PIECE_BYTES: usize = 64 * 1024;
 
 /// An array of `T` in the response to one request.
@@ -51,13 +51,13 @@ impl<T: Encodable + Default> EncodedList<T> {
         bytes
     }
 
-    /// Appends an element that contains an array. `wrap` builds the element around any such array.
+    /// Appends an element that contains an array. `wrap` builds the element around a given array.
     pub fn push_nested<U: Encodable + Default>(&mut self, inner: EncodedList<U>, wrap: impl Fn(Vec<U>) -> T) {
         self.splice(inner, wrap);
         self.end_element();
     }
 
-    /// The whole response without its length. `wrap` builds the response around any such array.
+    /// Returns the whole response without its length prefix. `wrap` builds the response around a given array.
     ///
     /// # Errors
     /// As [`encode_reply`](crate::encode_reply).

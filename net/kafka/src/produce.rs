@@ -1,5 +1,5 @@
-//! Produce by hand: the batches of a request are cut out of the received buffer, never copied, and can be given their
-//! offsets in place (`ProduceRequest.json`, `ProduceResponse.json`, versions 3 to 13).
+//! A hand-written codec for Produce (`ProduceRequest.json`, `ProduceResponse.json`, versions 3 to 13).
+//! Batches are split off the receive buffer without copying, so their offsets can be assigned in place.
 
 use crate::leader::{CurrentLeader, Endpoint};
 use crate::reader::Reader;
@@ -9,15 +9,15 @@ use crate::writer::Writer;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flumen_model::Result;
 
-/// The version from which topics are named by id.
+/// The version from which topics are identified by id.
 const IDS_FROM: i16 = 13;
-/// The version from which a new leader is told.
+/// The version from which a response names a new leader.
 const LEADER_FROM: i16 = 10;
 
-/// A request to append.
+/// A Produce request.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ProduceRequest {
-    /// 0 none, 1 the leader's, -1 all: what the producer waits for. Any other number is a fault of it.
+    /// The required acks: 0 for none, 1 for the leader, -1 for all. Any other value is a client error.
     pub acks: i16,
     /// The batches by topic, in the order of the request.
     pub topics: Vec<ProduceTopic>,
@@ -26,7 +26,7 @@ pub struct ProduceRequest {
 /// One topic of a request.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ProduceTopic {
-    /// Which one.
+    /// The topic's name or id.
     pub topic: TopicRef,
     /// Its partitions.
     pub partitions: Vec<ProducePartition>,
@@ -35,17 +35,17 @@ pub struct ProduceTopic {
 /// One partition of a request.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ProducePartition {
-    /// Its number; a stranger's.
+    /// The partition number, not yet validated.
     pub number: i32,
-    /// One record batch, if the producer keeps the rules.
+    /// One record batch, not yet validated.
     pub records: BytesMut,
 }
 
 impl ProduceRequest {
-    /// Reads a request's body, and cuts the batches out of it.
+    /// Decodes a request body and splits the batches off it.
     ///
     /// # Errors
-    /// [`flumen_model::Code::InvalidRequest`] for lengths that promise more than is there, and too many partitions.
+    /// [`flumen_model::Code::InvalidRequest`] for a truncated request or too many partitions.
     pub fn read(header: Header, mut body: BytesMut) -> Result<ProduceRequest> {
         let (version, flexible) = (header.version, header.api.is_flexible(header.version));
         let mut cuts = Vec::new();
@@ -88,26 +88,26 @@ impl ProduceTopic {
     }
 }
 
-/// What came of one partition's batch.
+/// The result of appending one partition's batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducePartitionResult {
-    /// The partition's number, as it was asked.
+    /// The partition number from the request.
     pub number: i32,
     /// Kafka's error code; 0 for none.
     pub error: i16,
-    /// The offset of the first record; -1 with an error.
+    /// The offset of the first record; -1 on error.
     pub base_offset: i64,
-    /// The time of the append where the topic stamps, else -1.
+    /// The append time if the topic uses `LogAppendTime`, else -1.
     pub append_time_ms: i64,
-    /// The partition's log start; -1 when it is not known.
+    /// The log start offset; -1 if unknown.
     pub log_start: i64,
-    /// What is wrong, for a person.
+    /// The error message.
     pub message: Option<String>,
-    /// Who leads, when that is another broker.
+    /// The current leader, if that is another broker.
     pub leader: Option<CurrentLeader>,
 }
 
-/// Encodes the answer to a produce, without its length. `endpoints` has the leaders that it names.
+/// Encodes a Produce response, without the length prefix. `endpoints` lists the leaders that it names.
 pub fn encode_reply(
     header: Header,
     topics: &[(TopicRef, Vec<ProducePartitionResult>)],
@@ -125,7 +125,7 @@ pub fn encode_reply(
         partitions.iter().for_each(|partition| partition.write(&mut writer, version));
         writer.no_tags();
     }
-    // Nobody is throttled.
+    // throttle_time_ms
     writer.out.put_i32(0);
     writer.endpoints(if version >= LEADER_FROM { endpoints } else { &[] });
     writer.out.freeze()
@@ -141,7 +141,7 @@ impl ProducePartitionResult {
             writer.out.put_i64(self.log_start);
         }
         if version >= 8 {
-            // Single records are never named: a batch is taken as a whole or not at all.
+            // No per-record errors: a batch is accepted or rejected as a whole.
             writer.length(0);
             writer.text(self.message.as_deref());
         }

@@ -1,23 +1,23 @@
-//! Reads single values from a stranger's bytes: big-endian numbers, varints, and lengths that are never believed
-//! before the bytes are there. Allocates nothing.
+//! A decoder for primitive values in untrusted input: big-endian numbers, varints and length prefixes. A
+//! length is accepted only if that many bytes remain. Never allocates.
 
 use flumen_model::node::limits::{KAFKA_DECODED_BYTES_MAX, KAFKA_DECODED_BYTES_MIN, KAFKA_DECODED_FACTOR};
 use flumen_model::{Code, Error, Result};
 use uuid::Uuid;
 
-/// What an element of an array takes once it is decoded, unless its reader knows better.
+/// The default estimate for the decoded size of an array element.
 const ELEMENT_BYTES: usize = 100;
-/// The same of a tagged field that nobody knows.
+/// The decoded size of an unknown tagged field.
 const TAG_BYTES: usize = 64;
 
-/// A place in a request.
+/// A cursor in a request.
 #[derive(Clone, Debug)]
 pub(crate) struct Reader<'a> {
     bytes: &'a [u8],
     at: usize,
     /// Lengths are varints and structures end in tagged fields (KIP-482).
     flexible: bool,
-    /// Memory that what is decoded may still take.
+    /// The remaining memory budget for the decoded request.
     memory_left: usize,
 }
 
@@ -40,7 +40,7 @@ impl<'a> Reader<'a> {
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
-        Ok(self.take(N)?.try_into().expect("so many bytes were taken"))
+        Ok(self.take(N)?.try_into().expect("exactly N bytes were taken"))
     }
 
     pub(crate) fn i8(&mut self) -> Result<i8> {
@@ -70,13 +70,13 @@ impl<'a> Reader<'a> {
             let byte = self.array::<1>()?[0];
             value |= u64::from(byte & 0x7f) << shift;
             if byte & 0x80 == 0 {
-                return u32::try_from(value).map_err(|_| malformed("a length is over 32 bits"));
+                return u32::try_from(value).map_err(|_| malformed("a length exceeds 32 bits"));
             }
         }
-        Err(malformed("a length has more than five bytes"))
+        Err(malformed("a varint is longer than five bytes"))
     }
 
-    /// The length of a string or of bytes; none for null. The bytes are there when this returns.
+    /// The length of a string or byte array; `None` for null. That many bytes are guaranteed to remain.
     fn length(&mut self, wide: bool) -> Result<Option<usize>> {
         let length = match (self.flexible, wide) {
             (true, _) => i64::from(self.varint()?) - 1,
@@ -95,24 +95,25 @@ impl<'a> Reader<'a> {
         self.bytes.len() - self.at
     }
 
-    /// A string; none for null.
+    /// A string; `None` for null.
     pub(crate) fn text(&mut self) -> Result<Option<&'a str>> {
         let Some(length) = self.length(false)? else { return Ok(None) };
         let text = std::str::from_utf8(self.take(length)?).map_err(|_| malformed("a string is not UTF-8"))?;
         Ok(Some(text))
     }
 
-    /// Bytes behind a wide length; none for null.
+    /// A byte array; `None` for null.
     pub(crate) fn blob(&mut self) -> Result<Option<&'a [u8]>> {
         self.length(true)?.map(|length| self.take(length)).transpose()
     }
 
-    /// The number of elements of an array; none for null. So many of the smallest are there when this returns.
+    /// The element count of an array; `None` for null. That many elements of the minimum size are guaranteed
+    /// to remain.
     pub(crate) fn count(&mut self, element_bytes_min: usize) -> Result<Option<usize>> {
         self.count_of(element_bytes_min, ELEMENT_BYTES)
     }
 
-    /// The same for elements that take so much memory each.
+    /// Like [`Reader::count`], for elements with a known decoded size.
     pub(crate) fn count_of(&mut self, element_bytes_min: usize, decoded: usize) -> Result<Option<usize>> {
         let count = match self.flexible {
             true => i64::from(self.varint()?) - 1,
@@ -137,7 +138,7 @@ impl<'a> Reader<'a> {
         self.flexible
     }
 
-    /// Passes over the tagged fields at the end of a structure.
+    /// Skips the tagged fields at the end of a structure.
     pub(crate) fn skip_tags(&mut self) -> Result<()> {
         let count = if self.flexible { self.varint()? as usize } else { 0 };
         for _ in 0..self.charge(count, TAG_BYTES)? {
@@ -150,12 +151,12 @@ impl<'a> Reader<'a> {
 
 #[cold]
 pub(crate) fn truncated() -> Error {
-    malformed("the request ends before what it promises")
+    malformed("the request is truncated")
 }
 
 #[cold]
 fn too_many() -> Error {
-    malformed("a request has too many elements for its size: ask in parts")
+    malformed("the request has too many elements for its size; split it")
 }
 
 #[cold]
@@ -168,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_length_is_believed_only_when_its_bytes_are_there() {
+    fn a_length_beyond_the_input_is_rejected() {
         for flexible in [false, true] {
             let lie = [0x7f; 16];
             assert!(Reader::new(&lie, flexible).text().is_err());
@@ -178,20 +179,21 @@ mod tests {
     }
 
     #[test]
-    fn few_bytes_never_become_much_memory_and_many_may_name_much() {
+    fn decoded_memory_is_bounded_by_the_request_size() {
         let elements = |bytes: usize, each: usize| {
             let mut array = vec![0; bytes];
             array[..4].copy_from_slice(&((bytes / each - 1) as u32).to_be_bytes());
             Reader::new(&array, false).count(each)
         };
-        // Partitions as a fetch names them, as many as its largest request holds; and a million that have nothing in them.
+        // The largest fetch request, full of partitions, is accepted. A larger one and a million empty
+        // elements are not.
         assert_eq!(elements(8 << 20, 16), Ok(Some((1 << 19) - 1)));
         assert!(elements(100 << 20, 16).is_err());
         assert!(elements(1_000_001, 1).is_err());
     }
 
     #[test]
-    fn null_and_empty_are_told_apart() {
+    fn null_and_empty_are_distinct() {
         assert_eq!(Reader::new(&[0xff, 0xff], false).text(), Ok(None));
         assert_eq!(Reader::new(&[0, 0], false).text(), Ok(Some("")));
         assert_eq!(Reader::new(&[0], true).text(), Ok(None));
@@ -199,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_varint_that_never_ends_is_refused() {
+    fn an_overlong_varint_is_rejected() {
         assert!(Reader::new(&[0xff; 8], true).varint().is_err());
         assert_eq!(Reader::new(&[0xff, 0xff, 0xff, 0xff, 0x0f], true).varint(), Ok(u32::MAX));
         assert!(Reader::new(&[0xff, 0xff, 0xff, 0xff, 0x1f], true).varint().is_err());

@@ -1,5 +1,5 @@
-//! Frames and headers: where a request begins and ends, what it asks, and the way to the codec crate and back. The
-//! guard stands here: no body is decoded before all its lengths were walked.
+//! Request framing and headers, and the interface to the `kafka-protocol` crate. No body reaches that crate
+//! before all its lengths have been validated.
 
 use crate::api::{Api, ApiRow};
 use crate::reader::{Reader, malformed};
@@ -9,31 +9,31 @@ use flumen_model::node::limits::KAFKA_CONTROL_REQUEST_BYTES_MAX;
 use flumen_model::{Code, Error, Result};
 use kafka_protocol::protocol::{Decodable, Encodable};
 
-/// Bytes of the length before each request and answer.
+/// The size of the length prefix of each request and response.
 pub const LENGTH_BYTES: usize = 4;
-/// Key, version and correlation: the least that a request has.
+/// The minimum request: API key, version and correlation id.
 const HEADER_BYTES_MIN: usize = 8;
 
-/// What stands at the start of received bytes.
+/// The state of the first request in a receive buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Frame {
-    /// A request that is not whole yet. It has `bytes` in all, its length included; 0 while that is not known.
+    /// An incomplete request.
     Partial {
-        /// All its bytes.
+        /// The full size including the length prefix; 0 while unknown.
         bytes: usize,
     },
-    /// A whole request of so many bytes, its length included.
+    /// A complete request.
     Whole {
-        /// All its bytes.
+        /// The size including the length prefix.
         bytes: usize,
     },
 }
 
 impl Frame {
-    /// Looks at the first request in `received`.
+    /// Inspects the first request in `received`.
     ///
     /// # Errors
-    /// A length that no request has: a stranger's, or that of another protocol.
+    /// An invalid length, from a malformed request or another protocol.
     pub fn next(received: &[u8]) -> Result<Frame> {
         let Some((length, rest)) = received.split_first_chunk::<LENGTH_BYTES>() else {
             return Ok(Frame::Partial { bytes: 0 });
@@ -48,54 +48,54 @@ impl Frame {
                 Ok(if received.len() < bytes { Frame::Partial { bytes } } else { Frame::Whole { bytes } })
             }
             _ => Err(malformed(&format!(
-                "a request cannot have {length} bytes: {HEADER_BYTES_MIN} to {bytes_max} are taken; is this \
-                 another protocol, or TLS?"
+                "invalid request size {length}, expected {HEADER_BYTES_MIN} to {bytes_max} bytes; is \
+                 the client using TLS or another protocol?"
             ))),
         }
     }
 }
 
-/// The header of a request that is spoken here.
+/// The header of a supported request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// What is asked.
+    /// The API.
     pub api: Api,
-    /// In which version.
+    /// The API version.
     pub version: i16,
-    /// Comes back with the answer.
+    /// The correlation id, echoed in the response.
     pub correlation: i32,
 }
 
-/// A request whose header was read.
+/// A parsed request header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ParsedHeader<'a> {
-    /// One that is spoken here.
+    /// A supported request.
     Request {
-        /// Its header.
+        /// The header.
         header: Header,
-        /// Who asks, by its own word.
+        /// The client id.
         client: &'a str,
-        /// Where its body begins in the frame.
+        /// The offset of the body in the frame.
         body_at: usize,
     },
-    /// `ApiVersions` in a version that is not: answered in version 0 with error 35, so that the client goes on with
-    /// one that is (KIP-511).
+    /// `ApiVersions` in an unsupported version. The response uses version 0 with error 35, so that the client
+    /// retries with a supported version (KIP-511).
     VersionsOnly {
-        /// Comes back with the answer.
+        /// The correlation id, echoed in the response.
         correlation: i32,
     },
 }
 
-/// Reads the header of a whole request, its length excluded.
+/// Parses the header of a complete request, without its length prefix.
 ///
 /// # Errors
-/// [`Code::Unsupported`] for an API or a version that is not in the table, [`Code::InvalidRequest`] for a header that
-/// is none. Kafka ends the connection for either, since there is no way to answer.
+/// [`Code::Unsupported`] for an API or version that is not in the table, [`Code::InvalidRequest`] for a
+/// malformed header. Kafka closes the connection in both cases, since no response can be encoded.
 pub fn parse_header(frame: &[u8]) -> Result<ParsedHeader<'_>> {
     let mut reader = Reader::new(frame, false);
     let (key, version, correlation) = (reader.i16()?, reader.i16()?, reader.i32()?);
     let Some(api) = Api::of_key(key) else {
-        return Err(Error::new(Code::Unsupported, format!("API {key} version {version} is not spoken here")));
+        return Err(Error::new(Code::Unsupported, format!("API {key} version {version} is not supported")));
     };
     let ApiRow { name, versions, .. } = api.row();
     if !versions.contains(&version) {
@@ -103,7 +103,7 @@ pub fn parse_header(frame: &[u8]) -> Result<ParsedHeader<'_>> {
             return Ok(ParsedHeader::VersionsOnly { correlation });
         }
         let message =
-            format!("{name} is spoken in versions {} to {}, not {version}", versions.start(), versions.end());
+            format!("{name} is supported in versions {} to {}, not {version}", versions.start(), versions.end());
         return Err(Error::new(Code::Unsupported, message));
     }
     let client = reader.text()?.unwrap_or_default();
@@ -118,33 +118,34 @@ pub fn parse_header(frame: &[u8]) -> Result<ParsedHeader<'_>> {
     Ok(ParsedHeader::Request { header: Header { api, version, correlation }, client, body_at })
 }
 
-/// Decodes the body of a request.
+/// Decodes a request body.
 ///
 /// # Errors
-/// [`Code::InvalidRequest`] when its lengths promise more than is there, or it has too many elements, or the codec
-/// refuses it.
+/// [`Code::InvalidRequest`] when it is truncated, has too many elements, or is rejected by the codec.
 pub fn decode<R: Decodable>(header: Header, mut body: Bytes) -> Result<R> {
     let (row, version) = (header.api.row(), header.version);
-    assert!(!row.shape.is_empty(), "{} is read by hand", row.name);
+    assert!(!row.shape.is_empty(), "{} has a hand-written codec", row.name);
     let decoded = shape::check(&body, row.shape, version, header.api.is_flexible(version));
     let decoded = decoded.map_err(|error| error.message);
     let decoded = decoded.and_then(|()| R::decode(&mut body, version).map_err(|error| error.to_string()));
-    decoded.map_err(|error| malformed(&format!("{} version {version} cannot be read: {error}", row.name)))
+    decoded.map_err(|error| malformed(&format!("failed to decode {} version {version}: {error}", row.name)))
 }
 
-/// Writes an answer's header; the body follows.
+/// Writes a response header.
 pub(crate) fn put_header(header: Header, out: &mut BytesMut) {
     out.put_i32(header.correlation);
-    // A client must be able to read this one before it knows any version.
+    // ApiVersions has no tagged fields in its header, so that a client can read it before negotiating
+    // versions.
     if header.api != Api::ApiVersions && header.api.is_flexible(header.version) {
         out.put_u8(0);
     }
 }
 
-/// Encodes an answer without its length.
+/// Encodes a response, without the length prefix.
 ///
 /// # Errors
-/// A value that the version has no place for: a bug of the handler, which ends one connection and not the node.
+/// A field that the version does not have. This is a bug in the handler, and closes one connection instead of
+/// stopping the node.
 pub fn encode_reply<M: Encodable>(header: Header, reply: &M) -> Result<Bytes> {
     let mut out = BytesMut::with_capacity(256);
     put_header(header, &mut out);
@@ -153,6 +154,6 @@ pub fn encode_reply<M: Encodable>(header: Header, reply: &M) -> Result<Bytes> {
 }
 
 pub(crate) fn unencodable(header: Header, error: impl std::fmt::Display) -> Error {
-    let message = format!("the answer to {} {} failed: {error}", header.api.row().name, header.version);
+    let message = format!("failed to encode the response to {} version {}: {error}", header.api.row().name, header.version);
     Error::new(Code::Unsupported, message)
 }

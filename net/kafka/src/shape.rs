@@ -1,22 +1,22 @@
-//! The shape of a request: enough of Kafka's schema to walk every length before anything is decoded. The codec crate
-//! allocates what a length says, so it only ever sees what has passed here.
+//! Request shapes: enough of Kafka's schemas to validate every length before decoding. The `kafka-protocol`
+//! crate allocates whatever a length field says, so it only sees requests that have passed this check.
 
 use crate::reader::Reader;
 use flumen_model::Result;
 
-/// What lies at one place of a request.
+/// The type of a field.
 pub(crate) enum Shape {
-    /// So many bytes.
+    /// A fixed number of bytes.
     Fixed(usize),
     /// A string, or null.
     Text,
-    /// Bytes behind a wide length, or null.
+    /// A byte array, or null.
     Blob,
-    /// An array of plain values.
+    /// An array of primitive values.
     Array(&'static Shape),
     /// An array of structures.
     StructArray(&'static [Field]),
-    /// A structure behind a byte that says whether it is there.
+    /// A nullable structure, preceded by a presence byte.
     OptionalStruct(&'static [Field]),
 }
 
@@ -33,17 +33,17 @@ impl Field {
         Field { shape, first: 0, last: i16::MAX }
     }
 
-    /// From a version on.
+    /// From version `first`.
     pub(crate) const fn from(first: i16, shape: Shape) -> Field {
         Field { shape, first, last: i16::MAX }
     }
 
-    /// Up to a version.
+    /// Up to version `last`.
     pub(crate) const fn until(last: i16, shape: Shape) -> Field {
         Field { shape, first: 0, last }
     }
 
-    /// In some versions.
+    /// In versions `first` to `last`.
     pub(crate) const fn within(first: i16, last: i16, shape: Shape) -> Field {
         Field { shape, first, last }
     }
@@ -53,13 +53,13 @@ impl Field {
     }
 }
 
-/// What the codec crate keeps of a string, of bytes or of an array, beside what lies in them.
+/// The decoded size of a string, byte array or array, without its contents.
 const HANDLE_BYTES: usize = 32;
-/// What it keeps of a structure for tagged fields that it does not know.
+/// The decoded size of a structure's map of unknown tagged fields.
 const TAGS_BYTES: usize = 24;
 
 impl Shape {
-    /// The fewest bytes that it has in a request.
+    /// The minimum encoded size.
     fn bytes_min(&self, flexible: bool) -> usize {
         match self {
             Shape::Fixed(bytes) => *bytes,
@@ -73,7 +73,7 @@ impl Shape {
         }
     }
 
-    /// What it takes once it is decoded, in whatever version.
+    /// The decoded size, in any version.
     fn decoded(&self) -> usize {
         match self {
             Shape::Fixed(bytes) => *bytes,
@@ -92,8 +92,8 @@ fn decoded(fields: &[Field]) -> usize {
     TAGS_BYTES + fields.iter().map(|field| field.shape.decoded()).sum::<usize>()
 }
 
-/// Walks a request's body. What passes has all the bytes that its lengths promise, and becomes a few times as many.
-/// Bytes behind the end are passed over, as Kafka does: librdkafka sends some.
+/// Validates a request body: every length must fit the input, and the decoded size must be a small multiple
+/// of it. Trailing bytes are ignored, as in Kafka, because librdkafka sends some.
 pub(crate) fn check(body: &[u8], fields: &[Field], version: i16, flexible: bool) -> Result<()> {
     structure(&mut Reader::new(body, flexible), fields, version)
 }

@@ -1,5 +1,5 @@
-//! The shapes of the requests that the codec crate decodes, field by field in the order of Kafka's schemas. A test
-//! holds each against what the crate itself writes, in every version.
+//! The shapes of the requests that the `kafka-protocol` crate decodes, field by field in the order of Kafka's
+//! schemas. A test compares each with that crate's encoding, in every version.
 
 use crate::shape::Field;
 use crate::shape::Shape::{self, Array, Blob, Fixed, OptionalStruct, StructArray, Text};
@@ -22,7 +22,7 @@ const fn until(last: i16, shape: Shape) -> Field {
     Field::until(last, shape)
 }
 
-/// Read by hand, not by the crate.
+/// Marks an API with a hand-written codec.
 pub(crate) const BY_HAND: &[Field] = &[];
 
 pub(crate) const LIST_OFFSETS: &[Field] = &[

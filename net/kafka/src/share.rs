@@ -1,4 +1,5 @@
-//! ShareFetch and ShareAcknowledge (KIP-932), by hand: the second is the first without records, and those are never copied.
+//! A hand-written codec for ShareFetch and ShareAcknowledge (KIP-932). ShareAcknowledge is ShareFetch without
+//! records. Records are never copied.
 
 use crate::fetch::read_forgotten;
 use crate::reader::Reader;
@@ -10,53 +11,53 @@ use flumen_model::{Offset, Result, TopicId};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// From this version on there are renewals (KIP-1222) and a strict limit of records (KIP-1206).
+/// The version that adds lock renewal (KIP-1222) and a strict record limit (KIP-1206).
 const RENEWALS_FROM: i16 = 2;
 /// `ShareAcquireMode`.
 const RECORD_LIMIT: i8 = 1;
 
-/// A partition as these requests name it.
+/// A topic id and partition number.
 pub type SharePartition = (TopicId, i32);
 
-/// Either request.
+/// A ShareFetch or ShareAcknowledge request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShareRequest {
-    /// The group's id.
+    /// The group id.
     pub group: String,
-    /// The member's id.
+    /// The member id.
     pub member: String,
-    /// 0 begins a session, −1 ends it; between, requests are counted.
+    /// The session epoch: 0 opens a session, −1 closes it, and other values count its requests.
     pub epoch: i32,
     /// How long to wait for records.
     pub wait_ms: i32,
-    /// The most bytes; one batch may exceed it.
+    /// The response size limit; a single batch may exceed it.
     pub bytes_max: i32,
-    /// The most records; 0 where none are wanted.
+    /// The maximum number of records; 0 if none are requested.
     pub records_max: i32,
-    /// The rest of the last batch may come beyond them.
+    /// Whether the rest of the last batch may exceed `records_max`.
     pub whole_batches: bool,
-    /// The partitions that it names, and what it says of their records.
+    /// The partitions in the request, with their acknowledgements.
     pub partitions: BTreeMap<SharePartition, Vec<Acknowledgement>>,
-    /// Those that the session reads no more.
+    /// The partitions to remove from the session.
     pub forgotten: Vec<(TopicId, Vec<i32>)>,
 }
 
-/// What a member says of neighbouring records, as it came.
+/// An acknowledgement of consecutive records, not yet validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acknowledgement {
     /// The first offset.
     pub first: i64,
-    /// The last one.
+    /// The last offset, inclusive.
     pub last: i64,
-    /// One `AcknowledgeType` for all, or one for each.
+    /// One `AcknowledgeType` for all records, or one per record.
     pub types: Vec<u8>,
 }
 
 impl ShareRequest {
-    /// Reads the body of a request.
+    /// Decodes a request body.
     ///
     /// # Errors
-    /// [`flumen_model::Code::InvalidRequest`] when it is none.
+    /// [`flumen_model::Code::InvalidRequest`] when it is malformed.
     pub fn read(header: Header, body: &[u8]) -> Result<ShareRequest> {
         let (reader, is_fetch) = (&mut Reader::new(body, true), header.api == Api::ShareFetch);
         let mut request = ShareRequest {
@@ -70,7 +71,7 @@ impl ShareRequest {
             (request.records_max, _) = (reader.i32()?, reader.i32()?);
             request.whole_batches = header.version < RENEWALS_FROM || reader.i8()? != RECORD_LIMIT;
         }
-        // Whoever renews is busy.
+        // A member that renews locks is still processing, and acquires no more records.
         if header.version >= RENEWALS_FROM && reader.i8()? != 0 {
             request.records_max = 0;
         }
@@ -80,7 +81,7 @@ impl ShareRequest {
                 let acknowledgements = request.partitions.entry((topic, reader.i32()?)).or_default();
                 for _ in 0..reader.count(18)?.unwrap_or(0) {
                     let (first, last) = (reader.i64()?, reader.i64()?);
-                    // Each may become a run of its own.
+                    // Each type may become a separate range.
                     let count = reader.count_of(1, 32)?.unwrap_or(0);
                     acknowledgements.push(Acknowledgement {
                         first,
@@ -101,7 +102,7 @@ impl ShareRequest {
     }
 }
 
-/// Kafka's error code and its sentence; the default is no error.
+/// A Kafka error code and message. The default is no error.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KafkaError(pub i16, pub Option<String>);
 
@@ -112,44 +113,45 @@ impl Writer {
     }
 }
 
-/// What one partition has to say.
+/// One partition of a response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SharePartitionResult {
-    /// Why it lends nothing.
+    /// The fetch error.
     pub fetched: KafkaError,
-    /// Why it has settled nothing.
+    /// The acknowledgement error.
     pub acknowledged: KafkaError,
-    /// Who leads, when that is another broker.
+    /// The current leader, if that is another broker.
     pub leader: Option<CurrentLeader>,
     /// Whole batches.
     pub records: Vec<Bytes>,
-    /// Those of their records that are the member's, and how often they were delivered.
+    /// The acquired records within the batches, with their delivery counts.
     pub acquired: Vec<(Range<Offset>, u8)>,
 }
 
-/// Either answer.
+/// A ShareFetch or ShareAcknowledge response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShareReply {
-    /// Why nothing at all was done.
+    /// The top-level error.
     pub error: KafkaError,
-    /// So long records are lent.
+    /// The acquisition lock timeout.
     pub lock_ms: i32,
-    /// By topic and number.
+    /// The results by topic and partition.
     pub topics: BTreeMap<TopicId, BTreeMap<i32, SharePartitionResult>>,
 }
 
 impl ShareReply {
-    /// A partition's place in the answer.
+    /// A partition's entry, created if missing.
     pub fn part(&mut self, (topic, number): SharePartition) -> &mut SharePartitionResult {
         self.topics.entry(topic).or_default().entry(number).or_default()
     }
 
-    /// The slices of the answer, without its length. `endpoints` has the leaders that it names.
+    /// Returns the slices of the response, without the length prefix. `endpoints` lists the leaders that it
+    /// names.
     pub fn finish(self, header: Header, endpoints: &[Endpoint<'_>]) -> Vec<Bytes> {
         let (mut slices, is_fetch) = (Vec::new(), header.api == Api::ShareFetch);
         let mut writer = Writer { out: BytesMut::with_capacity(256), flexible: true };
         put_header(header, &mut writer.out);
-        // Nobody is throttled.
+        // throttle_time_ms
         writer.out.put_i32(0);
         writer.error(&self.error);
         if is_fetch || header.version >= RENEWALS_FROM {

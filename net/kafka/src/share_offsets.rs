@@ -1,4 +1,5 @@
-//! DescribeShareGroupOffsets. The codec crate knows version 0 alone; 1 is asked for alike, and answered with the lag (KIP-1226).
+//! The codec for DescribeShareGroupOffsets. The `kafka-protocol` crate supports only version 0. Version 1 has
+//! the same request and adds the lag to the response (KIP-1226).
 
 use crate::messages::DescribeShareGroupOffsetsRequest;
 use crate::request::put_header;
@@ -8,7 +9,7 @@ use crate::{Header, decode};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Result, TopicId};
 
-/// Reads the body of a request.
+/// Decodes a request body.
 ///
 /// # Errors
 /// As [`decode`].
@@ -16,35 +17,35 @@ pub fn read(header: Header, body: Bytes) -> Result<DescribeShareGroupOffsetsRequ
     decode(Header { version: 0, ..header }, body)
 }
 
-/// How far a share group has come.
+/// The start offsets of a share group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupOffsets {
-    /// Its id.
+    /// The group id.
     pub group: String,
-    /// Why nothing is said of it.
+    /// The group-level error.
     pub error: KafkaError,
     /// Names and ids of topics, with their partitions.
     pub topics: Vec<(String, TopicId, Vec<PartitionOffset>)>,
 }
 
-/// How far it has come in a partition.
+/// A share group's progress in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionOffset {
     /// The partition's number.
     pub number: i32,
-    /// The first record that is not settled; −1 when it has not begun.
+    /// The first unacknowledged offset; −1 if the group has not started reading.
     pub start: i64,
-    /// Records that are not settled; −1 alike.
+    /// The number of unacknowledged records; −1 if the group has not started reading.
     pub lag: i64,
-    /// Why that is not known.
+    /// The partition-level error.
     pub error: KafkaError,
 }
 
-/// The answer, without its length.
+/// Encodes the response, without the length prefix.
 pub fn reply(header: Header, groups: &[GroupOffsets]) -> Bytes {
     let mut writer = Writer { out: BytesMut::new(), flexible: true };
     put_header(header, &mut writer.out);
-    // Nobody is throttled.
+    // throttle_time_ms
     writer.out.put_i32(0);
     writer.length(groups.len());
     for group in groups {
@@ -57,7 +58,7 @@ pub fn reply(header: Header, groups: &[GroupOffsets]) -> Bytes {
             for partition in partitions {
                 writer.out.put_i32(partition.number);
                 writer.out.put_i64(partition.start);
-                // No leader epoch is kept with it.
+                // No leader epoch is stored with the start offset.
                 writer.out.put_i32(-1);
                 if header.version >= 1 {
                     writer.out.put_i64(partition.lag);

@@ -1,16 +1,16 @@
-//! How a request names a topic: by name, or since KIP-516 by id. An answer names it the same way.
+//! A topic reference in a request: a name or, since KIP-516, an id. The response uses the same form.
 
 use crate::reader::{Reader, malformed};
 use crate::writer::Writer;
 use bytes::BufMut;
 use flumen_model::{Result, TopicId};
 
-/// A topic as a request names it.
+/// A topic's name or id.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TopicRef {
-    /// By its name.
+    /// By name.
     Name(String),
-    /// By its id.
+    /// By id.
     Id(TopicId),
 }
 
@@ -19,7 +19,7 @@ impl TopicRef {
         if by_id {
             return Ok(TopicRef::Id(TopicId(reader.uuid()?)));
         }
-        let name = reader.text()?.ok_or_else(|| malformed("a topic has no name"))?;
+        let name = reader.text()?.ok_or_else(|| malformed("a topic name is null"))?;
         Ok(TopicRef::Name(name.to_owned()))
     }
 

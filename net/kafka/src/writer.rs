@@ -1,9 +1,9 @@
-//! Writes single values as Kafka wants them, in the old and in the flexible form (KIP-482). Whole structures are
-//! their callers' business.
+//! An encoder for Kafka's primitive values, in the classic and the flexible format (KIP-482). Callers
+//! assemble the structures.
 
 use bytes::{BufMut, BytesMut};
 
-/// Where an answer grows.
+/// The buffer of a response being encoded.
 #[derive(Debug)]
 pub(crate) struct Writer {
     pub(crate) out: BytesMut,
@@ -19,16 +19,16 @@ impl Writer {
         self.out.put_u8(value as u8);
     }
 
-    /// The length of an array, or of bytes.
+    /// Writes the length of an array or byte array.
     pub(crate) fn length(&mut self, length: usize) {
-        let length = u32::try_from(length).expect("what an answer holds fits a frame");
+        let length = u32::try_from(length).expect("a response fits a frame");
         match self.flexible {
             true => self.varint(length + 1),
             false => self.out.put_u32(length),
         }
     }
 
-    /// A string; one that is too long for its length field is cut.
+    /// Writes a string, truncated to fit its length field.
     pub(crate) fn text(&mut self, text: Option<&str>) {
         let text = text.map(|text| &text[..text.floor_char_boundary(i16::MAX as usize)]);
         match (self.flexible, text) {
@@ -40,7 +40,7 @@ impl Writer {
         self.out.put_slice(text.unwrap_or_default().as_bytes());
     }
 
-    /// No tagged fields.
+    /// Writes an empty list of tagged fields.
     pub(crate) fn no_tags(&mut self) {
         if self.flexible {
             self.out.put_u8(0);

@@ -1,18 +1,19 @@
-//! The requests of share groups. The codec crate writes their first versions; what a later one adds is put in by hand.
+//! Example share group requests. The `kafka-protocol` crate encodes their first versions; fields of later
+//! versions are inserted by hand.
 
 use super::{ID, body, text, topic};
 use crate::messages::*;
 
 const GROUP: &str = "workers";
 const MEMBER: &str = "me";
-/// Both with their lengths, and the session's epoch.
+/// The size of the group id and member id with their lengths, and the session epoch.
 const SESSION_BYTES: usize = 1 + GROUP.len() + 1 + MEMBER.len() + 4;
 
 fn group() -> GroupId {
     GroupId(text(GROUP))
 }
 
-/// The body of version 1, or of 2 with these fields at this place.
+/// The version 1 body, or for version 2 that body with `fields` inserted at `at`.
 fn with_fields(version: i16, first: Vec<u8>, at: usize, fields: &[u8]) -> Vec<u8> {
     if version < 2 { first } else { [&first[..at], fields, &first[at..]].concat() }
 }

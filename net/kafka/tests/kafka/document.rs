@@ -1,4 +1,4 @@
-//! PROTOCOL.md says what the table of APIs says.
+//! Checks that PROTOCOL.md matches the table of APIs.
 
 use flumen_kafka::APIS;
 

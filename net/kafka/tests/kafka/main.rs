@@ -1,4 +1,4 @@
-//! The codecs held against those of the `kafka-protocol` crate, which are generated from Kafka's own schemas.
+//! Tests of the codecs against the `kafka-protocol` crate, which is generated from Kafka's own schemas.
 #![allow(clippy::unwrap_used)]
 
 mod document;
@@ -9,7 +9,7 @@ mod requests;
 use flumen_kafka::{APIS, Api, Header};
 use kafka_protocol::protocol::Encodable;
 
-/// Every API that the crate decodes, in every version.
+/// A header for every supported version of an API.
 fn headers(api: Api) -> impl Iterator<Item = Header> {
     let versions = api.row().versions.clone();
     versions.map(move |version| Header { api, version, correlation: 7 })

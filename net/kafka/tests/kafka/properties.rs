@@ -1,4 +1,4 @@
-//! Whatever comes, reading it never panics.
+//! Property tests: decoding never panics on any input.
 
 use crate::all_headers;
 use flumen_kafka::examples::example;
@@ -15,7 +15,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_requests_never_panic(
+    fn corrupted_requests_never_panic(
         which: prop::sample::Index,
         flips in proptest::collection::vec((any::<prop::sample::Index>(), 1..=255u8), 1..4),
     ) {

@@ -1,4 +1,4 @@
-//! Produce and fetch by hand, against the crate's codecs.
+//! Tests of the hand-written Produce and Fetch codecs against the `kafka-protocol` crate.
 
 use crate::{body, headers};
 use bytes::{Buf, Bytes, BytesMut};
@@ -21,7 +21,7 @@ fn named(version: i16) -> TopicRef {
     }
 }
 
-/// Takes the answer's header off.
+/// Checks and removes the response header.
 fn without_header(header: Header, mut response: Bytes) -> Bytes {
     assert_eq!(response.get_i32(), header.correlation);
     if header.api.is_flexible(header.version) {
@@ -31,7 +31,7 @@ fn without_header(header: Header, mut response: Bytes) -> Bytes {
 }
 
 #[test]
-fn a_produce_is_cut_into_its_batches_without_a_copy() {
+fn a_produce_request_is_split_into_batches_without_a_copy() {
     for header in headers(Api::Produce) {
         let bytes = BytesMut::from(&body(&produce(header.version), header.version)[..]);
         let memory = bytes.as_ptr_range();
@@ -52,7 +52,7 @@ fn a_produce_is_cut_into_its_batches_without_a_copy() {
 }
 
 #[test]
-fn the_answer_to_a_produce_is_read_by_clients_in_every_version() {
+fn a_produce_response_decodes_in_every_version() {
     for header in headers(Api::Produce) {
         let version = header.version;
         let part = ProducePartitionResult {
@@ -85,7 +85,7 @@ fn the_answer_to_a_produce_is_read_by_clients_in_every_version() {
 }
 
 #[test]
-fn a_fetch_is_read_in_every_version() {
+fn a_fetch_request_decodes_in_every_version() {
     for header in headers(Api::Fetch) {
         let version = header.version;
         let request = FetchRequest::read(header, &body(&fetch(version), version)).unwrap();
@@ -98,7 +98,7 @@ fn a_fetch_is_read_in_every_version() {
 }
 
 #[test]
-fn the_answer_to_a_fetch_is_read_by_clients_and_holds_the_logs_own_bytes() {
+fn a_fetch_response_decodes_in_every_version_and_does_not_copy_records() {
     for header in headers(Api::Fetch) {
         let version = header.version;
         let run = Bytes::from(vec![7; 300]);

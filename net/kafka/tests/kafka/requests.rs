@@ -1,4 +1,4 @@
-//! Requests as clients write them pass the guard; cut short anywhere, they do not.
+//! Tests of request validation: well-formed requests are accepted, and truncated ones rejected.
 
 use crate::{all_headers, body};
 use flumen_kafka::examples::example;
@@ -10,7 +10,7 @@ use flumen_model::Code;
 use kafka_protocol::protocol::Encodable;
 
 #[test]
-fn every_request_is_read_in_every_version_and_none_that_ends_early() {
+fn every_request_decodes_in_every_version_and_no_truncated_one_does() {
     for header in all_headers() {
         let whole = example(header);
         read_any(header, &whole).unwrap_or_else(|error| panic!("{header:?}: {error}"));
@@ -40,7 +40,7 @@ fn headers_are_read_in_both_forms() {
 }
 
 #[test]
-fn a_newer_api_versions_is_told_apart_and_anything_else_unknown_is_refused() {
+fn a_newer_api_versions_is_recognized_and_other_unknown_requests_are_rejected() {
     let frame = |key: i16, version: i16| [&key.to_be_bytes()[..], &version.to_be_bytes(), &[0; 6]].concat();
     assert_eq!(parse_header(&frame(18, 99)).unwrap(), ParsedHeader::VersionsOnly { correlation: 0 });
     for (key, version) in [(0, 2), (0, 14), (1, 3), (999, 0), (-1, 0), (71, 0)] {
@@ -53,7 +53,7 @@ fn a_newer_api_versions_is_told_apart_and_anything_else_unknown_is_refused() {
 }
 
 #[test]
-fn the_answer_to_api_versions_has_the_header_that_every_client_can_read() {
+fn the_api_versions_response_has_a_version_0_header() {
     let header = |api, version| Header { api, version, correlation: 7 };
     let response = encode_reply(header(Api::ApiVersions, 4), &ApiVersionsResponse::default()).unwrap();
     assert_eq!(response[..6], [0, 0, 0, 7, 0, 0], "no tagged fields between correlation and error");
@@ -72,8 +72,8 @@ fn a_frame_is_bounded_before_it_is_read() {
 }
 
 #[test]
-fn bytes_behind_the_end_are_passed_over() {
-    // librdkafka asks for all topics with three bytes too many.
+fn trailing_bytes_are_ignored() {
+    // librdkafka's request for all topics has three trailing bytes.
     let header = Header { api: Api::Metadata, version: 13, correlation: 3 };
     read_any(header, &[0, 0, 0, 0, 1, 0, 0]).unwrap();
     assert_eq!(body(&ApiVersionsResponse::default(), 0), [0; 6]);
