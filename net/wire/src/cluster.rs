@@ -1,4 +1,4 @@
-//! Orders that change the shape of a cluster or of a topic. From version 4 on.
+//! Messages for admin operations on a cluster or topic. Since protocol version 4.
 
 use crate::fields::{Field, Reader, malformed};
 use crate::message::message;
@@ -7,64 +7,64 @@ use flumen_model::cluster::{Loss, Order, Progress};
 use flumen_model::{NodeId, Result, ShardId};
 
 message! {
-    /// Gives the cluster an order.
+    /// Requests an admin operation.
     struct OrderRequest {
-        /// What it shall do.
+        /// The operation.
         order: Order,
     }
 
-    /// The cluster has taken note.
+    /// The controller has accepted the operation.
     struct OrderReply {
-        /// How far it is.
+        /// The cluster's progress.
         progress: Progress,
     }
 
-    /// Asks to go on without some nodes.
+    /// Requests a forced reconfiguration without some nodes.
     struct RecoverRequest {
-        /// Those that never come back.
+        /// The nodes that are permanently lost.
         lost: Vec<NodeId>,
-        /// Whether it shall be done; else nothing is changed.
+        /// Whether to execute it. Otherwise this is a dry run.
         is_confirmed: bool,
     }
 
-    /// What that costs.
+    /// The data loss of a forced reconfiguration.
     struct RecoverReply {
-        /// The groups that have lost most of their voters.
+        /// The Raft groups that have lost a majority of their voters.
         losses: Vec<Loss>,
     }
 
-    /// Gives a topic more partitions.
+    /// Adds partitions to a topic.
     struct GrowTopicRequest {
-        /// Its name.
+        /// The topic name.
         name: String,
-        /// How many it shall have in all.
+        /// The new total number of partitions.
         partitions: u32,
     }
 
-    /// Asks where a topic's partitions are.
+    /// Requests the replica assignment of a topic.
     struct ReplicasRequest {
-        /// Its name.
+        /// The topic name.
         topic: String,
     }
 
-    /// Where they are.
+    /// The replica assignment of a topic.
     struct ReplicasReply {
-        /// By number; none of a node that is alone, or of a topic that is not there.
+        /// Indexed by partition number. Empty on a standalone node or for an unknown topic.
         partitions: Vec<PartitionReplicas>,
     }
 
-    /// Where one is.
+    /// The replica assignment of one partition.
     struct PartitionReplicas {
-        /// Who leads it, if that is known.
+        /// The leader, if known.
         leader: Option<NodeId>,
-        /// Where it shall be, whoever shall lead first.
+        /// The target replicas, with the preferred leader first.
         wanted: Vec<(NodeId, ShardId)>,
-        /// Where it comes from, while it moves.
+        /// The previous replicas, during a reassignment.
         before: Vec<(NodeId, ShardId)>,
     }
 }
 
-/// Has structs of the model lie on the wire field by field.
+/// Implements the codec for structs of `flumen-model`, field by field.
 macro_rules! in_order {
     ($($name:ident, at least $bytes:literal { $($field:ident),* })*) => {$(
         impl Field for $name {
@@ -114,7 +114,7 @@ impl Field for Order {
             6 => Order::Move(reader.read()?, reader.read()?),
             7 => Order::Replicate(reader.read()?, reader.read()?),
             8 => Order::Finalize,
-            other => return Err(malformed(format!("order {other} is none of this protocol version"))),
+            other => return Err(malformed(format!("admin operation {other} is unknown in this protocol version"))),
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Reading once: batches from an offset, and the offsets of times and ends.
+//! The Fetch and ListOffsets messages.
 
 use crate::fields::{Reader, number, truncated};
 use crate::frame::FrameHeader;
@@ -11,22 +11,22 @@ use zerocopy::little_endian::{I64, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 message! {
-    /// Asks for batches from an offset on.
+    /// Requests batches starting at an offset.
     struct FetchRequest {
-        /// The group to read.
+        /// The partition's Raft group.
         group: RaftGroupId,
-        /// The first offset wanted. The first batch may begin before it.
+        /// The offset to fetch from. The first batch may begin before it.
         offset: Offset,
-        /// The most bytes of batches; one batch comes even when it is larger.
+        /// The size limit for batches. A single batch may exceed it.
         bytes_max: u32,
         /// How long to wait for `bytes_min`, in milliseconds.
         wait_ms: u32,
-        /// The reply may wait for so many bytes.
+        /// The reply waits for this many bytes, or for `wait_ms`.
         bytes_min: u32,
     }
 }
 
-/// The fixed part of a fetch reply; whole batches are all that follows.
+/// The fixed part of a fetch reply, which is followed by whole batches.
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct FetchReplyHead {
@@ -35,35 +35,35 @@ pub struct FetchReplyHead {
 }
 
 impl FetchReplyHead {
-    /// A head.
+    /// Creates the head.
     pub fn new(high_watermark: Offset, log_start: Offset) -> FetchReplyHead {
         FetchReplyHead { high_watermark: U64::new(high_watermark.0), log_start: U64::new(log_start.0) }
     }
 
-    /// Views the head of an opened fetch reply, and the batches behind it, without a copy.
+    /// Splits a successful fetch reply into its head and batches, without copying.
     pub fn split(body: &[u8]) -> Result<(&FetchReplyHead, &[u8])> {
         FetchReplyHead::ref_from_prefix(body).map_err(|_| truncated())
     }
 
-    /// The offset behind the last committed record.
+    /// The offset after the last committed record.
     pub fn high_watermark(&self) -> Offset {
         Offset(self.high_watermark.get())
     }
 
-    /// The first offset that the partition still has.
+    /// The log start offset.
     pub fn log_start(&self) -> Offset {
         Offset(self.log_start.get())
     }
 }
 
-/// Batches from the offset that was asked for.
+/// Batches starting at the requested offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchReply {
-    /// The offset behind the last committed record.
+    /// The offset after the last committed record.
     pub high_watermark: Offset,
-    /// The first offset that the partition still has.
+    /// The log start offset.
     pub log_start: Offset,
-    /// Whole batches, one behind the other; none when there was nothing in time.
+    /// Concatenated whole batches; empty if the wait timed out.
     pub batches: Bytes,
 }
 
@@ -84,11 +84,11 @@ impl Body for FetchReply {
     }
 }
 
-/// Writes everything of a fetch reply before its batches behind `out`; they follow as slices of their own, of
-/// exactly `batches_bytes` bytes together.
+/// Appends a fetch reply without its batches to `out`. The caller sends the batches as separate slices,
+/// `batches_bytes` bytes in total.
 ///
 /// # Panics
-/// When the batches are over the frame limit: the server bounds what it reads.
+/// When the batches exceed the frame limit. The server bounds what it reads.
 pub fn encode_fetch_reply_header(
     correlation: u32,
     head: FetchReplyHead,
@@ -101,16 +101,16 @@ pub fn encode_fetch_reply_header(
     out.put_slice(head.as_bytes());
 }
 
-/// Which offset is asked for; Kafka's special timestamps on the wire.
+/// The offset to look up. Encoded as Kafka's special timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetOf {
-    /// The high watermark: where the next record will be seen.
+    /// The high watermark: the offset of the next visible record.
     Latest,
-    /// The first that the partition still has.
+    /// The log start offset.
     Earliest,
-    /// The record with the largest time.
+    /// The record with the highest timestamp.
     MaxTimestamp,
-    /// The first record of this time or later.
+    /// The first record with this timestamp or a later one.
     Time(UnixMillis),
 }
 
@@ -143,19 +143,19 @@ number! {
 }
 
 message! {
-    /// Asks for the offset of a time or of an end.
+    /// Looks up an offset by timestamp, or the start or end of the log.
     struct ListOffsetsRequest {
-        /// The group.
+        /// The partition's Raft group.
         group: RaftGroupId,
-        /// Which offset.
+        /// The offset to look up.
         of: OffsetOf,
     }
 
-    /// The offset.
+    /// The result of an offset lookup.
     struct ListOffsetsReply {
-        /// The offset; none when no record is that late.
+        /// The offset; `None` if all records are older.
         offset: Option<Offset>,
-        /// The record's time, when a time was asked for.
+        /// The record's timestamp, for a lookup by timestamp.
         timestamp: Option<UnixMillis>,
     }
 }

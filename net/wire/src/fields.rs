@@ -1,5 +1,6 @@
-//! How single values lie in a body. Little-endian integers, strings and lists behind a u32 count, and the ids of the
-//! house. Reading is bounded: a count is only believed when that many of the smallest values still fit.
+//! The encoding of primitive values: little-endian integers, strings and lists with a u32 count, and Flumen's
+//! ids. Decoding is bounded: a count is accepted only if that many values of the minimum size fit the
+//! remaining input.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{
@@ -9,7 +10,7 @@ use uuid::Uuid;
 use zerocopy::little_endian::{I16, I32, I64, U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, KnownLayout, Unaligned};
 
-/// The bytes of a body that are not read yet.
+/// A cursor in a frame body.
 pub(crate) struct Reader<'a> {
     body: &'a Bytes,
     rest: &'a [u8],
@@ -24,31 +25,31 @@ impl<'a> Reader<'a> {
         T::get(self)
     }
 
-    /// A fixed value, viewed in place.
+    /// Returns a fixed-size value without copying.
     pub(crate) fn view<T: FromBytes + KnownLayout + Immutable + Unaligned>(&mut self) -> Result<&'a T> {
         let (value, rest) = T::ref_from_prefix(self.rest).map_err(|_| truncated())?;
         self.rest = rest;
         Ok(value)
     }
 
-    /// All that is left, sharing the body's memory.
+    /// Returns the remaining bytes, sharing the body's memory.
     pub(crate) fn tail(&mut self) -> Bytes {
         let tail = self.body.slice_ref(self.rest);
         self.rest = &[];
         tail
     }
 
-    /// Whether everything is read.
+    /// Whether all bytes have been read.
     pub(crate) fn is_empty(&self) -> bool {
         self.rest.is_empty()
     }
 
-    /// Every byte must have had a meaning.
+    /// Fails if any bytes remain.
     pub(crate) fn finish(&self) -> Result<()> {
         match self.rest.len() {
             0 => Ok(()),
             left => {
-                Err(malformed(format!("the message has {left} bytes too many; speak the negotiated version")))
+                Err(malformed(format!("the message has {left} trailing bytes; use the negotiated protocol version")))
             }
         }
     }
@@ -67,16 +68,16 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// A value in a body.
+/// A value that can be encoded in a body.
 pub(crate) trait Field: Sized {
-    /// The bytes of the smallest one.
+    /// The minimum encoded size.
     const BYTES_MIN: usize;
 
     fn put(&self, out: &mut BytesMut);
     fn get(reader: &mut Reader<'_>) -> Result<Self>;
 }
 
-/// A field that is a number: `own type = wire type, how out, how in`.
+/// Implements [`Field`] for numbers: `type = wire type, encode, decode`.
 macro_rules! number {
     ($($own:ty = $wire:ty, $out:expr, $in:expr;)*) => {$(
         impl $crate::fields::Field for $own {
@@ -125,7 +126,7 @@ number! {
 fn flag(wire: u8) -> Result<bool> {
     match wire {
         0 | 1 => Ok(wire == 1),
-        other => Err(malformed(format!("a yes or no is {other}; it must be 0 or 1"))),
+        other => Err(malformed(format!("a boolean must be 0 or 1, not {other}"))),
     }
 }
 
@@ -166,7 +167,7 @@ impl<T: Field> Field for Vec<T> {
 
     fn get(reader: &mut Reader<'_>) -> Result<Vec<T>> {
         let count = reader.read_count(T::BYTES_MIN)?;
-        // Grows with what is really read: a value in memory may be larger than on the wire.
+        // Grow as items are decoded: a value may be larger in memory than on the wire.
         let mut items = Vec::new();
         for _ in 0..count {
             items.push(reader.read()?);
@@ -189,7 +190,7 @@ impl<A: Field, B: Field> Field for (A, B) {
 }
 
 fn count_of(len: usize) -> u32 {
-    u32::try_from(len).expect("what goes into a frame is far below 4 GiB")
+    u32::try_from(len).expect("a frame's contents are far below 4 GiB")
 }
 
 #[cold]
@@ -199,5 +200,5 @@ pub(crate) fn malformed(message: impl Into<String>) -> Error {
 
 #[cold]
 pub(crate) fn truncated() -> Error {
-    malformed("the message ends before what its counts and fields promise")
+    malformed("the message is truncated")
 }

@@ -1,5 +1,5 @@
-//! The frame: 16 bytes of header and a body. Finds the frames in what a stranger sent and puts headers before what
-//! is sent. Never believes a length over the limit it was given.
+//! Framing: a 16-byte header followed by a body. Finds frames in untrusted input and writes headers for
+//! outgoing ones. A length above the caller's limit is rejected.
 
 use crate::kind::FrameKind;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -9,12 +9,12 @@ use flumen_model::{Code, Error, Result};
 use zerocopy::little_endian::{U16, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// Bytes of every frame's header.
+/// The size of a frame header.
 pub const FRAME_HEADER_BYTES: usize = size_of::<FrameHeader>();
-/// The version that every header of this protocol carries.
+/// The version in every frame header.
 pub const FRAME_VERSION: u8 = 1;
 
-/// The header of a frame, as it lies on the wire.
+/// A frame header in its wire layout.
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct FrameHeader {
@@ -26,13 +26,13 @@ pub struct FrameHeader {
     aux: U32,
 }
 
-const _: () = assert!(FRAME_HEADER_BYTES == 16, "the header is 16 bytes without a hole");
+const _: () = assert!(FRAME_HEADER_BYTES == 16, "the header is 16 bytes without padding");
 
 impl FrameHeader {
-    /// A header of a body of so many bytes.
+    /// Creates the header for a body of `body_bytes` bytes.
     ///
     /// # Panics
-    /// When the body is over [`FRAME_BYTES_MAX`]: a bug of the sender, who knows the limit.
+    /// When the body exceeds [`FRAME_BYTES_MAX`], which is a bug in the sender.
     pub fn new(kind: u16, correlation: u32, body_bytes: usize) -> FrameHeader {
         assert!(body_bytes <= FRAME_BYTES_MAX, "a body of {body_bytes} bytes is over the limit");
         FrameHeader {
@@ -45,7 +45,7 @@ impl FrameHeader {
         }
     }
 
-    /// Bytes behind the header.
+    /// The size of the body.
     pub fn body_bytes(&self) -> usize {
         self.body_bytes.get() as usize
     }
@@ -55,7 +55,7 @@ impl FrameHeader {
         self.kind.get()
     }
 
-    /// The asker's number, which comes back with the reply; a push's subscription handle.
+    /// The correlation id, echoed in the reply. In a push, the subscription handle.
     pub fn correlation(&self) -> u32 {
         self.correlation.get()
     }
@@ -64,7 +64,7 @@ impl FrameHeader {
         if self.version != FRAME_VERSION {
             return Err(Error::new(
                 Code::Unsupported,
-                format!("frame version {} is not spoken here, only {FRAME_VERSION}", self.version),
+                format!("frame version {} is not supported, only {FRAME_VERSION}", self.version),
             ));
         }
         if self.flags != 0 || self.aux.get() != 0 {
@@ -86,21 +86,22 @@ impl FrameHeader {
     }
 }
 
-/// What stands at the start of received bytes.
+/// The state of the first frame in a receive buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// No whole frame yet: at least so many bytes are missing. Never more than the limit and a header.
+    /// The frame is incomplete by at least this many bytes, which never exceeds the limit plus a header.
     NeedMore(usize),
-    /// A whole frame of `frame_bytes` bytes; its body begins behind [`FRAME_HEADER_BYTES`].
+    /// A complete frame. Its body starts after [`FRAME_HEADER_BYTES`].
     Frame {
-        /// Its header.
+        /// The header.
         header: FrameHeader,
-        /// Header and body.
+        /// The size of header and body.
         frame_bytes: usize,
     },
 }
 
-/// Looks for a frame at the start of `bytes`. An error ends the connection: there is no way to find the next frame.
+/// Looks for a frame at the start of `bytes`. After an error the connection must be closed, since the next
+/// frame cannot be found.
 pub fn next(bytes: &[u8], body_bytes_max: usize) -> Result<Next> {
     let Ok((header, body)) = FrameHeader::read_from_prefix(bytes) else {
         return Ok(Next::NeedMore(FRAME_HEADER_BYTES - bytes.len()));
@@ -112,19 +113,19 @@ pub fn next(bytes: &[u8], body_bytes_max: usize) -> Result<Next> {
     }
 }
 
-/// Like [`next`] for what a client sends: only a Produce may be as large as a batch. A server waits for no more
-/// bytes than that.
+/// Like [`next`], for frames from a client. Only Produce may be as large as a batch; other requests have a
+/// lower limit.
 pub fn next_request(bytes: &[u8]) -> Result<Next> {
     let kind = FrameHeader::ref_from_prefix(bytes).map(|(header, _)| header.kind());
     let carries_batch = kind.is_ok_and(|kind| kind == FrameKind::Produce.number());
     next(bytes, if carries_batch { FRAME_BYTES_MAX } else { COLD_REQUEST_BYTES_MAX })
 }
 
-/// How many of these runs of batches, from the first on, one frame to a client carries.
+/// The number of leading runs of batches that fit one frame to a client.
 ///
 /// # Errors
-/// [`Code::BatchTooLarge`] when the first is a batch that no frame of this protocol holds: Kafka's clients may write larger
-/// ones than ours can read.
+/// [`Code::BatchTooLarge`] when the first batch does not fit any frame. Kafka clients may write larger
+/// batches than native clients can read.
 pub fn carried(runs: &[Bytes]) -> Result<usize> {
     let mut bytes = 0;
     let over = runs.iter().position(|run| {
@@ -145,14 +146,15 @@ fn too_large(run: &[u8]) -> Error {
     Error::new(
         Code::BatchTooLarge,
         format!(
-            "the batch at offset {offset} has {} bytes, and Flumen's own protocol carries up to {ORDINARY_BATCH_BYTES_MAX}: \
-             read on behind it, or all of it with a Kafka client",
+            "the batch at offset {offset} has {} bytes, but the native protocol carries at most \
+             {ORDINARY_BATCH_BYTES_MAX}; skip the batch, or read it with a Kafka client",
             run.len()
         ),
     )
 }
 
-/// Writes a frame behind `out`, its body by `put`. An error, and nothing written, when the body is over the limit.
+/// Appends a frame to `out`, with the body that `put` writes. Fails without writing if the body exceeds the
+/// limit.
 pub(crate) fn write(
     kind: u16,
     correlation: u32,
@@ -168,7 +170,8 @@ pub(crate) fn write(
         return Err(Error::new(
             Code::LimitReached,
             format!(
-                "the frame would have {body_bytes} bytes, over the limit of {FRAME_BYTES_MAX}; ask for less at once"
+                "the frame would have {body_bytes} bytes, over the limit of {FRAME_BYTES_MAX}; request \
+                 less at once"
             ),
         ));
     }
@@ -188,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_found_when_its_last_byte_is_there() {
+    fn a_frame_is_found_once_it_is_complete() {
         let bytes = frame(5);
         for have in 0..bytes.len() {
             let Next::NeedMore(missing) = next(&bytes[..have], 5).unwrap() else { panic!("at {have}") };

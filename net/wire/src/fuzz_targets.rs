@@ -1,5 +1,5 @@
-//! One entry per kind of outside bytes, for a fuzz runner. Each takes any bytes, and panics only when a promise of
-//! this crate is broken.
+//! Fuzz targets, one per kind of untrusted input. Each accepts any bytes and panics only when an invariant of
+//! this crate is violated.
 
 use crate::frame::{self, FRAME_HEADER_BYTES, Next};
 use crate::message::Body;
@@ -14,19 +14,19 @@ pub fn frame(data: &[u8]) {
         Ok(Opening::NeedMore(missing)) => {
             assert!((1..=HELLO_BYTES_MAX + FRAME_HEADER_BYTES).contains(&missing))
         }
-        Ok(Opening::Hello { bytes, .. }) => assert!(bytes <= data.len(), "the Hello is in what came"),
+        Ok(Opening::Hello { bytes, .. }) => assert!(bytes <= data.len(), "the Hello lies within the input"),
         Err(_) => {}
     }
     match frame::next(data, FRAME_BYTES_MAX) {
         Ok(Next::NeedMore(missing)) => assert!((1..=FRAME_BYTES_MAX).contains(&missing), "memory is bounded"),
         Ok(Next::Frame { frame_bytes, .. }) => {
-            assert!(frame_bytes <= data.len(), "the frame is in what came")
+            assert!(frame_bytes <= data.len(), "the frame lies within the input")
         }
         Err(_) => {}
     }
 }
 
-/// A request: the first byte picks the kind, the rest is the body. What is taken has one form only.
+/// A request: the first byte picks the kind, the rest is the body. Every accepted body must be canonical.
 pub fn request(data: &[u8]) {
     let Some((kind, body)) = pick(data) else { return };
     if let Ok(request) = AnyRequest::decode(kind.number(), &body) {

@@ -1,59 +1,59 @@
-//! The handshake: which versions and features both sides speak, and on which shard the connection lands.
+//! The handshake, which negotiates the protocol version and features and selects the connection's shard.
 
 use crate::message::message;
 use flumen_model::limits::CLIENT_ID_BYTES_MAX;
 use flumen_model::{Code, Error, Result, ShardId};
 use uuid::Uuid;
 
-/// The oldest protocol version that is spoken here.
+/// The oldest supported protocol version.
 pub const VERSION_MIN: u16 = 1;
-/// The newest protocol version that is spoken here.
+/// The newest supported protocol version.
 pub const VERSION_MAX: u16 = 4;
-/// The first version whose clients follow leaders by themselves; older ones ask one node for everything.
+/// The first version whose clients follow leaders themselves. Older clients send everything to one node.
 pub const VERSION_FOLLOWING: u16 = 2;
 /// The first version with queues.
 pub const VERSION_QUEUES: u16 = 3;
-/// The first version with orders to a cluster.
+/// The first version with admin operations.
 pub const VERSION_ORDERS: u16 = 4;
-/// A node that cannot serve for want of the others still lets in whoever calls himself so.
+/// The client id that a node accepts even while it waits for a majority of its cluster.
 pub const RECOVERY_CLIENT_ID: &str = "flumen-recover";
-/// The feature bits that [`HelloRequest::new`] asks for: none.
+/// The feature bits that [`HelloRequest::new`] requests: none.
 pub const FEATURES: u64 = 0;
 
 message! {
-    /// A client's first words.
+    /// The first request on a connection.
     struct HelloRequest {
-        /// The oldest protocol version it speaks.
+        /// The oldest protocol version that the client supports.
         version_min: u16,
-        /// The newest protocol version it speaks.
+        /// The newest protocol version that the client supports.
         version_max: u16,
-        /// The feature bits it knows.
+        /// The feature bits that the client supports.
         features: u64,
-        /// The shard it wants to be on; none takes any.
+        /// The shard to connect to; `None` for any.
         shard_wanted: Option<ShardId>,
-        /// What it calls itself in logs and metrics.
+        /// The client's name in logs and metrics.
         client_id: String,
     }
 
-    /// What both speak from here on, and where the connection is.
+    /// The negotiated parameters of a connection.
     struct HelloReply {
-        /// The version of all that follows.
+        /// The protocol version of all following frames.
         version: u16,
-        /// The feature bits that both know.
+        /// The feature bits that both sides support.
         features: u64,
-        /// The shard it landed on.
+        /// The shard that serves the connection.
         shard: ShardId,
-        /// The node's shards.
+        /// The number of shards on the node.
         shards: u16,
-        /// The node's directory: another one means other data.
+        /// The id of the node's data directory. A different id means different data.
         node: Uuid,
-        /// The server's release, for people.
+        /// The server's release, for display.
         server_version: String,
     }
 }
 
 impl HelloRequest {
-    /// A client that asks one node for everything, which passes on what others lead.
+    /// The Hello of a client that sends everything to one node, which forwards requests to the leaders.
     pub fn new(client_id: impl Into<String>, shard_wanted: Option<ShardId>) -> HelloRequest {
         HelloRequest {
             version_min: VERSION_MIN,
@@ -64,20 +64,21 @@ impl HelloRequest {
         }
     }
 
-    /// A client that follows leaders by itself, where the node is new enough to let it.
+    /// The Hello of a client that follows leaders itself, if the node supports that.
     pub fn following(client_id: impl Into<String>, shard_wanted: Option<ShardId>) -> HelloRequest {
         HelloRequest { version_max: VERSION_MAX, ..HelloRequest::new(client_id, shard_wanted) }
     }
 
-    /// The newest version that both speak, and the features that both know. `Unsupported` when there is no such
-    /// version.
+    /// The newest version and the features that both sides support. `Unsupported` if they have no version in
+    /// common.
     pub fn negotiate(&self) -> Result<(u16, u64)> {
         let version = self.version_max.min(VERSION_MAX);
         if self.version_min > self.version_max || version < self.version_min.max(VERSION_MIN) {
             return Err(Error::new(
                 Code::Unsupported,
                 format!(
-                    "the client speaks versions {} to {} but this node {VERSION_MIN} to {VERSION_MAX}; use a matching release",
+                    "the client supports protocol versions {} to {}, but this node supports \
+                     {VERSION_MIN} to {VERSION_MAX}; use a matching release",
                     self.version_min, self.version_max
                 ),
             ));
@@ -85,7 +86,7 @@ impl HelloRequest {
         if self.client_id.len() > CLIENT_ID_BYTES_MAX {
             return Err(Error::new(
                 Code::InvalidRequest,
-                format!("a client id has at most {CLIENT_ID_BYTES_MAX} bytes"),
+                format!("a client id may have at most {CLIENT_ID_BYTES_MAX} bytes"),
             ));
         }
         Ok((version, self.features & FEATURES))

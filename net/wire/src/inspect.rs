@@ -1,19 +1,19 @@
-//! Looking at a node: the state of groups, of the node, and whether it answers at all.
+//! Inspection messages: Describe, Status and Ping.
 
 use crate::fields::{malformed, number};
 use crate::message::message;
 use flumen_model::{Code, Offset, RaftGroupId, Result};
 use zerocopy::little_endian::U16;
 
-/// What a group can do.
+/// The health of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum GroupState {
-    /// Everything.
+    /// Readable and writable.
     Healthy = 0,
-    /// Acked data is damaged: it is served read-only up to there.
+    /// Acked data is corrupt. The partition is read-only up to the corruption.
     Damaged = 1,
-    /// The disk is full for users' records: it is served, but takes none.
+    /// The disk is full. The partition is readable but rejects appends.
     Full = 2,
 }
 
@@ -22,7 +22,7 @@ fn group_state(wire: u8) -> Result<GroupState> {
         0 => Ok(GroupState::Healthy),
         1 => Ok(GroupState::Damaged),
         2 => Ok(GroupState::Full),
-        other => Err(malformed(format!("group state {other} is none of this protocol version"))),
+        other => Err(malformed(format!("partition state {other} is unknown in this protocol version"))),
     }
 }
 
@@ -41,49 +41,49 @@ number! {
 }
 
 message! {
-    /// Asks for the state of groups.
+    /// Requests the state of partitions.
     struct DescribeRequest {
-        /// The groups.
+        /// The partitions' Raft groups.
         groups: Vec<RaftGroupId>,
     }
 
-    /// The state of the groups that were asked for.
+    /// The state of the requested partitions.
     struct DescribeReply {
-        /// One for each, in the order of the request.
+        /// One entry per partition, in request order.
         groups: Vec<GroupDescription>,
     }
 
-    /// The state of a group. With an error, all but the group is zero.
+    /// The state of a partition. On error, all other fields except `group` are zero.
     struct GroupDescription {
-        /// The group.
+        /// The partition's Raft group.
         group: RaftGroupId,
-        /// Why it cannot be described here; none when it can.
+        /// The error, if the partition cannot be described here.
         error: Option<Code>,
-        /// The first offset that it still has.
+        /// The log start offset.
         log_start: Offset,
-        /// The offset behind the last committed record.
+        /// The offset after the last committed record.
         high_watermark: Offset,
-        /// The offset behind the last record.
+        /// The offset after the last record.
         log_end: Offset,
-        /// Bytes of batches from the log start on.
+        /// The size of all batches from the log start offset.
         bytes: u64,
-        /// The epoch of its leader.
+        /// The leader epoch.
         leader_epoch: u32,
-        /// What it can do.
+        /// The partition's health.
         state: GroupState,
-        /// The first damaged offset.
+        /// The first corrupt offset.
         damaged_from: Option<Offset>,
     }
 
-    /// Asks for nothing but a reply.
+    /// Requests an empty reply.
     struct PingRequest {}
 
-    /// Asks for the node's state.
+    /// Requests the node's status.
     struct StatusRequest {}
 
-    /// The node's state.
+    /// The node's status.
     struct StatusReply {
-        /// A JSON object, for people and monitors.
+        /// A JSON object, for operators and monitoring.
         json: String,
     }
 }

@@ -5,43 +5,43 @@ use crate::*;
 use bytes::Bytes;
 use flumen_model::{Code, Error, Result};
 
-/// The bit that makes a request's number its reply's.
+/// The bit that turns a request's kind number into its reply's.
 pub(crate) const REPLY_BIT: u16 = 0x8000;
 
-/// How frames of a kind flow.
+/// The direction of a frame kind, and whether it has a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flow {
-    /// From the client; each gets one reply, in the order of the requests.
+    /// A request with exactly one reply, in request order.
     Answered,
-    /// From the client; answered unless the request says otherwise (Produce with acks 0).
+    /// A request with a reply unless it opts out (Produce with acks 0).
     AnsweredUnlessAsked,
-    /// From the client; never answered.
+    /// A request without a reply.
     Unanswered,
-    /// From the server, between replies.
+    /// A push from the server, sent between replies.
     Push,
 }
 
-/// Which shard answers a kind.
+/// The shard that handles a frame kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AnsweredBy {
-    /// The one that the connection is on.
+    /// The connection's shard.
     Any,
-    /// The one that owns the group; others answer `WrongShard`.
+    /// The shard that owns the partition; others return `WrongShard`.
     Owner,
-    /// Shard 0; others answer `WrongShard`.
+    /// Shard 0; others return `WrongShard`.
     First,
-    /// Nobody: the client takes it.
+    /// None: the frame is a push to the client.
     Client,
 }
 
-/// Whether a frame asks, answers or is pushed.
+/// Whether a frame is a request, a reply or a push.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// A client's.
+    /// A client's request.
     Request,
-    /// A server's answer: the kind's number with bit 15 set.
+    /// A server's reply: the kind's number with bit 15 set.
     Reply,
-    /// A server's own.
+    /// A frame that the server sends unprompted.
     Push,
 }
 
@@ -51,7 +51,7 @@ macro_rules! table {
         requests { $($(#[$doc:meta])* $name:ident = $number:literal, $request:ident => $reply:ident, $flow:ident, $by:ident, since $since:literal;)* }
         pushes { $($(#[$push_doc:meta])* $push:ident = $push_number:literal, since $push_since:literal;)* }
     ) => {
-        /// What a frame is about.
+        /// The type of a frame.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(u16)]
         pub enum FrameKind { $($(#[$doc])* $name = $number,)* $($(#[$push_doc])* $push = $push_number,)* }
@@ -61,13 +61,13 @@ macro_rules! table {
         pub struct KindRow {
             /// The kind.
             pub kind: FrameKind,
-            /// Its number in a header; a reply's has [the top bit](Role::Reply) set beside it.
+            /// The kind's number in a header. A reply also has [the top bit](Role::Reply) set.
             pub number: u16,
-            /// Its name.
+            /// The kind's name.
             pub name: &'static str,
-            /// How its frames flow.
+            /// The kind's direction.
             pub flow: Flow,
-            /// Who answers it.
+            /// The shard that handles it.
             pub answered_by: AnsweredBy,
         }
 
@@ -94,7 +94,7 @@ macro_rules! table {
         pub enum AnyRequest { $($name($request),)* }
 
         impl AnyRequest {
-            /// Decodes the body of a request. `Unsupported` for a kind that is none.
+            /// Decodes a request body. `Unsupported` if the kind is not a request.
             pub fn decode(kind: u16, body: &Bytes) -> Result<AnyRequest> {
                 match FrameKind::of_number(kind) {
                     $(Some((FrameKind::$name, Role::Request)) => $request::get(body).map(AnyRequest::$name),)*
@@ -102,18 +102,18 @@ macro_rules! table {
                 }
             }
 
-            /// Its kind.
+            /// The request's kind.
             pub fn kind(&self) -> FrameKind {
                 match self { $(AnyRequest::$name(_) => FrameKind::$name,)* }
             }
 
-            /// Writes its body behind `out`.
+            /// Appends the request's body to `out`.
             pub fn put(&self, out: &mut bytes::BytesMut) {
                 match self { $(AnyRequest::$name(request) => request.put(out),)* }
             }
         }
 
-        /// Decodes the body of any reply and writes it again: for fuzzing and tests.
+        /// Decodes the body of any reply and encodes it again. For fuzzing and tests.
         #[allow(dead_code, reason = "only the node's table is fuzzed")]
         pub(crate) fn echo_reply(kind: FrameKind, body: &Bytes, out: &mut bytes::BytesMut) -> Result<()> {
             match kind {
@@ -127,7 +127,7 @@ macro_rules! table {
         }
 
         impl FrameKind {
-            /// The kind of a header's number, and whether that is the request's, the reply's or a push's.
+            /// Looks up the kind and role of a header's kind number.
             pub fn of_number(number: u16) -> Option<(FrameKind, Role)> {
                 let (kind, flow) = match number & !REPLY_BIT {
                     $($number => (FrameKind::$name, Flow::$flow),)*
@@ -142,27 +142,27 @@ macro_rules! table {
                 }
             }
 
-            /// Its row in the table.
+            /// The kind's row in the table.
             pub fn row(self) -> &'static KindRow {
                 KINDS.iter().find(|row| row.kind == self).expect("every kind has a row")
             }
 
-            /// Its number as a request or push.
+            /// The kind number of the request or push.
             pub fn number(self) -> u16 {
                 self as u16
             }
 
-            /// The number of its reply.
+            /// The kind number of the reply.
             pub fn reply_number(self) -> u16 {
                 self.number() | REPLY_BIT
             }
 
-            /// Its name.
+            /// The kind's name.
             pub fn name(self) -> &'static str {
                 self.row().name
             }
 
-            /// The first version of the protocol that has it.
+            /// The first protocol version that has this kind.
             pub fn since(self) -> u16 {
                 match self { $(FrameKind::$name => $since,)* $(FrameKind::$push => $push_since,)* }
             }
@@ -176,78 +176,80 @@ macro_rules! kinds {
     (requests { $($requests:tt)* } pushes { $($pushes:tt)* }) => {
         $crate::kind::table! {
             requests {
-                /// The first frame of a connection, right behind the preface: versions, features, the wanted shard.
+                /// The first frame of a connection, right after the preface: versions, features and the
+                /// requested shard.
                 Hello = 1, HelloRequest => HelloReply, Answered, Any, since 1;
-                /// Topics with their partitions, and the shard that owns each.
+                /// Lists topics, their partitions, and the shard that owns each.
                 Metadata = 2, MetadataRequest => MetadataReply, Answered, Any, since 1;
-                /// Appends one record batch to a group.
+                /// Appends one record batch to a partition.
                 Produce = 3, ProduceRequest => ProduceReply, AnsweredUnlessAsked, Owner, since 1;
-                /// Reads batches once, waiting a while when there are none.
+                /// Reads batches, with long polling.
                 Fetch = 4, FetchRequest => FetchReply, Answered, Owner, since 1;
-                /// The offset of a time, or of an end of the log.
+                /// Looks up an offset by timestamp, or the start or end of the log.
                 ListOffsets = 5, ListOffsetsRequest => ListOffsetsReply, Answered, Owner, since 1;
-                /// Asks for batches to be pushed as they come.
+                /// Starts a subscription, which pushes batches as they are committed.
                 Subscribe = 6, SubscribeRequest => SubscribeReply, Answered, Owner, since 1;
                 /// Allows more bytes to be pushed.
                 Credit = 7, CreditRequest => Empty, Unanswered, Any, since 1;
-                /// Ends a subscription; nothing of it comes behind the reply.
+                /// Ends a subscription. No push for it follows the reply.
                 Unsubscribe = 8, UnsubscribeRequest => Empty, Answered, Any, since 1;
                 /// Creates a topic.
                 CreateTopic = 9, CreateTopicRequest => CreateTopicReply, Answered, First, since 1;
                 /// Deletes a topic and its records.
                 DeleteTopic = 10, DeleteTopicRequest => MetadataVersion, Answered, First, since 1;
-                /// Changes a topic's settings, all or none.
+                /// Changes a topic's settings atomically.
                 AlterTopic = 11, AlterTopicRequest => MetadataVersion, Answered, First, since 1;
-                /// Moves a group's log start forward; the records below are gone.
+                /// Advances a partition's log start offset, deleting the records below it.
                 Trim = 12, TrimRequest => TrimReply, Answered, Owner, since 1;
-                /// Keeps how far a named subscription has got.
+                /// Commits the offsets of a named subscription.
                 CommitPositions = 13, CommitPositionsRequest => Empty, Answered, Any, since 1;
-                /// Tells how far a named subscription has got.
+                /// Returns the committed offsets of a named subscription.
                 FetchPositions = 14, FetchPositionsRequest => FetchPositionsReply, Answered, First, since 1;
-                /// The names of all subscriptions.
+                /// Lists the names of all subscriptions.
                 ListSubscriptions = 15, ListSubscriptionsRequest => ListSubscriptionsReply, Answered, First, since 1;
-                /// Forgets a named subscription.
+                /// Deletes a named subscription.
                 DeleteSubscription = 16, DeleteSubscriptionRequest => Empty, Answered, Any, since 1;
-                /// Gives a producer its id, for appends without repeats.
+                /// Assigns an id to an idempotent producer.
                 InitProducer = 17, InitProducerRequest => InitProducerReply, Answered, First, since 1;
-                /// The state of groups, each with its own code.
+                /// Returns the state of partitions, each with its own error code.
                 Describe = 18, DescribeRequest => DescribeReply, Answered, Any, since 1;
-                /// Nothing but a reply.
+                /// Returns an empty reply.
                 Ping = 19, PingRequest => Empty, Answered, Any, since 1;
-                /// The node's state, for people and monitors.
+                /// Returns the node's status, for operators and monitoring.
                 Status = 20, StatusRequest => StatusReply, Answered, Any, since 1;
-                /// Who leads the partitions of topics and where the nodes are; each new leader is told from then on.
+                /// Returns partition leaders and node addresses, and subscribes to leader changes.
                 Routes = 21, RoutesRequest => RoutesReply, Answered, Any, since 2;
-                /// Records of a queue that become the worker's own for a while.
+                /// Acquires queue records for a worker.
                 Take = 22, TakeRequest => TakeReply, Answered, Owner, since 3;
-                /// What has become of records that a worker has taken.
+                /// Acknowledges acquired records.
                 Settle = 23, SettleRequest => Empty, Answered, Owner, since 3;
-                /// How queues stand.
+                /// Returns the status of queues.
                 DescribeQueues = 24, DescribeQueuesRequest => DescribeQueuesReply, Answered, Any, since 3;
-                /// Has the cluster change its shape, and tells how far it is.
+                /// Starts an admin operation and returns its progress.
                 Order = 25, OrderRequest => OrderReply, Answered, First, since 4;
-                /// Has the cluster go on without most of its nodes, or tells what that would lose.
+                /// Forces a reconfiguration after a majority of the nodes is lost, or reports the data that
+                /// it would lose.
                 Recover = 26, RecoverRequest => RecoverReply, Answered, First, since 4;
-                /// Gives a topic more partitions.
+                /// Adds partitions to a topic.
                 GrowTopic = 27, GrowTopicRequest => MetadataVersion, Answered, First, since 4;
-                /// Where the replicas of a topic's partitions are.
+                /// Returns the replica assignment of a topic.
                 Replicas = 28, ReplicasRequest => ReplicasReply, Answered, First, since 4;
-                /// A member of a group says what it has, and hears what it shall have.
+                /// A consumer group member reports its partitions and receives its assignment.
                 Heartbeat = 29, HeartbeatRequest => HeartbeatReply, Answered, First, since 4;
-                /// Keeps a member's positions.
+                /// Commits offsets as a consumer group member.
                 CommitAsMember = 30, CommitAsMemberRequest => Empty, Answered, First, since 4;
-                /// Who reads under a name.
+                /// Lists the consumers of a subscription name.
                 Readers = 31, ReadersRequest => ReadersReply, Answered, First, since 4;
-                /// State and records of a group, for a backup.
+                /// Returns a Raft group's snapshot and records, for a backup.
                 Copy = 32, CopyRequest => CopyReply, Answered, First, since 4;
                 $($requests)*
             }
             pushes {
-                /// Batches of a subscription; the correlation is its handle.
+                /// Batches of a subscription; the correlation id is its handle.
                 Push = 0x4001, since 1;
-                /// A subscription has ended; the correlation is its handle.
+                /// A subscription has ended; the correlation id is its handle.
                 PushEnd = 0x4002, since 1;
-                /// New leaders of partitions that the client has asked about.
+                /// Leader changes for the partitions of the client's last Routes request.
                 Led = 0x4003, since 2;
                 $($pushes)*
             }
@@ -258,8 +260,8 @@ pub(crate) use kinds;
 
 kinds! { requests {} pushes {} }
 
-/// The error of a frame whose kind is no request.
+/// The error for a frame whose kind is not a request.
 #[cold]
 pub fn unknown_kind(kind: u16) -> Error {
-    Error::new(Code::Unsupported, format!("frame kind {kind:#06x} is no request of this protocol version"))
+    Error::new(Code::Unsupported, format!("frame kind {kind:#06x} is not a request in this protocol version"))
 }

@@ -1,6 +1,6 @@
-//! The native protocol: frames, and what is in them. Bytes in, values out, and back; `FORMAT.md` beside this crate
-//! is its document. Never a socket, a clock or a decision: who may do what is the listener's business. No length
-//! field of a stranger decides how much is allocated.
+//! Flumen's native wire protocol: frames and messages, as specified in this crate's `FORMAT.md`. This crate
+//! only encodes and decodes. It does no I/O, reads no clock, and leaves access decisions to the server. No
+//! untrusted length field determines the size of an allocation.
 #![forbid(unsafe_code)]
 
 mod cluster;

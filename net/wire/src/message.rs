@@ -1,6 +1,6 @@
-//! What a request and its reply have in common, and the form in which messages are declared: a struct whose fields
-//! lie on the wire in their order, nothing between. Fields are never added to a declared message; a new protocol
-//! version brings a new one.
+//! The traits of requests and replies, and the macro that declares messages. A message is a struct whose
+//! fields are encoded in order, without padding. Fields are never added to an existing message; a new
+//! protocol version adds a new message.
 
 use crate::fields::Reader;
 use crate::frame;
@@ -8,36 +8,37 @@ use crate::kind::FrameKind;
 use bytes::{Bytes, BytesMut};
 use flumen_model::Result;
 
-/// What can be the body of a frame.
+/// A frame body.
 pub trait Body: Sized {
-    /// Writes it behind `out`.
+    /// Appends the encoded body to `out`.
     fn put(&self, out: &mut BytesMut);
 
-    /// Reads it from a whole body; batches share the body's memory, everything else is small and copied.
+    /// Decodes a complete body. Batches share its memory; all other fields are small and copied.
     fn get(body: &Bytes) -> Result<Self>;
 }
 
-/// A body that asks for something.
+/// A request body.
 pub trait Request: Body {
     /// The kind of its frame.
     const KIND: FrameKind;
-    /// What answers it.
+    /// The body of its reply.
     type Reply: Body;
 }
 
-/// Writes a request's frame behind `out`. `LimitReached`, and nothing written, when it is over the frame limit.
+/// Appends a request frame to `out`. Fails with `LimitReached`, without writing, if it exceeds the frame
+/// limit.
 pub fn encode_request<R: Request>(correlation: u32, request: &R, out: &mut BytesMut) -> Result<()> {
     frame::write(R::KIND.number(), correlation, out, |out| request.put(out))
 }
 
-/// Declares structs whose fields lie on the wire in their order.
+/// Declares structs whose fields are encoded in order.
 macro_rules! message {
     ($($(#[$doc:meta])* struct $name:ident { $($(#[$field_doc:meta])* $field:ident: $type:ty,)* })*) => {$(
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct $name { $($(#[$field_doc])* pub $field: $type,)* }
 
-        // A message may have no field.
+        // A message may have no fields.
         #[allow(unused_variables)]
         impl $crate::fields::Field for $name {
             const BYTES_MIN: usize = 0 $(+ <$type as $crate::fields::Field>::BYTES_MIN)*;
@@ -67,7 +68,7 @@ macro_rules! message {
 }
 pub(crate) use message;
 
-/// A body without a byte, where the kind says everything.
+/// An empty body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Empty;
 

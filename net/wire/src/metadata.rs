@@ -1,44 +1,45 @@
-//! Topics, their partitions, and who owns each: what a client needs to send the rest to the right shard.
+//! The Metadata messages: topics, their partitions and the owning shards, which a client needs to route its
+//! requests.
 
 use crate::message::message;
 use flumen_model::{RaftGroupId, ShardId, TopicId};
 
 message! {
-    /// Asks for topics.
+    /// Requests topic metadata.
     struct MetadataRequest {
-        /// Names of topics; none at all asks for every topic.
+        /// The topic names; an empty list requests all topics.
         topics: Vec<String>,
     }
 
-    /// The topics that exist of those asked for.
+    /// The metadata of the requested topics.
     struct MetadataReply {
-        /// Rises with every change of topics.
+        /// Increases with every metadata change.
         metadata_version: u64,
-        /// The topics; one that was asked for and is not here does not exist.
+        /// The topics. A requested topic that is missing here does not exist.
         topics: Vec<TopicMetadata>,
     }
 
     /// A topic.
     struct TopicMetadata {
-        /// Its name.
+        /// The topic name.
         name: String,
-        /// Its id; a new topic of an old name has a new one.
+        /// The topic id. A recreated topic gets a new one.
         id: TopicId,
-        /// Whether it belongs to the house and takes no records of users.
+        /// Whether the topic is internal and rejects user records.
         internal: bool,
-        /// What was set for it, by Kafka's key names.
+        /// The topic's settings, under Kafka's names.
         settings: Vec<(String, String)>,
-        /// Its partitions, by number.
+        /// The partitions, indexed by number.
         partitions: Vec<PartitionMetadata>,
     }
 
     /// A partition.
     struct PartitionMetadata {
-        /// Its group, which every request names it by.
+        /// The partition's Raft group, which identifies it in every request.
         group: RaftGroupId,
         /// The shard that owns it.
         shard: ShardId,
-        /// The epoch of its leader.
+        /// The leader epoch.
         leader_epoch: u32,
     }
 }

@@ -1,5 +1,6 @@
-//! The table of frame kinds that the node dispatches on, and the feature bits that it supports. Both grow with each release, so
-//! the client crate does not re-export this module, and its compatibility promise does not cover it.
+//! The table of frame kinds that the node dispatches on, and the feature bits that it supports. Both grow
+//! with each release, so the client crate does not re-export this module, and its compatibility guarantee
+//! does not cover it.
 
 use crate::kind::{REPLY_BIT, kinds};
 use crate::message::message;

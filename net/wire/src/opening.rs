@@ -1,5 +1,5 @@
-//! The first bytes of a connection: the preface, which no other protocol begins with, and the Hello behind it.
-//! Bounded more tightly than all that follows, since nothing is known of the peer yet.
+//! The first bytes of a connection: a preface that no other protocol starts with, followed by the Hello. Its
+//! size limit is lower than that of later frames, since the peer is still unknown.
 
 use crate::frame::{self, FRAME_HEADER_BYTES, Next};
 use crate::hello::HelloRequest;
@@ -12,28 +12,28 @@ use flumen_model::{Code, Error, Result};
 /// The first eight bytes from a client: the name, a zero, and the preface's version.
 pub const PREFACE: [u8; 8] = *b"FLUMEN\x00\x01";
 
-/// What stands at the start of a connection.
+/// The result of parsing the start of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Opening {
-    /// At least so many bytes are missing.
+    /// At least this many bytes are missing.
     NeedMore(usize),
-    /// A client's Hello. What comes behind its `bytes` bytes are ordinary frames.
+    /// A client's Hello. Ordinary frames follow after `bytes` bytes.
     Hello {
-        /// The correlation of the Hello frame, for the reply.
+        /// The correlation id of the Hello frame, for the reply.
         correlation: u32,
-        /// What it says.
+        /// The request.
         hello: HelloRequest,
-        /// Bytes of preface and Hello frame.
+        /// The size of the preface and the Hello frame.
         bytes: usize,
     },
 }
 
-/// Reads the first bytes from a client. `InvalidRequest` at the first byte that cannot be right.
+/// Parses the first bytes from a client. Fails with `InvalidRequest` at the first invalid byte.
 pub fn read_opening(bytes: &[u8]) -> Result<Opening> {
     let Some(frames) = bytes.strip_prefix(&PREFACE) else {
         return match PREFACE.strip_prefix(bytes) {
             Some(missing) => Ok(Opening::NeedMore(missing.len() + FRAME_HEADER_BYTES)),
-            None => Err(invalid("this is no Flumen client; the port speaks Flumen's native protocol")),
+            None => Err(invalid("not a Flumen client; this port serves Flumen's native protocol")),
         };
     };
     let (header, frame_bytes) = match frame::next(frames, HELLO_BYTES_MAX)? {
@@ -48,7 +48,7 @@ pub fn read_opening(bytes: &[u8]) -> Result<Opening> {
     Ok(Opening::Hello { correlation: header.correlation(), hello, bytes: PREFACE.len() + frame_bytes })
 }
 
-/// Writes preface and Hello behind `out`.
+/// Appends the preface and the Hello to `out`.
 pub fn encode_opening(correlation: u32, hello: &HelloRequest, out: &mut BytesMut) -> Result<()> {
     out.put_slice(&PREFACE);
     encode_request(correlation, hello, out)
@@ -73,13 +73,13 @@ mod tests {
     }
 
     #[test]
-    fn the_hello_is_read_when_all_of_it_is_there() {
+    fn the_hello_is_parsed_once_it_is_complete() {
         let (hello, bytes) = opening();
         for have in 0..bytes.len() {
             let Opening::NeedMore(missing) = read_opening(&bytes[..have]).unwrap() else {
                 panic!("at {have}")
             };
-            assert!(missing > 0 && have + missing <= bytes.len(), "never asks for more than there will be");
+            assert!(missing > 0 && have + missing <= bytes.len(), "never requests more bytes than the Hello has");
         }
         let read = read_opening(&[&bytes[..], b"more"].concat()).unwrap();
         assert_eq!(read, Opening::Hello { correlation: 5, hello, bytes: bytes.len() });
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_gets_little_memory_and_only_a_hello() {
+    fn the_first_frame_must_be_a_small_hello() {
         let (_, mut bytes) = opening();
         bytes[8..12].copy_from_slice(&(HELLO_BYTES_MAX as u32 + 1).to_le_bytes());
         assert!(read_opening(&bytes).is_err());
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_that_do_not_meet_are_refused() {
+    fn incompatible_versions_are_rejected() {
         let (hello, _) = opening();
         assert_eq!(hello.negotiate(), Ok((1, 0)));
         assert_eq!(

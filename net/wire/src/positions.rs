@@ -1,44 +1,44 @@
-//! How far named subscriptions have got, kept by the node.
+//! Messages for the committed offsets of named subscriptions.
 
 use crate::message::message;
 use flumen_model::{Offset, RaftGroupId, UnixMillis};
 
 message! {
-    /// Keeps positions of a subscription; groups that are not named keep theirs.
+    /// Commits offsets for a subscription. Partitions that are not listed keep theirs.
     struct CommitPositionsRequest {
         /// The subscription's name.
         subscription: String,
-        /// A position for each group.
+        /// One offset per partition.
         positions: Vec<Position>,
     }
 
-    /// How far a subscription has got in one group.
+    /// An offset to commit for one partition.
     struct Position {
-        /// The group.
+        /// The partition's Raft group.
         group: RaftGroupId,
         /// The next offset to read.
         offset: Offset,
         /// The leader epoch of the last record read.
         leader_epoch: u32,
-        /// The client's own words, given back as they are.
+        /// Client-defined metadata, returned unchanged.
         metadata: String,
     }
 
-    /// Asks for a subscription's positions.
+    /// Requests a subscription's committed offsets.
     struct FetchPositionsRequest {
         /// The subscription's name.
         subscription: String,
     }
 
-    /// A subscription's positions.
+    /// A subscription's committed offsets.
     struct FetchPositionsReply {
-        /// One for each group that has one.
+        /// One entry per partition that has a committed offset.
         positions: Vec<CommittedPosition>,
     }
 
-    /// A position as it was kept.
+    /// A committed offset.
     struct CommittedPosition {
-        /// The group.
+        /// The partition's Raft group.
         group: RaftGroupId,
         /// The next offset to read.
         offset: Offset,
@@ -46,20 +46,20 @@ message! {
         leader_epoch: u32,
         /// When it was committed, by the node's clock.
         commit_time: UnixMillis,
-        /// The client's own words.
+        /// Client-defined metadata.
         metadata: String,
     }
 
-    /// Asks for the names of all subscriptions.
+    /// Requests the names of all subscriptions.
     struct ListSubscriptionsRequest {}
 
     /// The names of all subscriptions.
     struct ListSubscriptionsReply {
-        /// Sorted.
+        /// The names, sorted.
         names: Vec<String>,
     }
 
-    /// Forgets a subscription and its positions.
+    /// Deletes a subscription and its committed offsets.
     struct DeleteSubscriptionRequest {
         /// The subscription's name.
         subscription: String,

@@ -1,4 +1,5 @@
-//! Appending: a fixed head and the record batch as it is, byte for byte. And the ids that make appends idempotent.
+//! The Produce messages, a fixed head followed by the unmodified record batch, and InitProducer for
+//! idempotent producers.
 
 use crate::fields::{Reader, malformed, truncated};
 use crate::frame::FrameHeader;
@@ -9,20 +10,20 @@ use flumen_model::{Offset, ProducerId, RaftGroupId, Result, UnixMillis};
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// What a producer waits for.
+/// The acknowledgement that a producer waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 #[repr(u8)]
 pub enum Acks {
-    /// Nothing; there is no reply.
+    /// None; there is no reply.
     None = 0,
-    /// The leader's stable storage.
+    /// The batch is on the leader's stable storage.
     Leader = 1,
-    /// What the topic's durability says; Kafka's `all`.
+    /// The batch meets the topic's durability setting; Kafka's `acks=all`.
     #[default]
     Quorum = 2,
 }
 
-/// The fixed part of a Produce body; the batch is all that follows.
+/// The fixed part of a Produce body, which is followed by the batch.
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct ProduceHead {
@@ -31,30 +32,30 @@ pub struct ProduceHead {
     reserved: [u8; 7],
 }
 
-/// Bytes of a Produce body before the batch.
+/// The size of a Produce body before the batch.
 pub const PRODUCE_HEAD_BYTES: usize = size_of::<ProduceHead>();
 
-const _: () = assert!(PRODUCE_HEAD_BYTES == 16, "the head is 16 bytes without a hole");
+const _: () = assert!(PRODUCE_HEAD_BYTES == 16, "the head is 16 bytes without padding");
 
 impl ProduceHead {
-    /// A head.
+    /// Creates the head.
     pub fn new(group: RaftGroupId, acks: Acks) -> ProduceHead {
         ProduceHead { group: U64::new(group.0), acks: acks as u8, reserved: [0; 7] }
     }
 
-    /// Views the head of a Produce body, and the batch behind it, without a copy or an allocation.
+    /// Splits a Produce body into its head and batch, without copying or allocating.
     pub fn split(body: &[u8]) -> Result<(&ProduceHead, &[u8])> {
         let (head, batch) = ProduceHead::ref_from_prefix(body).map_err(|_| truncated())?;
         head.check()?;
         Ok((head, batch))
     }
 
-    /// Where the batch goes.
+    /// The partition's Raft group.
     pub fn group(&self) -> RaftGroupId {
         RaftGroupId(self.group.get())
     }
 
-    /// What the producer waits for.
+    /// The required acknowledgement.
     pub fn acks(&self) -> Acks {
         match self.acks {
             0 => Acks::None,
@@ -65,18 +66,18 @@ impl ProduceHead {
 
     fn check(&self) -> Result<()> {
         if self.acks > Acks::Quorum as u8 || self.reserved != [0; 7] {
-            return Err(malformed("a Produce head has acks 0, 1 or 2 and then seven zeros"));
+            return Err(malformed("a Produce head must have acks 0, 1 or 2, followed by seven zero bytes"));
         }
         Ok(())
     }
 }
 
-/// Asks for one batch to be appended.
+/// Appends one batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProduceRequest {
-    /// Where it goes.
+    /// The partition's Raft group.
     pub group: RaftGroupId,
-    /// What the producer waits for.
+    /// The required acknowledgement.
     pub acks: Acks,
     /// The record batch.
     pub batch: Bytes,
@@ -96,11 +97,11 @@ impl Body for ProduceRequest {
     }
 }
 
-/// Writes frame header and head of a Produce behind `out`; the batch follows as a slice of its own, of exactly
-/// `batch_bytes` bytes.
+/// Appends the frame header and head of a Produce request to `out`. The caller sends the batch as a separate
+/// slice of `batch_bytes` bytes.
 ///
 /// # Panics
-/// When the batch is over the house's hard limit: the builder of the batch keeps it.
+/// When the batch exceeds the hard size limit, which the batch builder enforces.
 pub fn encode_produce_header(
     correlation: u32,
     group: RaftGroupId,
@@ -114,24 +115,24 @@ pub fn encode_produce_header(
 }
 
 message! {
-    /// The batch is appended as durably as was asked.
+    /// The batch has been appended with the requested durability.
     struct ProduceReply {
-        /// The offset of its first record; of the first time, when it was a repeat.
+        /// The offset of the first record. For a duplicate, the offset of the original append.
         base_offset: Offset,
-        /// The time of the append, when the topic gives records that time.
+        /// The append time, if the topic uses `LogAppendTime`.
         append_time: Option<UnixMillis>,
-        /// The first offset that the partition still has.
+        /// The log start offset.
         log_start: Offset,
     }
 
-    /// Asks for a producer id.
+    /// Requests a producer id.
     struct InitProducerRequest {}
 
-    /// A producer id that nobody else has.
+    /// A unique producer id.
     struct InitProducerReply {
-        /// The id, for every batch.
+        /// The producer id to put in every batch.
         producer_id: ProducerId,
-        /// The epoch, for every batch.
+        /// The producer epoch to put in every batch.
         producer_epoch: i16,
     }
 }

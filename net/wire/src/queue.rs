@@ -1,4 +1,4 @@
-//! Queues: records that a worker has for itself for a while, what it says of them, and how a queue stands. From version 3 on.
+//! Queue messages: acquiring records, acknowledging them, and describing a queue. Since protocol version 3.
 
 use crate::fields::{Field, Reader, malformed};
 use crate::frame::FrameHeader;
@@ -8,101 +8,101 @@ use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Offset, RaftGroupId, Result, UnixMillis};
 
 message! {
-    /// Asks for records of a queue that become the worker's own for a while.
+    /// Acquires queue records, which are then locked for this worker.
     struct TakeRequest {
-        /// Partitions that one shard leads, in the order in which they are looked at.
+        /// Partitions led by one shard, in the order in which to try them.
         groups: Vec<RaftGroupId>,
-        /// The worker: a number that it has drawn.
+        /// The worker id, a random number chosen by the client.
         worker: u64,
-        /// The most records.
+        /// The maximum number of records.
         records_max: u32,
-        /// The most bytes of batches; one batch comes even when it is larger.
+        /// The size limit for batches. A single batch may exceed it.
         bytes_max: u32,
         /// How long to wait for the first record, in milliseconds.
         wait_ms: u32,
     }
 
-    /// Records that are the worker's own.
+    /// A range of acquired records.
     struct LentRecords {
-        /// The first.
+        /// The first offset.
         first: Offset,
-        /// The one behind the last.
+        /// The end offset, exclusive.
         end: Offset,
-        /// How often they were delivered, this time counted; at least.
+        /// A lower bound on the delivery count, including this delivery.
         deliveries: u8,
     }
 
-    /// Says what has become of records: all of it counts, or nothing.
+    /// Acknowledges records atomically.
     struct SettleRequest {
-        /// The partition.
+        /// The partition's Raft group.
         group: RaftGroupId,
-        /// The worker that has them.
+        /// The worker that holds the records.
         worker: u64,
-        /// What it says.
+        /// The acknowledgements.
         settlements: Vec<Settlement>,
     }
 
-    /// What a worker says of neighbouring records.
+    /// An acknowledgement of consecutive records.
     struct Settlement {
-        /// The first.
+        /// The first offset.
         first: Offset,
-        /// The one behind the last.
+        /// The end offset, exclusive.
         end: Offset,
-        /// What has become of them.
+        /// The acknowledgement type.
         verdict: Verdict,
     }
 
-    /// Asks how queues stand.
+    /// Requests the status of queues.
     struct DescribeQueuesRequest {
-        /// Partitions of queues.
+        /// The Raft groups of the queues' partitions.
         groups: Vec<RaftGroupId>,
     }
 
-    /// How queues stand.
+    /// The status of queues.
     struct DescribeQueuesReply {
-        /// In the order of the request.
+        /// One entry per partition, in request order.
         queues: Vec<QueueDescription>,
     }
 
-    /// How a queue's partition stands.
+    /// The status of one partition of a queue.
     struct QueueDescription {
-        /// The partition.
+        /// The partition's Raft group.
         group: RaftGroupId,
-        /// Why it says nothing else.
+        /// The error, if the other fields are not valid.
         error: Option<Code>,
-        /// Records that nobody has.
+        /// The number of available records.
         ready: u64,
-        /// Records that workers have.
+        /// The number of acquired records.
         lent: u64,
-        /// Records that were given back and wait for their next delivery.
+        /// The number of released records that wait for redelivery.
         waiting: u64,
-        /// Records that wait for their dead letters to be written.
+        /// The number of records whose dead-letter records are not written yet.
         dead: u64,
-        /// The first that is not settled.
+        /// The first unacknowledged offset.
         first: Offset,
-        /// The end of what can be read.
+        /// The high watermark.
         end: Offset,
-        /// The time of the first that is not settled, if there is one.
+        /// The timestamp of the first unacknowledged record, if there is one.
         since: Option<UnixMillis>,
     }
 }
 
-/// What has become of a record.
+/// The type of an acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It is done, and gone.
+    /// The record was processed, and is never redelivered.
     Accept,
-    /// Somebody shall try again: after so many milliseconds, or when the queue says.
+    /// Redeliver the record after this many milliseconds, or after the queue's default delay.
     Release(Option<u32>),
-    /// It can never be done.
+    /// The record can never be processed.
     Reject,
-    /// It is still worked on.
+    /// The record is still being processed; renew its lock.
     Renew,
-    /// It was not looked at: that was no delivery.
+    /// The record was not processed, and this delivery does not count.
     Return,
 }
 
-/// The release that leaves the time to the queue.
+/// The wire value of a release with the queue's default delay.
 const DEFAULT_RELEASE_DELAY: u32 = u32::MAX;
 
 impl Field for Verdict {
@@ -129,19 +129,19 @@ impl Field for Verdict {
             3 => Verdict::Reject,
             4 => Verdict::Renew,
             5 => Verdict::Return,
-            other => return Err(malformed(format!("{other} says nothing of a record; it must be 1 to 5"))),
+            other => return Err(malformed(format!("an acknowledgement type must be 1 to 5, not {other}"))),
         })
     }
 }
 
-/// Records that a worker has for itself for a while.
+/// The records that a worker has acquired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TakeReply {
-    /// The partition that had them; 0 when none had any in time.
+    /// The Raft group of the records' partition; 0 if the wait timed out.
     pub group: RaftGroupId,
-    /// The records, by offset.
+    /// The acquired ranges, in offset order.
     pub lent: Vec<LentRecords>,
-    /// Whole batches with them, and with others between.
+    /// Whole batches that contain the acquired records, and possibly others.
     pub batches: Bytes,
 }
 
@@ -158,11 +158,11 @@ impl Body for TakeReply {
     }
 }
 
-/// Writes everything of a reply before its batches behind `out`; they follow as slices of their own, of exactly `batches_bytes`
-/// bytes together.
+/// Appends the reply without its batches to `out`. The caller sends the batches as separate slices,
+/// `batches_bytes` bytes in total.
 ///
 /// # Panics
-/// When the batches are over the frame limit: the server bounds what it lends at once.
+/// When the batches exceed the frame limit. The server bounds what a request acquires.
 pub fn encode_take_reply_header(
     correlation: u32,
     group: RaftGroupId,

@@ -1,5 +1,5 @@
-//! The envelope of replies: a code first, then what was asked for, or a sentence that says what is wrong. A reply
-//! that cannot be sent becomes an error that can.
+//! The reply envelope: an error code, followed by the reply body or an error message. A reply that is too
+//! large to send is replaced by an error.
 
 use crate::fields::{Field, Reader, malformed};
 use crate::frame;
@@ -10,12 +10,12 @@ use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::limits::ERROR_MESSAGE_BYTES_MAX;
 use flumen_model::{Code, Error, Kind, Result};
 
-/// Bytes of a reply's code.
+/// The size of a reply's error code.
 pub(crate) const CODE_BYTES: usize = size_of::<u16>();
 const OK: u16 = 0;
 
-/// What an unknown code of each kind is taken for, so that an old client still does the right thing; the number on
-/// the wire is the place, from 1.
+/// The code that replaces an unknown code of each kind, so that an older client still reacts correctly. A
+/// kind's number on the wire is its index here plus 1.
 const FALLBACK_CODES: [(Kind, Code); 6] = [
     (Kind::Retry, Code::Busy),
     (Kind::NotLeader, Code::NotLeader),
@@ -25,20 +25,20 @@ const FALLBACK_CODES: [(Kind, Code); 6] = [
     (Kind::Closed, Code::Closed),
 ];
 
-/// The number of [`Kind::NotLeader`] there.
+/// The wire number of [`Kind::NotLeader`].
 const NOT_LEADER: usize = 2;
 
-/// Writes the reply to a request behind `out`. One over the frame limit becomes an error reply that says so.
+/// Appends a reply to `out`. A reply that exceeds the frame limit is replaced by an error.
 pub fn encode_reply<R: Request>(correlation: u32, reply: &R::Reply, out: &mut BytesMut) {
     write_reply(R::KIND.reply_number(), correlation, reply, out);
 }
 
-/// Writes the error reply to a request of a kind behind `out`.
+/// Appends an error reply to `out`.
 pub fn encode_error(kind: FrameKind, correlation: u32, error: &Error, out: &mut BytesMut) {
     encode_refusal(kind, correlation, error, None, out);
 }
 
-/// As [`encode_error`]; beside a `NotLeader` it may say where the leader is, to clients of version 2.
+/// Like [`encode_error`]. A `NotLeader` error may include the leader, for clients of version 2 or later.
 pub fn encode_refusal(
     kind: FrameKind,
     correlation: u32,
@@ -49,7 +49,7 @@ pub fn encode_refusal(
     write_error(kind.reply_number(), correlation, error, leader, out);
 }
 
-/// Reads the body of a reply: what was asked for, or the server's error.
+/// Decodes a reply body, or returns the server's error.
 pub fn decode_reply<R: Request>(body: &Bytes) -> Result<R::Reply> {
     read_reply(body)
 }
@@ -72,7 +72,7 @@ pub(crate) fn write_error(
     out: &mut BytesMut,
 ) {
     frame::write(number, correlation, out, |out| put_error(error, leader, out))
-        .expect("an error's message is cut to fit");
+        .expect("an error message is truncated to fit");
 }
 
 pub(crate) fn read_reply<B: Body>(body: &Bytes) -> Result<B> {
@@ -83,17 +83,17 @@ pub(crate) fn read_reply<B: Body>(body: &Bytes) -> Result<B> {
     }
 }
 
-/// Where the leader is, if the body of a refusal says so: that of a reply, or of a subscription's end.
+/// The leader hint in the body of an error reply or of a subscription's end, if there is one.
 pub fn leader_told(body: &Bytes) -> Option<Leader> {
     let mut reader = Reader::new(body);
     let code = u16::get(&mut reader).ok().filter(|code| *code != OK)?;
     get_error(code, &mut reader).ok()?.1
 }
 
-/// Writes code, kind and message, and where the leader is.
+/// Encodes an error's code, kind, message and leader hint.
 pub(crate) fn put_error(error: &Error, leader: Option<&Leader>, out: &mut BytesMut) {
     let index =
-        FALLBACK_CODES.iter().position(|(kind, _)| *kind == error.kind()).expect("every kind has a stand-in");
+        FALLBACK_CODES.iter().position(|(kind, _)| *kind == error.kind()).expect("every kind has a fallback code");
     let message = &error.message[..error.message.floor_char_boundary(ERROR_MESSAGE_BYTES_MAX)];
     out.put_u16_le(error.code as u16);
     out.put_u8(index as u8 + 1);
@@ -103,7 +103,7 @@ pub(crate) fn put_error(error: &Error, leader: Option<&Leader>, out: &mut BytesM
     }
 }
 
-/// Reads kind and message behind a code, and where the leader is if that is said.
+/// Decodes the kind, message and optional leader hint that follow an error code.
 pub(crate) fn get_error(code: u16, reader: &mut Reader<'_>) -> Result<(Error, Option<Leader>)> {
     let kind: u8 = reader.read()?;
     let mut message: String = reader.read()?;
@@ -113,7 +113,7 @@ pub(crate) fn get_error(code: u16, reader: &mut Reader<'_>) -> Result<(Error, Op
     let (_, fallback) = usize::from(kind)
         .checked_sub(1)
         .and_then(|index| FALLBACK_CODES.get(index))
-        .ok_or_else(|| malformed(format!("error kind {kind} is none of this protocol version")))?;
+        .ok_or_else(|| malformed(format!("error kind {kind} is unknown in this protocol version")))?;
     message.truncate(message.floor_char_boundary(ERROR_MESSAGE_BYTES_MAX));
     Ok((Error { code: Code::from_number(code).unwrap_or(*fallback), message }, leader))
 }

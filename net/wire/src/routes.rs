@@ -1,5 +1,5 @@
-//! Who leads each partition and where the nodes are: what a client needs to take records straight to their leader, and to go
-//! on with the next one. From version 2 on.
+//! Routing messages: partition leaders and node addresses, which a client needs to reach leaders directly and
+//! to follow leader changes. Since protocol version 2.
 
 use crate::frame;
 use crate::kind::FrameKind;
@@ -7,69 +7,69 @@ use crate::message::{Body, message};
 use bytes::BytesMut;
 use flumen_model::{NodeId, RaftGroupId, ShardId, TopicId};
 
-/// So many new leaders go into one frame; more go into further ones.
+/// The maximum number of leader changes in one frame.
 const LEADERS_PER_FRAME_MAX: usize = 100_000;
 
 message! {
-    /// Asks who leads the partitions of topics. From then on the client is told of each new leader of theirs.
+    /// Requests the partition leaders of topics, and subscribes to their leader changes.
     struct RoutesRequest {
-        /// Names of topics; none at all asks for every topic.
+        /// The topic names; an empty list requests all topics.
         topics: Vec<String>,
     }
 
-    /// Where to go.
+    /// The partition leaders and node addresses.
     struct RoutesReply {
-        /// The node that answers.
+        /// The responding node.
         node: NodeId,
-        /// Where nodes listen for clients. None of a node that is alone: it is where it was asked.
+        /// The nodes' client addresses. Empty for a standalone node, which the client has already reached.
         nodes: Vec<NodeRoute>,
-        /// The topics; one that was asked for and is not here does not exist.
+        /// The topics. A requested topic that is missing here does not exist.
         topics: Vec<TopicRoutes>,
     }
 
-    /// Where a node listens for clients.
+    /// The client address of a node.
     struct NodeRoute {
-        /// Its number.
+        /// The node id.
         node: NodeId,
-        /// A name or an address.
+        /// The host name or IP address.
         host: String,
         /// The port.
         port: u16,
     }
 
-    /// Who leads a topic's partitions.
+    /// The leaders of a topic's partitions.
     struct TopicRoutes {
-        /// Its name.
+        /// The topic name.
         name: String,
-        /// Its id; a new topic of an old name has a new one.
+        /// The topic id. A recreated topic gets a new one.
         id: TopicId,
-        /// Its partitions, by number.
+        /// The leaders, indexed by partition number.
         partitions: Vec<Leader>,
     }
 
-    /// Who leads a partition.
+    /// The leader of a partition.
     struct Leader {
-        /// The partition's group.
+        /// The partition's Raft group.
         group: RaftGroupId,
-        /// The node; none while there is no leader.
+        /// The node; `None` while there is no leader.
         node: Option<NodeId>,
-        /// The shard of that node.
+        /// The shard on that node.
         shard: ShardId,
-        /// The leader's epoch: a higher one is newer. 0 is not known.
+        /// The leader epoch; higher is newer, and 0 is unknown.
         epoch: u32,
     }
 
-    /// New leaders, as the node hears of them.
+    /// A push of leader changes.
     struct Led {
-        /// Each newer than what the client was told before.
+        /// The leaders, each newer than the last one sent for its partition.
         leaders: Vec<Leader>,
     }
 }
 
-/// Writes what a client is told of new leaders behind `out`.
+/// Appends pushes of leader changes to `out`.
 pub fn encode_led(leaders: &[Leader], out: &mut BytesMut) {
     for some in leaders.chunks(LEADERS_PER_FRAME_MAX) {
         let led = Led { leaders: some.to_vec() };
-        frame::write(FrameKind::Led.number(), 0, out, |out| Body::put(&led, out)).expect("so many fit");
+        frame::write(FrameKind::Led.number(), 0, out, |out| Body::put(&led, out)).expect("a chunk of leaders fits a frame");
     }
 }

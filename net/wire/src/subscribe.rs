@@ -1,5 +1,5 @@
-//! Pushing: a client gives credit in bytes, and batches come as they are committed, without a poll. Batches travel
-//! as they lie in memory; only a fixed head is written before them.
+//! Subscription messages. A client grants credit in bytes, and the server pushes batches as they are
+//! committed, without polling. Batches are sent unmodified after a fixed head.
 
 use crate::fields::{Field, Reader, truncated};
 use crate::frame::{self, FrameHeader};
@@ -13,44 +13,45 @@ use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 message! {
-    /// Asks for a group's batches to be pushed.
+    /// Subscribes to a partition.
     struct SubscribeRequest {
-        /// The group.
+        /// The partition's Raft group.
         group: RaftGroupId,
-        /// The client's name for the subscription, new on this connection; the correlation of its pushes.
+        /// The client's id for the subscription, unique on this connection. Pushes carry it as their
+        /// correlation id.
         handle: u32,
-        /// The first offset wanted. The first batch may begin before it.
+        /// The offset to start at. The first batch may begin before it.
         offset: Offset,
-        /// Bytes of batches that may be pushed before more credit comes. One batch may overdraw it.
+        /// The initial credit, in bytes of batches. A single batch may exceed it.
         credit_bytes: u32,
     }
 
-    /// The subscription stands.
+    /// The subscription has started.
     struct SubscribeReply {
-        /// The first offset that will come.
+        /// The first offset that will be pushed.
         offset: Offset,
-        /// The offset behind the last committed record.
+        /// The offset after the last committed record.
         high_watermark: Offset,
-        /// The first offset that the partition still has.
+        /// The log start offset.
         log_start: Offset,
     }
 
-    /// Allows more to be pushed.
+    /// Grants more credit.
     struct CreditRequest {
-        /// The subscription.
+        /// The subscription handle.
         handle: u32,
-        /// Bytes of batches, on top of what is left.
+        /// The bytes to add to the remaining credit.
         credit_bytes: u32,
     }
 
     /// Ends a subscription.
     struct UnsubscribeRequest {
-        /// The subscription.
+        /// The subscription handle.
         handle: u32,
     }
 }
 
-/// The fixed part of a Push; whole batches are all that follows.
+/// The fixed part of a Push, which is followed by whole batches.
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct PushHead {
@@ -59,11 +60,11 @@ pub struct PushHead {
     log_start: U64,
 }
 
-/// Bytes of a Push body before the batches.
+/// The size of a Push body before the batches.
 pub const PUSH_HEAD_BYTES: usize = size_of::<PushHead>();
 
 impl PushHead {
-    /// A head.
+    /// Creates the head.
     pub fn new(group: RaftGroupId, high_watermark: Offset, log_start: Offset) -> PushHead {
         PushHead {
             group: U64::new(group.0),
@@ -72,22 +73,22 @@ impl PushHead {
         }
     }
 
-    /// Views the head of a Push body, and the batches behind it, without a copy or an allocation.
+    /// Splits a Push body into its head and batches, without copying or allocating.
     pub fn split(body: &[u8]) -> Result<(&PushHead, &[u8])> {
         PushHead::ref_from_prefix(body).map_err(|_| truncated())
     }
 
-    /// The group that the batches are of.
+    /// The partition's Raft group.
     pub fn group(&self) -> RaftGroupId {
         RaftGroupId(self.group.get())
     }
 
-    /// The offset behind the last committed record.
+    /// The offset after the last committed record.
     pub fn high_watermark(&self) -> Offset {
         Offset(self.high_watermark.get())
     }
 
-    /// The first offset that the partition still has.
+    /// The log start offset.
     pub fn log_start(&self) -> Offset {
         Offset(self.log_start.get())
     }
@@ -96,13 +97,13 @@ impl PushHead {
 /// Batches of a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Push {
-    /// The group that the batches are of.
+    /// The partition's Raft group.
     pub group: RaftGroupId,
-    /// The offset behind the last committed record.
+    /// The offset after the last committed record.
     pub high_watermark: Offset,
-    /// The first offset that the partition still has.
+    /// The log start offset.
     pub log_start: Offset,
-    /// Whole batches, one behind the other; the first may begin before the wanted offset.
+    /// Concatenated whole batches. The first may begin before the requested offset.
     pub batches: Bytes,
 }
 
@@ -124,29 +125,29 @@ impl Body for Push {
     }
 }
 
-/// Writes frame header and head of a Push behind `out`; the batches follow as slices of their own, of exactly
-/// `batches_bytes` bytes together.
+/// Appends the frame header and head of a Push to `out`. The caller sends the batches as separate slices,
+/// `batches_bytes` bytes in total.
 ///
 /// # Panics
-/// When the batches are over the frame limit: the server bounds what it pushes at once.
+/// When the batches exceed the frame limit. The server bounds the size of a push.
 pub fn encode_push_header(handle: u32, head: PushHead, batches_bytes: usize, out: &mut BytesMut) {
     let body_bytes = PUSH_HEAD_BYTES + batches_bytes;
     out.put_slice(FrameHeader::new(FrameKind::Push.number(), handle, body_bytes).as_bytes());
     out.put_slice(head.as_bytes());
 }
 
-/// Writes the end of a subscription and its reason behind `out`.
+/// Appends the end of a subscription, with its reason, to `out`.
 pub fn encode_push_end(handle: u32, why: &Error, out: &mut BytesMut) {
     encode_push_end_led(handle, why, None, out);
 }
 
-/// As [`encode_push_end`]; beside a `NotLeader` it may say where the leader is, to clients of version 2.
+/// Like [`encode_push_end`]. A `NotLeader` error may include the leader, for clients of version 2 or later.
 pub fn encode_push_end_led(handle: u32, why: &Error, leader: Option<&Leader>, out: &mut BytesMut) {
     frame::write(FrameKind::PushEnd.number(), handle, out, |out| reply::put_error(why, leader, out))
-        .expect("an error's message is cut to fit");
+        .expect("an error message is truncated to fit");
 }
 
-/// Reads why a subscription ended.
+/// Decodes the reason why a subscription ended.
 pub fn decode_push_end(body: &Bytes) -> Result<Error> {
     let mut reader = Reader::new(body);
     let code = u16::get(&mut reader)?;

@@ -1,4 +1,4 @@
-//! Creating, changing and deleting topics, and moving a partition's log start.
+//! Messages that create, alter and delete topics, and advance a partition's log start offset.
 
 use crate::message::message;
 use flumen_model::{Offset, RaftGroupId, TopicId};
@@ -6,53 +6,53 @@ use flumen_model::{Offset, RaftGroupId, TopicId};
 message! {
     /// Creates a topic.
     struct CreateTopicRequest {
-        /// Its name.
+        /// The topic name.
         name: String,
-        /// How many partitions.
+        /// The number of partitions.
         partitions: u32,
-        /// Settings by Kafka's key names; all others have their defaults.
+        /// Settings under Kafka's names. Omitted settings have their defaults.
         settings: Vec<(String, String)>,
     }
 
-    /// The topic exists.
+    /// The topic has been created.
     struct CreateTopicReply {
-        /// Its id.
+        /// The topic id.
         id: TopicId,
-        /// The first metadata version that has it.
+        /// The first metadata version that includes the topic.
         metadata_version: u64,
     }
 
     /// Deletes a topic.
     struct DeleteTopicRequest {
-        /// Its name.
+        /// The topic name.
         name: String,
     }
 
-    /// Changes a topic's settings, all or none.
+    /// Changes a topic's settings atomically.
     struct AlterTopicRequest {
-        /// Its name.
+        /// The topic name.
         name: String,
-        /// The changes; an empty value goes back to the default.
+        /// The changes. An empty value resets a setting to its default.
         settings: Vec<(String, String)>,
     }
 
-    /// The change is made.
+    /// The change has been applied.
     struct MetadataVersion {
-        /// The first metadata version that has it.
+        /// The first metadata version that includes the change.
         metadata_version: u64,
     }
 
-    /// Moves a log start forward; Kafka's DeleteRecords.
+    /// Advances a log start offset; Kafka's DeleteRecords.
     struct TrimRequest {
-        /// The group.
+        /// The partition's Raft group.
         group: RaftGroupId,
-        /// Records below this offset go.
+        /// Records below this offset are deleted.
         before_offset: Offset,
     }
 
-    /// The log start has moved.
+    /// The result of a trim.
     struct TrimReply {
-        /// The first offset that the partition still has.
+        /// The new log start offset.
         log_start: Offset,
     }
 }

@@ -1,10 +1,10 @@
-//! FORMAT.md says what the table of kinds says.
+//! Checks that FORMAT.md matches the table of frame kinds.
 
 use flumen_wire::node::KINDS;
 use flumen_wire::{AnsweredBy, Flow};
 
 #[test]
-fn every_kind_stands_in_the_document_with_its_number_and_who_answers() {
+fn the_document_lists_every_kind_with_its_number_and_shard() {
     let document = include_str!("../../FORMAT.md");
     for row in KINDS {
         let by = match (row.answered_by, row.flow) {

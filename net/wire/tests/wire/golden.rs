@@ -1,4 +1,5 @@
-//! Golden bytes of every kind, made by another program after FORMAT.md. A change here breaks every client.
+//! Golden bytes for every frame kind, generated from FORMAT.md by an independent program. A change here
+//! breaks every client.
 
 use crate::{hex, one_frame};
 use bytes::{Bytes, BytesMut};
@@ -120,7 +121,7 @@ pub(crate) const REPLIES: &[(FrameKind, &str)] = &[
     (FrameKind::Copy, "0000 0100000000000000 0200000000000000 0400000000000000 01000000 74"),
 ];
 
-/// Both directions of a kind against its golden bytes.
+/// Compares a request and its reply with their golden bytes.
 fn check<R: Request + PartialEq + Debug>(request: R, reply: R::Reply)
 where
     R::Reply: PartialEq + Debug,
@@ -254,7 +255,7 @@ fn topics_are_golden() {
 }
 
 #[test]
-fn positions_are_golden() {
+fn committed_offsets_are_golden() {
     let position = Position { group: GROUP, offset: Offset(11), leader_epoch: 7, metadata: "m".into() };
     let committed = CommittedPosition {
         group: GROUP,
@@ -343,7 +344,7 @@ fn queues_are_golden() {
 }
 
 #[test]
-fn only_who_does_not_lead_says_who_does() {
+fn only_a_not_leader_error_carries_a_leader_hint() {
     let refused = |code| {
         let mut out = BytesMut::new();
         let error = Error::new(code, "go there");
@@ -363,7 +364,7 @@ fn only_who_does_not_lead_says_who_does() {
 }
 
 #[test]
-fn what_is_sent_in_slices_is_the_same_frame() {
+fn a_frame_sent_in_slices_has_the_same_bytes() {
     let mut out = BytesMut::new();
     encode_produce_header(CORRELATION, GROUP, Acks::Leader, BATCHES.len(), &mut out);
     out.extend_from_slice(&BATCHES);
@@ -412,7 +413,7 @@ fn errors_are_golden() {
 }
 
 #[test]
-fn orders_to_a_cluster_are_golden() {
+fn admin_operations_are_golden() {
     use flumen_model::cluster::{Loss, Order, Progress};
     let (node, t) = (flumen_model::NodeId(2), || "t".to_owned());
     let progress = Progress {

@@ -1,7 +1,7 @@
-//! What the protocol promises: bytes that never change, one form for each meaning, and no panic and no memory for
-//! whatever a stranger sends.
+//! Tests of the protocol's guarantees: a stable and canonical encoding, and no panic or large allocation on
+//! untrusted input.
 #![forbid(unsafe_code)]
-// All of it is tests: an unwrap is an assertion.
+// In tests, an unwrap is an assertion.
 #![allow(clippy::unwrap_used)]
 
 mod document;
@@ -12,14 +12,14 @@ mod replies;
 use bytes::{Bytes, BytesMut};
 use flumen_wire::{FRAME_HEADER_BYTES, FrameHeader, Next, frame};
 
-/// The bytes of spaced hexadecimal text.
+/// Parses hexadecimal text, ignoring whitespace.
 fn hex(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
     digits.chunks(2).map(byte).collect()
 }
 
-/// Header and body of the one frame that `bytes` are.
+/// Splits exactly one frame into header and body.
 fn one_frame(bytes: BytesMut) -> (FrameHeader, Bytes) {
     let bytes = bytes.freeze();
     match frame::next(&bytes, flumen_model::limits::FRAME_BYTES_MAX) {

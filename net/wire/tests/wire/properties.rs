@@ -1,4 +1,4 @@
-//! Whatever comes, decoding never panics; and whatever is taken has exactly one form.
+//! Property tests: decoding never panics, and every accepted encoding is canonical.
 
 use crate::golden::{REPLIES, REQUESTS};
 use crate::{hex, one_frame};
@@ -7,14 +7,14 @@ use flumen_model::{Offset, RaftGroupId};
 use flumen_wire::*;
 use proptest::prelude::*;
 
-/// A golden body behind the byte that picks its kind in a fuzz target.
+/// A golden body, prefixed with the byte that selects its kind in a fuzz target.
 fn picked(table: &[(FrameKind, &str)], at: prop::sample::Index) -> Vec<u8> {
     let (kind, body) = table[at.index(table.len())];
     let row = KINDS.iter().position(|row| row.kind == kind).unwrap();
     [vec![row as u8], hex(body)].concat()
 }
 
-/// Some bytes behind the first changed, some added, some cut.
+/// Flips, appends and truncates bytes, keeping the first.
 fn mutated(
     mut data: Vec<u8>,
     flips: &[(prop::sample::Index, u8)],
@@ -47,7 +47,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_messages_never_panic_and_what_is_taken_has_one_form(
+    fn corrupted_messages_never_panic_and_accepted_ones_are_canonical(
         at: prop::sample::Index,
         flips in proptest::collection::vec((any::<prop::sample::Index>(), 1..=255u8), 0..3),
         tail in proptest::collection::vec(any::<u8>(), 0..3),
@@ -58,7 +58,7 @@ proptest! {
     }
 
     #[test]
-    fn noise_behind_a_preface_never_panics(data in noise(), short: bool) {
+    fn noise_after_a_preface_never_panics(data in noise(), short: bool) {
         let mut bytes = [&PREFACE[..], &data].concat();
         if short && bytes.len() > 16 {
             bytes[9..12].fill(0);
@@ -69,7 +69,7 @@ proptest! {
     }
 
     #[test]
-    fn lists_and_strings_come_back(
+    fn lists_and_strings_round_trip(
         name in "\\PC{0,40}",
         settings in proptest::collection::vec(("\\PC{0,9}", "\\PC{0,9}"), 0..9),
         positions in proptest::collection::vec((any::<u64>(), any::<u64>(), any::<u32>(), "\\PC{0,9}"), 0..9),
@@ -84,7 +84,7 @@ proptest! {
     }
 
     #[test]
-    fn a_batch_comes_back_and_every_frame_is_found_in_a_stream(
+    fn batches_round_trip_and_every_frame_in_a_stream_is_found(
         batches in proptest::collection::vec(noise(), 1..5), cut: prop::sample::Index,
     ) {
         let mut stream = BytesMut::new();

@@ -1,4 +1,4 @@
-//! What replies promise when something is wrong.
+//! Tests of error replies and malformed messages.
 
 use crate::golden::{REPLIES, REQUESTS};
 use crate::one_frame;
@@ -17,7 +17,7 @@ fn error_body(code: u16, kind: u8, message: &[u8]) -> Bytes {
 }
 
 #[test]
-fn every_error_comes_back() {
+fn every_error_round_trips() {
     for &code in Code::ALL {
         let error = Error::new(code, format!("{code:?} happened"));
         let mut out = BytesMut::new();
@@ -27,7 +27,7 @@ fn every_error_comes_back() {
 }
 
 #[test]
-fn a_code_from_the_future_keeps_its_kind() {
+fn an_unknown_code_keeps_its_kind() {
     for (number, kind) in
         [Kind::Retry, Kind::NotLeader, Kind::Invalid, Kind::Full, Kind::Corrupt, Kind::Closed]
             .into_iter()
@@ -42,7 +42,7 @@ fn a_code_from_the_future_keeps_its_kind() {
 }
 
 #[test]
-fn a_long_message_is_cut_at_a_character() {
+fn a_long_message_is_truncated_at_a_character_boundary() {
     let error = Error::new(Code::Busy, "ä".repeat(ERROR_MESSAGE_BYTES_MAX));
     let mut out = BytesMut::new();
     encode_error(FrameKind::Ping, 1, &error, &mut out);
@@ -51,7 +51,7 @@ fn a_long_message_is_cut_at_a_character() {
 }
 
 #[test]
-fn a_reply_over_the_frame_limit_becomes_an_error_that_says_so() {
+fn a_reply_over_the_frame_limit_becomes_an_error() {
     let mut out = BytesMut::new();
     encode_reply::<StatusRequest>(9, &StatusReply { json: "x".repeat(FRAME_BYTES_MAX) }, &mut out);
     let (header, body) = one_frame(out);
@@ -68,7 +68,7 @@ fn a_request_over_the_frame_limit_is_not_sent() {
 }
 
 #[test]
-fn batches_share_the_memory_of_what_came() {
+fn batches_share_the_receive_buffer() {
     let mut body = BytesMut::new();
     ProduceRequest {
         group: flumen_model::RaftGroupId(1),
@@ -82,7 +82,7 @@ fn batches_share_the_memory_of_what_came() {
 }
 
 #[test]
-fn a_count_that_does_not_fit_is_refused_before_memory_is_taken() {
+fn an_oversized_count_is_rejected_before_allocating() {
     for kind in [FrameKind::Metadata, FrameKind::Describe, FrameKind::DeleteTopic, FrameKind::FetchPositions]
     {
         let body = Bytes::from_static(&[0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0]);
@@ -91,13 +91,13 @@ fn a_count_that_does_not_fit_is_refused_before_memory_is_taken() {
 }
 
 #[test]
-fn values_without_a_meaning_are_refused() {
+fn invalid_values_are_rejected() {
     let corrupted = |table: &[(FrameKind, &str)], kind, at, value| {
         let mut body = crate::hex(table.iter().find(|(of, _)| *of == kind).unwrap().1);
         body[at] = value;
         Bytes::from(body)
     };
-    // A yes or no of 2; a group's state of 3 and an unknown code; acks of 3 and a reserved byte.
+    // A boolean of 2; a partition state of 3 and an unknown code; acks of 3 and a nonzero reserved byte.
     let internal = corrupted(REPLIES, FrameKind::Metadata, 35, 2);
     assert_eq!(decode_reply::<MetadataRequest>(&internal).unwrap_err().code, Code::InvalidRequest);
     for (at, value) in [(52, 3), (15, 0xff)] {
@@ -112,14 +112,14 @@ fn values_without_a_meaning_are_refused() {
 }
 
 #[test]
-fn what_is_no_request_is_unsupported() {
+fn a_kind_that_is_not_a_request_is_unsupported() {
     for kind in [0, 99, 0x4001, 0x4002, 0x4003, 0x8001, 0xffff] {
         assert_eq!(AnyRequest::decode(kind, &Bytes::new()).unwrap_err().code, Code::Unsupported, "{kind:#x}");
     }
 }
 
 #[test]
-fn numbers_name_kind_and_role_both_ways() {
+fn kind_numbers_map_to_kind_and_role_and_back() {
     for row in KINDS {
         let role = if row.flow == Flow::Push { Role::Push } else { Role::Request };
         assert_eq!(FrameKind::of_number(row.number), Some((row.kind, role)));
