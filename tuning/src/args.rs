@@ -1,4 +1,4 @@
-//! The flags of `flumen tune`. They say what to do and hold no behaviour.
+//! The command-line arguments of `flumen tune`.
 
 use crate::probe::Effort;
 use clap::{Args, Subcommand};
@@ -17,17 +17,17 @@ fn file_mib(text: &str) -> Result<u64, &'static str> {
 /// `flumen tune …`
 #[derive(Args, Clone, Debug)]
 pub struct TuneArgs {
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: TuneCommand,
 }
 
-/// The verbs of `flumen tune`.
+/// The subcommands of `flumen tune`.
 #[derive(Subcommand, Clone, Debug)]
 pub enum TuneCommand {
-    /// Read what this machine is, and say what stands in the way of a fast and safe node.
+    /// Check this machine's configuration for anything that makes a node slow or unsafe.
     Check(CheckArgs),
-    /// Measure the disk under a directory and loopback, and keep the figures as a profile there.
+    /// Benchmark the disk under a directory and loopback TCP, and save the results there as a device profile.
     Probe(ProbeArgs),
 }
 
@@ -40,13 +40,13 @@ Examples:
   flumen tune check --data /var/lib/flumen
   flumen --json tune check --data /var/lib/flumen > machine.json")]
 pub struct CheckArgs {
-    /// The data directory: its filesystem and disks are looked at. It need not exist yet.
+    /// The data directory, whose filesystem and disks are checked. It need not exist yet.
     #[arg(long, value_name = "DIR", default_value = "/var/lib/flumen")]
     pub data: PathBuf,
-    /// End with exit code 1 when there is a warning.
+    /// Exit with code 1 if there is a warning.
     #[arg(long)]
     pub strict: bool,
-    /// Read /proc and /sys below this directory instead of /, to look at a copy of another machine's.
+    /// Read /proc and /sys below this directory instead of /, to check a copy from another machine.
     #[arg(long, value_name = "DIR", default_value = "/")]
     pub root: PathBuf,
 }
@@ -62,33 +62,33 @@ Examples:
   flumen tune probe --data /var/lib/flumen
   flumen tune probe --data . --case-ms 50 --no-save")]
 pub struct ProbeArgs {
-    /// The directory whose disk is measured, and where the profile is kept.
+    /// The directory whose disk is measured, and where the profile is saved.
     #[arg(long, value_name = "DIR")]
     pub data: PathBuf,
-    /// Milliseconds for each case in each round.
+    /// The duration of each case in each round, in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 400, value_parser = case_ms)]
     pub case_ms: u64,
-    /// Rounds; the figures are medians over them.
+    /// The number of rounds; results are medians over them.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=100))]
     pub rounds: u64,
-    /// MiB of the file that is written to.
+    /// The size of the test file, in MiB.
     #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = file_mib)]
     pub file_mib: u64,
-    /// Print the figures and keep nothing.
+    /// Print the results without saving them.
     #[arg(long)]
     pub no_save: bool,
-    /// End with exit code 1 when the result is unstable.
+    /// Exit with code 1 if the result is unstable.
     #[arg(long)]
     pub strict: bool,
 }
 
 impl ProbeArgs {
-    /// How much to measure.
+    /// The size and duration of the benchmark.
     pub(crate) fn effort(&self) -> Effort {
         Effort {
             case: Duration::from_millis(self.case_ms),
             rounds: self.rounds as usize,
-            // Whole write groups for each of 16 threads.
+            // Rounded up so that each of 16 threads gets whole write groups.
             file_bytes: self.file_mib.next_multiple_of(16) << 20,
         }
     }

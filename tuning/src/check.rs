@@ -1,5 +1,5 @@
-//! `tune check`: every finding about one machine and one data directory. It reads and never writes; what a
-//! finding means stands beside the reader of it, one file a part of the machine.
+//! `tune check`: all findings for one machine and data directory. It only reads. Each submodule reads and
+//! evaluates one part of the machine.
 
 mod cpu;
 mod disk;
@@ -16,34 +16,34 @@ use crate::profile::{self, Fingerprint};
 use crate::root::Root;
 use std::path::Path;
 
-/// Free and total bytes of a filesystem, which no file below `/proc` or `/sys` tells.
+/// The free and total bytes of a filesystem, which are not available from `/proc` or `/sys`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
-    /// Bytes that an ordinary process may still write.
+    /// The bytes available to an unprivileged process.
     pub free: u64,
-    /// Bytes in all.
+    /// The total size.
     pub total: u64,
 }
 
 impl Space {
-    /// Asks the filesystem under `directory`.
+    /// Queries the filesystem that contains `directory`.
     pub fn of(directory: &Path) -> std::io::Result<Space> {
         let stat = rustix::fs::statvfs(directory)?;
         Ok(Space { free: stat.f_bavail * stat.f_frsize, total: stat.f_blocks * stat.f_frsize })
     }
 }
 
-/// What no file below `/proc` or `/sys` tells: only the machine itself can be asked.
+/// Facts that need a system call on the live machine, because `/proc` and `/sys` do not have them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LiveFacts {
-    /// The space under the data directory.
+    /// The space on the data directory's filesystem.
     pub space: Option<Space>,
-    /// Whether io_uring can be had, and what to allow where it cannot.
+    /// Whether io_uring is available, and otherwise how to enable it.
     pub io_uring: Option<Result<(), String>>,
 }
 
 impl LiveFacts {
-    /// Asks this machine, where `root` is its own.
+    /// Queries this machine, if `root` is its real root.
     pub fn of(root: &Root, data: &Path) -> LiveFacts {
         if !root.is_system() {
             return LiveFacts::default();
@@ -82,7 +82,7 @@ pub fn check(root: &Root, data: &Path, live_facts: LiveFacts) -> Report {
     }
 }
 
-/// Whether the disk was measured, and is still the one that was.
+/// Checks that a device profile exists and matches the current disk.
 fn profile_item(root: &Root, data: &Path, mount: Option<&Mount>, disks: &[Disk]) -> Item {
     let item = Item::new(
         "profile",

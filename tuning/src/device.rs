@@ -1,30 +1,31 @@
-//! From a data directory to what lies under it: the mount, and the leaf disks below partitions, dm and md.
-//! Reads `/proc/self/mountinfo` and `/sys` below a [`Root`]; asks no device anything.
+//! Device discovery: maps a data directory to its mount and to the leaf disks below partitions, dm and md.
+//! Reads only `/proc/self/mountinfo` and `/sys` below a [`Root`], and never opens a device.
 
 use crate::root::Root;
 use std::path::{Path, PathBuf};
 
-/// How deep device stacks are followed. Real ones have two or three layers; a loop in a broken tree must end.
+/// The maximum depth of a device stack. Real stacks have two or three layers; the limit ends a cycle in a
+/// broken tree.
 const LAYERS_MAX: usize = 16;
 
-/// The filesystem that a directory lies on.
+/// The mount that contains a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Mount {
-    /// Where it is mounted.
+    /// The mount point.
     pub(crate) point: PathBuf,
     /// `ext4`, `xfs`, …
     pub(crate) filesystem: String,
-    /// What is mounted: `/dev/vda1`, `tmpfs`, …
+    /// The mount source: `/dev/vda1`, `tmpfs`, …
     pub(crate) source: String,
-    /// The options of the mount and of the filesystem, each once, in their order.
+    /// The mount and filesystem options, in order and without duplicates.
     pub(crate) options: Vec<String>,
     /// `major:minor` of the device.
     pub(crate) device: String,
 }
 
 impl Mount {
-    /// The mount that holds `directory` (absolute, links resolved): the longest mount point above it, and of
-    /// several at one place the last.
+    /// The mount that contains `directory`, which must be absolute and canonical: the longest matching mount
+    /// point, and the last of several at the same path.
     pub(crate) fn of(root: &Root, directory: &Path) -> Option<Mount> {
         let table = root.text("/proc/self/mountinfo")?;
         table
@@ -34,7 +35,7 @@ impl Mount {
             .max_by_key(|mount| mount.point.components().count())
     }
 
-    /// Whether an option stands there.
+    /// Whether a mount option is set.
     pub(crate) fn has(&self, option: &str) -> bool {
         self.options.iter().any(|have| have == option)
     }
@@ -61,7 +62,7 @@ fn parse_mount(line: &str) -> Option<Mount> {
     })
 }
 
-/// Octal escapes of mountinfo: `\040` is a space.
+/// Decodes the octal escapes of mountinfo: `\040` is a space.
 fn unescape(text: &str) -> String {
     let mut out = Vec::with_capacity(text.len());
     let bytes = text.as_bytes();
@@ -97,22 +98,22 @@ impl Disk {
         self.sys.join(file)
     }
 
-    /// What one file below the disk's directory says.
+    /// The contents of a file in the disk's sysfs directory.
     pub(crate) fn text(&self, root: &Root, file: &str) -> Option<String> {
         root.text(self.path(file)).filter(|text| !text.is_empty())
     }
 
-    /// The maker's name for it, when it has one.
+    /// The model name, if available.
     pub(crate) fn model(&self, root: &Root) -> Option<String> {
         self.text(root, "device/model")
     }
 
-    /// What tells this disk from another of its model, when it says.
+    /// The WWID or serial number, if available.
     pub(crate) fn serial(&self, root: &Root) -> Option<String> {
         ["wwid", "device/wwid", "device/serial", "serial"].iter().find_map(|file| self.text(root, file))
     }
 
-    /// What drives it: tells whether a flush can be believed from here.
+    /// The kind of device, which determines whether its flushes can be trusted.
     pub(crate) fn kind(&self) -> DiskKind {
         let is = |prefixes: &[&str]| prefixes.iter().any(|prefix| self.name.starts_with(prefix));
         if is(&["zram", "ram"]) {
@@ -129,22 +130,22 @@ impl Disk {
     }
 }
 
-/// What drives a disk.
+/// The kind of a block device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DiskKind {
-    /// NVMe, SAS, SATA: the drive itself answers.
+    /// NVMe, SAS or SATA: the drive itself completes a flush.
     Real,
-    /// virtio or Xen: the hypervisor answers.
+    /// virtio or Xen: the hypervisor completes a flush.
     Virtual,
-    /// A file of another filesystem.
+    /// A file on another filesystem.
     Loop,
-    /// Another machine answers.
+    /// Another machine completes a flush.
     Network,
-    /// Main memory: nothing on it outlives a power cut.
+    /// Main memory, which does not survive a power loss.
     Memory,
 }
 
-/// The leaf disks under a mount, sorted by name; empty when it has none that can be seen (tmpfs, NFS, overlay).
+/// The leaf disks under a mount, sorted by name. Empty if none are visible (tmpfs, NFS, overlay).
 pub(crate) fn disks(root: &Root, mount: &Mount) -> Vec<Disk> {
     let mut found = Vec::new();
     if let Some(start) = block_directory(root, mount) {
@@ -155,8 +156,8 @@ pub(crate) fn disks(root: &Root, mount: &Mount) -> Vec<Disk> {
     found
 }
 
-/// The block device's directory: by number, else by name (filesystems over several devices, such as btrfs,
-/// show a number that belongs to no device).
+/// The block device's sysfs directory, by device number or else by name. Multi-device filesystems such as
+/// btrfs report a number that belongs to no device.
 fn block_directory(root: &Root, mount: &Mount) -> Option<PathBuf> {
     root.resolve(format!("/sys/dev/block/{}", mount.device)).or_else(|| {
         let device = root.resolve(&mount.source).unwrap_or_else(|| PathBuf::from(&mount.source));
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_mount_line_is_passed_over() {
+    fn a_malformed_mount_line_is_skipped() {
         for line in ["", " - ", "36 35 98:0 - ext4", "a b c d e f - "] {
             let _ = parse_mount(line);
         }

@@ -1,36 +1,36 @@
-//! One finding of `tune check`, and the report of all of them. Values only: the readers stand in `check`, the
-//! terminal's table in `table`.
+//! The findings of `tune check` and their report. Data only: `check` collects the findings, and `table`
+//! renders them.
 
 use serde::Serialize;
 
-/// The version of the JSON that [`Report`] becomes. Fields are added freely; a change of meaning or a removal
-/// raises it.
+/// The schema version of a [`Report`] in JSON. Adding a field keeps it; changing or removing one increments
+/// it.
 pub const SCHEMA: u32 = 1;
 
-/// What one finding says about this machine.
+/// The result of one check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
-    /// As wanted.
+    /// As recommended.
     Ok,
-    /// Works, at a cost that the finding names.
+    /// Works, at a cost that the finding explains.
     Warn,
-    /// A node will not run here, or its promises do not hold.
+    /// A node cannot run here, or its guarantees do not hold.
     Fail,
-    /// This machine has no such thing.
+    /// This machine does not have the setting.
     Absent,
-    /// It is there, and cannot be told from here.
+    /// The setting exists, but its value cannot be determined.
     Unknown,
-    /// Somebody else (kernel, hypervisor) manages it; nothing to set here.
+    /// The kernel or hypervisor manages the setting; there is nothing to change here.
     Managed,
 }
 
 impl Verdict {
-    /// All verdicts, in the order in which a summary names them.
+    /// All verdicts, in summary order.
     pub const ALL: [Verdict; 6] =
         [Verdict::Ok, Verdict::Warn, Verdict::Fail, Verdict::Absent, Verdict::Unknown, Verdict::Managed];
 
-    /// The word for it.
+    /// The verdict's name.
     pub fn name(self) -> &'static str {
         match self {
             Verdict::Ok => "ok",
@@ -46,24 +46,24 @@ impl Verdict {
 /// One finding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Item {
-    /// A stable name: `disk.scheduler:vda`. What stands behind a colon is the device.
+    /// A stable id such as `disk.scheduler:vda`. The part after the colon is the device.
     pub id: String,
-    /// What it is, for a person.
+    /// A human-readable name.
     pub title: &'static str,
-    /// What was found.
+    /// The current value.
     pub now: String,
-    /// What would be best.
+    /// The recommended value.
     pub wanted: String,
-    /// What that means.
+    /// The result.
     pub verdict: Verdict,
     /// Why it matters, in one sentence.
     pub why: &'static str,
-    /// What to do by hand; empty when there is nothing to do.
+    /// The manual fix; empty if none is needed.
     pub remedy: String,
 }
 
 impl Item {
-    /// A finding that is as wanted, until [`Item::verdict`] says otherwise.
+    /// A finding whose verdict is `Ok` until [`Item::verdict`] changes it.
     pub fn new(
         id: impl Into<String>,
         title: &'static str,
@@ -81,50 +81,50 @@ impl Item {
         }
     }
 
-    /// What was found.
+    /// Sets the current value.
     pub fn now(mut self, now: impl Into<String>) -> Item {
         self.now = now.into();
         self
     }
 
-    /// What it means.
+    /// Sets the verdict.
     pub fn verdict(mut self, verdict: Verdict) -> Item {
         self.verdict = verdict;
         self
     }
 
-    /// What to do by hand.
+    /// Sets the manual fix.
     pub fn remedy(mut self, remedy: impl Into<String>) -> Item {
         self.remedy = remedy.into();
         self
     }
 
-    /// `verdict` and `remedy` when `wrong`, else as wanted.
+    /// Sets `verdict` and `remedy` unless `fine`.
     pub fn unless(self, fine: bool, verdict: Verdict, remedy: impl Into<String>) -> Item {
         if fine { self } else { self.verdict(verdict).remedy(remedy) }
     }
 
-    /// This machine has no such thing.
+    /// Marks the setting as absent on this machine.
     pub fn absent(self) -> Item {
         self.now("not here").verdict(Verdict::Absent)
     }
 
-    /// It cannot be told from here.
+    /// Marks the value as unknown.
     pub fn unknown(self, now: impl Into<String>) -> Item {
         self.now(now).verdict(Verdict::Unknown)
     }
 }
 
-/// All findings about one machine and one data directory.
+/// All findings for one machine and data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Report {
     /// [`SCHEMA`].
     pub schema: u32,
     /// The version of this program.
     pub version: &'static str,
-    /// The data directory asked about.
+    /// The data directory that was checked.
     pub data: String,
-    /// The disks that it lies on, leaf by leaf.
+    /// The leaf disks under the data directory.
     pub devices: Vec<String>,
     /// The findings.
     pub items: Vec<Item>,
@@ -147,7 +147,7 @@ impl Report {
         }
     }
 
-    /// The finding of this id.
+    /// The finding with this id.
     pub fn item(&self, id: &str) -> Option<&Item> {
         self.items.iter().find(|item| item.id == id)
     }

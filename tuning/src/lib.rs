@@ -1,5 +1,6 @@
-//! What this machine is and what it can do. `tune check` reads, judges and says what to do by hand; `tune probe`
-//! measures the disk and loopback and keeps the figures as a profile. Neither ever changes a setting.
+//! `flumen tune`: machine checks and benchmarks. `tune check` evaluates the machine's configuration and
+//! suggests manual fixes. `tune probe` benchmarks the disk and loopback TCP and saves a device profile.
+//! Neither changes any setting.
 #![forbid(unsafe_code)]
 
 mod args;

@@ -1,5 +1,6 @@
-//! `tune probe`: what this disk and loopback do, in three interleaved rounds so that a drift hits every case
-//! alike. It writes to one nameless file and one profile, and refuses a directory that a node is using.
+//! `tune probe`: benchmarks of the disk and loopback TCP. Cases are interleaved over several rounds, so that
+//! drift affects all of them equally. It writes one anonymous file and one profile, and refuses a directory
+//! that a node is using.
 
 mod buffer;
 mod disk;
@@ -19,35 +20,35 @@ use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use target::Target;
 
-/// Sizes of durable writes: a small batch to a full write group.
+/// The sizes of durable writes, from a small batch to a full write group.
 const SIZES: [usize; 5] = [4 << 10, 16 << 10, 64 << 10, 256 << 10, 1 << 20];
-/// Writes in flight.
+/// The queue depths.
 const DEPTHS: [usize; 3] = [1, 4, 16];
-/// Space that must be left beside the file: a disk that is nearly full answers differently, and other programs
-/// need it.
+/// The space that must remain free: a nearly full disk performs differently, and other programs need the
+/// space.
 const SPARE_BYTES: u64 = 256 << 20;
-/// The file by which a node holds its data directory.
+/// The lock file of a running node.
 const LOCK_FILE: &str = "lock";
 
-/// How much to measure.
+/// The size and duration of a benchmark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Effort {
-    /// The time of one case of one round.
+    /// The duration of one case in one round.
     pub case: Duration,
-    /// Rounds; figures are medians over them.
+    /// The number of rounds; results are medians over them.
     pub rounds: usize,
-    /// Bytes of the file that is written to, a multiple of 16 MiB.
+    /// The size of the test file, a multiple of 16 MiB.
     pub file_bytes: u64,
 }
 
 impl Effort {
-    /// The steps that [`probe`] reports.
+    /// The number of steps that [`probe`] reports.
     pub fn steps(&self) -> u64 {
         (self.rounds * (write_cases().len() + 4) + 1) as u64
     }
 }
 
-/// What a round brings.
+/// The results of one round.
 #[derive(Default)]
 struct Round {
     writes: Vec<Percentiles>,
@@ -61,14 +62,15 @@ fn write_cases() -> Vec<WriteCase> {
     let mut cases = Vec::new();
     for bytes in SIZES {
         for depth in DEPTHS {
-            // The two methods of one case stand beside each other, since they are compared.
+            // The two methods of a case run back to back, since they are compared.
             cases.extend(DurableWrite::ALL.map(|method| WriteCase { bytes, method, depth }));
         }
     }
     cases
 }
 
-/// Measures the disk under `directory` and loopback. `step` is told what was done, once a step.
+/// Benchmarks the disk under `directory` and loopback TCP. Calls `step` with a description of each completed
+/// step.
 pub fn probe(directory: &Path, effort: Effort, step: &mut dyn FnMut(&str)) -> io::Result<Profile> {
     refuse_in_use(directory)?;
     refuse_full(directory, effort.file_bytes)?;
@@ -126,7 +128,7 @@ fn assemble(fingerprint: Fingerprint, rounds: &[Round]) -> Profile {
     Profile::from_results(fingerprint, write, sequential, loopback)
 }
 
-/// A node that runs here would be disturbed, and would disturb the figures.
+/// The benchmark and a running node would disturb each other.
 fn refuse_in_use(directory: &Path) -> io::Result<()> {
     let Ok(lock) = File::open(directory.join(LOCK_FILE)) else { return Ok(()) };
     match lock.try_lock() {
@@ -159,8 +161,8 @@ fn no_direct(directory: &Path, error: &io::Error) -> io::Error {
     io::Error::new(
         error.kind(),
         format!(
-            "no file for direct I/O can be made in {}: {error}; the directory must exist, be writable and lie on \
-             a filesystem with direct I/O, such as ext4 or xfs",
+            "failed to create a file for direct I/O in {}: {error}; the directory must exist, be \
+             writable and be on a filesystem with direct I/O, such as ext4 or xfs",
             directory.display()
         ),
     )

@@ -1,4 +1,4 @@
-//! A short probe of the disk under the temporary directory, and what it refuses.
+//! Tests that run a short probe in the temporary directory, and check its preconditions.
 
 use super::*;
 use crate::profile::Quality;
@@ -51,13 +51,13 @@ fn a_directory_in_use_is_refused() {
 }
 
 #[test]
-fn a_directory_that_is_not_there_is_an_error_with_its_reason() {
+fn a_missing_directory_is_an_error() {
     let directory = tempfile::tempdir().unwrap();
     assert!(probe(&directory.path().join("none"), SHORT, &mut |_| {}).is_err());
 }
 
 #[test]
-fn a_disk_without_room_is_refused_before_anything_is_written() {
+fn a_full_disk_is_refused_before_anything_is_written() {
     let directory = tempfile::tempdir().unwrap();
     let error = probe(directory.path(), Effort { file_bytes: 1 << 60, ..SHORT }, &mut |_| {}).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::StorageFull, "{error}");

@@ -1,5 +1,6 @@
-//! The device profile: what `tune probe` measured, of which device, and what a node should make of it. A TOML
-//! file in the data directory. It is advice: a node starts without it, and a broken one is as good as none.
+//! The device profile: the results of `tune probe`, the device that they apply to, and the recommended write
+//! method. It is an advisory TOML file in the data directory: a node starts without one and ignores an
+//! invalid one.
 
 use crate::device::{self, Disk, Mount};
 use crate::probe::stats::{Bandwidth, Series};
@@ -11,12 +12,12 @@ use std::path::{Path, PathBuf};
 
 /// The profile's name in the data directory.
 pub const FILE_NAME: &str = "device-profile.toml";
-/// Where an unstable result goes that may not replace a stable one.
+/// The file name for an unstable result, which must not replace a stable one.
 pub const UNSTABLE_FILE_NAME: &str = "device-profile.unstable.toml";
-/// The version of the file. A reader ignores files of another version.
+/// The file format version. Files of another version are ignored.
 pub(crate) const FORMAT: u32 = 1;
 
-/// How a write becomes durable on this device at the least cost.
+/// The method for durable writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DurableWrite {
@@ -27,10 +28,10 @@ pub enum DurableWrite {
 }
 
 impl DurableWrite {
-    /// Both, in the order in which they are measured.
+    /// Both methods, in the order in which they are measured.
     pub const ALL: [DurableWrite; 2] = [DurableWrite::Dsync, DurableWrite::Flush];
 
-    /// The word for it in files and flags.
+    /// The method's name in files and flags.
     pub fn name(self) -> &'static str {
         match self {
             DurableWrite::Dsync => "dsync",
@@ -43,58 +44,58 @@ impl DurableWrite {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Quality {
-    /// They did, on a quiet machine: the figures describe the device.
+    /// The repeats agreed on an idle machine, so the results describe the device.
     Stable,
-    /// They did not, or others were busy: the figures describe the moment.
+    /// The repeats differed or the machine was busy, so the results are unreliable.
     Unstable,
 }
 
 impl Quality {
-    /// Whether the figures describe the device.
+    /// Whether the results describe the device.
     pub fn is_stable(self) -> bool {
         self == Quality::Stable
     }
 
-    /// The word for it.
+    /// The quality's name.
     pub fn name(self) -> &'static str {
         if self.is_stable() { "stable" } else { "unstable" }
     }
 }
 
-/// What the figures belong to. When it changes, they no longer count.
+/// The system that was measured. The results no longer apply once it changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fingerprint {
     /// The kernel's release.
     pub kernel: String,
     /// The filesystem's type.
     pub filesystem: String,
-    /// The options of its mount, sorted.
+    /// The mount options, sorted.
     pub mount_options: Vec<String>,
     /// The leaf disks, sorted by name.
     pub disks: Vec<DiskFingerprint>,
 }
 
-/// What tells one disk from another.
+/// The identity and settings of a disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskFingerprint {
-    /// The kernel's name for it.
+    /// The kernel's device name.
     pub name: String,
-    /// The maker's name for it; empty when it has none.
+    /// The model name; empty if unknown.
     pub model: String,
-    /// World-wide name or serial number; empty when it has none.
+    /// The WWID or serial number; empty if unknown.
     pub serial: String,
-    /// Sectors of 512 bytes.
+    /// The size in 512-byte sectors.
     pub sectors: i64,
-    /// `write back` or `write through`; empty when it does not say.
+    /// `write back` or `write through`; empty if unknown.
     pub write_cache: String,
-    /// Whether one write can be forced to stable storage.
+    /// Whether the disk supports FUA (force unit access) writes.
     pub fua: bool,
-    /// The chosen I/O scheduler, with its alternatives.
+    /// The selected I/O scheduler, with its alternatives.
     pub scheduler: String,
 }
 
 impl Fingerprint {
-    /// The fingerprint of a directory of this machine.
+    /// The fingerprint of a directory on this machine.
     pub fn of_directory(directory: &Path) -> Fingerprint {
         let root = Root::system();
         let mount = Mount::of(&root, &root.nearest_existing(directory));
@@ -136,69 +137,69 @@ impl DiskFingerprint {
     }
 }
 
-/// One durable write: of this size, made durable this way, with so many in flight.
+/// The latency of durable writes for one size, method and queue depth.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct WriteResult {
-    /// Bytes of one write.
+    /// The size of one write.
     pub bytes: usize,
-    /// How it was made durable.
+    /// How the writes were made durable.
     pub method: DurableWrite,
-    /// Writes in flight.
+    /// The queue depth.
     pub depth: usize,
-    /// What it took.
+    /// The latency.
     pub latency: Series,
 }
 
-/// What loopback TCP does, which bounds every client on this machine.
+/// Loopback TCP performance, an upper bound for clients on this machine.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Loopback {
-    /// There and back with 64 bytes.
+    /// The round-trip latency of 64-byte messages.
     pub round_trip: Series,
-    /// One way, 256 KiB a write.
+    /// One-way throughput with 256 KiB writes.
     pub bandwidth: Bandwidth,
 }
 
-/// What was measured, of what, and what follows from it.
+/// The results of a probe, the system measured, and the recommendation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Profile {
-    /// The version of the file, now 1.
+    /// The file format version, currently 1.
     pub format: u32,
-    /// The program's version that measured.
+    /// The Flumen version that ran the probe.
     pub version: String,
-    /// When, in milliseconds since the Unix epoch.
+    /// The time of the probe, in milliseconds since the Unix epoch.
     pub measured_unix_ms: u64,
     /// Whether the repeats agreed.
     pub quality: Quality,
-    /// Why they are said to agree or not, in one sentence.
+    /// The reason for `quality`, in one sentence.
     pub quality_reason: String,
     durable_write: DurableWrite,
-    /// The figures behind [`Profile::durable_write`], in one sentence.
+    /// The reason for [`Profile::durable_write`], in one sentence.
     pub durable_write_reason: String,
-    /// What was measured.
+    /// The system that was measured.
     pub fingerprint: Fingerprint,
     /// Large direct writes, four in flight, one flush at the end.
     pub sequential_write: Bandwidth,
     /// Large direct reads, four in flight.
     pub sequential_read: Bandwidth,
-    /// The network's share.
+    /// The loopback TCP results.
     pub loopback: Loopback,
-    /// Every durable write.
+    /// The results for all durable write cases.
     pub write: Vec<WriteResult>,
 }
 
 impl Profile {
-    /// Which way of writing durably is the better one here.
+    /// The recommended method for durable writes.
     pub fn durable_write(&self) -> DurableWrite {
         self.durable_write
     }
 
-    /// Says which way of writing durably is the better one.
+    /// Sets the recommended method for durable writes.
     pub(crate) fn set_durable_write(&mut self, method: DurableWrite, reason: String) {
         self.durable_write = method;
         self.durable_write_reason = reason;
     }
 
-    /// A profile of these figures, before anything was concluded from them.
+    /// A profile with these results, not yet evaluated.
     pub(crate) fn from_results(
         fingerprint: Fingerprint,
         write: Vec<WriteResult>,
@@ -221,8 +222,8 @@ impl Profile {
         }
     }
 
-    /// What differs between the device measured and `now`, in one sentence; `None` when nothing does. A node
-    /// warns with it and goes on.
+    /// Describes in one sentence how `now` differs from the measured system; `None` if it does not. A node
+    /// logs it as a warning and continues.
     pub fn mismatch(&self, now: &Fingerprint) -> Option<String> {
         let then = &self.fingerprint;
         let changed =
@@ -248,22 +249,23 @@ fn names(fingerprint: &Fingerprint) -> String {
     if names.is_empty() { "none".to_owned() } else { names.join(", ") }
 }
 
-/// The profile in a data directory, when there is one that this version can read.
+/// Loads the profile in a data directory, if there is one that this version can read.
 pub fn load_profile(directory: &Path) -> Option<Profile> {
     load_profile_file(&directory.join(FILE_NAME))
 }
 
-/// The profile in a file, when there is one that this version can read.
+/// Loads the profile in a file, if this version can read it.
 pub fn load_profile_file(file: &Path) -> Option<Profile> {
     parse(&fs::read_to_string(file).ok()?)
 }
 
-/// A profile from its text, when it is whole and of this version.
+/// Parses a profile, if it is complete and has this format version.
 pub(crate) fn parse(text: &str) -> Option<Profile> {
     toml::from_str::<Profile>(text).ok().filter(|profile| profile.format == FORMAT)
 }
 
-/// Saves a profile durably and says where. An unstable result never replaces a stable one: it goes beside it.
+/// Saves a profile durably and returns its path. An unstable result is saved next to a stable one instead of
+/// replacing it.
 pub fn save_profile(directory: &Path, profile: &Profile) -> io::Result<PathBuf> {
     let keeps =
         !profile.quality.is_stable() && load_profile(directory).is_some_and(|old| old.quality.is_stable());

@@ -1,4 +1,4 @@
-//! The profile as a file: whole, foreign, damaged, and never made worse.
+//! Tests of saving, loading and comparing profiles.
 
 use super::*;
 use crate::probe::stats::Percentiles;
@@ -34,7 +34,7 @@ fn profile(quality: Quality, p50: f64) -> Profile {
 }
 
 #[test]
-fn a_saved_profile_comes_back_whole() {
+fn a_saved_profile_round_trips() {
     let directory = tempfile::tempdir().unwrap();
     let saved = profile(Quality::Stable, 61.5);
     let path = save_profile(directory.path(), &saved).unwrap();
@@ -54,7 +54,7 @@ fn an_unstable_result_does_not_replace_a_stable_one() {
 }
 
 #[test]
-fn a_newer_result_replaces_one_that_is_no_better() {
+fn a_newer_result_replaces_one_of_equal_or_lower_quality() {
     let directory = tempfile::tempdir().unwrap();
     for (quality, p50) in
         [(Quality::Unstable, 1.0), (Quality::Unstable, 2.0), (Quality::Stable, 3.0), (Quality::Stable, 4.0)]
@@ -76,7 +76,7 @@ fn a_missing_broken_or_foreign_profile_is_none() {
 }
 
 #[test]
-fn a_profile_of_another_device_filesystem_or_kernel_is_told() {
+fn a_different_device_filesystem_or_kernel_is_reported() {
     let measured = profile(Quality::Stable, 60.0);
     let same = measured.fingerprint.clone();
     assert_eq!(measured.mismatch(&same), None);
@@ -100,7 +100,7 @@ fn a_profile_of_another_device_filesystem_or_kernel_is_told() {
 
 proptest! {
     #[test]
-    fn a_damaged_profile_never_panics(at in 0usize..4000, byte in any::<u8>()) {
+    fn a_corrupt_profile_never_panics(at in 0usize..4000, byte in any::<u8>()) {
         let mut text = toml::to_string(&profile(Quality::Stable, 60.0)).unwrap().into_bytes();
         let at = at % text.len();
         text[at] = byte;

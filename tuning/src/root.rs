@@ -1,23 +1,23 @@
-//! The directory that stands for `/`: every fact about the machine is read below it, so that a fixture tree can
-//! stand for a machine. It reads only, and it answers "nothing there" and "not allowed" apart.
+//! The root directory for all reads of `/proc` and `/sys`, so that a fixture tree can stand in for a machine.
+//! Read-only. It distinguishes missing files from unreadable ones.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// What reading one fact brought.
+/// The result of reading one file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fact {
-    /// The text, without the white space around it.
+    /// The contents, trimmed.
     Value(String),
-    /// This machine has no such thing.
+    /// The file does not exist.
     Absent,
-    /// It is there, and this user may not read it or the kernel answered with an error.
+    /// The file exists, but reading it failed or is not permitted.
     Unreadable,
 }
 
 impl Fact {
-    /// The text, when there is one.
+    /// The contents, if the file was read.
     pub fn value(&self) -> Option<&str> {
         match self {
             Fact::Value(text) => Some(text),
@@ -26,35 +26,35 @@ impl Fact {
     }
 }
 
-/// The directory that stands for `/`.
+/// The directory that is treated as `/`.
 #[derive(Clone, Debug)]
 pub struct Root {
     directory: PathBuf,
 }
 
 impl Root {
-    /// The machine itself.
+    /// This machine's real root.
     pub fn system() -> Root {
         Root::at("/")
     }
 
-    /// A tree that stands for a machine.
+    /// A tree that stands in for a machine.
     pub fn at(directory: impl Into<PathBuf>) -> Root {
         Root { directory: directory.into() }
     }
 
-    /// Whether this is the machine itself, whose system calls may be asked as well.
+    /// Whether this is the real root, so that system calls describe the same machine.
     pub fn is_system(&self) -> bool {
         self.directory == Path::new("/")
     }
 
-    /// Where an absolute path of the machine lies.
+    /// Maps an absolute path into the root.
     pub fn path(&self, absolute: impl AsRef<Path>) -> PathBuf {
         let path = absolute.as_ref();
         self.directory.join(path.strip_prefix("/").unwrap_or(path))
     }
 
-    /// One small file.
+    /// Reads a small file.
     pub fn read(&self, absolute: impl AsRef<Path>) -> Fact {
         match fs::read_to_string(self.path(absolute)) {
             Ok(text) => Fact::Value(text.trim().to_owned()),
@@ -65,7 +65,7 @@ impl Root {
         }
     }
 
-    /// One small file, when it is there and readable.
+    /// Reads a small file, if it exists and is readable.
     pub fn text(&self, absolute: impl AsRef<Path>) -> Option<String> {
         match self.read(absolute) {
             Fact::Value(text) => Some(text),
@@ -73,12 +73,12 @@ impl Root {
         }
     }
 
-    /// One small file that holds a whole number.
+    /// Reads a small file that contains an integer.
     pub fn number(&self, absolute: impl AsRef<Path>) -> Option<i64> {
         self.text(absolute)?.parse().ok()
     }
 
-    /// The names in a directory, sorted; empty when it is not there.
+    /// The sorted names in a directory; empty if it does not exist.
     pub fn list(&self, absolute: impl AsRef<Path>) -> Vec<String> {
         let Ok(entries) = fs::read_dir(self.path(absolute)) else { return Vec::new() };
         let mut names: Vec<String> =
@@ -87,21 +87,21 @@ impl Root {
         names
     }
 
-    /// Whether there is something at this path.
+    /// Whether the path exists.
     pub fn exists(&self, absolute: impl AsRef<Path>) -> bool {
         self.path(absolute).exists()
     }
 
-    /// An absolute path of the machine with every link resolved.
+    /// Canonicalizes an absolute path within the root.
     pub fn resolve(&self, absolute: impl AsRef<Path>) -> Option<PathBuf> {
         let real = fs::canonicalize(self.path(absolute)).ok()?;
         let base = fs::canonicalize(&self.directory).ok()?;
         Some(Path::new("/").join(real.strip_prefix(base).ok()?))
     }
 
-    /// The nearest directory at or above `path` that exists, with every link resolved: a data directory that is
-    /// still to be made lies on the filesystem of its nearest ancestor. A copy of another machine's `/proc` and
-    /// `/sys` holds no data directory, so there `path` is taken as it is.
+    /// The canonical path of the nearest existing directory at or above `path`, since a data directory will
+    /// be created on its nearest ancestor's filesystem. A copy of another machine's `/proc` and `/sys` has no
+    /// data directory, so there `path` is returned unchanged.
     pub fn nearest_existing(&self, path: &Path) -> PathBuf {
         if !self.is_system() {
             return Path::new("/").join(path);

@@ -1,4 +1,4 @@
-//! The verbs of `flumen tune` from flags to output and exit code.
+//! The entry point of `flumen tune`: runs a subcommand, prints its output and returns the exit code.
 
 use crate::args::{CheckArgs, ProbeArgs, TuneArgs, TuneCommand};
 use crate::check::{LiveFacts, check};
@@ -14,7 +14,7 @@ use std::io::{self, IsTerminal, Write};
 /// sysexits' EX_IOERR: the disk could not be measured.
 const EXIT_IO: u8 = 74;
 
-/// Runs `flumen tune` and says with which code to exit. With `json`, standard output is one JSON document.
+/// Runs `flumen tune` and returns the exit code. With `json`, standard output is one JSON document.
 pub fn run(args: &TuneArgs, json: bool) -> u8 {
     match &args.command {
         TuneCommand::Check(args) => run_check(args, json),
@@ -55,7 +55,7 @@ fn run_probe(args: &ProbeArgs, json: bool) -> u8 {
     u8::from(args.strict && !profile.quality.is_stable())
 }
 
-/// The figures as text for a person.
+/// Renders the results as text.
 fn render_results(profile: &Profile) -> String {
     let mut out = String::new();
     let _ = writeln!(
@@ -116,7 +116,7 @@ fn pretty(value: &impl Serialize) -> String {
     text
 }
 
-/// A reader that went away (`| head`) is no error.
+/// Ignores a closed pipe, as with `| head`.
 fn print(text: &str) {
     let _ = io::stdout().lock().write_all(text.as_bytes());
 }

@@ -1,13 +1,13 @@
-//! A [`Report`] as text for a terminal: one line a finding, and for what is not as wanted a second and third
-//! with the reason and what to do. Colour is the caller's wish, since only he knows where it goes.
+//! The text rendering of a [`Report`]: one line per finding, followed by the reason and the fix if there is a
+//! problem. The caller chooses colour, since only it knows whether the output is a terminal.
 
 use crate::item::{Item, Report, Verdict};
 use std::fmt::Write as _;
 
-/// Columns wider than this are not padded further; a long value then pushes the rest of its own line only.
+/// The maximum column width. A longer value shifts only the rest of its own line.
 const COLUMN_MAX: usize = 44;
 
-/// The report as text.
+/// Renders the report as text.
 pub fn render(report: &Report, colour: bool) -> String {
     let mut out = String::new();
     let devices = if report.devices.is_empty() { "no disk".to_owned() } else { report.devices.join(", ") };
@@ -37,7 +37,7 @@ fn summary(report: &Report) -> String {
     words.join(", ")
 }
 
-/// The verdict's word, seven characters wide.
+/// The verdict's name, padded to seven characters.
 fn paint(verdict: Verdict, colour: bool) -> String {
     let word = format!("{:7}", verdict.name());
     let code = match verdict {

@@ -1,5 +1,5 @@
-//! `tune check` against whole trees of `/proc` and `/sys`, one a machine, with golden text. After a change that is
-//! meant, run with `BLESS=1` and read the difference.
+//! Golden tests of `tune check` against fixture trees of `/proc` and `/sys`, one per machine. After an
+//! intended change, run with `BLESS=1` and review the diff.
 #![allow(clippy::unwrap_used)]
 
 use flumen_tuning::{LiveFacts, Root, Space, Verdict, check, render};
@@ -52,7 +52,7 @@ fn machine(name: &str, space: Option<Space>) -> flumen_tuning::Report {
 }
 
 #[test]
-fn a_small_virtual_machine_reads_as_it_did() {
+fn a_small_virtual_machine_matches_its_golden_report() {
     let report = machine("vm", Some(Space { free: 9 << 30, total: 20 << 30 }));
     assert_eq!(report.exit_code(false), 0);
     assert_eq!(report.exit_code(true), 1);
@@ -60,7 +60,7 @@ fn a_small_virtual_machine_reads_as_it_did() {
 }
 
 #[test]
-fn a_well_set_server_has_no_failure_and_warns_of_its_memory_nodes_alone() {
+fn a_tuned_server_warns_only_about_numa() {
     let report = machine("server", Some(ENOUGH));
     let warned: Vec<&str> =
         report.items.iter().filter(|i| i.verdict == Verdict::Warn).map(|i| i.id.as_str()).collect();
@@ -77,7 +77,7 @@ fn a_stack_of_devices_is_followed_to_its_leaves_and_every_fault_is_named() {
     for id in ["limit.nofile", "fs.barriers", "fs.space"] {
         assert_eq!(report.item(id).unwrap().verdict, Verdict::Fail, "{id}");
     }
-    // The plain host needs neither.
+    // The plain backend needs none of these.
     for id in ["kernel.version", "kernel.io_uring", "limit.memlock"] {
         assert_eq!(report.item(id).unwrap().verdict, Verdict::Warn, "{id}");
     }
@@ -85,7 +85,7 @@ fn a_stack_of_devices_is_followed_to_its_leaves_and_every_fault_is_named() {
 }
 
 #[test]
-fn a_machine_that_shows_nothing_is_unknown_and_memory_is_refused_as_a_disk() {
+fn unreadable_settings_are_unknown_and_tmpfs_fails() {
     let report = machine("memory", None);
     assert_eq!(report.item("fs.type").unwrap().verdict, Verdict::Fail);
     assert_eq!(report.item("fs.space").unwrap().verdict, Verdict::Unknown);
@@ -108,7 +108,7 @@ fn the_json_has_its_schema_and_its_fields() {
 }
 
 #[test]
-fn every_finding_that_is_wrong_says_what_to_do() {
+fn every_warning_and_failure_has_a_remedy() {
     for name in ["vm", "server", "stack", "memory"] {
         for item in machine(name, Some(ENOUGH)).items {
             assert!(!item.why.is_empty() && !item.wanted.is_empty(), "{}", item.id);
@@ -130,7 +130,7 @@ fn ids_are_unique() {
 }
 
 #[test]
-fn an_empty_tree_never_panics_and_fails_nothing_by_guessing() {
+fn an_empty_tree_causes_no_panic_and_no_failure() {
     let directory = tempfile::tempdir().unwrap();
     let report = check(&Root::at(directory.path()), Path::new("/var/lib/flumen"), LiveFacts::default());
     assert_eq!(report.count(Verdict::Fail), 0, "{}", render(&report, false));
@@ -154,7 +154,7 @@ fn io_uring_for_a_group_is_fine_for_its_members_only() {
 }
 
 #[test]
-fn a_refused_ring_counts_for_more_than_the_switch_and_names_the_plain_host() {
+fn a_failed_ring_overrides_the_sysctl_and_names_the_plain_backend() {
     let (_directory, root) = unpack("server");
     let what_to_allow = "allow io_uring_setup in the seccomp profile";
     let live_facts = LiveFacts { space: Some(ENOUGH), io_uring: Some(Err(what_to_allow.into())) };

@@ -1,15 +1,14 @@
-//! The processors: which may be used, how fast they run, how deep they sleep, and which memory and disk is near.
+//! CPU checks: affinity, frequency governor, sleep states and NUMA placement.
 
 use crate::device::Disk;
 use crate::item::{Item, Verdict};
 use crate::root::Root;
 
-/// A core that sleeps deeper than this wakes too late for a durable write of about 100 µs.
+/// A longer exit latency is significant compared with a durable write of about 100 µs.
 const EXIT_LATENCY_US_MAX: i64 = 20;
 const CPUS: &str = "/sys/devices/system/cpu";
 
-/// How many processors this process may use: the process's own mask, since a cgroup or `taskset` may have made
-/// it smaller than the machine.
+/// The number of CPUs in this process's affinity mask, which a cgroup or `taskset` may have restricted.
 pub(crate) fn count(root: &Root) -> usize {
     allowed(root).or_else(|| online(root)).unwrap_or(1).max(1)
 }
@@ -23,7 +22,7 @@ fn allowed(root: &Root) -> Option<usize> {
     list_len(status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"))?.trim())
 }
 
-/// The length of a list such as `0-3,8`.
+/// The number of CPUs in a list such as `0-3,8`.
 fn list_len(list: &str) -> Option<usize> {
     let mut count = 0;
     for part in list.split(',').filter(|part| !part.is_empty()) {
@@ -34,7 +33,7 @@ fn list_len(list: &str) -> Option<usize> {
     Some(count)
 }
 
-/// Mask, governor, sleep states, memory nodes.
+/// The CPU findings.
 pub(super) fn items(root: &Root, disks: &[Disk]) -> Vec<Item> {
     vec![cores(root), governor(root), sleep(root), numa(root, disks), balancing(root)]
 }
@@ -54,14 +53,14 @@ fn cores(root: &Root) -> Item {
     item.now(now).unless(allowed >= 2, Verdict::Warn, "Give the node at least two processors.")
 }
 
-/// Whether a hypervisor stands between us and the processors.
+/// Whether this is a virtual machine.
 fn virtual_machine(root: &Root) -> bool {
     let text = root.text("/proc/cpuinfo").unwrap_or_default();
     text.lines()
         .any(|line| line.starts_with("flags") && line.split_whitespace().any(|flag| flag == "hypervisor"))
 }
 
-/// Nothing here: because a hypervisor keeps it, or because there is nothing.
+/// The finding for a missing setting: managed by the hypervisor in a virtual machine, absent otherwise.
 fn managed_or_absent(root: &Root, item: Item) -> Item {
     if virtual_machine(root) {
         item.now("kept by the hypervisor").verdict(Verdict::Managed)

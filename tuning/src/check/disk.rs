@@ -1,10 +1,11 @@
-//! One leaf disk: its scheduler, merging, write cache, and whether a completed flush can be believed from here.
+//! Checks for one leaf disk: I/O scheduler, request merging, write cache, and whether its flushes can be
+//! trusted.
 
 use crate::device::{Disk, DiskKind};
 use crate::item::{Item, Verdict};
 use crate::root::Root;
 
-/// The findings of one disk.
+/// The findings for one disk.
 pub(super) fn items(root: &Root, disk: &Disk) -> Vec<Item> {
     vec![
         identity(root, disk),
@@ -26,7 +27,7 @@ fn identity(root: &Root, disk: &Disk) -> Item {
         "solid state",
         "A node issues small durable writes all the time, which a rotating disk answers in milliseconds.",
     );
-    // Hypervisors and loop devices pass on a default here, which says nothing about what lies under them.
+    // Hypervisors and loop devices report a default here, which says nothing about the underlying disk.
     let rotating =
         disk.kind() == DiskKind::Real && disk.text(root, "queue/rotational").as_deref() == Some("1");
     let blocks = format!(
@@ -92,7 +93,7 @@ fn write_cache(root: &Root, disk: &Disk) -> Item {
     item.now(format!("{cache}; {meaning}"))
 }
 
-/// What stands behind "stable storage" on this disk.
+/// Whether a completed flush on this disk means stable storage.
 fn trust(root: &Root, disk: &Disk) -> Item {
     let item = Item::new(
         id("flush_trust", disk),

@@ -1,16 +1,16 @@
-//! The filesystem of the data directory: its type, its mount options, its free space.
+//! Checks for the data directory's filesystem: type, mount options and free space.
 
 use super::Space;
 use crate::device::Mount;
 use crate::item::{Item, Verdict};
 use flumen_model::node::limits::Limits;
 
-/// Filesystems that were measured and whose direct, durable writes into written blocks are single operations.
+/// Tested filesystems on which a direct, durable overwrite is a single operation.
 const PROVEN: [&str; 2] = ["ext4", "xfs"];
-/// Filesystems that keep nothing, or cannot be written.
+/// Filesystems that are volatile or read-only.
 const IMPOSSIBLE: [&str; 3] = ["tmpfs", "ramfs", "squashfs"];
 
-/// Type, options, space.
+/// The filesystem findings.
 pub(super) fn items(mount: Option<&Mount>, space: Option<Space>, cpus: usize) -> Vec<Item> {
     let mut items = match mount {
         Some(mount) => vec![kind(mount), writable(mount), barriers(mount), discard(mount)],
@@ -86,7 +86,7 @@ fn discard(mount: &Mount) -> Item {
     .unless(!on, Verdict::Warn, "Remove `discard` from the mount options and enable fstrim.timer.")
 }
 
-/// Free space, against what a node of this many cores takes at once and the marks at which it warns and refuses.
+/// Compares free space with the journals that a node preallocates, plus its warning and refusal thresholds.
 fn free(space: Option<Space>, cpus: usize) -> Item {
     let limits = Limits::production();
     let journals = limits.journal_bytes * cpus as u64;

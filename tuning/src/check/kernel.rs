@@ -1,17 +1,17 @@
-//! The kernel: its version, whether it lets us use io_uring, and its clock.
+//! Kernel checks: version, io_uring access and clock source.
 
 use crate::item::{Item, Verdict};
 use crate::root::{Fact, Root};
 
-/// From here on everything that a node uses is there, and the ring's memory does not count as locked.
+/// This version has every feature that a node uses, and does not count io_uring memory as locked.
 const KERNEL_WANTED: (u32, u32) = (6, 1);
 /// CAP_SYS_ADMIN's bit in the capability masks.
 const CAP_SYS_ADMIN: u32 = 21;
 
-/// What keeps a node from io_uring, and so on the plain host.
+/// The finding when io_uring is unavailable.
 const REFUSED: &str = "refused: nodes run on the plain host";
 
-/// Version, io_uring, clock source.
+/// The kernel findings.
 pub(super) fn items(root: &Root, ring: Option<Result<(), String>>) -> Vec<Item> {
     vec![version(root), io_uring(root, ring), clocksource(root)]
 }
@@ -36,7 +36,7 @@ fn parse_version(release: &str) -> Option<(u32, u32)> {
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
 
-/// What a ring says that was just tried; on a copy of another machine, what its switch says.
+/// Uses the result of creating a ring, or for a copy of another machine its sysctl.
 fn io_uring(root: &Root, ring: Option<Result<(), String>>) -> Item {
     let item = Item::new(
         "kernel.io_uring",
@@ -51,7 +51,7 @@ fn io_uring(root: &Root, ring: Option<Result<(), String>>) -> Item {
     }
     let switch = match root.read("/proc/sys/kernel/io_uring_disabled") {
         Fact::Value(text) => text,
-        // The switch came with Linux 6.6; before it there is nothing to forbid it but seccomp.
+        // The sysctl was added in Linux 6.6. Before that only seccomp can forbid io_uring.
         Fact::Absent => return item.now("no switch in this kernel"),
         Fact::Unreadable => return item.unknown("cannot be read"),
     };
@@ -68,7 +68,7 @@ fn io_uring(root: &Root, ring: Option<Result<(), String>>) -> Item {
     }
 }
 
-/// Whether this process may use io_uring although it is switched to 1.
+/// Whether this process may use io_uring when `kernel.io_uring_disabled` is 1.
 fn admitted(root: &Root) -> bool {
     let status = root.text("/proc/self/status").unwrap_or_default();
     let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
@@ -85,7 +85,7 @@ fn admitted(root: &Root) -> bool {
 
 fn clocksource(root: &Root) -> Item {
     const DIRECTORY: &str = "/sys/devices/system/clocksource/clocksource0";
-    /// Read in user space; everything else costs a system call and often a device access.
+    /// Clock sources that are read in user space. Others cost a system call and often a device access.
     const FAST: [&str; 5] =
         ["tsc", "kvm-clock", "hyperv_clocksource_tsc_page", "arch_sys_counter", "riscv_clocksource"];
     let item = Item::new(

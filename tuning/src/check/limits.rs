@@ -1,21 +1,21 @@
-//! The process limits that a node needs: locked memory and open files. They are read from `/proc/self/limits`,
-//! since what a unit file asks for and what the process got are two things.
+//! Checks for process limits: locked memory and open files. They are read from `/proc/self/limits`, since the
+//! effective limits may differ from those in a unit file.
 
 use crate::item::{Item, Verdict};
 use crate::root::Root;
 
-/// Below this the glommio host refuses to start, with or without CAP_IPC_LOCK.
+/// Below this the glommio backend refuses to start, with or without CAP_IPC_LOCK.
 const MEMLOCK_MIN: u64 = 512 * 1024;
-/// Buffers registered with the kernel by a few cores; the registration fails quietly beyond the limit.
+/// Enough for the registered buffers of a few cores. Beyond the limit, registration fails silently.
 const MEMLOCK_WANTED: u64 = 256 * 1024 * 1024;
-/// Sockets and segment files of a small node.
+/// Enough for the sockets and segment files of a small node.
 const NOFILE_MIN: u64 = 1024;
-/// Sockets and segment files of a node at its limits.
+/// Enough for the sockets and segment files of a node at its limits.
 const NOFILE_WANTED: u64 = 65_536;
 /// CAP_IPC_LOCK's bit in the capability masks.
 const CAP_IPC_LOCK: u32 = 14;
 
-/// Locked memory, open files.
+/// The findings for process limits.
 pub(super) fn items(root: &Root) -> Vec<Item> {
     let table = root.text("/proc/self/limits").unwrap_or_default();
     vec![memlock(root, &table), nofile(&table)]

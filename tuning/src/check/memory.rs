@@ -1,12 +1,12 @@
-//! Memory: how much a core has, huge pages, and whether it may be swapped out.
+//! Memory checks: size per core, transparent huge pages and swap.
 
 use crate::item::{Item, Verdict};
 use crate::root::Root;
 
-/// Journal buffers, caches and connections of one core.
+/// Enough for the journal buffers, caches and connections of one core.
 const KIB_PER_CORE_WANTED: u64 = 2 * 1024 * 1024;
 
-/// Size, huge pages, swap.
+/// The memory findings.
 pub(super) fn items(root: &Root, cpus: usize) -> Vec<Item> {
     vec![size(root, cpus), huge_pages(root), huge_page_defrag(root), swap(root)]
 }
@@ -31,7 +31,7 @@ fn size(root: &Root, cpus: usize) -> Item {
     )
 }
 
-/// The word in brackets of a choice such as `always [madvise] never`.
+/// The selected value in a list such as `always [madvise] never`.
 fn chosen(text: &str) -> &str {
     text.split_whitespace().find_map(|word| word.strip_prefix('[')?.strip_suffix(']')).unwrap_or(text)
 }

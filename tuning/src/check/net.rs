@@ -1,12 +1,12 @@
-//! The network stack: room for connections that wait, and what idle connections lose.
+//! Network checks: listen and SYN backlogs, and TCP slow start after idle.
 
 use crate::item::{Item, Verdict};
 use crate::root::Root;
 
-/// The node's own listen backlog; the kernel silently cuts it to somaxconn.
+/// The node's listen backlog. The kernel silently caps it at somaxconn.
 const BACKLOG: i64 = 4096;
 
-/// Backlogs, slow start.
+/// The network findings.
 pub(super) fn items(root: &Root) -> Vec<Item> {
     vec![
         at_least(

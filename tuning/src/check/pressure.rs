@@ -1,12 +1,12 @@
-//! Pressure stall information: whether somebody waits for processor, disk or memory right now.
+//! Checks of pressure stall information (PSI): whether tasks are currently waiting for CPU, disk or memory.
 
 use crate::item::{Item, Verdict};
 use crate::root::Root;
 
-/// Share of time, in percent, above which waiting for a resource disturbs a measurement.
+/// The stall time, in percent, above which contention distorts measurements.
 const PERCENT_MAX: f64 = 10.0;
 
-/// Processor, disk, memory.
+/// The pressure findings for CPU, disk and memory.
 pub(super) fn items(root: &Root) -> Vec<Item> {
     [("pressure.cpu", "cpu"), ("pressure.io", "io"), ("pressure.memory", "memory")]
         .into_iter()

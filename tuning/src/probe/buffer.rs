@@ -1,9 +1,9 @@
-//! A buffer that direct I/O accepts: it begins at a block's boundary. Made by allocating a block too much and
-//! handing out the aligned part, so that no unsafe code is needed.
+//! A block-aligned buffer for direct I/O. It over-allocates by one block and exposes the aligned part, which
+//! needs no unsafe code.
 
 use flumen_model::node::limits::BLOCK_BYTES;
 
-/// Aligned bytes.
+/// An aligned buffer.
 pub(super) struct Buffer {
     bytes: Vec<u8>,
     start: usize,
@@ -11,14 +11,14 @@ pub(super) struct Buffer {
 }
 
 impl Buffer {
-    /// `len` bytes that do not compress, from `seed`: some disks are faster with zeros, which nobody stores.
+    /// `len` incompressible bytes generated from `seed`. Some disks are unrealistically fast with zeros.
     pub(super) fn noise(len: usize, seed: u64) -> Buffer {
         let bytes = vec![0u8; len + BLOCK_BYTES];
         let start = bytes.as_ptr().align_offset(BLOCK_BYTES);
         let mut buffer = Buffer { bytes, start, len };
         let mut state = seed | 1;
         for word in buffer.as_mut_slice().chunks_mut(8) {
-            // xorshift64 (Marsaglia 2003): fast, and good enough not to compress.
+            // xorshift64 (Marsaglia 2003): fast, and random enough not to compress.
             state ^= state << 13;
             state ^= state >> 7;
             state ^= state << 17;
@@ -32,7 +32,7 @@ impl Buffer {
         &self.bytes[self.start..self.start + self.len]
     }
 
-    /// The bytes, to fill.
+    /// The bytes, mutably.
     pub(super) fn as_mut_slice(&mut self) -> &mut [u8] {
         &mut self.bytes[self.start..self.start + self.len]
     }
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_buffer_begins_at_a_block_and_has_its_length() {
+    fn a_buffer_is_aligned_and_has_the_requested_length() {
         for len in [1, 4096, 100_000] {
             let buffer = Buffer::noise(len, 7);
             assert_eq!(buffer.as_slice().len(), len);

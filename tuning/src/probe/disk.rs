@@ -1,5 +1,5 @@
-//! What the disk does: durable writes of one size, one method and one depth, and large transfers one after the
-//! other. Blocking calls on threads: the floor that any other way of asking is compared with.
+//! Disk benchmarks: durable writes by size, method and queue depth, and large sequential transfers. They use
+//! blocking calls on threads, the baseline for any other I/O method.
 
 use super::buffer::Buffer;
 use super::stats::{Percentiles, Samples};
@@ -13,21 +13,21 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// A case ends at its time, but never with fewer samples a thread than this: a slow disk needs longer.
+/// The minimum number of samples per thread. On a slow disk a case runs beyond its duration.
 const SAMPLES_MIN: u64 = 20;
-/// Bytes of one large transfer.
+/// The size of one sequential transfer.
 const TRANSFER_BYTES: usize = 1024 * 1024;
-/// Large transfers in flight: enough to fill any disk's pipe.
+/// The queue depth of sequential transfers, enough to saturate any disk.
 const TRANSFER_DEPTH: usize = 4;
 
 /// One case of durable writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct WriteCase {
-    /// Bytes of one write.
+    /// The size of one write.
     pub(super) bytes: usize,
-    /// How it becomes durable.
+    /// How a write is made durable.
     pub(super) method: DurableWrite,
-    /// Writes in flight, each on a thread.
+    /// The queue depth, with one thread per write in flight.
     pub(super) depth: usize,
 }
 
@@ -63,7 +63,8 @@ fn durable_write(target: &Target, method: DurableWrite, bytes: &[u8], position: 
     }
 }
 
-/// Large writes over the whole file and again, with one flush at the end that counts. Bytes a second.
+/// Sequential write throughput in bytes per second, wrapping around the file. The time includes one final
+/// flush.
 pub(super) fn sequential_write(target: &Target, time: Duration) -> io::Result<f64> {
     let start = Instant::now();
     let bytes =
@@ -72,7 +73,7 @@ pub(super) fn sequential_write(target: &Target, time: Duration) -> io::Result<f6
     Ok(bytes as f64 / start.elapsed().as_secs_f64())
 }
 
-/// Large reads over the whole file and again. Bytes a second.
+/// Sequential read throughput in bytes per second, wrapping around the file.
 pub(super) fn sequential_read(target: &Target, time: Duration) -> io::Result<f64> {
     let start = Instant::now();
     let read = |file: &File, buffer: &mut Buffer, at| file.read_exact_at(buffer.as_mut_slice(), at);
@@ -104,7 +105,7 @@ fn transfer(
     Ok(samples.count() * TRANSFER_BYTES as u64)
 }
 
-/// Runs `work` on `threads` threads that begin together, until the deadline that each is told.
+/// Runs `work` on `threads` threads that start together, passing each its deadline.
 fn on_threads(
     threads: usize,
     work: impl Fn(usize, Instant) -> io::Result<Samples> + Sync,

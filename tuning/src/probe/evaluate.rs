@@ -1,27 +1,28 @@
-//! What follows from the figures: which way of writing durably is the better one, and whether the figures may
-//! be believed at all. Pure.
+//! Evaluation of probe results: which durable write method is faster, and whether the results are stable. No
+//! I/O.
 
 use crate::profile::{DurableWrite, Profile, Quality, WriteResult};
 
-/// Writing and flushing must be this much faster to be worth a second operation, which a busy core pays for.
+/// Write plus fdatasync must be this much faster to justify its second operation, which costs CPU on a busy
+/// core.
 const FLUSH_GAIN_MIN: f64 = 1.1;
-/// Largest variation of the middle case between repeats.
+/// The maximum variation between repeats for the median case.
 const VARIATION_MIDDLE_MAX: f64 = 0.10;
-/// Largest variation of any case between repeats.
+/// The maximum variation between repeats for any case.
 const VARIATION_ANY_MAX: f64 = 0.30;
-/// Largest share of time, in percent, in which others waited for a resource before the probe began.
+/// The maximum stall time before the probe, in percent.
 const PRESSURE_PERCENT_MAX: f64 = 5.0;
 
-/// What others did just before the probe began: `some avg10` of processor and disk, when the kernel tells.
+/// The PSI `some avg10` values just before the probe, if the kernel reports them.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Pressure {
-    /// Of the processor, in percent.
+    /// CPU pressure, in percent.
     pub(crate) cpu: Option<f64>,
-    /// Of the disk, in percent.
+    /// I/O pressure, in percent.
     pub(crate) io: Option<f64>,
 }
 
-/// Draws the conclusions of a profile from its figures.
+/// Sets a profile's quality and durable write method from its results.
 pub(super) fn conclude(profile: &mut Profile, pressure: Pressure) {
     let (quality, reason) = quality(&profile.write, pressure);
     profile.quality = quality;
@@ -30,18 +31,18 @@ pub(super) fn conclude(profile: &mut Profile, pressure: Pressure) {
     if quality.is_stable() {
         profile.set_durable_write(method, reason);
     } else {
-        // Both ways are equally safe; figures of a moment do not overrule the default.
+        // Both methods are equally safe, so unstable results do not override the default.
         profile.set_durable_write(DurableWrite::Dsync, format!("the default, since unstable; {reason}"));
     }
 }
 
-/// The durable writes with one in flight: a journal has at most one, so these decide.
+/// The results at queue depth 1. They decide, because a journal has at most one write in flight.
 fn at_depth_one(write: &[WriteResult], method: DurableWrite) -> impl Iterator<Item = &WriteResult> {
     write.iter().filter(move |result| result.method == method && result.depth == 1)
 }
 
-/// O_DSYNC unless write and flush was clearly faster. With FUA or without a volatile cache O_DSYNC needs no
-/// flush at all, and wins without asking.
+/// Chooses O_DSYNC unless write plus fdatasync was clearly faster. With FUA or without a volatile cache,
+/// O_DSYNC needs no flush and is always chosen.
 fn method(profile: &Profile) -> (DurableWrite, String) {
     if profile.fingerprint.needs_no_flush() {
         let reason = "the disks have FUA or no volatile cache, so O_DSYNC needs no flush";
@@ -70,7 +71,7 @@ fn method(profile: &Profile) -> (DurableWrite, String) {
     }
 }
 
-/// Whether the repeats agreed, on a machine that was quiet.
+/// Whether the repeats agreed and the machine was idle.
 fn quality(write: &[WriteResult], pressure: Pressure) -> (Quality, String) {
     let unstable = |reason: String| (Quality::Unstable, reason);
     for (what, percent) in [("the processor", pressure.cpu), ("the disk", pressure.io)] {

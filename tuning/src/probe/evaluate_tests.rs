@@ -1,4 +1,4 @@
-//! What follows from figures, with figures made up for each rule.
+//! Tests of the evaluation rules, with synthetic results.
 
 use super::*;
 use crate::probe::stats::{Bandwidth, Percentiles, Series};
@@ -75,7 +75,7 @@ fn flush_is_chosen_only_when_it_is_clearly_faster() {
 }
 
 #[test]
-fn a_disk_that_needs_no_flush_gets_dsync_whatever_was_measured() {
+fn a_disk_that_needs_no_flush_always_gets_dsync() {
     for disk in [disk("write back", true), disk("write through", false)] {
         let profile = concluded(disk, compared(150.0, 100.0), Pressure::default());
         assert_eq!(profile.durable_write(), DurableWrite::Dsync, "{}", profile.durable_write_reason);
@@ -103,7 +103,7 @@ fn a_busy_machine_makes_even_agreeing_repeats_unstable() {
 }
 
 #[test]
-fn no_figures_are_unstable() {
+fn empty_results_are_unstable() {
     let profile = concluded(disk("write back", false), Vec::new(), Pressure::default());
     assert_eq!(profile.quality, Quality::Unstable);
     assert_eq!(profile.durable_write(), DurableWrite::Dsync);

@@ -1,5 +1,5 @@
-//! What loopback TCP does between two blocking threads: the round trip of a small message, and bytes a second.
-//! It never leaves this machine: it binds and connects to 127.0.0.1 only.
+//! Loopback TCP benchmarks between two blocking threads: round-trip latency and throughput. They bind and
+//! connect to 127.0.0.1 only.
 
 use super::stats::{Percentiles, Samples};
 use std::io::{self, Read, Write};
@@ -7,9 +7,9 @@ use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Bytes of one message of the round trip.
+/// The message size of the latency benchmark.
 const MESSAGE_BYTES: usize = 64;
-/// Bytes of one write of the bandwidth.
+/// The write size of the throughput benchmark.
 const CHUNK_BYTES: usize = 256 * 1024;
 
 /// A connected pair, with Nagle's algorithm off.
@@ -22,7 +22,7 @@ fn pair() -> io::Result<(TcpStream, TcpStream)> {
     Ok((near, far))
 }
 
-/// Sends 64 bytes and waits for them to come back, for about `time`.
+/// Measures 64-byte round trips for about `time`.
 pub(super) fn round_trip(time: Duration) -> io::Result<Percentiles> {
     let (mut near, mut far) = pair()?;
     thread::scope(|scope| {
@@ -39,13 +39,13 @@ pub(super) fn round_trip(time: Duration) -> io::Result<Percentiles> {
             near.read_exact(&mut message)?;
             samples.record(start.elapsed());
         }
-        // The other side ends when this one does.
+        // Ends the echo thread.
         near.shutdown(Shutdown::Both)?;
         Ok(samples.percentiles(begin.elapsed()))
     })
 }
 
-/// Sends as much as goes through for about `time`. Bytes a second, counted where they arrive.
+/// Measures throughput at the receiver for about `time`, in bytes per second.
 pub(super) fn bandwidth(time: Duration) -> io::Result<f64> {
     let (mut near, mut far) = pair()?;
     thread::scope(|scope| {

@@ -1,10 +1,10 @@
-//! From samples to figures: percentiles of one repeat, and the median, spread and variation of several. Pure.
+//! Statistics: the percentiles of one repeat, and the median, spread and variation of several. No I/O.
 
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The longest latency told apart; a longer one counts as this.
+/// The highest latency that is tracked; higher ones are clamped to it.
 const NANOS_MAX: u64 = 60_000_000_000;
 
 /// The latencies of one repeat of one case.
@@ -14,28 +14,28 @@ pub struct Samples {
 }
 
 impl Samples {
-    /// None yet. Three digits, from a nanosecond to a minute.
+    /// An empty histogram with three significant digits, from a nanosecond to a minute.
     pub fn new() -> Samples {
         Samples { histogram: Histogram::new_with_bounds(1, NANOS_MAX, 3).expect("the bounds are constants") }
     }
 
-    /// One more.
+    /// Records one latency.
     pub fn record(&mut self, took: Duration) {
         let nanos = u64::try_from(took.as_nanos()).unwrap_or(NANOS_MAX);
         self.histogram.saturating_record(nanos.max(1));
     }
 
-    /// Those of another thread as well.
+    /// Merges the samples of another thread.
     pub fn add(&mut self, other: &Samples) {
         self.histogram.add(&other.histogram).expect("both have the same bounds");
     }
 
-    /// How many.
+    /// The number of samples.
     pub fn count(&self) -> u64 {
         self.histogram.len()
     }
 
-    /// The percentiles, with what was done in `elapsed`.
+    /// The percentiles, and the rate over `elapsed`.
     pub fn percentiles(&self, elapsed: Duration) -> Percentiles {
         let us = |quantile: f64| round(self.histogram.value_at_quantile(quantile) as f64 / 1000.0);
         Percentiles {
@@ -56,7 +56,7 @@ impl Default for Samples {
     }
 }
 
-/// One digit behind the point is finer than any of this repeats.
+/// Rounds to one decimal, which is finer than any of these results repeat.
 fn round(value: f64) -> f64 {
     (value * 10.0).round() / 10.0
 }
@@ -64,37 +64,37 @@ fn round(value: f64) -> f64 {
 /// The percentiles of one repeat, in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Percentiles {
-    /// How many operations.
+    /// The number of operations.
     pub samples: u64,
-    /// Operations a second, all in flight together.
+    /// Operations per second, over all threads.
     pub per_second: f64,
-    /// Half took no longer.
+    /// The median.
     pub p50: f64,
-    /// 90 % took no longer.
+    /// The 90th percentile.
     pub p90: f64,
-    /// 99 % took no longer.
+    /// The 99th percentile.
     pub p99: f64,
-    /// 99.9 % took no longer.
+    /// The 99.9th percentile.
     pub p99_9: f64,
-    /// None took longer.
+    /// The maximum.
     pub max: f64,
 }
 
 /// Several repeats of one case.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Series {
-    /// Each figure's median over the repeats.
+    /// The median of each value over the repeats.
     pub median: Percentiles,
     /// The repeats' p50: (largest - smallest) / median.
     pub spread: f64,
     /// The repeats' p50: standard deviation / mean, the coefficient of variation.
     pub variation: f64,
-    /// The repeats in their order.
+    /// The repeats, in order.
     pub repeats: Vec<Percentiles>,
 }
 
 impl Series {
-    /// Of at least one repeat.
+    /// Summarizes one or more repeats.
     pub fn of(repeats: Vec<Percentiles>) -> Series {
         let of = |field: fn(&Percentiles) -> f64| median(repeats.iter().map(field).collect());
         let (spread, variation) = scatter(&repeats.iter().map(|repeat| repeat.p50).collect::<Vec<_>>());
@@ -115,19 +115,19 @@ impl Series {
     }
 }
 
-/// Bytes a second, over several repeats.
+/// Throughput over several repeats.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Bandwidth {
-    /// The median in MiB a second.
+    /// The median, in MiB per second.
     pub mib_per_second: f64,
     /// (largest - smallest) / median.
     pub spread: f64,
-    /// The repeats in their order.
+    /// The repeats, in order.
     pub repeats: Vec<f64>,
 }
 
 impl Bandwidth {
-    /// Of at least one repeat, in bytes a second.
+    /// Summarizes one or more repeats, given in bytes per second.
     pub fn of(bytes_per_second: &[f64]) -> Bandwidth {
         let repeats: Vec<f64> =
             bytes_per_second.iter().map(|bytes| round(bytes / f64::from(1 << 20))).collect();
@@ -136,7 +136,7 @@ impl Bandwidth {
     }
 }
 
-/// The middle value; of an even number the lower one of the two, so that it is a value that occurred.
+/// The median. For an even count it is the lower middle value, so that it is one that was measured.
 pub(crate) fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     values.get(values.len().saturating_sub(1) / 2).copied().unwrap_or(0.0)
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_of_what_was_recorded() {
+    fn percentiles_match_the_recorded_samples() {
         let mut samples = Samples::new();
         for micros in 1..=1000 {
             samples.record(Duration::from_micros(micros));
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_beyond_the_bounds_counts_as_the_longest() {
+    fn a_latency_out_of_bounds_is_clamped() {
         let mut samples = Samples::new();
         samples.record(Duration::from_secs(3600));
         samples.record(Duration::ZERO);

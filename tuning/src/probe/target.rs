@@ -1,5 +1,5 @@
-//! The file that is written to: nameless, in the data directory, every block written once before anything is
-//! measured, since fresh blocks cost the filesystem's own journal as well and a node never appends into them.
+//! The probe's test file, an anonymous file in the data directory. Every block is written once beforehand,
+//! because a first write also costs a filesystem journal commit and a node only overwrites.
 
 use super::buffer::Buffer;
 use rustix::fs::OFlags;
@@ -9,22 +9,22 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
-/// Bytes of one write while filling.
+/// The write size while filling the file.
 const FILL_BYTES: usize = 1024 * 1024;
 
-/// A file of written blocks, opened the three ways in which it is measured.
+/// A fully written file, with a descriptor for each kind of write.
 pub(super) struct Target {
-    /// Writes that are durable when they return.
+    /// Opened with O_DSYNC.
     pub(super) dsync: File,
-    /// Writes that are durable after a flush; and reads.
+    /// For reads, and for writes followed by fdatasync.
     pub(super) plain: File,
-    /// Its size.
+    /// The file size.
     pub(super) bytes: u64,
 }
 
 impl Target {
-    /// Makes it in `directory` and writes every block. `bytes` is a multiple of 1 MiB. Nothing is left of it
-    /// when the process ends, however it ends.
+    /// Creates the file in `directory` and writes every block. `bytes` is a multiple of 1 MiB. The file
+    /// disappears when the process ends, even after a crash.
     pub(super) fn create(directory: &Path, bytes: u64) -> io::Result<Target> {
         let plain = anonymous_file(directory)?;
         let again = format!("/proc/self/fd/{}", plain.as_raw_fd());
@@ -49,7 +49,7 @@ fn direct(more: OFlags) -> OpenOptions {
     options
 }
 
-/// A file without a name; where the filesystem cannot do that, one whose name is taken away at once.
+/// Creates a file with O_TMPFILE or, where that is unsupported, unlinks it right after creation.
 fn anonymous_file(directory: &Path) -> io::Result<File> {
     if let Ok(file) = direct(OFlags::TMPFILE).open(directory) {
         return Ok(file);
