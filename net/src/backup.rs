@@ -18,10 +18,7 @@ impl<B: IoBackend> Connection<B> {
     pub(crate) async fn copy(&self, request: CopyRequest) -> Result<CopyReply> {
         self.shard.require_controller()?;
         let out_of_order = || {
-            Error::new(
-                Code::InvalidRequest,
-                "request the chunks of a copy in order, starting at position 0",
-            )
+            Error::new(Code::InvalidRequest, "request the chunks of a copy in order, starting at position 0")
         };
         // Taken out while the request runs, so that a connection never holds two copies in memory.
         let last = self.backup_copy.take().ok_or_else(out_of_order)?;

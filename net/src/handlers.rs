@@ -331,7 +331,8 @@ impl<B: IoBackend> Connection<B> {
 
     async fn describe(&self, request: &DescribeRequest) -> Result<DescribeReply> {
         if request.groups.len() > DESCRIBE_MAX {
-            let message = format!("a Describe request may name at most {DESCRIBE_MAX} partitions; split the request");
+            let message =
+                format!("a Describe request may name at most {DESCRIBE_MAX} partitions; split the request");
             return Err(Error::new(Code::InvalidRequest, message));
         }
         // One request per leader, for all of its partitions.

@@ -34,9 +34,9 @@ impl<B: IoBackend> Connection<B> {
     ) -> Result<Vec<Bytes>> {
         check_count(request.groups.len())?;
         let mut raft_groups = request.groups;
-        let first = *raft_groups
-            .first()
-            .ok_or_else(|| Error::new(Code::InvalidRequest, "an acquire request must name at least one partition"))?;
+        let first = *raft_groups.first().ok_or_else(|| {
+            Error::new(Code::InvalidRequest, "an acquire request must name at least one partition")
+        })?;
         let here = (self.shard.node(), self.shard.id());
         let place = self.remote_leader_or_redirect(first).unwrap_or(Ok(here))?;
         let mut named = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! What every host checks alike before it touches a device or a socket. Holds no state of its own.
+//! Argument checks and guards that all I/O backends share. Stateless.
 
 use crate::traits::{Access, Durability};
 use flumen_model::node::limits::BLOCK_BYTES;
@@ -18,15 +18,15 @@ fn whole_blocks(position: u64, len: usize) -> io::Result<()> {
     )))
 }
 
-/// The file was opened for writing.
+/// Checks that the file was opened for writing.
 pub(crate) fn writable(access: Access) -> io::Result<()> {
     if access.write {
         return Ok(());
     }
-    Err(io::Error::new(io::ErrorKind::PermissionDenied, "the file was opened for reading only"))
+    Err(io::Error::new(io::ErrorKind::PermissionDenied, "the file was opened read-only"))
 }
 
-/// A write of whole blocks that the file's access allows.
+/// Checks that a write is block-aligned and allowed by the file's access mode.
 pub(crate) fn write(access: Access, position: u64, len: usize, durability: Durability) -> io::Result<()> {
     writable(access)?;
     if durability.is_durable() && !access.durable {
@@ -35,21 +35,21 @@ pub(crate) fn write(access: Access, position: u64, len: usize, durability: Durab
     whole_blocks(position, len)
 }
 
-/// A read of whole blocks.
+/// Checks that a read is block-aligned.
 pub(crate) fn read(position: u64, len: usize) -> io::Result<()> {
     whole_blocks(position, len)
 }
 
-/// What a closed listener answers.
+/// The error that a closed listener returns.
 pub(crate) fn listener_closed() -> io::Error {
     io::Error::new(io::ErrorKind::NotConnected, "the listener was closed")
 }
 
-/// Marks a direction of a stream as busy while it lives.
+/// A guard that marks one direction of a stream as busy.
 pub(crate) struct ExclusiveUse<'a>(&'a Cell<bool>);
 
 impl<'a> ExclusiveUse<'a> {
-    /// Takes the mark; a second taker is a bug of the caller.
+    /// Sets the busy flag. Panics if it is already set, which is a bug in the caller.
     pub(crate) fn acquire(busy: &'a Cell<bool>, bug: &str) -> ExclusiveUse<'a> {
         assert!(!busy.replace(true), "{bug}");
         ExclusiveUse(busy)
@@ -62,16 +62,17 @@ impl Drop for ExclusiveUse<'_> {
     }
 }
 
-/// Runs when it is dropped before [`OnDrop::forget`]: for futures that must not vanish half-way unnoticed.
+/// A guard that runs an action on drop, unless [`OnDrop::disarm`] was called. Used to detect cancelled
+/// futures.
 pub(crate) struct OnDrop<F: FnMut()>(Option<F>);
 
 impl<F: FnMut()> OnDrop<F> {
-    /// Armed.
+    /// Creates an armed guard.
     pub(crate) fn new(action: F) -> OnDrop<F> {
         OnDrop(Some(action))
     }
 
-    /// Disarmed.
+    /// Drops the guard without running its action.
     pub(crate) fn disarm(mut self) {
         self.0 = None;
     }

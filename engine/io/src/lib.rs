@@ -1,6 +1,7 @@
-//! The host seam: a node's only door to the machine. Files, streams, timers, tasks, cores and the clock, behind
-//! traits that a real host and a simulated one both keep. Only this crate names glommio or io-uring, reads
-//! clocks or holds `unsafe`; it decides nothing about logs, partitions or protocols.
+//! The I/O layer, a node's only access to the operating system. Files, streams, timers, tasks, cores and
+//! clocks are behind traits that the real backends and the simulated one implement. Among the node's crates,
+//! only this one uses glommio or io-uring, reads clocks or contains `unsafe`. It knows nothing about logs,
+//! partitions or protocols.
 
 mod check;
 #[cfg(test)]
@@ -18,7 +19,7 @@ pub mod traits;
 
 pub use traits::*;
 
-/// Why neither host on io_uring can run here, and what to allow, in a sentence for the operator; none when one can.
+/// If neither io_uring backend can run here, a sentence for the operator that says why and what to allow.
 pub fn io_uring_unavailable_reason() -> Option<String> {
     let reason = ring_backend::preflight().err()?;
     glommio_backend::preflight().is_err().then_some(reason)

@@ -1,5 +1,6 @@
-//! Waiting on one core: a wake-up without allocation, a queue, the first of two futures, a time limit. Plain
-//! `Rc` and `Cell` on any host. Never crosses cores and never blocks; no borrow lives across a wait or a wake.
+//! Single-core async primitives: an allocation-free notification, a queue, select, join and timeout. They use
+//! plain `Rc` and `Cell` and work on any backend. They never cross cores or block, and hold no borrow across
+//! an await or a wake-up.
 
 use crate::IoBackend;
 use pin_project_lite::pin_project;
@@ -12,24 +13,25 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// What a race brought: the output of the one that was first.
+/// The output of whichever future completed first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Either<A, B> {
-    /// The first future was first.
+    /// The first future completed.
     Left(A),
-    /// The second future was first.
+    /// The second future completed.
     Right(B),
 }
 
-/// The first of two to be done; the other is dropped. The first one wins a draw, so put what must not starve
-/// there. Only for futures that may be dropped at any wait.
+/// Waits for the first of two futures and drops the other. `a` wins a tie, so pass the future that must not
+/// starve as `a`. Both futures must be cancel-safe.
 pub fn select2<A: Future, B: Future>(a: A, b: B) -> Select<A, B> {
     Select { a, b }
 }
 
 pin_project! {
-    /// The race of [`select2`]. Holds each future once, which an `async` function with pinned arguments does not.
-    #[must_use = "a race does not begin before it is awaited"]
+    /// The future returned by [`select2`]. It stores each future once, unlike an `async` function with pinned
+    /// arguments.
+    #[must_use = "futures do nothing unless awaited"]
     pub struct Select<A, B> {
         #[pin]
         a: A,
@@ -50,7 +52,7 @@ impl<A: Future, B: Future> Future for Select<A, B> {
     }
 }
 
-/// Both, at the same time.
+/// Runs two futures concurrently and returns both outputs.
 pub async fn join2<A, B>(a: impl Future<Output = A>, b: impl Future<Output = B>) -> (A, B) {
     let mut a = pin!(a);
     let mut b = pin!(b);
@@ -72,20 +74,20 @@ pub async fn join2<A, B>(a: impl Future<Output = A>, b: impl Future<Output = B>)
     (first.expect("the loop ends with both"), second.expect("the loop ends with both"))
 }
 
-/// A wait ran out of time.
+/// The error of an expired [`timeout`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Elapsed;
 
 impl fmt::Display for Elapsed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ran out of time")
+        write!(f, "timed out")
     }
 }
 
 impl std::error::Error for Elapsed {}
 
-/// The future's output, unless `limit` is over first; then it is dropped. A future that is done when the limit
-/// is over still wins.
+/// Returns the future's output, or drops the future once `limit` expires. If both happen at once, the output
+/// wins.
 pub async fn timeout<H: IoBackend, T>(
     backend: &H,
     limit: Duration,
@@ -97,8 +99,8 @@ pub async fn timeout<H: IoBackend, T>(
     }
 }
 
-/// Wakes waiting tasks of one core, in the order in which they began to wait. A wake allocates nothing, a wait
-/// only while the number of waiters grows.
+/// Wakes tasks of one core in FIFO order. Notifying never allocates, and waiting allocates only while the
+/// number of waiters grows.
 #[derive(Default)]
 pub struct Notify {
     waiters: RefCell<VecDeque<(u64, Waker)>>,
@@ -108,13 +110,13 @@ pub struct Notify {
 }
 
 impl Notify {
-    /// With nobody waiting and no permit.
+    /// Creates a `Notify` without waiters or a permit.
     pub fn new() -> Notify {
         Notify::default()
     }
 
-    /// Wakes the task that waits longest. With nobody waiting, the next wait ends at once (one permit, however
-    /// often this is called).
+    /// Wakes the longest-waiting task. If there is none, stores a single permit that completes the next wait
+    /// immediately.
     pub fn notify_one(&self) {
         let first = self.waiters.borrow_mut().pop_front();
         match first {
@@ -123,7 +125,7 @@ impl Notify {
         }
     }
 
-    /// Wakes every wait that has begun, and leaves no permit.
+    /// Wakes all current waiters, without storing a permit.
     pub fn notify_all(&self) {
         self.rounds.set(self.rounds.get() + 1);
         let end = self.next_id.get();
@@ -132,8 +134,9 @@ impl Notify {
         }
     }
 
-    /// Waits for the next wake-up. It counts for [`Notify::notify_all`] from this call on, for
-    /// [`Notify::notify_one`] from its first poll on. Dropped, it passes an unused wake-up on.
+    /// Waits for a notification. The future observes [`Notify::notify_all`] from this call on, and
+    /// [`Notify::notify_one`] from its first poll on. If dropped, it passes an unused notification to the
+    /// next waiter.
     pub fn notified(&self) -> Notified<'_> {
         Notified { notify: self, id: None, round: self.rounds.get(), done: false }
     }
@@ -151,14 +154,14 @@ impl Notify {
         self.next_id.set(id + 1);
         let mut waiters = self.waiters.borrow_mut();
         if waiters.capacity() == 0 {
-            // Most have one waiter, and there are thousands.
+            // There are thousands of these, and most have one waiter.
             waiters.reserve_exact(1);
         }
         waiters.push_back((id, waker.clone()));
         id
     }
 
-    /// Whether the waiter still waits; its waker is then the newest.
+    /// Whether the waiter is still queued. If so, updates its waker.
     fn still_waits(&self, id: u64, waker: &Waker) -> bool {
         let mut waiters = self.waiters.borrow_mut();
         match waiters.binary_search_by_key(&id, |(id, _)| *id) {
@@ -185,7 +188,7 @@ impl fmt::Debug for Notify {
     }
 }
 
-/// The wait of [`Notify::notified`].
+/// The future returned by [`Notify::notified`].
 #[derive(Debug)]
 pub struct Notified<'a> {
     notify: &'a Notify,
@@ -221,8 +224,8 @@ impl Drop for Notified<'_> {
         if self.done || self.notify.forget(id) {
             return;
         }
-        // Woken and dropped before it ran. By `notify_all`, nobody is missing it; by `notify_one`, the wake-up
-        // belongs to the next in line.
+        // Notified, but dropped before it ran. A `notify_one` must be passed to the next waiter; a
+        // `notify_all` has already reached it.
         if self.round == self.notify.rounds.get() {
             self.notify.notify_one();
         }
@@ -237,7 +240,7 @@ struct QueueState<T> {
     freed: Notify,
 }
 
-/// A first-in-first-out queue between tasks of one core. Clones share it.
+/// A FIFO queue between tasks of one core. Clones share the queue.
 pub struct LocalQueue<T>(Rc<QueueState<T>>);
 
 impl<T> Clone for LocalQueue<T> {
@@ -247,9 +250,9 @@ impl<T> Clone for LocalQueue<T> {
 }
 
 impl<T> LocalQueue<T> {
-    /// Holds at most `capacity` items; memory grows with what it holds.
+    /// A queue of at most `capacity` items. Memory is allocated as it fills.
     pub fn bounded(capacity: usize) -> LocalQueue<T> {
-        assert!(capacity > 0, "a queue without room never moves");
+        assert!(capacity > 0, "a queue needs a capacity of at least 1");
         LocalQueue(Rc::new(QueueState {
             items: RefCell::new(VecDeque::new()),
             capacity,
@@ -259,12 +262,12 @@ impl<T> LocalQueue<T> {
         }))
     }
 
-    /// Holds any number; its writers are bounded by something else.
+    /// A queue without a limit. Its producers must be bounded by other means.
     pub fn unbounded() -> LocalQueue<T> {
         LocalQueue::bounded(usize::MAX)
     }
 
-    /// Adds an item now, or gives it back when the queue is full or closed.
+    /// Pushes an item, or returns it if the queue is full or closed.
     pub fn try_push(&self, item: T) -> Result<(), T> {
         if self.is_closed() || self.len() >= self.0.capacity {
             return Err(item);
@@ -274,7 +277,7 @@ impl<T> LocalQueue<T> {
         Ok(())
     }
 
-    /// Adds an item, waiting for room; gives it back when the queue is closed.
+    /// Pushes an item, waiting for capacity. Returns the item if the queue is closed.
     pub async fn push(&self, item: T) -> Result<(), T> {
         let mut item = item;
         loop {
@@ -287,14 +290,14 @@ impl<T> LocalQueue<T> {
         }
     }
 
-    /// Takes the oldest item, if there is one.
+    /// Pops the oldest item, if there is one.
     pub fn try_pop(&self) -> Option<T> {
         let item = self.0.items.borrow_mut().pop_front()?;
         self.0.freed.notify_one();
         Some(item)
     }
 
-    /// The oldest item, waiting for one; `None` when the queue is closed and empty. May be dropped at any time.
+    /// Pops the oldest item, waiting for one. Returns `None` once the queue is closed and empty. Cancel-safe.
     pub async fn pop(&self) -> Option<T> {
         loop {
             if let Some(item) = self.try_pop() {
@@ -307,7 +310,7 @@ impl<T> LocalQueue<T> {
         }
     }
 
-    /// Takes no more items; what is inside can still be popped. Wakes everybody.
+    /// Rejects further pushes and wakes all waiters. Queued items can still be popped.
     pub fn close(&self) {
         self.0.closed.set(true);
         self.0.filled.notify_all();
@@ -319,12 +322,12 @@ impl<T> LocalQueue<T> {
         self.0.closed.get()
     }
 
-    /// How many items it holds.
+    /// The number of queued items.
     pub fn len(&self) -> usize {
         self.0.items.borrow().len()
     }
 
-    /// Whether it holds nothing.
+    /// Whether the queue is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -1,4 +1,5 @@
-//! Tests of the one-core primitives, on the simulated machine, and by hand where the exact poll matters.
+//! Tests of the single-core primitives, on the simulated backend or polled by hand where the exact poll
+//! matters.
 
 use crate::local::{Either, LocalQueue, Notify, select2};
 use crate::mem::{MemBackend, MemMachine, MemWorld};
@@ -45,18 +46,18 @@ fn notify_one_wakes_in_the_order_of_waiting() {
 }
 
 #[test]
-fn a_wake_up_with_nobody_waiting_is_kept_once() {
+fn a_notification_without_a_waiter_stores_one_permit() {
     let notify = Notify::new();
     notify.notify_one();
     notify.notify_one();
     assert!(poll_once(&mut pin!(notify.notified())).is_ready());
     assert!(poll_once(&mut pin!(notify.notified())).is_pending());
     notify.notify_all();
-    assert!(poll_once(&mut pin!(notify.notified())).is_pending(), "waking all keeps nothing");
+    assert!(poll_once(&mut pin!(notify.notified())).is_pending(), "notify_all stores no permit");
 }
 
 #[test]
-fn notify_all_reaches_every_wait_that_was_begun_before_it_and_no_later_one() {
+fn notify_all_wakes_earlier_waiters_only() {
     let notify = Notify::new();
     let mut polled = Box::pin(notify.notified());
     assert!(poll_once(&mut polled).is_pending());
@@ -64,7 +65,7 @@ fn notify_all_reaches_every_wait_that_was_begun_before_it_and_no_later_one() {
     notify.notify_all();
     let mut later = Box::pin(notify.notified());
     assert!(poll_once(&mut polled).is_ready());
-    assert!(poll_once(&mut unpolled).is_ready(), "begun before, polled after");
+    assert!(poll_once(&mut unpolled).is_ready(), "created before, polled after");
     assert!(poll_once(&mut later).is_pending());
 }
 
@@ -75,14 +76,14 @@ fn a_dropped_waiter_passes_its_wake_up_on() {
     assert!(poll_once(&mut first).is_pending() && poll_once(&mut second).is_pending());
     notify.notify_one();
     drop(first);
-    assert!(poll_once(&mut second).is_ready(), "the wake-up of the dropped one");
+    assert!(poll_once(&mut second).is_ready(), "receives the dropped waiter's notification");
     let mut third = Box::pin(notify.notified());
     assert!(poll_once(&mut third).is_pending());
     drop(third);
     notify.notify_one();
     assert!(
         poll_once(&mut pin!(notify.notified())).is_ready(),
-        "a waiter dropped unwoken takes nothing along"
+        "a dropped waiter that was not notified consumes no permit"
     );
 }
 
@@ -151,12 +152,12 @@ fn closing_wakes_readers_and_writers() {
         full.close();
         empty.close();
         assert_eq!((writer.await, reader.await), (Err(2), None));
-        assert_eq!((full.pop().await, full.pop().await), (Some(1), None), "what was inside comes out");
+        assert_eq!((full.pop().await, full.pop().await), (Some(1), None), "queued items can still be popped");
     });
 }
 
 #[test]
-fn the_first_of_two_wins_a_draw() {
+fn the_first_future_wins_a_tie() {
     let mut race = pin!(select2(ready(1), ready(2)));
     assert_eq!(poll_once(&mut race), Poll::Ready(Either::Left(1)));
     let mut race = pin!(select2(pending::<()>(), ready(2)));

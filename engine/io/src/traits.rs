@@ -1,6 +1,7 @@
-//! The nouns of the seam: machine, host, task, channel between cores, file, listener, stream. Completion-shaped:
-//! a buffer goes into an operation and comes back with its result; dropping a wait never frees memory that the
-//! kernel may still write, and never loses what the kernel already did. Nothing here is glommio's shape.
+//! The I/O traits: machine, backend, tasks, cross-core channels, files, listeners and streams. The API is
+//! completion-based: an operation takes ownership of a buffer and returns it with the result. Cancelling a
+//! future never frees memory that the kernel may still write, and never loses data that the kernel has
+//! already delivered. No trait is specific to glommio.
 
 pub use flumen_model::Mono;
 
@@ -11,7 +12,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Where a core's place in the machine is counted from 0. Not a CPU number.
+/// The index of a core, from 0. Not a CPU number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Core(pub usize);
 
@@ -20,29 +21,29 @@ pub struct Core(pub usize);
 pub enum Durability {
     /// May be lost until the file's next completed [`File::sync_data`].
     Volatile,
-    /// On stable storage when the operation completes. The host chooses how (O_DSYNC, RWF_DSYNC or
-    /// write and flush); the file must have been opened with [`Access::durable`].
+    /// On stable storage when the operation completes. The backend chooses the method (O_DSYNC, RWF_DSYNC, or
+    /// write and fdatasync). The file must have been opened with [`Access::durable`].
     Durable,
-    /// The same, and nobody waits for it: what else the core has to do need not stand back.
+    /// Like `Durable`, but not latency-critical, so it gets no priority over the core's other work.
     Background,
 }
 
 impl Durability {
-    /// Whether it must be on stable storage when it completes.
+    /// Whether the write must be on stable storage when it completes.
     pub fn is_durable(self) -> bool {
         self != Durability::Volatile
     }
 }
 
-/// How a file is opened. Every file is direct: positions, lengths and buffers are whole blocks
-/// ([`flumen_model::node::limits::BLOCK_BYTES`]), except that a read may end at the end of the file.
+/// How a file is opened. All files use direct I/O: positions, lengths and buffers are whole blocks
+/// ([`flumen_model::node::limits::BLOCK_BYTES`]), except that a read may stop at the end of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Access {
     /// Writes are allowed.
     pub write: bool,
     /// Creates the file when it is missing.
     pub create: bool,
-    /// Fails with `AlreadyExists` when the file is there.
+    /// Fails with `AlreadyExists` if the file exists.
     pub create_new: bool,
     /// Writes with [`Durability::Durable`] are allowed.
     pub durable: bool,
@@ -57,7 +58,7 @@ impl Access {
     pub const DURABLE: Access = Access { write: true, create: true, create_new: false, durable: true };
 }
 
-/// What a path is.
+/// The type of a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PathKind {
     /// A regular file of this many bytes.
@@ -66,38 +67,38 @@ pub enum PathKind {
     Directory,
 }
 
-/// Free and total bytes of the filesystem under a directory.
+/// The free and total bytes of a filesystem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
-    /// Bytes that this process may still write.
+    /// The bytes available to this process.
     pub free: u64,
-    /// Bytes in all.
+    /// The total size.
     pub total: u64,
 }
 
-/// A machine: makes the channels between cores, then runs one host on each core until all return.
+/// A set of cores. It creates the cross-core channels, then runs one backend on each core until all return.
 pub trait Machine: Sized {
-    /// What each core's future is handed.
+    /// The I/O backend that each core's main future receives.
     type Backend: IoBackend;
 
-    /// A bounded channel between two cores, made before they start.
+    /// Creates a bounded channel between two cores, before they start.
     fn channel<T: Send + 'static>(
         &mut self,
         capacity: usize,
     ) -> (<Self::Backend as IoBackend>::TxHalf<T>, <Self::Backend as IoBackend>::RxHalf<T>);
 
-    /// Runs `mains.len()` cores, each with its own main future, and returns when all have returned. A panic on
-    /// one core takes the process down (real hosts) or unwinds out of here (simulated ones).
+    /// Runs `mains.len()` cores, each with its own main future, and returns when all have returned. A panic
+    /// on a core aborts the process (real backends) or unwinds out of this call (simulation).
     fn run<M, F>(self, mains: Vec<M>) -> io::Result<()>
     where
         M: FnOnce(Self::Backend) -> F + Send + 'static,
         F: Future<Output = ()> + 'static;
 }
 
-/// One core's door to the machine. Cheap to clone; never leaves its core.
+/// One core's interface to the operating system. Cheap to clone, and bound to its core.
 #[allow(clippy::module_name_repetitions)]
 pub trait IoBackend: Clone + 'static {
-    /// A direct file.
+    /// A file opened for direct I/O.
     type File: File<Buf = Self::Buf>;
     /// An aligned buffer for file writes.
     type Buf: Buf;
@@ -105,58 +106,58 @@ pub trait IoBackend: Clone + 'static {
     type Listener: Listener<Stream = Self::Stream>;
     /// A connected stream socket.
     type Stream: Stream<Parts = Self::Parts>;
-    /// A stream on its way to another core.
+    /// A stream in transit to another core.
     type Parts: Send + 'static;
-    /// A sender on its way to its core.
+    /// A sender that is not yet bound to its core.
     type TxHalf<T: Send + 'static>: Send + 'static;
-    /// A receiver on its way to its core.
+    /// A receiver that is not yet bound to its core.
     type RxHalf<T: Send + 'static>: Send + 'static;
-    /// The sending end of a channel between cores.
+    /// The sending end of a cross-core channel.
     type Sender<T: Send + 'static>: Sender<T>;
-    /// The receiving end of a channel between cores.
+    /// The receiving end of a cross-core channel.
     type Receiver<T: Send + 'static>: Receiver<T>;
 
-    /// Which core this is.
+    /// The index of this core.
     fn core(&self) -> Core;
 
-    /// The clock that only runs forward.
+    /// The monotonic clock.
     fn now(&self) -> Mono;
 
     /// Wall-clock milliseconds since the Unix epoch; may jump.
     fn wall_ms(&self) -> i64;
 
-    /// 64 bits of chance, from the seed when simulated.
+    /// 64 random bits, derived from the seed in simulation.
     fn entropy(&self) -> u64;
 
-    /// Starts a task on this core. It runs until it returns; nothing cancels it. Whoever needs its end awaits
-    /// the returned future; dropping that only drops the wait.
+    /// Spawns a task on this core. It cannot be cancelled. The returned future yields its result, and
+    /// dropping that future detaches the task.
     fn spawn<T: 'static>(
         &self,
         future: impl Future<Output = T> + 'static,
     ) -> impl Future<Output = T> + 'static;
 
-    /// Waits. Never early; late by the timer's slack.
+    /// Sleeps for at least `wait`, plus the timer's slack.
     fn sleep(&self, wait: Duration) -> impl Future<Output = ()> + 'static;
 
-    /// Lets other ready tasks and the reactor run once. For long loops: no slice over about 100 µs.
+    /// Lets other ready tasks and the reactor run once. Long loops should yield about every 100 µs.
     fn yield_now(&self) -> impl Future<Output = ()> + 'static;
 
     /// Whether this core may spin; false on shared cores and in simulation.
     fn dedicated(&self) -> bool;
 
-    /// How often this core has entered the kernel for its ring; none where the host does not count.
+    /// The number of `io_uring_enter` calls on this core; `None` if the backend does not count them.
     fn io_uring_enters(&self) -> Option<u64> {
         None
     }
 
-    /// Connects a sender to this core. Both halves must be connected for either to finish: do it from tasks of
-    /// their own, or join them.
+    /// Binds a sender to this core. Neither half finishes binding until both do, so bind them in separate
+    /// tasks or join them.
     fn sender<T: Send + 'static>(
         &self,
         half: Self::TxHalf<T>,
     ) -> impl Future<Output = Self::Sender<T>> + 'static;
 
-    /// Connects a receiver to this core; see [`Host::sender`].
+    /// Binds a receiver to this core; see [`IoBackend::sender`].
     fn receiver<T: Send + 'static>(
         &self,
         half: Self::RxHalf<T>,
@@ -165,23 +166,24 @@ pub trait IoBackend: Clone + 'static {
     /// A zeroed aligned buffer of `len` bytes, a whole number of blocks.
     fn buf(&self, len: usize) -> Self::Buf;
 
-    /// Like [`Host::buf`], with any bytes in it, so for whoever fills all of it: else what was in that memory
-    /// before reaches the disk.
+    /// Like [`IoBackend::buf`], but not zeroed. The caller must overwrite all of it, or its previous contents
+    /// reach the disk.
     fn buf_unzeroed(&self, len: usize) -> Self::Buf;
 
-    /// Opens a direct file.
+    /// Opens a file for direct I/O.
     fn open(&self, path: &Path, access: Access) -> impl Future<Output = io::Result<Self::File>> + 'static;
 
-    /// Creates a directory and its missing parents. Not durable before [`Host::sync_dir`] of each parent.
+    /// Creates a directory and its missing parents. Not durable until [`IoBackend::sync_dir`] of each parent.
     fn create_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static;
 
-    /// Makes a directory's entries durable (POSIX: creation, rename and unlink are not before this).
+    /// Makes a directory's entries durable. Under POSIX, creations, renames and unlinks are not durable
+    /// before this.
     fn sync_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static;
 
     /// Renames within one filesystem; replaces a file at `to`.
     fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>> + 'static;
 
-    /// Removes a file. Large files are shrunk first by the caller, in steps.
+    /// Removes a file. The caller first shrinks a large file in steps.
     fn remove_file(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static;
 
     /// Removes an empty directory.
@@ -190,44 +192,45 @@ pub trait IoBackend: Clone + 'static {
     /// The entries of a directory, sorted by path.
     fn list_dir(&self, path: &Path) -> impl Future<Output = io::Result<Vec<PathBuf>>> + 'static;
 
-    /// What a path is, or `NotFound`.
+    /// The type of a path, or `NotFound`.
     fn path_kind(&self, path: &Path) -> impl Future<Output = io::Result<PathKind>> + 'static;
 
-    /// Free and total bytes under a directory.
+    /// The free and total bytes of the filesystem that contains a directory.
     fn space(&self, path: &Path) -> impl Future<Output = io::Result<Space>> + 'static;
 
-    /// Takes the exclusive lock of a file until the process ends or the guard drops; `WouldBlock` when another
-    /// process has it.
+    /// Locks a file exclusively until the guard is dropped or the process ends. `WouldBlock` if another
+    /// process holds the lock.
     fn lock(&self, path: &Path) -> impl Future<Output = io::Result<Lock>> + 'static;
 
-    /// Listens. Refuses an address in use (no port is ever shared silently); backlog 4,096.
+    /// Listens with a backlog of 4,096. Fails if the address is in use; ports are never shared.
     fn listen(&self, address: SocketAddr) -> impl Future<Output = io::Result<Self::Listener>> + 'static;
 
     /// Connects, with Nagle's algorithm off.
     fn connect(&self, address: SocketAddr) -> impl Future<Output = io::Result<Self::Stream>> + 'static;
 
-    /// Takes over a stream that another core gave up with [`Stream::detach`].
+    /// Adopts a stream that another core released with [`Stream::detach`].
     fn adopt(&self, parts: Self::Parts) -> io::Result<Self::Stream>;
 }
 
-/// Keeps a lock; the lock goes with it.
+/// A guard that releases a file lock on drop.
 pub struct Lock(#[allow(dead_code)] pub(crate) Box<dyn std::any::Any>);
 
 /// An aligned buffer for file writes, filled by the caller and moved into the write.
 pub trait Buf: 'static {
     /// The bytes.
     fn bytes(&self) -> &[u8];
-    /// The bytes, to fill.
+    /// The bytes, mutably.
     fn bytes_mut(&mut self) -> &mut [u8];
 }
 
-/// A direct file. Clones share the descriptor; it is closed with the last clone, after the last operation.
+/// A file opened for direct I/O. Clones share the descriptor, which is closed after the last clone is dropped
+/// and the last operation completes.
 pub trait File: Clone + 'static {
-    /// The aligned buffer of the host.
+    /// The backend's aligned buffer.
     type Buf: Buf;
 
-    /// Writes the whole buffer at a block position, or fails; what a failed or dropped write did is unknown.
-    /// The buffer comes back. A short write is completed or reported, never ignored.
+    /// Writes the whole buffer at a block-aligned position, and returns the buffer. The effect of a failed or
+    /// cancelled write is unknown. A short write is completed or reported, never ignored.
     fn write_at(
         &self,
         buf: Self::Buf,
@@ -235,10 +238,10 @@ pub trait File: Clone + 'static {
         durability: Durability,
     ) -> impl Future<Output = (io::Result<()>, Self::Buf)> + 'static;
 
-    /// Reads up to `len` bytes from a block position; fewer only at the end of the file.
+    /// Reads up to `len` bytes from a block-aligned position; fewer only at the end of the file.
     fn read_at(&self, position: u64, len: usize) -> impl Future<Output = io::Result<Bytes>> + 'static;
 
-    /// The same behind all other work of the disk, where the host and the disk's scheduler know an idle class.
+    /// Like [`File::read_at`], with idle I/O priority if the backend and the disk's scheduler support it.
     fn read_at_idle_priority(
         &self,
         position: u64,
@@ -247,28 +250,30 @@ pub trait File: Clone + 'static {
         self.read_at(position, len)
     }
 
-    /// Makes every write durable that *completed* before this call (fdatasync). Not those in flight.
+    /// Makes all writes durable that *completed* before this call (fdatasync). Writes in flight are not
+    /// covered.
     fn sync_data(&self) -> impl Future<Output = io::Result<()>> + 'static;
 
-    /// Makes later reads return what the device has, except where a write still awaits its flush. Without direct I/O, a
-    /// failed flush leaves its pages in the page cache, marked clean: the next process reads them, its own flush succeeds,
-    /// and a power loss takes them all the same.
+    /// Makes later reads return the device's contents, except for writes that still await a flush. Without
+    /// direct I/O, a failed fsync leaves its pages in the page cache, marked clean. The next process would
+    /// read them and fsync successfully, and a power loss would still lose them.
     fn drop_cache(&self) -> impl Future<Output = io::Result<()>> + 'static;
 
-    /// Reserves space for `[position, position + len)`, growing the size; contents read as zeros. Nobody writes behind
-    /// the old end of the file meanwhile: a filesystem that cannot reserve gets zeros there.
+    /// Preallocates `[position, position + len)` and extends the file; new bytes read as zeros. The caller
+    /// must not write past the old end of the file in the meantime, because a filesystem without fallocate
+    /// has zeros written there.
     fn allocate(&self, position: u64, len: u64) -> impl Future<Output = io::Result<()>> + 'static;
 
-    /// Sets the size, cutting or extending with zeros.
+    /// Sets the size, truncating or extending with zeros.
     fn truncate(&self, len: u64) -> impl Future<Output = io::Result<()>> + 'static;
 
     /// The size in bytes.
     fn size(&self) -> io::Result<u64>;
 }
 
-/// A listening socket. Accepts in one loop that is never dropped half-way; dropping the listener ends it.
+/// A listening socket. Dropping it stops accepting.
 pub trait Listener: 'static {
-    /// What it accepts.
+    /// The type of an accepted connection.
     type Stream;
 
     /// The next connection, with Nagle's algorithm off. Cancel-safe: no accepted connection is lost.
@@ -277,64 +282,64 @@ pub trait Listener: 'static {
     /// The bound address, with the real port.
     fn local_addr(&self) -> SocketAddr;
 
-    /// Makes the pending and every later `accept` fail, and frees the port.
+    /// Makes the pending and all later `accept` calls fail, and frees the port.
     fn close(&self);
 }
 
-/// What a read brought.
+/// The result of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Read {
-    /// This many bytes were added behind the buffer's length.
+    /// This many bytes were appended to the buffer.
     Bytes(usize),
     /// The peer has shut down its sending side.
     End,
 }
 
-/// A connected stream. One task may read while another writes; two reads or two writes at once are a bug.
+/// A connected stream. One task may read while another writes; two concurrent reads or writes are a bug.
 pub trait Stream: Sized + 'static {
-    /// The stream on its way to another core.
+    /// The stream in transit to another core.
     type Parts: Send + 'static;
 
-    /// Appends what arrives to `buf`, at most up to its capacity (the caller reserves; spare capacity of zero is
-    /// a bug). The buffer comes back. Cancel-safe: bytes that a dropped read took from the kernel are handed to
-    /// the next read. A dropped read takes its buffer along, with what was in it before.
+    /// Appends received bytes to `buf`, up to its capacity, and returns the buffer. The caller must reserve
+    /// spare capacity. Cancel-safe: bytes that a cancelled read took from the kernel go to the next read. A
+    /// cancelled read drops its buffer, including the earlier contents.
     fn read(&self, buf: BytesMut) -> impl Future<Output = (io::Result<Read>, BytesMut)>;
 
-    /// Writes all the slices in order, without gathering them into one buffer, or fails. The vector comes back
-    /// emptied, to be used again. Not cancel-safe: a dropped write leaves the stream closed.
+    /// Writes all slices in order without copying them into one buffer. Returns the emptied vector for reuse.
+    /// Not cancel-safe: a cancelled write closes the stream.
     fn write(&self, slices: Vec<Bytes>) -> impl Future<Output = (io::Result<()>, Vec<Bytes>)>;
 
-    /// Ends one or both directions; wakes waiting operations.
+    /// Shuts down one or both directions, and wakes pending operations.
     fn shutdown(&self, how: std::net::Shutdown) -> io::Result<()>;
 
-    /// The other end.
+    /// The peer's address.
     fn peer_addr(&self) -> SocketAddr;
 
-    /// Gives the stream up, to be adopted by another core. No operation may be in flight; bytes already read
-    /// travel beside it.
+    /// Releases the stream so that another core can adopt it. No operation may be in flight. The caller
+    /// transfers any bytes that it has already read.
     fn detach(self) -> Self::Parts;
 }
 
-/// The sending end of a channel between cores.
+/// The sending end of a cross-core channel.
 pub trait Sender<T>: Clone + 'static {
-    /// Sends now, or gives the value back when the channel is full or the receiver is gone.
+    /// Sends without waiting. Returns the value if the channel is full or the receiver was dropped.
     fn try_send(&self, value: T) -> Result<(), TrySend<T>>;
 
-    /// Sends, waiting for room; gives the value back when the receiver is gone.
+    /// Sends, waiting for capacity. Returns the value if the receiver was dropped.
     fn send(&self, value: T) -> impl Future<Output = Result<(), T>>;
 }
 
 /// Why a value was not sent.
 #[derive(Debug, PartialEq, Eq)]
 pub enum TrySend<T> {
-    /// No room now.
+    /// The channel is full.
     Full(T),
-    /// The receiver is gone.
+    /// The receiver was dropped.
     Closed(T),
 }
 
-/// The receiving end of a channel between cores.
+/// The receiving end of a cross-core channel.
 pub trait Receiver<T>: 'static {
-    /// The next value, in order; `None` when every sender is gone and all was taken.
+    /// The next value, in order. `None` once all senders are dropped and the channel is empty.
     fn recv(&self) -> impl Future<Output = Option<T>>;
 }

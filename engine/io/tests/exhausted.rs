@@ -1,5 +1,5 @@
-//! A process that is out of descriptors opens and accepts nothing for a moment, and loses nothing by that. In a process of
-//! its own, since the limit is the whole process's.
+//! Tests descriptor exhaustion: opens and accepts fail temporarily, and nothing is lost. It is a separate
+//! binary because the limit applies to the whole process.
 
 #![allow(clippy::unwrap_used, reason = "a test, helpers included")]
 
@@ -16,7 +16,7 @@ use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Allows descriptors below `most` only; gives back what was allowed before.
+/// Sets the descriptor limit and returns the previous one.
 fn allow_descriptors(most: u64) -> u64 {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: both calls only use `limit`, which outlives them.
@@ -38,16 +38,16 @@ async fn accepts_when_it_can<B: IoBackend>(backend: &B) {
     let listener = backend.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
     let client = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     let before = allow_no_more();
-    // The kernel takes the connection before anybody accepts it.
+    // The kernel completes the handshake before the connection is accepted.
     client.connect(&listener.local_addr().into()).unwrap();
     let refused = timeout(backend, Duration::from_millis(120), listener.accept()).await;
-    assert!(refused.is_err(), "there is no descriptor for it, and that is no end of accepting");
+    assert!(refused.is_err(), "accept keeps waiting while there is no descriptor");
     allow_descriptors(before);
     let server = listener.accept().await.unwrap();
     server.shutdown(std::net::Shutdown::Both).unwrap();
 }
 
-/// Everything that needs a descriptor of its own, by name.
+/// Runs every operation that needs a new descriptor, and returns the results by name.
 async fn opens<B: IoBackend>(backend: &B, dir: &Path) -> Vec<(&'static str, io::Result<()>)> {
     let listener = backend.listen(([127, 0, 0, 1], 0).into()).await;
     let address = listener.as_ref().map_or(([127, 0, 0, 1], 1).into(), Listener::local_addr);
@@ -73,7 +73,7 @@ async fn opens_when_it_can<B: IoBackend>(backend: &B, dir: &Path) {
         let errno = refused.as_ref().err().and_then(io::Error::raw_os_error);
         assert_eq!(errno, Some(libc::EMFILE), "{what}: {refused:?}");
     }
-    written.expect("what is open goes on");
+    written.expect("an open file keeps working");
     for (what, opened) in opens(backend, dir).await {
         assert!(opened.is_ok(), "{what}: {opened:?}");
     }
@@ -88,7 +88,7 @@ fn survives<M: Machine>(machine: M, dir: PathBuf) {
 }
 
 #[test]
-fn what_finds_exhausted_open_says_so_and_works_once_there_is_one() {
+fn operations_fail_without_descriptors_and_recover_afterwards() {
     let cpus = vec![cpus_allowed().unwrap()[0]];
     let (spin, dsync) = (Duration::ZERO, DsyncMethod::ODsync);
     let config = CoreConfig { cpus: cpus.clone(), spin, dsync, read_only: false };

@@ -1,4 +1,4 @@
-//! A panic on a core must take the process down at once: other cores may wait for it for ever.
+//! Tests that a panic on a core aborts the process at once, since other cores might wait for it forever.
 
 #![allow(clippy::unwrap_used, reason = "a test, helpers included")]
 
@@ -14,9 +14,9 @@ use std::time::Duration;
 
 const DIRECTORY: &str = "FLUMEN_PANIC_TEST_DIRECTORY";
 
-/// Runs an ignored test of this file in a process of its own, which must die of its panic.
+/// Runs an ignored test of this file in a child process, which must abort after its panic.
 fn dies(child: &str) {
-    // The child ends without cleaning up after itself.
+    // The child aborts without cleaning up.
     let dir = tempfile::tempdir().unwrap();
     let child = Command::new(std::env::current_exe().unwrap())
         .env(DIRECTORY, dir.path())

@@ -1,7 +1,7 @@
-//! The soak: cross-core messages, TCP round trips and durable writes while busy threads fight for the CPUs, on each
-//! real host. None may ever lose a wake-up; when one does, a core stands still and its test fails.
-//! About 15 seconds a host; `FLUMEN_SOAK_SECONDS` sets another time. Runs with the memlock limit at 8 MiB, which binds
-//! where the test is not run as root.
+//! A soak test for lost wake-ups on each real backend: cross-core messages, TCP round trips and durable
+//! writes, while busy threads compete for the CPUs. A lost wake-up stalls a core and fails the test. It takes
+//! about 15 seconds per backend; `FLUMEN_SOAK_SECONDS` overrides that. The memlock limit is set to 8 MiB,
+//! which applies unless the test runs as root.
 
 #![allow(
     clippy::unwrap_used,
@@ -29,15 +29,15 @@ use std::time::{Duration, Instant};
 
 const BLOCK: usize = flumen_model::node::limits::BLOCK_BYTES;
 const MEMLOCK_BYTES: u64 = 8 * 1024 * 1024;
-/// Nothing takes this long, however crowded the CPUs are.
+/// No operation takes this long, however contended the CPUs are.
 const STANDSTILL: Duration = Duration::from_secs(60);
-/// So much of each kind shows that the cores are at work.
+/// The minimum count of each kind of work.
 const COUNT_MIN: u64 = 100;
 const MESSAGE_BYTES: usize = 256;
 
 type Main<B> = Box<dyn FnOnce(B) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
-/// What moved on, by kind; and when to stop.
+/// The progress counters and the stop flag.
 #[derive(Default)]
 struct Progress {
     messages: AtomicU64,
@@ -113,7 +113,7 @@ async fn durable_writes(backend: impl IoBackend, dir: PathBuf, progress: Arc<Pro
     }
 }
 
-/// Answers the other core, and sends it the address to connect to.
+/// Starts an echo server and sends its address to the other core.
 async fn serve(backend: &impl IoBackend, address_tx: impl Sender<SocketAddr>, progress: &Progress) {
     let listener = backend.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
     assert!(address_tx.send(listener.local_addr()).await.is_ok());
@@ -167,7 +167,7 @@ fn mains<M: Machine>(machine: &mut M, dir: PathBuf, progress: &Arc<Progress>) ->
     vec![asking, answering]
 }
 
-/// Fails when one kind of work stands still; lasts longer where little is done.
+/// Aborts if any kind of work stalls. Runs longer if progress is slow.
 fn watch(progress: &Progress, time: Duration) {
     let (start, mut last, mut moved) = (Instant::now(), [0; 3], [Instant::now(); 3]);
     while start.elapsed() < time || last.iter().any(|count| *count <= COUNT_MIN) {
@@ -178,8 +178,8 @@ fn watch(progress: &Progress, time: Duration) {
                 moved[kind] = Instant::now();
             }
             if moved[kind].elapsed() > STANDSTILL {
-                eprintln!("stands still: messages, echoes, writes so far {now:?}, still {kind}");
-                // The cores hang; nothing but the end of the process ends this test.
+                eprintln!("stalled: messages, echoes, writes so far {now:?}, stalled kind {kind}");
+                // The cores are stuck, so only aborting the process ends this test.
                 std::process::abort();
             }
         }
@@ -187,7 +187,7 @@ fn watch(progress: &Progress, time: Duration) {
     }
 }
 
-/// `make` builds a machine on these CPUs that spins so long, with its files in the directory.
+/// `make` builds a machine from the CPUs, the spin time and a directory for its files.
 fn soak<M: Machine + Send>(make: impl Fn(Vec<usize>, Duration, PathBuf) -> M) {
     limit_memlock();
     let seconds = std::env::var("FLUMEN_SOAK_SECONDS").ok().and_then(|text| text.parse().ok()).unwrap_or(15);
@@ -233,6 +233,6 @@ fn the_ring_loses_no_wake_up_under_load() {
 }
 
 #[test]
-fn the_plain_host_loses_no_wake_up_under_load() {
+fn the_plain_backend_loses_no_wake_up_under_load() {
     soak(|cpus, spin, _| PlainMachine::new(config(cpus, spin)));
 }

@@ -63,7 +63,11 @@ mod tests {
         let mut affinity = CoreAffinity::default();
         assert_eq!(preferred_after(&mut affinity, &[0], 100), None, "it is already on that core");
         assert_eq!(preferred_after(&mut affinity, &[1, 1], REQUESTS_TO_MIGRATE - 1), None);
-        assert_eq!(preferred_after(&mut affinity, &[], 100), None, "a request without partitions does not count");
+        assert_eq!(
+            preferred_after(&mut affinity, &[], 100),
+            None,
+            "a request without partitions does not count"
+        );
         assert_eq!(preferred_after(&mut affinity, &[1], 1), Some(1));
     }
 

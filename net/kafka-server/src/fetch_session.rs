@@ -262,7 +262,11 @@ mod tests {
         let moved = |_| PartitionResponse { log_start: Offset(3), ..at(5) };
         assert_eq!(sent(&mut session, moved), [0, 1]);
         let fails = |_| PartitionResponse { error: 3, ..moved(0) };
-        assert_eq!([sent(&mut session, fails), sent(&mut session, fails)], [[0, 1]; 2], "an error is repeated");
+        assert_eq!(
+            [sent(&mut session, fails), sent(&mut session, fails)],
+            [[0, 1]; 2],
+            "an error is repeated"
+        );
         assert_eq!(sent(&mut session, moved), [0, 1], "so is the recovery from it");
     }
 

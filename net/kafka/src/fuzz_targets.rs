@@ -20,7 +20,9 @@ pub fn kafka_frame(data: &[u8]) {
                 let _ = read_any(header, &data[4 + body_at..bytes]);
             }
         }
-        Ok(Frame::Partial { bytes }) => assert!(bytes == 0 || bytes > data.len(), "a partial frame is longer than the input"),
+        Ok(Frame::Partial { bytes }) => {
+            assert!(bytes == 0 || bytes > data.len(), "a partial frame is longer than the input")
+        }
         Err(_) => {}
     }
 }

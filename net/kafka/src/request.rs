@@ -102,8 +102,11 @@ pub fn parse_header(frame: &[u8]) -> Result<ParsedHeader<'_>> {
         if api == Api::ApiVersions {
             return Ok(ParsedHeader::VersionsOnly { correlation });
         }
-        let message =
-            format!("{name} is supported in versions {} to {}, not {version}", versions.start(), versions.end());
+        let message = format!(
+            "{name} is supported in versions {} to {}, not {version}",
+            versions.start(),
+            versions.end()
+        );
         return Err(Error::new(Code::Unsupported, message));
     }
     let client = reader.text()?.unwrap_or_default();
@@ -154,6 +157,10 @@ pub fn encode_reply<M: Encodable>(header: Header, reply: &M) -> Result<Bytes> {
 }
 
 pub(crate) fn unencodable(header: Header, error: impl std::fmt::Display) -> Error {
-    let message = format!("failed to encode the response to {} version {}: {error}", header.api.row().name, header.version);
+    let message = format!(
+        "failed to encode the response to {} version {}: {error}",
+        header.api.row().name,
+        header.version
+    );
     Error::new(Code::Unsupported, message)
 }

@@ -114,7 +114,11 @@ impl Field for Order {
             6 => Order::Move(reader.read()?, reader.read()?),
             7 => Order::Replicate(reader.read()?, reader.read()?),
             8 => Order::Finalize,
-            other => return Err(malformed(format!("admin operation {other} is unknown in this protocol version"))),
+            other => {
+                return Err(malformed(format!(
+                    "admin operation {other} is unknown in this protocol version"
+                )));
+            }
         })
     }
 }

@@ -48,9 +48,9 @@ impl<'a> Reader<'a> {
     pub(crate) fn finish(&self) -> Result<()> {
         match self.rest.len() {
             0 => Ok(()),
-            left => {
-                Err(malformed(format!("the message has {left} trailing bytes; use the negotiated protocol version")))
-            }
+            left => Err(malformed(format!(
+                "the message has {left} trailing bytes; use the negotiated protocol version"
+            ))),
         }
     }
 

@@ -79,7 +79,10 @@ mod tests {
             let Opening::NeedMore(missing) = read_opening(&bytes[..have]).unwrap() else {
                 panic!("at {have}")
             };
-            assert!(missing > 0 && have + missing <= bytes.len(), "never requests more bytes than the Hello has");
+            assert!(
+                missing > 0 && have + missing <= bytes.len(),
+                "never requests more bytes than the Hello has"
+            );
         }
         let read = read_opening(&[&bytes[..], b"more"].concat()).unwrap();
         assert_eq!(read, Opening::Hello { correlation: 5, hello, bytes: bytes.len() });

@@ -92,8 +92,10 @@ pub fn leader_told(body: &Bytes) -> Option<Leader> {
 
 /// Encodes an error's code, kind, message and leader hint.
 pub(crate) fn put_error(error: &Error, leader: Option<&Leader>, out: &mut BytesMut) {
-    let index =
-        FALLBACK_CODES.iter().position(|(kind, _)| *kind == error.kind()).expect("every kind has a fallback code");
+    let index = FALLBACK_CODES
+        .iter()
+        .position(|(kind, _)| *kind == error.kind())
+        .expect("every kind has a fallback code");
     let message = &error.message[..error.message.floor_char_boundary(ERROR_MESSAGE_BYTES_MAX)];
     out.put_u16_le(error.code as u16);
     out.put_u8(index as u8 + 1);

@@ -70,6 +70,7 @@ message! {
 pub fn encode_led(leaders: &[Leader], out: &mut BytesMut) {
     for some in leaders.chunks(LEADERS_PER_FRAME_MAX) {
         let led = Led { leaders: some.to_vec() };
-        frame::write(FrameKind::Led.number(), 0, out, |out| Body::put(&led, out)).expect("a chunk of leaders fits a frame");
+        frame::write(FrameKind::Led.number(), 0, out, |out| Body::put(&led, out))
+            .expect("a chunk of leaders fits a frame");
     }
 }

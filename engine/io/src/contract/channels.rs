@@ -1,11 +1,11 @@
-//! What channels between cores owe.
+//! Contract tests for cross-core channels.
 
 use super::{Fixture, main_of};
 use crate::local::join2;
 use crate::{IoBackend, Machine, Receiver, Sender, TrySend};
 use std::time::Duration;
 
-/// Larger than any host's smallest channel.
+/// Larger than any backend's minimum channel capacity.
 const CAPACITY: usize = 256;
 
 pub(crate) fn values_arrive_in_order<M: Machine>(mut fixture: Fixture<M>) {
@@ -92,7 +92,7 @@ pub(crate) fn a_gone_receiver_gives_values_back<M: Machine>(mut fixture: Fixture
     fixture.run(vec![
         main_of(move |backend: M::Backend| async move {
             let tx = backend.sender(tx).await;
-            // Fills the channel and then waits, so that the receiver goes while it is full.
+            // Fill the channel and block, so that the receiver is dropped while the channel is full.
             let mut n = 0;
             while tx.send(n).await.is_ok() {
                 n += 1;

@@ -1,4 +1,4 @@
-//! What files owe: bytes, sizes, refusals, and safety when a wait is dropped.
+//! Contract tests for files: contents, sizes, errors and cancellation safety.
 
 use super::{Fixture, eventually, poll_once_and_drop};
 use crate::{Access, Buf, Durability, File, IoBackend, Machine};
@@ -90,7 +90,7 @@ pub(crate) fn what_direct_files_cannot_do_is_refused<M: Machine>(fixture: Fixtur
         let (refused, _) = read_only.write_at(buf, 0, Durability::Volatile).await;
         assert_eq!(refused.unwrap_err().kind(), ErrorKind::PermissionDenied);
         assert_eq!(read_only.truncate(0).await.unwrap_err().kind(), ErrorKind::PermissionDenied);
-        assert_eq!(file.size().unwrap(), 0, "nothing refused has left a trace");
+        assert_eq!(file.size().unwrap(), 0, "rejected operations changed nothing");
     });
 }
 
@@ -116,7 +116,7 @@ pub(crate) fn reserved_space_reads_as_zeros<M: Machine>(fixture: Fixture<M>) {
         block_is(&file, 0, 9).await;
         block_is(&file, 7, 0).await;
         file.allocate(0, BLOCK).await.unwrap();
-        assert_eq!(file.size().unwrap(), 8 * BLOCK, "reserving never shrinks");
+        assert_eq!(file.size().unwrap(), 8 * BLOCK, "allocating never shrinks");
     });
 }
 
@@ -148,7 +148,7 @@ pub(crate) fn concurrent_writes_all_land<M: Machine>(fixture: Fixture<M>) {
             })
             .collect();
         for (n, write) in writes.into_iter().enumerate() {
-            assert!(write.await.bytes().iter().all(|b| *b == n as u8), "its own buffer comes back");
+            assert!(write.await.bytes().iter().all(|b| *b == n as u8), "each write returns its own buffer");
         }
         for n in 0..64u8 {
             block_is(&file, u64::from(n), n).await;
@@ -168,7 +168,7 @@ pub(crate) fn a_dropped_write_harms_neither_memory_nor_file<M: Machine>(fixture:
                     backend.yield_now().await;
                 }
             }
-            // Whoever gets the memory of the dropped buffers too early spoils the file.
+            // If a dropped buffer's memory were reused too early, this would corrupt the file.
             let poison: Vec<_> = (0..64).map(|_| filled(&backend, 1, 0xEE)).collect();
             backend.sleep(Duration::from_millis(5)).await;
             drop(poison);
@@ -180,7 +180,7 @@ pub(crate) fn a_dropped_write_harms_neither_memory_nor_file<M: Machine>(fixture:
         }
         write(&file, filled(&backend, 1, 3), 5, Durability::Durable).await;
         block_is(&file, 5, 3).await;
-        // The last descriptor may go while a dropped write is still under way.
+        // The file may be dropped while a cancelled write is still in flight.
         poll_once_and_drop(file.write_at(filled(&backend, 1, 4), 0, Durability::Durable)).await;
         drop(file);
         let file = backend.open(&dir.join("other"), Access::WRITE).await.unwrap();
@@ -210,9 +210,9 @@ pub(crate) fn abandoned_changes_of_size_still_happen<M: Machine>(fixture: Fixtur
     fixture.one_core(|backend, dir| async move {
         let file = created(&backend, &dir.join("f")).await;
         poll_once_and_drop(file.truncate(3 * BLOCK)).await;
-        eventually(&backend, "the cut", || file.size().unwrap() == 3 * BLOCK).await;
+        eventually(&backend, "the truncation", || file.size().unwrap() == 3 * BLOCK).await;
         poll_once_and_drop(file.allocate(0, 6 * BLOCK)).await;
-        eventually(&backend, "the reservation", || file.size().unwrap() == 6 * BLOCK).await;
+        eventually(&backend, "the allocation", || file.size().unwrap() == 6 * BLOCK).await;
     });
 }
 

@@ -1,5 +1,5 @@
-//! What every host owes the seam, as tests that any machine can be put through. Says nothing about speed, and
-//! nothing that the seam does not promise.
+//! The contract of the I/O traits, as tests that run against every backend. They check only what the traits
+//! guarantee, and nothing about performance.
 
 pub(crate) mod channels;
 pub(crate) mod files;
@@ -26,18 +26,18 @@ use tempfile::TempDir;
 pub(crate) struct Fixture<M> {
     pub(crate) machine: M,
     pub(crate) dir: PathBuf,
-    /// Removes a real directory afterwards.
+    /// Removes a real directory on drop.
     pub(crate) keep: Option<TempDir>,
 }
 
 impl<M: Machine> Fixture<M> {
-    /// Runs one main on each core, to the end.
+    /// Runs one main future per core to completion.
     pub(crate) fn run(self, mains: Vec<Main<M::Backend>>) {
         self.machine.run(mains).unwrap();
         drop(self.keep);
     }
 
-    /// Runs on a machine of one core.
+    /// Runs on a single core.
     pub(crate) fn one_core<F>(self, main: impl FnOnce(M::Backend, PathBuf) -> F + Send + 'static)
     where
         F: Future<Output = ()> + 'static,
@@ -49,7 +49,7 @@ impl<M: Machine> Fixture<M> {
 
 pub(crate) type Main<B> = Box<dyn FnOnce(B) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
-/// One core's main, boxed so that different cores can do different things.
+/// One core's main future, boxed so that each core can have a different one.
 pub(crate) fn main_of<B, F>(main: impl FnOnce(B) -> F + Send + 'static) -> Main<B>
 where
     F: Future<Output = ()> + 'static,
@@ -57,7 +57,7 @@ where
     Box::new(move |backend| Box::pin(main(backend)))
 }
 
-/// Polls once and drops: a wait that somebody gives up at the worst moment.
+/// Polls a future once and drops it, which cancels it at the worst moment.
 pub(crate) async fn poll_once_and_drop(future: impl Future) {
     let mut future = Box::pin(future);
     poll_fn(|cx| {
@@ -67,16 +67,16 @@ pub(crate) async fn poll_once_and_drop(future: impl Future) {
     .await;
 }
 
-/// Waits until `done`, by yielding; fails when it never happens.
+/// Polls until `done`; panics after a timeout.
 pub(crate) async fn eventually<B: IoBackend>(backend: &B, what: &str, done: impl Fn() -> bool) {
     let start = backend.now();
     while !done() {
-        assert!(backend.now().since(start) < Duration::from_secs(20), "never happened: {what}");
+        assert!(backend.now().since(start) < Duration::from_secs(20), "timed out waiting for: {what}");
         backend.sleep(Duration::from_millis(1)).await;
     }
 }
 
-/// Declares one test per promise for a host; `$stages` gives the stages to run each on.
+/// Declares one test per contract function for a backend. `$stages` returns the fixtures to run each test on.
 macro_rules! contract {
     ($fixtures:path: $($free_capacity:ident :: { $($promise:ident),* $(,)? })*) => {
         $(mod $free_capacity {
@@ -91,7 +91,7 @@ macro_rules! contract {
 }
 pub(crate) use contract;
 
-/// Every promise.
+/// Declares all contract tests.
 macro_rules! whole_contract {
     ($fixtures:path) => {
         crate::contract::contract! { $fixtures:

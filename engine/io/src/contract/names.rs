@@ -1,4 +1,4 @@
-//! What directories, names, locks and space owe.
+//! Contract tests for directories, renames, locks and free space.
 
 use super::{Fixture, poll_once_and_drop};
 use crate::{Access, File, IoBackend, Machine, PathKind};

@@ -1,4 +1,4 @@
-//! The contract on the simulated machine, with several seeds for each promise.
+//! The contract tests on the simulated backend, with several seeds each.
 
 use super::{Fixture, whole_contract};
 use crate::mem::{MemMachine, MemWorld};

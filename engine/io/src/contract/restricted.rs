@@ -1,6 +1,6 @@
-//! The contract where something is missing: filesystems without direct I/O or without the reservation of space, a kernel
-//! that refuses `pwritev2` and io_uring. These tests run this program again, in a mount namespace or under a seccomp
-//! filter of its own. Where the machine does not allow that, they say so and are left out.
+//! Contract tests in restricted environments: filesystems without direct I/O or fallocate, and a kernel that
+//! rejects `pwritev2` and io_uring. Each test reruns this binary in its own mount namespace or under its own
+//! seccomp filter. If the machine does not allow that, the test prints a note and is skipped.
 
 #![allow(clippy::print_stderr)]
 
@@ -8,12 +8,12 @@ use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
-/// Mounts at `$DISK`; `$IMAGE` is a file to use.
+/// Mounts at `$DISK`; `$IMAGE` is a scratch file.
 const WITHOUT_RESERVATION: &str =
     "truncate -s 256M \"$IMAGE\" && mkfs.ext3 -q \"$IMAGE\" && mount -o loop \"$IMAGE\" \"$DISK\"";
 const WITHOUT_BOTH: &str = "mount -t ramfs none \"$DISK\"";
 
-/// Runs the promises about files and names on each real host, with their directories on what `mount` mounts.
+/// Runs the file and directory tests for each real backend on the filesystem that `mount` mounts.
 fn files_hold_on(mount: &str) {
     let place = tempfile::tempdir().unwrap();
     std::fs::create_dir(place.path().join("disk")).unwrap();
@@ -28,7 +28,7 @@ fn files_hold_on(mount: &str) {
         command.stdin(Stdio::null()).output()
     };
     if !run("true").is_ok_and(|mounted| mounted.status.success()) {
-        return eprintln!("left out: this machine does not let the test do this: {mount}");
+        return eprintln!("skipped: this machine does not allow: {mount}");
     }
     passes(&run("TMPDIR=\"$DISK\" exec \"$0\" \"$@\"").unwrap());
 }
@@ -39,24 +39,24 @@ fn passes(output: &std::process::Output) {
 }
 
 #[test]
-fn files_keep_their_promises_where_no_space_can_be_reserved() {
+fn files_work_without_fallocate() {
     files_hold_on(WITHOUT_RESERVATION);
 }
 
 #[test]
-fn files_keep_their_promises_without_direct_io() {
+fn files_work_without_direct_io() {
     files_hold_on(WITHOUT_BOTH);
 }
 
-/// A step of a filter; a comparison that fails leaves out `jf` steps.
+/// A BPF instruction. A failed comparison skips `jf` instructions.
 const fn step(code: u32, k: u32, jf: u8) -> libc::sock_filter {
     libc::sock_filter { code: code as u16, jt: 0, jf, k }
 }
 
-/// Lets these system calls fail with their errors, in the program that `command` starts.
+/// Makes these system calls fail with the given errors in the process that `command` starts.
 fn forbid(command: &mut Command, calls: &[(libc::c_long, libc::c_int)]) {
     const NONE: libc::c_ulong = 0;
-    // The number of the call is the first word of what a filter sees.
+    // The system call number is the first word of `seccomp_data`.
     let mut steps = vec![step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0)];
     for (call, errno) in calls {
         steps.push(step(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, *call as u32, 1));
@@ -65,7 +65,7 @@ fn forbid(command: &mut Command, calls: &[(libc::c_long, libc::c_int)]) {
     steps.push(step(libc::BPF_RET | libc::BPF_K, libc::SECCOMP_RET_ALLOW, 0));
     let install = move || {
         let filter = libc::sock_fprog { len: steps.len() as u16, filter: steps.as_ptr().cast_mut() };
-        // SAFETY: the kernel only reads the filter and its steps, which outlive the calls.
+        // SAFETY: the kernel only reads the filter and its instructions, which outlive the calls.
         let failed = unsafe {
             libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1 as libc::c_ulong, NONE, NONE, NONE) != 0
                 || libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &raw const filter) != 0
@@ -77,7 +77,7 @@ fn forbid(command: &mut Command, calls: &[(libc::c_long, libc::c_int)]) {
 }
 
 #[test]
-fn a_ring_that_may_be_made_but_not_entered_is_refused_before_a_core_starts() {
+fn a_forbidden_io_uring_enter_is_detected_before_a_core_starts() {
     let mut command = Command::new(std::env::current_exe().unwrap());
     forbid(&mut command, &[(libc::SYS_io_uring_enter, libc::EPERM)]);
     command.args(["--exact", "contract::elsewhere::child_without_entry", "--ignored"]);
@@ -94,7 +94,7 @@ fn child_without_entry() {
 }
 
 #[test]
-fn the_plain_host_needs_neither_io_uring_nor_durable_writes_in_one_call() {
+fn the_plain_backend_needs_neither_io_uring_nor_pwritev2() {
     let mut command = Command::new(std::env::current_exe().unwrap());
     forbid(&mut command, &[(libc::SYS_io_uring_setup, libc::EPERM), (libc::SYS_pwritev2, libc::EOPNOTSUPP)]);
     passes(&command.arg("contract::on_plain::").output().unwrap());

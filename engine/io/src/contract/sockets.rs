@@ -1,4 +1,4 @@
-//! What listening, connecting and moving streams owe.
+//! Contract tests for listening, connecting and migrating streams between cores.
 
 use super::streams::{LOCALHOST, connected, read_exactly, send};
 use super::{Fixture, main_of};
@@ -9,7 +9,7 @@ use std::io::ErrorKind;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Echoes what it gets, on every connection, until the listener is closed.
+/// An echo server that runs until the listener is closed.
 async fn echo_server<B: IoBackend>(backend: B, listener: Rc<B::Listener>) {
     while let Ok(stream) = listener.accept().await {
         drop(backend.spawn(async move {
@@ -35,7 +35,7 @@ async fn echoes<S: Stream>(stream: &S, text: &[u8]) {
 pub(crate) fn an_address_in_use_is_refused<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, _| async move {
         let first = backend.listen(LOCALHOST).await.unwrap();
-        assert_ne!(first.local_addr().port(), 0, "port 0 becomes a real one");
+        assert_ne!(first.local_addr().port(), 0, "port 0 is replaced by a real port");
         let second = backend.listen(first.local_addr()).await;
         assert_eq!(second.err().unwrap().kind(), ErrorKind::AddrInUse);
         backend.connect(first.local_addr()).await.unwrap();
@@ -107,7 +107,7 @@ pub(crate) fn a_dropped_accept_loses_no_connection<M: Machine>(fixture: Fixture<
         });
         let mut accepted = Vec::new();
         while accepted.len() < 50 {
-            // Ready at once, within the limit, or dropped while it waits.
+            // The accept completes at once, completes within the timeout, or is cancelled.
             if let Ok(stream) = timeout(&backend, Duration::from_micros(60), listener.accept()).await {
                 accepted.push(stream.unwrap());
             }
@@ -125,7 +125,7 @@ pub(crate) fn a_closed_listener_fails_accepts_and_frees_the_port<M: Machine>(fix
         backend.sleep(Duration::from_millis(5)).await;
         listener.close();
         assert!(pending.await, "the pending accept fails");
-        assert!(listener.accept().await.is_err(), "later ones too");
+        assert!(listener.accept().await.is_err(), "later accepts fail too");
         let mut again = backend.listen(address).await;
         for _ in 0..100 {
             if again.is_ok() {

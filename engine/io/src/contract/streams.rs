@@ -1,4 +1,4 @@
-//! What connected streams owe.
+//! Contract tests for connected streams.
 
 use super::{Fixture, eventually, poll_once_and_drop};
 use crate::local::{join2, timeout};
@@ -12,11 +12,11 @@ use std::time::Duration;
 
 pub(crate) const LOCALHOST: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0));
 
-/// More than any host's buffers hold on the way.
+/// More data than any backend's socket buffers hold.
 const SLICES: usize = 64;
 const SLICE_BYTES: usize = 256 * 1024;
 
-/// Two ends of one connection.
+/// The two ends of one connection.
 pub(crate) async fn connected<B: IoBackend>(backend: &B) -> (B::Stream, B::Stream) {
     let listener = backend.listen(LOCALHOST).await.unwrap();
     let (client, server) = join2(backend.connect(listener.local_addr()), listener.accept()).await;
@@ -25,7 +25,7 @@ pub(crate) async fn connected<B: IoBackend>(backend: &B) -> (B::Stream, B::Strea
 
 pub(crate) async fn send<S: Stream>(stream: &S, bytes: &[u8]) -> io::Result<()> {
     let (sent, slices) = stream.write(vec![Bytes::copy_from_slice(bytes)]).await;
-    assert!(slices.is_empty(), "the vector comes back emptied");
+    assert!(slices.is_empty(), "the vector is returned empty");
     sent
 }
 
@@ -35,8 +35,8 @@ pub(crate) async fn read_exactly<S: Stream>(stream: &S, len: usize) -> Vec<u8> {
         let (read, back) = stream.read(buf).await;
         buf = back;
         assert!(matches!(read.unwrap(), Read::Bytes(1..)), "ended after {} bytes", buf.len());
-        assert!(buf.len() <= len, "a read keeps to the capacity");
-        // A capacity that the allocator rounded up is not asked for.
+        assert!(buf.len() <= len, "a read stays within the capacity");
+        // Reallocate exactly, in case the allocator rounded the capacity up.
         let rest = len - buf.len();
         let mut exact = BytesMut::with_capacity(buf.len() + rest);
         exact.extend_from_slice(&buf);
@@ -49,7 +49,7 @@ async fn is_at_end<S: Stream>(stream: &S) -> bool {
     matches!(stream.read(BytesMut::with_capacity(16)).await.0, Ok(Read::End))
 }
 
-/// Bytes that tell their place: no period that fits buffers or slices.
+/// A byte pattern that identifies its position: its period matches no buffer or slice size.
 fn pattern(len: usize) -> Bytes {
     (0..len).map(|i| (i % 251) as u8 ^ (i / 251) as u8).collect::<Vec<u8>>().into()
 }
@@ -68,8 +68,8 @@ pub(crate) fn bytes_arrive_in_order<M: Machine>(fixture: Fixture<M>) {
         }
         let (written, got) = join2(client.write(slices), read_exactly(&server, sent.len())).await;
         written.0.unwrap();
-        assert!(got == sent, "bytes came in another order");
-        assert!(written.1.is_empty() && written.1.capacity() > 0, "the vector comes back to be used again");
+        assert!(got == sent, "bytes arrived out of order");
+        assert!(written.1.is_empty() && written.1.capacity() > 0, "the vector is returned for reuse");
     });
 }
 
@@ -84,7 +84,7 @@ pub(crate) fn a_slow_reader_holds_the_writer_back<M: Machine>(fixture: Fixture<M
             flag.set(true);
         });
         backend.sleep(Duration::from_millis(50)).await;
-        assert!(!written.get(), "{} bytes went into thin air", SLICES * SLICE_BYTES);
+        assert!(!written.get(), "{} bytes were written without backpressure", SLICES * SLICE_BYTES);
         let mut buf = BytesMut::with_capacity(64 * 1024);
         let mut position = 0;
         loop {
@@ -118,8 +118,8 @@ pub(crate) fn each_direction_ends_by_itself<M: Machine>(fixture: Fixture<M>) {
         send(&server, b"answer").await.unwrap();
         server.shutdown(Shutdown::Write).unwrap();
         assert_eq!(read_exactly(&client, 6).await, b"answer");
-        assert!(is_at_end(&client).await && is_at_end(&client).await, "the end stays the end");
-        assert!(send(&client, b"late").await.is_err(), "no write behind one's own end");
+        assert!(is_at_end(&client).await && is_at_end(&client).await, "end of stream is permanent");
+        assert!(send(&client, b"late").await.is_err(), "a write after shutdown fails");
     });
 }
 
@@ -143,7 +143,7 @@ pub(crate) fn a_dropped_read_loses_nothing<M: Machine>(fixture: Fixture<M>) {
                 got.extend_from_slice(&part);
             }
         }
-        assert!(got == sent, "bytes were lost or came twice");
+        assert!(got == sent, "bytes were lost or duplicated");
         writer.await;
     });
 }
@@ -155,7 +155,7 @@ pub(crate) fn a_reset_ends_a_write<M: Machine>(fixture: Fixture<M>) {
         let writer = backend.spawn(async move { client.write(slices).await.0 });
         read_exactly(&server, 1000).await;
         drop(server);
-        assert!(writer.await.is_err(), "nobody will ever read this");
+        assert!(writer.await.is_err(), "a write to a closed peer fails");
     });
 }
 
@@ -225,6 +225,6 @@ pub(crate) fn a_dropped_write_closes_the_stream<M: Machine>(fixture: Fixture<M>)
             buf = back;
             ended.set(!matches!(read, Ok(Read::Bytes(_))));
         }
-        eventually(&backend, "the end", || ended.get()).await;
+        eventually(&backend, "end of stream", || ended.get()).await;
     });
 }

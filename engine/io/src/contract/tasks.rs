@@ -1,4 +1,4 @@
-//! What tasks, timers, clocks and chance owe.
+//! Contract tests for tasks, timers, clocks and entropy.
 
 use super::Fixture;
 use crate::local::{Elapsed, timeout};
@@ -17,7 +17,10 @@ pub(crate) fn timers_fire_in_order_and_never_early<M: Machine>(fixture: Fixture<
                 backend.spawn(async move {
                     let start = task.now();
                     task.sleep(Duration::from_millis(ms)).await;
-                    assert!(task.now().since(start) >= Duration::from_millis(ms), "{ms} ms were early");
+                    assert!(
+                        task.now().since(start) >= Duration::from_millis(ms),
+                        "the {ms} ms timer fired early"
+                    );
                     fired.borrow_mut().push(ms);
                 })
             })
@@ -38,7 +41,7 @@ pub(crate) fn a_task_runs_unwatched_and_gives_its_value<M: Machine>(fixture: Fix
             task.sleep(Duration::from_millis(1)).await;
             flag.set(true);
         }));
-        super::eventually(&backend, "the unwatched task", || ran.get()).await;
+        super::eventually(&backend, "the detached task", || ran.get()).await;
         assert_eq!(backend.spawn(async { 41 + 1 }).await, 42);
     });
 }
@@ -75,7 +78,7 @@ pub(crate) fn yielding_loops_starve_nobody<M: Machine>(fixture: Fixture<M>) {
             .collect();
         let start = backend.now();
         backend.sleep(Duration::from_millis(20)).await;
-        assert!(backend.now().since(start) < Duration::from_secs(5), "the timer came through");
+        assert!(backend.now().since(start) < Duration::from_secs(5), "the timer fired");
         let (a, b) = (rounds[0].get(), rounds[1].get());
         assert!(a > 10 && b > 10 && a < 10 * b && b < 10 * a, "{a} and {b} rounds are not fair");
         stop.set(true);
@@ -88,11 +91,11 @@ pub(crate) fn yielding_loops_starve_nobody<M: Machine>(fixture: Fixture<M>) {
 pub(crate) fn chance_and_clocks_move<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, _| async move {
         let draws: Vec<u64> = (0..8).map(|_| backend.entropy()).collect();
-        assert!(draws.windows(2).all(|pair| pair[0] != pair[1]), "chance repeats itself");
+        assert!(draws.windows(2).all(|pair| pair[0] != pair[1]), "entropy repeats");
         let (mono, wall) = (backend.now(), backend.wall_ms());
         backend.sleep(Duration::from_millis(30)).await;
         assert!(backend.now().since(mono) >= Duration::from_millis(30));
-        // A real wall clock may be set in between; then this one run in a lifetime is wrong.
+        // This can fail if the real wall clock is set during the test, which is very unlikely.
         assert!(backend.wall_ms() > wall && wall > 1_600_000_000_000);
     });
 }

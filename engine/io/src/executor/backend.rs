@@ -1,4 +1,5 @@
-//! One core's door to the real machine: the seam's words, said to the core, its reactor and its helpers.
+//! The `IoBackend` implementation for the shared executor. It delegates to the core, its reactor and its
+//! helper threads.
 
 use super::buf::CoreBuf;
 use super::channel::{CoreReceiver, CoreRxHalf, CoreSender, CoreTxHalf};
@@ -17,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The host of a real core.
+/// The I/O backend of a core on the shared executor.
 #[derive(Clone)]
 pub struct CoreBackend {
     running: Rc<Core>,
@@ -31,7 +32,7 @@ impl CoreBackend {
         CoreBackend { running, core, dsync: config.dsync, read_only: config.read_only }
     }
 
-    /// A blocking call on the helper.
+    /// Runs a blocking call on a helper thread.
     fn call<T: Send + 'static>(
         &self,
         path: &Path,
@@ -41,7 +42,7 @@ impl CoreBackend {
         async move { running.helper.call(move || call(&path)).await }
     }
 
-    /// The core, for who changes something.
+    /// The core, or `EROFS` if the backend is read-only.
     fn writable_core(&self) -> io::Result<Rc<Core>> {
         match self.read_only {
             false => Ok(Rc::clone(&self.running)),
@@ -138,7 +139,7 @@ impl IoBackend for CoreBackend {
     fn sync_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
         let (running, path) = (self.writable_core(), path.to_owned());
         async move {
-            // Who changed nothing has nothing to flush.
+            // A read-only backend has nothing to flush.
             let Ok(running) = running else { return Ok(()) };
             running.sync_dir(&path).await
         }

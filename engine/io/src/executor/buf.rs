@@ -1,5 +1,5 @@
-//! Aligned memory for direct files, from the pool of the core that asks and back to the pool of the core that drops
-//! it. Always initialised: with zeros, or with what was in it before.
+//! Aligned buffers for direct I/O. A buffer comes from the allocating core's pool and returns to the pool of
+//! the core that drops it. Its memory is always initialized, with zeros or with its previous contents.
 
 use crate::real::pool::Pool;
 use crate::traits::Buf;
@@ -11,13 +11,13 @@ thread_local! {
     static POOL: Pool<Memory> = const { Pool::new() };
 }
 
-/// Blocks of memory at a block's boundary.
+/// A block-aligned allocation.
 struct Memory {
     start: NonNull<u8>,
     len: usize,
 }
 
-// SAFETY: it alone owns its memory, which is bound to no thread.
+// SAFETY: it exclusively owns its allocation, which is not tied to a thread.
 unsafe impl Send for Memory {}
 
 impl Memory {
@@ -26,7 +26,7 @@ impl Memory {
     }
 
     fn zeroed(len: usize) -> Memory {
-        assert!(len > 0, "memory is not empty");
+        assert!(len > 0, "an allocation is not empty");
         let layout = Memory::layout(len);
         // SAFETY: the layout is not empty.
         let start = unsafe { alloc_zeroed(layout) };
@@ -36,7 +36,7 @@ impl Memory {
 
 impl Drop for Memory {
     fn drop(&mut self) {
-        // SAFETY: allocated with this layout, and nobody else has it.
+        // SAFETY: allocated with this layout, and exclusively owned.
         unsafe { dealloc(self.start.as_ptr(), Memory::layout(self.len)) }
     }
 }
@@ -44,30 +44,31 @@ impl Drop for Memory {
 /// An aligned buffer.
 pub struct CoreBuf {
     memory: Option<Memory>,
-    /// At most the memory's.
+    /// At most the size of the allocation.
     len: usize,
 }
 
 impl CoreBuf {
-    /// With what was in that memory before.
+    /// A buffer that may still hold its previous contents.
     pub(crate) fn unzeroed(len: usize) -> CoreBuf {
         assert!(len > 0 && len.is_multiple_of(BLOCK_BYTES), "buffers are whole blocks, not {len} bytes");
-        // Few sizes, an eighth apart at most: long writes hardly ever have the same length twice.
+        // Use few size classes, at most an eighth apart, because large writes rarely have the same length
+        // twice.
         let size = len.next_multiple_of(len.next_power_of_two() / 16);
         let kept = POOL.with(|pool| pool.take(size));
         CoreBuf { memory: Some(kept.unwrap_or_else(|| Memory::zeroed(size))), len }
     }
 
     fn memory(&self) -> &Memory {
-        self.memory.as_ref().expect("it goes with the drop only")
+        self.memory.as_ref().expect("taken only on drop")
     }
 }
 
 impl AsRef<[u8]> for CoreBuf {
     fn as_ref(&self) -> &[u8] {
         let memory = self.memory();
-        // SAFETY: initialised memory of this length at least; who changes it must borrow us mutably, and the kernel only
-        // writes while an operation owns us.
+        // SAFETY: the memory is initialized and at least this long. Mutation needs a mutable borrow, and the
+        // kernel writes only while an operation owns the buffer.
         unsafe { std::slice::from_raw_parts(memory.start.as_ptr(), self.len) }
     }
 }
@@ -79,7 +80,7 @@ impl Buf for CoreBuf {
 
     fn bytes_mut(&mut self) -> &mut [u8] {
         let memory = self.memory();
-        // SAFETY: as in `as_ref`, and we are borrowed mutably.
+        // SAFETY: as in `as_ref`, and `self` is borrowed mutably.
         unsafe { std::slice::from_raw_parts_mut(memory.start.as_ptr(), self.len) }
     }
 }
@@ -87,7 +88,7 @@ impl Buf for CoreBuf {
 impl Drop for CoreBuf {
     fn drop(&mut self) {
         if let Some(memory) = self.memory.take() {
-            // A thread that ends has no pool any more: then the memory is freed.
+            // An exiting thread has no pool any more, so the memory is freed.
             let _ = POOL.try_with(|pool| pool.put(memory.len, memory));
         }
     }
@@ -98,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_buffer_is_used_again_and_may_end_on_another_thread() {
+    fn a_buffer_is_reused_and_may_be_dropped_on_another_thread() {
         let mut first = CoreBuf::unzeroed(BLOCK_BYTES);
         first.bytes_mut().fill(1);
         let at = first.bytes().as_ptr();
@@ -109,8 +110,8 @@ mod tests {
     }
 
     #[test]
-    fn a_long_buffer_is_used_again_for_a_length_near_its_own() {
-        // New memory is zeroed, also where the allocator gives the same address again.
+    fn a_large_buffer_is_reused_for_a_similar_length() {
+        // New memory is zeroed, even if the allocator returns the same address.
         CoreBuf::unzeroed(245 * BLOCK_BYTES).bytes_mut()[9] = 1;
         let again = CoreBuf::unzeroed(251 * BLOCK_BYTES);
         assert_eq!((again.bytes()[9], again.bytes().len()), (1, 251 * BLOCK_BYTES));

@@ -1,4 +1,4 @@
-//! Channels between cores: a bounded queue, and one waiter at each end. Sending to a core that is awake costs no
+//! Cross-core channels: a bounded queue with one waiter at each end. Sending to a running core costs no
 //! system call, and many values cost one wake-up.
 
 use crate::check::OnDrop;
@@ -14,22 +14,22 @@ use std::task::Poll;
 
 struct Shared<T> {
     queue: ArrayQueue<T>,
-    /// Who waits for a value.
+    /// The receiver that waits for a value.
     filled: AtomicWaker,
-    /// Who waits for room.
+    /// The sender that waits for capacity.
     freed: AtomicWaker,
     sender_closed: AtomicBool,
     receiver_closed: AtomicBool,
 }
 
-/// A sender on its way to its core.
+/// A sender that is not yet bound to its core.
 pub struct CoreTxHalf<T: Send> {
     shared: Arc<Shared<T>>,
-    /// Has a permit while nobody waits for room: only one task at a time can.
+    /// Holds a permit while no task waits for capacity. Only one task may wait at a time.
     turn: Notify,
 }
 
-/// A receiver on its way to its core.
+/// A receiver that is not yet bound to its core.
 pub struct CoreRxHalf<T: Send>(Arc<Shared<T>>);
 
 /// The sending end.
@@ -106,9 +106,9 @@ impl<T: Send + 'static> Sender<T> for CoreSender<T> {
         self.0.turn.notified().await;
         let _turn = OnDrop::new(|| self.0.turn.notify_one());
         poll_fn(|cx| {
-            // First the waker, then the look: room that is made in between wakes us.
+            // Register the waker before retrying, so that capacity freed in between wakes this task.
             self.0.shared.freed.register(cx.waker());
-            match self.try_send(value.take().expect("there until it was sent")) {
+            match self.try_send(value.take().expect("present until sent")) {
                 Ok(()) => Poll::Ready(Ok(())),
                 Err(TrySend::Closed(back)) => Poll::Ready(Err(back)),
                 Err(TrySend::Full(back)) => {
@@ -138,7 +138,8 @@ impl<T: Send + 'static> Receiver<T> for CoreReceiver<T> {
             }
             let shared = &self.0.0;
             shared.filled.register(cx.waker());
-            // What was sent last may have come before the end.
+            // Check the queue after the flag: the last value may have been sent just before the sender
+            // closed.
             let ended = shared.sender_closed.load(Ordering::Acquire);
             match self.take() {
                 None if !ended => Poll::Pending,

@@ -1,13 +1,14 @@
-//! One core: its tasks, its timers, its reactor, and the loop around them. The loop decides what runs, when the kernel
-//! is asked and when the core sleeps; nothing else in the host does.
+//! The event loop of one core, with its tasks, timers and reactor. The loop alone decides which task runs,
+//! when the kernel is polled and when the core sleeps.
 //!
-//! **Turns.** Each turn runs what is ready, then looks at the reactor; on a ring several operations leave with one
-//! system call.
-//! Background work yields between slices, and of those who yielded one goes on a turn, behind everything that the
-//! kernel or another core made ready meanwhile: so an ack waits for one slice at most.
+//! **Iterations.** Each iteration runs the ready tasks and then polls the reactor. With io_uring, one system
+//! call submits several operations. Background work yields between slices. Each iteration resumes one yielded
+//! task, after all tasks that the kernel or another core has woken, so an ack is delayed by at most one
+//! slice.
 //!
-//! **Waiting.** An idle core spins for a while where it has its CPU for itself and that pays, but never while
-//! somebody waits for a durable write: the kernel's worker or the helper that finishes it needs this CPU.
+//! **Idling.** An idle core spins for a while if it has a dedicated CPU and spinning has recently paid off.
+//! It never spins while an urgent durable write is in flight, because the kernel worker or helper thread that
+//! completes the write needs this CPU.
 
 use super::helper::Helper;
 use super::reactor::Reactor;
@@ -32,26 +33,26 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// Tasks that run before the reactor is looked at again, and the time after which no other one begins: a durable write that
-/// one of them asked for leaves only then.
+/// The limits on tasks and time per iteration. A durable write that one of the tasks started is submitted
+/// only after the iteration.
 const TASKS_PER_ITERATION: usize = 64;
 const ITERATION_BUDGET: Duration = Duration::from_micros(50);
 
-/// One core.
+/// The executor of one core.
 pub(crate) struct Core {
     pub(super) reactor: Reactor,
     pub(super) timers: Timers,
     pub(super) helper: Helper,
     wake_queue: Arc<WakeQueue>,
     spin: Spin,
-    /// Every task that has not ended, to end them with the core.
+    /// All live tasks, so that they can be dropped when the core stops.
     tasks: RefCell<Slab<Waker>>,
     yielded: RefCell<VecDeque<Waker>>,
 }
 
 impl Core {
-    /// The core of this thread. `reactor` gets the event that must end its sleep whenever it is counted up; nobody
-    /// reads it, and it stays open as long as the core.
+    /// Creates the core for this thread. `reactor` receives an eventfd, and must wake up whenever that is
+    /// signalled. The eventfd is never read, and stays open as long as the core.
     pub(crate) fn new(
         reactor: impl FnOnce(RawFd) -> io::Result<Reactor>,
         helper: Helper,
@@ -69,12 +70,12 @@ impl Core {
         }))
     }
 
-    /// Whether this core has its CPU for itself.
+    /// Whether this core has a dedicated CPU.
     pub(super) fn is_dedicated(&self) -> bool {
         !self.spin.limit().is_zero()
     }
 
-    /// Starts a task. It runs to its end, whoever waits.
+    /// Spawns a task. It runs to completion even if its handle is dropped.
     pub(crate) fn spawn<T: 'static>(self: &Rc<Self>, future: impl Future<Output = T> + 'static) -> Wait<T> {
         let mut tasks = self.tasks.borrow_mut();
         let entry = tasks.vacant_entry();
@@ -92,7 +93,7 @@ impl Core {
         Wait(Some(wait))
     }
 
-    /// Lets everything else that is ready go first, and one turn of the loop pass.
+    /// Yields to all other ready tasks, for at least one iteration of the loop.
     pub(crate) fn yield_now(self: &Rc<Self>) -> impl Future<Output = ()> + 'static {
         let (core, mut yielded) = (Rc::clone(self), false);
         poll_fn(move |cx| {
@@ -105,12 +106,13 @@ impl Core {
         })
     }
 
-    /// Waits until that moment, and for one turn of the loop at least.
+    /// Sleeps until `due`, and for at least one iteration of the loop.
     pub(super) fn sleep_until(self: &Rc<Self>, due: Mono) -> Sleep {
         Sleep { core: Rc::clone(self), due, timer: None }
     }
 
-    /// Runs until `main` has ended; then ends all tasks, and waits for kernel and helpers to be done with their memory.
+    /// Runs until `main` completes. Then drops all tasks, and waits until the kernel and the helper threads
+    /// no longer use their memory.
     pub(crate) fn run(self: &Rc<Self>, main: impl Future<Output = ()> + 'static) {
         let ended = Rc::new(Cell::new(false));
         let flag = Rc::clone(&ended);
@@ -142,7 +144,7 @@ impl Core {
         }
     }
 
-    /// Makes ready whom the kernel, the time or another core has something for; waits for that when idle.
+    /// Wakes the tasks that I/O, timers or other cores have made ready. Blocks if there is nothing to run.
     fn poll_events(&self) {
         if wake::ready_len() == 0 && self.yielded.borrow().is_empty() {
             self.idle();
@@ -159,7 +161,7 @@ impl Core {
         }
     }
 
-    /// Returns when there may be something to do.
+    /// Spins or sleeps until there may be work.
     fn idle(&self) {
         let may_spin = !self.reactor.has_urgent_write();
         let spins = may_spin && self.spin.is_worthwhile();
@@ -181,7 +183,7 @@ impl Core {
         }
     }
 
-    /// Waits awake for something to do. False when nothing came.
+    /// Spins until there is work. Returns false on timeout.
     fn spin(&self) -> bool {
         let start = mono();
         loop {
@@ -202,12 +204,12 @@ impl Core {
         }
     }
 
-    /// Drops every task, on the thread where it lived.
+    /// Drops every task, on the thread that owns it.
     fn drop_tasks(&self) {
         while !self.tasks.borrow().is_empty() {
             let wakers: Vec<Waker> = self.tasks.borrow().iter().map(|(_, waker)| waker.clone()).collect();
             wakers.into_iter().for_each(Waker::wake);
-            // A task that another thread wakes right now arrives a moment later.
+            // A task that another thread is waking right now arrives in a later pass.
             self.wake_queue.drain_woken();
             while let Some(task) = wake::pop_ready() {
                 drop(task);
@@ -217,8 +219,8 @@ impl Core {
 }
 
 pin_project! {
-    /// A task's future, and what happens when it is over. An `async` block around the future would hold it twice, and
-    /// there are thousands of tasks.
+    /// A task's future with a guard that unregisters it on drop. An `async` block around the future would
+    /// store it twice, and there are thousands of tasks.
     struct TrackedTask<F, E> {
         #[pin]
         future: F,
@@ -234,7 +236,7 @@ impl<F: Future, E> Future for TrackedTask<F, E> {
     }
 }
 
-/// The wait for a moment.
+/// A timer future.
 pub(super) struct Sleep {
     core: Rc<Core>,
     due: Mono,
@@ -262,14 +264,14 @@ impl Drop for Sleep {
     }
 }
 
-/// The wait for a task. Dropping it only drops the wait.
+/// A handle to a task's result. Dropping it detaches the task.
 pub(crate) struct Wait<T>(pub(super) Option<Task<T>>);
 
 impl<T> Future for Wait<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
-        Pin::new(self.0.as_mut().expect("it goes with the drop only")).poll(cx)
+        Pin::new(self.0.as_mut().expect("taken only on drop")).poll(cx)
     }
 }
 

@@ -1,5 +1,5 @@
-//! Direct files. Every call owns the descriptor and its buffer until it is over, so a dropped wait is harmless. Where the
-//! filesystem or the kernel lacks what is wanted, the promise is kept by other means.
+//! Direct I/O files. Every operation owns the descriptor and its buffer until it completes, so cancellation
+//! is safe. Where the filesystem or kernel lacks a feature, a fallback gives the same guarantee.
 
 use super::buf::CoreBuf;
 use super::core::Core;
@@ -26,7 +26,7 @@ struct FileState {
     read_only: bool,
 }
 
-/// A direct file.
+/// A file opened for direct I/O.
 #[derive(Clone)]
 pub struct CoreFile(Rc<FileState>);
 
@@ -43,7 +43,7 @@ impl CoreFile {
         }
         let access = if read_only { Access::READ } else { access };
         let path = path.to_owned();
-        // On a helper, since a descriptor that arrives when nobody waits any more is closed there.
+        // Open on a helper thread, which closes the descriptor if the caller has been cancelled.
         let opened = core.helper.call(move || {
             let file = filesystem::open_direct(&path, access)?;
             let honors_dsync = !access.durable || filesystem::honors_dsync(file.as_raw_fd());
@@ -74,7 +74,9 @@ impl CoreFile {
             match written {
                 Ok(0) => {
                     let (len, at) = (transfer.next().len(), transfer.at());
-                    let message = format!("nothing of {len} bytes at {at} was written: is the disk full?");
+                    let message = format!(
+                        "failed to write {len} bytes at {at}: no bytes were written; is the disk full?"
+                    );
                     return (Err(io::Error::new(io::ErrorKind::WriteZero, message)), transfer.buf);
                 }
                 Ok(written) => transfer.done += written,
@@ -94,7 +96,7 @@ impl CoreFile {
     async fn read(self, position: u64, len: usize, is_idle: bool) -> io::Result<Bytes> {
         check::read(position, len)?;
         let mut transfer = self.transfer(CoreBuf::unzeroed(len), position);
-        // Only the end of the file ends a read within a block.
+        // A read that stops within a block has reached the end of the file.
         while !transfer.is_done() && transfer.done.is_multiple_of(BLOCK_BYTES) {
             let (got, back) = self.0.core.read(transfer, is_idle).await;
             transfer = back;
@@ -142,7 +144,8 @@ impl File for CoreFile {
     fn sync_data(&self) -> impl Future<Output = io::Result<()>> + 'static {
         let file = self.clone();
         async move {
-            // Who changed nothing has nothing to flush; a filesystem that stopped writing would call it an error.
+            // A read-only backend has nothing to flush, and a filesystem that was remounted read-only would
+            // report an error.
             if file.0.read_only { Ok(()) } else { file.0.core.sync_data(&file.0.file, false).await }
         }
     }
@@ -159,7 +162,8 @@ impl File for CoreFile {
         let file = self.clone();
         async move {
             check::writable(file.0.access)?;
-            // A task of its own: it may take several calls, and nobody need wait for them.
+            // Use a separate task: allocation may take several calls, and must complete even if the caller is
+            // cancelled.
             let core = Rc::clone(&file.0.core);
             core.spawn(async move { file.0.core.allocate(&file.0.file, position, len).await }).await
         }
@@ -169,7 +173,7 @@ impl File for CoreFile {
         let file = self.clone();
         async move {
             check::writable(file.0.access)?;
-            // The ring can do this from Linux 6.9 on only.
+            // io_uring supports ftruncate only since Linux 6.9.
             let open = Arc::clone(&file.0.file);
             file.0.core.helper.call(move || open.set_len(len)).await
         }

@@ -1,5 +1,5 @@
-//! A core's helpers: threads for calls that only exist as blocking ones. What was begun runs to its end, whoever still
-//! waits; a panic there ends the process like one on a core.
+//! A core's helper threads, for system calls that only exist in blocking form. A started call runs to
+//! completion even if its caller is cancelled. A panic on a helper aborts the process, like one on a core.
 
 use super::core::Wait;
 use crate::real::cores::abort_on_panic;
@@ -13,14 +13,14 @@ use std::thread::{self, JoinHandle};
 
 type Call = Option<Runnable>;
 
-/// The way to a few threads that take calls in their order.
+/// A small thread pool that runs calls in FIFO order.
 pub(crate) struct Helper {
     calls: Sender<Call>,
     threads: RefCell<Vec<JoinHandle<()>>>,
 }
 
 impl Helper {
-    /// Starts the threads. Not from a thread that has its CPU already: they would inherit it.
+    /// Starts the threads. Call this before pinning the current thread, or they inherit its affinity.
     pub(crate) fn start(name: &str, threads: usize) -> io::Result<Helper> {
         let (calls, waiting) = mpsc::channel();
         let waiting = Arc::new(Mutex::new(waiting));
@@ -45,14 +45,14 @@ impl Helper {
     ) -> impl Future<Output = T> + 'static {
         let calls = self.calls.clone();
         let (call, wait) = async_task::spawn(async move { call() }, move |call| {
-            // Threads that have ended drop the call: then their core has ended too.
+            // If the threads have exited, their core has stopped too, and the call is dropped.
             let _ = calls.send(Some(call));
         });
         call.schedule();
         Wait(Some(wait))
     }
 
-    /// Waits until the calls that were begun are over, and the threads with them.
+    /// Waits for all started calls, then joins the threads.
     pub(crate) fn end(&self) {
         let threads = self.threads.take();
         for _ in &threads {
@@ -70,7 +70,7 @@ impl Drop for Helper {
     }
 }
 
-/// The next call. Only helpers wait for the lock, for one of them takes calls at a time; a core never does.
+/// Receives the next call. Only helper threads take this lock; a core never does.
 fn next(waiting: &Mutex<Receiver<Call>>) -> Call {
     waiting.lock().ok()?.recv().ok()?
 }

@@ -1,5 +1,5 @@
-//! The listening socket. A connection is taken from the kernel in one step, when somebody is there for it: a dropped
-//! accept loses none.
+//! The listening socket. A connection is accepted from the kernel in one step while a caller is polling, so a
+//! cancelled accept loses none.
 
 use super::core::Core;
 use super::reactor::{Direction, Interest};
@@ -20,7 +20,7 @@ use std::rc::Rc;
 pub struct CoreListener {
     core: Rc<Core>,
     address: SocketAddr,
-    /// None once closed.
+    /// `None` once closed.
     socket: RefCell<Option<Rc<OwnedFd>>>,
     interest: Interest,
     accepting: Cell<bool>,
@@ -41,7 +41,7 @@ impl CoreListener {
         })
     }
 
-    /// The next connection, if one is there.
+    /// Accepts a pending connection without blocking.
     fn try_accept(&self, socket: &OwnedFd) -> io::Result<CoreStream> {
         let (connection, peer) = socket2::SockRef::from(socket).accept()?;
         connection.set_tcp_nodelay(true)?;
@@ -61,16 +61,16 @@ impl Listener for CoreListener {
                 Ok(stream) => return Ok(stream),
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
                     let ready = poll_fn(|cx| self.interest.poll(&socket, Direction::In, cx));
-                    // First the end: a closed socket must not be waited for again.
+                    // Check for closing first: a closed socket must not be polled again.
                     let waited = select2(self.closing.notified(), ready).await;
                     if let Either::Right(Err(e)) = waited {
-                        // Not at once again: the next wait may fail as fast, and nothing else would run.
-                        tracing::warn!(error = %e, "cannot wait for connections for the moment");
+                        // Back off: the next wait may fail just as fast, which would starve other tasks.
+                        tracing::warn!(error = %e, "failed to poll the listener; retrying");
                         self.core.sleep_until(mono().plus(EXHAUSTED_WAIT)).await;
                     }
                 }
                 Err(e) if is_exhausted(&e) => {
-                    tracing::warn!(error = %e, "cannot accept connections for the moment: raise LimitNOFILE");
+                    tracing::warn!(error = %e, "failed to accept a connection: out of file descriptors or memory; raise LimitNOFILE");
                     self.core.sleep_until(mono().plus(EXHAUSTED_WAIT)).await;
                 }
                 Err(e) if is_per_connection_error(&e) => {}
@@ -86,7 +86,7 @@ impl Listener for CoreListener {
     fn close(&self) {
         let socket = self.socket.borrow_mut().take();
         if let Some(socket) = socket {
-            // At once, while a poll still has the descriptor.
+            // Shut down now, because a pending poll may still hold the descriptor.
             let _ = socket::shutdown(socket.as_raw_fd(), Shutdown::Both);
             self.interest.deregister();
             self.closing.notify_all();

@@ -1,4 +1,4 @@
-//! From a configuration to cores at work, whatever they stand on.
+//! Startup of the executor's cores from a configuration, for either reactor.
 
 use super::backend::CoreBackend;
 use super::core::Core;
@@ -9,21 +9,22 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How the machine runs.
+/// The configuration of the cores.
 #[derive(Clone, Debug)]
 pub struct CoreConfig {
-    /// The CPU of each core, in order; out of [`super::cpus_allowed`].
+    /// The CPU of each core, in order; a subset of [`super::cpus_allowed`].
     pub cpus: Vec<usize>,
-    /// How long an idle core spins before it sleeps: [`super::SPIN_DEDICATED`] where nobody else uses its CPU, zero
-    /// elsewhere; at most 100 µs.
+    /// How long an idle core spins before it sleeps: [`super::SPIN_DEDICATED`] on a dedicated CPU, otherwise
+    /// zero. At most 100 µs.
     pub spin: Duration,
     /// How a write is made durable.
     pub dsync: DsyncMethod,
-    /// Refuses every change of files and names, and flushes nothing: for tools that only look. Locks are taken.
+    /// Rejects all changes to files and directories, and skips flushes. For inspection tools. Locks are still
+    /// taken.
     pub read_only: bool,
 }
 
-/// Runs each main on a core that `make` makes on its thread, and returns when all have ended.
+/// Runs each main future on a core that `make` creates on its own thread. Returns when all have completed.
 pub(crate) fn run<M, F>(
     config: CoreConfig,
     mains: Vec<M>,
@@ -48,7 +49,7 @@ where
     F: Future<Output = ()> + 'static,
 {
     let started = make(core, config)
-        .map_err(|e| io::Error::new(e.kind(), format!("core {} did not start: {e}", core.0)));
+        .map_err(|e| io::Error::new(e.kind(), format!("failed to start core {}: {e}", core.0)));
     let Some(running) = start_barrier.wait(started)? else { return Ok(()) };
     let backend = CoreBackend::new(Rc::clone(&running), core, config);
     running.run(main(backend));

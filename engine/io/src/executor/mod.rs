@@ -1,8 +1,9 @@
-//! The executor that the ring host and the plain host share: one pinned thread a core, its tasks and timers, wake-ups and
-//! channels between cores, files, streams. No second scheduler, no stealing, no priorities. What moves the bytes is the
-//! reactor below it: `ring_host` or `plain_host`.
+//! The executor that the ring and plain backends share: one pinned thread per core, with tasks, timers,
+//! cross-core wake-ups and channels, files and streams. It has a single scheduler, without work stealing or
+//! priorities. The reactor below it, `ring_backend` or `plain_backend`, performs the I/O.
 //!
-//! Read it in this order: `core` (the loop, tasks, timers), `reactor` (what differs), then what is built on them.
+//! Read `core` first (the loop, tasks and timers), then `reactor` (what differs between the backends), then
+//! the rest.
 
 mod backend;
 mod buf;

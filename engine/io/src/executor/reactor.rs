@@ -1,5 +1,6 @@
-//! What a core stands on, a ring or a poller with threads: it says when a socket can be tried again, and has reads, writes
-//! and changes of names done. The only place that knows that there are two; it decides nothing.
+//! The reactor of a core: io_uring, or epoll with helper threads. It reports socket readiness and performs
+//! file and directory operations. This is the only file that distinguishes the two, and it makes no
+//! scheduling decisions.
 
 use super::core::Core;
 use super::transfer::Transfer;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// What a core stands on.
+/// The I/O driver of a core.
 pub(crate) enum Reactor {
     /// One io_uring.
     Ring(Rc<Ring>),
@@ -24,7 +25,8 @@ pub(crate) enum Reactor {
 }
 
 impl Reactor {
-    /// Takes what has come, if anything has, and says so. Made to be asked again and again.
+    /// Processes pending completions, and returns whether there were any. Cheap enough to call in a spin
+    /// loop.
     pub(super) fn try_complete(&self) -> bool {
         match self {
             Reactor::Ring(ring) if ring.is_busy() => {
@@ -36,7 +38,7 @@ impl Reactor {
         }
     }
 
-    /// Hands over what was begun and takes what has come, without waiting.
+    /// Submits queued operations and processes completions, without blocking.
     pub(super) fn submit(&self) {
         match self {
             Reactor::Ring(ring) => ring.submit(),
@@ -44,7 +46,7 @@ impl Reactor {
         }
     }
 
-    /// The same, and sleeps until something comes or the time is over.
+    /// Like `submit`, but sleeps until an event arrives or `limit` expires.
     pub(super) fn wait(&self, limit: Option<Duration>) {
         match self {
             Reactor::Ring(ring) => ring.wait(limit),
@@ -52,7 +54,7 @@ impl Reactor {
         }
     }
 
-    /// Whether somebody waits for a durable write.
+    /// Whether an urgent durable write is in flight.
     pub(super) fn has_urgent_write(&self) -> bool {
         match self {
             Reactor::Ring(ring) => ring.has_urgent_write(),
@@ -60,7 +62,7 @@ impl Reactor {
         }
     }
 
-    /// Waits until everything that was begun is over: what it uses may only then be freed.
+    /// Waits for all operations in flight. Their memory may be freed only afterwards.
     pub(super) fn drain(&self) {
         match self {
             Reactor::Ring(ring) => ring.drain(),
@@ -68,7 +70,7 @@ impl Reactor {
         }
     }
 
-    /// How often the kernel was entered for the ring.
+    /// The number of `io_uring_enter` calls.
     pub(super) fn enters(&self) -> Option<u64> {
         match self {
             Reactor::Ring(ring) => Some(ring.enters()),
@@ -76,7 +78,7 @@ impl Reactor {
         }
     }
 
-    /// What one socket is waited for with.
+    /// Creates the readiness registration for one socket.
     pub(super) fn interest(&self) -> Interest {
         match self {
             Reactor::Ring(ring) => Interest::Ring(ring_backend::Interest::new(ring)),
@@ -88,20 +90,22 @@ impl Reactor {
 /// A direction of a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Direction {
-    /// Something can be read or accepted.
+    /// Readable, or a connection can be accepted.
     In,
-    /// Something can be written, or a connect has ended.
+    /// Writable, or a connect has completed.
     Out,
 }
 
-/// What one socket is waited for with. Each direction has one waiter at a time; a dropped wait loses nothing.
+/// The readiness registration of one socket. Each direction has one waiter at a time, and a cancelled wait
+/// loses no event.
 pub(super) enum Interest {
     Ring(ring_backend::Interest),
     Plain(plain_backend::Interest),
 }
 
 impl Interest {
-    /// Waits until the socket is worth a try in this direction. Only for whom it was not ready a moment ago.
+    /// Waits until the socket may be ready in this direction. Call only after an attempt returned
+    /// `WouldBlock`.
     pub(super) fn poll(
         &self,
         socket: &Rc<OwnedFd>,
@@ -114,7 +118,7 @@ impl Interest {
         }
     }
 
-    /// Lets the socket go; who waits must be woken by other means.
+    /// Deregisters the socket. The caller must wake any waiters itself.
     pub(super) fn deregister(&self) {
         match self {
             Interest::Ring(interest) => interest.deregister(),
@@ -123,10 +127,10 @@ impl Interest {
     }
 }
 
-/// Work on files. Each call owns what it uses until it is over, so a dropped wait is harmless. `is_hurried` when somebody
-/// waits for it to be durable.
+/// File operations. Each owns its resources until it completes, so cancellation is safe. `is_urgent` means
+/// that a client is waiting for the write to be durable.
 impl Core {
-    /// Writes once, with these `RWF_` flags.
+    /// Issues one write with these `RWF_` flags.
     pub(super) async fn write(
         &self,
         transfer: Transfer,
@@ -134,7 +138,7 @@ impl Core {
         is_urgent: bool,
     ) -> (io::Result<usize>, Transfer) {
         match &self.reactor {
-            // Without flags the kernel needs no worker on this CPU: only the flush behind it does.
+            // A write without flags needs no kernel worker on this CPU; only the flush after it does.
             Reactor::Ring(ring) => ring.write(transfer, flags, is_urgent && flags != 0).await,
             Reactor::Plain(poller) if is_urgent => {
                 poller.run_urgent(move || plain_backend::write(transfer, flags)).await
@@ -143,7 +147,7 @@ impl Core {
         }
     }
 
-    /// Reads once.
+    /// Issues one read.
     pub(super) async fn read(&self, transfer: Transfer, is_idle: bool) -> (io::Result<usize>, Transfer) {
         match &self.reactor {
             Reactor::Ring(ring) => ring.read(transfer, is_idle).await,
@@ -173,7 +177,7 @@ impl Core {
         }
     }
 
-    /// Reserves space in a file.
+    /// Preallocates space in a file.
     pub(super) async fn allocate(&self, file: &Arc<File>, position: u64, len: u64) -> io::Result<()> {
         let file = Arc::clone(file);
         if let Reactor::Ring(ring) = &self.reactor {

@@ -1,5 +1,5 @@
-//! Connected sockets. The kernel is tried first, without waiting; the reactor only says when to try again, so nothing
-//! that a dropped wait took is ever lost.
+//! Connected sockets. Each operation first tries a non-blocking system call, and the reactor only reports
+//! when to retry, so a cancelled read loses no data.
 
 use super::core::Core;
 use super::reactor::{Direction, Interest};
@@ -25,7 +25,7 @@ pub struct CoreStream {
     writing: Cell<bool>,
 }
 
-/// A stream on its way to another core, or why there was no descriptor for the journey.
+/// A stream in transit to another core, or the error from duplicating its descriptor.
 pub struct CoreParts {
     socket: io::Result<OwnedFd>,
     peer: SocketAddr,
@@ -66,7 +66,7 @@ impl CoreStream {
         self.socket.as_raw_fd()
     }
 
-    /// Waits until the socket is worth another try.
+    /// Waits until the socket may be ready.
     fn ready(&self, direction: Direction) -> impl Future<Output = io::Result<()>> {
         poll_fn(move |cx| self.interest.poll(&self.socket, direction, cx))
     }
@@ -76,7 +76,7 @@ impl Stream for CoreStream {
     type Parts = CoreParts;
 
     async fn read(&self, mut buf: BytesMut) -> (io::Result<Read>, BytesMut) {
-        assert!(buf.capacity() > buf.len(), "a read needs room: reserve before it");
+        assert!(buf.capacity() > buf.len(), "a read needs spare capacity");
         let _only = check::ExclusiveUse::acquire(&self.reading, "two reads at once on one stream");
         let read = loop {
             match socket::receive(self.fd(), &mut buf) {
@@ -84,7 +84,7 @@ impl Stream for CoreStream {
                 Ok(bytes) => break Ok(Read::Bytes(bytes)),
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
-                    // Thousands of idle connections wait here: an empty buffer's memory waits with none of them.
+                    // Thousands of idle connections wait here, so free an empty buffer for the duration.
                     let capacity = if buf.is_empty() { std::mem::take(&mut buf).capacity() } else { 0 };
                     let ready = self.ready(Direction::In).await;
                     buf.reserve(capacity);
@@ -122,7 +122,7 @@ impl Stream for CoreStream {
     fn detach(self) -> CoreParts {
         let CoreStream { socket, peer, interest, .. } = self;
         drop(interest);
-        // A poll that is being cancelled still has the descriptor: then a second one goes on the journey.
+        // If a poll that is being cancelled still holds the descriptor, send a duplicate.
         let socket = Rc::try_unwrap(socket).or_else(|socket| socket.try_clone());
         CoreParts { socket, peer }
     }

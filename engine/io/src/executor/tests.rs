@@ -1,5 +1,5 @@
-//! What the executor owes beyond the contract, on each reactor: refusals before any core starts, writes that end with
-//! their core, signals that disturb nothing, descriptors as they must be and none left behind.
+//! Executor tests beyond the contract, on both reactors: configuration errors, shutdown with writes in
+//! flight, signals, and descriptor flags and leaks.
 
 use super::{CoreBackend, CoreConfig, DsyncMethod, SPIN_DEDICATED, cpus_allowed};
 use crate::contract::eventually;
@@ -22,7 +22,7 @@ fn config() -> CoreConfig {
     CoreConfig { cpus, spin: SPIN_DEDICATED, dsync: DsyncMethod::ODsync, read_only: false }
 }
 
-/// Runs a main on each reactor, each time in a directory of its own, and looks at that before and afterwards.
+/// Runs `main` on each reactor in a fresh directory, calling `before` and `after` on that directory.
 fn run_between<F: Future<Output = ()> + 'static>(
     config: &CoreConfig,
     before: fn(&Path),
@@ -47,11 +47,11 @@ fn run<F: Future<Output = ()> + 'static>(main: fn(CoreBackend, PathBuf) -> F) {
 }
 
 async fn never_runs(_: CoreBackend) {
-    unreachable!("no main starts on a machine that is refused");
+    unreachable!("no main starts with an invalid configuration");
 }
 
 #[test]
-fn a_wrong_configuration_is_refused_before_any_core_starts() {
+fn an_invalid_configuration_is_rejected_before_any_core_starts() {
     let refused = |config: CoreConfig, cores: usize, says: &str| {
         let on_ring = RingMachine::new(config.clone()).run(vec![never_runs; cores]);
         let on_plain = PlainMachine::new(config).run(vec![never_runs; cores]);
@@ -65,7 +65,7 @@ fn a_wrong_configuration_is_refused_before_any_core_starts() {
 }
 
 #[test]
-fn the_end_of_a_core_drops_its_tasks_and_waits_for_writes() {
+fn stopping_a_core_drops_its_tasks_and_waits_for_writes() {
     let main = |backend: CoreBackend, dir: PathBuf| async move {
         let opened = backend.open(&dir.join("f"), Access::DURABLE).await.unwrap();
         for block in 0..32 {
@@ -75,7 +75,7 @@ fn the_end_of_a_core_drops_its_tasks_and_waits_for_writes() {
             let write = opened.write_at(buf, block * BLOCK_BYTES as u64, durability);
             crate::contract::poll_once_and_drop(write).await;
         }
-        // Waits for ever, with a listener in hand.
+        // A task that waits forever while it owns a listener.
         let listener = backend.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
         drop(backend.spawn(async move { drop(listener.accept().await) }));
         backend.yield_now().await;
@@ -93,7 +93,7 @@ fn the_end_of_a_core_drops_its_tasks_and_waits_for_writes() {
 }
 
 #[test]
-fn a_machine_that_reads_only_changes_nothing() {
+fn a_read_only_machine_changes_nothing() {
     let before = |dir: &Path| std::fs::write(dir.join("f"), [7; BLOCK_BYTES]).unwrap();
     let main = |backend: CoreBackend, dir: PathBuf| async move {
         let path = dir.join("f");
@@ -128,7 +128,7 @@ fn a_machine_that_reads_only_changes_nothing() {
 #[test]
 fn signals_disturb_no_operation() {
     extern "C" fn nothing(_: libc::c_int) {}
-    // SAFETY: the handler does nothing, which is allowed at any moment.
+    // SAFETY: the handler does nothing, so it is async-signal-safe.
     unsafe { libc::signal(libc::SIGUSR1, nothing as *const () as libc::sighandler_t) };
     run(|backend, dir| async move {
         let file = backend.open(&dir.join("f"), Access::DURABLE).await.unwrap();
@@ -137,7 +137,7 @@ fn signals_disturb_no_operation() {
         let (core, seen) = (unsafe { libc::pthread_self() }, Arc::clone(&over));
         let sender = std::thread::spawn(move || {
             while !seen.load(Ordering::Relaxed) {
-                // SAFETY: the core's thread waits for this one, so it is there.
+                // SAFETY: the core's thread joins this one, so it is still alive.
                 assert_eq!(unsafe { libc::pthread_kill(core, libc::SIGUSR1) }, 0);
                 std::thread::sleep(Duration::from_micros(20));
             }
@@ -157,7 +157,7 @@ fn signals_disturb_no_operation() {
 }
 
 #[test]
-fn what_a_short_write_left_out_is_tried_again() {
+fn a_short_write_is_continued() {
     const FILE_BYTES_MAX: u64 = 1 << 30;
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: the calls only use `limit`, which outlives them. No other test writes that far.
@@ -172,7 +172,7 @@ fn what_a_short_write_left_out_is_tried_again() {
         let position = FILE_BYTES_MAX - BLOCK_BYTES as u64;
         let mut buf = backend.buf(2 * BLOCK_BYTES);
         buf.bytes_mut().fill(7);
-        // The first block still fits, and the kernel says so; only the second one is refused.
+        // The kernel writes the first block and reports a short write. Only the second block fails.
         let (written, _) = file.write_at(buf, position, Durability::Volatile).await;
         assert_eq!(written.unwrap_err().raw_os_error(), Some(libc::EFBIG));
         let read = file.read_at(position, 2 * BLOCK_BYTES).await.unwrap();
@@ -212,7 +212,7 @@ fn sockets_are_closed_on_exec_and_do_not_delay_small_packets() {
 }
 
 #[test]
-fn abandoned_opens_close_what_they_opened() {
+fn cancelled_opens_leak_no_descriptors() {
     run(|backend, dir| async move {
         let path = dir.join("f");
         drop(backend.open(&path, Access::WRITE).await.unwrap());

@@ -1,14 +1,14 @@
-//! Timers of one core, by due time. Knows no clock: the loop says what time it is.
+//! The timers of one core, ordered by deadline. Reads no clock; the event loop passes in the time.
 
 use crate::traits::Mono;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::task::Waker;
 
-/// A timer: its due time, and a number that tells those of one moment apart.
+/// A timer's deadline, and a sequence number that breaks ties.
 pub(super) type Key = (Mono, u64);
 
-/// Who waits for which moment.
+/// The pending timers and their wakers.
 #[derive(Default)]
 pub(super) struct Timers {
     waiting: RefCell<BTreeMap<Key, Waker>>,
@@ -16,7 +16,7 @@ pub(super) struct Timers {
 }
 
 impl Timers {
-    /// Wakes `waker` at `due`, at the loop's next turn at the earliest.
+    /// Wakes `waker` at `due`, and no earlier than the next iteration of the loop.
     pub(super) fn add(&self, due: Mono, waker: Waker) -> Key {
         let sequence = self.next_sequence.get();
         self.next_sequence.set(sequence + 1);
@@ -24,7 +24,7 @@ impl Timers {
         (due, sequence)
     }
 
-    /// Whether the timer still runs; it then wakes this waker.
+    /// Whether the timer is still pending. If so, updates its waker.
     pub(super) fn is_pending(&self, key: Key, waker: &Waker) -> bool {
         match self.waiting.borrow_mut().get_mut(&key) {
             Some(kept) => {
@@ -40,16 +40,16 @@ impl Timers {
         drop(gone);
     }
 
-    /// When the next one is due.
+    /// The earliest deadline.
     pub(super) fn next(&self) -> Option<Mono> {
         self.waiting.borrow().first_key_value().map(|((due, _), _)| *due)
     }
 
-    /// Wakes all that are due.
+    /// Wakes all expired timers.
     pub(super) fn fire(&self, now: Mono) {
         while self.next().is_some_and(|due| due <= now) {
             let first = self.waiting.borrow_mut().pop_first();
-            let (_, waker) = first.expect("there is a next one");
+            let (_, waker) = first.expect("a timer is due");
             waker.wake();
         }
     }
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timers_fire_when_due_and_not_once_removed() {
+    fn timers_fire_when_due_unless_removed() {
         let timers = Timers::default();
         let keys = [30, 10, 20].map(|due| timers.add(Mono(due), Waker::noop().clone()));
         assert_eq!(timers.next(), Some(Mono(10)));

@@ -1,40 +1,40 @@
-//! Memory on its way between a file and us. Whoever moves the bytes owns all of it, file and buffer, until it is done
-//! with them, whoever still waits.
+//! A file read or write in progress. The thread or kernel operation that performs it owns the file and the
+//! buffer until it completes, even if the caller is cancelled.
 
 use super::buf::CoreBuf;
 use crate::traits::Buf;
 use std::fs::File;
 use std::sync::Arc;
 
-/// What one system call moves at most.
+/// The maximum size of one system call.
 const BYTES_PER_CALL: usize = 1 << 30;
 
-/// A read or a write of a whole buffer, done in part.
+/// A partially completed read or write of a whole buffer.
 pub(crate) struct Transfer {
     /// The file.
     pub(crate) file: Arc<File>,
-    /// The memory.
+    /// The buffer.
     pub(crate) buf: CoreBuf,
-    /// Where in the file the buffer begins.
+    /// The file position of the start of the buffer.
     pub(crate) position: u64,
-    /// How many bytes have been moved.
+    /// The bytes transferred so far.
     pub(crate) done: usize,
 }
 
 impl Transfer {
-    /// Where in the file it goes on.
+    /// The file position of the next call.
     pub(crate) fn at(&self) -> u64 {
         self.position + self.done as u64
     }
 
-    /// What the next call moves.
+    /// The part of the buffer for the next call.
     pub(crate) fn next(&mut self) -> &mut [u8] {
         let rest = &mut self.buf.bytes_mut()[self.done..];
         let len = rest.len().min(BYTES_PER_CALL);
         &mut rest[..len]
     }
 
-    /// Whether all of it was moved.
+    /// Whether the whole buffer has been transferred.
     pub(crate) fn is_done(&self) -> bool {
         self.done == self.buf.bytes().len()
     }

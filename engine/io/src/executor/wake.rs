@@ -1,5 +1,5 @@
-//! How other threads reach a core: a queue of tasks that they made ready, and an event that ends its sleep. Many
-//! wake-ups of a sleeping core cost one event, those of a core that is awake none.
+//! Cross-thread wake-ups: a queue of tasks that other threads have woken, and an eventfd that ends the core's
+//! sleep. Many wake-ups of a sleeping core cost one eventfd write, and those of a running core cost none.
 
 use async_task::Runnable;
 use crossbeam_queue::SegQueue;
@@ -11,23 +11,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 
 thread_local! {
-    /// The door of the core that runs on this thread; only compared, never followed.
+    /// The wake queue of this thread's core. Only compared, never dereferenced.
     static CURRENT: Cell<*const WakeQueue> = const { Cell::new(std::ptr::null()) };
-    /// Tasks of this core that can go on.
+    /// The ready tasks of this core.
     static READY: RefCell<VecDeque<Runnable>> = const { RefCell::new(VecDeque::new()) };
 }
 
-/// Takes the next task that can go on.
+/// Takes the next ready task.
 pub(super) fn pop_ready() -> Option<Runnable> {
     READY.with_borrow_mut(VecDeque::pop_front)
 }
 
-/// How many tasks can go on.
+/// The number of ready tasks.
 pub(super) fn ready_len() -> usize {
     READY.with_borrow(VecDeque::len)
 }
 
-/// A core's door for other threads.
+/// The queue through which other threads wake a core's tasks.
 pub(super) struct WakeQueue {
     woken: SegQueue<Runnable>,
     asleep: AtomicBool,
@@ -35,14 +35,14 @@ pub(super) struct WakeQueue {
 }
 
 impl WakeQueue {
-    /// The door of the core on this thread, which it keeps until [`Door::leave`].
+    /// Creates the wake queue of this thread's core. It stays current until [`WakeQueue::clear_current`].
     pub(super) fn for_current_thread() -> io::Result<Arc<WakeQueue>> {
         // SAFETY: takes no pointers.
         let event = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK) };
         if event < 0 {
             return Err(io::Error::last_os_error());
         }
-        // SAFETY: the descriptor is new, and nobody else's.
+        // SAFETY: the descriptor is new and has no other owner.
         let event = unsafe { OwnedFd::from_raw_fd(event) };
         let wake_queue =
             Arc::new(WakeQueue { woken: SegQueue::new(), asleep: AtomicBool::new(false), event });
@@ -50,45 +50,46 @@ impl WakeQueue {
         Ok(wake_queue)
     }
 
-    /// The thread's core has ended.
+    /// Called when this thread's core has stopped.
     pub(super) fn clear_current() {
         CURRENT.set(std::ptr::null());
     }
 
-    /// What the reactor must watch while the core sleeps. Nobody reads it: every event counts by itself.
+    /// The eventfd that the reactor watches while the core sleeps. It is never read; each write is a separate
+    /// edge.
     pub(super) fn event(&self) -> RawFd {
         self.event.as_raw_fd()
     }
 
-    /// Makes a task of this core ready, from any thread.
+    /// Schedules a task of this core, from any thread.
     pub(super) fn schedule(self: &Arc<Self>, task: Runnable) {
         if CURRENT.get() == Arc::as_ptr(self) {
             return READY.with_borrow_mut(|ready| ready.push_back(task));
         }
         self.woken.push(task);
-        // Either the core sees the task before it sleeps, or we see that it sleeps.
+        // Either the core sees the task before it sleeps, or this thread sees that it is asleep.
         fence(Ordering::SeqCst);
         if self.asleep.load(Ordering::Relaxed) && self.asleep.swap(false, Ordering::SeqCst) {
             let one = 1_u64;
             // SAFETY: reads the eight bytes of `one`, which outlives the call.
             let written = unsafe { libc::write(self.event(), (&raw const one).cast(), 8) };
-            assert_eq!(written, 8, "an event can always be counted");
+            assert_eq!(written, 8, "writing to an eventfd succeeds");
         }
     }
 
-    /// Whether other threads made tasks ready.
+    /// Whether other threads have woken tasks.
     pub(super) fn has_woken(&self) -> bool {
         !self.woken.is_empty()
     }
 
-    /// Moves what other threads made ready to the core's own queue.
+    /// Moves the tasks that other threads have woken to the ready queue.
     pub(super) fn drain_woken(&self) {
         while let Some(task) = self.woken.pop() {
             READY.with_borrow_mut(|ready| ready.push_back(task));
         }
     }
 
-    /// Runs `sleep` with the event armed, unless there is something to do.
+    /// Marks the core as asleep and runs `sleep`, unless tasks have been woken.
     pub(super) fn park(&self, sleep: impl FnOnce()) {
         self.asleep.store(true, Ordering::Relaxed);
         fence(Ordering::SeqCst);
@@ -106,7 +107,7 @@ mod tests {
     use std::sync::mpsc;
     use std::task::{Poll, Waker};
 
-    /// A task of this thread's door that waits `times` and tells its waker each time.
+    /// Spawns a task that returns `Pending` `times` times and sends its waker each time.
     fn spawned(
         wake_queue: &Arc<WakeQueue>,
         times: usize,
@@ -133,14 +134,14 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_another_thread_wakes_goes_on_at_home() {
+    fn a_task_woken_by_another_thread_runs_on_its_own_thread() {
         let wake_queue = WakeQueue::for_current_thread().expect("there are descriptors");
         let (sender, wakers) = mpsc::channel();
         let wait = spawned(&wake_queue, 3, sender);
         run_all();
         let waker = std::thread::spawn(move || wakers.into_iter().for_each(Waker::wake));
         while !wait.is_finished() {
-            // Asleep is whoever waits for the event.
+            // Yielding stands in for waiting on the eventfd.
             wake_queue.park(std::thread::yield_now);
             wake_queue.drain_woken();
             run_all();

@@ -1,5 +1,5 @@
-//! One core's door to the real machine. Operations that must not break off in the middle run as tasks of their
-//! own, and their callers only wait; the core ends when the last of them has ended.
+//! The `IoBackend` implementation for glommio. Operations that must not be cancelled run as separate tasks,
+//! which their callers await. The core stops only after the last of them has completed.
 
 use super::blocking::blocking;
 use super::channel::{GlommioReceiver, GlommioRxHalf, GlommioSender, GlommioTxHalf};
@@ -24,7 +24,7 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-/// A timer that is never meant to fire.
+/// A timeout that is never reached.
 const FAR: Duration = Duration::from_secs(3600);
 
 struct Inner {
@@ -36,7 +36,7 @@ struct Inner {
     pool: Rc<BufPool>,
 }
 
-/// The host of a real core.
+/// The I/O backend of a glommio core.
 #[derive(Clone)]
 pub struct GlommioBackend(Rc<Inner>);
 
@@ -56,7 +56,7 @@ impl GlommioBackend {
         self.0.dsync
     }
 
-    /// Runs an operation to its end, whoever waits.
+    /// Runs an operation to completion, even if the returned future is dropped.
     pub(super) fn spawn_uncancellable<T: 'static>(
         &self,
         operation: impl Future<Output = T> + 'static,
@@ -71,7 +71,7 @@ impl GlommioBackend {
         })
     }
 
-    /// A blocking call in a task of its own.
+    /// Runs a blocking call in a separate task.
     fn call<T: Send + 'static>(
         &self,
         call: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -80,7 +80,7 @@ impl GlommioBackend {
         async move { backend.spawn_uncancellable(blocking(call)).await }
     }
 
-    /// Waits until every operation has ended: the executor's memory is theirs until then.
+    /// Waits for all operations in flight, since they use the executor's memory.
     pub(super) async fn drain(&self) {
         while self.0.operations_in_flight.get() > 0 {
             self.0.operation_ended.notified().await;
@@ -88,16 +88,17 @@ impl GlommioBackend {
     }
 }
 
-/// Starts a task, never on the caller's stack: `spawn_local` would run it at once, inside the caller's borrows.
+/// Spawns a task without running it on the caller's stack. `spawn_local` would run it immediately, while the
+/// caller's borrows are active.
 fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> impl Future<Output = T> + 'static {
     let queue = glommio::executor().current_task_queue();
     let task = glommio::spawn_local_into(future, queue).expect("the queue of a running task exists").detach();
-    async move { task.await.expect("nothing cancels a task") }
+    async move { task.await.expect("tasks are never cancelled") }
 }
 
-/// Yields through the reactor: glommio's own yield only goes to the end of the queue, and with the preempt timer
-/// out of reach two yielding loops would keep the reactor out for ever. A timer that is over before it was
-/// waited for does not wait at all; so it is begun far and then drawn near.
+/// Yields through the reactor. glommio's own yield only moves to the back of the task queue, so with
+/// preemption disabled two yielding loops would starve the reactor. A timer that has expired before its first
+/// poll does not yield, so this one is started far in the future and then reset.
 pub(super) fn yield_to_reactor() -> impl Future<Output = ()> + 'static {
     let mut timer: Option<Timer> = None;
     poll_fn(move |cx| {
@@ -106,7 +107,7 @@ pub(super) fn yield_to_reactor() -> impl Future<Output = ()> + 'static {
         }
         let mut far = Timer::new(FAR);
         let waits = Pin::new(&mut far).poll(cx).is_pending();
-        assert!(waits, "an hour is not over at once");
+        assert!(waits, "a one-hour timer is pending");
         far.reset(Duration::ZERO);
         timer = Some(far);
         Poll::Pending
@@ -193,7 +194,7 @@ impl IoBackend for GlommioBackend {
             if let Some(directory) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
                 probe::probe(directory.to_owned(), backend.core()).await?;
             }
-            // A descriptor that arrives when nobody waits any more must be closed by somebody.
+            // Use a separate task, which closes the descriptor if the caller has been cancelled.
             backend.clone().spawn_uncancellable(file::open(backend, path, access)).await
         }
     }

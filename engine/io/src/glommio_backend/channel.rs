@@ -1,4 +1,4 @@
-//! Channels between cores, over glommio's shared channels. Never clones their queue halves, which is unsound;
+//! Cross-core channels over glommio's shared channels. Cloning glommio's queue halves is unsound, so the
 //! clones of a sender share one connected end on their core.
 
 use crate::traits::{Receiver, Sender, TrySend};
@@ -9,16 +9,16 @@ use glommio::{GlommioError, ResourceType, timer::Timer};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Smaller channels make every message a wake-up of the other core.
+/// With a smaller capacity, every message would wake the other core.
 const CAPACITY_MIN: usize = 256;
-/// How often a full channel is looked at, at first and at last.
+/// The initial and maximum polling interval of a full channel.
 const FULL_WAIT_MIN: Duration = Duration::from_micros(10);
 const FULL_WAIT_MAX: Duration = Duration::from_micros(500);
 
-/// A sender on its way to its core.
+/// A sender that is not yet bound to its core.
 pub struct GlommioTxHalf<T: Send>(SharedSender<T>);
 
-/// A receiver on its way to its core.
+/// A receiver that is not yet bound to its core.
 pub struct GlommioRxHalf<T: Send>(SharedReceiver<T>);
 
 /// The sending end.
@@ -56,12 +56,12 @@ impl<T: Send + 'static> Sender<T> for GlommioSender<T> {
             Ok(()) => Ok(()),
             Err(GlommioError::WouldBlock(ResourceType::Channel(value))) => Err(TrySend::Full(value)),
             Err(GlommioError::Closed(ResourceType::Channel(value))) => Err(TrySend::Closed(value)),
-            Err(_) => unreachable!("a channel is full, closed or takes the value"),
+            Err(_) => unreachable!("try_send fails only if the channel is full or closed"),
         }
     }
 
-    /// A full channel is looked at again and again: glommio's own wait panics when two tasks wait for one free
-    /// place, and never ends when the receiver goes while the channel is full.
+    /// Polls a full channel with backoff. glommio's own wait panics when two tasks wait for one free slot,
+    /// and hangs if the receiver is dropped while the channel is full.
     async fn send(&self, value: T) -> Result<(), T> {
         let mut value = value;
         let mut wait = FULL_WAIT_MIN;

@@ -1,5 +1,5 @@
-//! Direct files and buffers of the glommio host. The kernel's buffers and descriptors outlive every wait: what
-//! was begun ends by itself, and only then is memory freed or a descriptor closed.
+//! Direct I/O files and buffers of the glommio backend. Buffers and descriptors outlive cancellation: a
+//! started operation runs to completion before its memory is freed or its descriptor closed.
 
 use super::backend::GlommioBackend;
 use super::blocking::blocking;
@@ -21,37 +21,37 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const MODE: libc::mode_t = 0o640;
-/// How often an abandoned write is looked at.
+/// The polling interval for a cancelled write.
 const ABANDONED_WAIT: Duration = Duration::from_millis(1);
 
-/// Smaller buffers come from the executor's registered memory, which is as good as kept ones.
+/// Smaller buffers are not pooled. They come from the executor's registered memory, which is as fast.
 const POOLED_BYTES_MIN: usize = 32 * 1024;
 
-/// The kept buffers of a core.
+/// A core's buffer pool.
 pub(super) type BufPool = Pool<DmaBuffer>;
 
-/// An aligned buffer, from the core's pool. One owner outside of writes.
+/// An aligned buffer from the core's pool. It has a single owner except during a write.
 pub struct GlommioBuf {
-    /// There until the drop.
+    /// `Some` until dropped.
     buffer: Option<Rc<DmaBuffer>>,
     pool: Rc<BufPool>,
 }
 
 impl GlommioBuf {
-    /// With what was in that memory before.
+    /// A buffer that may still hold its previous contents.
     pub(super) fn unzeroed(pool: &Rc<BufPool>, len: usize) -> GlommioBuf {
         let buffer = pool.take(len).unwrap_or_else(|| glommio::allocate_dma_buffer(len));
         GlommioBuf { buffer: Some(Rc::new(buffer)), pool: Rc::clone(pool) }
     }
 
     fn shared(&self) -> &Rc<DmaBuffer> {
-        self.buffer.as_ref().expect("it goes with the drop only")
+        self.buffer.as_ref().expect("taken only on drop")
     }
 }
 
 impl Drop for GlommioBuf {
     fn drop(&mut self) {
-        // One that the kernel still uses has other owners: it is freed with the last of them.
+        // A buffer that the kernel still uses has other owners, and the last of them frees it.
         let buffer = self.buffer.take().and_then(Rc::into_inner);
         if let Some(buffer) = buffer.filter(|buffer| buffer.len() >= POOLED_BYTES_MIN) {
             self.pool.put(buffer.len(), buffer);
@@ -65,12 +65,14 @@ impl Buf for GlommioBuf {
     }
 
     fn bytes_mut(&mut self) -> &mut [u8] {
-        let buffer = self.buffer.as_mut().expect("it goes with the drop only");
-        Rc::get_mut(buffer).expect("a buffer is given back when the kernel is done with it").as_bytes_mut()
+        let buffer = self.buffer.as_mut().expect("taken only on drop");
+        Rc::get_mut(buffer)
+            .expect("a buffer is returned only after the kernel is done with it")
+            .as_bytes_mut()
     }
 }
 
-/// A file of glommio's: direct, or through the page cache where the filesystem knows nothing else.
+/// A glommio file: direct, or buffered if the filesystem has no direct I/O.
 enum GlommioHandle {
     Direct(DmaFile),
     Buffered(BufferedFile),
@@ -111,12 +113,12 @@ impl GlommioHandle {
 struct FileState {
     backend: GlommioBackend,
     plain: GlommioHandle,
-    /// The same file with `O_DSYNC`, when durable writes go that way.
+    /// The same file opened with `O_DSYNC`, if durable writes use that method.
     dsync: Option<GlommioHandle>,
     access: Access,
 }
 
-/// A direct file.
+/// A file opened for direct I/O.
 #[derive(Clone)]
 pub struct GlommioFile(Rc<FileState>);
 
@@ -142,7 +144,7 @@ async fn open_direct(path: &Path, access: Access, flags: libc::c_int) -> io::Res
         Err(e) if e.raw_os_error() == Some(libc::EINVAL) => {}
         opened => return opened.map(GlommioHandle::Direct),
     }
-    // The file was made before direct I/O was refused.
+    // The failed direct open has already created the file.
     options.create(access.create || access.create_new).create_new(false);
     let file = options.buffered_open(path).await.map_err(io_error)?;
     filesystem::warn_once(file.as_raw_fd(), MissingFeature::DirectIo);
@@ -150,13 +152,13 @@ async fn open_direct(path: &Path, access: Access, flags: libc::c_int) -> io::Res
 }
 
 impl FileState {
-    /// Makes a blocking call on the descriptor, off the core's thread.
+    /// Runs a blocking call on the descriptor, on the helper thread.
     async fn call_blocking(
         self: Rc<Self>,
         call: impl FnOnce(RawFd) -> io::Result<()> + Send + 'static,
     ) -> io::Result<()> {
         let (backend, fd) = (self.backend.clone(), self.plain.fd());
-        // The task holds the file, so the number stays ours until the call is over.
+        // The task holds the file, so the descriptor stays open until the call returns.
         backend
             .spawn_uncancellable(async move {
                 let result = blocking(move || call(fd)).await;
@@ -172,8 +174,9 @@ impl FileState {
         let file = dsync.unwrap_or(&self.plain);
         let written = file.write(buffer, position).await?;
         if written != len {
-            let message =
-                format!("only {written} of {len} bytes at {position} were written: is the disk full?");
+            let message = format!(
+                "short write: only {written} of {len} bytes at {position} were written; is the disk full?"
+            );
             return Err(io::Error::new(io::ErrorKind::WriteZero, message));
         }
         if durability.is_durable() && self.dsync.is_none() {
@@ -182,7 +185,7 @@ impl FileState {
         Ok(())
     }
 
-    /// Reads to the wanted length or the end of the file, whichever is first.
+    /// Reads `len` bytes, or up to the end of the file.
     async fn read(&self, position: u64, len: usize) -> io::Result<Bytes> {
         let first = self.plain.read(position, len).await?;
         if first.len() == len || position + first.len() as u64 >= self.size()? {
@@ -199,14 +202,15 @@ impl FileState {
         Ok(Bytes::from(all))
     }
 
-    /// By descriptor: glommio asks by path, which a rename leads astray.
+    /// Uses the descriptor. glommio uses the path, which is wrong after a rename.
     fn size(&self) -> io::Result<u64> {
         calls::size(self.plain.fd())
     }
 }
 
-/// Keeps descriptor, buffer and core alive while the kernel may still work for a write that nobody waits for
-/// any more: else memory that the device reads from could be given to somebody else. Costs nothing otherwise.
+/// A guard that keeps the descriptor, buffer and core alive while the kernel may still execute a cancelled
+/// write. Otherwise memory that the device is reading could be reused. It costs nothing if the write
+/// completes.
 struct Abandoned {
     file: Rc<FileState>,
     buffer: Rc<DmaBuffer>,
@@ -219,7 +223,8 @@ impl Drop for Abandoned {
             return;
         }
         let (file, buffer) = (Rc::clone(&self.file), Rc::clone(&self.buffer));
-        // glommio holds the buffer until the kernel is done; this struct's own hold ends with this drop.
+        // glommio holds a reference to the buffer until the kernel is done. This guard's own reference ends
+        // with this drop.
         drop(self.file.backend.spawn_uncancellable(async move {
             while Rc::strong_count(&buffer) > 1 {
                 glommio::timer::sleep(ABANDONED_WAIT).await;

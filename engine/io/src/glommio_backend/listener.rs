@@ -1,6 +1,6 @@
-//! The listening socket: our own, so that no port is shared silently, the backlog is ours and children inherit
-//! nothing. One task accepts for as long as the listener lives; nobody can drop an accept half-way and lose a
-//! connection that the kernel has already taken.
+//! The listening socket of the glommio backend. It is created here and not by glommio, to disable port
+//! sharing, set the backlog and close it on exec. One task accepts for the listener's lifetime, so a
+//! cancelled accept cannot lose a connection that the kernel has already accepted.
 
 use super::backend::GlommioBackend;
 use super::io_error;
@@ -16,14 +16,14 @@ use std::io;
 use std::net::{Shutdown, SocketAddr};
 use std::os::fd::{FromRawFd, IntoRawFd};
 
-/// Accepted and not yet taken; the rest waits in the kernel's backlog.
+/// The maximum number of accepted connections in the queue. Others wait in the kernel's backlog.
 const ACCEPTED_MAX: usize = 256;
 
 /// A listening socket.
 pub struct GlommioListener {
     accepted: LocalQueue<GlommioStream>,
     address: SocketAddr,
-    /// Shares the socket with the accepting task, to end its wait.
+    /// A duplicate of the socket, used to interrupt the accepting task.
     socket: Cell<Option<Socket>>,
 }
 
@@ -31,7 +31,7 @@ impl GlommioListener {
     pub(super) fn new(backend: &GlommioBackend, address: SocketAddr) -> io::Result<GlommioListener> {
         let (socket, address) = socket::listen(address)?;
         let shared = socket.try_clone()?;
-        // SAFETY: the descriptor is a listening socket that nobody else owns any more.
+        // SAFETY: the descriptor is a listening socket with no other owner.
         let listener = unsafe { TcpListener::from_raw_fd(socket.into_raw_fd()) };
         let accepted = LocalQueue::bounded(ACCEPTED_MAX);
         drop(backend.spawn(accept_all(backend.clone(), listener, accepted.clone())));
@@ -44,7 +44,7 @@ async fn accept_all(backend: GlommioBackend, listener: TcpListener, accepted: Lo
     while !accepted.is_closed() {
         match listener.shared_accept().await.map_err(io_error) {
             Ok(connection) => {
-                // A client that is gone already may have no address any more; then there is nothing to serve.
+                // A client that has already disconnected may have no peer address. Skip it.
                 let Ok(stream) = GlommioStream::accepted(connection) else { continue };
                 if accepted.push(stream).await.is_err() {
                     return;
@@ -52,12 +52,12 @@ async fn accept_all(backend: GlommioBackend, listener: TcpListener, accepted: Lo
             }
             Err(_) if accepted.is_closed() => return,
             Err(e) if is_exhausted(&e) => {
-                tracing::warn!(error = %e, "cannot accept connections for the moment: raise LimitNOFILE");
+                tracing::warn!(error = %e, "failed to accept a connection: out of file descriptors or memory; raise LimitNOFILE");
                 backend.sleep(EXHAUSTED_WAIT).await;
             }
             Err(e) if is_per_connection_error(&e) => {}
             Err(e) => {
-                tracing::error!(error = %e, "accepting has failed: the listener is closed");
+                tracing::error!(error = %e, "failed to accept a connection; closing the listener");
                 accepted.close();
             }
         }
@@ -81,7 +81,7 @@ impl Listener for GlommioListener {
             drop(unserved);
         }
         if let Some(socket) = self.socket.take() {
-            // Ends the pending accept with an error; that task then closes the last descriptor.
+            // Fails the pending accept. That task then closes the last descriptor.
             let _ = socket.shutdown(Shutdown::Both);
         }
     }

@@ -1,6 +1,7 @@
-//! The real machine on glommio: one executor per core, made in this one place. Its settings are what keeps
-//! glommio 0.9 from losing wake-ups: it takes "preempted before anything ran" for "idle" and parks with work to
-//! do. So the preempt timer is out of reach and no task queue ever asks for latency; cooperation is ours.
+//! The glommio `Machine`: one executor per core, all created here. Its settings keep glommio 0.9 from losing
+//! wake-ups: glommio mistakes "preempted before anything ran" for "idle" and parks with work to do. So the
+//! preempt timer is effectively disabled, no task queue has a latency requirement, and tasks yield
+//! cooperatively.
 
 use super::backend::GlommioBackend;
 use super::channel::{GlommioRxHalf, GlommioTxHalf, channel};
@@ -14,29 +15,29 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Out of reach: glommio must never preempt.
+/// Effectively infinite: glommio must never preempt.
 const PREEMPT_TIMER: Duration = Duration::from_secs(3600);
-/// Registered buffer memory of one executor. glommio pins three times as much.
+/// The registered buffer memory of one executor. glommio pins three times as much.
 const IO_MEMORY_BYTES_MAX: usize = 1024 * 1024;
 const IO_MEMORY_BYTES_MIN: usize = 64 * 1024;
-/// How often glommio pins its buffer memory: once per ring.
+/// glommio pins its buffer memory once for each of its rings.
 const PINS_PER_EXECUTOR: usize = 3;
 
-/// How the machine runs.
+/// The configuration of the cores.
 #[derive(Clone, Debug)]
 pub struct GlommioConfig {
-    /// The CPU of each core, in order; out of [`super::cpus_allowed`].
+    /// The CPU of each core, in order; a subset of [`super::cpus_allowed`].
     pub cpus: Vec<usize>,
-    /// How long a core spins before it sleeps: [`super::SPIN_DEDICATED`] where nobody else uses its CPU, zero
-    /// elsewhere; at most 100 µs.
+    /// How long an idle core spins before it sleeps: [`super::SPIN_DEDICATED`] on a dedicated CPU, otherwise
+    /// zero. At most 100 µs.
     pub spin: Duration,
     /// How a write is made durable.
     pub dsync: DsyncMethod,
-    /// A writable directory on the filesystem of the data; each core writes a small file there and removes it.
+    /// A writable directory on the data filesystem. Each core writes a small probe file there and removes it.
     pub probe_dir: PathBuf,
 }
 
-/// The real machine.
+/// The machine for the glommio backend.
 #[derive(Debug)]
 pub struct GlommioMachine {
     config: GlommioConfig,
@@ -71,7 +72,7 @@ impl Machine for GlommioMachine {
     }
 }
 
-/// What the memlock limit allows for each executor's registered buffers, with a quarter left over.
+/// The registered buffer memory per executor that fits three quarters of the memlock limit.
 fn io_memory_bytes(cores: usize) -> usize {
     let limit = preflight::memlock_bytes().unwrap_or(0) / 4 * 3;
     let each = usize::try_from(limit).unwrap_or(usize::MAX) / (PINS_PER_EXECUTOR * cores);
@@ -113,5 +114,5 @@ fn make_executor(core: Core, config: &GlommioConfig, io_memory: usize) -> io::Re
         builder.make().map_err(io::Error::from)
     };
     retry_on_enomem(make)
-        .map_err(|e| io::Error::other(format!("core {} on CPU {cpu} did not start: {e}", core.0)))
+        .map_err(|e| io::Error::other(format!("failed to start core {} on CPU {cpu}: {e}", core.0)))
 }

@@ -1,5 +1,5 @@
-//! The host on glommio 0.9 and io_uring. Everything that glommio does wrong or leaves open is put right here,
-//! and nowhere else; nothing of its shape gets out.
+//! The I/O backend on glommio 0.9 and io_uring. All workarounds for glommio's bugs and gaps are in this
+//! module, and none of its types appear outside it.
 
 mod backend;
 mod blocking;
@@ -25,7 +25,7 @@ pub use stream::{GlommioParts, GlommioStream};
 use glommio::GlommioError;
 use std::io;
 
-/// The kernel's error behind glommio's, with its number.
+/// Extracts the OS error, with its errno, from a glommio error.
 fn io_error<T>(e: GlommioError<T>) -> io::Error {
     match e {
         GlommioError::IoError(e) => e,

@@ -1,7 +1,7 @@
-//! The probe file. The first direct file that a glommio executor opens on a device decides, by reading its
-//! first block, how it reads that device for ever; an empty or unwritten block decides wrongly and later reads
-//! fail with `EOPNOTSUPP`. So the first file is one that we have written; on a full disk, one that was written
-//! before. Changes nothing but its own file.
+//! The probe file. A glommio executor decides permanently how to read a device by reading the first block of
+//! the first direct file that it opens there. An empty or unwritten block leads to the wrong choice, and
+//! later reads fail with `EOPNOTSUPP`. So the first file opened is one written here or, on a full disk, an
+//! existing written file. No other file is changed.
 
 use crate::real::socket::is_exhausted;
 use crate::traits::Core;
@@ -13,7 +13,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// What a first look at a device has open at once, and some more.
+/// The descriptors that glommio opens at once to inspect a device, plus a margin.
 const DESCRIPTORS: usize = 8;
 
 thread_local! {
@@ -21,14 +21,14 @@ thread_local! {
     static PROBED: RefCell<BTreeSet<u64>> = const { RefCell::new(BTreeSet::new()) };
 }
 
-/// Shows the executor of this core the device under `directory`, unless it knows it. Blocks for a few
+/// Makes this core's executor inspect the device under `directory`, unless it already has. Blocks for a few
 /// milliseconds, once per device.
 pub(super) async fn probe(directory: PathBuf, core: Core) -> io::Result<()> {
     let explain = |e: io::Error| match is_exhausted(&e) {
-        // It passes, and who waits for that knows it by its number.
+        // The error is transient, and callers that retry recognize it by its errno.
         true => e,
         false => {
-            let message = format!("cannot write and read a probe file in {}: {e}", directory.display());
+            let message = format!("failed to write and read a probe file in {}: {e}", directory.display());
             io::Error::new(e.kind(), message)
         }
     };
@@ -40,11 +40,11 @@ pub(super) async fn probe(directory: PathBuf, core: Core) -> io::Result<()> {
     let path = directory.join(format!(".flumen-probe-{}-{}", std::process::id(), core.0));
     let seen = match write_block(&path) {
         Ok(()) => match read_block(&path).await.and_then(expect_ours) {
-            // Without direct I/O there is nothing to learn.
+            // Without direct I/O there is nothing to probe.
             Err(error) if error.raw_os_error() == Some(libc::EINVAL) => Ok(()),
             read => read,
         },
-        // A full disk must not keep its node from starting: nothing else could give room again.
+        // A node must be able to start on a full disk, since only it can free space.
         Err(error) if is_full(&error) => match written_file(&directory).map_err(explain)? {
             Some(written) => read_block(&written).await.map(drop),
             None => Err(error),
@@ -60,7 +60,7 @@ pub(super) async fn probe(directory: PathBuf, core: Core) -> io::Result<()> {
     Ok(())
 }
 
-/// glommio panics when no descriptor is left for its look at the device.
+/// glommio panics if it runs out of descriptors while inspecting a device.
 fn check_spare_descriptors(directory: &Path) -> io::Result<()> {
     let spare = [0; DESCRIPTORS].map(|_| std::fs::File::open(directory));
     spare.into_iter().try_for_each(|file| file.map(drop))
@@ -76,7 +76,7 @@ fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// A file of the directory with at least a block in it, the first by name; an existing node's superblock is one.
+/// The first file by name that has at least one written block. An existing node's superblock qualifies.
 fn written_file(directory: &Path) -> io::Result<Option<PathBuf>> {
     let mut first = None;
     for entry in std::fs::read_dir(directory)? {

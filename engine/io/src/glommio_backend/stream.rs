@@ -1,5 +1,6 @@
-//! Connected sockets. The kernel is tried first, without waiting; glommio only says when to try again. One task
-//! reads while another writes: no borrow outlives a poll.
+//! Connected sockets of the glommio backend. Each operation first tries a non-blocking system call, and
+//! glommio only reports when to retry. One task may read while another writes, because no borrow outlives a
+//! poll.
 
 use super::backend::yield_to_reactor;
 use super::io_error;
@@ -17,8 +18,8 @@ use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, IntoRawFd, OwnedFd, RawFd};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-/// What a read asks for at first, into zeroed memory: most requests fit, and zeroing it costs tens of
-/// nanoseconds. The rest comes by a second call, into memory as it is.
+/// The size of the first read, which needs zeroed memory. Most requests fit, and zeroing costs tens of
+/// nanoseconds. A second call reads the rest into uninitialized memory.
 const FIRST_READ_BYTES: usize = 4096;
 /// A connected stream.
 pub struct GlommioStream {
@@ -26,11 +27,11 @@ pub struct GlommioStream {
     peer: SocketAddr,
     reading: Cell<bool>,
     writing: Cell<bool>,
-    /// An error that came behind bytes; the kernel tells it only once.
+    /// An error that occurred after some bytes were read. The kernel reports it only once.
     read_error: Cell<Option<io::Error>>,
 }
 
-/// A stream on its way to another core, or why there was no descriptor for the journey.
+/// A stream in transit to another core, or the error from duplicating its descriptor.
 pub struct GlommioParts {
     socket: io::Result<OwnedFd>,
     peer: SocketAddr,
@@ -54,7 +55,7 @@ impl GlommioStream {
     }
 
     pub(super) fn accepted(connection: AcceptedTcpStream) -> io::Result<GlommioStream> {
-        // First of all: the accepted descriptor belongs to nobody before this.
+        // Do this first: until then, the accepted descriptor has no owner that would close it.
         let socket = connection.bind_to_executor();
         set_cloexec(socket.as_raw_fd())?;
         socket.set_nodelay(true).map_err(io_error)?;
@@ -63,7 +64,7 @@ impl GlommioStream {
     }
 
     pub(super) fn adopt(parts: GlommioParts) -> io::Result<GlommioStream> {
-        // SAFETY: the descriptor is a connected socket that nobody else owns any more.
+        // SAFETY: the descriptor is a connected socket with no other owner.
         let socket = unsafe { TcpStream::from_raw_fd(parts.socket?.into_raw_fd()) };
         Ok(GlommioStream::new(socket, parts.peer))
     }
@@ -92,7 +93,7 @@ impl GlommioStream {
         polled.map_ok(|bytes| if bytes == 0 { Read::End } else { Read::Bytes(buf.len() - before) })
     }
 
-    /// Fills the room that is left with what is there, without waiting.
+    /// Reads the available bytes into the remaining capacity, without blocking.
     fn read_rest(&self, buf: &mut BytesMut) {
         if let Err(e) = socket::receive(self.fd(), buf)
             && !matches!(e.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
@@ -121,7 +122,7 @@ impl Stream for GlommioStream {
     type Parts = GlommioParts;
 
     async fn read(&self, mut buf: BytesMut) -> (io::Result<Read>, BytesMut) {
-        assert!(buf.capacity() > buf.len(), "a read needs room: reserve before it");
+        assert!(buf.capacity() > buf.len(), "a read needs spare capacity");
         let _only = check::ExclusiveUse::acquire(&self.reading, "two reads at once on one stream");
         let read = poll_fn(|cx| self.poll_read(&mut buf, cx)).await;
         (read, buf)
@@ -148,7 +149,8 @@ impl Stream for GlommioStream {
 
     fn detach(self) -> GlommioParts {
         let socket = self.socket.into_inner();
-        // glommio keeps its descriptor to itself, so a second one goes on the journey and it closes the first.
+        // glommio does not release its descriptor, so send a duplicate and let it close the original.
+        //
         // SAFETY: the descriptor stays open until `socket` is dropped, below.
         let socket = unsafe { BorrowedFd::borrow_raw(socket.as_raw_fd()) }.try_clone_to_owned();
         GlommioParts { socket, peer: self.peer }

@@ -1,4 +1,4 @@
-//! What only the real host owes: refusals before any core starts, descriptors as they must be, nothing leaked.
+//! glommio backend tests beyond the contract: configuration errors, and descriptor flags and leaks.
 
 use super::{DsyncMethod, GlommioBackend, GlommioConfig, GlommioMachine, SPIN_DEDICATED, cpus_allowed};
 use crate::local::join2;
@@ -23,11 +23,11 @@ fn run<F: Future<Output = ()> + 'static>(main: impl FnOnce(GlommioBackend, PathB
 }
 
 async fn never_runs(_: GlommioBackend) {
-    unreachable!("no main starts on a machine that is refused");
+    unreachable!("no main starts with an invalid configuration");
 }
 
 #[test]
-fn a_wrong_configuration_is_refused_before_any_core_starts() {
+fn an_invalid_configuration_is_rejected_before_any_core_starts() {
     let dir = tempfile::tempdir().unwrap();
     let good = config(dir.path());
     let refused = |config: GlommioConfig, cores: usize, says: &str| {
@@ -106,7 +106,7 @@ fn sockets_are_closed_on_exec_and_do_not_delay_small_packets() {
 }
 
 #[test]
-fn abandoned_opens_close_what_they_opened() {
+fn cancelled_opens_leak_no_descriptors() {
     run(|backend, dir| async move {
         let path = dir.join("f");
         drop(backend.open(&path, Access::WRITE).await.unwrap());

@@ -1,4 +1,5 @@
-//! When a socket can be tried again. It is watched from the first wait on, both directions at once, and never armed again.
+//! Socket readiness with epoll. A socket is registered at its first wait, for both directions, and never
+//! rearmed.
 
 use super::poller::Poller;
 use crate::executor::Direction;
@@ -8,10 +9,10 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
-/// What one socket is waited for with.
+/// The readiness registration of one socket.
 pub(crate) struct Interest {
     poller: Rc<Poller>,
-    /// None until the first wait.
+    /// `None` until the first wait.
     key: Cell<Option<usize>>,
 }
 
@@ -20,7 +21,7 @@ impl Interest {
         Interest { poller: Rc::clone(poller), key: Cell::new(None) }
     }
 
-    /// Waits until the socket is worth a try.
+    /// Waits until the socket may be ready.
     pub(crate) fn poll(
         &self,
         socket: &Rc<OwnedFd>,
@@ -38,7 +39,7 @@ impl Interest {
         self.poller.poll(key, direction, cx).map(Ok)
     }
 
-    /// Lets the socket go; who waits must be woken by other means.
+    /// Deregisters the socket. The caller must wake any waiters itself.
     pub(crate) fn deregister(&self) {
         if let Some(key) = self.key.take() {
             self.poller.deregister(key);

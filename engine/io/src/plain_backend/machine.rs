@@ -1,4 +1,4 @@
-//! The real machine without io_uring.
+//! The `Machine` for the plain backend, which does not use io_uring.
 
 use super::poller::Poller;
 use crate::executor::{self, Core, CoreBackend, CoreConfig, CoreRxHalf, CoreTxHalf, Helper, Reactor};
@@ -8,10 +8,10 @@ use std::future::Future;
 use std::io;
 use std::rc::Rc;
 
-/// Threads of a core for reads, for writes that nobody waits for, and for names.
+/// The helper threads per core, for reads, background writes and directory operations.
 const HELPERS: usize = 4;
 
-/// The real machine.
+/// The machine for the plain backend.
 #[derive(Debug)]
 pub struct PlainMachine {
     config: CoreConfig,
@@ -41,7 +41,7 @@ impl Machine for PlainMachine {
     }
 }
 
-/// A core with a poller, on this thread.
+/// Creates a core with an epoll reactor on this thread.
 fn core(core: traits::Core, config: &CoreConfig) -> io::Result<Rc<Core>> {
     let helper = Helper::start(&format!("helper-{}", core.0), HELPERS)?;
     let writer = Helper::start(&format!("writer-{}", core.0), 1)?;

@@ -1,5 +1,5 @@
-//! The host for machines that forbid io_uring: the shared executor on epoll, with a few threads a core for the calls that
-//! wait for a disk. Any Linux that runs the program will do; it needs no locked memory.
+//! The I/O backend for machines that forbid io_uring: the shared executor on epoll, with a few threads per
+//! core for disk I/O. It runs on any Linux that runs the binary, and needs no locked memory.
 
 mod files;
 mod interest;

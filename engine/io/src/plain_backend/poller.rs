@@ -1,5 +1,5 @@
-//! The reactor of the plain host: epoll says which sockets can be tried again, and a thread of its own does the writes that
-//! somebody waits for, so that they stand behind no other work on files.
+//! The reactor of the plain backend. epoll reports socket readiness. Urgent durable writes run on a dedicated
+//! thread, so that they never queue behind other file operations.
 
 use crate::check::OnDrop;
 use crate::executor::{Direction, Helper};
@@ -11,9 +11,9 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// Events that one call takes; the rest comes with the next.
+/// The maximum number of events per `epoll_wait` call.
 const EVENTS: usize = 256;
-/// The event that another thread woke this core.
+/// The key of the eventfd through which other threads wake this core.
 const WOKEN: u64 = u64::MAX;
 
 const NO_EVENT: libc::epoll_event = libc::epoll_event { events: 0, u64: 0 };
@@ -21,7 +21,7 @@ const NO_EVENT: libc::epoll_event = libc::epoll_event { events: 0, u64: 0 };
 /// One direction of a socket.
 #[derive(Default)]
 struct Side {
-    /// Something has happened since the last wait began.
+    /// An event has arrived since the last wait began.
     is_ready: bool,
     waker: Option<Waker>,
 }
@@ -51,7 +51,7 @@ pub(crate) struct Poller {
 }
 
 impl Poller {
-    /// `event` ends a sleep when it is counted up, and stays open as long as the poller. `writer` has one thread.
+    /// `event` is the eventfd that ends a sleep, and must outlive the poller. `writer` must have one thread.
     pub(crate) fn new(event: RawFd, writer: Helper) -> io::Result<Poller> {
         // SAFETY: takes no pointers.
         let epoll = unsafe { libc::epoll_create1(libc::EPOLL_CLOEXEC) };
@@ -59,19 +59,19 @@ impl Poller {
             return Err(io::Error::last_os_error());
         }
         let poller = Poller {
-            // SAFETY: the descriptor is new, and nobody else's.
+            // SAFETY: the descriptor is new and has no other owner.
             epoll: unsafe { OwnedFd::from_raw_fd(epoll) },
             events: RefCell::new(Box::new([NO_EVENT; EVENTS])),
             registrations: RefCell::default(),
             writer,
             urgent: Cell::new(0),
         };
-        // Nobody reads the event: each count is an edge of its own.
+        // The eventfd is never read; each write is a separate edge.
         poller.control(libc::EPOLL_CTL_ADD, event, libc::EPOLLIN, WOKEN)?;
         Ok(poller)
     }
 
-    /// Changes what is watched, always by its edges.
+    /// Calls `epoll_ctl`, always edge-triggered.
     fn control(&self, change: libc::c_int, fd: RawFd, events: libc::c_int, key: u64) -> io::Result<()> {
         let mut event = libc::epoll_event { events: (events | libc::EPOLLET) as u32, u64: key };
         // SAFETY: the kernel only reads `event`, which outlives the call.
@@ -81,7 +81,7 @@ impl Poller {
         }
     }
 
-    /// Watches a socket until [`Poller::forget`]. What is ready already counts as an event.
+    /// Registers a socket until [`Poller::deregister`]. Existing readiness counts as an event.
     pub(super) fn register(&self, socket: &Rc<OwnedFd>) -> io::Result<usize> {
         let mut registrations = self.registrations.borrow_mut();
         let entry = registrations.vacant_entry();
@@ -96,7 +96,7 @@ impl Poller {
         Ok(key)
     }
 
-    /// Waits for an event of a direction; one that came since the last wait counts.
+    /// Waits for an event in one direction. An event since the last wait counts.
     pub(super) fn poll(&self, key: usize, direction: Direction, cx: &mut Context<'_>) -> Poll<()> {
         let mut registrations = self.registrations.borrow_mut();
         let side = registrations[key].side(direction);
@@ -110,24 +110,25 @@ impl Poller {
         Poll::Pending
     }
 
-    /// Lets a socket go. Nobody is woken.
+    /// Deregisters a socket without waking its waiters.
     pub(super) fn deregister(&self, key: usize) {
         let gone = self.registrations.borrow_mut().remove(key);
-        // By name: its second descriptor on another core would keep it watched.
+        // Deregister explicitly: a duplicate descriptor on another core would keep the registration alive.
         let forgotten = self.control(libc::EPOLL_CTL_DEL, gone.socket.as_raw_fd(), 0, 0);
-        debug_assert!(forgotten.is_ok(), "it was watched: {forgotten:?}");
+        debug_assert!(forgotten.is_ok(), "the socket was registered: {forgotten:?}");
     }
 
-    /// Takes what has happened, without waiting; says how many events that were.
+    /// Dispatches pending events without blocking, and returns their number.
     pub(crate) fn poll_events(&self) -> usize {
         let mut events = self.events.borrow_mut();
-        // SAFETY: the kernel writes at most so many events, into an array of that length, which outlives the call.
+        // SAFETY: the kernel writes at most `EVENTS` events into an array of that length, which outlives the
+        // call.
         let got = unsafe {
             libc::epoll_wait(self.epoll.as_raw_fd(), events.as_mut_ptr(), EVENTS as libc::c_int, 0)
         };
         let Ok(got) = usize::try_from(got) else {
             let error = io::Error::last_os_error();
-            assert_eq!(error.kind(), io::ErrorKind::Interrupted, "epoll is broken: {error}");
+            assert_eq!(error.kind(), io::ErrorKind::Interrupted, "epoll_wait failed: {error}");
             return 0;
         };
         for event in &events[..got] {
@@ -147,7 +148,7 @@ impl Poller {
         ];
         for (direction, _) in of.into_iter().filter(|(_, mask)| events & mask != 0) {
             let mut registrations = self.registrations.borrow_mut();
-            // One that was woken before it in this round may have let it go.
+            // An earlier wake-up in this batch may have deregistered the socket.
             let Some(one) = registrations.get_mut(key) else { return };
             let side = one.side(direction);
             side.is_ready = true;
@@ -159,7 +160,7 @@ impl Poller {
         }
     }
 
-    /// Sleeps until something happens or the time is over, and takes it.
+    /// Sleeps until an event arrives or `limit` expires, then dispatches events.
     pub(crate) fn wait(&self, limit: Option<Duration>) {
         let limit = limit.map(|limit| libc::timespec {
             tv_sec: limit.as_secs().try_into().unwrap_or(libc::time_t::MAX),
@@ -167,26 +168,27 @@ impl Poller {
         });
         let limit = limit.as_ref().map_or(std::ptr::null(), std::ptr::from_ref);
         let mut epoll = libc::pollfd { fd: self.epoll.as_raw_fd(), events: libc::POLLIN, revents: 0 };
-        // epoll's own wait counts in milliseconds, or is forbidden where its newer kind is not known yet.
-        // SAFETY: `epoll` and the time outlive the call; no signal mask is given. Whatever ends the wait, the loop
-        // comes again.
+        // Use `ppoll`: `epoll_wait` has only millisecond resolution, and older seccomp profiles forbid
+        // `epoll_pwait2`. The result is ignored, since the loop polls again in any case.
+        //
+        // SAFETY: `epoll` and the timeout outlive the call; no signal mask is given.
         unsafe { libc::ppoll(&raw mut epoll, 1, limit, std::ptr::null()) };
         self.poll_events();
     }
 
-    /// Whether somebody waits for a durable write.
+    /// Whether an urgent durable write is in flight.
     pub(crate) fn has_urgent_write(&self) -> bool {
         self.urgent.get() > 0
     }
 
-    /// Runs a call that somebody waits for, behind nothing but its like.
+    /// Runs an urgent call on the writer thread, where it queues only behind other urgent calls.
     pub(crate) async fn run_urgent<T: Send + 'static>(&self, call: impl FnOnce() -> T + Send + 'static) -> T {
         self.urgent.set(self.urgent.get() + 1);
         let _over = OnDrop::new(|| self.urgent.set(self.urgent.get() - 1));
         self.writer.call(call).await
     }
 
-    /// Waits for the writes that were begun.
+    /// Waits for the writes in flight.
     pub(crate) fn drain(&self) {
         self.writer.end();
     }

@@ -1,4 +1,5 @@
-//! What the poller owes beyond the contract: no event is lost or kept too long, and a socket that was let go is forgotten.
+//! Poller tests beyond the contract: events are neither lost nor repeated, and a deregistered socket produces
+//! none.
 
 use super::{Interest, Poller};
 use crate::executor::{Direction, Helper};
@@ -11,7 +12,7 @@ use std::time::{Duration, Instant};
 
 fn poller() -> (Rc<Poller>, UnixStream) {
     let (event, other) = UnixStream::pair().unwrap();
-    // Never counted up; the poller only wants it to be open.
+    // Never signalled; the poller only needs it to be open.
     let poller = Poller::new(event.as_raw_fd(), Helper::start("writer", 1).unwrap()).unwrap();
     std::mem::forget(event);
     (Rc::new(poller), other)
@@ -25,14 +26,14 @@ fn is_ready(interest: &Interest, socket: &Rc<OwnedFd>, direction: Direction) -> 
 }
 
 #[test]
-fn what_comes_between_a_try_and_its_wait_is_not_lost() {
+fn an_event_between_an_attempt_and_its_wait_is_not_lost() {
     let (poller, _event) = poller();
     let (near, mut far) = UnixStream::pair().unwrap();
     near.set_nonblocking(true).unwrap();
     let mut reader = near.try_clone().unwrap();
     let (socket, interest) = (Rc::new(OwnedFd::from(near)), Interest::new(&poller));
     poller.poll_events();
-    // Before it is watched, and once more when it is.
+    // Once before the socket is registered, then while it is.
     for round in 0..3 {
         assert!(reader.read(&mut [0; 8]).is_err(), "nothing is there yet");
         far.write_all(b"x").unwrap();
@@ -50,7 +51,7 @@ fn what_comes_between_a_try_and_its_wait_is_not_lost() {
 }
 
 #[test]
-fn a_socket_that_was_let_go_is_nobodys_event() {
+fn a_deregistered_socket_produces_no_events() {
     let (poller, _event) = poller();
     let (near, mut far) = UnixStream::pair().unwrap();
     let (socket, interest) = (Rc::new(OwnedFd::from(near)), Interest::new(&poller));
@@ -67,7 +68,7 @@ fn a_socket_that_was_let_go_is_nobodys_event() {
 }
 
 #[test]
-fn a_sleep_is_never_shorter_than_asked() {
+fn a_sleep_is_never_shorter_than_requested() {
     let (poller, _event) = poller();
     poller.poll_events();
     for micros in [50, 300, 2_500] {

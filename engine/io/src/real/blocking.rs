@@ -1,4 +1,4 @@
-//! Calls that only exist as blocking ones. They must never run on a core's own thread.
+//! System calls that only exist in blocking form. They must never run on a core's own thread.
 
 use std::ffi::CString;
 use std::io;
@@ -32,16 +32,17 @@ pub(crate) fn space(path: &Path) -> io::Result<Space> {
     let name = CString::new(path.as_os_str().as_bytes())?;
     // SAFETY: all zeros is a valid `statvfs`.
     let mut stat: libc::statvfs = unsafe { std::mem::zeroed() };
-    // SAFETY: the name ends with NUL and `stat` is a valid place for the answer; both outlive the call.
+    // SAFETY: the name is NUL-terminated and `stat` is valid for writes; both outlive the call.
     check(unsafe { libc::statvfs(name.as_ptr(), &mut stat) })?;
     Ok(Space { free: stat.f_bavail * stat.f_frsize, total: stat.f_blocks * stat.f_frsize })
 }
 
-/// Opens, creating when missing, and locks; the lock ends with the descriptor.
+/// Opens or creates the file and locks it. Closing the descriptor releases the lock.
 pub(crate) fn lock(path: &Path) -> io::Result<OwnedFd> {
     let file = std::fs::OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path);
     match file {
-        // No lock is to be had, but somebody else may have one: the same files can be writable elsewhere.
+        // The lock cannot be taken, but check whether another process holds it: the files may be writable
+        // through another mount.
         Err(e) if e.kind() == io::ErrorKind::ReadOnlyFilesystem => {
             std::fs::File::open(path).map_or(Ok(()), |there| flock(&there))?;
             Err(e)
@@ -59,19 +60,19 @@ fn flock(file: &std::fs::File) -> io::Result<()> {
     check(unsafe { libc::flock(file.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) })
 }
 
-/// The kernel or the filesystem does not know what was asked for, and has done nothing.
+/// Whether the kernel or filesystem does not support the operation, which then had no effect.
 pub(crate) fn is_unsupported(e: &io::Error) -> bool {
     matches!(e.raw_os_error(), Some(libc::EOPNOTSUPP | libc::ENOSYS))
 }
 
-/// Writes once, with these `RWF_` flags. The caller keeps `fd` open until the end.
+/// Issues one write with these `RWF_` flags. The caller keeps `fd` open.
 pub(crate) fn write(fd: RawFd, bytes: &[u8], position: u64, flags: libc::c_int) -> io::Result<usize> {
     let vector = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
-    // SAFETY: the kernel only reads from the bytes; they and the vector outlive the calls. A wrong descriptor is an
-    // error, not undefined.
+    // SAFETY: the kernel only reads the bytes, which outlive the calls, as does the vector. An invalid
+    // descriptor is an error, not undefined behaviour.
     let written = unsafe {
         match flags {
-            // The older call, which everybody knows.
+            // Without flags, use the older call, which is supported everywhere.
             0 => libc::pwrite(fd, vector.iov_base, vector.iov_len, position as i64),
             flags => libc::pwritev2(fd, &raw const vector, 1, position as i64, flags),
         }
@@ -79,37 +80,37 @@ pub(crate) fn write(fd: RawFd, bytes: &[u8], position: u64, flags: libc::c_int) 
     usize::try_from(written).map_err(|_| io::Error::last_os_error())
 }
 
-/// Reserves space where the filesystem can. The caller keeps `fd` open until the end.
+/// Calls `fallocate`. The caller keeps `fd` open.
 pub(crate) fn allocate(fd: RawFd, position: u64, len: u64) -> io::Result<()> {
-    let too_large = |_| io::Error::new(io::ErrorKind::InvalidInput, "a file never gets that large");
+    let too_large = |_| io::Error::new(io::ErrorKind::InvalidInput, "the file size is out of range");
     let (position, len) = (position.try_into().map_err(too_large)?, len.try_into().map_err(too_large)?);
-    // SAFETY: takes no pointers; a wrong descriptor is an error, not undefined.
+    // SAFETY: takes no pointers; an invalid descriptor is an error, not undefined behaviour.
     check(unsafe { libc::fallocate(fd, 0, position, len) })
 }
 
-/// Evicts the file's clean pages from the page cache. The caller keeps `fd` open until the end.
+/// Evicts the file's clean pages from the page cache. The caller keeps `fd` open.
 pub(crate) fn drop_cache(fd: RawFd) -> io::Result<()> {
-    // SAFETY: takes no pointers; a wrong descriptor is an error, not undefined.
+    // SAFETY: takes no pointers; an invalid descriptor is an error, not undefined behaviour.
     match unsafe { libc::posix_fadvise(fd, 0, 0, libc::POSIX_FADV_DONTNEED) } {
         0 => Ok(()),
         errno => Err(io::Error::from_raw_os_error(errno)),
     }
 }
 
-/// Sets the size. The caller keeps `fd` open until the end.
+/// Sets the file size. The caller keeps `fd` open.
 pub(crate) fn truncate(fd: RawFd, len: u64) -> io::Result<()> {
     let len = len
         .try_into()
-        .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "a file never gets that large"))?;
-    // SAFETY: takes no pointers; a wrong descriptor is an error, not undefined.
+        .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "the file size is out of range"))?;
+    // SAFETY: takes no pointers; an invalid descriptor is an error, not undefined behaviour.
     check(unsafe { libc::ftruncate(fd, len) })
 }
 
-/// The size of an open file. Never waits long.
+/// The size of an open file. Never blocks for long.
 pub(crate) fn size(fd: RawFd) -> io::Result<u64> {
     // SAFETY: all zeros is a valid `stat`.
     let mut stat: libc::stat = unsafe { std::mem::zeroed() };
-    // SAFETY: `stat` is a valid place for the answer; a wrong descriptor is an error, not undefined.
+    // SAFETY: `stat` is valid for writes; an invalid descriptor is an error, not undefined behaviour.
     check(unsafe { libc::fstat(fd, &mut stat) })?;
     Ok(stat.st_size as u64)
 }
@@ -122,7 +123,8 @@ mod tests {
     /// Whether the first page of a file is in the page cache.
     fn is_cached(fd: RawFd) -> bool {
         let mut state = 0_u8;
-        // SAFETY: maps one byte of an open file, asks for the state of that one page into one byte, and unmaps it unread.
+        // SAFETY: maps one byte of an open file, queries that one page into one byte, and unmaps it without
+        // reading it.
         unsafe {
             let page = libc::mmap(std::ptr::null_mut(), 1, libc::PROT_READ, libc::MAP_SHARED, fd, 0);
             assert_eq!(libc::mincore(page, 1, &raw mut state), 0);
@@ -133,7 +135,7 @@ mod tests {
 
     #[test]
     fn clean_pages_leave_the_page_cache() {
-        // Beside the test's binary, since /tmp may be a tmpfs, where the cache is all there is.
+        // Next to the test binary, since /tmp may be a tmpfs, whose pages cannot be evicted.
         let mut file = tempfile::tempfile_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
         file.write_all(&[7; 4096]).and_then(|()| file.sync_data()).unwrap();
         assert!(is_cached(file.as_raw_fd()));

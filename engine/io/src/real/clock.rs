@@ -1,10 +1,10 @@
-//! The machine's clocks and its chance. The only place that reads them for a node.
+//! The system's clocks and entropy. A node reads them nowhere else.
 
 use crate::traits::Mono;
 use std::sync::OnceLock;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-/// The clock that only runs forward; one beginning for all cores.
+/// The monotonic clock, with the same epoch on all cores.
 pub(crate) fn mono() -> Mono {
     static EPOCH: OnceLock<Instant> = OnceLock::new();
     Mono(EPOCH.get_or_init(Instant::now).elapsed().as_nanos() as u64)
@@ -18,11 +18,12 @@ pub(crate) fn wall_ms() -> i64 {
     }
 }
 
-/// 64 bits of chance.
+/// 64 random bits.
 pub(crate) fn entropy() -> u64 {
     let mut bits = [0; 8];
-    // SAFETY: the pointer and length are those of `bits`. Up to 256 bytes come whole, without an error.
+    // SAFETY: the pointer and length describe `bits`. A request of up to 256 bytes is always filled
+    // completely.
     let got = unsafe { libc::getrandom(bits.as_mut_ptr().cast(), bits.len(), 0) };
-    assert_eq!(got, bits.len() as isize, "the kernel gives random bytes");
+    assert_eq!(got, bits.len() as isize, "getrandom fills the buffer");
     u64::from_le_bytes(bits)
 }

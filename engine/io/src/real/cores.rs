@@ -1,5 +1,5 @@
-//! Threads as cores: which CPUs there are, that no main starts before every core is sound, and that a panic on one
-//! core ends the process. What a core does is its host's business.
+//! Core threads: CPU affinity, a startup barrier so that no core runs until all have started, and abort on
+//! panic. Each backend provides the code that runs on a core.
 
 use super::memory;
 use crate::traits::Core;
@@ -9,9 +9,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Barrier, Once};
 use std::time::Duration;
 
-/// More spinning than this keeps the kernel worker that finishes our durable writes off the CPU.
+/// Spinning longer than this starves the kernel worker that completes durable writes on the same CPU.
 const SPIN_MAX: Duration = Duration::from_micros(100);
-/// What a dedicated core should spin before it sleeps: a message or packet within it costs no wake-up.
+/// The spin time for a core with a dedicated CPU. A message or packet that arrives within it costs no
+/// wake-up.
 pub const SPIN_DEDICATED: Duration = Duration::from_micros(50);
 
 /// How a write is made durable.
@@ -19,8 +20,8 @@ pub const SPIN_DEDICATED: Duration = Duration::from_micros(50);
 pub enum DsyncMethod {
     /// One operation with `O_DSYNC`, or `RWF_DSYNC`. Best on dedicated cores.
     ODsync,
-    /// A write, then `fdatasync`: two operations, whose end does not need a worker on our CPU. Better where
-    /// others crowd the CPUs.
+    /// A write followed by `fdatasync`: two operations, but their completion needs no worker on this CPU.
+    /// Better on contended CPUs.
     WriteFlush,
 }
 
@@ -28,23 +29,23 @@ pub enum DsyncMethod {
 pub fn cpus_allowed() -> io::Result<Vec<usize>> {
     // SAFETY: all zeros is a valid, empty CPU set.
     let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
-    // SAFETY: the pointer and the size are those of `set`, which outlives the call.
+    // SAFETY: the pointer and size describe `set`, which outlives the call.
     let failed = unsafe { libc::sched_getaffinity(0, std::mem::size_of_val(&set), &mut set) };
     if failed != 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: only numbers below the size of the set are asked for.
+    // SAFETY: all indexes are below the size of the set.
     Ok((0..libc::CPU_SETSIZE as usize).filter(|cpu| unsafe { libc::CPU_ISSET(*cpu, &set) }).collect())
 }
 
-/// Binds the calling thread to a CPU, out of [`cpus_allowed`]: the package that binds counts CPUs without asking which of
-/// them are ours.
+/// Pins the calling thread to a CPU from [`cpus_allowed`]. The `affinity` crate's own CPU count ignores the
+/// process's affinity mask.
 pub(crate) fn pin(cpu: usize) -> io::Result<()> {
     affinity::set_thread_affinity([cpu])
-        .map_err(|e| io::Error::other(format!("this thread cannot be bound to CPU {cpu}: {e}")))
+        .map_err(|e| io::Error::other(format!("failed to pin this thread to CPU {cpu}: {e}")))
 }
 
-/// Whether so many cores can run on these CPUs, and spin so long.
+/// Validates the core count, CPU list and spin time.
 pub(crate) fn check(cores: usize, cpus: &[usize], spin: Duration) -> io::Result<()> {
     let invalid = |message: String| Err(io::Error::new(io::ErrorKind::InvalidInput, message));
     if cores == 0 || cores > cpus.len() {
@@ -52,7 +53,7 @@ pub(crate) fn check(cores: usize, cpus: &[usize], spin: Duration) -> io::Result<
     }
     let allowed = cpus_allowed()?;
     if let Some(cpu) = cpus.iter().find(|cpu| !allowed.contains(cpu)) {
-        return invalid(format!("CPU {cpu} is not among those that this process may use: {allowed:?}"));
+        return invalid(format!("CPU {cpu} is not in this process's affinity mask {allowed:?}"));
     }
     if spin > SPIN_MAX {
         return invalid(format!("a core may spin for {SPIN_MAX:?} at most, not {spin:?}"));
@@ -60,15 +61,16 @@ pub(crate) fn check(cores: usize, cpus: &[usize], spin: Duration) -> io::Result<
     Ok(())
 }
 
-/// No main starts before every core is sound: one that never came up would be waited for by the others.
+/// A barrier that holds back all main futures until every core has started. Otherwise they would wait forever
+/// for a core that failed.
 pub(crate) struct StartBarrier {
     all: Barrier,
     failed: AtomicBool,
 }
 
 impl StartBarrier {
-    /// Says how this core came up, waits for the others, and gives what it brought; none when another core failed,
-    /// which says why itself.
+    /// Reports this core's startup result and waits for the other cores. Returns `None` if another core
+    /// failed; that core reports the error.
     pub(crate) fn wait<T>(&self, started: io::Result<T>) -> io::Result<Option<T>> {
         if started.is_err() {
             self.failed.store(true, Ordering::SeqCst);
@@ -79,7 +81,8 @@ impl StartBarrier {
     }
 }
 
-/// Runs each main on a thread of its own, and returns when all have ended. `run` must pass the gate once.
+/// Runs each main on its own thread, and returns when all have finished. `run` must wait at the barrier
+/// exactly once.
 pub(crate) fn run_all<M, R>(mains: Vec<M>, run: R) -> io::Result<()>
 where
     M: Send + 'static,
@@ -110,12 +113,13 @@ thread_local! {
     static ON_CORE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// From now on a panic on this thread ends the process.
+/// Makes a panic on this thread abort the process.
 pub(crate) fn abort_on_panic() {
     ON_CORE.set(true);
 }
 
-/// A core that panicked may have left anything half-done: the process ends, after the panic was reported.
+/// Installs a panic hook that reports a core's panic and then aborts, since the core's state may be
+/// inconsistent.
 fn end_process_on_core_panic() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {

@@ -1,11 +1,11 @@
-//! Why io_uring does not start, in words that say what to allow. Looks and changes nothing.
+//! Diagnostics for io_uring startup failures, which tell the operator what to allow. Changes nothing.
 
 use io_uring::Probe;
 use std::io;
 
 const DISABLED_SYSCTL: &str = "/proc/sys/kernel/io_uring_disabled";
 
-/// What a refused ring means, for the operator. `linux` is the oldest release that will do.
+/// Explains a failure to create a ring. `linux` is the oldest supported kernel release.
 pub(crate) fn explain(e: &io::Error, kernel: &str, linux: &str) -> String {
     match e.raw_os_error() {
         Some(libc::ENOSYS) => format!(
@@ -28,11 +28,11 @@ pub(crate) fn explain(e: &io::Error, kernel: &str, linux: &str) -> String {
         Some(libc::EMFILE | libc::ENFILE) => {
             "no file descriptor is left for a ring: raise LimitNOFILE".to_owned()
         }
-        _ => format!("io_uring does not start on kernel {kernel}: {e}"),
+        _ => format!("failed to start io_uring on kernel {kernel}: {e}"),
     }
 }
 
-/// Complains about operations that the kernel lacks.
+/// Fails if the kernel lacks any of the required operations.
 pub(crate) fn missing(probe: &Probe, needed: &[(&str, u8)], kernel: &str, linux: &str) -> Result<(), String> {
     let missing: Vec<&str> =
         needed.iter().filter(|(_, code)| !probe.is_supported(*code)).map(|(name, _)| *name).collect();
@@ -51,7 +51,7 @@ fn disabled_by_sysctl() -> Option<String> {
     (level != "0").then(|| level.to_owned())
 }
 
-/// The kernel's release, as `uname -r` says it.
+/// The kernel release, as printed by `uname -r`.
 pub(crate) fn kernel_release() -> String {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease");
     release.map_or_else(|_| "of unknown release".to_owned(), |text| text.trim().to_owned())
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refused_ring_is_explained_by_what_to_allow() {
+    fn a_setup_failure_names_its_remedy() {
         let says = |errno: i32, what: &str| {
             let text = explain(&io::Error::from_raw_os_error(errno), "6.0", "6.1");
             assert!(text.contains(what), "{text}");

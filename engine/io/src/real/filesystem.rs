@@ -1,5 +1,6 @@
-//! What some filesystems lack, direct I/O or the reservation of space, and what keeps the seam's promises there instead.
-//! Each filesystem's lack is told once. Blocking, so never on a core's own thread.
+//! Fallbacks for filesystems without direct I/O or fallocate, which preserve the guarantees of the I/O
+//! traits. Each missing feature is logged once per filesystem. These calls block, so they never run on a
+//! core's own thread.
 
 use super::blocking::{self, is_unsupported};
 use crate::traits::Access;
@@ -13,19 +14,20 @@ use std::path::Path;
 use std::sync::Mutex;
 
 const MODE: u32 = 0o640;
-/// Filesystems that make a write with `RWF_DSYNC` durable. Others may take the flag and forget it: 9p does.
+/// Filesystems that make a write with `RWF_DSYNC` durable. Others, such as 9p, may accept the flag and ignore
+/// it.
 const HONOR_DSYNC: [&str; 5] = ["ext2", "ext3", "ext4", "xfs", "btrfs"];
-/// Zeros that one call writes.
+/// The size of one write of zeros.
 const ZEROS_BYTES: usize = 1 << 20;
 
-/// What a filesystem may lack.
+/// A feature that a filesystem may lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum MissingFeature {
     DirectIo,
     Fallocate,
 }
 
-/// Opens a file for direct I/O, or through the page cache where there is none: durable writes are durable there too.
+/// Opens a file for direct I/O, falling back to the page cache. Durable writes are durable either way.
 pub(crate) fn open_direct(path: &Path, access: Access) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.read(true).write(access.write).mode(MODE).custom_flags(libc::O_DIRECT);
@@ -34,20 +36,21 @@ pub(crate) fn open_direct(path: &Path, access: Access) -> io::Result<File> {
         Err(e) if e.raw_os_error() == Some(libc::EINVAL) => {}
         opened => return opened,
     }
-    // The kernel refuses a new file only after it has made it.
+    // The kernel creates a new file before it rejects `O_DIRECT`.
     options.create(access.create || access.create_new).create_new(false).custom_flags(0);
     let file = options.open(path)?;
     warn_once(file.as_raw_fd(), MissingFeature::DirectIo);
     Ok(file)
 }
 
-/// Whether a write with `RWF_DSYNC` is sure to be durable in this file; else only a flush is. The caller keeps `fd` open.
+/// Whether a write with `RWF_DSYNC` is known to be durable for this file. Otherwise it needs fdatasync. The
+/// caller keeps `fd` open.
 pub(crate) fn honors_dsync(fd: RawFd) -> bool {
     Mount::of(fd).is_some_and(|mount| HONOR_DSYNC.contains(&mount.filesystem.as_str()))
 }
 
-/// Reserves space, growing the size; what is new reads as zeros. The caller keeps `fd` open until the end, and nobody
-/// writes behind the end of the file meanwhile.
+/// Preallocates space and extends the file; new bytes read as zeros. The caller keeps `fd` open, and must not
+/// write past the end of the file in the meantime.
 pub(crate) fn allocate(fd: RawFd, position: u64, len: u64) -> io::Result<()> {
     match blocking::allocate(fd, position, len) {
         Err(e) if is_unsupported(&e) => {}
@@ -58,20 +61,20 @@ pub(crate) fn allocate(fd: RawFd, position: u64, len: u64) -> io::Result<()> {
     if end <= size {
         return Ok(());
     }
-    // What is there stays: only blocks behind it are written. The size is set even when there are none.
+    // Preserve existing data by writing only the blocks after it. The size is set even if there are none.
     let begin = size.max(position - position % BLOCK_BYTES as u64);
     let written = write_zeros(fd, begin.next_multiple_of(BLOCK_BYTES as u64), end);
     let grown = written.and_then(|()| blocking::truncate(fd, end));
     if grown.is_err() {
-        // On a full disk a part of it would be in the way.
+        // Release a partial allocation, which would waste space on a full disk.
         let _ = blocking::truncate(fd, size);
     }
     grown
 }
 
-/// Fills whole blocks up to `end` or a little further.
+/// Writes whole blocks of zeros up to at least `end`.
 fn write_zeros(fd: RawFd, mut at: u64, end: u64) -> io::Result<()> {
-    // Direct I/O wants memory at a block's boundary.
+    // Direct I/O needs block-aligned memory.
     let memory = vec![0_u8; ZEROS_BYTES + BLOCK_BYTES];
     let zeros = &memory[memory.as_ptr().align_offset(BLOCK_BYTES)..][..ZEROS_BYTES];
     while at < end {
@@ -86,7 +89,7 @@ fn write_zeros(fd: RawFd, mut at: u64, end: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Says once for each filesystem what it lacks. The caller keeps `fd` open.
+/// Logs a missing feature once per filesystem. The caller keeps `fd` open.
 pub(crate) fn warn_once(fd: RawFd, missing: MissingFeature) {
     static WARNED: Mutex<BTreeSet<(String, MissingFeature)>> = Mutex::new(BTreeSet::new());
     let mount = Mount::of(fd).unwrap_or_default();
@@ -99,18 +102,19 @@ pub(crate) fn warn_once(fd: RawFd, missing: MissingFeature) {
         MissingFeature::DirectIo => tracing::warn!(
             filesystem,
             directory,
-            "this filesystem has no direct I/O: files go through the page cache, which is as safe and slower; ext4 and \
-             xfs have it"
+            "the filesystem does not support direct I/O; using the page cache, which is equally safe \
+             but slower; ext4 and xfs support it"
         ),
         MissingFeature::Fallocate => tracing::warn!(
             filesystem,
             directory,
-            "this filesystem cannot reserve space: zeros are written instead, which takes longer; ext4 and xfs can"
+            "the filesystem does not support fallocate; writing zeros instead, which is slower; ext4 \
+             and xfs support it"
         ),
     }
 }
 
-/// Where a file is mounted.
+/// The mount that contains a file.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Mount {
     id: String,
@@ -126,7 +130,8 @@ impl Mount {
         table.lines().find_map(|line| Mount::parse(line).filter(|mount| mount.id == id))
     }
 
-    /// A line of `mountinfo`: the number first, the directory fifth, the type behind a lone dash.
+    /// Parses a line of `mountinfo`: the id is the first field, the mount point the fifth, and the type
+    /// follows a lone dash.
     fn parse(line: &str) -> Option<Mount> {
         let (place, device) = line.split_once(" - ")?;
         let mut place = place.split(' ');
@@ -143,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_of_the_mount_table_tells_directory_and_type() {
+    fn a_mountinfo_line_yields_directory_and_type() {
         let line = "36 35 98:0 /mnt1 /mnt\\0402 rw,noatime master:1 - ext3 /dev/root rw,errors=continue";
         let mount = Mount { id: "36".into(), filesystem: "ext3".into(), directory: "/mnt\\0402".into() };
         assert_eq!(Mount::parse(line), Some(mount));
@@ -151,9 +156,9 @@ mod tests {
     }
 
     #[test]
-    fn a_file_knows_its_filesystem() {
+    fn the_filesystem_of_a_file_is_detected() {
         let file = File::open("/proc/self/status").unwrap();
         assert_eq!(Mount::of(file.as_raw_fd()).unwrap().filesystem, "proc");
-        assert!(!honors_dsync(file.as_raw_fd()), "nobody has tried it there");
+        assert!(!honors_dsync(file.as_raw_fd()), "procfs is not on the list");
     }
 }

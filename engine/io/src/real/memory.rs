@@ -1,17 +1,18 @@
-//! How the process keeps its memory. A core that takes and frees megabytes a thousand times a second must not give
-//! them back to the kernel each time: every page would come again by a fault, cleared. Never an allocator of our own.
+//! malloc tuning. A core that allocates and frees megabytes a thousand times per second must not return them
+//! to the kernel each time, because every page would be faulted in and zeroed again. Flumen has no custom
+//! allocator.
 
-/// Free memory at the top of an arena that is kept.
+/// The free memory that is retained at the top of an arena.
 #[cfg(target_env = "gnu")]
 const RETAINED_BYTES: libc::c_int = 256 << 20;
-/// Only larger allocations get pages of their own: glibc allows no more.
+/// Only larger allocations use mmap. This is glibc's maximum threshold.
 #[cfg(target_env = "gnu")]
 const MAPPED_BYTES_MIN: libc::c_int = 32 << 20;
-/// An arena grows by this much more than is asked.
+/// The extra size by which an arena grows.
 #[cfg(target_env = "gnu")]
 const GROWTH_BYTES: libc::c_int = 16 << 20;
 
-/// Lets the C library keep what is freed. Other libraries than glibc do as they like.
+/// Makes glibc retain freed memory. Has no effect with other C libraries.
 pub(crate) fn retain_freed_memory() {
     #[cfg(target_env = "gnu")]
     for (what, bytes) in [
@@ -19,9 +20,9 @@ pub(crate) fn retain_freed_memory() {
         (libc::M_MMAP_THRESHOLD, MAPPED_BYTES_MIN),
         (libc::M_TOP_PAD, GROWTH_BYTES),
     ] {
-        // SAFETY: takes no pointers; a value that is not to its liking is refused and changes nothing.
+        // SAFETY: takes no pointers; an invalid value is rejected and changes nothing.
         if unsafe { libc::mallopt(what, bytes) } == 0 {
-            tracing::debug!(what, bytes, "the C library keeps its own way with freed memory");
+            tracing::debug!(what, bytes, "the C library rejected a malloc setting");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! What all hosts of the real machine share: cores and their CPUs, calls that only exist as blocking ones, sockets
-//! as the kernel has them, memory. It must never know what drives a core.
+//! Code shared by all real backends: core threads, blocking system calls, sockets, clocks and memory. It must
+//! not depend on any executor.
 
 pub(crate) mod blocking;
 pub(crate) mod clock;

@@ -1,27 +1,27 @@
-//! Buffers of direct files, kept for the next use of the same length: memory that is warm in the cache and whose pages
-//! are there. One pool a core. It never holds more than it may, and never hands one buffer to two owners.
+//! A per-core pool of direct I/O buffers, reused by length so that their memory is cached and already faulted
+//! in. The pool is bounded, and never gives one buffer to two owners.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 
-/// What a core keeps at most: a few of the largest writes.
+/// The maximum size of a core's pool: a few of the largest writes.
 const POOL_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// How many of the newest are looked through for the wanted length.
+/// How many of the newest buffers are searched for a matching length.
 const SEARCH_DEPTH_MAX: usize = 64;
 
-/// The kept buffers and their lengths, the oldest first.
+/// The pooled buffers and their lengths, oldest first.
 pub(crate) struct Pool<B> {
     buffers: RefCell<VecDeque<(usize, B)>>,
     bytes: Cell<usize>,
 }
 
 impl<B> Pool<B> {
-    /// Without any.
+    /// An empty pool.
     pub(crate) const fn new() -> Pool<B> {
         Pool { buffers: RefCell::new(VecDeque::new()), bytes: Cell::new(0) }
     }
 
-    /// A kept buffer of `len` bytes, with what was in it before.
+    /// Takes a pooled buffer of `len` bytes, with its previous contents.
     pub(crate) fn take(&self, len: usize) -> Option<B> {
         let mut buffers = self.buffers.borrow_mut();
         let newest = buffers.iter().rev().take(SEARCH_DEPTH_MAX);
@@ -31,7 +31,7 @@ impl<B> Pool<B> {
         buffers.remove(at).map(|(_, buffer)| buffer)
     }
 
-    /// Takes back a buffer of `len` bytes that nobody uses any more.
+    /// Returns an unused buffer of `len` bytes to the pool.
     pub(crate) fn put(&self, len: usize, buffer: B) {
         if len > POOL_BYTES_MAX {
             return;
@@ -40,7 +40,7 @@ impl<B> Pool<B> {
         self.bytes.set(self.bytes.get() + len);
         buffers.push_back((len, buffer));
         while self.bytes.get() > POOL_BYTES_MAX {
-            let (oldest, _) = buffers.pop_front().expect("bytes are of kept buffers");
+            let (oldest, _) = buffers.pop_front().expect("the byte count matches the pooled buffers");
             self.bytes.set(self.bytes.get() - oldest);
         }
     }

@@ -1,16 +1,16 @@
-//! Patience with a ring that gets no memory. What a closed ring or a killed process had locked comes back late: the
-//! kernel frees it after a grace period, on a worker of its own. So a node that starts right after another ended tries
-//! again for a while. It must never try again for another reason.
+//! Retries for io_uring setup that fails with `ENOMEM`. The kernel frees the locked memory of a closed ring
+//! or a killed process late, on a worker after a grace period. A node that starts right after another has
+//! stopped therefore retries for a while. No other error is retried.
 
 use std::io;
 use std::thread::sleep;
 use std::time::Duration;
 
-/// How often a start is tried, and what lies between two tries: five seconds in all.
+/// The number of attempts and the delay between them: five seconds in total.
 const ATTEMPTS: u32 = 250;
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// Does what begins with a ring, and again while there is no memory for it.
+/// Runs an operation that creates a ring, retrying on `ENOMEM`.
 pub(crate) fn retry_on_enomem<T>(attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     retry_with_pauses(attempt, || sleep(RETRY_DELAY))
 }
@@ -32,7 +32,7 @@ fn retry_with_pauses<T>(
 mod tests {
     use super::*;
 
-    /// How a start ends that fails so many times for this reason, and how often it paused.
+    /// The result and the number of pauses when the first `failures` attempts fail with `errno`.
     fn start(failures: u32, errno: i32) -> (io::Result<u32>, u32) {
         let (mut tried, mut pauses) = (0, 0);
         let attempt = || {
@@ -43,20 +43,20 @@ mod tests {
     }
 
     #[test]
-    fn a_start_without_memory_is_tried_again() {
+    fn enomem_is_retried() {
         assert_eq!(start(3, libc::ENOMEM).0.unwrap(), 4);
         assert_eq!(start(3, libc::ENOMEM).1, 3);
     }
 
     #[test]
-    fn a_start_without_memory_fails_in_the_end() {
+    fn enomem_is_returned_after_the_last_attempt() {
         let (ended, pauses) = start(ATTEMPTS, libc::ENOMEM);
         assert_eq!(ended.unwrap_err().raw_os_error(), Some(libc::ENOMEM));
         assert_eq!(pauses, ATTEMPTS - 1);
     }
 
     #[test]
-    fn a_start_that_is_not_allowed_fails_at_once() {
+    fn other_errors_are_not_retried() {
         let (ended, pauses) = start(1, libc::EPERM);
         assert_eq!((ended.unwrap_err().raw_os_error(), pauses), (Some(libc::EPERM), 0));
     }

@@ -1,5 +1,4 @@
-//! Sockets as the kernel has them: listening, and moving bytes without waiting. When to try again is the host's
-//! business.
+//! Socket system calls: listening, and non-blocking send and receive. The backend decides when to retry.
 
 use bytes::{Buf, Bytes, BytesMut};
 use socket2::{Domain, Protocol, Socket, Type};
@@ -9,17 +8,17 @@ use std::os::fd::RawFd;
 use std::time::Duration;
 
 const BACKLOG: i32 = 4096;
-/// How long accepting rests when the process is out of descriptors or memory.
+/// The pause before the next accept when the process is out of descriptors or memory.
 pub(crate) const EXHAUSTED_WAIT: Duration = Duration::from_millis(50);
-/// Slices that one system call sends.
+/// The maximum number of slices per system call.
 const SLICES_PER_CALL: usize = 64;
-/// Bytes that are sent before other tasks have a turn: about 50 µs of copying.
+/// The bytes sent before yielding to other tasks: about 50 µs of copying.
 const BYTES_PER_YIELD: usize = 256 * 1024;
 
-/// A socket that listens, and its address with the real port.
+/// Creates a listening socket, and returns it with its bound address.
 pub(crate) fn listen(address: SocketAddr) -> io::Result<(Socket, SocketAddr)> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-    // Not two listeners on one port: only a new start while old connections still linger.
+    // This does not allow two listeners on one port, only a restart while old connections linger.
     socket.set_reuse_address(true)?;
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
@@ -27,12 +26,12 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<(Socket, SocketAddr)> {
     Ok((socket, address))
 }
 
-/// The process is out of descriptors or memory for the moment.
+/// Whether the process is temporarily out of descriptors or memory.
 pub(crate) fn is_exhausted(e: &io::Error) -> bool {
     matches!(e.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM))
 }
 
-/// Errors that accept(2) reports for the connection, not for the socket.
+/// Whether accept(2) failed for one connection, and not for the listening socket.
 pub(crate) fn is_per_connection_error(e: &io::Error) -> bool {
     let of_connection = [
         libc::ECONNABORTED,
@@ -49,10 +48,10 @@ pub(crate) fn is_per_connection_error(e: &io::Error) -> bool {
     e.raw_os_error().is_some_and(|errno| of_connection.contains(&errno))
 }
 
-/// Appends what is there to the spare capacity of `buf`, without waiting. 0 is the peer's end.
+/// Receives into the spare capacity of `buf`, without blocking. Returns 0 at end of stream.
 pub(crate) fn receive(fd: RawFd, buf: &mut BytesMut) -> io::Result<usize> {
     let spare = buf.spare_capacity_mut();
-    // SAFETY: the pointer and the length are those of the spare capacity, which the kernel only writes to.
+    // SAFETY: the pointer and length describe the spare capacity, which the kernel only writes to.
     let got = unsafe { libc::recv(fd, spare.as_mut_ptr().cast(), spare.len(), libc::MSG_DONTWAIT) };
     let got = usize::try_from(got).map_err(|_| io::Error::last_os_error())?;
     // SAFETY: the kernel has written these bytes, and they are within the spare capacity.
@@ -60,8 +59,8 @@ pub(crate) fn receive(fd: RawFd, buf: &mut BytesMut) -> io::Result<usize> {
     Ok(got)
 }
 
-/// Sends all the slices in order. `blocked` waits until the kernel takes more, and says how many bytes it sent
-/// itself; `turn` lets other tasks run.
+/// Sends all slices in order. `blocked` waits until the socket is writable and returns the bytes that it sent
+/// itself. `yield_now` lets other tasks run.
 pub(crate) async fn send_all(
     fd: RawFd,
     slices: &mut [Bytes],
@@ -108,7 +107,7 @@ fn advance(slices: &mut [Bytes], mut sent: usize) {
     }
 }
 
-/// Sends what the kernel takes now of the first slices.
+/// Sends as much of the leading slices as the kernel accepts without blocking.
 fn send(fd: RawFd, slices: &[Bytes]) -> io::Result<usize> {
     let mut vectors = [libc::iovec { iov_base: std::ptr::null_mut(), iov_len: 0 }; SLICES_PER_CALL];
     let mut count = 0;
@@ -126,20 +125,20 @@ fn send(fd: RawFd, slices: &[Bytes]) -> io::Result<usize> {
     let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
     message.msg_iov = vectors.as_mut_ptr();
     message.msg_iovlen = count;
-    // SAFETY: the header points to `count` vectors, each within a slice that lives through the call; the kernel
-    // only reads from them.
+    // SAFETY: the header points to `count` vectors, each within a slice that outlives the call; the kernel
+    // only reads them.
     let sent = unsafe { libc::sendmsg(fd, &message, libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL) };
     usize::try_from(sent).map_err(|_| io::Error::last_os_error())
 }
 
-/// Ends one or both directions. No error when the peer was faster.
+/// Shuts down one or both directions. Succeeds if the peer has already disconnected.
 pub(crate) fn shutdown(fd: RawFd, how: Shutdown) -> io::Result<()> {
     let how = match how {
         Shutdown::Read => libc::SHUT_RD,
         Shutdown::Write => libc::SHUT_WR,
         Shutdown::Both => libc::SHUT_RDWR,
     };
-    // SAFETY: takes no pointers; a wrong descriptor is an error, not undefined.
+    // SAFETY: takes no pointers; an invalid descriptor is an error, not undefined behaviour.
     if unsafe { libc::shutdown(fd, how) } == 0 {
         return Ok(());
     }

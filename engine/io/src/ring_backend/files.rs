@@ -1,5 +1,5 @@
-//! What the ring does with files and their names. Every operation holds the descriptor, the memory and the text that it
-//! names.
+//! File and directory operations on io_uring. Each operation owns the descriptor, buffer and paths that it
+//! uses.
 
 use super::ring::{Operation, Ring};
 use super::slots::Kind;
@@ -15,9 +15,9 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The directory that relative paths begin at.
+/// The base directory of relative paths.
 const CWD: Fd = Fd(libc::AT_FDCWD);
-/// `IOPRIO_CLASS_IDLE`, which needs no right.
+/// `IOPRIO_CLASS_IDLE`, which needs no privilege.
 const IDLE_CLASS: u16 = 3 << 13;
 
 fn kind(is_urgent: bool) -> Kind {
@@ -29,7 +29,7 @@ fn name(path: &Path) -> io::Result<CString> {
 }
 
 impl Ring {
-    /// Writes what is left of the buffer, or a part of it.
+    /// Writes some or all of the remaining buffer.
     pub(crate) fn write(
         self: &Rc<Self>,
         mut transfer: Transfer,
@@ -39,12 +39,12 @@ impl Ring {
         let (fd, position) = (Fd(transfer.file.as_raw_fd()), transfer.at());
         let next = transfer.next();
         let entry = opcode::Write::new(fd, next.as_ptr(), next.len() as u32).offset(position).rw_flags(flags);
-        // SAFETY: the transfer owns file and buffer. The buffer's memory stays where it is, and is nobody else's while
-        // the operation has it.
+        // SAFETY: the transfer owns the file and the buffer. The buffer's memory does not move, and nothing
+        // else accesses it while the operation owns it.
         unsafe { self.begin(entry.build(), transfer, kind(is_urgent)) }
     }
 
-    /// Reads into what is left of the buffer, or a part of it.
+    /// Reads into some or all of the remaining buffer.
     pub(crate) fn read(self: &Rc<Self>, mut transfer: Transfer, is_idle: bool) -> Operation<Transfer> {
         let (fd, position) = (Fd(transfer.file.as_raw_fd()), transfer.at());
         let next = transfer.next();
@@ -57,18 +57,18 @@ impl Ring {
     /// Makes the data of a file durable.
     pub(crate) fn sync_data(self: &Rc<Self>, file: Arc<File>, is_urgent: bool) -> Operation<Arc<File>> {
         let entry = opcode::Fsync::new(Fd(file.as_raw_fd())).flags(FsyncFlags::DATASYNC).build();
-        // SAFETY: points to nothing, and the descriptor goes along.
+        // SAFETY: the entry has no pointers, and the operation owns the descriptor.
         unsafe { self.begin(entry, file, kind(is_urgent)) }
     }
 
     /// Makes a file or a directory durable.
     pub(crate) fn sync_all(self: &Rc<Self>, file: File) -> Operation<File> {
         let entry = opcode::Fsync::new(Fd(file.as_raw_fd())).build();
-        // SAFETY: points to nothing, and the descriptor goes along.
+        // SAFETY: the entry has no pointers, and the operation owns the descriptor.
         unsafe { self.begin(entry, file, Kind::Plain) }
     }
 
-    /// Reserves space.
+    /// Preallocates space.
     pub(crate) fn allocate(
         self: &Rc<Self>,
         file: Arc<File>,
@@ -76,11 +76,11 @@ impl Ring {
         len: u64,
     ) -> Operation<Arc<File>> {
         let entry = opcode::Fallocate::new(Fd(file.as_raw_fd()), len).offset(position).build();
-        // SAFETY: points to nothing, and the descriptor goes along.
+        // SAFETY: the entry has no pointers, and the operation owns the descriptor.
         unsafe { self.begin(entry, file, Kind::Plain) }
     }
 
-    /// Renames.
+    /// Renames a file or directory.
     pub(crate) fn rename(
         self: &Rc<Self>,
         from: &Path,
@@ -88,7 +88,7 @@ impl Ring {
     ) -> io::Result<Operation<(CString, CString)>> {
         let names = (name(from)?, name(to)?);
         let entry = opcode::RenameAt::new(CWD, names.0.as_ptr(), CWD, names.1.as_ptr()).build();
-        // SAFETY: the names go along, and their text stays where it is.
+        // SAFETY: the operation owns the paths, whose heap memory does not move.
         Ok(unsafe { self.begin(entry, names, Kind::Plain) })
     }
 

@@ -1,5 +1,5 @@
-//! When a socket can be tried again. One poll a direction is armed at a time; a dropped wait leaves it to the next one, so
-//! that waits with time limits arm and cancel nothing.
+//! Socket readiness with io_uring. At most one poll per direction is armed. A cancelled wait leaves it armed
+//! for the next one, so that waits with timeouts need no extra submissions.
 
 use super::ring::{Operation, Ring};
 use super::slots::Kind;
@@ -15,7 +15,7 @@ use std::task::{Context, Poll, ready};
 
 type Armed = RefCell<Option<Operation<Rc<OwnedFd>>>>;
 
-/// What one socket is waited for with.
+/// The readiness registration of one socket.
 pub(crate) struct Interest {
     ring: Rc<Ring>,
     input: Armed,
@@ -27,7 +27,7 @@ impl Interest {
         Interest { ring: Rc::clone(ring), input: Armed::default(), output: Armed::default() }
     }
 
-    /// Waits until the socket is worth a try.
+    /// Waits until the socket may be ready.
     pub(crate) fn poll(
         &self,
         socket: &Rc<OwnedFd>,
@@ -47,11 +47,11 @@ impl Interest {
 
     fn arm(&self, socket: &Rc<OwnedFd>, events: libc::c_short) -> Operation<Rc<OwnedFd>> {
         let entry = opcode::PollAdd::new(types::Fd(socket.as_raw_fd()), events as u32).build();
-        // SAFETY: points to nothing, and the descriptor goes along.
+        // SAFETY: the entry has no pointers, and the operation owns the descriptor.
         unsafe { self.ring.begin(entry, Rc::clone(socket), Kind::Unbounded) }
     }
 
-    /// Lets the socket go; who waits must be woken by other means.
+    /// Deregisters the socket. The caller must wake any waiters itself.
     pub(crate) fn deregister(&self) {
         let armed = (self.input.borrow_mut().take(), self.output.borrow_mut().take());
         drop(armed);

@@ -1,4 +1,4 @@
-//! The real machine on rings of our own.
+//! The `Machine` for the ring backend.
 
 use super::preflight::{preflight, ring};
 use super::ring::Ring;
@@ -9,7 +9,7 @@ use std::future::Future;
 use std::io;
 use std::rc::Rc;
 
-/// The real machine.
+/// The machine for the ring backend.
 #[derive(Debug)]
 pub struct RingMachine {
     config: CoreConfig,
@@ -40,7 +40,7 @@ impl Machine for RingMachine {
     }
 }
 
-/// A core with a ring, on this thread.
+/// Creates a core with an io_uring reactor on this thread.
 fn core(core: traits::Core, config: &CoreConfig) -> io::Result<Rc<Core>> {
     let helper = Helper::start(&format!("helper-{}", core.0), 1)?;
     cores::pin(config.cpus[core.0])?;

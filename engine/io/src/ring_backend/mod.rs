@@ -1,7 +1,7 @@
-//! The host on a ring of our own: the shared executor on one io_uring a core. What the kernel uses is owned by the
-//! operation until its answer.
+//! The default I/O backend: the shared executor with one io_uring per core. An operation owns everything that
+//! the kernel uses until its completion arrives.
 //!
-//! Read it in this order: `slots` (what the kernel uses), `ring` (operations), then what is built on them.
+//! Read `slots` first (ownership), then `ring` (operations), then the rest.
 
 mod files;
 mod interest;

@@ -1,44 +1,47 @@
-//! What the kernel must offer, tried before a core starts. Says exactly what to allow. Changes nothing.
+//! Kernel checks that run before a core starts. Errors say exactly what to allow. Changes nothing.
 
 use crate::real::{diagnostics, retry::retry_on_enomem};
 use io_uring::{IoUring, Probe, opcode};
 use std::io;
 
-/// The oldest kernel that will do.
+/// The oldest supported kernel.
 const LINUX: &str = "5.19";
-/// Operations that leave with one system call; what does not fit costs another one.
+/// The size of the submission queue. More operations need another system call.
 const SUBMISSIONS: u32 = 256;
-/// Answers that wait in memory that we share with the kernel; it keeps what does not fit.
+/// The size of the completion queue. The kernel buffers any overflow.
 const COMPLETIONS: u32 = 4096;
 
-/// What the kernel offers.
+/// The result of a successful preflight check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PreflightReport {
-    /// The kernel's release, as `uname -r` says it.
+    /// The kernel release, as printed by `uname -r`.
     pub kernel: String,
-    /// The kernel leaves its part of the work to the core's own thread, at the moment that suits it (Linux 6.1).
+    /// Whether `IORING_SETUP_DEFER_TASKRUN` (Linux 6.1) is available, which runs completion work on the
+    /// core's own thread when it polls.
     pub deferred: bool,
 }
 
-/// Looks at the kernel, the right to use io_uring and the operations that the host needs. Memory that must be locked
-/// is none of them. The error is one sentence for the operator.
+/// Checks the kernel, io_uring permissions and the required operations. This backend needs no locked memory.
+/// The error is one sentence for the operator.
 pub fn preflight() -> Result<PreflightReport, String> {
     let kernel = diagnostics::kernel_release();
-    // A filter may allow to make a ring and forbid to enter it.
+    // A seccomp filter may allow `io_uring_setup` but forbid `io_uring_enter`.
     let entered = ring().and_then(|(uring, deferred)| uring.submit().map(|_| (uring, deferred)));
     let (uring, deferred) = entered.map_err(|e| match e.raw_os_error() {
-        Some(libc::EINVAL) => format!("kernel {kernel} is too old for this host: use Linux {LINUX} or newer"),
+        Some(libc::EINVAL) => {
+            format!("kernel {kernel} is too old for this I/O backend; use Linux {LINUX} or newer")
+        }
         _ => diagnostics::explain(&e, &kernel, LINUX),
     })?;
     let mut probe = Probe::new();
     uring.submitter().register_probe(&mut probe).map_err(|e| {
-        format!("kernel {kernel} does not list its io_uring operations ({e}): use Linux {LINUX} or newer")
+        format!("failed to list the io_uring operations of kernel {kernel} ({e}); use Linux {LINUX} or newer")
     })?;
     diagnostics::missing(&probe, &needed(), &kernel, LINUX)?;
     Ok(PreflightReport { kernel, deferred })
 }
 
-/// A ring for this thread, and whether it is of the better kind.
+/// Creates a ring for this thread. Also returns whether it uses deferred task work.
 pub(super) fn ring() -> io::Result<(IoUring, bool)> {
     let mut builder = IoUring::builder();
     builder.setup_cqsize(COMPLETIONS).setup_submit_all().setup_taskrun_flag();
@@ -53,7 +56,7 @@ pub(super) fn ring() -> io::Result<(IoUring, bool)> {
     }
 }
 
-/// Every operation that this host asks the kernel for.
+/// All io_uring operations that this backend uses.
 fn needed() -> [(&'static str, u8); 8] {
     [
         ("FSYNC", opcode::Fsync::CODE),

@@ -1,5 +1,5 @@
-//! The ring of one core, and its operations. An operation owns its memory and its descriptor from the moment it is
-//! pushed until the kernel has answered, whoever still waits; nothing is freed, reused or closed before.
+//! The io_uring of one core, and its operations. An operation owns its memory and descriptor from submission
+//! until completion, even if it is cancelled. Nothing is freed, reused or closed earlier.
 
 use super::slots::{Kind, Slots};
 use io_uring::types::{Fd, SubmitArgs, Timespec};
@@ -14,41 +14,42 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-/// Answers to these belong to no operation.
+/// The user data of cancellation requests, whose completions are ignored.
 const CANCELLED: u64 = u64::MAX;
-/// The answer that another thread woke this core.
+/// The user data of the eventfd poll, through which other threads wake this core.
 const WOKEN: u64 = u64::MAX - 1;
 
-/// The ring of one core.
+/// The io_uring of one core.
 pub(crate) struct Ring {
     uring: RefCell<IoUring>,
     slots: Slots,
     enters: Cell<u64>,
-    /// Ends a sleep when it is counted up.
+    /// The eventfd that ends a sleep.
     event: RawFd,
 }
 
 impl Ring {
-    /// `event` stays open as long as the ring.
+    /// `event` must outlive the ring.
     pub(crate) fn new(uring: IoUring, event: RawFd) -> Ring {
         let ring = Ring { uring: RefCell::new(uring), slots: Slots::default(), enters: Cell::new(0), event };
         ring.watch();
         ring
     }
 
-    /// Nobody reads the event: each count is an answer of its own, until the kernel says it was the last.
+    /// Arms a multishot poll on the eventfd, which is never read. Each write yields a completion until the
+    /// kernel ends the poll.
     fn watch(&self) {
         let watch = opcode::PollAdd::new(Fd(self.event), libc::POLLIN as u32).multi(true);
-        // SAFETY: the entry points to nothing.
+        // SAFETY: the entry has no pointers.
         unsafe { self.push(&watch.build().user_data(WOKEN)) };
     }
 
-    /// Begins an operation; it leaves with the next [`Ring::submit`] or [`Ring::wait`].
+    /// Queues an operation, which the next [`Ring::submit`] or [`Ring::wait`] submits.
     ///
     /// # Safety
     ///
-    /// `held` owns the descriptor of `entry` and all memory that it points to, at places that do not change when
-    /// `held` is moved, and nobody else touches that memory before the operation is done.
+    /// `held` must own the descriptor of `entry` and all memory that it points to. That memory must not move
+    /// with `held`, and nothing else may access it until the operation completes.
     pub(super) unsafe fn begin<T: 'static>(
         self: &Rc<Self>,
         entry: squeue::Entry,
@@ -56,17 +57,17 @@ impl Ring {
         kind: Kind,
     ) -> Operation<T> {
         let key = self.slots.begin(kind);
-        // SAFETY: until the answer, `held` is kept by the operation or, when that is dropped, by its slot.
+        // SAFETY: until completion, `held` is kept by the operation or, once that is dropped, by its slot.
         unsafe { self.push(&entry.user_data(key as u64)) };
         Operation { ring: Rc::clone(self), key, held: Some(held) }
     }
 
     /// # Safety
     ///
-    /// What the entry points to stays until its answer.
+    /// Everything that the entry points to must stay valid until its completion.
     pub(super) unsafe fn push(&self, entry: &squeue::Entry) {
         loop {
-            // SAFETY: the caller's promise.
+            // SAFETY: guaranteed by the caller.
             if unsafe { self.uring.borrow_mut().submission().push(entry) }.is_ok() {
                 return;
             }
@@ -74,7 +75,7 @@ impl Ring {
         }
     }
 
-    /// Whether the kernel has something for us, or we for it. Costs no system call.
+    /// Whether there are pending submissions or completions. Makes no system call.
     pub(crate) fn is_busy(&self) -> bool {
         let mut uring = self.uring.borrow_mut();
         let submission = uring.submission();
@@ -83,17 +84,17 @@ impl Ring {
         busy || !uring.completion().is_empty()
     }
 
-    /// Whether somebody waits for a durable write.
+    /// Whether an urgent durable write is in flight.
     pub(crate) fn has_urgent_write(&self) -> bool {
         self.slots.has_urgent_write()
     }
 
-    /// How often the kernel was entered.
+    /// The number of `io_uring_enter` calls.
     pub(crate) fn enters(&self) -> u64 {
         self.enters.get()
     }
 
-    /// Hands the kernel what was pushed and takes its answers, without waiting.
+    /// Submits queued operations and reaps completions, without blocking.
     pub(crate) fn submit(&self) {
         {
             let mut uring = self.uring.borrow_mut();
@@ -107,7 +108,7 @@ impl Ring {
         self.reap_completions();
     }
 
-    /// The same, and sleeps until there is an answer or the time is over.
+    /// Like `submit`, but sleeps until a completion arrives or `limit` expires.
     pub(crate) fn wait(&self, limit: Option<Duration>) {
         let limit = limit.map(Timespec::from);
         let args = limit.as_ref().map_or(SubmitArgs::new(), |limit| SubmitArgs::new().timespec(limit));
@@ -115,28 +116,28 @@ impl Ring {
         self.reap_completions();
     }
 
-    /// The kernel may have been interrupted, run out of time, or want its answers taken first: the loop comes again.
+    /// Ignores transient errors: an interrupt, a timeout, or a full completion queue. The loop calls again.
     fn check_enter(&self, entered: io::Result<usize>) {
         self.enters.set(self.enters.get() + 1);
         if let Err(e) = entered {
             let transient = [libc::EINTR, libc::ETIME, libc::EAGAIN, libc::EBUSY];
             assert!(
                 e.raw_os_error().is_some_and(|errno| transient.contains(&errno)),
-                "the ring is broken: {e}"
+                "io_uring_enter failed: {e}"
             );
         }
     }
 
     fn reap_completions(&self) {
         loop {
-            // One at a time: what is woken or dropped may begin or drop operations.
+            // One at a time, because a wake-up or drop may start or cancel operations.
             let completion = self.uring.borrow_mut().completion().next();
             let Some(completion) = completion else { return };
             match completion.user_data() {
                 CANCELLED => {}
                 WOKEN if cqueue::more(completion.flags()) => {}
                 WOKEN => {
-                    assert!(completion.result() >= 0, "an event can always be watched");
+                    assert!(completion.result() >= 0, "polling an eventfd succeeds");
                     self.watch();
                 }
                 key => self.slots.complete(key as usize, completion.result()),
@@ -152,13 +153,13 @@ impl Ring {
 
     fn cancel(&self, key: usize) {
         let cancel = opcode::AsyncCancel::new(key as u64).build().user_data(CANCELLED);
-        // SAFETY: the entry points to nothing.
+        // SAFETY: the entry has no pointers.
         unsafe { self.push(&cancel) };
     }
 
-    /// Waits until the kernel has answered everything: what it uses may only then be freed.
+    /// Waits for all operations in flight. Their memory may be freed only afterwards.
     pub(crate) fn drain(&self) {
-        // Those of sockets that somebody has leaked.
+        // Cancel the polls of leaked sockets.
         self.slots.unbounded().into_iter().for_each(|key| self.cancel(key));
         self.submit();
         while self.slots.has_in_flight() {
@@ -167,11 +168,11 @@ impl Ring {
     }
 }
 
-/// An operation, and the wait for its answer. Gives back what it held.
+/// The future of an operation. It returns the result and the resources that it held.
 pub(crate) struct Operation<T: 'static> {
     ring: Rc<Ring>,
     key: usize,
-    /// There until the answer was taken.
+    /// `Some` until the completion is taken.
     held: Option<T>,
 }
 
@@ -182,7 +183,7 @@ impl<T: 'static> Future for Operation<T> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let result = ready!(self.ring.slots.poll(self.key, cx));
-        let held = self.held.take().expect("an operation is not polled after its end");
+        let held = self.held.take().expect("an operation is not polled after completion");
         Poll::Ready((usize::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result)), held))
     }
 }

@@ -1,5 +1,6 @@
-//! What operations own until the kernel has answered, whoever still waits: nothing is freed or used again before. Knows
-//! no ring, so that Miri can try every order of answer, wait and drop.
+//! The state of operations in flight. It keeps a cancelled operation's resources until completion, so that
+//! nothing is freed or reused early. It is independent of io_uring, so that Miri can test every order of
+//! completion, poll and drop.
 
 use slab::Slab;
 use std::any::Any;
@@ -7,23 +8,23 @@ use std::cell::{Cell, RefCell};
 use std::mem;
 use std::task::{Context, Poll, Waker};
 
-/// What an operation is to the loop and to whoever drops its wait.
+/// How the event loop and cancellation treat an operation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Ends by itself; a dropped wait changes nothing.
+    /// Always completes; cancelling its future has no effect.
     Plain,
-    /// The same, and somebody waits for it to be durable: the core must not spin meanwhile, for a worker on this CPU
-    /// finishes it.
+    /// Like `Plain`, for an urgent durable write. The core must not spin meanwhile, because a kernel worker
+    /// on this CPU completes it.
     Urgent,
-    /// May never end by itself: a dropped wait cancels it.
+    /// May never complete; dropping its future cancels it.
     Unbounded,
 }
 
 enum State {
     Waiting(Option<Waker>),
-    /// The kernel's answer, which nobody has taken yet.
+    /// The result, not yet taken.
     Completed(i32),
-    /// Nobody waits; this is what the kernel still uses.
+    /// The future was dropped. Holds the resources that the kernel still uses.
     Abandoned(#[allow(dead_code, reason = "kept for its drop")] Box<dyn Any>),
 }
 
@@ -32,7 +33,7 @@ struct Slot {
     kind: Kind,
 }
 
-/// The operations that the kernel has not answered, or whose answer nobody has taken.
+/// The operations that are in flight or whose result has not been taken.
 #[derive(Default)]
 pub(super) struct Slots {
     slots: RefCell<Slab<Slot>>,
@@ -40,7 +41,7 @@ pub(super) struct Slots {
 }
 
 impl Slots {
-    /// A place for an operation: the kernel's answer will name it.
+    /// Allocates a slot. Its key is the operation's user data.
     pub(super) fn begin(&self, kind: Kind) -> usize {
         if kind == Kind::Urgent {
             self.urgent.set(self.urgent.get() + 1);
@@ -48,23 +49,23 @@ impl Slots {
         self.slots.borrow_mut().insert(Slot { state: State::Waiting(None), kind })
     }
 
-    /// Whether somebody waits for a durable write.
+    /// Whether an urgent durable write is in flight.
     pub(super) fn has_urgent_write(&self) -> bool {
         self.urgent.get() > 0
     }
 
-    /// Whether the kernel still has something to answer.
+    /// Whether any operation has not completed.
     pub(super) fn has_in_flight(&self) -> bool {
         self.slots.borrow().iter().any(|(_, slot)| !matches!(slot.state, State::Completed(_)))
     }
 
-    /// What never ends by itself.
+    /// The operations that may never complete.
     pub(super) fn unbounded(&self) -> Vec<usize> {
         let endless = |(key, slot): (usize, &Slot)| (slot.kind == Kind::Unbounded).then_some(key);
         self.slots.borrow().iter().filter_map(endless).collect()
     }
 
-    /// The kernel has answered: it uses nothing of this operation any more.
+    /// Records a completion. The kernel no longer uses the operation's resources.
     pub(super) fn complete(&self, key: usize, result: i32) {
         let mut slots = self.slots.borrow_mut();
         let slot = &mut slots[key];
@@ -83,11 +84,11 @@ impl Slots {
                 drop(slots);
                 drop(held);
             }
-            State::Completed(_) => unreachable!("the kernel answers once"),
+            State::Completed(_) => unreachable!("an operation completes once"),
         }
     }
 
-    /// Takes the answer, or waits for it.
+    /// Takes the result, or registers the waker.
     pub(super) fn poll(&self, key: usize, cx: &mut Context<'_>) -> Poll<i32> {
         let mut slots = self.slots.borrow_mut();
         match &mut slots[key].state {
@@ -104,11 +105,12 @@ impl Slots {
                 *none = Some(cx.waker().clone());
                 Poll::Pending
             }
-            State::Abandoned(_) => unreachable!("nobody waits for it any more"),
+            State::Abandoned(_) => unreachable!("an abandoned operation is not polled"),
         }
     }
 
-    /// Nobody waits any more: `held` stays until the answer. Returns whether the kernel must be asked to end it.
+    /// Keeps `held` until completion, after the future was dropped. Returns whether the operation must be
+    /// cancelled.
     pub(super) fn abandon(&self, key: usize, held: Box<dyn Any>) -> bool {
         let mut slots = self.slots.borrow_mut();
         if matches!(slots[key].state, State::Completed(_)) {
@@ -131,9 +133,9 @@ mod tests {
     use flumen_model::node::limits::BLOCK_BYTES;
     use std::rc::Rc;
 
-    /// What the kernel does with an operation's memory until it answers.
+    /// Simulates the kernel's access to an operation's memory.
     fn kernel_writes(at: *mut u8) {
-        // SAFETY: what is tried is that the memory is there.
+        // SAFETY: the test checks that this memory is still allocated.
         unsafe { at.write_bytes(7, BLOCK_BYTES) };
     }
 
@@ -148,16 +150,16 @@ mod tests {
     }
 
     #[test]
-    fn memory_lives_until_the_answer_in_every_order() {
+    fn memory_lives_until_completion_in_every_order() {
         let slots = Slots::default();
-        // Somebody waits to the end.
+        // The future is polled to completion.
         let (key, buffer, at) = begun(&slots, Kind::Plain);
         assert_eq!(poll(&slots, key), Poll::Pending);
         kernel_writes(at);
         slots.complete(key, 1);
         assert_eq!(poll(&slots, key), Poll::Ready(1));
         assert!(buffer.as_ref().iter().all(|byte| *byte == 7));
-        // The wait is dropped first, polled before or not; the same place is used again meanwhile.
+        // The future is dropped first, polled or not, and another operation starts in the meantime.
         for is_polled in [false, true] {
             let (key, buffer, at) = begun(&slots, Kind::Unbounded);
             if is_polled {
@@ -165,19 +167,19 @@ mod tests {
             }
             assert!(slots.abandon(key, Box::new(buffer)), "it must be cancelled");
             let (other, others, elsewhere) = begun(&slots, Kind::Plain);
-            assert!(other != key && elsewhere != at, "neither place nor memory is free");
+            assert!(other != key && elsewhere != at, "neither the slot nor the memory is reused");
             kernel_writes(at);
             slots.complete(key, -libc::ECANCELED);
             kernel_writes(elsewhere);
             slots.complete(other, 2);
-            // The answer was there, and nobody took it.
+            // The future is dropped after completion.
             assert!(!slots.abandon(other, Box::new(others)));
         }
         assert!(!slots.has_in_flight() && slots.unbounded().is_empty());
     }
 
     #[test]
-    fn whoever_is_dropped_with_an_operation_may_drop_others() {
+    fn dropping_an_operations_resources_may_abandon_other_operations() {
         struct Holder(Rc<Slots>, Option<(usize, CoreBuf)>);
         impl Drop for Holder {
             fn drop(&mut self) {

@@ -1,5 +1,5 @@
-//! What the ring owes beyond the contract: memory and descriptors that live exactly as long as the kernel needs them, in
-//! every order of answer, drop and end, and queues that are full.
+//! Ring tests beyond the contract: buffers and descriptors live exactly as long as the kernel needs them, in
+//! every order of completion, drop and shutdown; and full queues.
 
 use super::ring::Ring;
 use super::slots::Kind;
@@ -11,7 +11,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A ring with room for two operations and four answers.
+/// A ring with two submission and four completion entries.
 fn tiny() -> IoUring {
     IoUring::builder().setup_cqsize(4).build(2).unwrap()
 }
@@ -27,7 +27,7 @@ fn on_tiny<F: Future<Output = ()> + 'static>(main: impl FnOnce(Rc<Core>, Rc<Ring
     core.run(main(Rc::clone(&core), ring.expect("the core has begun")));
 }
 
-/// Says when it is dropped.
+/// Counts its drops.
 struct Held(Rc<Cell<usize>>);
 
 impl Drop for Held {
@@ -42,11 +42,11 @@ fn pipe() -> (OwnedFd, OwnedFd) {
 }
 
 #[test]
-fn more_operations_than_the_queues_hold_all_end() {
+fn more_operations_than_the_queues_hold_all_complete() {
     on_tiny(|core, ring| async move {
         let ends: Vec<_> = (0..500)
             .map(|_| {
-                // SAFETY: points to nothing.
+                // SAFETY: the entry has no pointers.
                 let nop = unsafe { ring.begin(opcode::Nop::new().build(), (), Kind::Plain) };
                 core.spawn(async move { nop.await.0.unwrap() })
             })
@@ -58,20 +58,20 @@ fn more_operations_than_the_queues_hold_all_end() {
 }
 
 #[test]
-fn what_an_abandoned_operation_holds_lives_until_the_kernels_answer() {
+fn an_abandoned_operation_keeps_its_resources_until_completion() {
     let dropped = Rc::new(Cell::new(0));
     let seen = Rc::clone(&dropped);
     on_tiny(|core, ring| async move {
         let (reader, writer) = pipe();
         let poll = opcode::PollAdd::new(Fd(reader.as_raw_fd()), libc::POLLIN as u32).build();
         let held = (Held(Rc::clone(&seen)), reader);
-        // SAFETY: points to nothing, and the descriptor goes along.
+        // SAFETY: the entry has no pointers, and the operation owns the descriptor.
         let waiting = unsafe { ring.begin(poll, held, Kind::Plain) };
         core.yield_now().await;
         drop(waiting);
         core.yield_now().await;
-        assert_eq!(seen.get(), 0, "the kernel has not answered");
-        // The other end closes: now it answers.
+        assert_eq!(seen.get(), 0, "the operation has not completed");
+        // Closing the other end completes the poll.
         drop(writer);
         while seen.get() == 0 {
             core.yield_now().await;
@@ -81,7 +81,7 @@ fn what_an_abandoned_operation_holds_lives_until_the_kernels_answer() {
 }
 
 #[test]
-fn an_endless_operation_is_cancelled_with_its_wait_in_every_order() {
+fn an_unbounded_operation_is_cancelled_on_drop_in_every_order() {
     let dropped = Rc::new(Cell::new(0));
     let seen = Rc::clone(&dropped);
     on_tiny(|core, ring| async move {
@@ -89,10 +89,10 @@ fn an_endless_operation_is_cancelled_with_its_wait_in_every_order() {
         let reader = Rc::new(reader);
         let begin = || {
             let poll = opcode::PollAdd::new(Fd(reader.as_raw_fd()), libc::POLLIN as u32).build();
-            // SAFETY: points to nothing, and the descriptor goes along.
+            // SAFETY: the entry has no pointers, and the operation owns the descriptor.
             unsafe { ring.begin(poll, (Held(Rc::clone(&seen)), Rc::clone(&reader)), Kind::Unbounded) }
         };
-        // Before the kernel knows of it; while it waits; both at once.
+        // Dropped before submission, while in flight, and both in one iteration.
         drop(begin());
         let waiting = begin();
         core.yield_now().await;
@@ -102,8 +102,9 @@ fn an_endless_operation_is_cancelled_with_its_wait_in_every_order() {
             core.yield_now().await;
         }
         assert_eq!(Rc::strong_count(&reader), 1, "no descriptor is left behind");
-        // Answered, but nobody looked; and one that is left to the end of the core.
-        // SAFETY: points to nothing.
+        // One that completed without being polled, and one that is left until the core stops.
+        //
+        // SAFETY: the entry has no pointers.
         let nop = unsafe { ring.begin(opcode::Nop::new().build(), Held(Rc::clone(&seen)), Kind::Unbounded) };
         core.yield_now().await;
         core.yield_now().await;
@@ -111,11 +112,11 @@ fn an_endless_operation_is_cancelled_with_its_wait_in_every_order() {
         assert_eq!(seen.get(), 4);
         drop(core.spawn(begin()));
     });
-    assert_eq!(dropped.get(), 5, "the end of the core waits for the kernel");
+    assert_eq!(dropped.get(), 5, "stopping the core waits for the kernel");
 }
 
 #[test]
-fn one_yielding_task_goes_on_at_a_time_and_behind_what_is_ready() {
+fn one_yielded_task_resumes_per_iteration_after_the_ready_ones() {
     on_tiny(|core, ring| async move {
         let turns = Rc::new(Cell::new(0));
         for _ in 0..10 {
@@ -129,9 +130,9 @@ fn one_yielding_task_goes_on_at_a_time_and_behind_what_is_ready() {
         }
         core.yield_now().await;
         let before = turns.get();
-        // SAFETY: points to nothing.
+        // SAFETY: the entry has no pointers.
         unsafe { ring.begin(opcode::Nop::new().build(), (), Kind::Plain) }.await.0.unwrap();
-        assert!(turns.get() - before <= 2, "{} slices went before an answer", turns.get() - before);
+        assert!(turns.get() - before <= 2, "{} slices ran before a completion", turns.get() - before);
     });
 }
 

@@ -37,7 +37,10 @@ impl<B: IoBackend> Connection<B> {
                 .with_error_message(Some(text(message)))
         };
         if version >= 1 && request.member_id.is_empty() {
-            return refused(codes::INVALID_REQUEST, "the member id must not be empty; the client generates it");
+            return refused(
+                codes::INVALID_REQUEST,
+                "the member id must not be empty; the client generates it",
+            );
         }
         if request.rack_id.as_ref().is_some_and(|rack| rack.is_empty()) {
             return refused(codes::INVALID_REQUEST, "the rack id must not be empty");

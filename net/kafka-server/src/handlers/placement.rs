@@ -34,7 +34,8 @@ const MISPLACED: StaticError = (
     "assign every partition of the topic to the same number of distinct brokers, from 1 to 3, that are \
      in the cluster and not leaving it",
 );
-const GAPS: StaticError = (codes::INVALID_REPLICA_ASSIGNMENT, "partitions must be numbered from 0, without gaps");
+const GAPS: StaticError =
+    (codes::INVALID_REPLICA_ASSIGNMENT, "partitions must be numbered from 0, without gaps");
 const MISCOUNTED: StaticError =
     (codes::INVALID_REPLICA_ASSIGNMENT, "the number of assignments must equal the number of new partitions");
 const BOTH: StaticError = (

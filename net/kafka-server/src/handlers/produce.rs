@@ -175,8 +175,9 @@ impl<B: IoBackend> Connection<B> {
     ) -> std::result::Result<(), ProducePartitionResult> {
         let Ok(batch) = BatchView::parse(records) else { return Ok(()) };
         if batch.compression() == Compression::Zstd && version < ZSTD_FROM {
-            let message =
-                format!("zstd requires Produce version {ZSTD_FROM} or later; use a newer client or another codec");
+            let message = format!(
+                "zstd requires Produce version {ZSTD_FROM} or later; use a newer client or another codec"
+            );
             return Err(refusal(codes::UNSUPPORTED_COMPRESSION_TYPE, message));
         }
         flumen_model::batch::assign(records, Offset(0), 0);

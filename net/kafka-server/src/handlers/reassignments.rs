@@ -37,14 +37,18 @@ const NOT_CONTROLLER: i16 = 41;
 const UNKNOWN: StaticError = (codes::UNKNOWN_TOPIC_OR_PARTITION, "the partition does not exist");
 const NOT_PREFERRED: StaticError =
     (80, "the preferred replica is offline or out of sync; see `flumen cluster status`");
-const NOT_UNCLEAN: StaticError =
-    (83, "a majority of the replicas is offline; restart them, or discard them with `flumen cluster recover`");
+const NOT_UNCLEAN: StaticError = (
+    83,
+    "a majority of the replicas is offline; restart them, or discard them with `flumen cluster recover`",
+);
 const NOT_NEEDED: StaticError = (84, "the partition already has the requested leader");
 const NO_REASSIGNMENT: StaticError = (85, "no reassignment is in progress for the partition");
 const NO_BROKERS: StaticError =
     (codes::INVALID_REPLICA_ASSIGNMENT, "name one to three brokers of the cluster");
-const ALONE: StaticError =
-    (codes::INVALID_REPLICA_ASSIGNMENT, "this node is standalone; restart it with --peer, and add nodes with --join");
+const ALONE: StaticError = (
+    codes::INVALID_REPLICA_ASSIGNMENT,
+    "this node is standalone; restart it with --peer, and add nodes with --join",
+);
 const OTHER_FACTOR: StaticError = (
     codes::INVALID_REPLICATION_FACTOR,
     "this would change the replication factor, which the request forbids",

@@ -43,7 +43,10 @@ impl<B: IoBackend> Connection<B> {
         let mut rates = if requested.replace { [0; 2] } else { node.throttles };
         for (key, change) in &requested.changes {
             let wrong = || {
-                Error::new(Code::InvalidSetting, format!("{key} must be a positive number of bytes per second"))
+                Error::new(
+                    Code::InvalidSetting,
+                    format!("{key} must be a positive number of bytes per second"),
+                )
             };
             match (RATES.iter().find(|(name, _)| name == key), change) {
                 (Some((_, side)), Change::Unset) => rates[*side as usize] = 0,
