@@ -1,4 +1,5 @@
-//! The command line: every verb and flag, its help and its examples. It says what was asked and does nothing.
+//! Command-line definition: every subcommand and flag, with its help text and examples. Parsing only; nothing
+//! is run here.
 
 pub(crate) mod cluster;
 mod hints;
@@ -32,26 +33,28 @@ use topic::{GroupCommand, TopicCommand};
     name = "flumen",
     version = env!("FLUMEN_VERSION"),
     about,
-    long_about = "A durable log, on one node or replicated over several: topics of records, in order, on disk before they are acknowledged.",
-    after_help = "Start with `flumen quickstart`. `flumen VERB --help` shows examples.",
+    long_about = "A durable, partitioned log that speaks the Kafka protocol. It runs on one node or replicated \
+         across several, and acknowledges records only after they are on disk.",
+    after_help = "Start with `flumen quickstart`. `flumen COMMAND --help` shows examples.",
     after_long_help = exit::help(),
     arg_required_else_help = true,
     subcommand_required = true
 )]
 pub(crate) struct Cli {
-    /// The node to ask: host, port or host:port; several with commas between [default: $FLUMEN_SERVER, or 127.0.0.1:9644].
+    /// The node to connect to: host, port or host:port, or a comma-separated list of them [default:
+    /// $FLUMEN_SERVER, or 127.0.0.1:9644].
     #[arg(id = "node", short = 'b', short_alias = 's', long = "server", aliases = ["bootstrap-server", "brokers", "broker-list"], global = true, value_name = "ADDR", value_parser = values::servers)]
     pub(crate) node: Option<Servers>,
     /// Print JSON instead of text.
     #[arg(id = "print_json", long = "json", global = true)]
     pub(crate) json: bool,
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
 impl Cli {
-    /// The nodes to ask, one after the other until one answers.
+    /// The bootstrap nodes, which are tried in order until one responds.
     pub(crate) fn servers(&self) -> flumen_model::Result<Servers> {
         match (&self.node, std::env::var_os("FLUMEN_SERVER").filter(|text| !text.is_empty())) {
             (Some(given), _) => Ok(given.clone()),
@@ -63,66 +66,67 @@ impl Cli {
     }
 }
 
-/// The verbs.
+/// The subcommands.
 #[derive(Subcommand, Clone, Debug)]
 pub(crate) enum Command {
     /// Run a node.
     Start(StartArgs),
-    /// See it work: a node, a topic, records in and out.
+    /// Run a demo: start a node, create a topic, produce records and consume them.
     Quickstart(QuickstartArgs),
-    /// Make, list, describe, change, trim and delete topics.
+    /// Create, list, describe, alter, trim and delete topics.
     #[command(subcommand, alias = "topics")]
     Topic(TopicCommand),
-    /// What only queues have: topics made with --queue, whose records go once they are taken.
+    /// Work with queues: topics created with --queue, whose records are deleted once they are acknowledged.
     #[command(subcommand)]
     Queue(QueueCommand),
-    /// Write lines as records.
+    /// Produce one record for each line of input.
     Produce(ProduceArgs),
-    /// Read records as lines.
+    /// Consume records and print one line for each.
     Consume(ConsumeArgs),
-    /// List, describe, move and delete groups and named subscriptions.
+    /// List, describe, reset and delete consumer groups and named subscriptions.
     #[command(subcommand, visible_alias = "group", aliases = ["groups", "subscriptions"])]
     Subscription(GroupCommand),
-    /// Show what a running node is doing.
+    /// Show the status of a running node and its shards.
     Status,
-    /// Show and check the nodes of a cluster; balance, empty and remove them.
+    /// Inspect a cluster, reassign partitions, and drain or remove nodes.
     #[command(subcommand)]
     Cluster(ClusterCommand),
     /// Copy a running node or cluster into a directory that a node can start from.
     Backup(BackupArgs),
-    /// Look for damage in a data directory.
+    /// Check a stopped node's data directory for corruption.
     Check(CheckArgs),
-    /// Give up damaged records, so that the rest is served again.
+    /// Discard corrupt records so that the rest of a partition can be served again.
     Repair(RepairArgs),
-    /// Let a data directory of an earlier version write long runs once; there is no way back.
+    /// Upgrade the on-disk format so that large batches bypass the journal. Irreversible: older versions
+    /// cannot open the directory afterwards.
     Finalize(FinalizeArgs),
-    /// Print the configuration that holds, where each value comes from, and what it means.
+    /// Print the effective configuration, with the source and meaning of each value.
     Config(ShowConfigArgs),
-    /// Look at this machine and measure its disk.
+    /// Check this machine's settings and measure its disk.
     Tune(TuneArgs),
-    /// Measure this machine and the product on it, side by side.
-    // Its own --json and --server would hide the ones above, which mean the same for every verb: `parse` reads
-    // `--json FILE` as --json-file, and whoever runs it hands it the node of --server.
+    /// Benchmark Flumen against this machine's baseline.
+    // The benchmark's own --json and --server would shadow the global flags. So `parse` rewrites
+    // `--json FILE` to --json-file, and `commands::bench` passes on the global --server.
     #[command(
         mut_arg("json", |arg| arg.long(JSON_FILE_FLAG).help("Write the report as JSON to this file; `--json FILE` is the same")),
         mut_arg("server", |arg| arg.long("load").hide(true))
     )]
     Bench(BenchArgs),
-    /// Print what a shell needs to complete verbs and flags.
+    /// Print a shell completion script.
     #[command(alias = "completions")]
     Completion {
         /// The shell.
         shell: clap_complete::Shell,
     },
-    /// Write the man pages of all verbs into a directory.
+    /// Write the man pages of all subcommands to a directory.
     Man {
-        /// Such as /usr/local/share/man/man1.
+        /// The output directory, such as /usr/local/share/man/man1.
         #[arg(value_name = "DIR", value_parser = crate::config::units::path)]
         directory: std::path::PathBuf,
     },
 }
 
-/// The command line, or clap's answer to it: help, version, or what is wrong.
+/// Parses the command line. The error is clap's output: help, version or a usage error.
 pub(crate) fn parse(
     args: impl IntoIterator<Item = impl Into<std::ffi::OsString> + Clone>,
 ) -> Result<Cli, clap::Error> {
@@ -131,10 +135,10 @@ pub(crate) fn parse(
         .and_then(hints::reject_server_without_listener)
 }
 
-/// The flag of `bench` for its report as JSON.
+/// The `bench` flag that names the JSON report file.
 const JSON_FILE_FLAG: &str = "json-file";
 
-/// In `bench`, a `--json` with a file is the report's file; without one it is the flag of every verb.
+/// In `bench`, `--json FILE` names the report file, and `--json` without a file is the global flag.
 fn rewrite_bench_json_flag(mut args: Vec<OsString>) -> Vec<OsString> {
     let Some(bench) = args.iter().skip(1).position(|arg| arg == "bench") else { return args };
     for at in bench + 1..args.len() {
@@ -148,7 +152,7 @@ fn rewrite_bench_json_flag(mut args: Vec<OsString>) -> Vec<OsString> {
     args
 }
 
-/// Whether an argument of `bench` is a file's name rather than a flag or one of its verbs.
+/// Whether an argument of `bench` is a file name, as opposed to a flag or a subcommand.
 fn is_file(arg: &OsStr) -> bool {
     let subcommands = BenchArgs::augment_args(clap::Command::new("bench"));
     !arg.as_encoded_bytes().starts_with(b"-")

@@ -1,5 +1,5 @@
-//! The verbs: each turns what was asked into calls of the client or the node, and the answer into text or JSON. None
-//! decides anything about records.
+//! The subcommands. Each turns its arguments into calls to the client or the node, and prints the result as
+//! text or JSON. None makes decisions about records.
 
 mod admin_operations;
 mod backup;
@@ -25,13 +25,13 @@ use crate::exit::Exit;
 use crate::print::{self, OutputFormat};
 use flumen_model::Result;
 
-/// Runs a verb that asks a running node or looks at a stopped one.
+/// Runs a subcommand that talks to a running node or inspects a stopped one.
 pub(crate) fn run(cli: &Cli) -> Exit {
     dispatch(cli).unwrap_or_else(|error| print::fail(&error))
 }
 
 fn dispatch(cli: &Cli) -> Result<Exit> {
-    // Only verbs that ask a node mind what FLUMEN_SERVER says.
+    // Lazy, so that an invalid FLUMEN_SERVER only affects subcommands that connect to a node.
     let (servers, output) = (|| cli.servers(), OutputFormat::of(cli.json));
     match &cli.command {
         Command::Topic(command) => topic::run(command, &servers()?, output)?,
@@ -47,7 +47,7 @@ fn dispatch(cli: &Cli) -> Result<Exit> {
         Command::Check(args) => return check::check(args, output),
         Command::Repair(args) => return check::repair(args, output),
         Command::Finalize(args) => check::finalize(args, output)?,
-        other => unreachable!("{other:?} is not a verb of this room"),
+        other => unreachable!("{other:?} is dispatched by main"),
     }
     Ok(Exit::Ok)
 }

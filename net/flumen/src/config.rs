@@ -1,5 +1,5 @@
-//! The configuration of a node: defaults, one TOML file above them, flags above that. Every key stands in one
-//! table (`config/keys.rs`). It is read once, before anything starts; nothing here changes afterwards.
+//! Node configuration: defaults, overridden by one TOML file, overridden by flags. All keys are defined in
+//! one table (`config/keys.rs`). The configuration is read once at startup and does not change afterwards.
 
 mod cluster;
 mod file;
@@ -27,39 +27,39 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-/// The port of the native protocol.
+/// The default port of the native protocol.
 pub(crate) const NATIVE_PORT: u16 = 9644;
-/// The port that Kafka's clients try first.
+/// The default port of the Kafka protocol.
 const KAFKA_PORT: u16 = 9092;
-/// A core that spins longer than this starves the kernel's work for its own acks.
+/// A core that spins longer than this starves the kernel work that completes its own writes.
 const SPIN_US_MAX: u64 = 100;
 
-/// How the log is written.
+/// The log format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// For programs.
+    /// One JSON object per line.
     Json,
 }
 
-/// What drives disk and network.
+/// The configured I/O backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BackendChoice {
-    /// The first of the others that can run here.
+    /// The first of the following that can run on this machine.
     Auto,
-    /// Our own host on io_uring.
+    /// Flumen's own io_uring backend.
     Ring,
     /// The glommio runtime.
     Glommio,
-    /// Without io_uring.
+    /// The backend that does not use io_uring.
     Plain,
 }
 
-/// How a write is made durable.
+/// The configured way to make a write durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DurableChoice {
-    /// As the device profile says, else O_DSYNC.
+    /// The method that the device profile recommends, otherwise O_DSYNC.
     Auto,
     /// A write with O_DSYNC.
     Dsync,
@@ -67,12 +67,12 @@ pub(crate) enum DurableChoice {
     Flush,
 }
 
-/// The processors that run the shards.
+/// The CPUs that run the shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Cores {
-    /// Those that this process may use.
+    /// The CPUs that this process is allowed to use.
     Auto,
-    /// These.
+    /// An explicit list.
     List(Vec<usize>),
 }
 
@@ -83,57 +83,57 @@ pub(crate) struct Config {
     pub(crate) data: PathBuf,
     /// Refuse to format an empty or missing data directory.
     pub(crate) require_existing: bool,
-    /// Where the native protocol listens.
+    /// Listen address for the native protocol.
     pub(crate) native: SocketAddr,
-    /// Where Kafka's clients are listened to, if they are.
+    /// Listen addresses for Kafka clients; empty if disabled.
     pub(crate) kafka: Vec<SocketAddr>,
-    /// Where metrics and health are served, if they are.
+    /// Listen address for metrics and health checks, if enabled.
     pub(crate) http: Option<SocketAddr>,
-    /// The host, and perhaps the port, that Kafka's clients are told to connect to, for each address in their order.
+    /// The host and optional port advertised to Kafka clients, one for each address in `kafka`.
     pub(crate) kafka_advertised: Vec<Option<Advertised>>,
-    /// Where the other nodes of the cluster are listened to, if there are any.
+    /// Listen address for the other nodes of the cluster; `None` for a standalone node.
     pub(crate) peer: Option<SocketAddr>,
-    /// The nodes that form the cluster.
+    /// The initial cluster members.
     pub(crate) form: cluster::Members,
-    /// Nodes of the cluster that an empty directory joins.
+    /// Peer addresses of the cluster that a node with an empty directory joins.
     pub(crate) join: Vec<flumen_node::Address>,
-    /// What the node fails together with.
+    /// The node's rack or zone.
     pub(crate) rack: String,
-    /// Which of them this is; none is the one that listens at `peer`.
+    /// This node's id. `None` selects the initial member whose address is `peer`.
     pub(crate) node: Option<u32>,
-    /// The file with the cluster's secret.
+    /// The file that holds the cluster's shared secret.
     pub(crate) peer_secret_file: Option<PathBuf>,
-    /// Where the other nodes reach this one.
+    /// The address advertised to the other nodes.
     pub(crate) peer_advertised: Option<Advertised>,
-    /// Where native clients reach it.
+    /// The address advertised to native clients.
     pub(crate) native_advertised: Option<Advertised>,
-    /// Each core is a broker of its own.
+    /// Present each core to Kafka clients as a separate broker.
     pub(crate) broker_per_core: bool,
-    /// Topics are created by being asked for.
+    /// Create a topic when a Kafka client requests one that does not exist.
     pub(crate) auto_create_topics: bool,
-    /// Listening where other machines reach it is allowed.
+    /// Allow listening on non-loopback addresses.
     pub(crate) insecure: bool,
-    /// The processors that run the shards.
+    /// The CPUs that run the shards.
     pub(crate) cores: Cores,
-    /// Shards of a new data directory; none makes one for each core.
+    /// Number of shards in a new data directory; `None` means one per core.
     pub(crate) shards: Option<u16>,
     /// How long an idle core spins, in microseconds.
     pub(crate) spin_us: u64,
-    /// What drives disk and network.
+    /// The I/O backend.
     pub(crate) host: BackendChoice,
     /// How a write is made durable.
     pub(crate) durable_write: DurableChoice,
-    /// The device profile; none is the one in the data directory.
+    /// Path of the device profile; `None` means the one in the data directory.
     pub(crate) profile: Option<PathBuf>,
-    /// What the log shows.
+    /// The log filter.
     pub(crate) log_level: String,
-    /// How the log is written.
+    /// The log format.
     pub(crate) log_format: LogFormat,
     /// The node's limits.
     pub(crate) limits: Limits,
-    /// Settings of topics that do not say otherwise.
+    /// Defaults for topic settings.
     pub(crate) topic: TopicSettings,
-    /// Where each value comes from that somebody set, by its key.
+    /// The source of each explicitly set value, by key.
     pub(crate) sources: BTreeMap<String, Source>,
 }
 
@@ -175,7 +175,7 @@ impl Default for Config {
 /// Where a value comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// The program.
+    /// The built-in default.
     Default,
     /// This line of the file.
     File(usize),
@@ -183,18 +183,18 @@ pub(crate) enum Source {
     Flag(String),
 }
 
-/// One value given on the command line.
+/// A setting given on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Override {
-    /// The key: `limits.connections_max`.
+    /// The key, such as `limits.connections_max`.
     pub(crate) path: String,
     /// The value.
     pub(crate) text: String,
-    /// The flag that gave it.
+    /// The flag that set it.
     pub(crate) flag: String,
 }
 
-/// A configuration that was read, and whose values fit each other.
+/// A configuration that has been read and validated.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub(crate) struct LoadedConfig {
     /// The values.
@@ -202,15 +202,15 @@ pub(crate) struct LoadedConfig {
 }
 
 impl LoadedConfig {
-    /// The defaults, then the file, then the flags; checked as a whole.
+    /// Applies the defaults, then the file, then the flags, and validates the result.
     pub(crate) fn read(file: Option<&Path>, overrides: &[Override]) -> Result<LoadedConfig> {
         let Some(path) = file else { return LoadedConfig::from_text("", "", overrides) };
-        // The one file that is read before there is a host to read it through.
+        // Uses `std::fs` because no I/O backend exists yet.
         let bytes = std::fs::read(path).map_err(|error| {
             Error::new(
                 Code::InvalidSetting,
                 format!(
-                    "the configuration {} cannot be read: {error}; give another with --config",
+                    "failed to read the configuration file {}: {error}; check --config",
                     path.display()
                 ),
             )
@@ -242,33 +242,33 @@ impl LoadedConfig {
                 Some(key) => format!("did you mean {}?", key.path()),
                 None => "`flumen config` lists all keys".to_owned(),
             };
-            return Err(wrong(format!("there is no key {shown:?}; {hint}")));
+            return Err(wrong(format!("unknown key {shown:?}; {hint}")));
         };
         key.set(&mut self.config, &unquoted(text)).map_err(|message| wrong(format!("{path} {message}")))?;
         self.config.sources.insert(path.to_owned(), source);
         Ok(())
     }
 
-    /// Where the value of a key comes from.
+    /// The source of a key's value.
     pub(crate) fn source(&self, path: &str) -> Source {
         self.config.sources.get(path).cloned().unwrap_or(Source::Default)
     }
 }
 
 impl Config {
-    /// Whether somebody set this key, be it to its default.
+    /// Whether the key was set explicitly, even if to its default value.
     pub(crate) fn is_set(&self, path: &str) -> bool {
         self.sources.contains_key(path)
     }
 
-    /// What no single value can know: how values fit each other and the formats.
+    /// Validates the constraints between values, and the limits of the on-disk formats.
     fn check(&self) -> Result<()> {
         let limits = &self.limits;
         let open = |key: &str, address: SocketAddr| {
             let message = format!(
-                "{key} = {address} can be reached from other machines, and there is neither encryption nor \
-                 authentication yet: listen on 127.0.0.1, or allow it with insecure = true (--insecure) in a network \
-                 of your own"
+                "{key} = {address} is reachable from other machines, and encryption and authentication \
+                 are not supported yet; listen on 127.0.0.1, or set insecure = true (--insecure) on a \
+                 trusted network"
             );
             (self.insecure || address.ip().is_loopback(), message)
         };
@@ -282,22 +282,23 @@ impl Config {
             self.http.map_or((true, String::new()), |address| open("http", address)),
             (
                 self.kafka_advertised.len() <= self.kafka.len().max(1),
-                "kafka_advertised has more hosts than kafka has addresses: one belongs to each, in their order"
+                "kafka_advertised has more hosts than kafka has addresses; give one host per address, \
+                 in the same order"
                     .to_owned(),
             ),
             (
                 self.kafka_listeners()
                     .iter()
                     .all(|listener| listener.advertised.is_some() || !listener.listen.ip().is_unspecified()),
-                "kafka listens on every address of this machine, and clients must be told one: set kafka_advertised \
-                 to the name or address that they reach it by"
+                "kafka listens on all interfaces, so the address to advertise is unknown; set \
+                 kafka_advertised to the host that clients connect to"
                     .to_owned(),
             ),
             (
                 (1..=TOPIC_PARTITIONS_MAX).contains(&limits.default_partitions),
                 format!("default_partitions must be from 1 to {TOPIC_PARTITIONS_MAX}"),
             ),
-            (self.spin_us <= SPIN_US_MAX, format!("spin_us = {} is over {SPIN_US_MAX}", self.spin_us)),
+            (self.spin_us <= SPIN_US_MAX, format!("spin_us = {} exceeds the maximum of {SPIN_US_MAX}", self.spin_us)),
             (
                 (JOURNAL_BYTES_MIN..=JOURNAL_BYTES_MAX).contains(&limits.journal_bytes),
                 format!(
@@ -319,12 +320,13 @@ impl Config {
             ),
             (
                 limits.disk_warn_bytes >= limits.disk_refuse_bytes,
-                "limits.disk_warn_bytes must not be below limits.disk_refuse_bytes: the warning comes first"
+                "limits.disk_warn_bytes must be at least limits.disk_refuse_bytes, so that the warning \
+                 comes first"
                     .to_owned(),
             ),
             (
                 (1..=limits.group_session_ms_max).contains(&limits.group_session_ms_min),
-                "limits.group_session_ms_min must be at least 1 ms, and not over group_session_ms_max".to_owned(),
+                "limits.group_session_ms_min must be at least 1 ms and at most group_session_ms_max".to_owned(),
             ),
             (
                 limits.connections_max > 0
@@ -340,15 +342,15 @@ impl Config {
         }
     }
 
-    /// Where Kafka's clients are served, and what they are told there.
+    /// The Kafka listeners with their advertised addresses.
     pub(crate) fn kafka_listeners(&self) -> Vec<KafkaListener> {
         let advertised = self.kafka_advertised.iter().cloned().chain(std::iter::repeat(None));
         let listeners = self.kafka.iter().zip(advertised);
         listeners.map(|(&listen, advertised)| KafkaListener { listen, advertised }).collect()
     }
 
-    /// Which way of writing durably to use: the configuration's word, else the device profile's, else O_DSYNC.
-    /// The second value is a warning to log, when the profile belongs to another device than the one here.
+    /// The durable write method: the configured one, otherwise the device profile's, otherwise O_DSYNC. The
+    /// second value is a warning to log if the profile is unreadable or belongs to another device.
     pub(crate) fn durable_write(&self) -> (DurableWrite, Option<String>) {
         match self.durable_write {
             DurableChoice::Dsync => (DurableWrite::Dsync, None),
@@ -361,7 +363,7 @@ impl Config {
         let file = self.profile.clone().unwrap_or_else(|| self.data.join(flumen_tuning::FILE_NAME));
         let Some(profile) = flumen_tuning::load_profile_file(&file) else {
             let warning = self.profile.as_ref().map(|file| {
-                format!("{} holds no device profile that this version can read; using dsync", file.display())
+                format!("failed to read the device profile {}: it is missing or in an unknown format; using dsync", file.display())
             });
             return (DurableWrite::Dsync, warning);
         };
@@ -369,8 +371,8 @@ impl Config {
         match profile.mismatch(&now) {
             Some(difference) => {
                 let warning = format!(
-                    "the device profile {} does not fit: {difference}; using dsync until `flumen tune probe` has \
-                     run again",
+                    "the device profile {} does not match this device: {difference}; using dsync until \
+                     `flumen tune probe` is run again",
                     file.display()
                 );
                 (DurableWrite::Dsync, Some(warning))

@@ -1,60 +1,60 @@
-//! Exit codes, after sysexits(3): what a script or systemd may conclude. The numbers are part of the interface.
+//! Exit codes, following sysexits(3), for scripts and systemd. The numbers are part of the public interface.
 
 use flumen_model::{Code, Error, Kind};
 use std::fmt::Write as _;
 use std::process::ExitCode;
 
-/// How the program ended.
+/// The program's exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub(crate) enum Exit {
-    /// Done.
+    /// Success.
     Ok = 0,
-    /// The command line or a request is wrong.
+    /// The command line or a request is invalid.
     Usage = 64,
-    /// Stored data is damaged.
+    /// Stored data is corrupt.
     Corrupt = 65,
-    /// A node is needed and cannot be reached, or it is closing.
+    /// The node is unreachable or shutting down.
     Unavailable = 69,
     /// A bug.
     Internal = 70,
-    /// Disk or network failed.
+    /// A disk or network error.
     Io = 74,
-    /// It may work in a moment.
+    /// A temporary failure; a retry may succeed.
     Retry = 75,
-    /// A version or format that this program does not speak.
+    /// An unsupported protocol version or data format.
     Format = 76,
-    /// A permission or a limit.
+    /// A permission is missing or a limit is reached.
     Limit = 77,
-    /// The configuration is wrong.
+    /// The configuration is invalid.
     Config = 78,
 }
 
 impl Exit {
-    /// All of them, in order, each with what it means and what to do.
+    /// All exit codes in order, each with its meaning and remedy.
     pub(crate) const ALL: &'static [(Exit, &'static str)] = &[
         (Exit::Ok, "done"),
-        (Exit::Usage, "the command line or the request is wrong: change it"),
-        (Exit::Corrupt, "acked data is damaged: see `flumen check`; restarting does not help"),
+        (Exit::Usage, "invalid command line or request"),
+        (Exit::Corrupt, "acknowledged data is corrupt: run `flumen check`; a restart does not help"),
         (
             Exit::Unavailable,
-            "the node cannot be reached or is closing: is it running, and is --server right?",
+            "the node is unreachable or shutting down: check that it is running, and check --server",
         ),
-        (Exit::Internal, "a bug in this program: please report it"),
-        (Exit::Io, "disk or network failed: see the message"),
+        (Exit::Internal, "internal error: please report it as a bug"),
+        (Exit::Io, "disk or network error: see the message"),
         (
             Exit::Retry,
-            "not now (a port or directory in use, an address or mount that is not there yet): try again in a moment",
+            "temporary failure (port or directory in use, address or mount not available yet): retry later",
         ),
         (
             Exit::Format,
-            "written or spoken by a version that this one does not understand: install a newer one",
+            "unsupported data format or protocol version: install a newer version",
         ),
-        (Exit::Limit, "a permission or a limit is in the way: allow or free something first"),
-        (Exit::Config, "the configuration is wrong: see the message"),
+        (Exit::Limit, "permission denied or limit reached: grant the permission or free resources"),
+        (Exit::Config, "invalid configuration: see the message"),
     ];
 
-    /// The code for an error of a request or of the log.
+    /// The exit code for an error from a request or from storage.
     pub(crate) fn of(error: &Error) -> Exit {
         match error.code {
             Code::Unsupported => Exit::Format,
@@ -69,8 +69,8 @@ impl Exit {
         }
     }
 
-    /// The code for an error that kept a node from starting: what its configuration asks for may show only on the
-    /// machine.
+    /// The exit code for an error during startup. Some invalid settings are only detected on the machine
+    /// itself.
     pub(crate) fn of_start(error: &Error) -> Exit {
         if error.code == Code::InvalidSetting { Exit::Config } else { Exit::of(error) }
     }
@@ -94,8 +94,8 @@ pub(crate) fn help() -> String {
         let _ = writeln!(text, "  {:>2}  {meaning}", exit.number());
     }
     text.push_str(
-        "`flumen tune check` ends with 3 when something fails, and with 1 for a warning and --strict; `flumen bench` \
-         with 1 when a limit is missed, and with 2 when the run failed.",
+        "`flumen tune check` exits with 3 if a check fails, and with 1 for a warning under --strict. \
+         `flumen bench` exits with 1 if a target is missed, and with 2 if the run fails.",
     );
     text
 }
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_person_must_repair_does_not_look_like_what_time_repairs() {
+    fn permanent_and_temporary_failures_have_different_exit_codes() {
         assert_eq!(Exit::of(&Error::new(Code::Corrupt, "x")).number(), 65);
         assert_eq!(Exit::of(&Error::new(Code::NotReady, "x")).number(), 75);
         assert_eq!(Exit::of(&Error::new(Code::UnknownTopic, "x")).number(), 64);

@@ -9,7 +9,7 @@ use flumen_model::{Code, Error, NodeId, Result};
 use serde::Serialize;
 use snapshot::{Cluster, Node, total, view};
 
-/// A condition that makes the cluster unhealthy, and that ends with time or a repair.
+/// A condition that makes the cluster unhealthy until it passes or is repaired.
 #[derive(Debug)]
 pub(crate) struct Problem {
     /// The node to which it is confined. Restarting that node cannot make it worse.
@@ -17,22 +17,22 @@ pub(crate) struct Problem {
     pub(crate) text: String,
 }
 
-/// The question that a check answers.
+/// The kind of check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Check {
     /// Is the cluster healthy?
     Healthy,
-    /// May this node restart now? Without an id: the node that is asked.
+    /// May this node restart now? `None` means the node that received the request.
     Restart(Option<NodeId>),
 }
 
-/// The result of a check, as JSON shows it.
+/// The result of a check, as printed in JSON.
 #[derive(Debug, Serialize)]
 pub(crate) struct Verdict {
-    /// The answer to the question.
+    /// Whether the check passed.
     pub(crate) ok: bool,
     pub(crate) healthy: bool,
-    /// The node that the restart question is about.
+    /// The node that a restart check is about.
     pub(crate) node: Option<u64>,
     pub(crate) problems: Vec<String>,
     /// Risks that waiting does not remove. They never fail a check.
@@ -46,13 +46,13 @@ impl Verdict {
     }
 }
 
-/// Answers a question through the node at a native address. Blocks until every node has responded or timed out.
+/// Runs a check through the node at a native address. Blocks until every node has responded or timed out.
 pub(crate) fn check(address: &str, check_kind: Check) -> Result<Verdict> {
     let own = snapshot::poll(address)?;
     Cluster::gather(&own).unwrap_or_else(|| single_node(own)).verdict(check_kind)
 }
 
-/// A single node as a cluster of one.
+/// A standalone node as a cluster of one.
 fn single_node(shards: Vec<serde_json::Value>) -> Cluster {
     let id = u64::from(NodeId::FIRST.0);
     let stop_with = [(id.to_string(), total(&shards, "/partitions"))].into();
@@ -139,7 +139,7 @@ impl Node {
             records => format!(", with {} left to copy", counted(records, "record")),
         };
         let problems = [
-            is_isolated.then(|| "runs, but has no contact with the controller".to_owned()),
+            is_isolated.then(|| "is running, but has no contact with the controller".to_owned()),
             (self.out_of_sync > 0)
                 .then(|| format!("has {} out of sync{to_copy}", counted(self.out_of_sync, "replica"))),
             self.full.then(|| "has a full disk: free some space".to_owned()),

@@ -1,6 +1,6 @@
-//! What an operator's tools ask over HTTP: `/metrics`, `/healthz`, `/readyz`, `/clusterz`, `/restartz`. One thread of its own, off
-//! the data cores, with a runtime of its own; it never touches records, and only the last two paths wake a core.
-//! docs/metrics.md describes the answers.
+//! The HTTP server for monitoring: `/metrics`, `/healthz`, `/readyz`, `/clusterz` and `/restartz`. It runs on
+//! its own thread and runtime, off the data cores. It never touches records, and only the last two paths wake
+//! a core. docs/metrics.md describes the responses.
 
 mod lag;
 mod late_cores;
@@ -26,45 +26,45 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore};
 
-/// Connections that are served at once; further ones wait in the kernel's queue.
+/// Maximum number of concurrent connections. Further ones wait in the kernel's accept queue.
 const CONNECTIONS_MAX: usize = 32;
-/// A connection is there for one request and one answer, and for no longer than this.
+/// Maximum lifetime of a connection, which serves a single request.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(10);
-/// After a failed accept (no descriptors left, say) the door waits this long.
+/// The delay after a failed accept, such as when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
 
-/// The door for operators' tools. It is open before the node serves, and until the process ends.
+/// The HTTP server. It listens from before the node is ready until the process exits.
 pub(crate) struct HttpServer {
-    /// Where it listens.
+    /// The listen address.
     pub(crate) address: SocketAddr,
     state: Arc<HttpState>,
     runtime: tokio::runtime::Handle,
 }
 
-/// What all connections share.
+/// State shared by all connections.
 #[derive(Default)]
 struct HttpState {
-    /// The node, once it serves.
+    /// The node, once it is ready.
     node: OnceLock<Node>,
-    /// Its native address, once it serves.
+    /// The node's native address, once it is ready.
     native: OnceLock<SocketAddr>,
     /// Held during a cluster check, so that only one runs at a time.
     checking: Arc<Mutex<()>>,
-    /// One look at the cores at a time: a second scraper waits for the first.
+    /// Serializes scrapes: a second one waits for the first.
     scraper: Mutex<Scraper>,
 }
 
 impl HttpServer {
-    /// Listens, and answers on a thread of its own.
+    /// Binds the address and serves requests on a new thread.
     ///
     /// # Errors
-    /// The address is taken or not ours, or there is no thread.
+    /// The address is in use or not local, or the thread could not be started.
     pub(crate) fn open(address: SocketAddr) -> Result<HttpServer> {
         let failed = |error: std::io::Error| {
-            let message = format!("cannot listen on {address} for HTTP: {error}; choose another with --http");
+            let message = format!("failed to listen on {address} for HTTP: {error}; choose another address with --http");
             Error::new(flumen_node::code_of_port(&error), message)
         };
         let listener = std::net::TcpListener::bind(address).map_err(failed)?;
@@ -80,7 +80,7 @@ impl HttpServer {
         Ok(HttpServer { address, state, runtime: tasks })
     }
 
-    /// The node serves: from now on there is something to say.
+    /// Attaches the node once it is ready, so that requests report on it.
     pub(crate) fn attach(&self, node: Arc<Handle>, mut native: SocketAddr) {
         match native {
             _ if !native.ip().is_unspecified() => {}
@@ -99,20 +99,20 @@ async fn accept(listener: std::net::TcpListener, state: Arc<HttpState>) {
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut is_failing = false;
     loop {
-        let permit = permits.clone().acquire_owned().await.expect("it is never closed");
+        let permit = permits.clone().acquire_owned().await.expect("the semaphore is never closed");
         match listener.accept().await {
             Ok((stream, _)) => {
                 is_failing = false;
                 let state = state.clone();
                 drop(tokio::spawn(async move {
-                    // A client that is too slow, or gone, is nobody's error.
+                    // A slow or disconnected client is not an error.
                     let _ = tokio::time::timeout(CONNECTION_TIME_MAX, serve(stream, state)).await;
                     drop(permit);
                 }));
             }
             Err(error) => {
                 if !std::mem::replace(&mut is_failing, true) {
-                    tracing::warn!(%error, "HTTP connections wait: none can be accepted now");
+                    tracing::warn!(%error, "failed to accept HTTP connections; retrying");
                 }
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
@@ -131,7 +131,7 @@ async fn serve(stream: TcpStream, state: Arc<HttpState>) -> hyper::Result<()> {
 impl HttpState {
     async fn handle(&self, request: &Request<Incoming>) -> Response<Full<Bytes>> {
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
-            let mut refused = response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET is answered\n".into());
+            let mut refused = response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET and HEAD are supported\n".into());
             refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
             return refused;
         }
@@ -143,7 +143,7 @@ impl HttpState {
                 }
                 response(StatusCode::OK, metrics::CONTENT_TYPE, scraper.metrics())
             }
-            // That this thread answers is the news: cores that stand still are the watchdog's.
+            // A response only shows that this thread is alive. The watchdog detects stalled cores.
             "/healthz" => response(StatusCode::OK, TEXT, "ok\n".into()),
             "/readyz" => {
                 let Health { is_ready, reasons } = self.health().await;
@@ -155,7 +155,7 @@ impl HttpState {
                 probe_response(verdict.ok, &serde_json::json!(verdict))
             }
             _ => {
-                let paths = "there are /metrics, /healthz, /readyz, /clusterz and /restartz\n";
+                let paths = "not found; the paths are /metrics, /healthz, /readyz, /clusterz and /restartz\n";
                 response(StatusCode::NOT_FOUND, TEXT, paths.into())
             }
         }
@@ -166,14 +166,14 @@ impl HttpState {
         let native = self.native.get().ok_or("the node is starting")?.to_string();
         let guard = self.checking.clone().lock_owned().await;
         let checked = tokio::task::spawn_blocking(move || {
-            // Kept until the check ends, even if its client has gone.
+            // Held until the check ends, even if its client has disconnected.
             let _guard = guard;
             health::check(&native, check_kind).map_err(|error| error.message.to_string())
         });
         checked.await.map_err(|error| format!("failed to run the check: {error}"))?
     }
 
-    /// Whether the node should get clients now, and what is wrong with it.
+    /// Whether the node is ready for clients, and its current problems.
     async fn health(&self) -> Health {
         let unready = |reason: &str| Health { is_ready: false, reasons: vec![reason.to_owned()] };
         match self.node.get() {

@@ -1,7 +1,7 @@
-//! The log: one line an event on standard error, for people or as JSON. Started once, before anything else. Data
-//! cores only hand events over when something went wrong; nothing is logged for each record.
+//! Logging setup: one line per event on standard error, as text or JSON. It is initialized once, before
+//! anything else. The data cores log state changes and failures, never individual records.
 //!
-//! In systemd's journal each line has its priority, by the prefix that sd-daemon(3) describes.
+//! Under systemd, each line has the priority prefix that sd-daemon(3) describes.
 
 mod stalls;
 
@@ -21,10 +21,10 @@ use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::format::{FormatFields, Writer, debug_fn};
 
-/// Starts the log. `level` is `info` or a list such as `info,flumen_log=debug`.
+/// Initializes logging. `level` is `info` or a list such as `info,flumen_log=debug`.
 pub(crate) fn start(level: &str, format: LogFormat) -> Result<()> {
     let filter = EnvFilter::builder().parse(level).map_err(|error| {
-        Error::new(Code::InvalidSetting, format!("log_level {level:?} cannot be understood: {error}"))
+        Error::new(Code::InvalidSetting, format!("invalid log_level {level:?}: {error}"))
     })?;
     let log = Log { is_journal: is_journal() };
     if log.is_journal {
@@ -36,7 +36,7 @@ pub(crate) fn start(level: &str, format: LogFormat) -> Result<()> {
         LogFormat::Text => builder.with_ansi(io::stderr().is_terminal()).fmt_fields(text_fields()).try_init(),
         LogFormat::Json => builder.json().flatten_event(true).with_current_span(false).try_init(),
     };
-    started.map_err(|error| Error::new(Code::InvalidSetting, format!("the log cannot be started: {error}")))
+    started.map_err(|error| Error::new(Code::InvalidSetting, format!("failed to initialize logging: {error}")))
 }
 
 /// The field format of the text log. The default one passes on the control characters of `%value` fields.
@@ -53,26 +53,26 @@ fn write_field(writer: &mut Writer<'_>, field: &Field, value: &dyn fmt::Debug) -
     }
 }
 
-/// Starts the log of a verb that is no node: warnings and errors, for people.
+/// Initializes logging for subcommands other than `start`: warnings and errors, as text.
 pub(crate) fn start_default() -> Result<()> {
     start("warn", LogFormat::Text)
 }
 
-/// Says what is wrong with a node.
+/// Prints a node's fatal error, with the error priority under systemd.
 pub(crate) fn report_error(message: &str) {
     Log { is_journal: is_journal() }
         .line(&Level::ERROR)
         .write_lines(&format!("error: {}\n", escape::lines(message)));
 }
 
-/// Whether standard error is the stream that systemd connects with its journal, and not one that was put in its place.
+/// Whether standard error is connected to systemd's journal, and has not been redirected.
 fn is_journal() -> bool {
     let stream = std::env::var("JOURNAL_STREAM").unwrap_or_default();
     let own = io::stderr().as_fd().try_clone_to_owned().and_then(|own| std::fs::File::from(own).metadata());
     own.is_ok_and(|own| stream == format!("{}:{}", own.dev(), own.ino()))
 }
 
-/// Where the log goes.
+/// The log's destination.
 #[derive(Clone, Copy)]
 struct Log {
     is_journal: bool,
@@ -102,14 +102,14 @@ impl<'a> MakeWriter<'a> for Log {
     }
 }
 
-/// One event, which may have several lines.
+/// The writer for one event, which may span several lines.
 struct Line {
     priority: &'static str,
 }
 
 impl Line {
-    /// Says it in one piece. That nobody listens any more (a closed terminal, a pipe without a reader) is no error: a node
-    /// outlives them.
+    /// Writes the text in one call. Write errors (a closed terminal, a pipe without a reader) are ignored,
+    /// because the node must keep running.
     fn write_lines(&self, text: &str) {
         let lines: String = text.split_inclusive('\n').flat_map(|line| [self.priority, line]).collect();
         let _ = io::stderr().write_all(lines.as_bytes());
@@ -134,7 +134,7 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn text_from_clients_stays_on_its_line_and_drives_no_terminal() {
+    fn client_text_cannot_forge_a_log_line_or_control_a_terminal() {
         let (file, name) = (Arc::new(tempfile::tempfile().unwrap()), "a\x1b[2J\nERROR forged");
         let log =
             tracing_subscriber::fmt().with_ansi(false).fmt_fields(text_fields()).with_writer(file.clone());

@@ -1,4 +1,4 @@
-//! The machine that nodes and tools run on. The only place that picks a host.
+//! Construction of the executor that a node or tool runs on. No other module picks an I/O backend.
 
 use crate::config::{BackendChoice, Config, Cores};
 use flumen_bench::{BackendEntry, Placement};
@@ -10,19 +10,19 @@ use flumen_model::{Code, Error, Result};
 use flumen_tuning::DurableWrite;
 use std::time::Duration;
 
-/// A host that nodes can run on.
+/// An I/O backend that a node can run on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Backend {
-    /// Our own, on io_uring.
+    /// Flumen's own io_uring backend.
     Ring,
     /// The glommio runtime.
     Glommio,
-    /// Our own, without io_uring.
+    /// Flumen's own backend without io_uring.
     Plain,
 }
 
 impl Backend {
-    /// Its name, for people and in the configuration.
+    /// The name used in the configuration and the log.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Backend::Ring => "ring",
@@ -31,7 +31,7 @@ impl Backend {
         }
     }
 
-    /// Why this machine cannot run it, if so.
+    /// Fails, with the reason, if the backend cannot run on this machine.
     fn check(self) -> Result<()> {
         let checked = match self {
             Backend::Ring => ring_backend::preflight().map(drop),
@@ -42,7 +42,7 @@ impl Backend {
     }
 }
 
-/// The host that the configuration means.
+/// Resolves the configured backend.
 pub(crate) fn pick(kind: BackendChoice) -> Result<Backend> {
     let backend = match kind {
         BackendChoice::Ring => Backend::Ring,
@@ -53,16 +53,16 @@ pub(crate) fn pick(kind: BackendChoice) -> Result<Backend> {
     backend.check().map(|()| backend)
 }
 
-/// The best host that can run here. Where that is not the first one, the log says what to allow.
+/// The fastest backend that can run here. If that is not `ring`, logs why and what to allow.
 fn best() -> Backend {
     let Err(refusal) = Backend::Ring.check() else { return Backend::Ring };
     let backend = if Backend::Glommio.check().is_ok() { Backend::Glommio } else { Backend::Plain };
     let refusal = refusal.message;
-    tracing::warn!("the {} host is used, which is slower than the ring host: {refusal}", backend.name());
+    tracing::warn!("using the {} I/O backend, which is slower than the ring backend: {refusal}", backend.name());
     backend
 }
 
-/// The CPUs that `cores` of the configuration means.
+/// Resolves the `cores` setting to a list of CPUs.
 pub(crate) fn cpus(config: &Config) -> Result<Vec<usize>> {
     let allowed = allowed()?;
     match &config.cores {
@@ -71,7 +71,7 @@ pub(crate) fn cpus(config: &Config) -> Result<Vec<usize>> {
             None => Ok(list.clone()),
             Some(cpu) => Err(Error::new(
                 Code::InvalidSetting,
-                format!("CPU {cpu} of `cores` is not one that this process may use: {allowed:?}"),
+                format!("`cores` contains CPU {cpu}, but this process may only use {allowed:?}"),
             )),
         },
     }
@@ -79,21 +79,22 @@ pub(crate) fn cpus(config: &Config) -> Result<Vec<usize>> {
 
 fn allowed() -> Result<Vec<usize>> {
     cpus_allowed().map_err(|error| {
-        Error::new(Code::Unsupported, format!("the CPUs of this process cannot be read: {error}"))
+        Error::new(Code::Unsupported, format!("failed to read the CPU affinity of this process: {error}"))
     })
 }
 
-/// A machine for a node. What runs on it is compiled once for each host, so let one function do so.
+/// A node's executor. Code that runs on it is compiled once per backend, so only one function should match on
+/// it.
 pub(crate) enum Machine {
-    /// On the ring host.
+    /// The ring backend.
     Ring(RingMachine),
-    /// On the glommio host.
+    /// The glommio backend.
     Glommio(GlommioMachine),
-    /// On the plain host.
+    /// The plain backend.
     Plain(PlainMachine),
 }
 
-/// A machine for a node, on these CPUs.
+/// Creates a node's executor on these CPUs.
 pub(crate) fn for_node(backend: Backend, config: &Config, cpus: &[usize], durable: DurableWrite) -> Machine {
     let dsync = match durable {
         DurableWrite::Dsync => DsyncMethod::ODsync,
@@ -112,16 +113,16 @@ pub(crate) fn for_node(backend: Backend, config: &Config, cpus: &[usize], durabl
     }
 }
 
-/// A machine of one core for a tool that works in a directory, and may change it or not. Always the host that runs
-/// everywhere: a tool gains nothing by another one.
+/// Creates a single-core executor for a tool that reads or changes a data directory. It always uses the plain
+/// backend, which runs everywhere; a tool gains nothing from another.
 pub(crate) fn for_tool(reads_only: bool) -> Result<PlainMachine> {
     let cpu =
-        *allowed()?.first().ok_or_else(|| Error::new(Code::Unsupported, "this process may use no CPU"))?;
+        *allowed()?.first().ok_or_else(|| Error::new(Code::Unsupported, "this process is not allowed to use any CPU"))?;
     let (spin, dsync) = (Duration::ZERO, DsyncMethod::ODsync);
     Ok(PlainMachine::new(CoreConfig { cpus: vec![cpu], spin, dsync, read_only: reads_only }))
 }
 
-/// The hosts that can run here, the default first, each with machines for the floors.
+/// The backends that can run here, the default first, for the benchmark's baselines.
 pub(crate) fn baseline_backends() -> Vec<BackendEntry> {
     let all = [
         (
@@ -141,7 +142,7 @@ fn spin(place: &Placement) -> Duration {
     if place.spins { Duration::from_micros(Config::default().spin_us) } else { Duration::ZERO }
 }
 
-/// For each of our own hosts.
+/// The configuration for the ring and plain backends.
 fn core_config(place: &Placement) -> CoreConfig {
     let (cpus, spin) = (place.cpus.clone(), spin(place));
     CoreConfig { cpus, spin, dsync: DsyncMethod::ODsync, read_only: false }

@@ -1,4 +1,4 @@
-//! The one binary: configuration, verbs, assembly. Nothing depends on it.
+//! The `flumen` binary: configuration, subcommands and the assembly of a node. No other crate depends on it.
 #![forbid(unsafe_code)]
 
 mod cli;

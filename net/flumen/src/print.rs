@@ -1,5 +1,5 @@
-//! What goes to the terminal: answers on standard output, everything about the work on standard error. An answer is
-//! text for people or JSON for programs (`docs/json.md`), never both.
+//! Terminal output. Results go to standard output, as either text or JSON (`docs/json.md`). Progress, notes
+//! and errors go to standard error.
 
 pub(crate) mod escape;
 pub(crate) mod progress;
@@ -11,12 +11,12 @@ use flumen_model::Error;
 use serde::Serialize;
 use std::io::{self, IsTerminal, Write};
 
-/// In which form answers are given.
+/// The format of a subcommand's result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OutputFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// For programs: one JSON object, as `docs/json.md` describes it.
+    /// One JSON object, as described in `docs/json.md`.
     Json,
 }
 
@@ -26,43 +26,43 @@ impl OutputFormat {
         if json { OutputFormat::Json } else { OutputFormat::Text }
     }
 
-    /// Prints an answer: `value` as JSON, or what `text` makes of it.
+    /// Prints a result: `value` as JSON, or the output of `text`.
     pub(crate) fn print<T: Serialize>(self, value: &T, text: impl FnOnce(&T) -> String) {
         match self {
             OutputFormat::Text => out(&text(value)),
             OutputFormat::Json => {
-                let json = serde_json::to_string_pretty(value).expect("an answer has string keys only");
+                let json = serde_json::to_string_pretty(value).expect("a result has only string keys");
                 out(&(json + "\n"));
             }
         }
     }
 }
 
-/// Prints to standard output: with control characters escaped on a terminal, unchanged for a program.
-/// A reader that went away (`| head`) is no error.
+/// Prints to standard output. Control characters are escaped on a terminal, and unchanged otherwise. A closed
+/// pipe (`| head`) is not an error.
 pub(crate) fn out(text: &str) {
     let mut out = io::stdout().lock();
     let text = if out.is_terminal() { escape::lines(text) } else { text.into() };
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }
 
-/// Says a line about the work.
+/// Prints a line to standard error.
 pub(crate) fn note(line: &str) {
     let _ = writeln!(io::stderr().lock(), "{}", escape::lines(line));
 }
 
-/// Says what is wrong.
+/// Prints an error message.
 pub(crate) fn report_error(message: &str) {
     note(&format!("error: {message}"));
 }
 
-/// Says what is wrong, and which exit code follows.
+/// Prints an error and returns its exit code.
 pub(crate) fn fail(error: &Error) -> Exit {
     report_error(&error.message);
     Exit::of(error)
 }
 
-/// Whether a person at a terminal says yes.
+/// Asks for confirmation. Returns false if standard input is not a terminal.
 pub(crate) fn confirm(question: &str) -> bool {
     let mut answer = String::new();
     if io::stdin().is_terminal() {

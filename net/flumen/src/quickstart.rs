@@ -1,5 +1,6 @@
-//! `flumen quickstart`: a node, a topic, a real log published line by line, three subscribers that compare what they
-//! get with it, and the figures. It shows what the product does; it must never make anything look better than it is.
+//! `flumen quickstart`: starts a node, creates a topic, produces a real log file line by line, verifies it
+//! with three consumers, and prints the results. The results must never make the product look better than it
+//! is.
 
 mod node;
 mod publish;
@@ -25,15 +26,15 @@ use source::Source;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// So many lines at least, so that the figures mean something.
+/// The minimum number of lines for meaningful results.
 const LINES_MIN: u64 = 200_000;
-/// Journals go round so often, so that the figures have their whole life in them.
+/// How many times the journals wrap around, so that the results include their reuse.
 const JOURNAL_WRAPS: u64 = 2;
-/// Subscribers that are there from the start.
+/// The number of consumers that start with the producer.
 const EARLY: usize = 2;
-/// The late one comes at this share of the work.
+/// The late consumer starts when this fraction of the lines has been produced.
 const LATE_AT: f64 = 0.5;
-/// How often the subscribers are looked at.
+/// How often the consumers' progress is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// `flumen quickstart`
@@ -49,10 +50,10 @@ fn quickstart(args: &QuickstartArgs, output: OutputFormat) -> Result<Exit> {
         }
     };
     let source = Source::choose(args.file.as_deref())?;
-    let cut = if source.truncated { ", of which this much is used" } else { "" };
+    let cut = if source.truncated { ", truncated to" } else { "" };
     let (lines, bytes) = (units::counted(source.len(), "line"), units::bytes(source.bytes()));
     print_line(format!(
-        "{:<12}{}{cut}: {lines}, {bytes}, again and again, each with a number",
+        "{:<12}{}{cut}: {lines}, {bytes}, produced repeatedly with numbered keys",
         "log", source.name
     ));
     let node = Node::start(node::directory(args.data.as_deref())?, args.native)?;
@@ -73,7 +74,7 @@ fn quickstart(args: &QuickstartArgs, output: OutputFormat) -> Result<Exit> {
             return Err(error);
         }
     };
-    // Before this a signal ends everything at once, and loses nothing.
+    // Until here a signal terminates the process immediately, which loses no acknowledged record.
     let stop = if args.stay { Some(stop_on_signals()?) } else { None };
     output.print(&report, |report| report.text() + &report.next(args.stay));
     let end = match stop {
@@ -113,7 +114,7 @@ fn work(args: &QuickstartArgs, source: &Source, node: &Node, topic: &Topic) -> R
     report(source, node, topic, published, results)
 }
 
-/// Publishes as fast as it goes while subscribers read; one of them joins late.
+/// Produces at full speed while the consumers read. One consumer joins late.
 fn publish_and_read(
     publisher: &mut Publisher<'_>,
     target: Target,
@@ -143,7 +144,7 @@ fn publish_and_read(
     })
 }
 
-/// Waits until every subscriber has said what it has to say.
+/// Waits for every consumer's result.
 fn read_back(readers: Vec<Reader<'_>>, read: &[AtomicU64], total: u64) -> Vec<ReadResult> {
     let bar = progress::fraction("reading back");
     while readers.iter().any(|reader| !reader.has_ended()) {

@@ -1,5 +1,6 @@
-//! What a node takes of the machine that it runs on. The facts are read in one place (`facts`), and a pure function goes
-//! from the configuration and them to the configuration that holds (`choice`). It never changes what somebody set.
+//! Sizing of a node to its machine. `resources` reads what the machine offers, and `plan` is a pure function
+//! from the configuration and those resources to the effective configuration. Explicit settings are never
+//! changed.
 
 mod cgroups;
 mod disk;
@@ -12,8 +13,8 @@ use flumen_model::Result;
 use plan::Plan;
 use resources::Resources;
 
-/// The configuration with what it leaves open chosen for this machine. Says what that is, and raises the limit of open
-/// files as far as this process may.
+/// Returns the configuration with unset values sized for this machine, and logs the result. Also raises the
+/// open file limit as far as allowed.
 pub(crate) fn for_this_machine(config: &Config) -> Result<Config> {
     let plan = Plan::of(config, &Resources::read(config)?)?;
     plan.lines.iter().for_each(|line| tracing::info!("{line}"));

@@ -1,5 +1,5 @@
-//! `flumen start`: runs a node, tells systemd and the terminal, watches the cores. It must never decide anything
-//! about records.
+//! `flumen start`: runs a node, reports its state to systemd and the terminal, and watches its cores. It
+//! never makes decisions about records.
 
 mod dns;
 mod preflight;
@@ -28,20 +28,20 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 use watchdog::{Liveness, Watchdog};
 
-/// How often the cores are looked at.
+/// How often the cores' heartbeats are checked.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
-/// The same before they serve: somebody may wait, or change their mind.
+/// The poll interval during startup, which is short so that progress and signals are handled promptly.
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What a running node says.
+/// An event from a running node.
 pub(crate) enum NodeEvent {
-    /// It serves.
+    /// The node is ready for clients.
     Ready(Listening),
-    /// It cannot go on.
+    /// The node has failed.
     Failed(Error),
 }
 
-/// A node that runs on threads of its own.
+/// A node that runs on its own threads.
 pub(crate) struct RunningNode {
     backend: machine::Backend,
     handle: Arc<Handle>,
@@ -74,18 +74,18 @@ impl Observer for EventSender {
     }
 
     fn failed(&self, error: Error) {
-        // The first failure is the cause; what follows from it would only hide it.
+        // The first failure is the cause; later ones would only obscure it.
         if !self.failed.swap(true, Ordering::AcqRel) {
-            tracing::error!(code = error.code as u16, %error, "the node cannot go on");
+            tracing::error!(code = error.code as u16, %error, "the node failed and is stopping");
             let _ = self.events.send(NodeEvent::Failed(error));
         }
     }
 }
 
-/// Starts a node on threads of its own.
+/// Starts a node on its own threads.
 pub(crate) fn launch(config: &Config) -> Result<RunningNode> {
     let config = &sizing::for_this_machine(config)?;
-    // What this machine does not offer has to be allowed; another version of the program would not help.
+    // An unavailable backend is a matter of permissions; a newer version of the program would not help.
     let host = machine::pick(config.host).map_err(|error| Error::new(Code::LimitReached, error.message))?;
     let mut cpus = machine::cpus(config)?;
     let shards = config.shards.unwrap_or(u16::try_from(cpus.len()).unwrap_or(u16::MAX));
@@ -136,11 +136,11 @@ pub(crate) fn launch(config: &Config) -> Result<RunningNode> {
             }
             ended
         })
-        .map_err(|error| Error::new(Code::LimitReached, format!("no thread for the node: {error}")))?;
+        .map_err(|error| Error::new(Code::LimitReached, format!("failed to start the node's thread: {error}")))?;
     Ok(RunningNode { backend: host, handle, events, work, thread })
 }
 
-/// The node's place among others, if it has one.
+/// The cluster configuration; `None` for a standalone node.
 fn cluster_of(config: &Config) -> Result<Option<ClusterConfig>> {
     let Some(listen) = config.peer else { return Ok(None) };
     let secret = config.peer_secret_file.as_ref().map(|file| {
@@ -148,7 +148,7 @@ fn cluster_of(config: &Config) -> Result<Option<ClusterConfig>> {
             let file = file.display();
             Error::new(
                 Code::InvalidSetting,
-                format!("the cluster's secret in {file} cannot be read: {error}"),
+                format!("failed to read the cluster secret from {file}: {error}"),
             )
         };
         Secret::from_file(&std::fs::read(file).map_err(unread)?)
@@ -172,13 +172,13 @@ fn cluster_of(config: &Config) -> Result<Option<ClusterConfig>> {
 }
 
 impl RunningNode {
-    /// Waits until the node serves.
+    /// Waits until the node is ready.
     pub(crate) fn ready(&self) -> Result<Listening> {
         let never = AtomicBool::new(false);
-        self.ready_unless(&never).map(|listening| listening.expect("nobody asks for an end"))
+        self.ready_unless(&never).map(|listening| listening.expect("the stop flag is never set"))
     }
 
-    /// Waits until the node serves, and shows how far it is; `None` when `stop` says so before.
+    /// Waits until the node is ready, and shows its progress. Returns `None` if `stop` is set first.
     fn ready_unless(&self, stop: &AtomicBool) -> Result<Option<Listening>> {
         let mut progress = Progress::new();
         loop {
@@ -186,7 +186,7 @@ impl RunningNode {
                 Ok(NodeEvent::Ready(listening)) => return Ok(Some(listening)),
                 Ok(NodeEvent::Failed(error)) => return Err(error),
                 Err(RecvTimeoutError::Disconnected) => {
-                    return Err(Error::new(Code::Closed, "the node ended before it served"));
+                    return Err(Error::new(Code::Closed, "the node stopped before it was ready"));
                 }
                 Err(RecvTimeoutError::Timeout) if stop.load(Ordering::Acquire) => return Ok(None),
                 Err(RecvTimeoutError::Timeout) => progress.show(&self.work),
@@ -194,16 +194,16 @@ impl RunningNode {
         }
     }
 
-    /// Whether it goes on; what keeps it from that.
+    /// Fails if the node has failed or stopped.
     pub(crate) fn check(&self) -> Result<()> {
         match self.events.try_recv() {
             Ok(NodeEvent::Failed(error)) => Err(error),
-            _ if self.thread.is_finished() => Err(Error::new(Code::Closed, "the node has ended")),
+            _ if self.thread.is_finished() => Err(Error::new(Code::Closed, "the node has stopped")),
             _ => Ok(()),
         }
     }
 
-    /// Asks it to end, and waits.
+    /// Asks the node to stop, and waits for it.
     pub(crate) fn stop(self) -> Result<()> {
         self.handle.stop();
         match self.thread.join() {
@@ -213,12 +213,13 @@ impl RunningNode {
         }
     }
 
-    /// Looks after the node until `stop` says so, or it fails, or a core stands still.
+    /// Supervises the node until `stop` is set, the node fails or a core stalls.
     pub(crate) fn watch(self, stop: &AtomicBool) -> Exit {
         let mut cores = Watchdog::new(self.handle.heartbeats());
         loop {
             match self.events.recv_timeout(WATCH_INTERVAL) {
-                // A node that failed may have tasks that never end: its log is poisoned, so leave at once.
+                // After a failure the node's storage is poisoned and some tasks may never finish, so exit
+                // immediately.
                 Ok(NodeEvent::Failed(error)) => return Exit::of(&error),
                 Ok(NodeEvent::Ready(_)) => {}
                 Err(_) if stop.load(Ordering::Acquire) => break,
@@ -232,7 +233,7 @@ impl RunningNode {
                 Liveness::Stalled(core) => {
                     tracing::error!(
                         core,
-                        "a core stands still: the process ends so that it can be started again"
+                        "a core has stalled; aborting so that the process can be restarted"
                     );
                     std::process::abort();
                 }
@@ -242,7 +243,7 @@ impl RunningNode {
         match self.stop() {
             Ok(()) => Exit::Ok,
             Err(error) => {
-                tracing::error!(%error, "the node did not end cleanly");
+                tracing::error!(%error, "failed to shut down cleanly");
                 Exit::of(&error)
             }
         }
@@ -250,12 +251,12 @@ impl RunningNode {
 }
 
 fn notify(state: &[NotifyState<'_>]) {
-    // Without systemd nobody listens, and that is no error.
+    // Without systemd there is no receiver, which is not an error.
     let _ = sd_notify::notify(state);
 }
 
 fn machine_failed(error: &std::io::Error) -> Error {
-    Error::new(code_of(error), format!("the machine failed: {error}"))
+    Error::new(code_of(error), format!("the I/O backend failed: {error}"))
 }
 
 /// `flumen start`
@@ -269,13 +270,14 @@ pub(crate) fn start(loaded: &LoadedConfig) -> Exit {
 fn run(config: &Config) -> Result<Exit> {
     let stop = stop_on_signals()?;
     signals::ignore_routine_signals()?;
-    // Before the node: whoever asks meanwhile is told that it is starting.
+    // Started before the node, so that probes report that it is starting.
     let http = config.http.map(HttpServer::open).transpose()?;
     let running = launch(config)?;
     let Some(Listening { native, kafka }) = running.ready_unless(&stop)? else {
-        // Nothing is served yet, and the next start goes on from here, as after a crash: no core is waited for.
+        // No client has been served, and the next start resumes as it would after a crash, so the cores are
+        // not waited for.
         notify(&[NotifyState::Stopping]);
-        tracing::info!("told to end before the node served; the next start goes on from here");
+        tracing::info!("stopped before the node was ready; the next start resumes from here");
         return Ok(Exit::Ok);
     };
     if let Some(server) = &http {

@@ -1,4 +1,4 @@
-//! Flags of `flumen cluster`.
+//! Arguments of `flumen cluster`.
 
 use super::values::TopicPartition;
 use clap::{Args, Subcommand};
@@ -8,9 +8,10 @@ use flumen_model::{NodeId, ShardId};
 /// `flumen cluster …`
 #[derive(Subcommand, Clone, Debug)]
 pub(crate) enum ClusterCommand {
-    /// Show who leads, who lags behind, and what would stop if one more node died.
+    /// Show the nodes with their leaderships and lag, and the effect of one more node failure.
     Status,
-    /// Exit with 0 if the cluster is healthy, or if a node may restart now; else with 75.
+    /// Check that the cluster is healthy, or that a node may restart now. Exits with 0 if so, otherwise with
+    /// 75.
     #[command(after_help = "\
 Healthy means that every node responds, every partition is served and every replica is in sync. A node may restart when the
 cluster is healthy, or when all problems are confined to that node. Every node's native address must be reachable from here.
@@ -20,37 +21,38 @@ Examples:
   flumen cluster check --restart
   flumen cluster check --restart 2")]
     Check(ClusterCheckArgs),
-    /// Spread replicas and leaders evenly over racks, nodes and cores, by count and by load.
+    /// Balance replicas and leaders across racks, nodes and cores, by count and by load.
     Balance {
-        /// Begin no further move of the balance that is under way.
+        /// Stop a running balance: start no further reassignments.
         #[arg(long)]
         stop: bool,
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Move everything off a node, as far as others can take it. It stays in the cluster.
+    /// Reassign all replicas of a node that other nodes can take. The node stays in the cluster.
     Drain(NodeArgs),
-    /// Take back a drain, or a removal that is not over.
+    /// Cancel a drain or an unfinished removal.
     Undrain(NodeArgs),
-    /// Empty a node, running or dead, and take it out of the cluster for good.
+    /// Drain a running or failed node and remove it from the cluster permanently.
     #[command(alias = "decommission")]
     Remove {
         #[command(flatten)]
         of: NodeArgs,
-        /// Even if fewer than three nodes are left: an ack means one disk then.
+        /// Allow fewer than three nodes to remain. An acknowledged record may then be on only one disk.
         #[arg(long)]
         shrink: bool,
     },
-    /// Move one partition. It stays there until the next balance.
+    /// Reassign the replicas of one partition. The assignment lasts until the next balance.
     #[command(after_help = "\
 Examples:
   flumen cluster move orders/3 --to 4,2,3
   flumen cluster move orders/3 --to 4:1,2,3
   flumen cluster move orders/3 --cancel")]
     Move(ReassignArgs),
-    /// Turn on all that this release can do. From then on no node can go back to an earlier one.
+    /// Enable all features of this release. Irreversible: no node can be downgraded afterwards.
     Finalize,
-    /// Go on after most nodes, or most replicas of some partitions, are lost for good. Acked records may be lost with them.
+    /// Force the cluster to continue after it has permanently lost a majority of its nodes, or of a
+    /// partition's replicas. Acknowledged records may be lost.
     #[command(after_help = "\
 Without --accept-loss it only says what may be lost. Ask a node that is left; all that are left must run, and the lost ones
 must never be started again with their old directories.
@@ -59,10 +61,11 @@ Examples:
   flumen cluster recover --lost 2,3
   flumen cluster recover --lost 2,3 --accept-loss")]
     Recover {
-        /// The nodes that never come back; none where a disk was lost and its node runs again.
+        /// The nodes that are permanently lost. Omit it if only a disk was lost and its node is running
+        /// again.
         #[arg(long, value_name = "NODE,...", value_parser = node, value_delimiter = ',')]
         lost: Vec<NodeId>,
-        /// Do it.
+        /// Perform the recovery. Without this flag the command is a dry run.
         #[arg(long)]
         accept_loss: bool,
     },
@@ -76,37 +79,38 @@ pub(crate) struct ClusterCheckArgs {
     pub(crate) restart: Option<Option<NodeId>>,
 }
 
-/// Whether a verb stays until the cluster is done.
+/// Whether a subcommand waits for the cluster to finish the operation.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct WaitArgs {
-    /// End when the cluster has taken note. It goes on by itself, as it does after Ctrl-C; the same command shows how far it is.
+    /// Exit once the cluster has accepted the operation. It continues in the background, as it does after
+    /// Ctrl-C; repeat the command to see its progress.
     #[arg(long)]
     pub(crate) no_wait: bool,
 }
 
-/// A verb about one node.
+/// Arguments of a subcommand that operates on one node.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct NodeArgs {
-    /// The node's number, as `flumen cluster status` shows it.
+    /// The node id, as shown by `flumen cluster status`.
     #[arg(id = "number", value_name = "NODE", value_parser = node)]
     pub(crate) node: NodeId,
     #[command(flatten)]
     pub(crate) wait: WaitArgs,
 }
 
-/// `flumen cluster move`
+/// `flumen cluster reassign`
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ReassignArgs {
     /// The partition.
     #[arg(value_name = "TOPIC/PARTITION")]
     pub(crate) partition: TopicPartition,
-    /// The nodes of all its replicas, its leader first; NODE:SHARD names the core too.
+    /// The nodes of all replicas, with the leader first. NODE:SHARD also selects the shard.
     #[arg(long, value_name = "NODE,...", value_parser = target, value_delimiter = ',', required_unless_present = "cancel")]
     pub(crate) to: Vec<Target>,
-    /// Take its move back.
+    /// Cancel the partition's reassignment.
     #[arg(long, conflicts_with = "to")]
     pub(crate) cancel: bool,
-    /// Even if that leaves it fewer replicas than it has.
+    /// Allow the number of replicas to decrease.
     #[arg(long)]
     pub(crate) shrink: bool,
     #[command(flatten)]
@@ -117,10 +121,10 @@ fn node(text: &str) -> Result<NodeId, String> {
     text.trim()
         .parse()
         .map(NodeId)
-        .map_err(|_| "a node is named by its number, as `flumen cluster status` shows it".to_owned())
+        .map_err(|_| "must be a node id, as shown by `flumen cluster status`".to_owned())
 }
 
 fn target(text: &str) -> Result<Target, String> {
     let Some((number, shard)) = text.split_once(':') else { return Ok((node(text)?, None)) };
-    Ok((node(number)?, Some(ShardId(shard.trim().parse().map_err(|_| "a shard is a number from 0 on")?))))
+    Ok((node(number)?, Some(ShardId(shard.trim().parse().map_err(|_| "the shard must be a number, starting at 0")?))))
 }

@@ -1,42 +1,43 @@
-//! What the tools of Kafka, Redpanda and NATS call something, and how it is said here. Where both mean the same, it is an alias instead.
+//! Hints for flags and subcommands of the Kafka, Redpanda and NATS tools that have a different form here.
+//! Those with the same meaning are aliases instead.
 
 use super::{Cli, Command};
 use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
 
 const HINTS: &[(&[&str], &str)] = &[
-    (&["--topic", "-t"], "the topic stands without a flag: flumen consume orders"),
+    (&["--topic", "-t"], "the topic is a positional argument: flumen consume orders"),
     (
         &["--create", "--list", "--describe", "--delete", "--alter"],
-        "it is a verb here: flumen topic create orders",
+        "use a subcommand: flumen topic create orders",
     ),
-    (&["consume", "sub", "-C"], "it is `flumen consume TOPIC`"),
-    (&["produce", "pub", "-P"], "it is `flumen produce TOPIC`"),
-    (&["add-partitions"], "it is `flumen topic alter TOPIC --partitions N`, with their number in all"),
-    (&["alter-config", "--add-config"], "it is `flumen topic alter TOPIC --set KEY=VALUE`"),
-    (&["--property"], "keys are read with --key-separator, and printed with --format '%k %v'"),
+    (&["consume", "sub", "-C"], "use `flumen consume TOPIC`"),
+    (&["produce", "pub", "-P"], "use `flumen produce TOPIC`"),
+    (&["add-partitions"], "use `flumen topic alter TOPIC --partitions N`, where N is the new total"),
+    (&["alter-config", "--add-config"], "use `flumen topic alter TOPIC --set KEY=VALUE`"),
+    (&["--property"], "use --key-separator to produce keys, and --format '%k %v' to print them"),
     (
         &["--reset-offsets", "--to-earliest", "--to-latest", "--execute"],
-        "it is `flumen group reset NAME --to start` (or end), and done unless --dry-run is given",
+        "use `flumen group reset NAME --to start` (or end); it takes effect unless --dry-run is given",
     ),
-    (&["--group"], "the group stands without a flag here: flumen group describe billing"),
-    (&["--include", "--whitelist"], "a topic may be a pattern: flumen consume 'orders-*', or --regex"),
-    (&["-G"], "it is `flumen consume TOPIC --group NAME`"),
+    (&["--group"], "the group is a positional argument: flumen group describe billing"),
+    (&["--include", "--whitelist"], "a topic can be a pattern: flumen consume 'orders-*', or use --regex"),
+    (&["-G"], "use `flumen consume TOPIC --group NAME`"),
     (&["-f", "-l"], "produce reads a file with --file, and keys with --key-separator"),
     (
         &["--if-not-exists", "--if-exists"],
-        "ask first: flumen topic describe orders || flumen topic create orders",
+        "check first: flumen topic describe orders || flumen topic create orders",
     ),
-    (&["--timeout-ms"], "consume stops with --to-end, --count or --until; timeout(1) ends it after a time"),
+    (&["--timeout-ms"], "stop consuming with --to-end, --count or --until, or use timeout(1) for a time limit"),
     (
         &["--shift-by"],
-        "`flumen group describe NAME` shows the positions; move one with --partition P --to OFFSET",
+        "`flumen group describe NAME` shows the committed offsets; set one with --partition P --to OFFSET",
     ),
-    (&["--all-topics"], "without --topic, a reset moves all topics that the group has read"),
-    (&["--follow"], "consume follows unless it is told where to stop"),
-    (&["--zookeeper", "-X"], "name a node with --server"),
+    (&["--all-topics"], "without --topic, a reset applies to all topics that the group has consumed"),
+    (&["--follow"], "consume follows the topic by default"),
+    (&["--zookeeper", "-X"], "use --server to name a node"),
 ];
 
-/// Gives an error the hint for what was typed, if there is one.
+/// Adds a hint to an error about an unknown flag or subcommand, if there is one.
 pub(super) fn add(mut error: Error) -> Error {
     let typed = match error.kind() {
         ErrorKind::UnknownArgument => error.get(ContextKind::InvalidArg),
@@ -51,7 +52,8 @@ pub(super) fn add(mut error: Error) -> Error {
     error
 }
 
-/// Whoever gives --server to a verb that starts a node means where it shall listen.
+/// Rejects --server for a subcommand that starts a node and has no listen address: the user most likely meant
+/// --native.
 pub(super) fn reject_server_without_listener(cli: Cli) -> Result<Cli, Error> {
     let has_address = match &cli.command {
         Command::Start(start) => start.config.overrides().iter().any(|given| given.path == "native"),
@@ -61,7 +63,7 @@ pub(super) fn reject_server_without_listener(cli: Cli) -> Result<Cli, Error> {
     match &cli.node {
         Some(server) if !has_address => Err(Error::raw(
             ErrorKind::ArgumentConflict,
-            format!("--server names a node to ask; one that starts listens on --native {server}\n"),
+            format!("--server names a node to connect to; to set the listen address, use --native {server}\n"),
         )),
         _ => Ok(cli),
     }

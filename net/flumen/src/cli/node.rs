@@ -1,4 +1,5 @@
-//! Flags of the verbs that work on a node's own machine: start, quickstart, config, check, repair, finalize.
+//! Arguments of the subcommands that run on a node's own machine: start, quickstart, config, backup, check,
+//! repair, finalize.
 
 use super::values::{KeyValue, TopicPartition, existing_path, rate};
 use crate::config::Override;
@@ -7,80 +8,80 @@ use clap::Args;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// The configuration: a file, and flags above it.
+/// The configuration file, and the flags that override it.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct ConfigArgs {
-    /// The configuration file. Without one the defaults hold.
+    /// The configuration file. Without one, the defaults apply.
     #[arg(long, value_name = "FILE", value_parser = existing_path())]
     pub(crate) config: Option<PathBuf>,
     /// The data directory [key: data].
     #[arg(long, value_name = "DIR")]
     pub(crate) data: Option<String>,
-    /// Where the native protocol listens [key: native].
+    /// Listen address for the native protocol [key: native].
     #[arg(long, value_name = "ADDR")]
     pub(crate) native: Option<String>,
-    /// Where Kafka's clients are served, or off [key: kafka].
+    /// Listen address for Kafka clients, or off [key: kafka].
     #[arg(long, value_name = "ADDR")]
     pub(crate) kafka: Option<String>,
-    /// Where metrics and health are served over HTTP, or off [key: http].
+    /// Listen address for metrics and health checks over HTTP, or off [key: http].
     #[arg(long, value_name = "ADDR")]
     pub(crate) http: Option<String>,
-    /// Where the other nodes of a cluster are listened to [key: peer].
+    /// Listen address for the other nodes of a cluster [key: peer].
     #[arg(long, value_name = "ADDR")]
     pub(crate) peer: Option<String>,
-    /// The nodes that form the cluster, such as 1=node1:9300,2=node2:9300,3=node3:9300 [key: form].
+    /// The initial cluster members, such as 1=node1:9300,2=node2:9300,3=node3:9300 [key: initial_cluster].
     #[arg(long, value_name = "N=ADDR,...")]
     pub(crate) form: Option<String>,
-    /// Join the running cluster that has a node with this --peer; several with commas between [key: join].
+    /// Join a running cluster: the comma-separated --peer addresses of one or more of its nodes [key: join].
     #[arg(long, value_name = "ADDR")]
     pub(crate) join: Option<String>,
-    /// What this node fails together with: replicas go to different racks [key: rack].
+    /// This node's rack or zone. The replicas of a partition are placed in different racks [key: rack].
     #[arg(long, value_name = "NAME")]
     pub(crate) rack: Option<String>,
-    /// This node's number, where --form does not say it or the next free one will not do [key: node].
-    // The verbs have a --server whose name inside is this one's.
+    /// This node's id [default: from --initial-cluster, otherwise the next free id] [key: node].
+    // The global --server already has the clap id `node`.
     #[arg(id = "node_number", long = "node", value_name = "N")]
     pub(crate) node: Option<String>,
-    /// The file with the secret that all nodes of the cluster share [key: peer_secret_file].
+    /// The file that holds the cluster's shared secret [key: peer_secret_file].
     #[arg(long, value_name = "FILE")]
     pub(crate) peer_secret_file: Option<String>,
-    /// Whether a topic is created by being asked for [key: auto_create_topics].
+    /// Create a topic when a Kafka client requests one that does not exist [key: auto_create_topics].
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) auto_create_topics: Option<String>,
-    /// Partitions of a topic whose creator does not say how many [key: default_partitions].
+    /// Default number of partitions for new topics [key: default_partitions].
     #[arg(long, value_name = "N")]
     pub(crate) default_partitions: Option<String>,
-    /// The processors that run the shards, such as 0-3,6, or auto [key: cores].
+    /// The CPUs that run the shards, such as 0-3,6, or auto [key: cores].
     #[arg(long, value_name = "LIST")]
     pub(crate) cores: Option<String>,
-    /// Shards of a new data directory, or auto [key: shards].
+    /// Number of shards in a new data directory, or auto [key: shards].
     #[arg(long, value_name = "N")]
     pub(crate) shards: Option<String>,
-    /// What drives disk and network: auto, ring, glommio or plain [key: host].
+    /// The I/O backend for disk and network: auto, ring, glommio or plain [key: io_backend].
     #[arg(long, value_name = "HOST")]
     pub(crate) host: Option<String>,
-    /// How a write is made durable: auto, dsync or flush [key: durable_write].
+    /// How writes are made durable: auto, dsync or flush [key: durable_write].
     #[arg(long, value_name = "HOW")]
     pub(crate) durable_write: Option<String>,
-    /// What the log shows: error, warn, info, debug, trace [key: log_level].
+    /// The log level: error, warn, info, debug or trace [key: log_level].
     #[arg(long, value_name = "LEVEL")]
     pub(crate) log_level: Option<String>,
-    /// How the log is written: text or json [key: log_format].
+    /// The log format: text or json [key: log_format].
     #[arg(long, value_name = "FORMAT")]
     pub(crate) log_format: Option<String>,
-    /// Refuse an empty or missing data directory [key: require_existing].
+    /// Refuse to start on an empty or missing data directory [key: require_existing].
     #[arg(long)]
     pub(crate) require_existing: bool,
-    /// Allow listening where other machines reach it, without encryption [key: insecure].
+    /// Allow listening on non-loopback addresses, without encryption or authentication [key: insecure].
     #[arg(long)]
     pub(crate) insecure: bool,
-    /// Any other key of the configuration, such as limits.connections_max=100. May be given again.
+    /// Set any configuration key, such as limits.connections_max=100. Can be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub(crate) set: Vec<KeyValue>,
 }
 
 impl ConfigArgs {
-    /// What the flags say, by key. A flag of its own stands above --set.
+    /// The settings given by flags, in the order in which they apply. A dedicated flag overrides --set.
     pub(crate) fn overrides(&self) -> Vec<Override> {
         let mut all: Vec<Override> = self
             .set
@@ -151,19 +152,20 @@ Examples:
   flumen quickstart
   flumen quickstart access.log --data ./data --stay")]
 pub(crate) struct QuickstartArgs {
-    /// A file whose lines are published; without one, a log of this machine that holds nothing of its users.
+    /// The file whose lines are produced [default: a system log that contains no user data].
     #[arg(value_name = "FILE", value_parser = existing_path())]
     pub(crate) file: Option<PathBuf>,
-    /// The data directory; without one, a new one here.
+    /// The data directory [default: a new one in the current directory].
     #[arg(long, value_name = "DIR", value_parser = path)]
     pub(crate) data: Option<PathBuf>,
-    /// Where the node listens, or its port alone; without it 9644, or any that is free.
+    /// The node's listen address or port [default: 9644, or a free port if that is in use].
     #[arg(long, visible_alias = "port", value_name = "ADDR", value_parser = address)]
     pub(crate) native: Option<SocketAddr>,
-    /// Keep the node running afterwards, to try the other verbs.
+    /// Keep the node running afterwards, to try other subcommands.
     #[arg(long)]
     pub(crate) stay: bool,
-    /// Publish so many lines; without it at least 200,000, and until the journal has gone round twice.
+    /// Number of lines to produce [default: at least 200,000, and until the journal has wrapped around
+    /// twice].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) lines: Option<u64>,
 }
@@ -181,7 +183,7 @@ pub(crate) struct ShowConfigArgs {
     /// The configuration.
     #[command(flatten)]
     pub(crate) config: ConfigArgs,
-    /// Print a file to start from, with every key explained and switched off.
+    /// Print a sample file in which every key is documented and commented out.
     #[arg(long)]
     pub(crate) sample: bool,
 }
@@ -199,7 +201,7 @@ pub(crate) struct BackupArgs {
     /// An empty directory, or an earlier backup of the same node.
     #[arg(value_name = "DIR", value_parser = path)]
     pub(crate) directory: PathBuf,
-    /// The most bytes a second.
+    /// Rate limit, in bytes per second.
     #[arg(long, value_name = "BYTES", default_value = "32MiB", value_parser = rate)]
     pub(crate) rate: u64,
 }
@@ -231,7 +233,7 @@ pub(crate) struct RepairArgs {
     /// The data directory.
     #[arg(value_name = "DIR", value_parser = existing_path())]
     pub(crate) directory: PathBuf,
-    /// A partition whose damaged records are given up. May be given again.
+    /// A partition whose corrupt records are discarded. Can be repeated.
     #[arg(long, value_name = "TOPIC/PARTITION", required = true)]
     pub(crate) accept_loss: Vec<TopicPartition>,
 }

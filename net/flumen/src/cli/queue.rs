@@ -1,4 +1,4 @@
-//! Flags of `flumen queue`.
+//! Arguments of `flumen queue`.
 
 use super::values::duration_ms;
 use crate::commands::format::Format;
@@ -7,19 +7,19 @@ use clap::{Args, Subcommand};
 /// `flumen queue …`
 #[derive(Subcommand, Clone, Debug)]
 pub(crate) enum QueueCommand {
-    /// Take records one by one: each is this worker's alone, and gone once it is done.
+    /// Process records as a worker: acquire each one, print it or pass it to a command, and acknowledge it.
     Take(WorkerArgs),
-    /// Show how many records of queues wait, are worked on, or are given up, and how old the oldest is.
+    /// Show each queue's ready, acquired, waiting and dead records, and the age of the oldest.
     Stats {
-        /// Only this queue.
+        /// Show only this queue.
         name: Option<String>,
     },
-    /// Print the records that a queue has given up: those of the topic dlq.NAME.
+    /// Print a queue's dead-letter records, which are stored in the topic dlq.NAME.
     Dead {
         /// The queue.
         name: String,
     },
-    /// Move a queue's dead letters back into the queue, as new jobs.
+    /// Move a queue's dead-letter records back into the queue, as new jobs.
     #[command(
         alias = "requeue",
         after_help = "\
@@ -30,14 +30,14 @@ again: no job is lost, and none is added twice."
         /// The queue.
         name: String,
     },
-    /// Delete all records of a queue, taken or not, for good.
+    /// Permanently delete all records of a queue, including acquired ones.
     Purge {
         /// The queue.
         name: String,
     },
 }
 
-/// `flumen queue take`
+/// `flumen queue consume`
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 Without --exec each record is printed, and then done. With it the command is run for each: the record's value is its standard
@@ -53,13 +53,13 @@ pub(crate) struct WorkerArgs {
     /// Stop after this many records.
     #[arg(short = 'n', long, value_name = "N")]
     pub(crate) count: Option<u64>,
-    /// Stop when nothing has come for so many seconds, or for a span such as 5m.
+    /// Stop when no record has arrived for this many seconds, or for a duration such as 5m.
     #[arg(long = "idle", value_name = "SECONDS", value_parser = duration_ms)]
     pub(crate) idle_ms: Option<u64>,
-    /// Run this command, by the shell, for each record.
+    /// Run this shell command for each record.
     #[arg(long, value_name = "COMMAND")]
     pub(crate) exec: Option<String>,
-    /// How records are printed, or given to the command: value, json, or a template as for consume.
+    /// How records are printed or passed to the command: value, json, or a template as for `flumen consume`.
     #[arg(short, long, default_value = "value")]
     pub(crate) format: Format,
 }

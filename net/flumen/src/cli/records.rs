@@ -1,4 +1,4 @@
-//! Flags of `flumen produce` and `flumen consume`: records from lines, and lines from records.
+//! Arguments of `flumen produce` and `flumen consume`.
 
 use super::values::{OffsetSpec, existing_path, partition};
 use crate::commands::format::Format;
@@ -8,24 +8,25 @@ use flumen_client::Header;
 use flumen_model::PartitionNumber;
 use std::path::PathBuf;
 
-/// When a record counts as written.
+/// When a record is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Acks {
-    /// Never asked: fire and forget.
+    /// Do not wait for an acknowledgement.
     #[value(alias = "0")]
     None,
-    /// When the leader has it on stable storage.
+    /// When the leader has the record on stable storage.
     #[value(alias = "1")]
     Leader,
-    /// When the topic's own rule holds: a majority has it, on stable storage unless the topic says otherwise.
+    /// When a majority of the replicas have the record: on stable storage, unless the topic's durability
+    /// setting says otherwise.
     #[value(aliases = ["all", "-1"])]
     Quorum,
 }
 
-/// How batches are compressed.
+/// The compression codec for batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Compression {
-    /// Not at all.
+    /// No compression.
     None,
     /// gzip.
     Gzip,
@@ -55,34 +56,35 @@ Examples:
 pub(crate) struct ProduceArgs {
     /// The topic.
     pub(crate) topic: String,
-    /// Read lines from this file instead of standard input, which is -.
+    /// Read lines from this file [default: -, standard input].
     #[arg(long, value_name = "FILE", value_parser = existing_path())]
     pub(crate) file: Option<PathBuf>,
-    /// Write to this partition. Else the key decides, and without a key they take turns.
+    /// Produce to this partition [default: chosen by key, or round-robin for records without a key].
     #[arg(short, long, value_name = "P", value_parser = partition)]
     pub(crate) partition: Option<PartitionNumber>,
-    /// What stands before its first occurrence in a line is the record's key. \t is a tab, \x1f that byte.
+    /// Split each line into key and value at the first occurrence of this text. \t is a tab, and \x1f is that
+    /// byte.
     #[arg(short = 'K', long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(crate) key_separator: Option<String>,
-    /// The key of every record that has none of its own.
+    /// The key for records whose line has none.
     #[arg(short, long, value_name = "TEXT")]
     pub(crate) key: Option<String>,
-    /// A header of every record. May be given again.
+    /// A header to add to every record. Can be repeated.
     #[arg(short = 'H', long, value_name = "KEY=VALUE", value_parser = header)]
     pub(crate) header: Vec<Header>,
-    /// An empty value is null: a tombstone. With --null=TEXT, a value that is this text.
+    /// Produce empty values as null (tombstones). With --null=TEXT, values equal to TEXT are null.
     #[arg(short = 'Z', long, aliases = ["tombstone", "null-marker"], value_name = "TEXT", num_args = 0..=1, require_equals = true, default_missing_value = "")]
     pub(crate) null: Option<String>,
-    /// Keep every byte but the line feed: carriage returns and a byte order mark too.
+    /// Keep every byte except the line feed, including carriage returns and a byte order mark.
     #[arg(long)]
     pub(crate) raw: bool,
-    /// Leave out lines that are too large for a record, and go on.
+    /// Skip lines that are too large for a record instead of stopping.
     #[arg(long)]
     pub(crate) skip_too_large: bool,
-    /// When a record counts as written.
+    /// When a record is acknowledged.
     #[arg(long, value_enum, allow_negative_numbers = true, default_value_t = Acks::Quorum)]
     pub(crate) acks: Acks,
-    /// How batches are compressed.
+    /// The compression codec for batches.
     #[arg(short = 'z', long, alias = "compression-codec", value_enum, default_value_t = Compression::None)]
     pub(crate) compression: Compression,
 }
@@ -103,43 +105,45 @@ Examples:
   flumen consume orders --partition 3 --from 1500 --count 10 --format json
   flumen consume orders --from @yesterday --until @-1h")]
 pub(crate) struct ConsumeArgs {
-    /// The topics. A pattern with * or ? means those that match now.
+    /// The topics. A pattern with * or ? selects the topics that match when the command starts.
     #[arg(required = true, value_name = "TOPIC")]
     pub(crate) topics: Vec<String>,
-    /// The topics are regular expressions.
+    /// Treat the topics as regular expressions.
     #[arg(short, long)]
     pub(crate) regex: bool,
-    /// Share the partitions with the other members of this group, Kafka's consumers too, and keep its positions.
+    /// Join this consumer group, which Kafka consumers can share, and commit offsets to it.
     #[arg(short, long, value_name = "NAME", conflicts_with_all = ["subscription", "partition", "until"])]
     pub(crate) group: Option<String>,
-    /// Only this partition.
+    /// Consume only this partition.
     #[arg(short, long, value_name = "P", value_parser = partition)]
     pub(crate) partition: Option<PartitionNumber>,
-    /// Where to begin.
+    /// Where to start.
     #[arg(short = 'o', long, aliases = ["offset", "since"], value_name = "POSITION", allow_hyphen_values = true, default_value = "end", default_value_ifs = [("from_beginning", ArgPredicate::from("true"), "start"), ("until", ArgPredicate::IsPresent, "start")])]
     pub(crate) from: OffsetSpec,
-    /// The same as --from start.
+    /// Same as --from start.
     #[arg(long, conflicts_with = "from")]
     pub(crate) from_beginning: bool,
-    /// Stop at the end of each partition as it is now; with --group, when the whole group is there.
+    /// Stop at the current end of each partition. With --group, stop when the whole group has reached it.
     #[arg(short = 'e', long)]
     pub(crate) to_end: bool,
-    /// Stop before this position, or at the end as it is now. Without --from it begins at the start.
+    /// Stop before this position, or at the current end. Starts at the beginning unless --from is given.
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     pub(crate) until: Option<OffsetSpec>,
-    /// Print the newest N records, the oldest of them first, and stop.
+    /// Print the newest N records, oldest first, and stop.
     #[arg(long, alias = "tail", value_name = "N", conflicts_with_all = ["from", "from_beginning", "group", "subscription", "count"])]
     pub(crate) last: Option<u64>,
-    /// With --last: so many of each partition.
+    /// With --last: print N records from each partition.
     #[arg(long, requires = "last")]
     pub(crate) per_partition: bool,
     /// Stop after this many records.
     #[arg(short = 'n', short_alias = 'c', long, aliases = ["num", "max-messages"], value_name = "N")]
     pub(crate) count: Option<u64>,
-    /// Go on where this named subscription stopped, and keep its position. For one reader: two get every record each.
+    /// Resume from this named subscription's committed offsets, and commit to it. Meant for one consumer: two
+    /// would each get every record.
     #[arg(long, value_name = "NAME")]
     pub(crate) subscription: Option<String>,
-    /// value, json, or a line with %t topic, %p partition, %o offset, %k key, %v value, %h headers, %d date, %T milliseconds.
+    /// value, json, or a template with %t topic, %p partition, %o offset, %k key, %v value, %h headers, %d
+    /// date, %T milliseconds.
     #[arg(short, long, default_value = "value")]
     pub(crate) format: Format,
 }

@@ -1,4 +1,4 @@
-//! The command line: every verb of the plan parses to what was meant, and what is wrong is refused with words.
+//! Tests of the command line: every subcommand parses as intended, and invalid input gets a helpful error.
 
 use super::records::{Acks, Compression};
 use super::values::{KeyValue, OffsetSpec, Time, TopicPartition};
@@ -11,7 +11,7 @@ fn parsed(line: &str) -> Cli {
 }
 
 fn refused(line: &str) -> String {
-    parse(line.split(' ')).expect_err("the line is wrong").to_string()
+    parse(line.split(' ')).expect_err("the command line is invalid").to_string()
 }
 
 #[test]
@@ -20,7 +20,7 @@ fn the_command_tree_is_sound() {
 }
 
 #[test]
-fn every_verb_has_its_help_and_every_flag_its_words() {
+fn every_subcommand_and_flag_has_help() {
     fn walk(command: &clap::Command, path: &str) {
         for sub in command.get_subcommands().filter(|sub| sub.get_name() != "help") {
             let path = format!("{path} {}", sub.get_name());
@@ -34,7 +34,7 @@ fn every_verb_has_its_help_and_every_flag_its_words() {
     walk(&Cli::command(), "flumen");
 }
 
-/// Every line that help shows as an example.
+/// Every example line in the help.
 fn examples(command: &clap::Command) -> Vec<String> {
     let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
     let own = help.lines().filter_map(|line| line.strip_prefix("  ")).map(str::to_owned);
@@ -54,7 +54,7 @@ fn every_example_of_the_help_parses() {
 }
 
 #[test]
-fn server_and_json_stand_before_or_behind_the_verb() {
+fn server_and_json_can_precede_or_follow_the_subcommand() {
     for line in ["flumen --server 127.0.0.1:1 --json status", "flumen status --json --server 127.0.0.1:1"] {
         let cli = parsed(line);
         assert!(cli.json);
@@ -66,7 +66,7 @@ fn server_and_json_stand_before_or_behind_the_verb() {
 }
 
 #[test]
-fn a_server_may_have_a_name_and_several_have_commas_between() {
+fn servers_can_be_host_names_and_comma_separated() {
     for text in ["localhost:9644", "[::1]:9644", "one.example:1,two.example:2,10.0.0.3:3"] {
         assert_eq!(
             parsed(&format!("flumen --server {text} produce orders")).servers().unwrap().to_string(),
@@ -91,7 +91,7 @@ fn bench_keeps_its_own_files_apart_from_json_and_server() {
 }
 
 #[test]
-fn json_with_a_file_is_the_report_of_a_bench_and_without_one_the_way_it_is_printed() {
+fn bench_json_with_a_file_names_the_report_and_without_one_selects_the_output_format() {
     let report = |line: &str| {
         let cli = parsed(line);
         let Command::Bench(bench) = cli.command else { panic!("not bench") };
@@ -118,7 +118,7 @@ fn produce_and_consume_have_safe_defaults() {
 }
 
 #[test]
-fn flags_of_start_become_keys_and_stand_above_set() {
+fn flags_of_start_become_keys_and_override_set() {
     let line = "flumen start --data d --cores 0-1 --require-existing --set spin_us=0 --set data=x --insecure";
     let Command::Start(start) = parsed(line).command else { panic!("not start") };
     let pairs: Vec<(String, String)> =
@@ -157,7 +157,7 @@ fn alter_sets_and_unsets_and_needs_one_of_them() {
 }
 
 #[test]
-fn a_setting_of_a_topic_may_wear_quotes_and_a_unit() {
+fn a_topic_setting_can_have_quotes_and_a_unit() {
     let pair = |key: &str, value: &str| Ok(KeyValue { key: key.to_owned(), value: value.to_owned() });
     for text in [
         "retention.ms=0",
@@ -176,7 +176,7 @@ fn a_setting_of_a_topic_may_wear_quotes_and_a_unit() {
 }
 
 #[test]
-fn repair_never_works_without_naming_what_is_lost() {
+fn repair_requires_accept_loss() {
     assert!(refused("flumen repair /data").contains("--accept-loss"));
     let Command::Repair(repair) = parsed("flumen repair /data --accept-loss a/b/3").command else {
         panic!("not repair")
@@ -189,7 +189,7 @@ fn repair_never_works_without_naming_what_is_lost() {
 }
 
 #[test]
-fn a_position_is_a_word_an_offset_or_a_time() {
+fn a_position_is_a_keyword_an_offset_or_a_time() {
     let time = |millis| OffsetSpec::Time(Time::At(UnixMillis(millis)));
     for (text, position) in [
         ("start", OffsetSpec::Start),
@@ -232,7 +232,7 @@ fn a_position_is_a_word_an_offset_or_a_time() {
 }
 
 #[test]
-fn a_time_back_from_now_never_wraps() {
+fn a_relative_time_never_overflows() {
     let now = UnixMillis(1_000_000);
     assert_eq!(Time::Ago(300_000).resolve(now), UnixMillis(700_000));
     assert_eq!(Time::At(UnixMillis(5)).resolve(now), UnixMillis(5));
@@ -240,12 +240,12 @@ fn a_time_back_from_now_never_wraps() {
 }
 
 #[test]
-fn what_is_wrong_is_said_with_what_would_be_right() {
+fn an_invalid_value_is_reported_with_the_expected_form() {
     for (line, wanted) in [
         ("flumen consume t --from soon", "an offset such as 1500"),
-        ("flumen consume t --partition x", "a partition's number"),
+        ("flumen consume t --partition x", "a partition number"),
         ("flumen topic create t --set retention", "key=value"),
-        ("flumen topic trim t --partition 0 --before x", "an offset, from 0"),
+        ("flumen topic trim t --partition 0 --before x", "an offset, starting at 0"),
         ("flumen produce t --acks most", "possible values: none, leader, quorum"),
         ("flumen produce t --compression lzma", "possible values: none, gzip, snappy, lz4, zstd"),
         ("flumen tpoic list", "'topic'"),
@@ -257,7 +257,7 @@ fn what_is_wrong_is_said_with_what_would_be_right() {
 }
 
 #[test]
-fn flags_that_name_their_unit_take_others_too() {
+fn flags_that_name_their_unit_accept_other_units() {
     let parsed = |line: &str| format!("{:?}", super::parse(line.split(' ')).unwrap());
     assert_eq!(
         parsed("flumen tune probe --data d --case-ms 1s --file-mib 1GiB"),

@@ -1,4 +1,4 @@
-//! Flags of `flumen topic` and `flumen subscription`: the operator's verbs that ask a running node.
+//! Arguments of `flumen topic` and `flumen group`.
 
 use super::values::{KeyValue, OffsetSpec, offset, partition};
 use clap::{Args, Subcommand};
@@ -7,7 +7,7 @@ use flumen_model::{Offset, PartitionNumber};
 /// `flumen topic …`
 #[derive(Subcommand, Clone, Debug)]
 pub(crate) enum TopicCommand {
-    /// Make a topic.
+    /// Create a topic.
     #[command(after_help = "\
 Examples:
   flumen topic create orders --partitions 8
@@ -17,25 +17,25 @@ Examples:
     /// List the topics.
     #[command(alias = "ls")]
     List,
-    /// Show a topic's settings and its partitions' offsets and sizes.
+    /// Show a topic's settings and the offsets and sizes of its partitions.
     #[command(alias = "info")]
     Describe {
-        /// The topic, or a pattern with * or ?; all without one.
+        /// The topic, or a pattern with * or ? [default: all topics].
         name: Option<String>,
     },
-    /// Change a topic's settings, its number of partitions or of replicas.
+    /// Change a topic's settings, partition count or replication factor.
     #[command(after_help = "\
 Examples:
   flumen topic alter orders --set retention.ms=86400000
   flumen topic alter orders --partitions 16 --replicas 3
   flumen topic alter orders --unset retention.ms")]
     Alter(AlterTopic),
-    /// Delete a partition's records before an offset, for good.
+    /// Permanently delete a partition's records before an offset.
     #[command(after_help = "\
 Examples:
   flumen topic trim orders --partition 0 --before 100000")]
     Trim(TrimTopic),
-    /// Delete a topic and all its records, for good.
+    /// Permanently delete a topic and all its records.
     #[command(alias = "rm")]
     Delete(DeleteTopics),
 }
@@ -43,13 +43,14 @@ Examples:
 /// `flumen topic delete`
 #[derive(Args, Clone, Debug)]
 pub(crate) struct DeleteTopics {
-    /// The topics. Several, or a pattern with * or ?, are listed first, with a question.
+    /// The topics. For several topics, or a pattern with * or ?, the command lists them and asks for
+    /// confirmation.
     #[arg(required = true, value_name = "TOPIC")]
     pub(crate) topics: Vec<String>,
-    /// The topics are regular expressions.
+    /// Treat the topics as regular expressions.
     #[arg(short, long)]
     pub(crate) regex: bool,
-    /// Ask nothing. Needed where there is no terminal.
+    /// Do not ask for confirmation. Required when standard input is not a terminal.
     #[arg(short, long)]
     pub(crate) yes: bool,
 }
@@ -57,18 +58,19 @@ pub(crate) struct DeleteTopics {
 /// `flumen topic create`
 #[derive(Args, Clone, Debug)]
 pub(crate) struct CreateTopic {
-    /// The topic's name: 1 to 249 of a-z A-Z 0-9 . _ -
+    /// The topic's name: 1 to 249 characters from a-z A-Z 0-9 . _ -
     pub(crate) name: String,
-    /// How many partitions. Records of one key keep their order within one [default: the node's default_partitions].
+    /// Number of partitions. Records with the same key stay in order within one partition [default: the
+    /// node's default_partitions].
     #[arg(short, long, value_name = "N")]
     pub(crate) partitions: Option<u32>,
-    /// How many replicas each partition has: 1, 3, or -1 to follow the cluster [default: the node's default_replicas].
+    /// Replication factor: 1, 3, or -1 to grow with the cluster [default: the node's default_replicas].
     #[arg(short, long, alias = "replication-factor", value_name = "N", allow_negative_numbers = true)]
     pub(crate) replicas: Option<i16>,
-    /// Make a queue: its records go once workers have done them. The same as --set queue=true
+    /// Create a queue, whose records are deleted once workers acknowledge them. Same as --set queue=true
     #[arg(long)]
     pub(crate) queue: bool,
-    /// A setting of the topic. May be given again. `flumen topic describe` lists them.
+    /// A topic setting. Can be repeated. `flumen topic describe` lists the settings.
     #[arg(short = 'c', long, aliases = ["config", "topic-config"], value_name = "KEY=VALUE")]
     pub(crate) set: Vec<KeyValue>,
 }
@@ -79,16 +81,17 @@ pub(crate) struct CreateTopic {
 pub(crate) struct AlterTopic {
     /// The topic.
     pub(crate) name: String,
-    /// A setting and its new value. May be given again.
+    /// A setting and its new value. Can be repeated.
     #[arg(long, value_name = "KEY=VALUE", group = "change")]
     pub(crate) set: Vec<KeyValue>,
-    /// A setting that goes back to its default. May be given again.
+    /// A setting to reset to its default. Can be repeated.
     #[arg(long, value_name = "KEY", group = "change")]
     pub(crate) unset: Vec<String>,
-    /// How many partitions it shall have in all; never fewer. Keys go to other partitions from then on.
+    /// The new total number of partitions, which cannot decrease. Keys map to different partitions
+    /// afterwards.
     #[arg(short, long, value_name = "N", group = "change")]
     pub(crate) partitions: Option<u32>,
-    /// How many replicas each shall have: 1, 3, or -1 to follow the cluster.
+    /// The new replication factor: 1, 3, or -1 to grow with the cluster.
     #[arg(
         short,
         long,
@@ -103,7 +106,7 @@ pub(crate) struct AlterTopic {
 }
 
 impl AlterTopic {
-    /// The changes as the protocol has them: an empty value goes back to the default.
+    /// The changes in protocol form, where an empty value resets a setting to its default.
     pub(crate) fn changes(&self) -> Vec<(String, String)> {
         let set = self.set.iter().map(|pair| (pair.key.clone(), pair.value.clone()));
         set.chain(self.unset.iter().map(|key| (key.clone(), String::new()))).collect()
@@ -118,27 +121,27 @@ pub(crate) struct TrimTopic {
     /// The partition.
     #[arg(long, value_name = "P", value_parser = partition)]
     pub(crate) partition: PartitionNumber,
-    /// The first offset that stays.
+    /// The first offset to keep.
     #[arg(long, value_name = "OFFSET", value_parser = offset)]
     pub(crate) before: Offset,
 }
 
-/// `flumen subscription …`
+/// `flumen group …`
 #[derive(Subcommand, Clone, Debug)]
 pub(crate) enum GroupCommand {
-    /// List groups and subscriptions with their lag and members; into a pipe, their names alone.
+    /// List consumer groups and subscriptions with their lag and members. Prints only the names when piped.
     #[command(alias = "ls")]
     List {
-        /// The whole table, also into a pipe.
+        /// Print the full table even when piped.
         #[arg(short, long)]
         long: bool,
     },
-    /// Show a subscription's positions, and how far behind they are.
+    /// Show a group's committed offsets and lag.
     Describe {
-        /// The subscription.
+        /// The consumer group or subscription.
         name: String,
     },
-    /// Move a subscription's positions. No reader of it may be running.
+    /// Reset a group's committed offsets. All its consumers must be stopped.
     #[command(after_help = "\
 Examples:
   flumen subscription reset billing --to start
@@ -146,28 +149,29 @@ Examples:
   flumen subscription reset billing --to @2026-03-01T12:00:00Z")]
     #[command(alias = "seek")]
     Reset(ResetOffsets),
-    /// Forget a subscription's positions, for good.
+    /// Permanently delete a group and its committed offsets.
     Delete {
-        /// The subscription.
+        /// The consumer group or subscription.
         name: String,
     },
 }
 
-/// `flumen subscription reset`
+/// `flumen group reset`
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ResetOffsets {
-    /// The subscription.
+    /// The consumer group or subscription.
     pub(crate) name: String,
-    /// Where to: start, end, an offset, or a time such as 2026-12-21, @yesterday, @-1h30m or @SECONDS.
+    /// The new position: start, end, an offset, or a time such as 2026-12-21, @yesterday, @-1h30m or
+    /// @SECONDS.
     #[arg(long, aliases = ["to-offset", "to-datetime"], value_name = "POSITION", allow_hyphen_values = true)]
     pub(crate) to: OffsetSpec,
-    /// Only this topic's positions.
+    /// Reset only this topic.
     #[arg(long, value_name = "TOPIC")]
     pub(crate) topic: Option<String>,
-    /// Only these partitions, with commas between.
+    /// Reset only these partitions (comma-separated).
     #[arg(short, long, alias = "partitions", value_name = "P", value_parser = partition, value_delimiter = ',')]
     pub(crate) partition: Vec<PartitionNumber>,
-    /// Show where it would go, and move nothing.
+    /// Show the new offsets without committing them.
     #[arg(long)]
     pub(crate) dry_run: bool,
 }

@@ -1,4 +1,5 @@
-//! The values that flags take: positions, settings, partitions, servers. A time without a zone is in this machine's.
+//! Parsers for flag values: offsets and times, settings, partitions, servers. A time without a zone is local
+//! time.
 
 use crate::config::{NATIVE_PORT, to_plain_number, unquoted};
 use clap::builder::{PathBufValueParser, TypedValueParser};
@@ -13,31 +14,31 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-/// Where to begin in a partition.
+/// A position in a partition, as given on the command line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum OffsetSpec {
-    /// The oldest record that is still there.
+    /// The log start offset.
     #[default]
     Start,
-    /// Behind the newest record.
+    /// The high watermark.
     End,
-    /// This record.
+    /// An exact offset.
     Offset(Offset),
-    /// The first record of this time or later.
+    /// The first record with this timestamp or a later one.
     Time(Time),
 }
 
-/// A time as it was given.
+/// An absolute or relative time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Time {
-    /// This one.
+    /// An absolute time.
     At(UnixMillis),
-    /// So many milliseconds ago.
+    /// This many milliseconds before now.
     Ago(u64),
 }
 
 impl Time {
-    /// The time, with the present one.
+    /// The absolute time, given the current time.
     pub(crate) fn resolve(self, now: UnixMillis) -> UnixMillis {
         match self {
             Time::At(time) => time,
@@ -64,8 +65,8 @@ impl FromStr for OffsetSpec {
             return Ok(OffsetSpec::Time(time));
         }
         text.parse().map(|offset| OffsetSpec::Offset(Offset(offset))).map_err(|_| {
-            "must be start, end, an offset such as 1500, or a time such as @2026-03-01T12:00:00Z or @-5m; \
-             the last ten are --last 10"
+            "must be start, end, an offset such as 1500, or a time such as @2026-03-01T12:00:00Z or \
+             @-5m; for the last ten records use --last 10"
                 .to_owned()
         })
     }
@@ -81,7 +82,8 @@ impl FromStr for Time {
         if is_bare_date(text) {
             return Err("this looks like a date: write it as 2026-12-21, or '2026-12-21 03:00'".to_owned());
         }
-        /// In milliseconds this is in 1973, in seconds beyond the year 5000.
+        /// Smaller numbers are seconds. This value is in 1973 as milliseconds, and after the year 5000 as
+        /// seconds.
         const SECONDS_BELOW: i64 = 100_000_000_000;
         let millis = match text.parse() {
             Ok(seconds @ 0..SECONDS_BELOW) => Some(seconds * 1000),
@@ -89,14 +91,16 @@ impl FromStr for Time {
             Err(_) => with_fraction(text).or_else(|| parse_date_time(text)).map(Timestamp::as_millisecond),
         };
         millis.map(|millis| Time::At(UnixMillis(millis))).ok_or_else(|| {
-            "the time behind @ must be a date (2026-03-01, 2026-03-01 12:00, 2026-03-01T12:00:00Z), today, \
-             yesterday, seconds or milliseconds since 1970, or a span back from now (-5m, -1h30m, -7d)"
+            "the time after @ must be a date (2026-03-01, 2026-03-01 12:00, 2026-03-01T12:00:00Z), \
+             today, yesterday, seconds or milliseconds since 1970, or a duration before now (-5m, \
+             -1h30m, -7d)"
                 .to_owned()
         })
     }
 }
 
-/// 2026, 202612, 20261221, and that with minutes or seconds. Ten digits are seconds of our time.
+/// Whether the text looks like a date without separators: 2026, 202612, 20261221, optionally with minutes or
+/// seconds. Ten digits are a current Unix time in seconds.
 fn is_bare_date(text: &str) -> bool {
     let fits = |at: usize, range: RangeInclusive<u32>| {
         text.get(at..at + 2).is_none_or(|two| two.parse().is_ok_and(|number| range.contains(&number)))
@@ -118,7 +122,7 @@ fn with_fraction(text: &str) -> Option<Timestamp> {
     Timestamp::new(seconds.parse().ok()?, nanos).ok()
 }
 
-/// A date, a time of day or both. An hour may have one digit, and UTC may stand behind.
+/// Parses a date, a time of day or both. The hour may have one digit, and UTC may follow.
 fn parse_date_time(text: &str) -> Option<Timestamp> {
     let mut text = text.to_owned();
     if let Some(hour) = text.find(':').and_then(|colon| colon.checked_sub(1))
@@ -144,7 +148,7 @@ fn in_zone(text: &str, now: &Zoned) -> Option<Timestamp> {
     now.time_zone().to_timestamp(time).ok()
 }
 
-/// The path of something that is read. A `~` that no shell has seen is opened, unless a file has this very name.
+/// Parser for an input path. Expands a `~` that the shell left, unless a file with that exact name exists.
 pub(crate) fn existing_path() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(|path| match path.to_str() {
         Some(text) if !path.exists() => crate::config::units::path(text),
@@ -152,7 +156,7 @@ pub(crate) fn existing_path() -> impl TypedValueParser<Value = PathBuf> {
     })
 }
 
-/// Servers, each a host, a port, or both.
+/// Parses a comma-separated list of servers, each a host, a port or both.
 pub(crate) fn servers(text: &str) -> flumen_model::Result<Servers> {
     let whole = |one: &str| match one.trim() {
         one if one.parse::<Ipv6Addr>().is_ok() => format!("[{one}]:{NATIVE_PORT}"),
@@ -165,7 +169,8 @@ pub(crate) fn servers(text: &str) -> flumen_model::Result<Servers> {
     text.split(',').map(whole).collect::<Vec<_>>().join(",").parse()
 }
 
-/// What matches whole names of topics: `*` and `?` as in a shell, or a regular expression. None for a plain name.
+/// Compiles a pattern for whole topic names: a glob with `*` and `?`, or a regular expression. `None` for a
+/// plain name.
 pub(crate) fn pattern(text: &str, is_regex: bool) -> flumen_model::Result<Option<Regex>> {
     let pattern = match is_regex {
         true => text.to_owned(),
@@ -175,10 +180,10 @@ pub(crate) fn pattern(text: &str, is_regex: bool) -> flumen_model::Result<Option
     let regex = RegexBuilder::new(&format!("^(?:{pattern})$")).unicode(false).build();
     regex
         .map(Some)
-        .map_err(|error| Error::new(Code::InvalidPattern, format!("{text:?} is no pattern: {error}")))
+        .map_err(|error| Error::new(Code::InvalidPattern, format!("invalid pattern {text:?}: {error}")))
 }
 
-/// Text in which `\t`, `\n`, `\r`, `\0` and `\x1f` stand for what no hand can type, and `\\` for one backslash. Any other stays.
+/// Replaces the escapes `\t`, `\n`, `\r`, `\0`, `\x1f` and `\\`. Any other backslash is kept.
 pub(crate) fn unescaped(text: &str) -> String {
     let (mut plain, mut rest) = (String::new(), text);
     while let Some((before, behind)) = rest.split_once('\\') {
@@ -198,23 +203,23 @@ pub(crate) fn unescaped(text: &str) -> String {
     plain + rest
 }
 
-/// Seconds, or a span with its unit, in milliseconds.
+/// Parses seconds, or a duration with a unit, into milliseconds.
 pub(crate) fn duration_ms(text: &str) -> Result<u64, String> {
     let seconds = text.parse().ok().map(|seconds: u64| seconds.saturating_mul(1000));
-    seconds.or(units::millis(text)).ok_or_else(|| "must be seconds, or a span such as 500ms or 5m".to_owned())
+    seconds.or(units::millis(text)).ok_or_else(|| "must be seconds, or a duration such as 500ms or 5m".to_owned())
 }
 
-/// Bytes a second.
+/// Parses a rate in bytes per second.
 pub(crate) fn rate(text: &str) -> Result<u64, String> {
     units::bytes(text.trim_end_matches("/s"))
         .filter(|bytes| *bytes > 0)
         .ok_or_else(|| "must be bytes, such as 50MB".to_owned())
 }
 
-/// A topic's setting and its value.
+/// A `key=value` setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct KeyValue {
-    /// The setting: `retention.ms`.
+    /// The key, such as `retention.ms`.
     pub(crate) key: String,
     /// The value.
     pub(crate) value: String,
@@ -257,12 +262,12 @@ impl FromStr for TopicPartition {
     }
 }
 
-/// A partition's number, for flags.
+/// Parses a partition number.
 pub(crate) fn partition(text: &str) -> Result<PartitionNumber, String> {
-    text.parse().map(PartitionNumber).map_err(|_| "must be a partition's number, from 0".to_owned())
+    text.parse().map(PartitionNumber).map_err(|_| "must be a partition number, starting at 0".to_owned())
 }
 
-/// An offset, for flags.
+/// Parses an offset.
 pub(crate) fn offset(text: &str) -> Result<Offset, String> {
-    text.parse().map(Offset).map_err(|_| "must be an offset, from 0".to_owned())
+    text.parse().map(Offset).map_err(|_| "must be an offset, starting at 0".to_owned())
 }

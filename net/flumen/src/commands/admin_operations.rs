@@ -1,5 +1,6 @@
-//! The verbs that change the shape of a cluster. Each gives an order and then only looks on: the cluster keeps the order, and goes
-//! on when this program ends, or the node that it asked.
+//! The `flumen cluster` subcommands that change a cluster. Each submits an admin operation and then only
+//! watches its progress. The cluster stores the operation, and continues it if this program or the contacted
+//! node stops.
 
 use super::node_client::{NodeClient, call_once, settings};
 use super::{cluster, recover};
@@ -15,12 +16,13 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-/// Where there is no terminal for a bar, a line is written so often.
+/// How often progress is printed when there is no terminal for a progress bar.
 const NOTE_INTERVAL: Duration = Duration::from_secs(5);
-/// So long no node may answer; and so long leaders may stay where they are when all else is done.
+/// How long to retry while no node responds, and how long to wait for leadership transfers once everything
+/// else is done.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How far the cluster was when the verb ended.
+/// The state of the operation when the command exits.
 #[derive(Serialize)]
 struct OperationResult {
     done: bool,
@@ -74,14 +76,14 @@ fn reassignment_of(args: &ReassignArgs, servers: &Servers) -> Result<Order> {
     let has = nodes_of(args, &node_client)?.len();
     if !(args.cancel || args.shrink) && args.to.len() < has {
         let message = format!(
-            "{name}/{number} has {has} replicas: name a node for each, or say --shrink to give the others up"
+            "{name}/{number} has {has} replicas; name a node for each, or use --shrink to remove the others"
         );
         return Err(Error::new(Code::InvalidRequest, message));
     }
     Ok(Order::Move(raft_group, args.to.clone()))
 }
 
-/// The nodes that shall have the partition.
+/// The partition's target nodes.
 fn nodes_of(args: &ReassignArgs, node_client: &NodeClient) -> Result<BTreeSet<NodeId>> {
     let placed = call_once(
         node_client.server(),
@@ -92,15 +94,16 @@ fn nodes_of(args: &ReassignArgs, node_client: &NodeClient) -> Result<BTreeSet<No
     Ok(placed.into_iter().flat_map(|one| &one.wanted).map(|(node, _)| *node).collect())
 }
 
-/// A move also ends when somebody else takes it back, or one of its nodes is emptied.
+/// Checks that the partition ended up on the requested nodes. A reassignment also ends when it is cancelled
+/// or one of its nodes is drained.
 fn check_reassigned(args: &ReassignArgs, servers: &Servers) -> Result<()> {
     let began = Instant::now();
-    // The node that is asked may be a moment behind the controller.
+    // The contacted node's metadata may lag behind the controller's.
     while !args.cancel
         && nodes_of(args, &NodeClient::connect(servers)?)? != args.to.iter().map(|(node, _)| *node).collect()
     {
         if began.elapsed() > NOTE_INTERVAL {
-            let message = "the partition was sent elsewhere meanwhile: see `flumen topic describe`";
+            let message = "the partition was reassigned elsewhere in the meantime; see `flumen topic describe`";
             return Err(Error::new(Code::InvalidRequest, message));
         }
         std::thread::sleep(POLL_INTERVAL);
@@ -108,7 +111,7 @@ fn check_reassigned(args: &ReassignArgs, servers: &Servers) -> Result<()> {
     Ok(())
 }
 
-/// Gives an order, and shows how far the cluster is until it is done.
+/// Submits an operation, and shows its progress until it is done.
 pub(super) fn submit_and_wait(
     node_client: &mut NodeClient,
     operation: &Order,
@@ -128,7 +131,7 @@ pub(super) fn submit_and_wait(
         let obstacle = now.obstacles.first().map(|(_, why)| why);
         if let Some(why) = obstacle.filter(|_| !is_done(operation, &now) && changed.elapsed() > RETRY_TIMEOUT)
         {
-            return Err(Error::new(Code::NotReady, format!("{why}; the order stays")));
+            return Err(Error::new(Code::NotReady, format!("{why}; the operation remains pending")));
         }
         most = (now.bytes_left.max(most.0), partitions_left(&now).max(most.1));
         let (share, estimate) = estimate(&now, most, began.elapsed());
@@ -212,9 +215,10 @@ fn left(progress: &Progress) -> String {
     }
 }
 
-/// The part that is done, of the most bytes and partitions that were ever left; and how long the rest takes at that pace.
+/// The fraction done, relative to the most bytes and partitions that were ever pending, and the remaining
+/// time at the rate so far.
 fn estimate(progress: &Progress, (bytes, partitions): (u64, u64), took: Duration) -> (f64, Option<String>) {
-    // An empty partition takes about as long as so many bytes.
+    // Reassigning an empty partition takes about as long as copying this many bytes.
     const EMPTY_BYTES: u64 = 1 << 20;
     let (all, left) =
         (bytes + partitions * EMPTY_BYTES, progress.bytes_left + partitions_left(progress) * EMPTY_BYTES);
@@ -229,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rest_is_estimated_by_the_pace_so_far_and_not_before_there_is_one() {
+    fn the_remaining_time_is_estimated_only_once_there_is_progress() {
         let at = |bytes_left| {
             estimate(&Progress { bytes_left, ..Progress::default() }, (4 << 30, 0), Duration::from_secs(10))
         };

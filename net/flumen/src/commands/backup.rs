@@ -1,4 +1,5 @@
-//! `flumen backup`: asks a running node for all that it has, at a pace, and has that written as a data directory.
+//! `flumen backup`: fetches all data from a running node or cluster, with a rate limit, and writes it as a
+//! data directory.
 
 use super::node_client::{self, NodeClient};
 use crate::cli::node::BackupArgs;
@@ -19,9 +20,9 @@ use indicatif::ProgressBar;
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
-/// An election or a restart is waited for so long.
+/// How long to wait for an election or a restart.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Once that was in vain, other partitions are not waited for again.
+/// The timeout after one wait has failed, so that other partitions do not each wait again.
 const SHORT_RETRY_TIMEOUT: Duration = Duration::from_millis(200);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -38,21 +39,21 @@ struct BackupSummary {
     deleted: Vec<String>,
 }
 
-/// The nodes that are copied.
+/// The cluster or node that is being backed up.
 struct RemoteSource {
     servers: Servers,
     hello: HelloReply,
     connection: Option<RawConnection>,
     retry_timeout: Duration,
     bytes_per_second: u64,
-    /// When the next records may be asked for.
+    /// When the rate limit allows the next fetch.
     due: Instant,
     bar: ProgressBar,
     copied: BackupSummary,
 }
 
 impl RemoteSource {
-    /// A whole copy, as one piece.
+    /// Fetches all pieces of a copy and joins them, with retries.
     fn fetch(&mut self, raft_group: RaftGroupId, from: Option<Offset>, to: Offset) -> Result<CopyReply> {
         let began = Instant::now();
         loop {
@@ -81,7 +82,7 @@ impl RemoteSource {
         if connection.hello().node != self.hello.node {
             return Err(Error::new(
                 Code::InvalidRequest,
-                "another cluster answers now: name the nodes of one",
+                "a node of a different cluster responded; give --server the nodes of one cluster",
             ));
         }
         let mut whole = BytesMut::new();
@@ -93,13 +94,13 @@ impl RemoteSource {
                 return Ok(CopyReply { piece: whole.freeze(), ..reply });
             }
             if reply.piece.is_empty() || whole.len() > PEER_FRAME_BYTES_MAX {
-                return Err(Error::new(Code::Corrupt, "the node's answer has no end: look at its log"));
+                return Err(Error::new(Code::Corrupt, "the node's response is truncated or too large; check its log"));
             }
         }
     }
 }
 
-// These block, on a core that has nothing else to do.
+// These methods block, which is fine because the core has no other work.
 impl BackupSource for RemoteSource {
     async fn snapshot(&mut self, raft_group: RaftGroupId) -> Result<Bytes> {
         Ok(self.fetch(raft_group, None, Offset(0))?.piece)
@@ -174,11 +175,12 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) ->
     });
     for topic in &made.deleted {
         print::note(&format!(
-            "note: topic {topic} was deleted meanwhile: it is here in part, until the next backup"
+            "note: topic {topic} was deleted during the backup; a partial copy remains until the next \
+             backup"
         ));
     }
     for (partition, error) in &made.missing {
-        print::report_error(&format!("{partition} is not copied: {}", error.message));
+        print::report_error(&format!("failed to copy {partition}: {}", error.message));
     }
     Ok(made.missing.first().map_or(Exit::Ok, |(_, error)| Exit::of(error)))
 }

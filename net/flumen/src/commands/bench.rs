@@ -1,5 +1,5 @@
-//! `flumen bench`: hands the harness what it does not know by itself: the hosts that a node runs on, and the command
-//! that starts one. It measures nothing.
+//! `flumen bench`: gives the benchmark harness the available I/O backends and the command that starts a node.
+//! It measures nothing itself.
 
 mod members;
 
@@ -15,7 +15,7 @@ use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::sync::Arc;
 
-/// `flumen bench`, with what the flags of all verbs say. It loads one node: the first, if there are several.
+/// Runs `flumen bench` with the global flags. If --server names several nodes, only the first is loaded.
 pub(crate) fn run(args: &BenchArgs, servers: Option<&Servers>, json: bool) -> ExitCode {
     let mut args = args.clone();
     if let Some(servers) = servers {
@@ -26,7 +26,7 @@ pub(crate) fn run(args: &BenchArgs, servers: Option<&Servers>, json: bool) -> Ex
 }
 
 fn world(common: &Common) -> Launchers {
-    // Without its own path the program can still measure floors.
+    // Without its own path the program cannot start nodes, but can still measure baselines.
     let program = std::env::current_exe().ok();
     let journal_mib = common.journal_mib;
     let members = program.clone().map(|program| {
@@ -41,7 +41,8 @@ fn world(common: &Common) -> Launchers {
     Launchers { backends: machine::baseline_backends(), nodes, members }
 }
 
-/// One shard on the CPU that the harness chose; what the start does not say is as a node has it by default.
+/// The command for a node with one shard on the CPU that the harness chose. Other settings keep their
+/// defaults.
 fn start_command(program: &Path, journal_mib: u32, start: &Start, address: SocketAddr) -> Command {
     let mut command = Command::new(program);
     command.args(["start", "--shards", "1", "--log-level", "warn", "--kafka", "off"]);

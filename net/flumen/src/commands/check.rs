@@ -1,5 +1,5 @@
-//! `flumen check`, `repair` and `finalize`: a stopped node's directory, looked at, given up in part in so many words, or given
-//! today's format. The work is the node's; here is how it is asked for and told.
+//! `flumen check`, `repair` and `finalize`, which work on a stopped node's data directory. The node crate
+//! does the work; this file calls it and prints the results.
 
 use crate::cli::node::{CheckArgs, FinalizeArgs, RepairArgs};
 use crate::exit::Exit;
@@ -13,7 +13,7 @@ use serde::Serialize;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-/// What `flumen check` found.
+/// The result of `flumen check`.
 #[derive(Serialize)]
 struct CheckResult {
     directory: PathBuf,
@@ -30,7 +30,7 @@ struct CheckResult {
 
 #[derive(Serialize)]
 struct BackupInfo {
-    /// None before its first run has ended.
+    /// `None` until the first backup run has finished.
     moment_ms: Option<i64>,
     partitions_missing: usize,
 }
@@ -43,10 +43,10 @@ impl BackupInfo {
     fn text(&self) -> String {
         let missing = units::counted(self.partitions_missing as u64, "partition");
         match self.moment_ms.map(|ms| units::time(UnixMillis(ms))) {
-            None => "UNFINISHED: a backup that was cut off: run `flumen backup` on it again".to_owned(),
+            None => "UNFINISHED: the backup was interrupted; run `flumen backup` on it again".to_owned(),
             Some(moment) if self.is_complete() => format!("a backup as of {moment}"),
             Some(moment) => {
-                format!("INCOMPLETE: a backup as of {moment}, which could not copy {missing}: run it again")
+                format!("INCOMPLETE: a backup as of {moment}, which failed to copy {missing}; run it again")
             }
         }
     }
@@ -63,13 +63,13 @@ struct PartitionResult {
     bytes: u64,
     damaged_from: Option<u64>,
     damaged_to: Option<u64>,
-    /// Damaged places in its segments.
+    /// The number of corrupt regions in its segments.
     damaged_places: usize,
-    /// What a repair would give up of its segments.
+    /// The offsets that a repair would discard from its segments.
     lost: Vec<Range>,
 }
 
-/// Offsets from `from` up to the exclusive `to`.
+/// Offsets from `from` up to, but not including, `to`.
 #[derive(Serialize)]
 struct Range {
     from: u64,
@@ -94,7 +94,7 @@ struct CorruptionResult {
     file: PathBuf,
     position: u64,
     what: String,
-    /// Whose it is; the journal belongs to all of its shard.
+    /// The affected partition; `None` for the journal, which all partitions of a shard share.
     topic: Option<String>,
     partition: Option<u32>,
 }
@@ -144,7 +144,7 @@ impl CheckResult {
         );
         if self.torn_writes > 0 {
             let writes = units::counted(self.torn_writes as u64, "write");
-            let _ = writeln!(text, "{writes} cut off by a crash and never acked: no damage");
+            let _ = writeln!(text, "{writes} torn by a crash and never acknowledged; this is not corruption");
         }
         if !self.partitions.is_empty() {
             let _ = write!(text, "\n{}", self.table());
@@ -231,12 +231,12 @@ impl PartitionResult {
     }
 }
 
-/// A path that is no directory would only be told as a failure of the disk.
+/// Rejects a path that is not a directory, which would otherwise be reported as a disk failure.
 fn directory(path: &Path) -> Result<&Path> {
     match path.is_dir() {
         true => Ok(path),
         false => {
-            let message = format!("{} is no directory: name the data directory of a node", path.display());
+            let message = format!("{} is not a directory; specify a node's data directory", path.display());
             Err(Error::new(Code::InvalidRequest, message))
         }
     }
@@ -249,8 +249,8 @@ pub(crate) fn check(args: &CheckArgs, output: OutputFormat) -> Result<Exit> {
         flumen_node::check::check(machine::for_tool(true)?, path.to_path_buf(), Limits::production())?;
     if report.unlocked {
         note(&format!(
-            "{} could not be locked, since its filesystem is read-only: if a node writes to it from elsewhere, what \
-             follows may be wrong",
+            "failed to lock {} because its filesystem is read-only; the results may be wrong if a node \
+             writes to it through another mount",
             path.display()
         ));
     }
@@ -259,16 +259,16 @@ pub(crate) fn check(args: &CheckArgs, output: OutputFormat) -> Result<Exit> {
     Ok(if result.whole { Exit::Ok } else { Exit::Corrupt })
 }
 
-/// One partition that was given up in part.
+/// The result of `flumen repair`.
 #[derive(Serialize)]
 struct RepairResult {
     directory: PathBuf,
     accepted: Vec<String>,
-    /// What was given up of each of them.
+    /// The offsets discarded from each partition.
     lost: Vec<LostRange>,
 }
 
-/// A partition's records that were given up.
+/// A range of discarded records.
 #[derive(Serialize)]
 struct LostRange {
     topic: String,
@@ -280,7 +280,7 @@ struct LostRange {
 impl RepairResult {
     fn text(&self) -> String {
         let line = |name: &String| {
-            format!("{name}: its damaged records are given up; what is intact is served again\n")
+            format!("{name}: discarded the corrupt records; the remaining ones are served again\n")
         };
         let lost =
             |one: &LostRange| format!("  {}/{}: {} lost\n", one.topic, one.partition, one.range.text());
@@ -299,7 +299,7 @@ pub(crate) fn repair(args: &RepairArgs, output: OutputFormat) -> Result<Exit> {
         let (topic, limits) = (lost.topic.clone(), Limits::production());
         let ranges =
             flumen_node::repair::accept_loss(machine, path.to_path_buf(), limits, topic, lost.partition)
-                .inspect_err(|_| note(&format!("{name}: not repaired")))?;
+                .inspect_err(|_| note(&format!("failed to repair {name}")))?;
         accepted.push(name);
         let ranges = Range::all_of(&ranges).into_iter();
         all_lost.extend(ranges.map(|range| LostRange {
@@ -313,7 +313,7 @@ pub(crate) fn repair(args: &RepairArgs, output: OutputFormat) -> Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// A directory that has today's format.
+/// The result of `flumen finalize`.
 #[derive(Serialize)]
 struct FinalizeResult {
     directory: PathBuf,
@@ -326,8 +326,9 @@ pub(crate) fn finalize(args: &FinalizeArgs, output: OutputFormat) -> Result<()> 
     let changed = flumen_node::finalize(machine::for_tool(false)?, directory.clone())?;
     output.print(&FinalizeResult { directory, changed }, |done| {
         let what = match done.changed {
-            true => "long runs are written once from the next start on; earlier versions no longer open it",
-            false => "nothing to do: it has today's format",
+            true => "large batches bypass the journal from the next start; earlier versions can no longer \
+                 open the directory",
+            false => "nothing to do: the directory already has the current format",
         };
         format!("{}: {what}\n", done.directory.display())
     });

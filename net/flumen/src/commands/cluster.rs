@@ -1,5 +1,5 @@
-//! `flumen cluster status` and `flumen cluster check`: the nodes of a cluster, their leaderships and lag, and what the loss of one
-//! more node would stop.
+//! `flumen cluster status` and `flumen cluster check`: the nodes of a cluster, their leaderships and lag, and
+//! the effect of one more node failure.
 
 use super::node_client::NodeClient;
 use super::status::{of_shard, of_shards};
@@ -25,8 +25,8 @@ struct Status {
 /// `flumen cluster status`
 pub(crate) fn run(servers: &Servers, output: OutputFormat) -> Result<()> {
     let Some(cluster) = Cluster::gather(&of_shards(&mut NodeClient::connect(servers)?)?) else {
-        let message = "this node is alone: `flumen status` shows what it does; start it with --peer, and \
-                       others with --join";
+        let message = "this is a standalone node; use `flumen status`, or create a cluster by starting it with \
+             --peer and other nodes with --join";
         return Err(Error::new(Code::InvalidRequest, message));
     };
     output.print(&Status::of(cluster), Status::text);
@@ -59,7 +59,7 @@ pub(super) fn findings(problems: &[String], warnings: &[String]) -> String {
     problems.chain(warnings.iter().map(|warning| format!("warning: {warning}\n"))).collect()
 }
 
-/// Where the nodes of the cluster listen.
+/// The native addresses of the cluster's online nodes.
 pub(super) fn addresses(node_client: &mut NodeClient) -> Result<Vec<String>> {
     let cluster = Cluster::of(snapshot::view(&[of_shard(node_client, ShardId(0))?]));
     Ok(cluster.nodes.into_iter().filter(|node| !node.away).filter_map(|node| node.native).collect())
@@ -105,7 +105,7 @@ impl Cluster {
             _ => "there",
         };
         for node in &self.nodes {
-            // Only leaders know of lag, so without them 0 would be a guess.
+            // Only leaders know the lag, so without them 0 would be a guess.
             let is_measured = self.controller.is_some() && node.is_up();
             let lag = |count| units::if_known(count > 0 || is_measured, units::count(count));
             table.row([
@@ -128,64 +128,64 @@ impl Cluster {
         table
     }
 
-    /// What stands still, and what one more dead node would mean.
+    /// Describes what is unavailable now, and the effect of one more node failure.
     fn fault_tolerance(&self, is_healthy: bool) -> String {
-        // One that was just lost is not away yet, but does not answer.
+        // A node that has just failed is not marked offline yet, but does not respond.
         let voters = || self.nodes.iter().filter(|node| node.votes);
         let online: Vec<_> = voters().filter(|node| node.is_up()).map(|node| node.node.to_string()).collect();
         let majority = voters().count() / 2 + 1;
         if self.controller.is_none() || online.len() < majority {
-            return "most nodes that vote do not answer: nothing can be written; start the others, or see \
-                    `flumen cluster recover`\n"
+            return "a majority of the voting nodes does not respond, so no writes are possible; start \
+                 those nodes, or see `flumen cluster recover`\n"
                 .to_owned();
         }
         let mut lines = Vec::new();
         if online.len() == majority {
             lines.push(match &online[..] {
                 [only] => format!(
-                    "node {only} alone votes, and everything stops without it: from three nodes on any one \
-                     may die"
+                    "node {only} is the only voter, so its failure stops the cluster; with three or \
+                     more nodes, any one can fail"
                 ),
-                _ if voters().count() == self.nodes.len() => "no other node may die: nothing could be \
-                                                              written then; start the one that is away"
+                _ if voters().count() == self.nodes.len() => "one more node failure would stop all writes; start the offline node"
                     .to_owned(),
                 _ => format!(
-                    "neither node {} may die: groups and changes would stop; start the one that is away",
-                    online.join(" nor ")
+                    "a failure of node {} would stop consumer groups and metadata changes; start the \
+                     offline node",
+                    online.join(" or ")
                 ),
             });
         }
         if self.stopped > 0 {
             let stopped = units::counted(self.stopped, "partition");
             lines.push(format!(
-                "{stopped} cannot be written to: start the offline nodes, or wait for the catch-up"
+                "{stopped} cannot be written to; start the offline nodes, or wait for replicas to catch up"
             ));
         }
         let mut stop = self.stop_with.iter().filter(|(_, count)| **count > 0).peekable();
         if stop.peek().is_none() && online.len() > majority {
             lines.push(match is_healthy {
-                true => "any one node more may die: nothing would stop".to_owned(),
-                false => "the loss of another node may stop writes until these problems are over".to_owned(),
+                true => "the cluster can tolerate the failure of any one node".to_owned(),
+                false => "another node failure may stop writes until these problems are resolved".to_owned(),
             });
         }
         lines.extend(stop.map(|(node, count)| {
-            format!("if node {node} died now, {} would stop", units::counted(*count, "partition"))
+            format!("if node {node} failed now, {} would be unavailable", units::counted(*count, "partition"))
         }));
         lines.extend(self.lost_with.iter().map(|(node, count)| {
             format!(
-                "if node {node} lost its disk now, acked records of {} could be lost",
+                "if node {node} lost its disk now, acknowledged records of {} could be lost",
                 units::counted(*count, "partition")
             )
         }));
         if !self.unfinalized.is_empty() {
             lines.push(format!(
-                "off until they are needed, or `flumen cluster finalize`: {}",
+                "features that stay disabled until first use or `flumen cluster finalize`: {}",
                 self.unfinalized.join(", ")
             ));
         }
         if !self.topics_with_one_replica.is_empty() {
             let topics = units::names(&self.topics_with_one_replica, self.topics_with_one_replica_count);
-            lines.push(format!("topics with one replica, as they were asked for: {topics}"));
+            lines.push(format!("topics with a replication factor of 1: {topics}"));
         }
         lines.into_iter().map(|line| line + "\n").collect()
     }
@@ -217,28 +217,28 @@ mod tests {
     }
 
     #[test]
-    fn what_one_more_dead_node_would_stop_is_said_for_each() {
+    fn the_status_describes_the_effect_of_one_more_node_failure() {
         let said = |stopped, stop_with, responding: &[usize]| {
             text(Cluster::of(&whole(stopped, stop_with)), responding)
         };
         let all = said(0, json!({ "1": 0 }), &[0, 1, 2]);
-        assert!(all.contains("any one node more may die"), "{all}");
-        assert!(all.contains("one replica, as they were asked for: scratch"), "{all}");
+        assert!(all.contains("can tolerate the failure of any one node"), "{all}");
+        assert!(all.contains("replication factor of 1: scratch"), "{all}");
         let two = said(0, json!({ "1": 0 }), &[0, 2]);
-        assert!(two.contains("no other node may die"), "{two}");
+        assert!(two.contains("one more node failure would stop all writes"), "{two}");
         let one = said(0, json!({ "1": 0 }), &[0]);
-        assert!(one.contains("nothing can be written"), "{one}");
+        assert!(one.contains("no writes are possible"), "{one}");
         let said = said(2, json!({ "1": 5 }), &[0, 1, 2]);
-        assert!(said.contains("if node 1 died now, 5 partitions would stop"), "{said}");
+        assert!(said.contains("if node 1 failed now, 5 partitions would be unavailable"), "{said}");
         assert!(said.contains("2 partitions cannot be written to"), "{said}");
     }
 
     #[test]
-    fn no_other_node_may_die_beside_one_that_is_full() {
+    fn no_failure_is_tolerated_while_a_node_has_a_full_disk() {
         let mut cluster = Cluster::of(&whole(0, json!({})));
         cluster.nodes[1].full = true;
         let said = text(cluster, &[0, 1, 2]);
-        assert!(said.contains("node 2 has a full disk") && !said.contains("any one node more"), "{said}");
+        assert!(said.contains("node 2 has a full disk") && !said.contains("can tolerate"), "{said}");
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Keeping a named subscription's positions at the node: only those that moved, and again when the connection or the
-//! node went away meanwhile. It must never keep what its caller has not shown.
+//! Offset commits for a named subscription. Only changed offsets are sent, with retries across lost
+//! connections and node restarts. The caller must pass only offsets of records that it has written out.
 
 use super::node_client::NodeClient;
 use flumen_client::Servers;
@@ -11,15 +11,15 @@ use std::time::{Duration, Instant};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long a node that restarts is waited for: hardly, once a signal has asked for the end.
+/// How long to wait for a restarting node. It is short once a signal has requested a stop.
 pub(crate) fn retry_timeout(stop: &AtomicBool) -> Duration {
     Duration::from_secs(if stop.load(Ordering::Relaxed) { 1 } else { 30 })
 }
 
-/// How far a reader is, by partition: the next offset to read.
+/// The next offset to consume, by the partition's Raft group.
 pub(crate) type Offsets = BTreeMap<RaftGroupId, Offset>;
 
-/// The positions of one subscription.
+/// Commits the offsets of one subscription.
 pub(crate) struct OffsetCommitter {
     servers: Servers,
     name: String,
@@ -29,7 +29,7 @@ pub(crate) struct OffsetCommitter {
 }
 
 impl OffsetCommitter {
-    /// A keeper for a subscription with these committed offsets.
+    /// A committer for a subscription with these committed offsets.
     pub(crate) fn new(
         node_client: NodeClient,
         servers: &Servers,
@@ -56,7 +56,7 @@ impl OffsetCommitter {
     ) -> Result<TopicMetadata> {
         let topic = self.with_retries(stop, |node_client| {
             let topic = node_client.topic(name)?;
-            // This node may lag behind the one that the subscriber asks.
+            // This node's metadata may lag behind that of the node that the subscriber uses.
             NodeClient::partition(&topic, added)
                 .map_err(|error| Error::new(Code::NotReady, error.message))?;
             Ok(topic)
@@ -65,12 +65,12 @@ impl OffsetCommitter {
         Ok(topic)
     }
 
-    /// What the node keeps.
+    /// The committed offsets.
     pub(crate) fn committed(&self) -> &Offsets {
         &self.committed
     }
 
-    /// Makes the node keep these.
+    /// Commits the offsets that have changed.
     pub(crate) fn commit(&mut self, positions: &Offsets, stop: &AtomicBool) -> Result<()> {
         let mut changed = positions.clone();
         changed.retain(|raft_group, offset| self.committed.get(raft_group) != Some(offset));
@@ -85,7 +85,7 @@ impl OffsetCommitter {
         };
         let positions = changed.iter().map(position).collect();
         let request = CommitPositionsRequest { subscription: self.name.clone(), positions };
-        // Committing twice changes nothing.
+        // Commits are idempotent, so a retry is safe.
         self.with_retries(stop, |node_client| node_client.call(&request))?;
         self.committed.extend(changed);
         Ok(())

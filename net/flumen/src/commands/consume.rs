@@ -1,5 +1,6 @@
-//! `flumen consume`: records as lines, until interrupted, or to the end, or so many. The positions of a group or a
-//! named subscription are kept as its records are written, never before.
+//! `flumen consume`: prints records until it is interrupted, reaches the end or has printed a given number.
+//! With a consumer group or subscription, an offset is committed only after its record has been written to
+//! the output.
 
 mod bounds;
 mod output;
@@ -26,43 +27,43 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// How long a wait is before the signals are looked at.
+/// The poll timeout, which bounds how long a signal goes unnoticed.
 const WAIT: Duration = Duration::from_millis(100);
-/// How often positions are kept: what is printed twice after a crash is at most what was printed in this time.
+/// The commit interval. After a crash, at most the records printed in this time are printed again.
 const COMMIT_EVERY: Duration = Duration::from_millis(500);
-/// A member's commit is waited for so long before the signals are looked at.
+/// How long a group member waits for a commit before it checks for signals.
 const COMMIT_WAIT: Duration = Duration::from_secs(1);
-/// With an end in sight, silence for so long raises the question whether the node is still there.
+/// When consuming to the end, this long without a record triggers a check that the node is still reachable.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// Why a reading ends without an error of the node.
+/// Why consuming ended, other than by an error.
 enum Outcome {
-    /// What was asked for is printed, or a signal came.
+    /// All requested records were printed, or a signal arrived.
     Done,
-    /// Whoever reads the output has gone.
+    /// The reader of the output closed it.
     OutputClosed,
 }
 
-/// A reading under way.
+/// The state of a running `flumen consume`.
 struct Consumer<'a> {
     args: &'a ConsumeArgs,
     servers: &'a Servers,
     stop: &'a AtomicBool,
     subscriber: Subscriber,
-    /// By name.
+    /// Sorted by name.
     topics: Vec<TopicMetadata>,
     format: &'a Format,
     newest: Newest,
     out: Output,
     committer: Option<OffsetCommitter>,
-    /// Partitions that are not at their end yet, with it; only for `--to-end`.
+    /// The end offsets of the partitions that have not reached them yet; only for `--to-end`.
     ends: Offsets,
-    /// The next offset to print of each partition, where that is known.
+    /// The next offset to print for each partition, where known.
     next: Offsets,
     printed: u64,
-    /// Whether it was said that the node does not answer.
+    /// Whether the note about a lost connection has been printed.
     is_disconnected: bool,
-    /// Whether it was said that another one reads under the same name.
+    /// Whether the note about another consumer of the subscription has been printed.
     warned_of_other_reader: bool,
     last_commit: Option<Instant>,
 }
@@ -121,18 +122,18 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, output: OutputFormat) -
             {}
             let is_at_end = args.to_end && consumer.is_at_end();
             consumer.close()?;
-            // What is intact was printed; a reader of the exit code must not take it for all.
+            // The intact records were printed, but the exit code must show that they are not all.
             corruption.filter(|_| is_at_end).map_or(Ok(Exit::Ok), Err)
         }
         Err(error) => {
-            // What is printed is printed, whatever came then.
+            // Commit what was printed before the error.
             let _ = consumer.close();
             Err(error)
         }
     }
 }
 
-/// Says what a member may not expect of its group.
+/// Prints notes about surprising effects of joining this group.
 fn print_group_notes(
     node_client: &mut NodeClient,
     name: &str,
@@ -142,21 +143,23 @@ fn print_group_notes(
 ) -> Result<()> {
     if group::readers(node_client, name)?.readers > 0 {
         print::note(&format!(
-            "note: {name} is being read with --subscription: that reader ends, since only members may commit"
+            "note: another consumer is reading {name} with --subscription; it will stop, because only \
+             group members can commit"
         ));
     }
     let is_read =
         |topic: &TopicMetadata| topic.partitions.iter().any(|one| committed.contains_key(&one.group));
     for topic in topics.iter().filter(|topic| from == OffsetSpec::End && !is_read(topic)) {
         print::note(&format!(
-            "note: group {name} has no position in {}, and begins at the end: --from start reads what is there",
+            "note: group {name} has no committed offset for {} and starts at the end; use --from start \
+             to read existing records",
             topic.name
         ));
     }
     Ok(())
 }
 
-/// The partitions to read, by number.
+/// The partitions to consume, with their numbers.
 fn selected_partitions<'a>(
     topic: &'a TopicMetadata,
     args: &ConsumeArgs,
@@ -179,14 +182,15 @@ fn subscriber(
     let client = Client::of_servers(servers.clone(), settings());
     if let Some(group) = &args.group {
         let names: Vec<_> = topics.iter().map(|topic| topic.name.as_str()).collect();
-        // A record is done when it has left the buffer.
+        // No auto-commit: a record counts as processed only when it has left the output buffer.
         return client.group(
             group,
             &names,
             GroupSettings { start, auto_commit: false, ..Default::default() },
         );
     }
-    // A position that was found may have been overtaken by trimming; a wrong offset is the caller's mistake.
+    // A committed or computed offset may have been trimmed since. An explicit offset that is out of range is
+    // the user's error.
     let out_of_range = if args.subscription.is_some() || args.last.is_some() {
         OutOfRange::Earliest
     } else {
@@ -223,7 +227,7 @@ impl Consumer<'_> {
             let record = match self.next_record(Duration::ZERO)? {
                 Some(record) => Some(record),
                 None if self.args.to_end && self.is_at_end() => return Ok(Outcome::Done),
-                // Nothing more is here: what was printed should be seen before the wait.
+                // No record is buffered, so flush the output before waiting.
                 None if !self.write_while(Output::has_any)? => return Ok(Outcome::OutputClosed),
                 None => self.next_record(WAIT)?,
             };
@@ -249,7 +253,7 @@ impl Consumer<'_> {
         let record = self.subscriber.next(Some(wait))?;
         for (topic, number, gap) in self.subscriber.take_gaps() {
             if self.args.group.is_none() {
-                // Nothing after a partition's end belongs to this reading.
+                // Ignore gaps after a partition's end offset.
                 let is_read =
                     |raft_group: &RaftGroupId| !self.args.to_end || self.ends.contains_key(raft_group);
                 match raft_group_of(&self.topics, &topic, number).filter(is_read) {
@@ -267,7 +271,8 @@ impl Consumer<'_> {
         self.stop.load(Ordering::Relaxed)
     }
 
-    /// Nothing came for a while. Following a log waits for ever; reading to its end fails when no node answers.
+    /// Called when a poll returns nothing. Following a topic waits forever, but consuming to the end fails if
+    /// no node responds.
     fn check_idle(&mut self, since: &mut Option<Instant>) -> Result<()> {
         let began = *since.get_or_insert_with(Instant::now);
         if self.args.to_end && began.elapsed() >= SILENCE_MAX {
@@ -277,18 +282,18 @@ impl Consumer<'_> {
         Ok(())
     }
 
-    /// Says so when the node goes away and when it comes back, once each.
+    /// Prints one note when the connection is lost and one when it is restored.
     fn report_connection(&mut self) {
         let servers = self.servers;
         match self.subscriber.trouble() {
-            // The stall note has named the missing leader.
+            // The stall note has already reported the missing leader.
             Some(error) if error.code == Code::NotReady => {}
             Some(error) if !self.is_disconnected => {
-                print::note(&format!("note: lost the connection to {servers}, trying again: {error}"));
+                print::note(&format!("note: lost the connection to {servers}, retrying: {error}"));
                 self.is_disconnected = true;
             }
             None if self.is_disconnected => {
-                print::note(&format!("note: connected to {servers} again"));
+                print::note(&format!("note: reconnected to {servers}"));
                 self.is_disconnected = false;
             }
             _ => {}
@@ -300,7 +305,8 @@ impl Consumer<'_> {
             && !std::mem::replace(&mut self.warned_of_other_reader, true)
         {
             print::note(
-                "note: another reader has this subscription too, and each gets every record: --group shares them",
+                "note: another consumer uses this subscription too, and each gets every record; use \
+                 --group to share the partitions",
             );
         }
     }
@@ -314,9 +320,9 @@ impl Consumer<'_> {
             .collect()
     }
 
-    /// Prints a record. False when nobody reads any more.
+    /// Handles a record. Returns false if the output is closed.
     fn handle_record(&mut self, record: Record) -> Result<bool> {
-        // A member prints all that it gets: it would be kept as read.
+        // A group member prints every record that it receives, because the record would be committed anyway.
         if self.args.group.is_some() {
             return self.print(record);
         }
@@ -336,7 +342,7 @@ impl Consumer<'_> {
         self.print(record)
     }
 
-    /// Refreshes a topic's metadata if a subscription has to commit an offset for a partition that was added meanwhile.
+    /// Refreshes a topic's metadata if a subscription has to commit an offset for a newly added partition.
     fn look_up_added(&mut self, topic: &str, number: PartitionNumber) -> Result<()> {
         if let Some(committer) = self.committer.as_mut().filter(|_| !self.args.to_end)
             && let Ok(at) = self.topics.binary_search_by_key(&topic, |topic| &topic.name)
@@ -353,7 +359,7 @@ impl Consumer<'_> {
         self.write_while(Output::has_chunk)
     }
 
-    /// Whether a record is this reading's; else it is for the next one.
+    /// Whether a record is before its partition's end offset. Later records are left for the next run.
     fn is_before_end(&mut self, raft_group: RaftGroupId, offset: Offset) -> bool {
         let end = self.ends.get(&raft_group).copied();
         if end <= Some(offset.plus(1)) {
@@ -363,7 +369,7 @@ impl Consumer<'_> {
         Some(offset) < end
     }
 
-    /// Whether every partition is where it ended when the reading began.
+    /// Whether every partition has reached the end offset that it had at the start.
     fn is_at_end(&mut self) -> bool {
         for (raft_group, position) in self.positions() {
             if self.ends.get(&raft_group).is_some_and(|end| position >= *end) {
@@ -374,8 +380,8 @@ impl Consumer<'_> {
         self.ends.is_empty()
     }
 
-    /// Writes, however slowly the output is read. Meanwhile the node hears of this reader, and how far it is. A signal ends the
-    /// wait, but not within a record. False when nobody reads any more.
+    /// Writes the output, however slowly it is read, while committing offsets and keeping the session alive.
+    /// A signal ends the wait, but never in the middle of a record. Returns false if the output is closed.
     fn write_while(&mut self, has_more: fn(&Output) -> bool) -> Result<bool> {
         while has_more(&self.out) {
             match self.out.write_chunk(WAIT) {
@@ -383,7 +389,7 @@ impl Consumer<'_> {
                 Ok(_) => self.commit_if_due()?,
                 Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(false),
                 Err(error) => {
-                    let message = format!("the output cannot be written: {error}; free space or redirect it");
+                    let message = format!("failed to write the output: {error}; free some space or redirect it");
                     return Err(Error::new(Code::LogFailed, message));
                 }
             }
@@ -403,7 +409,7 @@ impl Consumer<'_> {
         Ok(())
     }
 
-    /// Lets the node keep how far the output is written. False when it has not answered yet.
+    /// Commits the offsets of the records written so far. Returns false if the node has not responded yet.
     fn commit(&mut self) -> Result<bool> {
         if let Some(group) = &self.args.group {
             return self.commit_as_member(group);
@@ -412,7 +418,8 @@ impl Consumer<'_> {
         for (topic, number, _) in self.subscriber.positions() {
             self.look_up_added(&topic, number)?;
         }
-        // A partition that has shown nothing is kept where it began, so that the next reading begins there too.
+        // For a partition without records so far, commit the start offset, so that the next run starts there
+        // too.
         for (raft_group, position) in self.positions() {
             self.next.entry(raft_group).or_insert(position);
         }
@@ -423,7 +430,7 @@ impl Consumer<'_> {
             );
         }
         self.committer.iter_mut().try_for_each(|committer| committer.commit(&written, self.stop))?;
-        // Until all have begun, it is tried again with each wait.
+        // Until a start offset is known, retry at every poll.
         if !self.next.is_empty() {
             self.last_commit = Some(Instant::now());
         }
@@ -436,7 +443,7 @@ impl Consumer<'_> {
         match committed.as_ref().map_err(|error| error.code) {
             Err(Code::Timeout) => return Ok(false),
             Err(Code::UnknownMember | Code::StaleMemberEpoch | Code::UnknownSubscription) => {
-                print::note("note: the group has gone on without this member: its last records come again")
+                print::note("note: this member was removed from the group, so its last records will be redelivered")
             }
             _ => committed?,
         }
@@ -450,14 +457,14 @@ impl Consumer<'_> {
         Ok(true)
     }
 
-    /// The end of the reading: all that can be written is, and that is kept.
+    /// Writes all remaining output that can be written, and commits its offsets.
     fn close(&mut self) -> Result<()> {
         let written = self.write_while(Output::has_any);
         let began = Instant::now();
         while !matches!(written, Ok(false)) && !self.commit()? {
             if began.elapsed() >= retry_timeout(self.stop) {
                 let message =
-                    format!("{} has not kept the last positions: these records come again", self.servers);
+                    format!("failed to commit the last offsets to {}; those records will be redelivered", self.servers);
                 return Err(Error::new(Code::Closed, message));
             }
         }
@@ -465,16 +472,17 @@ impl Consumer<'_> {
     }
 }
 
-/// None of a partition that was added since the reading began.
+/// `None` for a partition that was added after the start.
 fn raft_group_of(topics: &[TopicMetadata], topic: &str, number: PartitionNumber) -> Option<RaftGroupId> {
     let at = topics.binary_search_by_key(&topic, |topic| &topic.name).ok()?;
     Some(topics[at].partitions.get(number.0 as usize)?.group)
 }
 
-/// Says so when records went away before they were read.
+/// Prints a note about records that were deleted before they were consumed.
 fn report_gap(topic: &str, number: PartitionNumber, gone: Range<Offset>) {
     let (first, last) = (gone.start, gone.end.0 - 1);
     print::note(&format!(
-        "note: {topic}/{number}: offsets {first} to {last} are gone: trimmed, expired or given up"
+        "note: {topic}/{number}: offsets {first} to {last} are gone: trimmed, expired or discarded by \
+         a repair"
     ));
 }

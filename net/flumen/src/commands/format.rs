@@ -1,5 +1,5 @@
-//! Records as lines: the value alone, a template, or everything as JSON. Bytes that are no text keep their place as
-//! `{"hex": "…"}`. Pure.
+//! Output formats for records: the value alone, a template, or JSON. In JSON, bytes that are not UTF-8 appear
+//! as `{"hex": "…"}`.
 
 use crate::cli::values::unescaped;
 use crate::print::units;
@@ -8,15 +8,15 @@ use serde::{Serialize, Serializer};
 use std::io::{self, Write};
 use std::str::FromStr;
 
-/// How a record becomes a line.
+/// The output format of a record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Format {
-    /// The value as it is; a tombstone is an empty line.
+    /// The raw value. A tombstone is an empty line.
     #[default]
     Value,
     /// One JSON object.
     Json,
-    /// Pieces of text, each with the letter of the field behind it.
+    /// Literal text pieces, each followed by the field with this letter.
     Template(Vec<(String, char)>),
 }
 
@@ -25,7 +25,7 @@ impl FromStr for Format {
 
     fn from_str(text: &str) -> Result<Format, String> {
         let wrong = || {
-            "must be value, json, or a line with some of %t %p %o %k %v %h %d %T, and %% for the sign"
+            "must be value, json, or a template with any of %t %p %o %k %v %h %d %T (%% is a percent sign)"
                 .to_owned()
         };
         match text {
@@ -67,7 +67,7 @@ fn write_field(field: char, record: &Record, out: &mut impl Write) -> io::Result
     }
 }
 
-/// Bytes as a JSON string, or as `{"hex": "…"}` when they are no UTF-8.
+/// Bytes as a JSON string, or as `{"hex": "…"}` if they are not UTF-8.
 struct Text<'a>(&'a [u8]);
 
 impl Serialize for Text<'_> {
@@ -164,13 +164,13 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_printed_as_it_is() {
+    fn a_value_is_printed_unchanged() {
         assert_eq!(written(Format::Value, &record()), b"\xff\x00\n");
         assert_eq!(written(Format::Value, &Record { value: None, ..record() }), b"\n");
     }
 
     #[test]
-    fn json_keeps_everything_apart() {
+    fn json_distinguishes_null_empty_and_binary() {
         let line = written(Format::Json, &record());
         let wanted = concat!(
             r#"{"topic":"orders","partition":2,"offset":7,"timestamp":1772366400250,"key":"k\"","#,

@@ -1,4 +1,5 @@
-//! `flumen subscription …`: the positions that a node keeps for readers, how far behind they are, and moving them.
+//! `flumen group …`: lists, describes, resets and deletes the committed offsets of consumer groups and named
+//! subscriptions.
 
 use super::node_client::{NodeClient, now};
 use super::queue::is_queue;
@@ -21,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-/// A record larger than so many bytes is refused by the reader of a compressed batch.
+/// The maximum decompressed size of a batch that is read for its timestamps.
 const OPENED_BYTES_MAX: usize = 16 * ORDINARY_BATCH_BYTES_MAX;
 
 #[derive(Serialize)]
@@ -53,7 +54,7 @@ struct GroupDetails {
     readers: u32,
 }
 
-/// How far behind a position is.
+/// The lag of one partition.
 #[derive(Serialize)]
 struct PartitionLag {
     topic: String,
@@ -62,9 +63,9 @@ struct PartitionLag {
     log_start: u64,
     high_watermark: u64,
     lag_records: u64,
-    /// The age of the oldest record that is not read yet.
+    /// The age of the oldest unconsumed record.
     lag_seconds: f64,
-    /// None where nothing is committed.
+    /// `None` if no offset is committed.
     commit_time_ms: Option<i64>,
     metadata: String,
     /// Without a leader, the partition's offsets and the lag are unknown and given as 0.
@@ -89,7 +90,7 @@ struct GroupName {
     name: String,
 }
 
-/// `flumen subscription …`
+/// `flumen group …`
 pub(crate) fn run(command: &GroupCommand, servers: &Servers, output: OutputFormat) -> Result<()> {
     let mut node_client = NodeClient::connect(servers)?;
     match command {
@@ -160,14 +161,15 @@ fn list(node_client: &mut NodeClient, is_long: bool, output: OutputFormat) -> Re
     Ok(())
 }
 
-/// Who reads under a name; nobody, as far as an earlier release knows.
+/// The active consumers of a group or subscription. Earlier releases report none.
 pub(crate) fn readers(node_client: &mut NodeClient, name: &str) -> Result<ReadersReply> {
     let reply =
         node_client.call_if_supported(&ReadersRequest { subscription: name.to_owned(), is_reader: false })?;
     Ok(reply.unwrap_or(ReadersReply { members: Vec::new(), readers: 0, is_group: false }))
 }
 
-/// Refuses a change that a running reader would undo. One that has just ended has a moment to be gone.
+/// Rejects a change that an active consumer would overwrite. Waits briefly for a consumer that has just
+/// exited.
 fn check_no_readers(node_client: &mut NodeClient, name: &str) -> Result<()> {
     const MOMENT: Duration = Duration::from_secs(1);
     let began = Instant::now();
@@ -179,7 +181,8 @@ fn check_no_readers(node_client: &mut NodeClient, name: &str) -> Result<()> {
             running => {
                 let running = units::counted(running, "reader");
                 let message = format!(
-                    "{name} has {running} running: stop all first; members that were killed count for 45 s more"
+                    "{name} has {running} running; stop them first (a member that was killed counts \
+                     for another 45 s)"
                 );
                 return Err(Error::new(Code::GroupNotEmpty, message));
             }
@@ -187,7 +190,7 @@ fn check_no_readers(node_client: &mut NodeClient, name: &str) -> Result<()> {
     }
 }
 
-/// A subscription's positions by group; none when there is no such subscription.
+/// The committed offsets by Raft group; `None` if there is no such group or subscription.
 pub(crate) fn committed_offsets(
     node_client: &mut NodeClient,
     name: &str,
@@ -201,8 +204,8 @@ pub(crate) fn committed_offsets(
     }
 }
 
-/// The same for a reader, who begins a subscription that is not there. Only then must its name follow the rule: a group of
-/// Kafka's clients may have any.
+/// The committed offsets, or none for a new subscription. Only a new name is validated, because a Kafka
+/// consumer group can have any name.
 pub(crate) fn committed_offsets_or_new(
     node_client: &mut NodeClient,
     name: &str,
@@ -215,7 +218,7 @@ pub(crate) fn committed_offsets_or_new(
 
 fn known(node_client: &mut NodeClient, name: &str) -> Result<BTreeMap<RaftGroupId, CommittedPosition>> {
     committed_offsets(node_client, name)?.ok_or_else(|| {
-        let message = format!("there is no subscription {name}; `flumen subscription list` shows all");
+        let message = format!("there is no group or subscription {name}; `flumen group list` shows all of them");
         Error::new(Code::UnknownSubscription, message)
     })
 }
@@ -259,7 +262,7 @@ fn partitions_of(
     })
 }
 
-/// Whether there is a position in any partition of a topic.
+/// Whether any partition of a topic has a committed offset.
 pub(crate) fn reads(
     committed_offsets: &BTreeMap<RaftGroupId, CommittedPosition>,
     topic: &TopicMetadata,
@@ -267,7 +270,8 @@ pub(crate) fn reads(
     topic.partitions.iter().any(|partition| committed_offsets.contains_key(&partition.group))
 }
 
-/// A group reads all partitions of its topics, those too that are newer than its positions. A subscription may have chosen some.
+/// The partitions that count towards the lag. A consumer group consumes all partitions of its topics,
+/// including those without a commit. A subscription may have selected only some.
 fn consumed_partitions<'a>(
     topics: &'a [TopicMetadata],
     committed_offsets: &BTreeMap<RaftGroupId, CommittedPosition>,
@@ -306,7 +310,7 @@ fn lag(
     })
 }
 
-/// The time of the first record at an offset or behind it.
+/// The timestamp of the first record at or after an offset.
 fn time_of(
     node_client: &mut NodeClient,
     partition: &PartitionMetadata,
@@ -391,7 +395,8 @@ fn reset(node_client: &mut NodeClient, args: &ResetOffsets, output: OutputFormat
         let before = known.get(&partition.group).map_or(Offset(0), |known| known.offset);
         if topic.name == args.name && is_queue(topic) && offset > before {
             let message = format!(
-                "{0} is a queue, and moving its own group forward deletes what is passed by: use `flumen queue purge {0}`",
+                "{0} is a queue, and advancing its own group's offsets deletes the skipped records; \
+                 use `flumen queue purge {0}`",
                 args.name
             );
             return Err(Error::new(Code::InvalidRequest, message));
@@ -409,7 +414,7 @@ fn reset(node_client: &mut NodeClient, args: &ResetOffsets, output: OutputFormat
         });
     }
     if args.dry_run {
-        print::note("note: a dry run: nothing is moved");
+        print::note("note: dry run; no offsets were changed");
     } else {
         check_no_readers(node_client, &args.name)?;
         node_client.call(&CommitPositionsRequest {
@@ -428,7 +433,7 @@ fn reset(node_client: &mut NodeClient, args: &ResetOffsets, output: OutputFormat
     Ok(())
 }
 
-/// The offset that a reset asks for; one that the partition does not have is refused before anything moves.
+/// The target offset of a reset. An offset that is out of range is rejected before anything is committed.
 fn checked_offset(
     node_client: &mut NodeClient,
     topic: &TopicMetadata,
@@ -441,14 +446,14 @@ fn checked_offset(
     let Some(state) = states.get(&partition.group) else { return Ok(offset) };
     if state.error.is_some() {
         let message =
-            format!("{}/{number} is unavailable: nothing was moved; see `flumen cluster status`", topic.name);
+            format!("{}/{number} is unavailable, so no offsets were changed; see `flumen cluster status`", topic.name);
         return Err(Error::new(Code::NotReady, message));
     }
     if (state.log_start..=state.high_watermark).contains(&offset) {
         return Ok(offset);
     }
     let message = format!(
-        "{}/{number} has offsets {} to {}, not {offset}: nothing was moved",
+        "{}/{number} has offsets {} to {}, not {offset}; no offsets were changed",
         topic.name, state.log_start, state.high_watermark
     );
     Err(Error::new(Code::OffsetOutOfRange, message))

@@ -1,31 +1,31 @@
-//! Lines as records: reading them with a bound, and splitting a key off. Only the line feed is not part of a line, unless
-//! it is read as text.
+//! Line input for `flumen produce`: reading lines of bounded length, and splitting off a key. Only the line
+//! feed is removed, unless the line is passed to `as_text`.
 
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::{Code, Error, Result};
 use std::io::{self, BufRead, Read};
 
-/// No batch may be larger, so no record, and no line, can be.
+/// The maximum batch size, which also bounds a record and thus a line.
 const LINE_BYTES_MAX: usize = ORDINARY_BATCH_BYTES_MAX;
 
-/// Reads lines one after the other.
+/// A reader of lines.
 pub(crate) struct Lines<R> {
     reader: R,
     name: String,
     line: Vec<u8>,
     number: u64,
     bytes: u64,
-    /// The last line was too long, and has not ended yet.
+    /// The previous line was too long, and its remainder has not been read yet.
     is_mid_line: bool,
 }
 
 impl<R: BufRead> Lines<R> {
-    /// The lines of `reader`, which is called `name` in errors.
+    /// Reads the lines of `reader`, which is called `name` in errors.
     pub(crate) fn new(reader: R, name: impl Into<String>) -> Lines<R> {
         Lines { reader, name: name.into(), line: Vec::new(), number: 0, bytes: 0, is_mid_line: false }
     }
 
-    /// The next line without its line feed. A last line needs none.
+    /// The next line without its line feed. The last line need not have one.
     pub(crate) fn next(&mut self) -> Result<Option<&[u8]>> {
         self.line.clear();
         if std::mem::take(&mut self.is_mid_line) {
@@ -43,7 +43,7 @@ impl<R: BufRead> Lines<R> {
         if self.line.len() > LINE_BYTES_MAX {
             self.is_mid_line = !has_ended;
             let message = format!(
-                "{} line {}: the line has more than {LINE_BYTES_MAX} bytes, which no record may have",
+                "{} line {}: the line exceeds the maximum record size of {LINE_BYTES_MAX} bytes",
                 self.name, self.number
             );
             return Err(Error::new(Code::BatchTooLarge, message));
@@ -51,9 +51,10 @@ impl<R: BufRead> Lines<R> {
         Ok(Some(&self.line))
     }
 
-    /// Looks at the first bytes, beyond the end of a short first line. Without a mark, every other one is zero.
+    /// Rejects UTF-16 input by its first bytes, which may extend beyond a short first line. Without a byte
+    /// order mark, every second byte is zero.
     pub(crate) fn refuse_utf_16(&mut self) -> Result<()> {
-        // A failure comes again with the first line.
+        // A read error recurs when the first line is read.
         let head = self.reader.fill_buf().unwrap_or_default();
         let head = &head[..head.len().min(6)];
         let are_all = |is_so: fn(&[u8]) -> bool| head.len() >= 4 && head.chunks(2).all(is_so);
@@ -62,7 +63,7 @@ impl<R: BufRead> Lines<R> {
             || are_all(|pair| matches!(pair, [0, 1..=255]))
         {
             let message = format!(
-                "{} is UTF-16: convert it (iconv -f UTF-16 -t UTF-8), or keep its bytes with --raw",
+                "{} is UTF-16; convert it (iconv -f UTF-16 -t UTF-8), or keep its bytes with --raw",
                 self.name
             );
             return Err(Error::new(Code::InvalidRequest, message));
@@ -85,39 +86,39 @@ impl<R: BufRead> Lines<R> {
         ))
     }
 
-    /// The line read last; of one that is too long, its beginning.
+    /// The most recent line, or its beginning if it was too long.
     pub(crate) fn latest(&self) -> &[u8] {
         &self.line
     }
 
-    /// The number of the line read last, from 1.
+    /// The number of the most recent line, starting at 1.
     pub(crate) fn number(&self) -> u64 {
         self.number
     }
 
-    /// Where that line is, for people.
+    /// The input's name and the line number, for messages.
     pub(crate) fn location(&self) -> String {
         format!("{} line {}", self.name, self.number)
     }
 
-    /// Bytes read, line feeds included.
+    /// Bytes read, including line feeds.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
     fn failed(&self, error: &io::Error) -> Error {
-        Error::new(Code::InvalidRequest, format!("{} cannot be read: {error}", self.name))
+        Error::new(Code::InvalidRequest, format!("failed to read {}: {error}", self.name))
     }
 }
 
 impl<R: Read> Lines<io::BufReader<R>> {
-    /// Whether nothing is left in memory, so that the next line may have to be waited for.
+    /// Whether the buffer is empty, so that reading the next line may block.
     pub(crate) fn is_drained(&self) -> bool {
         self.reader.buffer().is_empty()
     }
 }
 
-/// A line without what an editor has put around it, and what that was.
+/// Removes a byte order mark and a trailing carriage return. Also returns a description of what was removed.
 pub(crate) fn as_text(line: &[u8], is_first: bool) -> (&[u8], Option<&'static str>) {
     let unmarked = line.strip_prefix("\u{feff}".as_bytes()).filter(|_| is_first);
     let bare = unmarked.unwrap_or(line).strip_suffix(b"\r");
@@ -135,7 +136,8 @@ pub(crate) fn has_bare_carriage_return(line: &[u8]) -> bool {
     line.split_last().is_some_and(|(_, rest)| rest.contains(&b'\r'))
 }
 
-/// Key and value of a line: the key stands before the first `separator`. Without one in the line, it is all value.
+/// Splits a line into key and value at the first `separator`. Without a separator, the whole line is the
+/// value.
 pub(crate) fn split<'a>(line: &'a [u8], separator: Option<&[u8]>) -> (Option<&'a [u8]>, &'a [u8]) {
     let Some(separator) = separator.filter(|separator| !separator.is_empty()) else { return (None, line) };
     match line.windows(separator.len()).position(|window| window == separator) {
@@ -159,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_and_line_feeds_give_the_file_again() {
+    fn lines_and_line_feeds_reproduce_the_file() {
         assert!(all(b"").is_empty());
         assert_eq!(all(b"a\n\nb\r\n\xff"), [&b"a"[..], b"", b"b\r", b"\xff"]);
         assert_eq!(all(b"a\n"), [b"a"]);
@@ -167,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_never_ends_is_refused_without_its_memory() {
+    fn an_endless_line_is_refused_with_bounded_memory() {
         let mut lines = Lines::new(io::BufReader::new(io::repeat(b'x')), "endless");
         let error = lines.next().unwrap_err();
         assert_eq!(error.code, Code::BatchTooLarge);
@@ -176,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_line_is_taken() {
+    fn a_line_of_the_maximum_length_is_accepted() {
         let mut text = vec![b'x'; LINE_BYTES_MAX];
         text.extend(b"\ny");
         let lines = all(&text);
@@ -184,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn the_key_stands_before_the_first_separator() {
+    fn the_key_ends_at_the_first_separator() {
         assert_eq!(split(b"a:b:c", Some(b":")), (Some(&b"a"[..]), &b"b:c"[..]));
         assert_eq!(split(b"a=>b", Some(b"=>")), (Some(&b"a"[..]), &b"b"[..]));
         assert_eq!(split(b":b", Some(b":")), (Some(&b""[..]), &b"b"[..]));

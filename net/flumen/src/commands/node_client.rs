@@ -1,5 +1,6 @@
-//! Asking a running node: one connection to each shard that is needed, requests routed to the owner and asked again
-//! while a node is still starting. For the verbs that ask a few questions and end; it must never carry records.
+//! A small blocking client for admin requests. It keeps one connection per shard as needed, routes each
+//! request to the owning shard, and retries while a node is starting. It is for subcommands that send a few
+//! requests and exit, not for producing or consuming.
 
 use crate::cli::values::{OffsetSpec, pattern};
 use flumen_client::blocking::RawConnection;
@@ -12,15 +13,15 @@ use flumen_wire::{
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::{Duration, Instant, SystemTime};
 
-/// What may pass by itself is asked again for so long.
+/// How long a retriable error is retried.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
-/// After this time the user is told the cause.
+/// After this time, a note tells the user the cause of the wait.
 const NOTE_AFTER: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// Groups described at once; a node takes a little more.
+/// Raft groups per describe request; slightly below the node's limit.
 const DESCRIBE_AT_ONCE: usize = 10_000;
 
-/// The client's name and patience in the verbs of the command line: a person waits.
+/// The client id and timeouts of the command line, which suit interactive use.
 pub(crate) fn settings() -> Settings {
     Settings {
         client_id: "flumen-cli".to_owned(),
@@ -30,24 +31,24 @@ pub(crate) fn settings() -> Settings {
     }
 }
 
-/// The present, by this machine's clock.
+/// The current time on this machine.
 pub(crate) fn now() -> UnixMillis {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     UnixMillis(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
-/// Asks one node for what only the newest protocol has.
+/// Sends one request to a node over a new connection with the latest protocol version.
 pub(crate) fn call_once<R: Request>(server: &str, request: &R, settings: &Settings) -> Result<R::Reply> {
     connect_for(R::KIND, server, settings)?.call(request)
 }
 
-/// A connection over which a kind of request can be asked.
+/// Opens a connection whose protocol version supports a kind of request.
 pub(crate) fn connect_for(kind: FrameKind, server: &str, settings: &Settings) -> Result<RawConnection> {
     let connection = RawConnection::connect_following_with(server, Some(ShardId(0)), settings)?;
     if connection.hello().version < kind.since() {
         return Err(Error::new(
             Code::Unsupported,
-            format!("the node at {server} runs a release that cannot do this: upgrade it first"),
+            format!("the node at {server} runs a release that does not support this command; upgrade it first"),
         ));
     }
     Ok(connection)
@@ -68,9 +69,9 @@ fn call_with_retries<R: Request>(connection: &mut RawConnection, request: &R) ->
     }
 }
 
-/// Questions to one node.
+/// A blocking admin client for one node.
 pub(crate) struct NodeClient {
-    /// The one that has answered.
+    /// The address of the node that responded.
     server: String,
     hello: HelloReply,
     connections: BTreeMap<ShardId, RawConnection>,
@@ -78,7 +79,7 @@ pub(crate) struct NodeClient {
 }
 
 impl NodeClient {
-    /// Connects to the first node that answers. `Closed` when none does.
+    /// Connects to the first node that responds. Fails with `Closed` if none does.
     pub(crate) fn connect(servers: &Servers) -> Result<NodeClient> {
         let (server, first) = RawConnection::connect_first(servers, &settings())?;
         Ok(NodeClient {
@@ -89,7 +90,7 @@ impl NodeClient {
         })
     }
 
-    /// Asks shard 0 in the newest protocol. None of a node that does not speak it.
+    /// Sends a request to shard 0 with the latest protocol version. `None` if the node does not support it.
     pub(crate) fn call_if_supported<R: Request>(&mut self, request: &R) -> Result<Option<R::Reply>> {
         let connection = match &mut self.latest_protocol {
             Some(connection) => connection,
@@ -104,17 +105,17 @@ impl NodeClient {
             .transpose()
     }
 
-    /// Where it answers.
+    /// The node's address.
     pub(crate) fn server(&self) -> &str {
         &self.server
     }
 
-    /// Who answers.
+    /// The node's handshake response.
     pub(crate) fn hello(&self) -> &HelloReply {
         &self.hello
     }
 
-    /// Asks a shard.
+    /// Sends a request to a shard.
     pub(crate) fn call_shard<R: Request>(&mut self, shard: ShardId, request: &R) -> Result<R::Reply> {
         let connection = match self.connections.entry(shard) {
             Entry::Occupied(have) => have.into_mut(),
@@ -125,12 +126,12 @@ impl NodeClient {
         call_with_retries(connection, request)
     }
 
-    /// Asks shard 0, which answers what is not of one partition.
+    /// Sends a request to shard 0, which handles requests that are not about one partition.
     pub(crate) fn call<R: Request>(&mut self, request: &R) -> Result<R::Reply> {
         self.call_shard(ShardId(0), request)
     }
 
-    /// All topics of users, by name.
+    /// All user topics, sorted by name.
     pub(crate) fn topics(&mut self) -> Result<Vec<TopicMetadata>> {
         let mut topics = self.call(&MetadataRequest { topics: Vec::new() })?.topics;
         topics.retain(|topic| !topic.internal);
@@ -138,7 +139,7 @@ impl NodeClient {
         Ok(topics)
     }
 
-    /// One topic. `UnknownTopic` names the nearest that there is.
+    /// One topic. An `UnknownTopic` error suggests the most similar name.
     pub(crate) fn topic(&mut self, name: &str) -> Result<TopicMetadata> {
         let found = self.call(&MetadataRequest { topics: vec![name.to_owned()] })?.topics;
         match found.into_iter().find(|topic| topic.name == name) {
@@ -147,7 +148,8 @@ impl NodeClient {
         }
     }
 
-    /// The topics of some names or patterns, each once and by name. Each of those must find one.
+    /// The topics that match some names or patterns, sorted by name and without duplicates. Each name or
+    /// pattern must match a topic.
     pub(crate) fn matching(&mut self, texts: &[String], is_regex: bool) -> Result<Vec<TopicMetadata>> {
         let mut all = Vec::new();
         for text in texts {
@@ -160,7 +162,8 @@ impl NodeClient {
             }
             if all.len() == before {
                 let message = format!(
-                    "no topic matches {text}: `flumen topic list` shows all; a regular expression needs --regex"
+                    "no topic matches {text}; `flumen topic list` shows all topics, and a regular \
+                     expression needs --regex"
                 );
                 return Err(Error::new(Code::UnknownTopic, message));
             }
@@ -179,21 +182,21 @@ impl NodeClient {
             .min();
         let hint = match near {
             Some((_, near)) => format!("did you mean {near}?"),
-            None => format!("`flumen topic list` shows all; `flumen topic create {name}` makes it"),
+            None => format!("`flumen topic list` shows all topics, and `flumen topic create {name}` creates it"),
         };
-        Error::new(Code::UnknownTopic, format!("there is no topic {name}; {hint}"))
+        Error::new(Code::UnknownTopic, format!("topic {name} does not exist; {hint}"))
     }
 
     /// A partition of a topic.
     pub(crate) fn partition(topic: &TopicMetadata, number: PartitionNumber) -> Result<&PartitionMetadata> {
         topic.partitions.get(number.0 as usize).ok_or_else(|| {
             let last = topic.partitions.len().saturating_sub(1);
-            let message = format!("topic {} has no partition {number}: it has 0 to {last}", topic.name);
+            let message = format!("topic {} has no partition {number}; its partitions are 0 to {last}", topic.name);
             Error::new(Code::UnknownTopic, message)
         })
     }
 
-    /// The state of partitions, by group.
+    /// The state of partitions, by Raft group.
     pub(crate) fn describe<'a>(
         &mut self,
         partitions: impl IntoIterator<Item = &'a PartitionMetadata>,
@@ -212,12 +215,12 @@ impl NodeClient {
         Ok(all)
     }
 
-    /// One of the offsets of a partition; none when no record is that late.
+    /// Looks up an offset of a partition. `None` if no record has a timestamp that late.
     pub(crate) fn offset(&mut self, partition: &PartitionMetadata, of: OffsetOf) -> Result<Option<Offset>> {
         Ok(self.call_shard(partition.shard, &ListOffsetsRequest { group: partition.group, of })?.offset)
     }
 
-    /// Where a position of the command line is in a partition.
+    /// Resolves a command-line position to an offset in a partition.
     pub(crate) fn resolve(&mut self, partition: &PartitionMetadata, position: OffsetSpec) -> Result<Offset> {
         let wanted = match position {
             OffsetSpec::Offset(offset) => return Ok(offset),
@@ -228,8 +231,8 @@ impl NodeClient {
         if let Some(offset) = self.offset(partition, wanted)? {
             return Ok(offset);
         }
-        // No record is that late: the next one will be the first.
+        // No record is that late, so the next record to be produced is the first match.
         let end = self.offset(partition, OffsetOf::Latest)?;
-        end.ok_or_else(|| Error::new(Code::NotReady, "the partition does not know its end yet: try again"))
+        end.ok_or_else(|| Error::new(Code::NotReady, "the partition's high watermark is not known yet; try again"))
     }
 }

@@ -1,4 +1,4 @@
-//! `flumen produce`: each line becomes a record. It ends when every record has its fate, and says how many were
+//! `flumen produce`: produces one record per line, waits for all results, and prints how many records were
 //! written.
 
 use super::lines::{Lines, as_text, has_bare_carriage_return, split};
@@ -21,33 +21,33 @@ use std::io::{BufReader, Read};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// Read from a file or a pipe at once.
+/// The read buffer size for a file or pipe.
 const READ_BYTES: usize = 256 * 1024;
-/// How often fates are collected and the bar is drawn.
+/// The number of lines between collecting results and updating the progress bar.
 const POLL_EVERY_LINES: u64 = 1024;
-/// The most that the two lengths of a header take.
+/// The maximum encoded size of a header's two length fields.
 const HEADER_LENGTHS_BYTES: usize = 10;
 
-/// What was written.
+/// The result of `flumen produce`.
 #[derive(Serialize)]
 struct ProduceSummary {
     topic: String,
-    /// Records that are written; with acks none, records that were sent.
+    /// The number of acknowledged records; with `--acks none`, of sent records.
     records: u64,
-    /// Bytes of their keys and values.
+    /// The total size of their keys and values.
     bytes: u64,
     failed: u64,
     skipped: u64,
     seconds: f64,
 }
 
-/// Lines, and whether the next one may keep us waiting.
+/// The input lines, and the state of the warnings about them.
 struct Input {
     lines: Lines<BufReader<Box<dyn Read>>>,
-    /// A person or a program may be at the other end: what came must not wait for what comes.
+    /// The input is a pipe or terminal, so buffered records are flushed before a read that may block.
     live: bool,
     bar: ProgressBar,
-    /// The warnings that need not be printed any more.
+    /// The warnings that have already been printed.
     warned: Warned,
 }
 
@@ -62,7 +62,7 @@ struct Warned {
 }
 
 impl Input {
-    /// Looks at the first bytes: refuses UTF-16, and warns about compressed data.
+    /// Inspects the first bytes: rejects UTF-16, and warns about compressed data.
     fn check_encoding(&mut self, is_raw: bool) -> Result<()> {
         if let Some(note) = self.lines.compression_note() {
             print::note(&note);
@@ -100,7 +100,7 @@ impl Input {
         let (metadata, file) = opened.map_err(|error| {
             Error::new(
                 Code::InvalidRequest,
-                format!("{name} cannot be read: {error}; name another with --file"),
+                format!("failed to read {name}: {error}; check --file"),
             )
         })?;
         let bar = if metadata.is_file() {
@@ -117,13 +117,14 @@ impl Input {
     }
 }
 
-/// A producer and what has become of its records.
+/// A producer, and the counts of its results.
 struct LineProducer {
     producer: Producer,
-    /// What all records have.
+    /// The fields that all records share.
     template: NewRecord,
     separator: Option<String>,
-    /// A larger record may be too large: it is waited for, so that its line is known and no later one is written.
+    /// A larger record may be rejected, so it is sent synchronously. That way its line number is known, and
+    /// no later line is written.
     safe_record_bytes: usize,
     sent: u64,
     sent_bytes: u64,
@@ -134,7 +135,7 @@ struct LineProducer {
 
 impl LineProducer {
     fn open(args: &ProduceArgs, servers: &Servers) -> Result<LineProducer> {
-        // Tells a wrong name at once, instead of after the first line.
+        // Reports an unknown topic immediately, instead of after the first line.
         let mut node_client = NodeClient::connect(servers)?;
         let topic = node_client.topic(&args.topic)?;
         if let Some(number) = args.partition {
@@ -212,20 +213,20 @@ impl LineProducer {
             Error::new(error.code, format!("{}: {}", input.lines.location(), error.message))
         })?;
         if let Some(lost) = lost.filter(|_| !has_carriage_return) {
-            let text = format_args!("loses {lost}, as later ones may; --raw keeps every byte");
+            let text = format_args!("had {lost} removed, and later lines may too; use --raw to keep every byte");
             input.warn_once(|warned| &mut warned.lost_bytes, text);
         }
         // With --key, a line without the separator is expected.
         if lacks_separator && args.key.is_none() {
             let text = format_args!(
-                "has no key separator: it is written as a value without a key, as later ones may be"
+                "has no key separator, so it is produced without a key, as later lines may be"
             );
             input.warn_once(|warned| &mut warned.missing_separator, text);
         }
         Ok(true)
     }
 
-    /// Collects fates. False when one was bad.
+    /// Collects completed results. Returns false if any record has failed.
     fn collect_results(&mut self) -> bool {
         while let Some((_, result)) = self.producer.next_completed() {
             if let Err(error) = result {
@@ -241,7 +242,7 @@ impl LineProducer {
         self.collect_results()
     }
 
-    /// Sends line after line until there is no more, or one has failed.
+    /// Sends lines until the input ends or a record fails.
     fn send_all(&mut self, input: &mut Input, args: &ProduceArgs) -> Result<()> {
         loop {
             if input.live && input.lines.is_drained() && !self.flush() {
@@ -256,7 +257,7 @@ impl LineProducer {
                 Err(error) if error.code == Code::BatchTooLarge => {
                     return Err(Error::new(
                         error.code,
-                        format!("{}; --skip-too-large goes on behind it", error.message),
+                        format!("{}; use --skip-too-large to skip such lines", error.message),
                     ));
                 }
                 ended => return ended.map(drop),
@@ -271,7 +272,8 @@ impl LineProducer {
     }
 }
 
-/// The largest batch that a topic takes: its own limit, else its node's. A node of an earlier release does not tell that.
+/// The topic's maximum batch size: its own limit, otherwise the node's. Nodes of earlier releases do not
+/// report theirs.
 fn batch_bytes_max(node_client: &mut NodeClient, topic: &TopicMetadata) -> Result<usize> {
     let own = topic.settings.iter().find(|(key, _)| key == "max.message.bytes");
     let bytes = match own {
@@ -331,7 +333,7 @@ pub(crate) fn run(args: &ProduceArgs, servers: &Servers, output: OutputFormat) -
 fn summary(written: &ProduceSummary, acks: Acks, took: Duration) -> String {
     let verb = if acks == Acks::None { "sent, not acknowledged," } else { "written" };
     let mut text = format!(
-        "{} {verb} to {}, {} in {} ({} a second, {}/s)",
+        "{} {verb} to {}, {} in {} ({} records/s, {}/s)",
         units::counted(written.records, "record"),
         written.topic,
         units::bytes(written.bytes),

@@ -1,4 +1,4 @@
-//! `flumen queue …`: what an operator does with a queue and with no other topic.
+//! `flumen queue …`: the subcommands that apply only to queues.
 
 mod redrive;
 mod shell;
@@ -27,7 +27,7 @@ struct PurgeResult {
     records: u64,
 }
 
-/// Runs the verb.
+/// Runs the subcommand.
 pub(crate) fn run(command: &QueueCommand, servers: &Servers, output: OutputFormat) -> Result<Exit> {
     StallNotes::All.enable();
     match command {
@@ -40,12 +40,12 @@ pub(crate) fn run(command: &QueueCommand, servers: &Servers, output: OutputForma
     Ok(Exit::Ok)
 }
 
-/// Whether a topic's records go once they are taken.
+/// Whether a topic is a queue.
 pub(super) fn is_queue(topic: &TopicMetadata) -> bool {
     topic.settings.iter().any(|(key, value)| key == "queue" && value == "true")
 }
 
-/// How a queue stands.
+/// The record counts of a queue.
 #[derive(Serialize, Default)]
 struct QueueStats {
     name: String,
@@ -71,14 +71,14 @@ fn stats(servers: &Servers, name: Option<&str>, output: OutputFormat) -> Result<
         None => node_client.topics()?,
     };
     if let Some(topic) = topics.first().filter(|topic| name.is_some() && !is_queue(topic)) {
-        return Err(Error::new(Code::InvalidRequest, format!("{} is no queue", topic.name)));
+        return Err(Error::new(Code::InvalidRequest, format!("{} is not a queue", topic.name)));
     }
     topics.retain(is_queue);
     let (mut admin, now) = (Client::of_servers(servers.clone(), settings()).admin()?, now());
     let queues: Vec<_> =
         topics.iter().map(|topic| queue_stats(&mut admin, topic, now)).collect::<Result<_>>()?;
     let error = queues.iter().find_map(|queue| queue.error.clone());
-    // The counts in JSON are numbers, which cannot say "unknown".
+    // The counts in JSON are numbers, which cannot express "unknown".
     if error.is_none() || output != OutputFormat::Json {
         output.print(&QueueStatsList { queues }, table);
     }
@@ -90,7 +90,8 @@ fn queue_stats(admin: &mut Admin, topic: &TopicMetadata, now: UnixMillis) -> Res
     let error = found.iter().enumerate().find_map(|(number, queue)| {
         let (name, code) = (&topic.name, queue.error?);
         let message = format!(
-            "failed to count the records of {name}/{number} ({code:?}): try again, or see `flumen cluster status`"
+            "failed to count the records of {name}/{number} ({code:?}); try again, or see `flumen \
+             cluster status`"
         );
         Some(Error::new(code, message))
     });
@@ -127,13 +128,13 @@ fn table(stats: &QueueStatsList) -> String {
     table.to_string()
 }
 
-/// Dead letters are an ordinary topic's records.
+/// Prints the dead-letter records, which are stored in an ordinary topic.
 fn dead(name: &str, servers: &Servers, output: OutputFormat) -> Result<Exit> {
     let topic = format!("{DEAD_LETTERS_BEFORE}{name}");
     let mut node_client = NodeClient::connect(servers)?;
     let is_known = node_client.topics()?.iter().any(|known| known.name == topic);
     if !is_known {
-        // A queue that has given nothing up has no such topic.
+        // The topic does not exist until the queue has its first dead-letter record.
         return node_client.topic(name).map(|_| Exit::Ok);
     }
     let args =
@@ -145,7 +146,7 @@ fn purge(node_client: &mut NodeClient, name: &str, output: OutputFormat) -> Resu
     let topic = node_client.topic(name)?;
     if !is_queue(&topic) {
         let message =
-            format!("{name} is no queue, but a topic that others may read: use `flumen topic trim`");
+            format!("{name} is not a queue, and other consumers may still need its records; use `flumen topic trim`");
         return Err(Error::new(Code::InvalidRequest, message));
     }
     let states = node_client.describe(&topic.partitions)?;

@@ -1,4 +1,5 @@
-//! `flumen cluster recover`: says what going on without some nodes may lose, and does it when that is accepted.
+//! `flumen cluster recover`: shows what a forced reconfiguration without some nodes may lose, and performs it
+//! if the loss is accepted.
 
 use super::node_client::{call_once, settings};
 use crate::print::table::{Align, Table};
@@ -23,7 +24,8 @@ struct Row {
     what: String,
     kept_by: Option<u32>,
     may_lose: String,
-    /// Records are known to be gone. Otherwise a replica survives with all that it knows of, and may have missed nothing.
+    /// Whether records are known to be lost. Otherwise a replica survives with every record that it knows of,
+    /// and may have missed none.
     certain: bool,
 }
 
@@ -39,11 +41,11 @@ pub(super) fn run(
         recovery = request_recovery(servers, lost, true)?;
     }
     output.print(&recovery, |recovery| match recovery.done {
-        true => "the cluster goes on without them, and makes new replicas where it can: see `flumen cluster \
-                 status`\n"
+        true => "the cluster continues without the lost nodes, and rebuilds replicas where it can; see \
+             `flumen cluster status`\n"
             .to_owned(),
         false => {
-            recovery.table() + "\nnothing was changed: say --accept-loss to give those nodes up for good\n"
+            recovery.table() + "\nnothing was changed; use --accept-loss to remove those nodes permanently\n"
         }
     });
     Ok(())
@@ -55,7 +57,7 @@ fn request_recovery(servers: &Servers, lost: &[NodeId], is_confirmed: bool) -> R
     let request = RecoverRequest { lost: lost.to_vec(), is_confirmed };
     let mut servers = servers.addresses().iter().peekable();
     loop {
-        match call_once(servers.next().expect("there is a server to ask"), &request, &settings) {
+        match call_once(servers.next().expect("there is at least one server"), &request, &settings) {
             Err(error) if error.kind() == Kind::Closed && servers.peek().is_some() => {}
             response => {
                 return Ok(Recovery {
@@ -72,11 +74,11 @@ impl Row {
         let (partition, end) = (format!("{}/{}", loss.topic, loss.partition), loss.end);
         let (what, may_lose) = match (loss.group, loss.keeper, loss.records_missing) {
             (RaftGroupId::METADATA, ..) => {
-                ("metadata".to_owned(), "the last changes of topics and nodes".to_owned())
+                ("metadata".to_owned(), "the latest changes to topics and nodes".to_owned())
             }
             (RaftGroupId::POSITIONS, ..) => (
                 "offsets of groups".to_owned(),
-                "the last commits: consumers read some records again".to_owned(),
+                "the latest commits: consumers read some records again".to_owned(),
             ),
             (_, None, _) => (partition, "all records: it restarts empty".to_owned()),
             (.., 0) => (partition, format!("records from offset {end} on, if there were any")),
@@ -96,7 +98,7 @@ impl Row {
 impl Recovery {
     fn table(&self) -> String {
         if self.losses.is_empty() {
-            return "everything still has most of its replicas: nothing would be lost\n".to_owned();
+            return "every partition still has a majority of its replicas, so nothing would be lost\n".to_owned();
         }
         let (lost, kept): (Vec<_>, Vec<_>) = self.losses.iter().partition(|row| row.certain);
         let mut text = match lost.is_empty() {

@@ -1,4 +1,4 @@
-//! `flumen status`: who the node is and what each of its shards is doing.
+//! `flumen status`: a node's identity and the status of each of its shards.
 
 use super::cluster::findings;
 use super::node_client::NodeClient;
@@ -14,16 +14,16 @@ use serde_json::Value;
 #[derive(Serialize)]
 struct Status {
     server: String,
-    /// The id of the cluster, or of a single node; the key's name is historical.
+    /// The id of the cluster, or of a standalone node.
     node: String,
-    /// None from a release that does not report it.
+    /// `None` if the node's release does not report it.
     node_id: Option<u64>,
     version: String,
     topics: usize,
     partitions: usize,
     problems: Vec<String>,
     warnings: Vec<String>,
-    /// What each shard says of itself, by number.
+    /// The status of each shard, in order.
     shards: Vec<Value>,
 }
 
@@ -47,11 +47,11 @@ pub(crate) fn run(servers: &Servers, output: OutputFormat) -> Result<()> {
     Ok(())
 }
 
-/// The problems that a node can see by itself; `flumen cluster check` has those of all nodes.
+/// The problems that a node can see by itself. `flumen cluster check` reports those of all nodes.
 fn problems(shards: &[Value]) -> Vec<String> {
     let view = snapshot::view(shards);
     let counts = [
-        ("/cluster/leaderless", "partitions without a leader that serves"),
+        ("/cluster/leaderless", "partitions without an available leader"),
         ("/cluster/records_missing", "records left to copy from other nodes"),
         ("/partitions_damaged", "corrupt partitions"),
     ];
@@ -70,7 +70,7 @@ pub(super) fn of_shards(node_client: &mut NodeClient) -> Result<Vec<Value>> {
     (0..node_client.hello().shards).map(|shard| of_shard(node_client, ShardId(shard))).collect()
 }
 
-/// What a shard says of itself.
+/// The status of one shard.
 pub(crate) fn of_shard(node_client: &mut NodeClient, shard: ShardId) -> Result<Value> {
     parse(shard, &node_client.call_shard(shard, &StatusRequest {})?.json)
 }
@@ -78,11 +78,11 @@ pub(crate) fn of_shard(node_client: &mut NodeClient, shard: ShardId) -> Result<V
 /// Parses the status of a shard.
 pub(crate) fn parse(shard: ShardId, json: &str) -> Result<Value> {
     serde_json::from_str(json).map_err(|error| {
-        Error::new(Code::Unsupported, format!("the status of shard {shard} cannot be read: {error}"))
+        Error::new(Code::Unsupported, format!("failed to parse the status of shard {shard}: {error}"))
     })
 }
 
-/// A number in a shard's status; a node of another version may not have it.
+/// A number in a shard's status; a node of another version may not report it.
 fn number(status: &Value, pointer: &str) -> Option<u64> {
     status.pointer(pointer)?.as_u64()
 }

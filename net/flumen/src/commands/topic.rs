@@ -1,4 +1,4 @@
-//! `flumen topic …`: making, showing, changing, trimming and deleting topics.
+//! `flumen topic …`: creates, lists, describes, alters, trims and deletes topics.
 
 use super::admin_operations;
 use super::node_client::{self, NodeClient};
@@ -18,7 +18,7 @@ use flumen_wire::{
 };
 use serde::Serialize;
 
-/// A topic in a list.
+/// A row of `flumen topic list`.
 #[derive(Serialize)]
 struct TopicSummary {
     name: String,
@@ -36,7 +36,7 @@ struct List<T> {
     topics: Vec<T>,
 }
 
-/// A topic in full.
+/// The result of `flumen topic describe`.
 #[derive(Serialize)]
 struct TopicDetails {
     name: String,
@@ -48,7 +48,7 @@ struct TopicDetails {
 #[derive(Serialize)]
 struct Setting {
     key: &'static str,
-    /// None when it is the node's to say.
+    /// `None` if the node's limits determine the value.
     value: Option<String>,
     source: &'static str,
     about: &'static str,
@@ -66,14 +66,14 @@ struct Partition {
     bytes: u64,
     state: &'static str,
     damaged_from: Option<u64>,
-    /// The first record that is stamped more than an hour ahead of this machine's clock.
+    /// The first record whose timestamp is more than an hour ahead of this machine's clock.
     future_offset: Option<u64>,
     future_timestamp_ms: Option<i64>,
     #[serde(flatten)]
     placed: Option<Placement>,
 }
 
-/// Where a partition of a cluster is: nodes, each with its shard.
+/// The leader and replicas of a partition in a cluster. Each replica is a node and a shard.
 #[derive(Serialize)]
 struct Placement {
     leader: Option<u32>,
@@ -158,12 +158,12 @@ fn delete(node_client: &mut NodeClient, args: &DeleteTopics, output: OutputForma
     if !args.yes {
         topics.iter().for_each(|topic| print::note(&format!("  {}", topic.name)));
         if !print::confirm(&format!(
-            "Delete {} with all records, for good?",
+            "Delete {} and all their records permanently?",
             units::counted(topics.len() as u64, "topic")
         )) {
             return Err(Error::new(
                 Code::InvalidRequest,
-                "nothing was deleted: answer yes on a terminal, or give --yes",
+                "nothing was deleted; confirm on a terminal, or use --yes",
             ));
         }
     }
@@ -321,14 +321,14 @@ fn details(node_client: &mut NodeClient, topic: &TopicMetadata) -> Result<TopicD
     })
 }
 
-/// Every setting with the value that holds. What the topic leaves to the limits of its node is not known here.
+/// Every setting with its effective value. Values that depend on the node's limits are not known here.
 fn settings(set: &[(String, String)]) -> Vec<Setting> {
     let none = TopicSettings::default();
     let (some, others) =
         (Limits::production(), Limits { segment_bytes: 1, batch_bytes_max: 1, ..Limits::small() });
     let defaults = none.effective(&some).into_iter().zip(none.effective(&others));
     let setting = |(one, other): (Effective, Effective)| {
-        // Taken as the node says it: it may have values that are not taken any more, or not yet.
+        // Shown as the node reports it: the node may hold values that this version does not accept.
         let set = set.iter().find(|(key, _)| key == one.key).map(|(_, value)| value.clone());
         let is_known = one.value == other.value;
         let source = match set {
@@ -349,7 +349,7 @@ fn settings(set: &[(String, String)]) -> Vec<Setting> {
 const HEALTHY: &str = "healthy";
 const UNAVAILABLE: &str = "unavailable";
 
-/// What a partition can do, in a word; the error's name when its shard cannot tell.
+/// A partition's state in one word; `unavailable` if its shard reported an error.
 pub(crate) fn state(description: &GroupDescription) -> &'static str {
     match (description.error, description.state) {
         (Some(_), _) => UNAVAILABLE,
@@ -454,7 +454,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_that_is_taken_no_more_is_shown_as_the_node_says_it() {
+    fn a_value_that_is_no_longer_accepted_is_shown_as_the_node_reports_it() {
         let key = "message.timestamp.before.max.ms";
         let shown = settings(&[(key.to_owned(), "-2".to_owned())]);
         let setting = shown.iter().find(|setting| setting.key == key).unwrap();

@@ -1,4 +1,4 @@
-//! The settings that make a node one of several: their kinds of values, and how they fit each other. Pure.
+//! Cluster settings: their value types and the constraints between them. No I/O.
 
 use super::Config;
 use super::units::{AddressOrOff, ValueType, invalid_value, quoted};
@@ -8,15 +8,14 @@ use flumen_node::{Address, Advertised};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// A cluster begins with so many nodes: two would stop when either dies.
+/// The size of an initial cluster. With two nodes, the failure of either would stop it.
 const INITIAL_NODES: usize = 3;
-const INITIAL_CLUSTER_SYNTAX: &str = "the three nodes with their numbers and peers' addresses, such as \
-                    1=node1:9300,2=node2:9300,3=node3:9300, or off";
+const INITIAL_CLUSTER_SYNTAX: &str = "the ids and peer addresses of three nodes, such as 1=node1:9300,2=node2:9300,3=node3:9300, or off";
 
-/// Nodes by number, each with the host and port where its peers reach it.
+/// The peer host and port of each node, by node id.
 pub(crate) type Members = BTreeMap<u32, (String, u16)>;
 
-/// The nodes that form a cluster.
+/// The initial cluster members.
 pub(super) struct InitialCluster;
 
 impl ValueType<Members> for InitialCluster {
@@ -32,7 +31,7 @@ impl ValueType<Members> for InitialCluster {
             let number = number.trim().parse().map_err(|_| invalid_value(text, INITIAL_CLUSTER_SYNTAX))?;
             let at = host_and_port(at).ok_or_else(|| invalid_value(text, INITIAL_CLUSTER_SYNTAX))?;
             if members.values().any(|known| *known == at) || members.insert(number, at).is_some() {
-                return Err(invalid_value(text, "three nodes, each with a number and an address of its own"));
+                return Err(invalid_value(text, "three nodes with distinct ids and addresses"));
             }
         }
         match members.keys().copied().eq(1..=INITIAL_NODES as u32) {
@@ -50,7 +49,7 @@ impl ValueType<Members> for InitialCluster {
     }
 }
 
-/// Nodes to join.
+/// The peer addresses of a cluster to join.
 pub(super) struct Join;
 
 impl ValueType<Vec<Address>> for Join {
@@ -89,7 +88,7 @@ impl ValueType<String> for Rack {
     }
 }
 
-/// A host and a port. This machine's own name means its own address, as it does for listeners.
+/// Parses a host and port. `localhost` becomes 127.0.0.1, as it does for listen addresses.
 fn host_and_port(text: &str) -> Option<(String, u16)> {
     let Ok(Some(Advertised { host, port: Some(port) })) = super::units::AdvertisedOrAuto::parse(text) else {
         return None;
@@ -97,7 +96,7 @@ fn host_and_port(text: &str) -> Option<(String, u16)> {
     Some((if host == "localhost" { "127.0.0.1".to_owned() } else { host }, port))
 }
 
-/// The number of a node, or `auto`.
+/// A node id, or `auto`.
 pub(super) struct NodeNumber;
 
 impl ValueType<Option<u32>> for NodeNumber {
@@ -107,7 +106,7 @@ impl ValueType<Option<u32>> for NodeNumber {
             "auto" => Ok(None),
             number => match number.parse() {
                 Ok(number @ 1..) => Ok(Some(number)),
-                _ => Err(invalid_value(text, "a number from 1 on, or auto")),
+                _ => Err(invalid_value(text, "a number of at least 1, or auto")),
             },
         }
     }
@@ -117,7 +116,7 @@ impl ValueType<Option<u32>> for NodeNumber {
 }
 
 impl Config {
-    /// Which of the nodes this one is.
+    /// This node's id, if the configuration determines it.
     pub(crate) fn number(&self) -> Option<NodeId> {
         let is_here = |(host, port): &(String, u16)| {
             let ip = host.parse();
@@ -130,19 +129,20 @@ impl Config {
             .map(NodeId)
     }
 
-    /// What the settings of a cluster have to be together: whether each holds, and what to say if not.
+    /// The constraints on the cluster settings: for each, whether it holds and the error message if not.
     pub(super) fn cluster_rules(&self) -> [(bool, String); 9] {
         let (is_cluster, has_initial_cluster) = (self.peer.is_some(), !self.form.is_empty());
         let peer = AddressOrOff::literal(&self.peer);
         [
             (
                 is_cluster || (!has_initial_cluster && self.join.is_empty()),
-                "form and join need peer: where this node listens for the others (--peer HOST:PORT)"
+                "initial_cluster and join require peer, the listen address for the other nodes (--peer \
+                 HOST:PORT)"
                     .to_owned(),
             ),
             (
                 !has_initial_cluster || self.join.is_empty(),
-                "form begins a cluster and join enters one that runs: give one of them".to_owned(),
+                "initial_cluster creates a cluster and join enters an existing one; set only one of them".to_owned(),
             ),
             (
                 self.peer.is_none_or(|peer| {
@@ -151,13 +151,14 @@ impl Config {
                             && (self.peer_advertised.is_some() || !peer.ip().is_unspecified()))
                 }),
                 format!(
-                    "the others cannot be told peer = {peer}: give it a port, and one address or \
-                     peer_advertised"
+                    "peer = {peer} cannot be advertised to the other nodes; give it a port, and either \
+                     a specific address or peer_advertised"
                 ),
             ),
             (
                 [1, REPLICAS_MAX].contains(&self.limits.default_replicas),
-                "default_replicas is 1 or 3: two voters would stop when either is lost".to_owned(),
+                "default_replicas must be 1 or 3: with two replicas, the failure of either stops the \
+                 partition".to_owned(),
             ),
             (
                 self.limits.catch_up_bytes_per_second >= 1024,
@@ -166,26 +167,27 @@ impl Config {
             (
                 !has_initial_cluster || self.number().is_some(),
                 format!(
-                    "form does not name {peer}, where this node listens: say which one it is with node \
-                     (--node 1)"
+                    "initial_cluster does not contain this node's peer address {peer}; set node to \
+                     this node's id (--node 1)"
                 ),
             ),
             (
                 self.peer.is_none_or(|peer| peer.ip().is_loopback()) || self.peer_secret_file.is_some(),
                 format!(
-                    "peer = {peer} can be reached from other machines, and whoever speaks there can vote: \
-                     give all nodes the same secret with peer_secret_file (--peer-secret-file)"
+                    "peer = {peer} is reachable from other machines, and any host that connects to it \
+                     could vote; give all nodes the same secret with peer_secret_file \
+                     (--peer-secret-file)"
                 ),
             ),
             (
                 !is_cluster || self.native_advertised.is_some() || !self.native.ip().is_unspecified(),
-                "native listens on every address of this machine, and clients of the cluster must be told \
-                 one: set native_advertised"
+                "native listens on all interfaces, so the address to advertise to clients is unknown; \
+                 set native_advertised"
                     .to_owned(),
             ),
             (
                 !(is_cluster && self.broker_per_core),
-                "broker_per_core is for a node that is alone: in a cluster each node is one broker"
+                "broker_per_core requires a standalone node: in a cluster, each node is one broker"
                     .to_owned(),
             ),
         ]

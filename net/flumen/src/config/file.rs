@@ -1,38 +1,38 @@
-//! The configuration file as a flat list: dotted name, value as text, line. TOML is read here and nowhere else;
-//! what the names mean is the table's business.
+//! The configuration file reader. It flattens TOML into entries of dotted key, value text and line number;
+//! `keys.rs` gives them their meaning. No other module parses TOML.
 
 use flumen_model::{Code, Error, Result};
 use std::borrow::Cow;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// One value of the file.
+/// One value in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
-    /// The name with its tables: `topic.retention.ms`.
+    /// The dotted key, such as `topic.retention.ms`.
     pub(super) path: String,
-    /// The value as text: a list has commas between its values.
+    /// The value as text. List elements are separated by commas.
     pub(super) text: String,
-    /// The line of the name, from 1.
+    /// The key's line number, starting at 1.
     pub(super) line: usize,
 }
 
-/// A file's bytes as text, or what they are instead.
+/// Decodes the file as UTF-8. The error names the likely encoding.
 pub(super) fn text<'a>(file: &str, bytes: &'a [u8]) -> Result<&'a str> {
     let what = match (bytes, std::str::from_utf8(bytes)) {
         ([0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [_, 0, _, 0, ..] | [0, _, 0, _, ..], _) => {
-            "it is UTF-16".to_owned()
+            "the file is UTF-16".to_owned()
         }
         (_, Ok(text)) => return Ok(text),
         (_, Err(error)) => {
             let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
-            format!("line {line} is no UTF-8, but perhaps of a Windows code page or Latin-1")
+            format!("line {line} is not valid UTF-8 (it may be Latin-1 or a Windows code page)")
         }
     };
-    Err(Error::new(Code::InvalidSetting, format!("{file}: {what}: save it as UTF-8")))
+    Err(Error::new(Code::InvalidSetting, format!("{file}: {what}; save it as UTF-8")))
 }
 
-/// What a web page or a word processor has left in the line of a mistake, where nobody sees it.
+/// Finds a hard-to-see character, as pasted from a web page or word processor, on the line of a syntax error.
 fn lookalike_character(text: &str, at: usize) -> Option<String> {
     let line = text.get(..at)?.matches('\n').count();
     let (found, what) = text.lines().nth(line)?.chars().find_map(|one| match one {
@@ -41,10 +41,10 @@ fn lookalike_character(text: &str, at: usize) -> Option<String> {
         '\u{2018}'..='\u{201e}' => Some((one, "a typographic quote")),
         _ => None,
     })?;
-    Some(format!("line {} has {what} (U+{:04X}): type a plain one there", line + 1, u32::from(found)))
+    Some(format!("line {} has {what} (U+{:04X}); replace it with a plain one", line + 1, u32::from(found)))
 }
 
-/// The values of a file's text; `file` is its name, for errors.
+/// Parses the text of a file. `file` is its name, for error messages.
 pub(super) fn entries(file: &str, text: &str) -> Result<Vec<Entry>> {
     let wrong = |message: String| Error::new(Code::InvalidSetting, format!("{file}: {message}"));
     let table = DeTable::parse(text).map_err(|error| {
@@ -57,13 +57,13 @@ pub(super) fn entries(file: &str, text: &str) -> Result<Vec<Entry>> {
     Ok(entries)
 }
 
-/// A value without the quotes and brackets of TOML that a shell, a unit file or another file left on it: `"0s"` is 0s,
-/// and `["a", 'b']` is a,b. Everything else stays as it is.
+/// Removes TOML quotes and brackets that a shell, unit file or other file left on a value: `"0s"` becomes 0s,
+/// and `["a", 'b']` becomes a,b. Other text is unchanged.
 pub(crate) fn unquoted(text: &str) -> Cow<'_, str> {
     if !text.trim_start().starts_with(['"', '\'', '[']) {
         return text.into();
     }
-    // In brackets of its own it may also be several values behind commas.
+    // Parse it as a list, since it may be several comma-separated values.
     let list = format!("[{text}]");
     let value = DeValue::parse(&list).ok().and_then(|value| scalar(value.get_ref()));
     value.map_or(text.into(), Cow::Owned)

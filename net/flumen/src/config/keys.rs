@@ -1,6 +1,6 @@
-//! The one table of configuration keys: name, kind of value, meaning, and where the value is kept. The file's
-//! reader, the flags, `flumen config`, the sample file and the documentation all come from it. Defaults are those
-//! of [`Config::default`].
+//! The table of configuration keys: each key's name, value type, description and field. The file reader, the
+//! flags, `flumen config`, the sample file and the settings reference all use it. The defaults are those of
+//! [`Config::default`].
 
 use super::cluster::{InitialCluster, Join, NodeNumber, Rack};
 use super::units::{
@@ -10,18 +10,18 @@ use super::units::{
 use crate::config::Config;
 use flumen_model::node::topic::{SETTINGS, Setting};
 
-/// Settings of a topic whose defaults have keys of their own, so that there is one place for each.
+/// Topic settings that are left out of `[topic]` because a node-level key already sets their default.
 const NODE_LEVEL_TOPIC_SETTINGS: [&str; 2] = ["segment.bytes", "max.message.bytes"];
 
-/// One key.
+/// A configuration key.
 pub(crate) struct Key {
-    /// The table that it stands in; empty for the top.
+    /// The TOML table that contains the key; empty for the top level.
     pub(crate) table: &'static str,
-    /// Its name there.
+    /// The key's name within its table.
     pub(crate) name: &'static str,
-    /// What to write.
+    /// The value type, as shown to users.
     pub(crate) kind: &'static str,
-    /// What it does and why it is as it is.
+    /// The description, as shown to users.
     pub(crate) meaning: &'static str,
     storage: Storage,
 }
@@ -32,18 +32,18 @@ enum Storage {
 }
 
 impl Key {
-    /// The name with its table: `limits.connections_max`.
+    /// The dotted key, such as `limits.connections_max`.
     pub(crate) fn path(&self) -> String {
         if self.table.is_empty() { self.name.to_owned() } else { format!("{}.{}", self.table, self.name) }
     }
 
-    /// Takes a value from text, or says what would be right.
+    /// Parses and stores a value. The error describes the expected form.
     pub(crate) fn set(&self, config: &mut Config, text: &str) -> Result<(), String> {
         match self.storage {
             Storage::Own { set, .. } => set(config, text),
             Storage::Topic(setting) => {
                 let text = to_plain_number(setting.key, text);
-                // The model's sentence begins with the name of the setting, which the caller says already.
+                // The model's message starts with the setting's name, which the caller also prints.
                 config.topic.set(setting.key, &text).map_err(|error| {
                     error
                         .message
@@ -54,7 +54,7 @@ impl Key {
         }
     }
 
-    /// The value that holds, as a TOML literal.
+    /// The effective value, as a TOML literal.
     pub(crate) fn literal(&self, config: &Config) -> String {
         match self.storage {
             Storage::Own { literal, .. } => literal(config),
@@ -68,8 +68,8 @@ impl Key {
     }
 }
 
-/// The value of a topic's setting as topics take it. They carry their unit in their name and take plain numbers; from a
-/// person `7d` and `1GiB` are fine too.
+/// Converts a topic setting such as `7d` or `1GiB` to a plain number. Topic settings have their unit in their
+/// name and accept only plain numbers.
 pub(crate) fn to_plain_number(key: &str, text: &str) -> String {
     let number = if key.ends_with(".ms") {
         flumen_model::units::millis(text)
@@ -99,7 +99,7 @@ macro_rules! key {
     };
 }
 
-/// The name of kind `K` for the field's own type, which the compiler finds out from the two closures.
+/// The name of value type `K` for a field's type, which the compiler infers from the two closures.
 fn kind_name<T, K: ValueType<T>>(_field: fn(&Config) -> &T, _kind: fn(K)) -> &'static str {
     K::NAME
 }
@@ -118,101 +118,111 @@ fn node() -> Vec<Key> {
         key!("" "data", Directory, data,
             "The data directory. An empty or missing one is formatted at the first start."),
         key!("" "require_existing", Switch, require_existing,
-            "Refuse to start on an empty or missing data directory, since a mount that is missing looks like one. \
-             Set it after the first start."),
+            "Refuse to start on an empty or missing data directory, which is what a missing mount \
+             looks like. Set it after the first start."),
         key!("" "native", Address, native,
-            "Where the native protocol listens."),
+            "Listen address for the native protocol."),
         key!("" "kafka", Addresses, kafka,
-            "Where Kafka's clients are served, on one address or a list of them; port 0 takes a free one, off serves \
-             none."),
+            "Listen address for Kafka clients, or a list of addresses. Port 0 picks a free port; off \
+             disables the Kafka protocol."),
         key!("" "http", AddressOrOff, http,
-            "Where metrics for Prometheus (/metrics) and health (/healthz, /readyz) are served over HTTP, such as \
-             \"127.0.0.1:9645\"; port 0 takes a free one, off serves none."),
+            "Listen address for Prometheus metrics (/metrics) and health checks (/healthz, /readyz) \
+             over HTTP, such as \"127.0.0.1:9645\". Port 0 picks a free port; off disables HTTP."),
         key!("" "kafka_advertised", AdvertisedList, kafka_advertised,
-            "The host that Kafka's clients are told to connect to, with a port where it differs from here, such as \
-             \"logs.example.net\" or \"10.0.0.1:19092\"; auto tells the address that is listened on. With several \
-             addresses a list in their order: each client is told that of the one it came through."),
+            "The host, and optionally the port, advertised to Kafka clients, such as \
+             \"logs.example.net\" or \"10.0.0.1:19092\" (Kafka's advertised.listeners). auto advertises \
+             the listen address. With several listen addresses, give a list in the same order: a client \
+             gets the entry of the listener that it connected to."),
         key!("" "native_advertised", AdvertisedOrAuto, native_advertised,
-            "The host, and perhaps the port, that clients of the native protocol are told by the other nodes of a cluster; \
-             auto tells the address that is listened on."),
+            "The host, and optionally the port, that the other nodes of a cluster advertise to native \
+             clients for this node. auto advertises the listen address."),
         key!("" "peer", AddressOrOff, peer,
-            "Where the other nodes of a cluster are listened to, such as \"10.0.0.1:9300\"; off is a node that is alone. \
-             Nothing is encrypted there: keep it in a network of your own."),
+            "Listen address for the other nodes of a cluster, such as \"10.0.0.1:9300\". off runs a \
+             standalone node. Peer traffic is not encrypted, so keep it on a trusted network."),
         key!("" "form", InitialCluster, form,
-            "The three nodes that form a cluster, each with its number and the address of its peer key, such as \
-             \"1=node1:9300,2=node2:9300,3=node3:9300\": the same on all of them, and at every start. Their data \
-             directories belong to the cluster from then on."),
+            "The ids and peer addresses of the three initial cluster members, such as \
+             \"1=node1:9300,2=node2:9300,3=node3:9300\". Use the same value on all three, at every \
+             start. Their data directories belong to the cluster from then on."),
         key!("" "join", Join, join,
-            "The peer addresses of some nodes of a running cluster, which an empty data directory becomes a node of. With \
-             neither form nor join, a node with a peer address begins a cluster, with all that it has, for others to join."),
+            "The peer addresses of one or more nodes of a running cluster, which a node with an empty \
+             data directory joins. With neither initial_cluster nor join, a node that has a peer \
+             address creates a cluster from its existing data, which other nodes can join."),
         key!("" "node", NodeNumber, node,
-            "This node's number; auto is the one that form has for the address of peer, or else the next free one."),
+            "This node's id. auto uses the id that initial_cluster gives the peer address, otherwise \
+             the next free id."),
         key!("" "rack", Rack, rack,
-            "What this node fails together with, such as a rack or a zone: a partition's replicas go to different ones."),
+            "This node's rack or zone. The replicas of a partition are placed in different racks."),
         key!("" "default_replicas", Count, limits.default_replicas,
-            "Replicas of a topic whose creator does not say how many. 3 is one on each node up to three, and grows with the \
-             cluster; 1 stays 1. Give this and the next two keys the same value on all nodes."),
+            "Default replication factor for new topics. With 3, a topic has one replica per node, up \
+             to three, and gains replicas as the cluster grows; with 1 it keeps one. Give this key and \
+             the next two the same value on all nodes."),
         key!("" "replace_after_ms", Duration, limits.replace_after_ms,
-            "The replicas of a node that has been away for so long are made anew on others, where there are any; 0 never."),
+            "When a node has been offline for this long, its replicas are rebuilt on other nodes, if \
+             any are available. 0 disables this."),
         key!("" "auto_balance", Switch, limits.auto_balance,
-            "Whether a node that joins, or comes back emptied, takes its share without `flumen cluster balance`."),
+            "Reassign partitions automatically to a node that joins or returns with an empty disk, \
+             without `flumen cluster balance`."),
         key!("" "peer_secret_file", PathOrAuto, peer_secret_file,
-            "A file with the secret that all nodes of a cluster share, of 16 bytes or more; auto is none, and then peers are \
-             listened to on loopback addresses alone."),
+            "A file with the cluster's shared secret, of at least 16 bytes. auto means no secret, \
+             which restricts peer to loopback addresses."),
         key!("" "peer_advertised", AdvertisedOrAuto, peer_advertised,
-            "Where the other nodes reach this one, when that is not what form says."),
+            "The address advertised to the other nodes, if it differs from the one in initial_cluster."),
         key!("" "broker_per_core", Switch, broker_per_core,
-            "Shows each core to Kafka's clients as a broker of its own, on ports that follow each other, so that they \
-             reach the owning core without a hop."),
+            "Present each core to Kafka clients as a separate broker, on consecutive ports, so that \
+             requests reach the core that owns the partition directly."),
         key!("" "auto_create_topics", Switch, auto_create_topics,
-            "Creates a topic when a Kafka client asks for one that is not there."),
+            "Create a topic when a Kafka client requests one that does not exist."),
         key!("" "default_partitions", Count, limits.default_partitions,
-            "Partitions of a topic whose creator does not say how many."),
+            "Default number of partitions for new topics."),
         key!("" "insecure", Switch, insecure,
-            "Allow listening on an address that other machines reach. There is neither encryption nor \
-             authentication yet, so only do so in a network of your own."),
+            "Allow listening on addresses that other machines can reach. Encryption and authentication \
+             are not supported yet, so use it only on a trusted network."),
     ]
 }
 
 fn machine() -> Vec<Key> {
     vec![
         key!("" "cores", CoreList, cores,
-            "The processors that run the shards, such as [2, 3] or \"0-3,6\"; auto takes those that this process \
-             may use, and no more than its control group gives it time for."),
+            "The CPUs that run the shards, such as [2, 3] or \"0-3,6\". auto uses the CPUs that this \
+             process is allowed to run on, up to its cgroup's CPU quota."),
         key!("" "shards", Shards, shards,
-            "Shards of a new data directory, which never change afterwards; auto makes one for each core, up to 8."),
+            "Number of shards in a new data directory; it cannot be changed later. auto creates one \
+             per core, up to 8."),
         key!("" "spin_us", Micros, spin_us,
-            "How long an idle core spins before it sleeps. Spinning saves a wake-up of 10 to 40 us and costs \
-             power; at most 100, since a core that spins for ever starves the kernel's work for its own acks."),
+            "How long an idle core spins before it sleeps. Spinning avoids 10 to 40 us of wake-up \
+             latency and costs power. At most 100, because a core that keeps spinning starves the \
+             kernel work that completes its writes."),
         key!("" "host", OneOf, host,
-            "What drives disk and network: ring is our own host on io_uring, for Linux 5.19 and newer; glommio the \
-             host for older kernels; plain the one for where io_uring is forbidden, as in most containers; auto takes \
-             the first of them that can run."),
+            "The I/O backend for disk and network. ring is Flumen's own io_uring backend, for Linux \
+             5.19 and newer; glommio supports older kernels; plain works where io_uring is not allowed, \
+             as in most containers. auto picks the first of these that can run."),
         key!("" "durable_write", OneOf, durable_write,
-            "How a write is made durable: dsync is one operation (O_DSYNC), flush is a write and an fdatasync; \
-             auto takes what `flumen tune probe` found faster here, else dsync. Both are equally safe."),
+            "How writes are made durable. dsync is one operation (O_DSYNC); flush is a write followed \
+             by fdatasync. auto picks the one that `flumen tune probe` found faster, otherwise dsync. \
+             Both are equally safe."),
         key!("" "profile", PathOrAuto, profile,
-            "The device profile that `flumen tune probe` wrote; auto is device-profile.toml in the data directory."),
+            "The device profile written by `flumen tune probe`. auto is device-profile.toml in the \
+             data directory."),
         key!("" "journal_bytes", Size, limits.journal_bytes,
-            "The journal of a shard, written at the first start. Recovery reads at most this much: 1 GiB takes \
-             about a second. Unless it is set, all journals take a quarter of the free disk at most, and 4 GiB where shards \
-             is auto."),
+            "Size of each shard's journal (write-ahead log), which is preallocated at the first start. \
+             Recovery time grows with it, by about a second per GiB. If unset, all journals together \
+             use at most a quarter of the free disk space, and at most 4 GiB when shards is auto."),
         key!("" "cache_bytes", Size, limits.cache_bytes,
-            "Memory of a shard for the newest records, which readers near the end are served from. Unless it is set, \
-             all shards take a quarter of the memory at most."),
+            "Size of each shard's cache of recent records, which serves consumers near the end of the \
+             log. If unset, all caches together use at most a quarter of the memory."),
         key!("" "segment_bytes", Size, limits.segment_bytes,
-            "A segment is closed at this size unless the topic says otherwise; whole segments are what retention \
-             deletes."),
+            "Default size at which a segment is rolled (the topic setting segment.bytes). Retention \
+             deletes whole segments."),
         key!("" "log_level", Filter, log_level,
-            "What the log shows: error, warn, info, debug or trace, for all or by part, as in \
-             info,flumen_log=debug."),
+            "The log level: error, warn, info, debug or trace. It can be set per crate or module, as \
+             in info,flumen_log=debug."),
         key!("" "log_format", OneOf, log_format,
-            "One line an event on standard error, for people (text) or for programs (json)."),
+            "The format of the log on standard error, with one line per event: text or json."),
     ]
 }
 
 fn topic() -> impl Iterator<Item = Key> {
-    // Which topics are queues is never the node's to say.
+    // Queue settings have no node-level default: a node never makes a topic a queue.
     let here = |setting: &&Setting| {
         setting.has_effect
             && !NODE_LEVEL_TOPIC_SETTINGS.contains(&setting.key)
@@ -240,63 +250,75 @@ fn topic_kind(key: &str) -> &'static str {
 fn limits() -> Vec<Key> {
     vec![
         key!("limits" "partitions_per_shard_max", Count, limits.partitions_per_shard_max,
-            "Partitions of one shard; each may cost 16 KiB of memory."),
+            "Maximum number of partitions per shard. Each can use 16 KiB of memory."),
         key!("limits" "connections_max", Count, limits.connections_max,
-            "Connections of the node; further ones are refused. Unless it is set, no more than there are descriptors \
-             for (ulimit -n)."),
+            "Maximum number of client connections; further ones are refused. If unset, it is lowered \
+             to fit the open file limit (ulimit -n)."),
         key!("limits" "requests_in_flight_per_connection_max", Count, limits.requests_in_flight_per_connection_max,
-            "Requests of one connection that wait for their reply; beyond it the connection is not read."),
+            "Maximum number of in-flight requests per connection. At the limit, the node stops reading \
+             from the connection."),
         key!("limits" "subscriptions_max", Count, limits.consumer_groups_max,
-            "Named subscriptions of the node."),
+            "Maximum number of named subscriptions on the node."),
         key!("limits" "group_first_delay_ms", Duration, limits.group_initial_rebalance_delay_ms,
-            "How long an empty consumer group waits for more members before it shares partitions out; Kafka's \
-             group.initial.rebalance.delay.ms."),
+            "How long an empty consumer group waits for more members before its first rebalance \
+             (Kafka's group.initial.rebalance.delay.ms)."),
         key!("limits" "group_session_ms_min", Duration, limits.group_session_ms_min,
-            "The shortest session that a member of a consumer group may ask for; Kafka's \
-             group.min.session.timeout.ms."),
+            "Minimum session timeout that a consumer group member can request (Kafka's \
+             group.min.session.timeout.ms)."),
         key!("limits" "group_session_ms_max", Duration, limits.group_session_ms_max,
-            "The longest one; Kafka's group.max.session.timeout.ms."),
+            "Maximum session timeout that a consumer group member can request (Kafka's \
+             group.max.session.timeout.ms)."),
         key!("limits" "offsets_retention_ms", Duration, limits.group_retention_ms,
-            "What a consumer group has committed is kept for this long after its last member went, or after its last \
-             commit when it never had members; Kafka's offsets.retention.minutes."),
+            "How long committed offsets are kept after a group's last member leaves, or after its last \
+             commit if it never had members (Kafka's offsets.retention.minutes)."),
         key!("limits" "retention_grace_ms", Duration, limits.retention_grace_ms,
-            "Deletion by age spares a record for this long after its append, or for retention.ms if that is shorter, so that \
-             consumers get records with old timestamps. A restart begins the period again. Deletion by size does not wait."),
+            "Time-based retention keeps a record for this long after it was appended, or for \
+             retention.ms if that is shorter, so that consumers can read records with old timestamps. A \
+             restart starts the period again. Size-based retention is not delayed."),
         key!("limits" "write_once_bytes_min", Size, limits.journal_bypass_bytes_min,
-            "Batches of one partition that come together go straight to their segment from this size on, and not through the \
-             journal: half the writing, for one more flush before their ack. 0 never; a new directory then has the first format."),
+            "Batches for one partition that arrive together and total at least this size bypass the \
+             journal and are written directly to their segment. That halves the bytes written, and adds \
+             one flush before the acknowledgement. 0 disables the bypass; a new data directory then \
+             uses the original on-disk format."),
         key!("limits" "spare_bytes_max", Size, limits.recycled_segments_bytes_max,
-            "Files of expired segments that a shard keeps for 20 seconds, to write such batches into; none while space is short."),
+            "Maximum size of the expired segment files that a shard keeps for 20 seconds, to reuse for \
+             batches that bypass the journal. None are kept while disk space is low."),
         key!("limits" "fill_bytes_per_second", Size, limits.catch_up_bytes_per_second,
-            "What a shard fetches in a second for replicas that move in, or were away. More is sooner done, and felt by producers."),
+            "Per-shard rate limit for replica catch-up after a reassignment or an outage. A higher \
+             limit shortens recovery and raises produce latency."),
         key!("limits" "moving_bytes_max", Size, limits.reassignment_bytes_max,
-            "The cluster begins no further move to a node while those under way have so much to copy there."),
+            "The controller starts no further reassignment to a node while the running ones have this \
+             much left to copy to it."),
         key!("limits" "scrub_every_ms", Duration, limits.scrub_interval_ms,
-            "So often a node of a cluster reads all that it has stored, at 4 MiB/s a shard, and fetches what has rotted from \
-             the others; 0 never."),
+            "How often a node in a cluster scrubs its data: it reads everything, at 4 MiB/s per shard, \
+             and repairs corrupt data from other replicas. 0 disables scrubbing."),
         key!("limits" "producers_per_partition_max", Count, limits.producers_per_partition_max,
-            "Idempotent producers remembered by a partition; the least recently used is forgotten beyond it."),
+            "Maximum number of idempotent producers that a partition tracks. Beyond it, the least \
+             recently used is evicted."),
         key!("limits" "batch_bytes_max", Size, limits.batch_bytes_max,
-            "The largest record batch unless the topic says otherwise; never over 16 MiB."),
+            "Default maximum size of a record batch (the topic setting max.message.bytes). At most 16 MiB."),
         key!("limits" "open_segments_max", Count, limits.open_segments_max,
-            "Open segment files of a shard; the least recently used is closed beyond it. Unless it is set, no more than \
-             there are descriptors for."),
+            "Maximum number of open segment files per shard. Beyond it, the least recently used is \
+             closed. If unset, it is lowered to fit the open file limit."),
         key!("limits" "idle_ms_max", Duration, limits.idle_ms_max,
-            "A connection without a byte for this long is closed."),
+            "A connection that is idle for this long is closed."),
         key!("limits" "handshake_ms_max", Duration, limits.handshake_ms_max,
-            "A connection must finish its handshake in this time."),
+            "Timeout for a new connection's handshake."),
         key!("limits" "disk_warn_bytes", Size, limits.disk_warn_bytes,
-            "With less free space than this a warning is logged. Unless they are set, this and the next two are lower \
-             on a disk below 64 GiB."),
+            "The node logs a warning when free disk space falls below this. If unset, this and the \
+             next two are lower on disks smaller than 64 GiB."),
         key!("limits" "disk_refuse_bytes", Size, limits.disk_refuse_bytes,
-            "With less free space than this users' records are refused; reading and deleting go on."),
+            "The node rejects produce requests when free disk space falls below this. Consuming and \
+             deleting still work."),
         key!("limits" "disk_reserve_bytes", Size, limits.disk_reserve_bytes,
-            "Space kept in a file of each shard and given back when the disk is full, so that acked records get to their \
-             segments and deleting can finish; users' records are refused until it is whole again."),
+            "Disk space that the shards reserve in files and release when the disk is full, so that \
+             acknowledged records can be flushed to segments and deletions can finish. Produce requests \
+             are rejected until the reserve is restored."),
     ]
 }
 
-/// The key whose name is most like `path`; also by its last part alone, for a key in the wrong table.
+/// The key whose name is most similar to `path`. The last component is also compared alone, to find a key
+/// placed in the wrong table.
 pub(crate) fn nearest<'a>(keys: &'a [Key], path: &str) -> Option<&'a Key> {
     let similarity = |key: &Key| {
         let own = strsim::jaro_winkler(&key.path(), path);
@@ -307,5 +329,5 @@ pub(crate) fn nearest<'a>(keys: &'a [Key], path: &str) -> Option<&'a Key> {
     (similarity(best) >= SIMILARITY_MIN).then_some(best)
 }
 
-/// Below this a suggestion is noise.
+/// Less similar keys are not suggested.
 const SIMILARITY_MIN: f64 = 0.75;

@@ -1,16 +1,16 @@
-//! The table of keys for people and programs: the values that hold, and the sample file. Both are TOML that reads
-//! back to the same values.
+//! Output of the key table: the effective configuration and the sample file. Both are TOML that parses back
+//! to the same values.
 
 use super::keys::{Key, keys};
 use super::{Config, LoadedConfig, Source};
 use serde::Serialize;
 use std::fmt::Write as _;
 
-/// Lines of the sample are no longer than this.
+/// Maximum line length of the sample file.
 const COLUMNS: usize = 100;
 
-/// What `flumen config` prints: a TOML file with every key, and behind each value where it comes from and what it
-/// means.
+/// The output of `flumen config`: a TOML file with every key, and a comment with each value's source and
+/// description.
 pub(crate) fn effective_text(loaded: &LoadedConfig) -> String {
     let keys = keys();
     let rows: Vec<(String, String, &Key)> = keys
@@ -42,7 +42,7 @@ fn source_name(source: &Source) -> String {
     }
 }
 
-/// The keys whose values differ, with those of `now`: `key = value, key = value`.
+/// The keys whose values differ, with the values from `now`: `key = value, key = value`.
 pub(crate) fn differences(before: &Config, now: &Config) -> String {
     let keys = keys();
     let changed = keys.iter().filter(|key| key.literal(before) != key.literal(now));
@@ -65,7 +65,7 @@ struct Row<'a> {
     meaning: &'a str,
 }
 
-/// What `flumen --json config` prints: a list of keys with value, source, kind, default and meaning.
+/// The output of `flumen --json config`: each key with its value, source, type, default and description.
 pub(crate) fn effective_json(loaded: &LoadedConfig) -> String {
     let defaults = Config::default();
     let keys = keys();
@@ -89,7 +89,7 @@ pub(crate) fn effective_json(loaded: &LoadedConfig) -> String {
             }
         })
         .collect();
-    let mut text = serde_json::to_string_pretty(&rows).expect("plain values become JSON");
+    let mut text = serde_json::to_string_pretty(&rows).expect("plain values serialize as JSON");
     text.push('\n');
     text
 }
@@ -101,8 +101,8 @@ fn json(literal: &str) -> serde_json::Value {
     value.unwrap_or_else(|| literal.into())
 }
 
-/// The sample file: every key with its meaning, and its default behind a `#` without a space, ready to be taken
-/// away.
+/// The sample file: every key with its description and its default. Defaults are commented out with a `#`
+/// that no space follows.
 pub(crate) fn sample() -> String {
     let defaults = Config::default();
     let mut out = String::from(
@@ -115,9 +115,10 @@ pub(crate) fn sample() -> String {
         if key.table != table {
             table = key.table;
             let about = match table {
-                "topic" => "Defaults for topics that do not set it themselves (`flumen topic create --set`).",
+                "topic" => "Defaults for topic settings. A topic can override them (`flumen topic create --set`).",
                 _ => {
-                    "Limits of this node. What is not set is lowered to what the machine has; the log says so."
+                    "Limits of this node. Unset limits are lowered to fit the machine; the log shows \
+                     the result."
                 }
             };
             let _ = write!(out, "\n# {about}\n[{table}]\n");
@@ -132,7 +133,7 @@ pub(crate) fn sample() -> String {
     out
 }
 
-/// Words in lines of at most `columns`.
+/// Wraps text into lines of at most `columns` characters.
 fn wrapped(text: &str, columns: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {

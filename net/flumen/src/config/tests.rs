@@ -1,4 +1,4 @@
-//! The configuration: its one table, the file, the flags above it, and what is refused with which words.
+//! Tests of the configuration: the key table, the file, the flags that override it, and the error messages.
 
 use super::units::{Size, ValueType};
 use super::*;
@@ -10,7 +10,7 @@ fn read(text: &str) -> Result<LoadedConfig> {
 }
 
 fn refused(text: &str) -> String {
-    let error = read(text).expect_err("the text is wrong");
+    let error = read(text).expect_err("the text is invalid");
     assert_eq!(error.code, Code::InvalidSetting);
     error.message
 }
@@ -19,7 +19,7 @@ fn flag(path: &str, text: &str) -> Override {
     Override { path: path.to_owned(), text: text.to_owned(), flag: format!("--{path}") }
 }
 
-/// The printout without sources and meanings.
+/// The output of `flumen config` without sources and descriptions.
 fn values(loaded: &LoadedConfig) -> String {
     let text = effective_text(loaded);
     let lines: Vec<&str> =
@@ -27,7 +27,7 @@ fn values(loaded: &LoadedConfig) -> String {
     lines.join("\n")
 }
 
-/// The printout of keys that are no default, without meanings.
+/// The non-default values with their sources.
 fn changed(loaded: &LoadedConfig) -> String {
     let text = effective_text(loaded);
     let of_line = |line: &str| {
@@ -46,14 +46,14 @@ fn an_empty_file_is_the_defaults() {
 }
 
 #[test]
-fn the_defaults_print_as_they_did() {
+fn the_defaults_match_the_golden_file() {
     let wanted = include_str!("golden_defaults.toml");
     let now = values(&LoadedConfig::default());
     assert!(wanted.trim_end() == now, "the defaults now print as:\n{now}");
 }
 
 #[test]
-fn what_is_printed_reads_back_to_the_same_configuration() {
+fn the_printed_configuration_parses_back_to_the_same_values() {
     let text = r#"
         data = "/srv/flu\"men"
         cores = [2, 3, 9]
@@ -68,7 +68,7 @@ fn what_is_printed_reads_back_to_the_same_configuration() {
     "#;
     let loaded = read(text).unwrap();
     let again = read(&effective_text(&loaded)).unwrap();
-    // Settings that were defaults are set now, to the same values.
+    // Values that were defaults are now set explicitly, to the same values.
     assert_eq!(values(&loaded), values(&again));
     assert!(again.config.is_set("spin_us") && !loaded.config.is_set("spin_us"));
     let Config { topic, sources, .. } = loaded.config.clone();
@@ -88,13 +88,13 @@ fn every_value_says_whether_it_is_default_file_or_flag() {
          connections_max = 100 <- --limits.connections_max\n\
          idle_ms_max = \"5m\" <- line 8"
     );
-    assert_eq!(loaded.config.cores, Cores::List(vec![0, 1]), "a flag stands above the file");
+    assert_eq!(loaded.config.cores, Cores::List(vec![0, 1]), "a flag overrides the file");
     assert_eq!(loaded.config.topic.retention_ms(), Some(86_400_000));
     assert_eq!(loaded.config.limits.idle_ms_max, 300_000);
 }
 
 #[test]
-fn json_has_one_row_a_key_with_its_source() {
+fn json_has_one_row_per_key_with_its_source() {
     let loaded = LoadedConfig::from_text("flumen.toml", "spin_us = 0\n", &[flag("cores", "0-1")]).unwrap();
     let rows: serde_json::Value = serde_json::from_str(&effective_json(&loaded)).unwrap();
     let row = |key: &str| rows.as_array().unwrap().iter().find(|row| row["key"] == key).unwrap().clone();
@@ -112,34 +112,34 @@ fn json_has_one_row_a_key_with_its_source() {
 fn an_unknown_key_names_its_line_and_the_nearest_key() {
     assert_eq!(
         refused("data = \"x\"\njurnal_bytes = \"1GiB\"\n"),
-        "flumen.toml line 2: there is no key \"jurnal_bytes\"; did you mean journal_bytes?"
+        "flumen.toml line 2: unknown key \"jurnal_bytes\"; did you mean journal_bytes?"
     );
     assert_eq!(
         refused("[limits]\n\nconnection_max = 3\n"),
-        "flumen.toml line 3: there is no key \"limits.connection_max\"; did you mean limits.connections_max?"
+        "flumen.toml line 3: unknown key \"limits.connection_max\"; did you mean limits.connections_max?"
     );
     assert_eq!(
         refused("connections_max = 3\n"),
-        "flumen.toml line 1: there is no key \"connections_max\"; did you mean limits.connections_max?"
+        "flumen.toml line 1: unknown key \"connections_max\"; did you mean limits.connections_max?"
     );
     assert_eq!(
         refused("[topic]\nretention_ms = 3\n"),
-        "flumen.toml line 2: there is no key \"topic.retention_ms\"; did you mean topic.retention.ms?"
+        "flumen.toml line 2: unknown key \"topic.retention_ms\"; did you mean topic.retention.ms?"
     );
     assert_eq!(
         refused("zzzzqqqq = 3\n"),
-        "flumen.toml line 1: there is no key \"zzzzqqqq\"; `flumen config` lists all keys"
+        "flumen.toml line 1: unknown key \"zzzzqqqq\"; `flumen config` lists all keys"
     );
 }
 
 #[test]
-fn a_wrong_value_names_its_line_and_what_would_be_right() {
+fn an_invalid_value_names_its_line_and_the_expected_form() {
     for (text, wanted) in [
         ("journal_bytes = \"1XB\"", "line 1: journal_bytes cannot be \"1XB\"; it must be bytes, such as"),
         ("journal_bytes = -1", "journal_bytes cannot be \"-1\""),
         ("journal_bytes = 1.5", "line 1: journal_bytes must be text, a number, true or false, or a list"),
         ("native = \"nowhere\"", "native cannot be \"nowhere\"; it must be a numeric address and a port"),
-        ("cores = [1, 1]", "each once"),
+        ("cores = [1, 1]", "without duplicates"),
         ("cores = \"3-1\"", "cores cannot be"),
         ("cores = []", "cores cannot be"),
         ("cores = \"0-99999999999\"", "cores cannot be"),
@@ -164,9 +164,9 @@ fn a_wrong_value_names_its_line_and_what_would_be_right() {
 }
 
 #[test]
-fn values_that_do_not_fit_each_other_are_refused() {
+fn inconsistent_values_are_refused() {
     for (text, wanted) in [
-        ("spin_us = 101", "spin_us = 101 is over 100"),
+        ("spin_us = 101", "spin_us = 101 exceeds the maximum of 100"),
         ("journal_bytes = \"1MiB\"", "journal_bytes must be at least 64 MiB"),
         ("journal_bytes = \"32GiB\"", "less than 32 GiB"),
         ("segment_bytes = \"4KiB\"", "segment_bytes must be at least 256 KiB"),
@@ -180,7 +180,7 @@ fn values_that_do_not_fit_each_other_are_refused() {
 }
 
 #[test]
-fn an_address_that_others_reach_needs_insecure() {
+fn a_non_loopback_address_needs_insecure() {
     for open in ["0.0.0.0:9644", "[::]:9644", "192.168.1.5:9644"] {
         let message = refused(&format!("native = \"{open}\""));
         assert!(message.contains("--insecure") && message.contains(open), "{message}");
@@ -194,13 +194,13 @@ fn an_address_that_others_reach_needs_insecure() {
 }
 
 #[test]
-fn a_flag_that_is_wrong_is_named() {
+fn an_invalid_flag_is_named() {
     let error = LoadedConfig::from_text("", "", &[flag("spin_us", "soon")]).unwrap_err();
     assert!(error.message.starts_with("--spin_us: spin_us cannot be"), "{}", error.message);
 }
 
 #[test]
-fn a_value_may_keep_the_quotes_that_a_shell_a_unit_file_or_another_file_left_on_it() {
+fn a_value_can_keep_quotes_from_a_shell_or_unit_file() {
     let delay = |loaded: Result<LoadedConfig>| {
         loaded.map(|loaded| loaded.config.limits.group_initial_rebalance_delay_ms)
     };
@@ -218,14 +218,14 @@ fn a_value_may_keep_the_quotes_that_a_shell_a_unit_file_or_another_file_left_on_
         let loaded = LoadedConfig::from_text("", "", &[flag("kafka", text)]).unwrap();
         assert_eq!(loaded.config.kafka.len(), 2, "{text}");
     }
-    // An address in brackets and half a pair of quotes are no TOML.
+    // An address in brackets and an unbalanced quote are not TOML.
     let native = LoadedConfig::from_text("", "", &[flag("native", "[::1]:9644")]).unwrap().config.native;
     assert_eq!(native.to_string(), "[::1]:9644");
     assert!(LoadedConfig::from_text("", "", &[flag("spin_us", "\"0")]).is_err());
 }
 
 #[test]
-fn what_the_printout_shows_of_a_key_can_be_given_as_a_flag() {
+fn every_printed_value_can_be_given_as_a_flag() {
     for key in keys() {
         let literal = key.literal(&Config::default());
         let loaded = LoadedConfig::from_text("", "", &[flag(&key.path(), &literal)]);
@@ -235,7 +235,7 @@ fn what_the_printout_shows_of_a_key_can_be_given_as_a_flag() {
 }
 
 #[test]
-fn units_mean_what_they_say() {
+fn units_are_parsed() {
     for (text, bytes) in [("0", 0), ("64KiB", 65_536), ("1 GiB", 1 << 30), ("1_000", 1000), ("7B", 7)] {
         assert_eq!(flumen_model::units::bytes(text), Some(bytes), "{text}");
     }
@@ -274,10 +274,10 @@ fn key_names_are_unique() {
 }
 
 #[test]
-fn the_sample_is_the_defaults_switched_off_and_switched_on() {
+fn the_sample_gives_the_defaults_both_commented_out_and_uncommented() {
     let sample = sample();
     assert_eq!(read(&sample).unwrap().config, Config::default());
-    // A `#` without a space hides a value; with the sign taken away every key is set to its default.
+    // A `#` without a space comments out a value. Removing it sets every key to its default.
     let on: Vec<&str> = sample
         .lines()
         .map(|line| line.strip_prefix('#').filter(|rest| !rest.starts_with(' ')).unwrap_or(line))
@@ -290,7 +290,7 @@ fn the_sample_is_the_defaults_switched_off_and_switched_on() {
 }
 
 #[test]
-fn the_sample_file_of_the_packaging_is_the_one_made_from_the_table() {
+fn the_packaged_sample_file_is_current() {
     let shipped = include_str!("../../../../systemd/flumen.toml");
     assert!(shipped == sample(), "write it again: flumen config --sample > systemd/flumen.toml");
 }
@@ -300,10 +300,10 @@ fn durable_write_follows_the_file_then_dsync() {
     let choice = |text: &str| read(text).unwrap().config.durable_write();
     assert_eq!(choice("durable_write = \"flush\""), (DurableWrite::Flush, None));
     assert_eq!(choice("durable_write = \"dsync\""), (DurableWrite::Dsync, None));
-    assert_eq!(choice("data = \"/nowhere\""), (DurableWrite::Dsync, None), "no profile is no fault");
+    assert_eq!(choice("data = \"/nowhere\""), (DurableWrite::Dsync, None), "a missing default profile is not an error");
     let (method, warning) = choice("profile = \"/nowhere/profile.toml\"");
     assert_eq!(method, DurableWrite::Dsync);
-    assert!(warning.unwrap().contains("/nowhere/profile.toml"), "a profile that was named should be there");
+    assert!(warning.unwrap().contains("/nowhere/profile.toml"), "a configured profile must exist");
 }
 
 proptest! {
@@ -320,14 +320,14 @@ proptest! {
     }
 
     #[test]
-    fn a_size_comes_back_from_its_literal(bytes in any::<u64>()) {
+    fn a_size_round_trips_through_its_literal(bytes in any::<u64>()) {
         let literal = <Size as ValueType<u64>>::literal(&bytes);
         prop_assert_eq!(flumen_model::units::bytes(literal.trim_matches('"')), Some(bytes));
     }
 }
 
 #[test]
-fn each_address_for_kafkas_clients_has_a_host_of_its_own() {
+fn each_kafka_listener_has_its_own_advertised_host() {
     let text = "kafka = [\"127.0.0.1:9092\", \"127.0.0.1:9093\"]\nkafka_advertised = [\"auto\", \"a.example.net:19093\"]\n";
     let listeners = read(text).unwrap().config.kafka_listeners();
     let told: Vec<_> = listeners
@@ -339,14 +339,14 @@ fn each_address_for_kafkas_clients_has_a_host_of_its_own() {
     assert!(message.contains("more hosts than kafka has addresses"), "{message}");
 }
 
-/// The settings of one of three nodes on this machine, with more lines.
+/// The settings of one of three local nodes, followed by more lines.
 fn of_three(more: &str) -> String {
     let form = "1=127.0.0.1:9301,2=127.0.0.1:9302,3=localhost:9303";
     format!("peer = \"localhost:9303\"\nform = \"{form}\"\n{more}")
 }
 
 #[test]
-fn a_node_finds_itself_among_those_that_form_its_cluster() {
+fn a_node_finds_its_id_in_the_initial_cluster() {
     let config = read(&of_three("")).unwrap().config;
     assert_eq!(config.number(), Some(NodeId(3)));
     assert_eq!(read(&of_three("node = 2")).unwrap().config.number(), Some(NodeId(2)));
@@ -355,7 +355,7 @@ fn a_node_finds_itself_among_those_that_form_its_cluster() {
 }
 
 #[test]
-fn what_a_cluster_needs_is_named_before_it_is_formed() {
+fn invalid_cluster_settings_are_refused_with_the_remedy() {
     let named = "peer = \"127.0.0.1:9300\"\nform = \"1=a:9300,2=b:9300,3=c:9300\"";
     for (text, wanted) in [
         ("join = \"a:9301\"".to_owned(), "--peer"),
@@ -365,9 +365,9 @@ fn what_a_cluster_needs_is_named_before_it_is_formed() {
         (named.replace("127.0.0.1", "0.0.0.0") + "\nnode = 1", "--peer-secret-file"),
         (of_three("native = \"0.0.0.0:9644\"\ninsecure = true"), "native_advertised"),
         (of_three("broker_per_core = true"), "broker_per_core"),
-        ("form = \"1=a:1,2=b:1\"".to_owned(), "the three nodes"),
-        ("form = \"1=a:1,2=b:1,4=c:1\"".to_owned(), "the three nodes"),
-        ("form = \"1=a:1,2=b:1,3=a:1\"".to_owned(), "an address of its own"),
+        ("form = \"1=a:1,2=b:1\"".to_owned(), "of three nodes"),
+        ("form = \"1=a:1,2=b:1,4=c:1\"".to_owned(), "of three nodes"),
+        ("form = \"1=a:1,2=b:1,3=a:1\"".to_owned(), "distinct ids and addresses"),
         ("form = \"a:1,b:1,c:1\"".to_owned(), "1=node1:9300"),
         ("form = \"1=a,2=b,3=c\"".to_owned(), "1=node1:9300"),
     ] {

@@ -1,5 +1,5 @@
-//! Values as people write them: `64MiB`, `7d`, `50us`, `true`, `0-3,6`. Each kind of value parses from text and
-//! becomes TOML again; the two fit each other.
+//! Value types of configuration keys, such as `64MiB`, `7d`, `50us`, `true` and `0-3,6`. Each type parses
+//! from text and prints as a TOML literal that parses back to the same value.
 
 use crate::config::{BackendChoice, Cores, DurableChoice, LogFormat};
 use flumen_model::units::{DURATIONS_MS, SIZES, bytes, millis};
@@ -7,11 +7,11 @@ use flumen_node::Advertised;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-/// A kind of value: how it is called, read and written. `T` is what the program keeps.
+/// A value type: its name, parser and printer. `T` is the type of the field in `Config`.
 pub(super) trait ValueType<T> {
-    /// What to write, for a person.
+    /// The type's name, as shown to users.
     const NAME: &'static str;
-    /// The value of a text, or what would be right.
+    /// Parses a value. The error describes the expected form.
     fn parse(text: &str) -> Result<T, String>;
     /// The value as a TOML literal, which parses to the same value.
     fn literal(value: &T) -> String;
@@ -27,7 +27,7 @@ pub(super) fn invalid_value(text: &str, expected: &str) -> String {
     format!("cannot be {text:?}; it must be {expected}")
 }
 
-/// The largest unit that divides the value.
+/// Formats a value with the largest unit that divides it.
 fn in_units(value: u64, units: &[(&str, u64)]) -> Option<String> {
     let (name, factor) =
         units.iter().rev().find(|(_, factor)| value >= *factor && value.is_multiple_of(*factor))?;
@@ -51,7 +51,7 @@ impl ValueType<usize> for Size {
     const NAME: &'static str = "size";
     fn parse(text: &str) -> Result<usize, String> {
         let bytes: u64 = Size::parse(text)?;
-        usize::try_from(bytes).map_err(|_| invalid_value(text, "a size that fits into memory"))
+        usize::try_from(bytes).map_err(|_| invalid_value(text, "a size that fits in memory"))
     }
     fn literal(value: &usize) -> String {
         <Size as ValueType<u64>>::literal(&(*value as u64))
@@ -97,7 +97,7 @@ impl ValueType<u64> for Micros {
     }
 }
 
-/// How many.
+/// A count.
 pub(super) struct Count;
 
 impl ValueType<u32> for Count {
@@ -120,7 +120,7 @@ impl ValueType<usize> for Count {
     }
 }
 
-/// Yes or no.
+/// A boolean.
 pub(super) struct Switch;
 
 impl ValueType<bool> for Switch {
@@ -133,14 +133,15 @@ impl ValueType<bool> for Switch {
     }
 }
 
-/// A path, with the `~` opened that no shell has seen.
+/// Parses a path, and expands a `~` that the shell left.
 pub(crate) fn path(text: &str) -> Result<PathBuf, String> {
     let home = std::env::home_dir().filter(|home| home.is_absolute());
     match (Path::new(text).strip_prefix("~"), home) {
-        // An earlier release took it for a name: a new node elsewhere would look like lost data.
+        // An earlier release treated `~` as a directory name. If that directory exists, starting a new node
+        // elsewhere would look like data loss.
         (Ok(below), Some(home)) if !Path::new(text).exists() => Ok(home.join(below)),
         _ if text.starts_with('~') => {
-            Err(invalid_value(text, "a path that is written out, or begins with ./"))
+            Err(invalid_value(text, "a path without ~, or one that starts with ./"))
         }
         _ if text.is_empty() => Err(invalid_value(text, "a path")),
         _ => Ok(text.into()),
@@ -173,12 +174,12 @@ impl ValueType<Option<PathBuf>> for PathOrAuto {
     }
 }
 
-/// Where to listen, for flags.
+/// Parses a listen address for a flag.
 pub(crate) fn address(text: &str) -> Result<SocketAddr, String> {
     Address::parse(text)
 }
 
-/// Where to listen.
+/// A listen address.
 pub(super) struct Address;
 
 impl ValueType<SocketAddr> for Address {
@@ -197,7 +198,7 @@ impl ValueType<SocketAddr> for Address {
     }
 }
 
-/// Where to listen, or `off`.
+/// A listen address, or `off`.
 pub(super) struct AddressOrOff;
 
 impl ValueType<Option<SocketAddr>> for AddressOrOff {
@@ -210,7 +211,7 @@ impl ValueType<Option<SocketAddr>> for AddressOrOff {
     }
 }
 
-/// Values behind commas; a single one stands alone.
+/// Parses a comma-separated list.
 fn list<T, K: ValueType<T>>(text: &str) -> Result<Vec<T>, String> {
     text.split(',').map(|part| K::parse(part.trim())).collect()
 }
@@ -222,7 +223,7 @@ fn list_literal<T, K: ValueType<T>>(values: &[T]) -> String {
     }
 }
 
-/// Where to listen, once or several times, or `off`.
+/// One or more listen addresses, or `off`.
 pub(super) struct Addresses;
 
 impl ValueType<Vec<SocketAddr>> for Addresses {
@@ -235,7 +236,7 @@ impl ValueType<Vec<SocketAddr>> for Addresses {
     }
 }
 
-/// What clients are told, for each address.
+/// The advertised address for each listen address.
 pub(super) struct AdvertisedList;
 
 impl ValueType<Vec<Option<Advertised>>> for AdvertisedList {
@@ -258,7 +259,7 @@ impl ValueType<Option<Advertised>> for AdvertisedOrAuto {
         let invalid_value =
             || invalid_value(text, "auto, a host, or a host and a port, such as logs.example.net:9092");
         let (host, port) = match text.rsplit_once(':') {
-            // A bare IPv6 address has colons of its own.
+            // An IPv6 address without brackets contains colons but no port.
             Some((host, port)) if !host.contains(':') || host.ends_with(']') => {
                 (host, Some(port.parse().ok().filter(|&port| port > 0).ok_or_else(invalid_value)?))
             }
@@ -282,13 +283,13 @@ impl ValueType<Option<Advertised>> for AdvertisedOrAuto {
     }
 }
 
-/// The longest name of a host (RFC 1035).
+/// Maximum length of a host name (RFC 1035).
 const HOST_BYTES_MAX: usize = 253;
 
 /// What follows `flumen` in the names of the crates that the binary is made of.
 const CRATES: &str = "_bench _client _cores _engine _io _kafka_server _log _model _net _node _peers _replication _state _tuning _wire";
 
-/// What the log shows.
+/// A log filter.
 pub(super) struct Filter;
 
 impl ValueType<String> for Filter {
@@ -301,7 +302,7 @@ impl ValueType<String> for Filter {
         };
         let mut parts: Vec<_> =
             text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(spelled).collect();
-        // Any other word would be taken for a module, and all that is not named is silent.
+        // `EnvFilter` would treat any other word as a module name, and silence everything else.
         let is_known = |part: &String| match part
             .split([':', '[', '='])
             .next()
@@ -330,7 +331,7 @@ impl ValueType<String> for Filter {
     }
 }
 
-/// The processors that run the shards.
+/// The CPUs that run the shards.
 pub(super) struct CoreList;
 
 impl ValueType<Cores> for CoreList {
@@ -340,7 +341,7 @@ impl ValueType<Cores> for CoreList {
             return Ok(Cores::Auto);
         }
         let invalid_value =
-            || invalid_value(text, "\"auto\", or processors such as [2, 3] or \"0-3,6\", each once");
+            || invalid_value(text, "\"auto\", or a list of CPUs without duplicates, such as [2, 3] or \"0-3,6\"");
         let mut list = Vec::new();
         for part in text.split(',') {
             let (from, to) = part.split_once('-').unwrap_or((part, part));
@@ -367,10 +368,10 @@ impl ValueType<Cores> for CoreList {
     }
 }
 
-/// The kernel's own bound of a processor mask here; a larger number is a slip of the pen.
+/// The size of the kernel's CPU mask. A larger CPU number is a typo.
 const PROCESSORS_MAX: usize = 8192;
 
-/// How many shards a new directory gets.
+/// The number of shards in a new data directory.
 pub(super) struct Shards;
 
 impl ValueType<Option<u16>> for Shards {
@@ -387,11 +388,11 @@ impl ValueType<Option<u16>> for Shards {
     }
 }
 
-/// One of a few words; the words and values of a type.
+/// A type whose values are written as keywords.
 pub(super) trait Enumerated: Copy + PartialEq + Sized + 'static {
-    /// The words, for a person.
+    /// The list of keywords, as shown to users.
     const NAME: &'static str;
-    /// Each word with its value.
+    /// Each keyword with its value.
     const ALL: &'static [(&'static str, Self)];
 }
 
@@ -416,7 +417,7 @@ impl Enumerated for DurableChoice {
         &[("auto", DurableChoice::Auto), ("dsync", DurableChoice::Dsync), ("flush", DurableChoice::Flush)];
 }
 
-/// One of a few words.
+/// One of a fixed set of keywords.
 pub(super) struct OneOf;
 
 impl<T: Enumerated> ValueType<T> for OneOf {
@@ -426,7 +427,7 @@ impl<T: Enumerated> ValueType<T> for OneOf {
         found.map(|(_, value)| *value).ok_or_else(|| invalid_value(text, T::NAME))
     }
     fn literal(value: &T) -> String {
-        let (word, _) = T::ALL.iter().find(|(_, have)| have == value).expect("every value has its word");
+        let (word, _) = T::ALL.iter().find(|(_, have)| have == value).expect("every value has a keyword");
         quoted(word)
     }
 }

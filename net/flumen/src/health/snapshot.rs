@@ -1,5 +1,5 @@
-//! A snapshot of a cluster, merged from the status that each node reports over the native protocol. Nothing is cached, and nodes
-//! of earlier releases take part with the keys that they have.
+//! A snapshot of a cluster, merged from the status that each node reports over the native protocol. Nothing
+//! is cached. Nodes of earlier releases contribute the keys that they report.
 
 use crate::commands::node_client::settings;
 use crate::commands::status::parse;
@@ -25,27 +25,27 @@ pub(crate) struct Cluster {
     pub(crate) coordinator: Option<u64>,
     pub(crate) nodes: Vec<Node>,
     pub(crate) partitions: u64,
-    /// Partitions that are known to take no writes.
+    /// Partitions that are known to reject writes.
     pub(crate) stopped: u64,
     /// Partitions that no responding node serves: the stopped ones, and those led by an unreachable node.
     pub(crate) unavailable: u64,
-    /// By node: partitions that would lose their majority if it died now.
+    /// By node: the partitions that would lose their majority if it failed now.
     pub(crate) stop_with: BTreeMap<String, u64>,
-    /// Topics that asked for one replica: they stop with its node. The first 100.
+    /// The first 100 topics with a replication factor of 1. They are unavailable while their node is down.
     pub(crate) topics_with_one_replica: Vec<String>,
     #[serde(skip)]
     pub(crate) topics_with_one_replica_count: u64,
-    /// By node: partitions whose acked records only its disk is sure to have.
+    /// By node: the partitions whose acknowledged records are only known to be on its disk.
     pub(crate) lost_with: BTreeMap<String, u64>,
     /// Partitions that are being reassigned.
     pub(crate) moving: u64,
-    /// Features of this release that the cluster has not turned on.
+    /// Features of this release that the cluster has not enabled.
     pub(crate) unfinalized: Vec<String>,
-    /// The settings whose defaults differ between nodes, a sentence for each.
+    /// One message for each setting whose default differs between nodes.
     pub(crate) mismatches: BTreeSet<String>,
     /// By reason: bytes whose deletion by retention is held back.
     pub(crate) retention_held_bytes: BTreeMap<String, u64>,
-    /// The node that was asked first, if its release reports that.
+    /// The id of the node that was contacted first, if its release reports it.
     #[serde(skip)]
     pub(crate) asked: Option<u64>,
 }
@@ -56,24 +56,24 @@ pub(crate) struct Node {
     pub(crate) away: bool,
     /// Active, draining, leaving or lost.
     pub(crate) state: String,
-    /// On the metadata and the committed offsets.
+    /// Whether it is a voter in the metadata and offsets Raft groups.
     pub(crate) votes: bool,
     pub(crate) rack: String,
     pub(crate) replicas: u64,
     pub(crate) native: Option<String>,
     pub(crate) kafka: Vec<String>,
-    /// Partitions that it leads; unknown while it does not respond.
+    /// The number of partitions that it leads; `None` if it did not respond.
     pub(crate) leads: Option<u64>,
-    /// Its replicas that lack anything, and the most entries that one of them lacks.
+    /// The number of its replicas that lag, and the largest lag in log entries.
     pub(crate) behind: u64,
     pub(crate) entries_behind_max: u64,
-    /// Its replicas that are outside the ISR, those of the metadata and the committed offsets included.
+    /// Its replicas that are outside the ISR, including those of the metadata and offsets Raft groups.
     pub(crate) out_of_sync: u64,
     /// Records that it still has to copy from other nodes.
     pub(crate) records_missing: u64,
-    /// Its disk takes no more records.
+    /// Its disk is full, so it rejects records.
     pub(crate) full: bool,
-    /// How far its clock is ahead of the cluster's median, if it knows.
+    /// How far its clock is ahead of the cluster's median, if known.
     pub(crate) clock_skew_ms: Option<i64>,
     /// The status of each of its shards; empty if it did not respond.
     #[serde(skip)]
@@ -121,7 +121,7 @@ pub(crate) fn held_bytes<'a>(shards: impl Iterator<Item = &'a Value>) -> BTreeMa
     held
 }
 
-/// A node's view of the whole cluster; null for a single node.
+/// A node's view of the whole cluster; null for a standalone node.
 pub(crate) fn view(shards: &[Value]) -> &Value {
     shards.first().map_or(&Value::Null, |first| &first["cluster"]["whole"])
 }
@@ -132,7 +132,8 @@ pub(crate) fn node_id(shards: &[Value]) -> Option<u64> {
 }
 
 impl Cluster {
-    /// Polls the other members in parallel, given the status of one node. `None` if that is a single node.
+    /// Polls the other members in parallel, given the status of one node. `None` if that is a standalone
+    /// node.
     pub(crate) fn gather(local: &[Value]) -> Option<Cluster> {
         let known = Cluster::of(Some(view(local)).filter(|view| !view.is_null())?);
         // Without a controller, this node's record of the offline nodes may be stale.
@@ -146,13 +147,13 @@ impl Cluster {
         Some(Cluster::merge(local, responses))
     }
 
-    /// Merges the status of the node that was asked with the responses from the members' addresses.
+    /// Merges the status of the node that was contacted first with the responses from the members' addresses.
     pub(crate) fn merge(local: &[Value], mut responses: BTreeMap<u64, Vec<Value>>) -> Cluster {
         // A wrong advertised address may lead to another node, or another cluster.
         responses.retain(|node, shards| {
             node_id(shards).is_none_or(|id| id == *node) && view(shards)["id"] == view(local)["id"]
         });
-        // A node that is cut off knows less than one that still reaches the controller.
+        // Prefer the view of a node that reaches the controller over that of an isolated node.
         let mut views = std::iter::once(view(local)).chain(responses.values().map(|shards| view(shards)));
         let mut cluster =
             Cluster::of(views.find(|view| !view["controller"].is_null()).unwrap_or(view(local)));
@@ -171,7 +172,7 @@ impl Cluster {
             shard["cluster"]["available"].as_u64().unwrap_or_else(|| number(shard, "/cluster/leads"))
         });
         cluster.unavailable = cluster.partitions.saturating_sub(available.sum());
-        // The metadata cannot record an outage that took its own majority.
+        // The metadata Raft group cannot record an outage in which it lost its own majority.
         let leaderless = cluster.nodes.iter().map(|node| total(&node.shards, "/cluster/leaderless")).max();
         cluster.stopped = cluster.stopped.max(leaderless.unwrap_or(0).min(cluster.unavailable));
         cluster
@@ -227,7 +228,7 @@ impl Cluster {
 }
 
 impl Node {
-    /// Adds what the node reports of itself: it knows of its backfill even where no leader does.
+    /// Adds the node's own status. A node knows about its backfill even when no leader does.
     pub(super) fn add_own_status(&mut self, shards: Vec<Value>) {
         self.leads = Some(total(&shards, "/cluster/leads"));
         self.full = shards.iter().any(|shard| shard["full"] == true);

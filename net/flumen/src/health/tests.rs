@@ -1,4 +1,4 @@
-//! Verdicts for the status that three nodes of one shard each report.
+//! Tests of the health check, on the status reports of three single-shard nodes.
 
 use super::*;
 use serde_json::{Value, json};
@@ -83,7 +83,7 @@ fn no_node_may_restart_with_problems_on_two_nodes_or_in_the_whole_cluster() {
 }
 
 #[test]
-fn a_node_that_is_cut_off_from_its_peers_takes_the_view_of_the_majority() {
+fn an_isolated_node_uses_the_view_of_the_majority() {
     let cluster = cluster(|all| {
         all[0]["cluster"]["whole"]["controller"] = Value::Null;
         (all[0]["cluster"]["available"], all[0]["cluster"]["leaderless"]) = (0.into(), 3.into());
@@ -117,7 +117,7 @@ fn nodes_of_the_previous_release_are_judged_by_what_they_report() {
 }
 
 #[test]
-fn a_node_is_as_far_behind_as_the_leader_that_reports_most() {
+fn a_nodes_lag_is_the_largest_that_any_leader_reports() {
     let cluster = cluster(|all| {
         (all[0]["cluster"]["behind"], all[2]["cluster"]["behind"]) = (behind(2, 0, 7), behind(2, 0, 3));
     });
@@ -125,7 +125,7 @@ fn a_node_is_as_far_behind_as_the_leader_that_reports_most() {
 }
 
 #[test]
-fn a_node_that_is_no_member_is_refused() {
+fn a_restart_check_for_a_non_member_is_refused() {
     let refused = cluster(|_| {}).verdict(Check::Restart(Some(NodeId(4)))).unwrap_err();
     assert_eq!(refused.code, Code::InvalidRequest);
 }

@@ -61,7 +61,7 @@ fn cause(reason: HoldReason) -> &'static str {
     }
 }
 
-/// What a restart of a node interrupts even in a healthy cluster.
+/// Warnings about the effects of restarting a node, which occur even in a healthy cluster.
 pub(super) fn of_restart(cluster: &Cluster, node: u64) -> Vec<String> {
     let voters: Vec<u64> = cluster.nodes.iter().filter(|one| one.votes).map(|one| one.node).collect();
     let stops = cluster.stop_with.get(&node.to_string()).copied().unwrap_or(0);

@@ -1,5 +1,5 @@
-//! How far consumer groups are behind, in records and in time. When a record came is told by the ends that its
-//! partition had at earlier looks, so that no core reads anything for it. Pure: reports and a moment in, lags out.
+//! Consumer group lag, in records and in time. A record's arrival time is estimated from the partition's high
+//! watermarks at earlier scrapes, so no core has to read records. No I/O.
 
 use flumen_engine::metrics::unread;
 use flumen_model::{Offset, PartitionNumber, TopicId};
@@ -7,35 +7,35 @@ use flumen_node::{CoreReport, GroupReport, PartitionEnd};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Earlier ends that are remembered of a partition. When they are full every other one goes, so that they always reach
-/// back to the first look, ever more roughly.
+/// The number of earlier high watermarks kept per partition. At the limit every second one is dropped, so the
+/// history always reaches back to the first scrape, with decreasing resolution.
 const ENDS_MAX: usize = 32;
 
-/// A partition of a topic's id.
+/// A topic id and partition number.
 type PartitionKey = (TopicId, PartitionNumber);
 
-/// How far one group is behind.
+/// The lag of one consumer group.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Lag {
-    /// Its name.
+    /// The group's name.
     pub(super) group: String,
-    /// Records that are there and that it has not committed, of all partitions together.
+    /// Records after the committed offsets, summed over all partitions.
     pub(super) records: u64,
-    /// For how long the oldest of them has been there, as far as was looked.
+    /// The age of the oldest of those records, limited to the time since the first scrape.
     pub(super) time: Duration,
-    /// Partitions that the lag leaves out because their end is unknown.
+    /// Partitions that the lag leaves out because their high watermark is unknown.
     pub(super) unknown_partitions: usize,
 }
 
-/// What is remembered from look to look.
+/// The history of high watermarks across scrapes.
 #[derive(Default)]
 pub(super) struct LagTracker {
-    /// Of each partition that a group reads, when it ended where.
+    /// The time and high watermark of earlier scrapes, for each partition that a group consumes.
     ends: BTreeMap<PartitionKey, Vec<(Duration, Offset)>>,
 }
 
 impl LagTracker {
-    /// The lag of every group at a moment, counted from any beginning.
+    /// Records a scrape and returns every group's lag. `now` is measured from an arbitrary fixed start.
     pub(super) fn observe(&mut self, now: Duration, reports: &[CoreReport]) -> Vec<Lag> {
         let partitions = reports.iter().flat_map(|core| &core.shards).flat_map(|shard| &shard.partitions);
         let partitions = partitions.chain(reports.iter().flat_map(|core| &core.remote_partitions));
@@ -53,7 +53,7 @@ impl LagTracker {
         let lag = |group: &GroupReport| {
             let (mut records, mut time, mut measured) = (0, Duration::ZERO, 0);
             for (key, position) in next_offsets(group) {
-                // A topic that was deleted meanwhile has no end.
+                // A topic that has since been deleted has no high watermark.
                 let (Some(partition), Some(known)) = (partitions.get(&key), self.ends.get(&key)) else {
                     continue;
                 };
@@ -69,14 +69,15 @@ impl LagTracker {
     }
 }
 
-/// The next offset of each partition that a group reads. Without a commit, all of its records count.
+/// The next offset of each partition that a group consumes. Without a commit, all of its records count as
+/// lag.
 fn next_offsets(group: &GroupReport) -> impl Iterator<Item = (PartitionKey, Offset)> {
     let committed =
         group.committed_offsets.iter().map(|(topic, number, offset)| ((*topic, *number), *offset));
     committed.chain(group.uncommitted.iter().map(|key| (*key, Offset(0))))
 }
 
-/// Notes where a partition ends now. Of an end that stays only the first and the last moment count.
+/// Records a partition's high watermark. While it stays the same, only the first and last times are kept.
 fn remember(ends: &mut Vec<(Duration, Offset)>, now: Duration, end: Offset) {
     if let [.., (_, first), (last, second)] = ends.as_mut_slice()
         && *first == end
@@ -95,7 +96,7 @@ fn remember(ends: &mut Vec<(Duration, Offset)>, now: Duration, end: Offset) {
     ends.push((now, end));
 }
 
-/// How long ago the record at an offset came, taken as if records came evenly between two looks.
+/// The age of the record at an offset, assuming that records arrived evenly between two scrapes.
 fn age(ends: &[(Duration, Offset)], now: Duration, next: Offset) -> Duration {
     let Some(after) = ends.iter().position(|(_, end)| *end > next) else { return Duration::ZERO };
     let (late, end) = ends[after];
@@ -119,16 +120,16 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_as_old_as_the_moment_at_which_the_partition_ended_there() {
+    fn a_records_age_is_the_time_since_the_high_watermark_passed_it() {
         let ends = history(&[(10, 100), (20, 100), (30, 100), (40, 200), (50, 200)]);
         let age = |next| age(&ends, seconds(60), Offset(next));
-        assert_eq!(age(200), Duration::ZERO, "all is read");
-        assert_eq!(age(100), seconds(30), "nothing came before the third look");
-        assert_eq!(age(150), seconds(25), "half of the way between two looks");
-        assert_eq!(age(7), seconds(50), "it was there at the first look");
+        assert_eq!(age(200), Duration::ZERO, "everything is consumed");
+        assert_eq!(age(100), seconds(30), "no record arrived before the third scrape");
+        assert_eq!(age(150), seconds(25), "halfway between two scrapes");
+        assert_eq!(age(7), seconds(50), "the record existed at the first scrape");
     }
 
-    /// A node with one partition and one group at offset 100 of it.
+    /// A node with one partition, and one group whose committed offset is 100.
     fn report(log_start: u64, high_watermark: u64) -> CoreReport {
         let (topic, number) = (TopicId::INTERNAL, PartitionNumber(0));
         let (log_start, high_watermark) = (Offset(log_start), Offset(high_watermark));
@@ -158,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn records_that_were_deleted_before_they_were_read_are_no_lag() {
+    fn records_deleted_before_they_were_consumed_do_not_count_as_lag() {
         let mut lags = LagTracker::default();
         let mut look = |at, log_start, end| {
             let lag = lags.observe(seconds(at), &[report(log_start, end)]).remove(0);
@@ -167,7 +168,7 @@ mod tests {
         assert_eq!(look(10, 0, 100), (0, Duration::ZERO));
         assert_eq!(look(20, 0, 200), (100, seconds(10)));
         assert_eq!(look(30, 0, 300), (200, seconds(20)));
-        assert_eq!(look(40, 250, 300), (50, seconds(15)), "half of what came between the last two looks");
+        assert_eq!(look(40, 250, 300), (50, seconds(15)), "half of the records that arrived between the last two scrapes");
         assert_eq!(look(50, 300, 300), (0, Duration::ZERO), "nothing is left to read");
     }
 
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_remembered_is_bounded_and_reaches_back_to_the_first_look() {
+    fn the_history_is_bounded_and_reaches_back_to_the_first_scrape() {
         let looks: Vec<(u64, u64)> = (1..=10_000).map(|at| (at, at)).collect();
         let ends = history(&looks);
         assert!(ends.len() <= ENDS_MAX);

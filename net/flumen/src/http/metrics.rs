@@ -1,5 +1,5 @@
-//! The figures as Prometheus reads them. One list of families: names, labels and units stand here and in docs/metrics.md,
-//! and a test compares the two. Pure: reports in, text out.
+//! The Prometheus exposition of the cores' reports. Metric names, labels and units are defined here and
+//! documented in docs/metrics.md; a test compares the two. No I/O.
 
 mod cluster;
 mod process;
@@ -17,7 +17,7 @@ use prometheus_client::registry::{Registry, Unit};
 use std::fmt;
 
 pub(super) use process::{Process, Usage};
-/// What [`text`] is.
+/// The content type of [`text`].
 pub(super) use prometheus_text::CONTENT_TYPE;
 
 type Labels = Vec<(&'static str, String)>;
@@ -28,7 +28,7 @@ enum Value {
     Counter(u64),
     Gauge(u64),
     Seconds(f64),
-    /// Seconds that only become more.
+    /// A counter of seconds.
     SecondsCounter(f64),
     Histogram(Box<LatencyHistogram>),
 }
@@ -60,7 +60,7 @@ impl EncodeMetric for Value {
     }
 }
 
-/// Everything of one name.
+/// A metric family: all samples with one name.
 #[derive(Debug)]
 struct Family {
     name: &'static str,
@@ -75,7 +75,7 @@ struct Families(Vec<Family>);
 impl Collector for Families {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         for family in &self.0 {
-            // Nothing to show yet, such as an error.
+            // A family without samples is omitted, such as errors before the first one.
             let Some((_, first)) = family.rows.first() else { continue };
             let (unit, kind) = (family.unit.as_ref(), first.metric_type());
             let mut metric = encoder.encode_descriptor(family.name, family.help, unit, kind)?;
@@ -94,7 +94,7 @@ pub(super) struct Build {
     pub(super) commit: &'static str,
 }
 
-/// All figures of a node that runs this release in such a process.
+/// Renders all metrics of a node.
 pub(super) fn text(build: Build, usage: &Usage, cores: &[CoreReport], lags: &[Lag]) -> String {
     let mut families = of_node(build, cores);
     families.extend(of_clients(cores));
@@ -107,7 +107,7 @@ pub(super) fn text(build: Build, usage: &Usage, cores: &[CoreReport], lags: &[La
     registry.register_collector(Box::new(Families(process::families(usage))));
     registry.sub_registry_with_prefix("flumen").register_collector(Box::new(Families(families)));
     let mut text = String::new();
-    prometheus_text::encode(&mut text, &registry).expect("a string takes everything");
+    prometheus_text::encode(&mut text, &registry).expect("writing to a string cannot fail");
     text
 }
 
@@ -119,13 +119,13 @@ fn of_node(Build { version, commit }: Build, cores: &[CoreReport]) -> Vec<Family
         Family {
             name: "build_info",
             unit: None,
-            help: "The release and its commit, as labels",
+            help: "The version and commit, as labels",
             rows: vec![build],
         },
         Family {
             name: "connections",
             unit: None,
-            help: "Open connections of clients",
+            help: "Open client connections",
             rows: connections.into_iter().collect(),
         },
     ]
@@ -144,7 +144,7 @@ fn of_clients(cores: &[CoreReport]) -> Vec<Family> {
             false => protocols.iter().map(|(name, counts)| (vec![protocol(name)], value(counts))).collect(),
         }
     };
-    // The native protocol's stages are not told apart.
+    // Stages are measured only for the Kafka protocol.
     let stages = Stage::ALL.iter().map(|&(stage, name)| {
         let times = protocols[1].1.stages[stage as usize];
         (vec![protocol("kafka"), ("stage", name.to_owned())], Value::Histogram(Box::new(times)))
@@ -166,38 +166,40 @@ fn of_clients(cores: &[CoreReport]) -> Vec<Family> {
         Family {
             name: "append_duration",
             unit: Some(Unit::Seconds),
-            help: "From the read that completed an append's request until it was as durable as it was asked to be",
+            help: "Produce latency: from reading the end of a request until its records are as durable \
+                 as requested",
             rows: each(|counts| Value::Histogram(Box::new(counts.appends))),
         },
         Family {
             name: "append_stage_duration",
             unit: Some(Unit::Seconds),
-            help: "The same by stages: until its place in the log was fixed, until it was durable, until it was answered",
+            help: "Produce latency by stage: until offsets are assigned, until the records are durable, \
+                 until the response is sent",
             rows: stages,
         },
         Family {
             name: "connections_refused",
             unit: None,
-            help: "Connections that were turned away at the door",
+            help: "Connections refused by the listener",
             rows: each(|counts| Value::Counter(counts.refused_connections)),
         },
         Family {
             name: "received",
             unit: Some(Unit::Bytes),
-            help: "Bytes that clients sent",
+            help: "Bytes received from clients",
             rows: each(|counts| Value::Counter(counts.received_bytes)),
         },
         Family {
             name: "sent",
             unit: Some(Unit::Bytes),
-            help: "Bytes that clients were sent",
+            help: "Bytes sent to clients",
             rows: each(|counts| Value::Counter(counts.sent_bytes)),
         },
-        Family { name: "errors", unit: None, help: "Errors that were answered", rows: errors.collect() },
+        Family { name: "errors", unit: None, help: "Error responses", rows: errors.collect() },
         Family {
             name: "connections_ended",
             unit: None,
-            help: "Connections that the node ended because of what the client did",
+            help: "Connections that the node closed because of a client error",
             rows: ended.collect(),
         },
     ]
@@ -219,13 +221,13 @@ fn of_groups(cores: &[CoreReport], lags: &[Lag]) -> Vec<Family> {
         Family {
             name: "group_lag",
             unit: Some(Unit::Other("records".to_owned())),
-            help: "Records that a group has not committed, of all partitions that it reads",
+            help: "Consumer group lag in records, summed over the partitions that the group consumes",
             rows: each(|lag| Value::Gauge(lag.records)),
         },
         Family {
             name: "group_lag",
             unit: Some(Unit::Seconds),
-            help: "For how long the oldest record that a group has not committed has been there",
+            help: "Age of the oldest record after a consumer group's committed offsets",
             rows: each(|lag| Value::Seconds(lag.time.as_secs_f64())),
         },
         Family {
@@ -253,48 +255,48 @@ fn of_shards(cores: &[CoreReport]) -> Vec<Family> {
         each(
             "partitions",
             None,
-            "Partitions of a shard",
+            "Partition replicas on a shard",
             |shard| Value::Gauge(shard.partitions.len() as u64),
         ),
-        each("partitions_damaged", None, "Partitions whose replica here is known to be damaged", |shard| {
+        each("partitions_damaged", None, "Partitions whose replica on this node is known to be corrupt", |shard| {
             Value::Gauge(shard.partitions_corrupt as u64)
         }),
-        each("disk_full", None, "1 while a shard refuses records for want of space", |shard| {
+        each("disk_full", None, "1 while a shard rejects records because the disk is full", |shard| {
             Value::Gauge(u64::from(shard.is_full))
         }),
-        each("cached", bytes(), "Records in memory", |shard| Value::Gauge(shard.log.cached_bytes as u64)),
-        each("journal_writes", None, "Durable writes of the journal", |shard| {
+        each("cached", bytes(), "Bytes of records in the cache", |shard| Value::Gauge(shard.log.cached_bytes as u64)),
+        each("journal_writes", None, "Durable writes to the journal", |shard| {
             Value::Counter(shard.journal.writes)
         }),
-        each("journal_appends", None, "Appends that these writes made durable", |shard| {
+        each("journal_appends", None, "Appends made durable by journal writes", |shard| {
             Value::Counter(shard.journal.appends)
         }),
-        each("journal_written", bytes(), "Bytes that the journal wrote", |shard| {
+        each("journal_written", bytes(), "Bytes written to the journal", |shard| {
             Value::Counter(shard.journal.bytes)
         }),
-        each("journal_padding", bytes(), "Bytes of these that only filled a block", |shard| {
+        each("journal_padding", bytes(), "Bytes written to the journal as padding to a block boundary", |shard| {
             Value::Counter(shard.journal.padding)
         }),
         Family {
             name: "journal_files",
             unit: None,
-            help: "Journal files that are still needed, and that may be written over",
+            help: "Journal files that are in use (live) or can be reused (free)",
             rows: journal_files.collect(),
         },
-        each("journal_files_freed", None, "Journal files that checkpoints freed", |shard| {
+        each("journal_files_freed", None, "Journal files freed by checkpoints", |shard| {
             Value::Counter(shard.log.files_freed)
         }),
         each("checkpoints", None, "Checkpoints written", |shard| Value::Counter(shard.log.checkpoints)),
-        each("spread", bytes(), "Bytes written to segments", |shard| {
+        each("spread", bytes(), "Bytes flushed to segments", |shard| {
             Value::Counter(shard.log.segment_flush_bytes)
         }),
-        each("written_once", bytes(), "Bytes written to segments and not to the journal", |shard| {
+        each("written_once", bytes(), "Bytes that bypassed the journal and were written only to segments", |shard| {
             Value::Counter(shard.log.bypass_bytes)
         }),
-        each("segments_sealed", None, "Segments that were closed", |shard| {
+        each("segments_sealed", None, "Segments rolled", |shard| {
             Value::Counter(shard.log.segments_rolled)
         }),
-        each("segments_deleted", None, "Segments that retention or a trim deleted", |shard| {
+        each("segments_deleted", None, "Segments deleted by retention or a trim", |shard| {
             Value::Counter(shard.log.segments_deleted)
         }),
     ]
@@ -317,13 +319,13 @@ fn of_retention(cores: &[CoreReport]) -> Vec<Family> {
         Family {
             name: "retention_held",
             unit: Some(Unit::Bytes),
-            help: "Bytes of partitions led here whose deletion by retention is held back",
+            help: "Bytes whose deletion by retention is held back, in partitions that this node leads",
             rows: held.collect(),
         },
         Family {
             name: "partitions_with_future_timestamps",
             unit: None,
-            help: "Partitions led here with a record stamped more than an hour ahead",
+            help: "Partitions that this node leads with a record timestamp more than an hour in the future",
             rows: future.collect(),
         },
     ]

@@ -1,5 +1,5 @@
-//! Gathers what the cores report. A core is asked by a flag and answers with its next heartbeat; one that is late is
-//! shown as it was last seen, and nobody waits for it.
+//! Collection of the cores' reports. The scraper sets a flag, and each core responds with its next heartbeat.
+//! A scrape does not wait for a late core, and uses its previous report.
 
 use super::lag::{Lag, LagTracker};
 use super::late_cores::LateCores;
@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// How long a core that beats has for its report.
+/// How long a scrape waits for the report of a core that is not late.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often it is looked whether the reports are there.
+/// How often a scrape polls for the reports.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How often the heartbeats are looked at.
+/// How often the heartbeats are checked.
 const HEARTBEAT_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A node that can be asked.
+/// A handle to the node, with the list of its late cores.
 #[derive(Debug)]
 pub(super) struct Node {
     pub(super) handle: Arc<Handle>,
@@ -24,13 +24,13 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// The node, and what must run beside it to know which cores are late.
+    /// Returns the handle, and the task that keeps its list of late cores current.
     pub(super) fn watched(handle: Arc<Handle>) -> (Node, impl Future<Output = ()>) {
         let (sender, late) = watch::channel(Vec::new());
         (Node { handle: handle.clone(), late }, watch_cores(handle, sender))
     }
 
-    /// Whether somebody waits for one of these cores in vain.
+    /// Whether all of these cores are late, so that waiting for them is pointless.
     fn are_late(&self, cores: &[usize]) -> bool {
         let late = self.late.borrow();
         cores.iter().all(|core| late.contains(core))
@@ -46,16 +46,16 @@ async fn watch_cores(handle: Arc<Handle>, sender: watch::Sender<Vec<usize>>) {
     }
 }
 
-/// How a node is.
+/// The readiness of a node.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Health {
-    /// It should get clients.
+    /// Whether clients should be sent to the node.
     pub(super) is_ready: bool,
-    /// What is not as it should be, for people.
+    /// Human-readable descriptions of its problems.
     pub(super) reasons: Vec<String>,
 }
 
-/// The newest reports, and what only several of them tell.
+/// The latest reports, and the state derived from successive ones.
 pub(super) struct Scraper {
     began: Instant,
     process: Option<Process>,
@@ -77,12 +77,13 @@ impl Default for Scraper {
 }
 
 impl Scraper {
-    /// Takes a new report of every core that is not late. A full disk still serves whoever reads.
+    /// Collects a new report from every core that is not late. A node with a full disk stays ready, because
+    /// it still serves consumers.
     pub(super) async fn scrape(&mut self, node: &Node) -> Health {
         let handle = &node.handle;
         let mut missing: Vec<usize> = (0..handle.heartbeats().len()).collect();
         self.reports.resize_with(missing.len(), CoreReport::default);
-        // One that came too late for the last look is old.
+        // Discard stale reports that arrived too late for the previous scrape.
         missing.iter().for_each(|core| drop(handle.take_report(*core)));
         handle.request_reports();
         let until = Instant::now() + REPORT_TIMEOUT;
@@ -97,7 +98,7 @@ impl Scraper {
             });
         }
         self.group_lags = self.lags.observe(self.began.elapsed(), &self.reports);
-        let late = missing.iter().map(|core| format!("core {core} does not answer"));
+        let late = missing.iter().map(|core| format!("core {core} does not respond"));
         Health { is_ready: missing.is_empty(), reasons: late.chain(self.problems()).collect() }
     }
 
@@ -106,9 +107,9 @@ impl Scraper {
         let shards = || self.reports.iter().flat_map(|core| &core.shards);
         let statuses = || shards().filter_map(|shard| shard.status.as_ref());
         let full = shards().filter(|shard| shard.is_full);
-        let full = full.map(|shard| format!("shard {} refuses records: its disk is full", shard.shard));
+        let full = full.map(|shard| format!("shard {} rejects records: its disk is full", shard.shard));
         let controller = statuses().any(|status| status.lacks_controller).then(|| {
-            "no contact with a controller: this node is cut off, or most nodes are offline".to_owned()
+            "no contact with a controller: this node is isolated, or most nodes are offline".to_owned()
         });
         let counts: [(&str, usize); 3] = [
             ("partitions without a leader", statuses().map(|status| status.leaderless).sum()),
@@ -119,7 +120,7 @@ impl Scraper {
         full.chain(controller).chain(counts.map(|(what, count)| format!("{what}: {count}"))).collect()
     }
 
-    /// What was seen, for Prometheus.
+    /// The latest reports in Prometheus format.
     pub(super) fn metrics(&self) -> String {
         let usage = self.process.as_ref().map(Process::usage).unwrap_or_default();
         metrics::text(
@@ -138,12 +139,12 @@ mod tests {
     use std::task::{Context, Poll, Waker};
 
     #[test]
-    fn nobody_waits_for_cores_that_are_known_to_be_late_and_each_is_named() {
+    fn a_scrape_names_late_cores_and_does_not_wait_for_them() {
         let (_sender, late) = watch::channel(vec![0, 1]);
         let node = Node { handle: Arc::new(Handle::new(2)), late };
         let mut scraper = Scraper::default();
         let mut look = pin!(scraper.scrape(&node));
-        let reasons = [0, 1].map(|core| format!("core {core} does not answer")).to_vec();
+        let reasons = [0, 1].map(|core| format!("core {core} does not respond")).to_vec();
         let answer = look.as_mut().poll(&mut Context::from_waker(Waker::noop()));
         assert_eq!(answer, Poll::Ready(Health { is_ready: false, reasons }));
     }

@@ -16,7 +16,7 @@ pub(crate) enum StallNotes {
 }
 
 impl StallNotes {
-    /// Prints these notes for the rest of the process, unless it has a log already.
+    /// Prints these notes for the rest of the process, unless logging is already initialized.
     pub(crate) fn enable(self) {
         let stalls = Targets::new().with_target("flumen_client::stall", Level::WARN);
         let _ =

@@ -1,4 +1,4 @@
-//! Progress bars: on standard error, and only when that is a terminal.
+//! Progress bars. They are drawn on standard error, and only if it is a terminal.
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::io::IsTerminal;
@@ -8,12 +8,12 @@ pub(crate) fn bytes(what: &'static str, total: u64) -> ProgressBar {
     bar(what, total, "{prefix} {wide_bar} {bytes}/{total_bytes} {bytes_per_sec} {eta}")
 }
 
-/// A bar of a hundredth of a percent each step, with a message.
+/// A bar that shows a fraction in steps of 0.01%, with a message.
 pub(crate) fn fraction(what: &'static str) -> ProgressBar {
     bar(what, FRACTION_STEPS, "{prefix} {wide_bar} {percent}% {msg}")
 }
 
-/// The steps of [`share`].
+/// The number of steps of a [`fraction`] bar.
 pub(crate) const FRACTION_STEPS: u64 = 10_000;
 
 fn bar(what: &'static str, total: u64, template: &str) -> ProgressBar {
@@ -21,7 +21,7 @@ fn bar(what: &'static str, total: u64, template: &str) -> ProgressBar {
         return ProgressBar::hidden();
     }
     let style = ProgressStyle::with_template(template).expect("the template is a constant");
-    // A few times a second: what is measured meanwhile should not pay for the drawing.
+    // Redraw only a few times per second, so that drawing does not affect a running measurement.
     let target = ProgressDrawTarget::stderr_with_hz(5);
     ProgressBar::with_draw_target(Some(total), target).with_style(style).with_prefix(what)
 }

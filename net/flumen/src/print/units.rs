@@ -1,4 +1,4 @@
-//! Numbers as people read them: counts with commas, bytes, spans and times. Pure.
+//! Human-readable formatting of counts, sizes, durations and times.
 
 use flumen_model::UnixMillis;
 use std::time::Duration;
@@ -77,7 +77,7 @@ pub(crate) fn duration(duration: Duration) -> String {
     }
 }
 
-/// `2026-03-01T12:00:00.25Z`, or the bare milliseconds when they are no time of a calendar.
+/// `2026-03-01T12:00:00.25Z`, or the raw milliseconds if they are outside the calendar's range.
 pub(crate) fn time(time: UnixMillis) -> String {
     match jiff::Timestamp::from_millisecond(time.0) {
         Ok(timestamp) => timestamp.to_string(),
@@ -85,7 +85,7 @@ pub(crate) fn time(time: UnixMillis) -> String {
     }
 }
 
-/// How many of something happen in a second; 0 when no time went by.
+/// A rate per second; 0 if no time has passed.
 pub(crate) fn per_second(number: u64, took: Duration) -> u64 {
     let seconds = took.as_secs_f64();
     if seconds > 0.0 { (number as f64 / seconds) as u64 } else { 0 }
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_never_show_a_thousand_of_a_unit() {
+    fn bytes_never_show_1024_of_a_unit() {
         for (number, text) in [
             (0, "0 B"),
             (1023, "1023 B"),
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn spans_are_short_whatever_their_length() {
+    fn durations_of_any_length_are_short() {
         for (micros, text) in [
             (0, "0 µs"),
             (85, "85 µs"),
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn no_time_is_no_rate() {
+    fn the_rate_over_no_time_is_zero() {
         assert_eq!(per_second(5, Duration::ZERO), 0);
         assert_eq!(per_second(5, Duration::from_millis(500)), 10);
     }

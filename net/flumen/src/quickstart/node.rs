@@ -1,5 +1,5 @@
-//! The node of a quickstart: the same code as `flumen start`, over real TCP, with small limits, in a directory of its
-//! own.
+//! The quickstart's node: the same code as `flumen start`, over real TCP, with small limits and its own data
+//! directory.
 
 use crate::commands::node_client::NodeClient;
 use crate::config::{Config, NATIVE_PORT};
@@ -11,55 +11,55 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 
-/// More shards show nothing more, and each has a journal.
+/// More shards would show nothing new, and each needs a journal.
 const SHARDS_MAX: u16 = 4;
-/// A topic has so many partitions for each shard, so that every shard has some of each kind of work.
+/// Partitions per shard, so that every shard gets every kind of work.
 const PARTITIONS_PER_SHARD: u32 = 2;
 
-/// A node that serves.
+/// A node that is ready for clients.
 pub(crate) struct Node {
-    /// It, on threads of its own.
+    /// The handle to its threads.
     pub(crate) running: RunningNode,
-    /// Where it listens.
+    /// Its native listen address.
     pub(crate) address: SocketAddr,
-    /// Where its data lies.
+    /// Its data directory.
     pub(crate) data: PathBuf,
-    /// Journal bytes of a shard.
+    /// The journal size per shard.
     pub(crate) journal_bytes: u64,
-    /// Its shards.
+    /// The number of shards.
     pub(crate) shards: u16,
 }
 
-/// A new topic on it.
+/// The topic that the quickstart created.
 pub(crate) struct Topic {
     /// Its name.
     pub(crate) name: String,
-    /// How many partitions it has.
+    /// The number of partitions.
     pub(crate) partitions: NonZeroU32,
-    /// When an ack leaves, by the topic's settings.
+    /// The topic's `durability` setting.
     pub(crate) durability: String,
 }
 
 impl Node {
-    /// Starts a node in a directory, and waits until it serves.
+    /// Starts a node in a directory, and waits until it is ready.
     pub(crate) fn start(data: PathBuf, native: Option<SocketAddr>) -> Result<Node> {
         if native.is_some_and(|native| !native.ip().is_loopback()) {
             return Err(Error::new(
                 Code::InvalidRequest,
-                "quickstart listens on loopback alone: use `flumen start`",
+                "quickstart listens only on loopback addresses; use `flumen start` for others",
             ));
         }
         let mut config = Config {
             data,
             native: native.unwrap_or_else(address),
             kafka: Vec::new(),
-            // A bound like all others here: nobody set it, so it is lowered to the cores that there are.
+            // Not marked as explicitly set, so sizing lowers it to the number of cores.
             shards: Some(SHARDS_MAX),
             limits: Limits::small(),
             ..Config::default()
         };
         let (running, address) = match serve(&config) {
-            // Somebody else took the usual address meanwhile.
+            // Another process took the default address in the meantime.
             Err(_) if native.is_none() && config.native.port() != 0 && self::address() != config.native => {
                 config.native = self::address();
                 serve(&config)?
@@ -70,12 +70,12 @@ impl Node {
         Ok(Node { running, address, data: config.data, journal_bytes: config.limits.journal_bytes, shards })
     }
 
-    /// Makes a topic that is not there yet.
+    /// Creates a topic with an unused name.
     pub(crate) fn topic(&self) -> Result<Topic> {
         let mut node_client = NodeClient::connect(&self.address.into())?;
         let name = free_name(&node_client.topics()?);
         let partitions = NonZeroU32::new(u32::from(self.shards.max(2)) * PARTITIONS_PER_SHARD);
-        let partitions = partitions.expect("two or more of both");
+        let partitions = partitions.expect("both factors are at least 2");
         node_client.call(&CreateTopicRequest {
             name: name.clone(),
             partitions: partitions.get(),
@@ -93,14 +93,15 @@ fn serve(config: &Config) -> Result<(RunningNode, SocketAddr)> {
     match running.ready() {
         Ok(listening) => Ok((running, listening.native)),
         Err(error) => {
-            // The reason is told; how it ended says nothing more.
+            // The startup error is returned; the result of stopping adds nothing to it.
             let _ = running.stop();
             Err(error)
         }
     }
 }
 
-/// The usual address, so that the other verbs find the node without a flag; another one when that is taken.
+/// The default address, so that other subcommands find the node without a flag, or a free port if that is in
+/// use.
 fn address() -> SocketAddr {
     let usual = SocketAddr::from((Ipv4Addr::LOCALHOST, NATIVE_PORT));
     match TcpListener::bind(usual) {
@@ -113,10 +114,10 @@ fn free_name(topics: &[TopicMetadata]) -> String {
     let names =
         std::iter::once("quickstart".to_owned()).chain((2..).map(|number| format!("quickstart-{number}")));
     let mut free = names.filter(|name| topics.iter().all(|topic| topic.name != *name));
-    free.next().expect("there is always one more number")
+    free.next().expect("the candidate names never run out")
 }
 
-/// The directory to work in: the one that was named, or a new one.
+/// The data directory: the given one, or a new one.
 pub(crate) fn directory(named: Option<&Path>) -> Result<PathBuf> {
     match named {
         Some(path) => Ok(path.to_path_buf()),
@@ -124,8 +125,8 @@ pub(crate) fn directory(named: Option<&Path>) -> Result<PathBuf> {
     }
 }
 
-/// A directory that does not exist yet: `flumen-quickstart` here, or in the directory of temporary files when this
-/// one cannot be written to.
+/// Creates a new directory `flumen-quickstart` in the current directory, or in the temporary directory if the
+/// current one is not writable.
 fn fresh_directory() -> Result<PathBuf> {
     for parent in std::env::current_dir().into_iter().chain([std::env::temp_dir()]) {
         for number in 1..1000 {
@@ -138,6 +139,6 @@ fn fresh_directory() -> Result<PathBuf> {
             }
         }
     }
-    let message = "there is no place for a data directory here: name one with --data DIR";
+    let message = "failed to create a data directory; specify one with --data DIR";
     Err(Error::new(Code::InvalidRequest, message))
 }

@@ -1,5 +1,5 @@
-//! Publishing: first line by line, each waited for, beside the machine's own floor; then as fast as the producer can,
-//! again and again through the file, until the figures mean something.
+//! The quickstart's producer. It first sends one line at a time, alternating with the machine's baseline, to
+//! measure latency. It then repeats the file at full speed to measure throughput.
 
 use super::source::Source;
 use super::verifier::partition_of;
@@ -18,49 +18,50 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// The floor and the single lines take turns, so that a machine that gets busier does so for both.
+/// The baseline and the single sends alternate, so that a change in machine load affects both.
 const ROUNDS: u64 = 5;
-/// One line in so many is sent alone and waited for.
+/// One in this many lines is sent on its own and waited for.
 const ONE_BY_ONE_RATIO: u64 = 40;
-/// How long the floor is measured in each round.
+/// How long the baseline is measured in each round.
 const BASELINE_EVERY_ROUND: Duration = Duration::from_millis(250);
-/// What the floor writes to; the second size is of streams, which are not measured here.
+/// The sizes of the baseline's files. The large one is for streaming, which is not measured here.
 const BASELINE_FILES: FileSizes = FileSizes { small: 32 << 20, large: 1 << 20 };
-/// Records that wait for their acks, in bytes.
+/// Maximum bytes of unacknowledged records.
 const BUFFER_BYTES: usize = 8 << 20;
-/// How often acks are collected and the others are told.
+/// The number of lines between collecting acknowledgements and reporting progress.
 const POLL_EVERY_LINES: u64 = 512;
-/// When there are lines enough, but the journal has not gone round as often as wanted.
+/// The time after which enough lines suffice, even if the journal has not wrapped around as often as
+/// intended.
 const TIME_MAX: Duration = Duration::from_secs(15);
-/// What a record takes in a batch beside its line, about.
+/// The approximate overhead of a record in a batch.
 const RECORD_OVERHEAD_BYTES: u64 = 16;
 
-/// How much is enough.
+/// How much to produce.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Target {
-    /// At least so many lines.
+    /// The minimum number of lines.
     pub(crate) lines: u64,
-    /// And so many bytes, unless that takes too long.
+    /// The minimum number of bytes, unless that takes longer than `TIME_MAX`.
     pub(crate) bytes: u64,
 }
 
-/// Everything that was published and acked, and how fast.
+/// The counts and timings of everything that was produced and acknowledged.
 pub(crate) struct PublishResult {
-    /// Lines.
+    /// The total number of lines.
     pub(crate) lines: u64,
-    /// Bytes of the lines that were sent as fast as possible.
+    /// The bytes of the lines sent at full speed.
     pub(crate) bytes: u64,
-    /// Lines that were sent as fast as possible.
+    /// The number of lines sent at full speed.
     pub(crate) fast_lines: u64,
-    /// How long those took, from the first send to the last ack.
+    /// Their duration, from the first send to the last acknowledgement.
     pub(crate) took: Duration,
-    /// From the send to the ack of lines that were sent alone.
+    /// The latencies of the lines sent one at a time.
     pub(crate) acks: Histogram,
-    /// The same for a bare program; none when it could not be measured.
+    /// The baseline's latencies; `None` if it could not be measured.
     pub(crate) baseline: Option<Histogram>,
 }
 
-/// Publishes the lines of a text.
+/// Produces the lines of a text.
 pub(crate) struct Publisher<'a> {
     source: &'a Source,
     topic: Arc<str>,
@@ -71,14 +72,14 @@ pub(crate) struct Publisher<'a> {
 }
 
 impl<'a> Publisher<'a> {
-    /// A publisher to a topic.
+    /// Creates a producer for a topic.
     pub(crate) fn open(
         source: &'a Source,
         server: SocketAddr,
         topic: &str,
         partitions: NonZeroU32,
     ) -> Result<Publisher<'a>> {
-        // Larger batches would be written once, and the journal would not go round.
+        // Larger batches would bypass the journal, which would then not wrap around.
         let own = ProducerSettings {
             buffer_bytes_max: BUFFER_BYTES,
             batch_bytes: 32 * 1024,
@@ -88,7 +89,8 @@ impl<'a> Publisher<'a> {
         Ok(Publisher { source, topic: topic.into(), partitions, producer, sent: 0 })
     }
 
-    /// Lines one by one, each acked before the next, in turns with the floor of the directory's disk.
+    /// Sends lines one at a time, waiting for each acknowledgement, and alternates with the baseline on the
+    /// directory's disk.
     pub(crate) fn one_by_one(
         &mut self,
         target: Target,
@@ -117,7 +119,8 @@ impl<'a> Publisher<'a> {
         Ok((acks, baseline.and_then(Baseline::into_latencies)))
     }
 
-    /// Lines as fast as they go until there are enough. `acked` always tells how many lines are acked.
+    /// Sends lines at full speed until the target is reached. Keeps `acked` at the number of acknowledged
+    /// lines.
     pub(crate) fn fast(
         &mut self,
         target: Target,
@@ -149,7 +152,7 @@ impl<'a> Publisher<'a> {
         }
         self.producer.flush();
         finished += self.collect()?;
-        assert_eq!(finished, self.sent, "after a flush every record has its fate");
+        assert_eq!(finished, self.sent, "every record has a result after a flush");
         acked.store(finished, Ordering::Relaxed);
         Ok((bytes, began.elapsed()))
     }
@@ -169,21 +172,21 @@ impl<'a> Publisher<'a> {
     }
 }
 
-/// How much of enough there is, from 0 to 1.
+/// The progress towards the target, from 0 to 1.
 fn fraction_done(target: Target, lines: u64, bytes: u64, gone: Duration) -> f64 {
     let of = |have: f64, want: f64| if want > 0.0 { have / want } else { 1.0 };
     let turned = of(bytes as f64, target.bytes as f64).max(of(gone.as_secs_f64(), TIME_MAX.as_secs_f64()));
     of(lines as f64, target.lines as f64).min(turned).min(1.0)
 }
 
-/// The machine's floor: a bare blocking server that reads 256 bytes, writes them durably and answers.
+/// The machine's baseline: a minimal blocking server that reads 256 bytes, writes them durably and responds.
 struct Baseline {
     part: Blocking,
     latencies: Histogram,
 }
 
 impl Baseline {
-    /// None where it cannot be measured: a quickstart shows the product even there.
+    /// `None` if the baseline cannot be measured. The quickstart continues without it.
     fn build(directory: &Path) -> Option<Baseline> {
         let stage = Pins::choose(&[]).and_then(|pins| Testbed::build(directory, pins, None, BASELINE_FILES));
         match stage {
@@ -191,7 +194,7 @@ impl Baseline {
                 Some(Baseline { part: Blocking::durable(&Arc::new(stage)), latencies: Histogram::new() })
             }
             Err(error) => {
-                tracing::warn!(%error, "the machine's floor is not measured");
+                tracing::warn!(%error, "failed to measure the baseline");
                 None
             }
         }
@@ -200,7 +203,7 @@ impl Baseline {
     fn measure(&mut self) {
         match self.part.run(BASELINE_EVERY_ROUND) {
             Ok(sample) => self.latencies.merge(&sample.latencies),
-            Err(error) => tracing::warn!(%error, "the machine's floor is not measured"),
+            Err(error) => tracing::warn!(%error, "failed to measure the baseline"),
         }
     }
 
@@ -214,14 +217,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn enough_is_lines_and_bytes_but_never_more_time_than_that() {
+    fn the_target_needs_lines_and_bytes_but_bytes_have_a_time_limit() {
         let target = Target { lines: 1000, bytes: 1_000_000 };
         let second = Duration::from_secs(1);
         assert!(fraction_done(target, 999, 2_000_000, second) < 1.0);
         assert!(fraction_done(target, 5000, 900_000, second) < 1.0);
         assert!(fraction_done(target, 1000, 1_000_000, second) >= 1.0);
         assert!(fraction_done(target, 1000, 0, TIME_MAX) >= 1.0);
-        assert!(fraction_done(target, 999, 0, TIME_MAX * 10) < 1.0, "lines are never fewer");
+        assert!(fraction_done(target, 999, 0, TIME_MAX * 10) < 1.0, "the line count has no time limit");
         assert!(fraction_done(Target { bytes: 0, ..target }, 1000, 0, Duration::ZERO) >= 1.0);
     }
 }

@@ -1,5 +1,5 @@
-//! The subscribers of a quickstart: each on a thread and connections of its own, reading everything from the start
-//! and comparing it as it comes.
+//! The quickstart's consumers. Each has its own thread and connections, reads the topic from the start, and
+//! verifies every record as it arrives.
 
 use super::source::Source;
 use super::verifier::Verifier;
@@ -15,20 +15,20 @@ use std::time::{Duration, Instant};
 
 /// The number of lines is not known yet.
 const UNKNOWN: u64 = u64::MAX;
-/// How long one wait for a record is.
+/// The timeout of one poll.
 const WAIT: Duration = Duration::from_millis(50);
-/// When everything is published and nothing comes for so long, the rest is missing.
+/// If no record arrives for this long after the producer has finished, the rest count as missing.
 const MISSING_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often the others are told.
+/// The number of lines between progress updates.
 const REPORT_EVERY_LINES: u64 = 512;
 
-/// What publisher and subscribers tell each other.
+/// The progress that the producer shares with the consumers.
 pub(crate) struct SharedProgress {
-    /// Lines that are acked.
+    /// The number of acknowledged lines.
     pub(crate) acked: AtomicU64,
-    /// Lines in all, once that is known.
+    /// The total number of lines, once the producer has finished.
     total: AtomicU64,
-    /// Nothing more matters: the publisher failed.
+    /// The producer failed.
     aborted: AtomicBool,
 }
 
@@ -41,12 +41,12 @@ impl SharedProgress {
         }
     }
 
-    /// Everything is published.
+    /// Signals that the producer has finished.
     pub(crate) fn end(&self, total: u64) {
         self.total.store(total, Ordering::Release);
     }
 
-    /// The publisher failed.
+    /// Signals that the producer failed.
     pub(crate) fn abort(&self) {
         self.aborted.store(true, Ordering::Release);
     }
@@ -56,41 +56,41 @@ impl SharedProgress {
     }
 }
 
-/// What one subscriber has to say.
+/// One consumer's result.
 #[derive(Clone, Debug)]
 pub(crate) struct ReadResult {
-    /// Lines that came and were right.
+    /// The number of lines received and verified.
     pub(crate) lines: u64,
-    /// Their bytes.
+    /// Their total size.
     pub(crate) bytes: u64,
-    /// From its first call to its last line.
+    /// The time from the first poll to the last line.
     pub(crate) took: Duration,
-    /// What was wrong; none when every line came back.
+    /// The verification error; `None` if every line was received.
     pub(crate) wrong: Option<String>,
 }
 
-/// A subscriber at work.
+/// A running consumer.
 pub(crate) struct Reader<'scope> {
     thread: ScopedJoinHandle<'scope, ReadResult>,
 }
 
-/// What is read, and from where.
+/// A consumer's input.
 #[derive(Clone, Copy)]
 pub(crate) struct ReadJob<'a> {
-    /// What was published.
+    /// The text that was produced.
     pub(crate) source: &'a Source,
     /// The node.
     pub(crate) server: SocketAddr,
     /// The topic.
     pub(crate) topic: &'a str,
-    /// Its partitions.
+    /// The number of partitions.
     pub(crate) partitions: NonZeroU32,
-    /// How far the publisher is.
+    /// The producer's progress.
     pub(crate) shared: &'a SharedProgress,
 }
 
 impl<'scope> Reader<'scope> {
-    /// Starts one. `lines` always tells how many lines it has got.
+    /// Starts a consumer, which keeps `lines` at the number of lines received.
     pub(crate) fn start<'env>(
         scope: &'scope Scope<'scope, 'env>,
         reading: ReadJob<'env>,
@@ -99,14 +99,14 @@ impl<'scope> Reader<'scope> {
         Reader { thread: scope.spawn(move || reading.run(lines)) }
     }
 
-    /// Whether it has read everything, or something was wrong.
+    /// Whether the consumer has finished or failed.
     pub(crate) fn has_ended(&self) -> bool {
         self.thread.is_finished()
     }
 
-    /// What it has to say, once it has read everything or something was wrong.
+    /// Waits for the consumer's result.
     pub(crate) fn join(self) -> ReadResult {
-        self.thread.join().expect("a panic of a thread ends the process")
+        self.thread.join().expect("a thread's panic aborts the process")
     }
 }
 
@@ -142,7 +142,7 @@ impl ReadJob<'_> {
             }
             lines.store(verifier.lines(), Ordering::Relaxed);
             if self.shared.aborted.load(Ordering::Acquire) {
-                return Err(Error::new(Code::Closed, "not everything was published"));
+                return Err(Error::new(Code::Closed, "the producer failed"));
             }
             let Some(total) = self.shared.total() else { continue };
             if verifier.is_complete(total).map_err(differs)? {
@@ -150,7 +150,7 @@ impl ReadJob<'_> {
             }
             if verifier.lines() == lines_then && last.elapsed() > MISSING_TIMEOUT {
                 let missing = total - verifier.lines();
-                return Err(differs(format!("{missing} of {total} lines never came")));
+                return Err(differs(format!("{missing} of {total} lines were never received")));
             }
         }
     }

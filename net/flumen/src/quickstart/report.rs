@@ -1,4 +1,5 @@
-//! What a quickstart shows in the end: figures with the machine's own beside them, and what to try next. Pure.
+//! The quickstart's final report: the results beside the machine's baseline, and commands to try next. No
+//! I/O.
 
 use super::readers::ReadResult;
 use crate::print::units;
@@ -8,46 +9,46 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Everything that was found out.
+/// The results of a quickstart.
 #[derive(Serialize)]
 pub(crate) struct Report {
-    /// Whether every line came back to every subscriber, each once.
+    /// Whether every consumer received every line exactly once.
     pub(crate) whole: bool,
-    /// What was published.
+    /// The name of the produced file.
     pub(crate) source: String,
-    /// Its lines.
+    /// The number of lines in that file.
     pub(crate) source_lines: u64,
-    /// Where the node listens.
+    /// The node's address.
     pub(crate) server: String,
-    /// Where its data lies.
+    /// The data directory.
     pub(crate) data: PathBuf,
-    /// Its shards.
+    /// The number of shards.
     pub(crate) shards: u16,
-    /// When an ack leaves.
+    /// The topic's `durability` setting.
     pub(crate) durability: String,
     /// The topic.
     pub(crate) topic: String,
-    /// Its partitions.
+    /// The number of partitions.
     pub(crate) partitions: u32,
-    /// Lines published and acked.
+    /// The number of lines produced and acknowledged.
     pub(crate) lines: u64,
-    /// Records that the topic has.
+    /// The number of records in the topic.
     pub(crate) records: u64,
-    /// How the lines went that were sent as fast as possible.
+    /// The throughput of the lines sent at full speed.
     pub(crate) fast: Rate,
-    /// From the send of a line to its durable ack, one at a time.
+    /// The latency from send to durable acknowledgement, with one line in flight.
     pub(crate) ack: Latency,
-    /// The same for a bare program on this machine.
+    /// The same latency for the baseline server on this machine.
     pub(crate) floor: Option<Latency>,
-    /// How often the journals went round, the fewest of all shards.
+    /// How many times the journal wrapped around; the minimum over all shards.
     pub(crate) journal_turns: u64,
-    /// Journal bytes of a shard.
+    /// The journal size per shard.
     pub(crate) journal_bytes: u64,
-    /// The subscribers; the last one joined late.
+    /// The consumers. The last one joined late.
     pub(crate) subscribers: Vec<Subscriber>,
 }
 
-/// So much in such a time.
+/// A throughput measurement.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Rate {
     lines: u64,
@@ -66,7 +67,7 @@ pub(crate) struct Latency {
     p999_us: f64,
 }
 
-/// What one subscriber got.
+/// One consumer's result.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Subscriber {
     late: bool,
@@ -76,7 +77,7 @@ pub(crate) struct Subscriber {
 }
 
 impl Rate {
-    /// So many lines of so many bytes in this time.
+    /// The rate of `lines` and `bytes` in the time `took`.
     pub(crate) fn new(lines: u64, bytes: u64, took: Duration) -> Rate {
         Rate { lines, bytes, seconds: took.as_secs_f64(), took }
     }
@@ -123,13 +124,13 @@ impl Latency {
 }
 
 impl Subscriber {
-    /// What it said.
+    /// Converts a consumer's result.
     pub(crate) fn of(result: ReadResult, late: bool) -> Subscriber {
         let rate = Rate::new(result.lines, result.bytes, result.took);
         Subscriber { late, rate, wrong: result.wrong }
     }
 
-    /// Whether it got every line.
+    /// Whether the consumer received every line.
     pub(crate) fn is_whole(&self) -> bool {
         self.wrong.is_none()
     }
@@ -146,7 +147,7 @@ impl Subscriber {
 }
 
 impl Report {
-    /// For people.
+    /// The report as text.
     pub(crate) fn text(&self) -> String {
         let mut text = String::new();
         let mut row = |name: &str, what: &str| {
@@ -166,7 +167,7 @@ impl Report {
             Some(floor) => {
                 row(
                     "floor",
-                    &format!("{}   a bare program here: read 256 bytes, write durably, answer", floor.text()),
+                    &format!("{}   a minimal server on this machine: read 256 bytes, write durably, respond", floor.text()),
                 );
                 row("ack / floor", &self.ack.over(floor));
             }
@@ -177,7 +178,7 @@ impl Report {
             units::bytes(self.journal_bytes),
             units::counted(self.shards.into(), "shard")
         );
-        row("journal", &format!("{journal}, gone round {}", units::counted(self.journal_turns, "time")));
+        row("journal", &format!("{journal}, wrapped around {}", units::counted(self.journal_turns, "time")));
         for (place, subscriber) in self.subscribers.iter().enumerate() {
             row(if place == 0 { "read back" } else { "" }, &subscriber.text());
         }
@@ -190,7 +191,7 @@ impl Report {
         let lines = units::count(self.lines);
         match self.whole {
             true => format!(
-                "every subscriber got all {lines} lines as they are in the file, in order, none twice"
+                "every subscriber received all {lines} lines unchanged, in order and exactly once"
             ),
             false if self.records != self.lines => {
                 format!(
@@ -198,11 +199,11 @@ impl Report {
                     units::count(self.records)
                 )
             }
-            false => "WRONG: not every line came back as it was published".to_owned(),
+            false => "WRONG: not every line was received as it was published".to_owned(),
         }
     }
 
-    /// What to try next. The node goes on when it `stays`.
+    /// Commands to try next. `stays` says whether the node keeps running.
     pub(crate) fn next(&self, stays: bool) -> String {
         let usual = format!("127.0.0.1:{}", crate::config::NATIVE_PORT);
         let server =
@@ -222,7 +223,7 @@ impl Report {
              Kill it as hard as you like (kill -9) and start it again on the same directory: everything acked is there.\n",
         );
         if stays {
-            text.push_str("The node goes on until Ctrl-C.\n");
+            text.push_str("The node keeps running until Ctrl-C.\n");
         }
         text
     }
@@ -231,6 +232,6 @@ impl Report {
 fn guarantee(durability: &str) -> &'static str {
     match durability {
         "quorum-durable" => "an ack means that the line is on stable storage",
-        _ => "an ack means that the line is in memory, and on stable storage soon",
+        _ => "an ack means that the line is in memory; it reaches stable storage shortly after",
     }
 }

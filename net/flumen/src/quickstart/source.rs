@@ -1,5 +1,5 @@
-//! Which text quickstart publishes: the file that was named, else a log of this machine that anybody may see, else
-//! what the kernel tells of the machine. Never a log of who signed in, and nothing that may name one.
+//! The text that the quickstart produces: the given file, otherwise a world-readable system log, otherwise
+//! machine information from `/proc`. It never picks an authentication log, or one that may name a user.
 
 use crate::commands::lines::Lines;
 use flumen_model::{Code, Error, Result};
@@ -8,8 +8,8 @@ use std::io::{BufReader, Read};
 use std::ops::Range;
 use std::path::Path;
 
-/// Logs of packages and of the boot: real text, and nothing of anybody. The system's general log is not among them,
-/// since it may hold what belongs to authentication.
+/// Package and boot logs: real text without user data. The general system log is excluded, because it may
+/// contain authentication events.
 const LOGS: &[&str] = &[
     "/var/log/dpkg.log",
     "/var/log/dnf.log",
@@ -28,28 +28,28 @@ const LOGS: &[&str] = &[
     "/var/log/Xorg.0.log",
     "/var/log/fontconfig.log",
 ];
-/// Used when there is no such log: what the kernel tells of the machine, the same to everybody on it.
+/// The fallback if there is no such log: machine information that is the same for every user.
 const KERNEL: &[&str] = &["/proc/cpuinfo", "/proc/meminfo", "/proc/vmstat", "/proc/interrupts", "/proc/stat"];
-/// A log with fewer lines says little.
+/// A log with fewer lines is not representative.
 const LINES_MIN: usize = 20;
-/// So much of a file is read: enough for any figure, and it stays in memory.
+/// The maximum number of bytes read from a file. It is enough for any measurement, and fits in memory.
 const TEXT_BYTES_MAX: u64 = 64 << 20;
 /// A longer line would not fit into a batch of the default size.
 const LINE_BYTES_MAX: usize = 512 * 1024;
 
-/// The lines to publish.
+/// The lines to produce.
 #[derive(Debug)]
 pub(crate) struct Source {
-    /// What it is, for the screen.
+    /// The name to display.
     pub(crate) name: String,
-    /// Whether the file was longer than what is used of it.
+    /// Whether the file was truncated.
     pub(crate) truncated: bool,
     text: Vec<u8>,
     lines: Vec<Range<usize>>,
 }
 
 impl Source {
-    /// The file that was named, or one that this machine has.
+    /// Reads the given file, or picks one on this machine.
     pub(crate) fn choose(file: Option<&Path>) -> Result<Source> {
         match file {
             Some(path) => Source::read(path),
@@ -73,7 +73,7 @@ impl Source {
         Source::of_text(used.join(", "), false, text).map_err(|_| {
             Error::new(
                 Code::InvalidRequest,
-                "this machine has no log to read: name a file of text, as in `flumen quickstart FILE`",
+                "no readable log found on this machine; specify a text file: `flumen quickstart FILE`",
             )
         })
     }
@@ -81,10 +81,10 @@ impl Source {
     fn read(path: &Path) -> Result<Source> {
         let mut text = Vec::new();
         let truncated = read_bounded(path, &mut text).map_err(|error| {
-            Error::new(Code::InvalidRequest, format!("{} cannot be read: {error}", path.display()))
+            Error::new(Code::InvalidRequest, format!("failed to read {}: {error}", path.display()))
         })?;
         if truncated {
-            // The last line is half a line.
+            // Drop the incomplete last line.
             let whole = text.iter().rposition(|&byte| byte == b'\n').map_or(0, |at| at + 1);
             text.truncate(whole);
         }
@@ -99,7 +99,7 @@ impl Source {
             let bytes = line.len();
             if bytes > LINE_BYTES_MAX {
                 return Err(wrong(format!(
-                    "has a line of {bytes} bytes, number {}: name a file of text",
+                    "has a line of {bytes} bytes (line {}), which is too long; specify a text file",
                     reader.number()
                 )));
             }
@@ -108,39 +108,39 @@ impl Source {
             lines.push(start..start + bytes);
         }
         if lines.is_empty() {
-            return Err(wrong("has no line: name a file of text".to_owned()));
+            return Err(wrong("has no lines; specify a text file".to_owned()));
         }
         Ok(Source { name, truncated, text, lines })
     }
 
-    /// A text without a file.
+    /// A source from text in memory.
     #[cfg(test)]
     pub(crate) fn for_test(text: &[u8]) -> Source {
         Source::of_text("test".to_owned(), false, text.to_vec()).unwrap()
     }
 
-    /// How many lines it has; at least one.
+    /// The number of lines; at least one.
     pub(crate) fn len(&self) -> u64 {
         self.lines.len() as u64
     }
 
-    /// Bytes of its lines.
+    /// The size of the text.
     pub(crate) fn bytes(&self) -> u64 {
         self.text.len() as u64
     }
 
-    /// The line of a number, counted from 0 and again and again through the file.
+    /// The line at an index, starting at 0 and wrapping around at the end of the file.
     pub(crate) fn line(&self, number: u64) -> &[u8] {
         &self.text[self.lines[(number % self.len()) as usize].clone()]
     }
 }
 
-/// Reads a file behind `text`, up to the bound of all; whether there was more.
+/// Appends a file to `text`, up to `TEXT_BYTES_MAX` in total. Returns whether it was truncated.
 fn read_bounded(path: &Path, text: &mut Vec<u8>) -> std::io::Result<bool> {
-    // A directory opens, a pipe would wait for ever: neither is a log.
+    // Opening a directory would succeed, and reading a pipe could block forever.
     let kind = std::fs::metadata(path)?;
     if !kind.is_file() {
-        return Err(std::io::Error::other("it is no file"));
+        return Err(std::io::Error::other("not a regular file"));
     }
     let left = TEXT_BYTES_MAX.saturating_sub(text.len() as u64);
     BufReader::new(File::open(path)?).take(left + 1).read_to_end(text)?;
@@ -154,14 +154,14 @@ mod tests {
     use super::*;
     use std::fs;
 
-    /// Logs of authentication, by their usual names.
+    /// The usual names of authentication logs.
     const NEVER: &[&str] = &[
         "auth", "secure", "btmp", "wtmp", "utmp", "lastlog", "faillog", "sudo", "syslog", "messages",
         "journal", "audit",
     ];
 
     #[test]
-    fn no_log_of_authentication_is_ever_chosen() {
+    fn no_authentication_log_is_ever_chosen() {
         for log in LOGS {
             for name in NEVER {
                 assert!(!log.contains(name), "{log}");
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_come_again_and_again_exactly_as_they_are_in_the_file() {
+    fn lines_repeat_exactly_as_they_are_in_the_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("log");
         fs::write(&path, b"one\n\nthree\r\n\xfffour").unwrap();
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_a_line_or_that_is_none_is_refused_with_its_name() {
+    fn an_empty_missing_or_special_file_is_refused_by_name() {
         let directory = tempfile::tempdir().unwrap();
         let empty = directory.path().join("empty");
         fs::write(&empty, "").unwrap();
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_log_with_enough_lines_is_taken_else_the_kernels_text() {
+    fn the_first_log_with_enough_lines_is_chosen_otherwise_proc_files() {
         let directory = tempfile::tempdir().unwrap();
         let write = |name: &str, lines: usize| {
             let path = directory.path().join(name);

@@ -1,17 +1,18 @@
-//! A witness compares what a subscriber gets with the file, line by line, as it comes. It remembers only the last
-//! number of each partition, and still nothing can be missing, doubled, changed or out of order unseen. Pure.
+//! Verification of a consumer's records against the file, as they arrive. The verifier stores only the last
+//! line number of each partition, and still detects every missing, duplicate, changed or reordered line. No
+//! I/O.
 
 use super::source::Source;
 use flumen_model::PartitionNumber;
 use flumen_model::partitioner::of_key;
 use std::num::NonZeroU32;
 
-/// The partition of a numbered line: that of its key, as for every client.
+/// The partition of a numbered line, chosen by its key as every client does.
 pub(crate) fn partition_of(key: &[u8], partitions: NonZeroU32) -> PartitionNumber {
     of_key(key, partitions)
 }
 
-/// What one subscriber has got so far.
+/// The lines that one consumer has received so far.
 pub(crate) struct Verifier<'a> {
     source: &'a Source,
     /// The number of the last line of each partition; lines are numbered from 1.
@@ -23,32 +24,33 @@ pub(crate) struct Verifier<'a> {
 }
 
 impl<'a> Verifier<'a> {
-    /// One that has got nothing.
+    /// A verifier that has seen no records.
     pub(crate) fn new(source: &'a Source, partitions: NonZeroU32) -> Verifier<'a> {
         let last = vec![0; partitions.get() as usize];
         Verifier { source, last, partitions, lines: 0, bytes: 0, highest: 0 }
     }
 
-    /// Takes a record. An error says in what it differs from what was published.
+    /// Verifies a record. The error says how it differs from what was produced.
     pub(crate) fn verify(
         &mut self,
         partition: PartitionNumber,
         key: Option<&[u8]>,
         value: Option<&[u8]>,
     ) -> Result<(), String> {
-        let key = key.ok_or("a record came without its number")?;
+        let key = key.ok_or("received a record without a key")?;
         let text = String::from_utf8_lossy(key);
-        let number: u64 = text.parse().map_err(|_| format!("a record came with the number {text:?}"))?;
+        let number: u64 = text.parse().map_err(|_| format!("received a record with the invalid line number {text:?}"))?;
         if number == 0 {
-            return Err("a record came with the number 0, which no line has".to_owned());
+            return Err("received a record with the invalid line number 0".to_owned());
         }
         if partition_of(key, self.partitions) != partition {
-            return Err(format!("line {number} came from partition {partition}, where it does not belong"));
+            return Err(format!("received line {number} from partition {partition}, where it does not belong"));
         }
         let last = &mut self.last[partition.0 as usize];
         if number <= *last {
             return Err(format!(
-                "line {number} of partition {partition} came behind line {last}: twice, or out of order"
+                "received line {number} of partition {partition} after line {last}: it came twice or \
+                 out of order"
             ));
         }
         if value != Some(self.source.line(number - 1)) {
@@ -61,21 +63,22 @@ impl<'a> Verifier<'a> {
         Ok(())
     }
 
-    /// How many lines came.
+    /// The number of lines received.
     pub(crate) fn lines(&self) -> u64 {
         self.lines
     }
 
-    /// Bytes of the lines that came.
+    /// The bytes of the lines received.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Whether the lines 1 to `total` came, each once, and nothing else. Numbers only rise within a partition and
-    /// each belongs to one, so that as many as `total`, none of them higher, can only be all of them.
+    /// Whether exactly the lines 1 to `total` were received, each once. Line numbers increase within a
+    /// partition and each belongs to one partition, so `total` lines with no number above `total` must be all
+    /// of them.
     pub(crate) fn is_complete(&self, total: u64) -> Result<bool, String> {
         match self.highest > total {
-            true => Err(format!("line {} came, but only {total} were published", self.highest)),
+            true => Err(format!("received line {}, but only {total} were published", self.highest)),
             false => Ok(self.lines == total),
         }
     }
@@ -96,7 +99,7 @@ mod tests {
         verifier.verify(partition_of(key.as_bytes(), PARTITIONS), Some(key.as_bytes()), Some(value))
     }
 
-    /// A witness that has got the first ten lines.
+    /// A verifier that has seen the first ten lines.
     fn of_ten(source: &Source) -> Verifier<'_> {
         let mut verifier = Verifier::new(source, PARTITIONS);
         for number in 1..=10 {
@@ -107,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn all_lines_in_their_partitions_order_are_complete() {
+    fn all_lines_in_partition_order_are_complete() {
         let source = source();
         let verifier = of_ten(&source);
         assert_eq!(verifier.is_complete(10), Ok(true));
@@ -117,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_twice_or_late_or_changed_or_astray_is_seen_at_once() {
+    fn a_duplicate_late_changed_or_misplaced_line_is_detected_immediately() {
         let source = source();
         let mut verifier = of_ten(&source);
         assert!(take(&mut verifier, 10, source.line(9)).unwrap_err().contains("twice"));
@@ -139,6 +142,6 @@ mod tests {
             take(&mut verifier, number, source.line(number - 1)).unwrap();
         }
         assert_eq!(verifier.is_complete(11), Ok(false));
-        assert!(verifier.is_complete(10).is_err(), "as many as ten, but not the first ten");
+        assert!(verifier.is_complete(10).is_err(), "ten lines, but not the first ten");
     }
 }

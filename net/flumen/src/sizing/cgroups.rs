@@ -1,23 +1,24 @@
-//! What the control groups of this process allow it. Version 1 and 2, also side by side, and groups within groups: the
-//! smallest on the way up counts. What is missing, cannot be read or is no number allows everything.
+//! The CPU and memory limits of this process's cgroups. Supports cgroup v1, v2, both at once, and nesting,
+//! where the lowest limit among the ancestors applies. A value that is missing, unreadable or not a number
+//! means no limit.
 
 use flumen_tuning::Root;
 use std::path::{Path, PathBuf};
 
-/// Where a group keeps its bounds of memory: version 2 has a hard one and one beyond which it is slowed down.
+/// The memory limit files. cgroup v2 has a hard limit and a throttling limit.
 const MEMORY: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_bytes"];
 
-/// The bounds; none where there is none.
+/// The limits; `None` means unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct CgroupLimits {
-    /// Time on CPUs, in thousandths of one.
+    /// The CPU quota, in thousandths of a CPU.
     pub(super) cpu_milli: Option<u64>,
-    /// Bytes of memory.
+    /// The memory limit.
     pub(super) memory_bytes: Option<u64>,
 }
 
 impl CgroupLimits {
-    /// The bounds of this process on the machine below `root`.
+    /// Reads this process's limits from the filesystem at `root`.
     pub(super) fn of(root: &Root) -> CgroupLimits {
         let all = directories(root);
         let memory = all.iter().flat_map(|group| MEMORY.map(|file| number(&root.text(group.join(file))?)));
@@ -28,7 +29,8 @@ impl CgroupLimits {
     }
 }
 
-/// Every group that this process is in, as far up as can be seen: in a container the mount is often its own group.
+/// The directories of this process's cgroups and their visible ancestors. In a container, the mount point is
+/// often the container's own cgroup.
 fn directories(root: &Root) -> Vec<PathBuf> {
     let mounts = root.text("/proc/self/mountinfo").unwrap_or_default();
     let groups = root.text("/proc/self/cgroup").unwrap_or_default();
@@ -47,14 +49,14 @@ fn directories(root: &Root) -> Vec<PathBuf> {
         // `number:controllers:path`
         let mut paths = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
         let path = paths.find(|(controllers, _)| is_of_mount(controllers)).map_or("/", |(_, path)| path);
-        // A path from outside of what is mounted here says nothing about where we are in it.
+        // A path outside the mounted subtree does not locate this process within it.
         let own = Path::new(point).join(Path::new(path).strip_prefix(top).unwrap_or(Path::new("")));
         all.extend(own.ancestors().take_while(|group| group.starts_with(point)).map(Path::to_path_buf));
     }
     all
 }
 
-/// `200000 100000` in one file, or in two of version 1.
+/// Reads quota and period: `200000 100000` in one file for v2, or two files for v1.
 fn cpu_milli(root: &Root, group: &Path) -> Option<u64> {
     let both = root.text(group.join("cpu.max")).or_else(|| {
         let [quota, period] =
@@ -65,7 +67,7 @@ fn cpu_milli(root: &Root, group: &Path) -> Option<u64> {
     number(quota)?.saturating_mul(1000).checked_div(number(period)?).filter(|milli| *milli > 0)
 }
 
-/// `max`, -1 and 0 are none.
+/// `max`, -1 and 0 mean no limit.
 fn number(text: &str) -> Option<u64> {
     text.parse().ok().filter(|number| *number > 0)
 }
@@ -74,7 +76,7 @@ fn number(text: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// What a machine of these files allows.
+    /// The limits on a machine that has these files.
     fn groups(files: &[(&str, &str)]) -> CgroupLimits {
         let directory = tempfile::tempdir().unwrap();
         for (path, text) in files {
@@ -94,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_whose_mount_is_its_own_group_is_bounded_by_it() {
+    fn a_container_whose_mount_is_its_own_cgroup_gets_its_limits() {
         let files = [
             V2,
             ("proc/self/cgroup", "0::/"),
@@ -105,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn the_smallest_of_nested_groups_counts_wherever_it_stands() {
+    fn the_lowest_limit_of_nested_cgroups_applies() {
         let files = [
             V2,
             ("proc/self/cgroup", "0::/pod/box/inner"),
@@ -139,13 +141,13 @@ mod tests {
     }
 
     #[test]
-    fn a_path_of_the_host_is_found_below_the_group_that_is_mounted() {
+    fn a_host_path_is_resolved_below_the_mounted_cgroup() {
         let mount = |top: &str| format!("30 23 0:26 {top} /sys/fs/cgroup ro - cgroup cgroup rw,cpu");
         let quota = |group: &'static str| {
             let files = [("cpu.cfs_quota_us", "300000"), ("cpu.cfs_period_us", "100000")];
             files.map(|(file, text)| (format!("sys/fs/cgroup{group}/{file}"), text))
         };
-        // The mount is the container's group, one above it, or the group of somebody else: of a side container, say.
+        // The mount is the container's cgroup, its parent, or an unrelated one such as a sidecar's.
         for (top, group) in [("/docker/1f", ""), ("/docker", "/1f"), ("/kubepods/other", "")] {
             let (mount, [quota, period]) = (mount(top), quota(group));
             let files = [
@@ -159,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_means_no_bound_is_none() {
+    fn values_that_mean_unlimited_give_none() {
         for bound in ["max 100000", "max", "-1 100000", "0 100000", "200000 0", "", "x y", "200000"] {
             let files = [V2, ("proc/self/cgroup", "0::/"), ("sys/fs/cgroup/cpu.max", bound)];
             assert_eq!(groups(&files), CgroupLimits::default(), "{bound:?}");
@@ -174,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn without_control_groups_nothing_is_bounded() {
+    fn without_cgroups_there_are_no_limits() {
         assert_eq!(groups(&[]), CgroupLimits::default());
         assert_eq!(groups(&[V2]), CgroupLimits::default());
         assert_eq!(

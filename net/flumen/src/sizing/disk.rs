@@ -1,6 +1,6 @@
-//! What a node takes of its disk: the journals of a new directory, and the marks of free space at which it warns and
-//! refuses records. The marks follow the size of the disk and never what is free: else a full node would take records
-//! again after each restart, until nothing is left.
+//! Disk sizing: the journal size of a new directory, and the free-space thresholds at which a node warns and
+//! rejects records. The thresholds depend on the disk's size and never on its free space. Otherwise a full
+//! node would accept records again after each restart, until no space was left.
 
 use super::resources::{Directory, Resources};
 use crate::config::Config;
@@ -12,10 +12,11 @@ use flumen_model::node::limits::{
 use flumen_model::{Code, Error, Result};
 use flumen_tuning::Space;
 
-/// Fits journal and marks; says when the disk can never have room for records.
+/// Sizes the journals and the thresholds. Returns a warning if an existing directory's disk can never have
+/// space for records.
 ///
 /// # Errors
-/// The same of a new directory, or when there is no room now: nobody needs it yet.
+/// A new directory's disk is too small, or too full now. No data depends on that node yet.
 pub(super) fn fit(config: &mut Config, resources: &Resources, shards: u64) -> Result<Option<String>> {
     let space = resources.space.unwrap_or(Space { free: u64::MAX, total: u64::MAX });
     let journals = match resources.directory {
@@ -30,18 +31,18 @@ pub(super) fn fit(config: &mut Config, resources: &Resources, shards: u64) -> Re
     let requirement = SpaceRequirement { config, is_new, space, shards, journals };
     match requirement.all() {
         all if all <= if is_new { space.free } else { space.total } => Ok(None),
-        // Whoever has records there wants to read them, or to delete some.
+        // An existing node must start, so that its records can be read or deleted.
         _ if !is_new => Ok(Some(requirement.message())),
         all if all > space.total => Err(Error::new(Code::InvalidSetting, requirement.message())),
         _ => Err(Error::new(Code::DiskFull, requirement.message())),
     }
 }
 
-/// The journal of each shard of a new directory.
+/// The journal size per shard for a new directory.
 fn journal_bytes(config: &Config, space: Space, shards: u64) -> u64 {
     let configured = config.limits.journal_bytes;
     if config.is_set("journal_bytes") {
-        // Its files are whole blocks.
+        // Journal files consist of whole blocks.
         return configured - configured % (JOURNAL_FILES * BLOCK_BYTES) as u64;
     }
     let default_max = if config.is_set("shards") { u64::MAX } else { DEFAULT_JOURNALS_BYTES_MAX };
@@ -49,11 +50,11 @@ fn journal_bytes(config: &Config, space: Space, shards: u64) -> u64 {
     configured.min((part - part % JOURNAL_BYTES_STEP).max(JOURNAL_BYTES_MIN))
 }
 
-/// Journals have a whole number of MiB in each file.
+/// Each journal file is a whole number of MiB.
 const JOURNAL_BYTES_STEP: u64 = (JOURNAL_FILES as u64) << 20;
 
-/// The marks beside the journals. Powers of two, since some filesystems change their size a little all the time, and the
-/// reserve is made anew when its size changes.
+/// Sizes the thresholds for the space that the journals leave. They are powers of two because the size of
+/// some filesystems fluctuates, and the reserve file is recreated whenever its size changes.
 fn fit_thresholds(config: &mut Config, available: u64) {
     let lowered = |key, most: u64, part: u64| match config.is_set(key) {
         true => most,
@@ -69,13 +70,13 @@ fn fit_thresholds(config: &mut Config, available: u64) {
     limits.disk_warn_bytes = warn.max(refuse);
 }
 
-/// What a node needs of a disk before it takes a record.
+/// The disk space that a node needs before it can accept a record.
 struct SpaceRequirement<'a> {
     config: &'a Config,
     is_new: bool,
     space: Space,
     shards: u64,
-    /// All journals together.
+    /// The total size of all journals.
     journals: u64,
 }
 
@@ -89,7 +90,8 @@ impl SpaceRequirement<'_> {
 
     fn message(&self) -> String {
         let (limits, Space { free, total }) = (&self.config.limits, self.space);
-        // What could be lowered, and how much there is of it: a journal has a smallest size, and an old one its own.
+        // The setting that could be lowered, and by how much: a journal has a minimum size, and an existing
+        // one cannot be resized.
         let journals = match (self.is_new, limits.journal_bytes > JOURNAL_BYTES_MIN) {
             (true, true) => (self.journals, "journal_bytes"),
             (true, false) => (self.journals - JOURNAL_BYTES_MIN, "shards"),
@@ -99,9 +101,10 @@ impl SpaceRequirement<'_> {
         let reserve = (limits.disk_reserve_bytes, "limits.disk_reserve_bytes");
         let (_, largest) = journals.max(refuse).max(reserve);
         format!(
-            "{} is on a disk of {} with {} free, and to take records a node needs {} of it: {} for the journals of {} \
-             (journal_bytes), {} that stay free (limits.disk_refuse_bytes), a reserve of {} \
-             (limits.disk_reserve_bytes) and {} for records; free some space, or lower {largest}",
+            "not enough disk space for {}: the disk has {} with {} free, and a node needs {} to accept \
+             records: {} for the journals of {} (journal_bytes), {} kept free \
+             (limits.disk_refuse_bytes), a reserve of {} (limits.disk_reserve_bytes) and {} for \
+             records; free some space, or lower {largest}",
             self.config.data.display(),
             bytes(total),
             bytes(free),

@@ -1,16 +1,19 @@
-//! Which CPU a disk answers. A disk with one queue interrupts one CPU, and a core on any other hears of each write later, by a
-//! second interrupt. Only reads: where interrupts go is the operator's business.
+//! Lookup of the CPU that handles a disk's interrupts. A disk with one queue interrupts one CPU, and any
+//! other core learns of each completed write later, through a second interrupt. This module only reads;
+//! interrupt affinity is left to the operator.
 
 use flumen_tuning::Root;
 use std::path::Path;
 
-/// The one CPU that takes this disk's interrupts. None where each CPU may have a queue of its own, or nothing is told.
+/// The single CPU that handles this disk's interrupts. `None` if the disk has several queues or the kernel
+/// does not report it.
 pub(super) fn cpu_of(root: &Root, disk: &str) -> Option<usize> {
     let block = Path::new("/sys/block").join(disk);
     if root.list(block.join("mq")).len() != 1 {
         return None;
     }
-    // They are those of the controller, somewhere above the disk; some of them are for other things than its queue.
+    // The interrupts belong to the disk's controller, an ancestor in sysfs. Some of them are not for its I/O
+    // queue.
     let device = root.resolve(block.join("device"))?;
     let numbers =
         device.ancestors().map(|above| root.list(above.join("msi_irqs"))).find(|all| !all.is_empty())?;
@@ -18,7 +21,7 @@ pub(super) fn cpu_of(root: &Root, disk: &str) -> Option<usize> {
     root.text(format!("/proc/irq/{busiest}/effective_affinity_list"))?.parse().ok()
 }
 
-/// How often an interrupt has come.
+/// How many times an interrupt has fired.
 fn count(root: &Root, number: &str) -> u64 {
     let by_cpu = root.text(format!("/sys/kernel/irq/{number}/per_cpu_count")).unwrap_or_default();
     by_cpu.split(',').filter_map(|count| count.parse::<u64>().ok()).sum()
@@ -29,7 +32,7 @@ mod tests {
     use super::*;
     use std::fs;
 
-    /// The CPU of a virtual disk whose queue interrupts CPU 3, on a machine with these files instead or besides.
+    /// The result for a virtual disk whose queue interrupts CPU 3, with these files added or replaced.
     fn cpu_with(changed: &[(&str, &str)]) -> Option<usize> {
         let usual = [
             ("sys/block/vda/mq/0/cpu_list", "0, 1, 2, 3"),
@@ -55,12 +58,12 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_with_one_queue_answers_the_cpu_that_its_busiest_interrupt_goes_to_now() {
+    fn a_single_queue_disk_maps_to_the_cpu_of_its_busiest_interrupt() {
         assert_eq!(cpu_with(&[]), Some(3));
     }
 
     #[test]
-    fn no_cpu_is_nearer_to_a_disk_with_more_queues_or_whose_interrupt_goes_to_several() {
+    fn a_disk_with_several_queues_or_interrupt_cpus_maps_to_no_cpu() {
         assert_eq!(cpu_with(&[("sys/block/vda/mq/1/cpu_list", "2, 3")]), None);
         for cpus in ["0-3", "0,2", ""] {
             assert_eq!(cpu_with(&[("proc/irq/36/effective_affinity_list", cpus)]), None);

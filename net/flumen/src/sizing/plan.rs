@@ -1,5 +1,5 @@
-//! From the configuration and the facts to the configuration that holds. Pure. What somebody set stays as it is; every
-//! other value is a bound that may be lowered and is never raised.
+//! The sizing rules: from the configuration and the machine's resources to the effective configuration. No
+//! I/O. Explicit settings are kept; a default can be lowered but is never raised.
 
 use super::disk;
 use super::resources::{Directory, Resources};
@@ -13,33 +13,34 @@ use flumen_model::node::limits::{
 
 const MIB: u64 = 1 << 20;
 
-/// What a node takes, and how that is told.
+/// The effective configuration, and the log lines that explain it.
 #[derive(Debug)]
 pub(super) struct Plan {
-    /// The configuration that holds.
+    /// The effective configuration.
     pub(super) config: Config,
-    /// What there is, and what was chosen for it: a line each.
+    /// Two log lines: the machine's resources, and the values chosen.
     pub(super) lines: [String; 2],
-    /// What somebody should know or change.
+    /// Warnings for the operator.
     pub(super) warnings: Vec<String>,
 }
 
 impl Plan {
-    /// The choice for a machine.
+    /// Sizes a node for a machine.
     ///
     /// # Errors
-    /// A new node could not take a single record.
+    /// The disk is too small or too full for a new node to accept any record.
     pub(super) fn of(config: &Config, resources: &Resources) -> Result<Plan> {
         let mut fitted = config.clone();
         let shards = shards(config, resources);
         fitted.shards = Some(shards);
         if config.cores == Cores::Auto {
             let mut cpus = adjacent_cpus(resources, cores(config, resources).min(shards.into()));
-            // The first shard has the groups' commits and the first partition: its acks come soonest where the disk answers.
+            // Shard 0 holds the offset commits and the first partition. Its latency is lowest on the CPU that
+            // handles the disk's interrupts.
             cpus.sort_by_key(|cpu| Some(*cpu) != resources.cpu_of_disk);
             fitted.cores = Cores::List(cpus);
         }
-        // Whose time on its CPUs is rationed must not spend it on waiting awake.
+        // A process with a CPU quota must not spend it on spinning.
         let is_throttled =
             resources.cpu_milli.is_some_and(|milli| milli < 1000 * resources.cpus.len() as u64);
         if is_throttled && !config.is_set("spin_us") {
@@ -51,7 +52,8 @@ impl Plan {
         if let Some(name) = &resources.memory_disk {
             let data = config.data.display();
             warnings.push(format!(
-                "{data} lies in memory ({name}): an ack means memory there, and a reboot takes all records"
+                "{data} is stored in memory ({name}): acknowledged records are not durable, and a \
+                 reboot loses all of them"
             ));
         }
         Ok(Plan {
@@ -62,13 +64,14 @@ impl Plan {
     }
 }
 
-/// How many CPUs there is time for.
+/// The number of CPUs that the CPU quota allows.
 fn cores(config: &Config, resources: &Resources) -> usize {
     let time = resources.cpu_milli.filter(|_| config.cores == Cores::Auto).map(|milli| milli.div_ceil(1000));
     time.map_or(usize::MAX, |time| time as usize).clamp(1, resources.cpus.len().max(1))
 }
 
-/// A directory keeps its shards, also on fewer cores; a core without one would only spin.
+/// The number of shards. An existing directory keeps its own, even on fewer cores. A core without a shard
+/// would only spin.
 fn shards(config: &Config, resources: &Resources) -> u16 {
     let most = match (resources.directory, config.shards) {
         (Directory::Formatted { shards, .. }, _) => return shards,
@@ -83,8 +86,8 @@ fn shards(config: &Config, resources: &Resources) -> u16 {
     u64::from(most).min(cores(config, resources) as u64).min(on_disk).max(1) as u16
 }
 
-/// CPUs beside each other, about where the scheduler has put this process: if all containers of a machine took its first
-/// CPUs, they would crowd there.
+/// Picks adjacent CPUs around the one that this process is running on. If every container on a machine took
+/// the first CPUs, they would all compete for them.
 fn adjacent_cpus(resources: &Resources, count: usize) -> Vec<usize> {
     let here = resources.cpus.iter().position(|cpu| Some(*cpu) == resources.cpu_here).unwrap_or(0);
     let first = (here - here % count).min(resources.cpus.len() - count);
@@ -99,7 +102,7 @@ fn fit_caches(config: &mut Config, resources: &Resources, shards: u64) {
     }
 }
 
-/// Segments get half of the descriptors at most, unless connections leave more.
+/// Segment files get at most half of the file descriptors, unless the connection limit leaves more.
 fn fit_descriptors(config: &mut Config, resources: &Resources, shards: u64) {
     let (_, all) = resources.descriptors;
     let available = all.saturating_sub(DESCRIPTORS_OF_NODE + DESCRIPTORS_OF_SHARD * shards);
@@ -115,10 +118,10 @@ fn fit_descriptors(config: &mut Config, resources: &Resources, shards: u64) {
     }
 }
 
-/// What the machine gives.
+/// The log line that describes the machine's resources.
 fn describe_resources(resources: &Resources) -> String {
     let cpus = counted(resources.cpus.len() as u64, "CPU");
-    let time = resources.cpu_milli.map(|milli| format!(" with time for {}", milli as f64 / 1000.0));
+    let time = resources.cpu_milli.map(|milli| format!(" with a quota of {}", milli as f64 / 1000.0));
     let memory = resources.memory_bytes.map(|memory| format!(", {} of memory", bytes(memory)));
     let (before, now) = resources.descriptors;
     let raised = if before == now { String::new() } else { format!(" (raised from {})", count(before)) };
@@ -126,17 +129,17 @@ fn describe_resources(resources: &Resources) -> String {
         .space
         .map(|space| format!(", a disk of {} with {} free", bytes(space.total), bytes(space.free)));
     let [time, memory, disk] = [time, memory, disk].map(Option::unwrap_or_default);
-    format!("this machine gives {cpus}{time}{memory}, {} open files{raised}{disk}", count(now))
+    format!("machine resources: {cpus}{time}{memory}, {} open files{raised}{disk}", count(now))
 }
 
-/// What was chosen, and how to choose otherwise.
+/// The log line that lists the chosen values, and says how to override them.
 fn describe_plan(config: &Config, fitted: &Config, resources: &Resources) -> String {
     let shards = u64::from(fitted.shards.unwrap_or(1));
     let caches = bytes(fitted.limits.cache_bytes as u64 * shards);
     let keys = differences(config, fitted);
     let fixed = match resources.directory {
         Directory::Formatted { .. } => "",
-        _ => "; shards and journal_bytes stay with this directory, so set them for a new one to have others",
+        _ => "; shards and journal_bytes are fixed once the data directory is formatted",
     };
-    format!("chosen for it, where nothing is set: {keys}; all caches take {caches}{fixed}")
+    format!("sized unset settings for this machine: {keys}; caches use {caches} in total{fixed}")
 }

@@ -1,5 +1,5 @@
-//! The facts about this machine that decide what a node may take of it. They are read here and nowhere else, once, before
-//! the node starts; what they mean is the choice's business.
+//! The machine's resources, as input to sizing. They are read only here, once, before the node starts; `plan`
+//! interprets them.
 
 use super::cgroups::CgroupLimits;
 use super::interrupts;
@@ -12,52 +12,52 @@ use flumen_tuning::{Fingerprint, Root, Space};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::path::Path;
 
-/// Filesystems that are memory.
+/// Filesystems that are backed by memory.
 const MEMORY_FILESYSTEMS: [&str; 3] = ["tmpfs", "ramfs", "devtmpfs"];
-/// Block devices that are memory.
+/// Block devices that are backed by memory.
 const MEMORY_DISKS: [&str; 2] = ["zram", "ram"];
 
-/// What this machine has for a node.
+/// The resources that this machine offers a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Resources {
-    /// The CPUs that the process and the configuration allow, in order.
+    /// The CPUs allowed by the process's affinity and the configuration, in order.
     pub(super) cpus: Vec<usize>,
-    /// The one that this process runs on.
+    /// The CPU that this process is running on.
     pub(super) cpu_here: Option<usize>,
-    /// The one that takes the interrupts of the data's disk, where one takes them all.
+    /// The CPU that handles the data disk's interrupts, if a single CPU handles all of them.
     pub(super) cpu_of_disk: Option<usize>,
-    /// What control groups give of them, in thousandths of a CPU.
+    /// The cgroup CPU quota, in thousandths of a CPU.
     pub(super) cpu_milli: Option<u64>,
-    /// Memory, of the machine or of control groups.
+    /// The machine's memory, or the cgroup memory limit if that is lower.
     pub(super) memory_bytes: Option<u64>,
-    /// Files and connections that the process may have open; first as it was started, then as far as it may go.
+    /// The open file limit: at process start, and after raising it.
     pub(super) descriptors: (u64, u64),
-    /// The disk of the data.
+    /// Size and free space of the data disk.
     pub(super) space: Option<Space>,
-    /// The name of the filesystem or disk, when that is memory.
+    /// The name of the filesystem or disk, if it is backed by memory.
     pub(super) memory_disk: Option<String>,
-    /// What the data directory is.
+    /// The state of the data directory.
     pub(super) directory: Directory,
 }
 
-/// What a data directory is.
+/// The state of a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Directory {
-    /// No node has begun to make it.
+    /// Formatting has not started.
     New,
-    /// Somebody began; how far, its node finds out.
+    /// Formatting has started; the node finds out how far it got.
     PartlyFormatted,
-    /// A node's.
+    /// The directory has a superblock.
     Formatted {
-        /// Its shards.
+        /// The number of shards.
         shards: u16,
-        /// The journals of all of them.
+        /// The total size of all journals.
         journals_bytes: u64,
     },
 }
 
 impl Resources {
-    /// Reads them, and raises the limit of open files to what this process may have.
+    /// Reads the resources, and raises the soft open file limit to the hard limit.
     pub(super) fn read(config: &Config) -> Result<Resources> {
         let root = Root::system();
         let groups = CgroupLimits::of(&root);
@@ -73,7 +73,7 @@ impl Resources {
             cpu_milli: groups.cpu_milli,
             memory_bytes: memory.into_iter().chain(groups.memory_bytes).min(),
             descriptors: raise_descriptors(),
-            // Some filesystems count nothing, as those of the kernel.
+            // Some filesystems, such as the kernel's virtual ones, report a size of 0.
             space: Space::of(&root.nearest_existing(&config.data)).ok().filter(|space| space.total > 0),
             memory_disk: memory_disk(stored_on),
             directory: directory(&config.data),
@@ -87,20 +87,22 @@ fn memory_bytes(root: &Root) -> Option<u64> {
     kib.parse::<u64>().ok()?.checked_mul(1024)
 }
 
-/// The 39th field of proc_pid_stat(5); the second one is a name in brackets that may hold anything.
+/// Reads field 39 of proc_pid_stat(5). Field 2 is the process name in parentheses, which can contain any
+/// character.
 fn cpu_here(root: &Root) -> Option<usize> {
     let stat = root.text("/proc/self/stat")?;
     stat.rsplit_once(") ")?.1.split(' ').nth(39 - 3)?.parse().ok()
 }
 
-/// Many systems start programs with a soft limit of 1,024 for the sake of old ones, and leave it to others to raise it.
+/// Many systems start programs with a soft limit of 1,024 for compatibility, and expect programs that need
+/// more to raise it.
 fn raise_descriptors() -> (u64, u64) {
     let limit = getrlimit(Resource::Nofile);
     let [soft, hard] = [limit.current, limit.maximum].map(|bound| bound.unwrap_or(u64::MAX));
     match setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum }) {
         Ok(()) => (soft, hard),
         Err(error) => {
-            tracing::warn!(%error, soft, hard, "the limit of open files cannot be raised");
+            tracing::warn!(%error, soft, hard, "failed to raise the open file limit");
             (soft, soft)
         }
     }
@@ -124,7 +126,7 @@ fn directory(data: &Path) -> Directory {
     })
 }
 
-/// What keeps it from being read is for the node to say.
+/// Errors are ignored here; the node reports them when it opens the directory.
 fn superblock(data: &Path) -> Option<Superblock> {
     let place = data.to_path_buf();
     let read = |backend| async move { Superblock::read(&backend, &place).await };

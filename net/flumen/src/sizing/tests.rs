@@ -1,5 +1,5 @@
-//! What a node takes of made-up machines, as golden text, and what holds on any machine. After a change that is meant,
-//! run with `BLESS=1` and read the difference.
+//! Tests of sizing: a golden file for example machines, and properties that hold on any machine. After an
+//! intended change, run with `BLESS=1` and review the diff.
 
 use super::plan::Plan;
 use super::resources::{Directory, Resources};
@@ -13,7 +13,7 @@ use std::fmt::Write as _;
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
 
-/// A machine with plenty of everything but CPUs.
+/// A machine with this many CPUs and plenty of everything else.
 fn machine(cpus: usize) -> Resources {
     Resources {
         cpus: (0..cpus).collect(),
@@ -43,19 +43,19 @@ fn configured(settings: &[(&str, &str)]) -> Config {
 
 type Settings = Vec<(&'static str, &'static str)>;
 
-/// Each machine with what was set on it.
+/// The example machines, each with its explicit settings.
 fn machines() -> Vec<(&'static str, Settings, Resources)> {
     let old = |shards, journals| Directory::Formatted { shards, journals_bytes: journals };
     vec![
         ("a small server", vec![], machine(4)),
         (
-            "a machine for people with 16 threads",
+            "a workstation with 16 threads",
             vec![],
             Resources { memory_bytes: Some(32 * GIB), ..machine(16) },
         ),
-        ("the same, with shards that somebody wants", vec![("shards", "16")], machine(16)),
+        ("the same, with an explicit shard count", vec![("shards", "16")], machine(16)),
         (
-            "the same, with cores that somebody chose",
+            "the same, with explicit cores",
             vec![("cores", "4-15")],
             Resources { cpus: (4..16).collect(), ..machine(16) },
         ),
@@ -96,7 +96,7 @@ fn machines() -> Vec<(&'static str, Settings, Resources)> {
         ),
         ("few descriptors", vec![], Resources { descriptors: (1024, 4096), ..machine(2) }),
         (
-            "few descriptors, and connections that somebody wants",
+            "few descriptors, and an explicit connection limit",
             vec![("limits.connections_max", "20000")],
             Resources { descriptors: (1024, 1024), ..machine(1) },
         ),
@@ -108,7 +108,7 @@ fn machines() -> Vec<(&'static str, Settings, Resources)> {
             Resources { space: disk(663, 3), directory: old(2, 128 * MIB), ..machine(2) },
         ),
         (
-            "the same disk, with marks that can never hold",
+            "the same disk, with thresholds that can never be met",
             vec![("limits.disk_refuse_bytes", "2GiB")],
             Resources { space: disk(663, 572), ..machine(2) },
         ),
@@ -128,7 +128,7 @@ fn machines() -> Vec<(&'static str, Settings, Resources)> {
             Resources { memory_disk: Some("tmpfs".to_owned()), ..machine(2) },
         ),
         (
-            "a machine that tells nothing",
+            "a machine that reports no resources",
             vec![],
             Resources { cpu_here: None, memory_bytes: None, space: None, ..machine(1) },
         ),
@@ -136,7 +136,7 @@ fn machines() -> Vec<(&'static str, Settings, Resources)> {
 }
 
 #[test]
-fn machines_get_what_they_got() {
+fn example_machines_match_the_golden_file() {
     let mut text = String::new();
     for (name, settings, resources) in machines() {
         let set: Vec<String> = settings.iter().map(|(key, value)| format!(", {key} = {value}")).collect();
@@ -152,11 +152,11 @@ fn machines_get_what_they_got() {
     if std::env::var_os("BLESS").is_some() {
         std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/src/fit/golden.txt"), &text).unwrap();
     }
-    assert!(text == include_str!("golden.txt"), "now it is:\n{text}");
+    assert!(text == include_str!("golden.txt"), "the output is now:\n{text}");
 }
 
 #[test]
-fn what_somebody_set_is_kept_also_when_it_is_the_default() {
+fn an_explicit_setting_is_kept_even_if_it_equals_the_default() {
     let defaults = Limits::production();
     let limits = [
         ("journal_bytes", "1GiB"),
@@ -184,7 +184,7 @@ fn what_somebody_set_is_kept_also_when_it_is_the_default() {
 }
 
 #[test]
-fn a_full_disk_that_is_started_on_again_keeps_its_marks() {
+fn a_restart_on_a_full_disk_keeps_the_thresholds() {
     let with_free = |free| Resources {
         space: Some(Space { free: free * MIB, total: 8 * GIB }),
         directory: Directory::Formatted { shards: 2, journals_bytes: 2 * GIB },
@@ -194,10 +194,10 @@ fn a_full_disk_that_is_started_on_again_keeps_its_marks() {
     assert_eq!(thresholds(5000), thresholds(0));
 }
 
-/// An upgrade must not refuse records where the release before took them: it did so from 2 GiB free on, with a reserve of
-/// 1 GiB that stays as it is or must find new room.
+/// An upgrade must not reject records that the previous release accepted. That release accepted them with 2
+/// GiB free and a reserve of 1 GiB, which either stays as it is or needs new space.
 #[test]
-fn marks_never_ask_for_more_than_the_full_ones_did() {
+fn lowered_thresholds_never_need_more_space_than_the_previous_release() {
     for total in (1..200).map(|gib| gib * GIB) {
         let directory = Directory::Formatted { shards: 1, journals_bytes: GIB };
         let resources = Resources { space: Some(Space { free: 0, total }), directory, ..machine(1) };
@@ -208,7 +208,7 @@ fn marks_never_ask_for_more_than_the_full_ones_did() {
 }
 
 #[test]
-fn containers_of_one_host_do_not_crowd_on_its_first_cpus() {
+fn containers_on_one_host_do_not_all_take_its_first_cpus() {
     let taken = |here| {
         let resources = Resources { cpu_here: Some(here), cpu_milli: Some(3000), ..machine(8) };
         Plan::of(&Config::default(), &resources).unwrap().config.cores
@@ -216,18 +216,18 @@ fn containers_of_one_host_do_not_crowd_on_its_first_cpus() {
     assert_eq!(taken(1), Cores::List(vec![0, 1, 2]));
     assert_eq!(taken(4), Cores::List(vec![3, 4, 5]));
     assert_eq!(taken(7), Cores::List(vec![5, 6, 7]));
-    assert_eq!(taken(99), Cores::List(vec![0, 1, 2]), "a CPU that is not ours");
+    assert_eq!(taken(99), Cores::List(vec![0, 1, 2]), "a CPU outside the allowed set");
 }
 
 #[test]
-fn the_first_shard_runs_where_the_disk_answers_if_that_is_one_of_the_cpus_chosen() {
+fn shard_0_runs_on_the_disks_interrupt_cpu_if_that_is_among_the_chosen_cpus() {
     let taken = |settings, cpu| {
         let resources = Resources { cpu_of_disk: Some(cpu), cpu_milli: Some(3000), ..machine(8) };
         Plan::of(&configured(settings), &resources).unwrap().config.cores
     };
     assert_eq!(taken(&[], 2), Cores::List(vec![2, 0, 1]));
-    assert_eq!(taken(&[], 7), Cores::List(vec![0, 1, 2]), "containers would crowd there");
-    assert_eq!(taken(&[("cores", "0-2")], 2), Cores::List(vec![0, 1, 2]), "somebody chose");
+    assert_eq!(taken(&[], 7), Cores::List(vec![0, 1, 2]), "all containers would compete for that CPU");
+    assert_eq!(taken(&[("cores", "0-2")], 2), Cores::List(vec![0, 1, 2]), "the cores were set explicitly");
 }
 
 prop_compose! {
@@ -255,7 +255,7 @@ prop_compose! {
 
 proptest! {
     #[test]
-    fn a_node_never_takes_more_than_there_is(resources in any_machine()) {
+    fn a_node_never_exceeds_the_machines_resources(resources in any_machine()) {
         let plan = match Plan::of(&Config::default(), &resources) {
             Ok(plan) => plan,
             Err(error) => {
@@ -279,7 +279,7 @@ proptest! {
         prop_assert!(limits.journal_bytes >= JOURNAL_BYTES_MIN && limits.journal_bytes <= full.journal_bytes);
         if resources.directory == Directory::New {
             let taken = limits.journal_bytes * shards + limits.disk_refuse_bytes + limits.disk_reserve_bytes;
-            prop_assert!(taken < resources.space.unwrap().free, "there is room for records");
+            prop_assert!(taken < resources.space.unwrap().free, "there is space for records");
             prop_assert!(limits.journal_bytes * shards <= 4 * GIB);
         }
     }

@@ -1,5 +1,5 @@
-//! Finds the other nodes by their names, on a thread of its own: a name server may take its time, and a core has none. Names are
-//! looked up again and again, since a node may come back somewhere else.
+//! DNS resolution of peer host names. It runs on its own thread, because a lookup can block and a core must
+//! not. Names are resolved periodically, because a node may return with a different address.
 
 use flumen_node::Names;
 use std::collections::BTreeMap;
@@ -8,16 +8,16 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// How long an answer is good for.
+/// How often names are resolved again.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 type Cache = Arc<Mutex<BTreeMap<String, Vec<IpAddr>>>>;
 
-/// See the head of this file.
+/// A cache of resolved names, which a background thread refreshes.
 #[derive(Debug)]
 pub(super) struct Resolver {
     known: Cache,
-    /// Wakes the thread when there is a new name; it ends when this is gone.
+    /// Wakes the thread when a name is added. The thread exits when this is dropped.
     more: Mutex<Sender<()>>,
 }
 
@@ -41,7 +41,7 @@ impl Names for Resolver {
         if let Ok(ip) = host.parse() {
             return vec![SocketAddr::new(ip, port)];
         }
-        // Held for a look into a table, never while a name is asked for.
+        // The lock is held only to access the map, never during a lookup.
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         match known.get(host) {
             Some(ips) => ips.iter().map(|ip| SocketAddr::new(*ip, port)).collect(),
@@ -54,7 +54,7 @@ impl Names for Resolver {
     }
 }
 
-/// Takes the result of a lookup. Known addresses keep their order, so that round-robin DNS changes nothing.
+/// Merges the result of a lookup. Known addresses keep their order, so that round-robin DNS changes nothing.
 fn update(known: &mut Vec<IpAddr>, found: &[IpAddr]) {
     known.retain(|ip| found.is_empty() || found.contains(ip));
     for ip in found {
@@ -98,10 +98,10 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_found_soon_and_without_waiting_for_it() {
+    fn a_name_is_resolved_soon_and_without_blocking() {
         let names = Resolver::start().expect("a thread");
         assert_eq!(names.resolve("::1", 7), Some(SocketAddr::from(([0, 0, 0, 0, 0, 0, 0, 1], 7))));
-        assert_eq!(names.resolve("localhost", 7), None, "nobody was asked yet");
+        assert_eq!(names.resolve("localhost", 7), None, "the first lookup has not run yet");
         let began = Instant::now();
         while names.resolve("localhost", 7).is_none() {
             assert!(began.elapsed() < Duration::from_secs(20), "localhost is not found");

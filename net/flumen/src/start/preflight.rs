@@ -1,5 +1,5 @@
-//! Where a node is to live: its data directory and its addresses, looked at before a core starts. An error says what to
-//! allow, also where systemd is in the way.
+//! Checks of the data directory and the listen addresses before any core starts. Errors say what to allow,
+//! including in a systemd unit.
 
 use crate::config::Config;
 use flumen_model::{Code, Error, Result};
@@ -9,31 +9,33 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::path::Path;
 
-/// Makes the data directory if it may, and sees that the node can write to it.
+/// Creates the data directory if allowed, and checks that it is writable.
 pub(super) fn prepare_data_directory(config: &Config) -> Result<()> {
     let data = &config.data;
     if fs::symlink_metadata(data).is_ok() && !data.exists() {
-        let message = format!("{} leads to a place that is not there: is its disk mounted?", data.display());
+        let message = format!("{} is a symbolic link to a path that does not exist; check that its disk is mounted", data.display());
         return Err(Error::new(Code::NotReady, message));
     }
     if !config.require_existing {
-        fs::create_dir_all(data).map_err(|error| refused("cannot create", data, &error))?;
+        fs::create_dir_all(data).map_err(|error| refused("failed to create", data, &error))?;
     } else if is_empty(data) {
         let message = format!(
-            "{} holds no node, and require_existing is set: is its disk mounted? Clear the setting to format it",
+            "{} is empty or missing, and require_existing is set; check that its disk is mounted, or \
+             clear the setting to format it",
             data.display()
         );
         return Err(Error::new(Code::NotReady, message));
     }
     let probe = data.join(format!(".flumen-probe-{}", std::process::id()));
     match fs::File::create(&probe).and_then(|_| fs::remove_file(&probe)) {
-        // A full disk is no reason: a node that is there gives room again.
-        Err(error) if code_of(&error) == Code::LimitReached => Err(refused("cannot write to", data, &error)),
+        // A full disk is not an error here: a running node can free space.
+        Err(error) if code_of(&error) == Code::LimitReached => Err(refused("failed to write to", data, &error)),
         _ => Ok(()),
     }
 }
 
-/// What a missing mount looks like. It must not be written to: that may fail, and would mean nothing.
+/// Whether the directory is empty or missing, as it is when a mount is missing. It must not be written to:
+/// the write could fail, and would prove nothing.
 fn is_empty(data: &Path) -> bool {
     match fs::read_dir(data) {
         Ok(mut entries) => entries.next().is_none(),
@@ -63,7 +65,8 @@ fn is_service() -> bool {
     ["INVOCATION_ID", "NOTIFY_SOCKET"].into_iter().any(|name| std::env::var_os(name).is_some())
 }
 
-/// Refuses one address for two purposes: no time mends that. With `broker_per_core` each core has a port of its own.
+/// Rejects an address that is configured twice, which no retry would fix. With `broker_per_core`, each core
+/// has its own port.
 pub(super) fn check_addresses(config: &Config, cores: usize) -> Result<()> {
     let brokers = if config.broker_per_core { cores as u16 } else { 1 };
     let kafka = config.kafka.iter().filter(|first| first.port() != 0).flat_map(|first| {
@@ -74,7 +77,7 @@ pub(super) fn check_addresses(config: &Config, cores: usize) -> Result<()> {
     for address in all.filter(|address| address.port() != 0) {
         if taken.iter().any(|other| is_same_port(*other, address)) {
             let message = format!(
-                "{address} is given twice: native, kafka, http and peer need a port of their own each"
+                "{address} is configured twice; native, kafka, http and peer each need their own port"
             );
             return Err(Error::new(Code::InvalidSetting, message));
         }
@@ -83,7 +86,7 @@ pub(super) fn check_addresses(config: &Config, cores: usize) -> Result<()> {
     Ok(())
 }
 
-/// Whether only one of them can be listened on: 0.0.0.0 takes the port of every address.
+/// Whether two addresses conflict. 0.0.0.0 binds the port on every interface.
 fn is_same_port(one: SocketAddr, other: SocketAddr) -> bool {
     let is_any = one.ip().is_unspecified() || other.ip().is_unspecified();
     one.port() == other.port() && one.is_ipv4() == other.is_ipv4() && (one.ip() == other.ip() || is_any)

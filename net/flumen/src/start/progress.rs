@@ -1,5 +1,5 @@
-//! How far a node is on its way to its first service. The cores write it down; the main thread shows it where somebody
-//! looks: to systemd, on a terminal, or as a line of the log every few seconds.
+//! Startup progress. The cores record it, and the main thread reports it to systemd, as a bar on a terminal,
+//! or as a log line every few seconds.
 
 use super::notify;
 use crate::print::{progress, units};
@@ -11,16 +11,16 @@ use std::mem::{Discriminant, discriminant};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// How often systemd is told.
+/// How often systemd is notified.
 const NOTIFY_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the log says it.
+/// How often progress is logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
-/// What is over sooner needs no words.
+/// A startup that is shorter than this shows no progress bar.
 const BAR_DELAY: Duration = Duration::from_secs(1);
-/// A node that moved bytes may take so much longer, in microseconds.
+/// The extension of systemd's start timeout while the node is doing disk I/O, in microseconds.
 const EXTENSION_USEC: u32 = 120_000_000;
 
-/// Done and in all.
+/// Work done, and total work.
 #[derive(Default)]
 struct Count(AtomicU64, AtomicU64);
 
@@ -31,7 +31,7 @@ impl Count {
     }
 }
 
-/// What the cores have done.
+/// The progress that the cores have recorded.
 #[derive(Default)]
 pub(super) struct StartupWork {
     formatted: Count,
@@ -63,7 +63,7 @@ impl StartupWork {
     }
 }
 
-/// What a node does before it serves.
+/// A stage of startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Beginning,
@@ -87,14 +87,14 @@ impl fmt::Display for Stage {
     }
 }
 
-/// Who looks.
+/// Where progress is reported.
 enum Sink {
     Systemd { notified: Option<Discriminant<Stage>>, bytes_moved: String },
     Terminal { bar: Option<ProgressBar> },
     Log,
 }
 
-/// Shows how far the work is.
+/// Reports startup progress.
 pub(super) struct Progress {
     sink: Sink,
     next: Instant,
@@ -112,7 +112,7 @@ impl Progress {
         }
     }
 
-    /// Shows it, if it is time.
+    /// Reports the progress if a report is due.
     pub(super) fn show(&mut self, work: &StartupWork) {
         let (now, stage) = (Instant::now(), work.stage());
         let is_time = now >= self.next;
@@ -144,7 +144,8 @@ impl Progress {
     }
 }
 
-/// Tells systemd, which ends a start that takes too long. One that neither reads nor writes any more gets no more time.
+/// Notifies systemd, which kills a start that times out. The timeout is extended only while the node reads or
+/// writes.
 fn notify_systemd(stage: Stage, bytes_moved: &mut String) {
     let status = stage.to_string();
     let moved = bytes_moved_now();
@@ -163,7 +164,7 @@ impl Drop for Progress {
     }
 }
 
-/// What this process has read and written, as the kernel says it; nothing where it does not count.
+/// This process's disk I/O counters, as text; empty if the kernel has no I/O accounting.
 fn bytes_moved_now() -> String {
     let counters = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
     let of_disks = |line: &&str| line.starts_with("read_bytes") || line.starts_with("write_bytes");
@@ -175,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_stage_is_told_with_how_far_it_is() {
+    fn the_latest_stage_is_reported_with_its_progress() {
         let work = StartupWork::default();
         assert_eq!(work.stage().to_string(), "starting");
         work.formatting(3 << 29, 4 << 30);

@@ -1,5 +1,5 @@
-//! What signals mean. SIGTERM and SIGINT ask for an end. What people and tools send by habit (log rotation, a closed
-//! terminal, timers) is no reason for a node to end. The rest is left to the kernel: SIGQUIT and SIGABRT leave a core dump.
+//! Signal handling. SIGTERM and SIGINT request a shutdown. Signals that are sent routinely (log rotation, a
+//! closed terminal, timers) are ignored. The rest keep their default action: SIGQUIT and SIGABRT dump core.
 
 use flumen_model::{Code, Error, Result};
 use signal_hook::consts::{
@@ -10,14 +10,14 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-/// Signals that would end the process and mean nothing to a node. A file that may not grow (SIGXFSZ) shows as a write
-/// that fails; SIGPIPE is ignored from the start.
+/// Signals that would terminate the process by default, and mean nothing to a node. Exceeding the file size
+/// limit (SIGXFSZ) shows up as a failed write. Rust's runtime already ignores SIGPIPE.
 const IGNORED_SIGNALS: [i32; 8] = [SIGHUP, SIGUSR1, SIGUSR2, SIGALRM, SIGVTALRM, SIGPROF, SIGIO, SIGXFSZ];
 
-/// The last of them that came; 0 is none.
+/// The most recent ignored signal; 0 if none.
 static LAST_IGNORED: AtomicUsize = AtomicUsize::new(0);
 
-/// SIGTERM and SIGINT ask for an end; a second one ends at once.
+/// Returns a flag that SIGTERM and SIGINT set. A second signal terminates the process immediately.
 pub(crate) fn stop_on_signals() -> Result<Arc<AtomicBool>> {
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [SIGTERM, SIGINT] {
@@ -27,7 +27,7 @@ pub(crate) fn stop_on_signals() -> Result<Arc<AtomicBool>> {
     Ok(stop)
 }
 
-/// From now on signals that mean nothing to a node do not end it.
+/// Installs handlers so that the ignored signals do not terminate the process.
 pub(super) fn ignore_routine_signals() -> Result<()> {
     for signal in IGNORED_SIGNALS {
         flag::register_usize(signal, &LAST_IGNORED, signal as usize).map_err(unhandled)?;
@@ -35,16 +35,16 @@ pub(super) fn ignore_routine_signals() -> Result<()> {
     Ok(())
 }
 
-/// Says so once when one of them came: somebody may have expected something.
+/// Logs the first ignored signal, because its sender may have expected an effect.
 pub(super) fn log_ignored_signal() {
     static EXPLAINED: AtomicBool = AtomicBool::new(false);
     let last = LAST_IGNORED.load(Ordering::Relaxed);
     if last != 0 && !EXPLAINED.swap(true, Ordering::Relaxed) {
         let signal = signal_hook::low_level::signal_name(last as i32).unwrap_or("a signal");
-        tracing::info!("{signal} changes nothing: the node goes on, and a new configuration needs a restart");
+        tracing::info!("ignored {signal}; configuration changes require a restart");
     }
 }
 
 fn unhandled(error: io::Error) -> Error {
-    Error::new(Code::Unsupported, format!("signals cannot be handled: {error}"))
+    Error::new(Code::Unsupported, format!("failed to install signal handlers: {error}"))
 }

@@ -1,21 +1,21 @@
-//! The cores' heartbeats, from look to look: who is late, and who does not come back.
+//! The watchdog that detects late and stalled cores from their heartbeat counters.
 
-/// A core that stands still for so many looks ends the process.
+/// A core without a heartbeat for this many checks aborts the process.
 const MISSED_CHECKS_MAX: u32 = 10;
 
-/// The cores' heartbeats, from look to look.
+/// The heartbeat counts at the previous check.
 pub(super) struct Watchdog {
     beats: Vec<u64>,
-    /// For how many looks each has not beaten.
+    /// The number of consecutive checks without a heartbeat, per core.
     missed: Vec<u32>,
 }
 
-/// How the cores do.
+/// The result of a check.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Liveness {
     Alive,
     Late,
-    /// This one does not come back.
+    /// This core has stalled.
     Stalled(usize),
 }
 
@@ -43,13 +43,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_core_that_stands_still_is_found_and_one_that_is_late_is_waited_for() {
+    fn a_stalled_core_is_detected_and_a_late_one_is_tolerated() {
         let mut cores = Watchdog::new(vec![5, 5]);
         assert_eq!(cores.check(vec![6, 6]), Liveness::Alive);
         for beat in 1..u64::from(MISSED_CHECKS_MAX) {
             assert_eq!(cores.check(vec![6 + beat, 6]), Liveness::Late);
         }
-        assert_eq!(cores.check(vec![100, 7]), Liveness::Alive, "it came back");
+        assert_eq!(cores.check(vec![100, 7]), Liveness::Alive, "the core recovered");
         for beat in 1..u64::from(MISSED_CHECKS_MAX) {
             assert_eq!(cores.check(vec![100 + beat, 7]), Liveness::Late);
         }

@@ -1,4 +1,5 @@
-//! The nodes of `flumen bench cluster`: the command that starts one, and what a stopped one has on its disk.
+//! The nodes of `flumen bench cluster`: the command that starts one, and a reader for a stopped node's
+//! records.
 
 use crate::machine;
 use bytes::Bytes;
@@ -17,20 +18,20 @@ use std::process::Command;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread;
 
-/// Bytes of batches that are read at once.
+/// Bytes of batches per read.
 const RUN_BYTES: usize = 1 << 20;
-/// Runs that wait for whoever takes them.
+/// The capacity of the channel from the reader thread, in reads.
 const RUNS_MAX: usize = 8;
 
-/// This program as the nodes of a cluster.
+/// Runs this program as the nodes of a cluster.
 pub(super) struct Processes {
     pub(super) program: PathBuf,
     pub(super) journal_mib: u32,
-    /// The host that they run on; none is the best one.
+    /// The I/O backend; `None` means `auto`.
     pub(super) backend: Option<String>,
 }
 
-/// A run of whole batches, with its topic and partition.
+/// A sequence of whole batches, with its topic and partition.
 type Run = (String, u32, Bytes);
 
 impl Members for Processes {
@@ -38,7 +39,7 @@ impl Members for Processes {
         let mut command = Command::new(&self.program);
         command.args(["start", "--shards", &member.shards.to_string(), "--log-level", "info"]);
         command.arg("--set").arg(format!("journal_bytes={}MiB", self.journal_mib));
-        // All nodes share the machine with the load.
+        // The nodes share the machine with the load generator, so they must not spin.
         command.args(["--set", "spin_us=0"]);
         command.args(self.backend.iter().flat_map(|backend| ["--host", backend]));
         let initial_cluster: Vec<String> =
@@ -70,18 +71,18 @@ impl Members for Processes {
             visit(&topic, partition, &batches);
         }
         let ended =
-            reading.join().map_err(|_| Error::new(Code::LogFailed, "a directory's reader panicked"))?;
-        ended.map_err(|error| Error::new(Code::LogFailed, format!("the machine failed: {error}")))
+            reading.join().map_err(|_| Error::new(Code::LogFailed, "the data directory reader panicked"))?;
+        ended.map_err(|error| Error::new(Code::LogFailed, format!("the I/O backend failed: {error}")))
     }
 }
 
-/// Reads what a directory has of every partition, from the log start up to what is known to be committed.
+/// Reads every partition in a data directory, from the log start offset to the high watermark.
 async fn send_batches<B: IoBackend>(
     backend: &B,
     data: &Path,
     sender: &SyncSender<Result<Run>>,
 ) -> Result<()> {
-    let nothing = || Error::new(Code::InvalidRequest, format!("{} holds no node", data.display()));
+    let nothing = || Error::new(Code::InvalidRequest, format!("{} is not a data directory", data.display()));
     let (superblock, _) = Superblock::read(backend, data).await?.ok_or_else(nothing)?;
     let limits = Limits::production();
     let budget = ReadBudget::new(limits.read_bytes_in_flight_max, limits.read_request_bytes);
@@ -104,7 +105,7 @@ async fn send_batches<B: IoBackend>(
                 let Some(last) = last else { break };
                 from = last.next_offset();
                 for run in runs {
-                    // Whoever takes them may have had enough.
+                    // The receiver may have stopped.
                     let _ = sender.send(Ok((topic.name.to_string(), partition.number.0, run)));
                 }
             }

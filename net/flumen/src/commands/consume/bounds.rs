@@ -1,4 +1,5 @@
-//! Where a reading that ends does so in each partition, and which records are its last ones.
+//! The start and end offsets for `--to-end`, `--until` and `--last`, and the buffer of the newest records for
+//! `--last`.
 
 use super::selected_partitions;
 use crate::cli::records::ConsumeArgs;
@@ -11,17 +12,17 @@ use flumen_model::{Code, Error, Offset, RaftGroupId, Result, UnixMillis};
 use flumen_wire::{GroupState, TopicMetadata};
 use std::collections::BTreeMap;
 
-/// What `--last` may hold back to put it in order.
+/// The maximum memory that `--last` uses to sort records.
 const HELD_BYTES_MAX: usize = 512 << 20;
 
-/// The partitions as they are now.
+/// The offsets of the partitions when the command starts.
 #[derive(Default)]
 pub(super) struct Bounds {
-    /// Of those that have something to read.
+    /// The end offsets of the partitions that have records to consume.
     pub(super) ends: Offsets,
-    /// Where their last records begin, if only those are wanted.
+    /// The start offsets, for `--last`.
     pub(super) starts: Offsets,
-    /// One of them ends in damage.
+    /// The error to report if a partition ends in corrupt data.
     pub(super) corruption: Option<Error>,
 }
 
@@ -38,21 +39,22 @@ impl Bounds {
             let wrong =
                 |code, what: &str| Error::new(code, format!("partition {number} of {} {what}", topic.name));
             let state = states.get(&partition.group).filter(|state| state.error.is_none());
-            let state = state.ok_or_else(|| wrong(Code::NotReady, "does not serve yet: try again"))?;
+            let state = state.ok_or_else(|| wrong(Code::NotReady, "is not available yet; try again"))?;
             let end = state.high_watermark;
             if state.state == GroupState::Damaged {
                 self.corruption.get_or_insert(wrong(
                     Code::Corrupt,
-                    &format!("is damaged from offset {end} on; stop the node and run `flumen check`"),
+                    &format!("is corrupt from offset {end}; stop the node and run `flumen check`"),
                 ));
             }
-            // A node refuses an offset behind the end; a reading that ends there must not be faster than its refusal.
+            // The node rejects an offset beyond the end, but `--to-end` could finish before that error
+            // arrives.
             if let (OffsetSpec::Offset(from), None, None) = (args.from, &args.subscription, &args.group)
                 && from > end
             {
                 return Err(wrong(
                     Code::OffsetOutOfRange,
-                    &format!("ends at offset {end}, before {from}: read from the start or the end"),
+                    &format!("ends at offset {end}, before {from}; use --from start or --from end"),
                 ));
             }
             let end = args.until.map_or(Ok(end), |until| node_client.resolve(partition, until))?.min(end);
@@ -70,7 +72,8 @@ impl Bounds {
     }
 }
 
-/// The newest records of all partitions together. Those of one partition stay in their order, whatever their times are.
+/// The newest records across all partitions. Records of one partition keep their order regardless of their
+/// timestamps.
 #[derive(Default)]
 pub(super) struct Newest {
     records: BTreeMap<(UnixMillis, Offset, RaftGroupId), (Record, usize)>,
@@ -86,7 +89,7 @@ impl Newest {
         let headers =
             record.headers.iter_mut().flat_map(|header| header.value.iter_mut().chain([&mut header.key]));
         for part in headers.chain(&mut record.key).chain(&mut record.value) {
-            // It would keep its whole batch.
+            // Copy the bytes, because a slice would keep its whole batch in memory.
             *part = Bytes::copy_from_slice(part);
             bytes += part.len();
         }
@@ -95,7 +98,7 @@ impl Newest {
         if self.records.len() as u64 > count_max {
             self.bytes -= self.records.pop_first().map_or(0, |(_, (_, bytes))| bytes);
         }
-        let message = "so many records do not fit into memory: ask for fewer, or with --per-partition";
+        let message = "too many records to sort in memory; request fewer, or use --per-partition";
         if self.bytes > HELD_BYTES_MAX { Err(Error::new(Code::InvalidRequest, message)) } else { Ok(()) }
     }
 

@@ -1,4 +1,5 @@
-//! Standard output of a reading: it knows which records it has not written yet, and lets its caller go on while a pipe is full.
+//! Standard output of `flumen consume`. It tracks which records have not been written yet, and does not block
+//! its caller while a pipe is full.
 
 use crate::commands::format::Format;
 use bytes::{Buf, BufMut, BytesMut};
@@ -10,21 +11,21 @@ use std::io;
 use std::time::Duration;
 
 const CHUNK_BYTES: usize = 64 * 1024;
-/// PIPE_BUF: a pipe that has room takes so much at once, and without blocking.
+/// PIPE_BUF: a writable pipe accepts this many bytes atomically and without blocking.
 const ATOMIC_BYTES: usize = 4096;
 
-/// See the head of this file.
+/// A buffer of formatted records that have not been written yet.
 pub(super) struct Output {
     chunk_bytes: usize,
     bytes: BytesMut,
-    /// Whose these bytes are, and how many each has left.
+    /// The records in `bytes`, and the number of unwritten bytes of each.
     records: VecDeque<Record>,
     left_bytes: VecDeque<usize>,
     is_mid_record: bool,
 }
 
 impl Output {
-    /// One that `may_block` needs fewer system calls.
+    /// With `may_block`, writes are larger and need fewer system calls.
     pub(super) fn new(may_block: bool) -> Output {
         Output {
             chunk_bytes: if may_block { CHUNK_BYTES } else { ATOMIC_BYTES },
@@ -37,7 +38,7 @@ impl Output {
 
     pub(super) fn add(&mut self, record: Record, format: &Format) {
         let before = self.bytes.len();
-        format.write(&record, &mut (&mut self.bytes).writer()).expect("memory takes every write");
+        format.write(&record, &mut (&mut self.bytes).writer()).expect("writing to memory cannot fail");
         self.left_bytes.push_back(self.bytes.len() - before);
         self.records.push_back(record);
     }
@@ -50,17 +51,18 @@ impl Output {
         self.bytes.len() >= self.chunk_bytes
     }
 
-    /// Whether a record is written in part.
+    /// Whether a record is partly written.
     pub(super) fn is_mid_record(&self) -> bool {
         self.is_mid_record
     }
 
-    /// The records that are not written to their end.
+    /// The records that are not completely written.
     pub(super) fn unwritten(&mut self) -> &[Record] {
         self.records.make_contiguous()
     }
 
-    /// Writes a piece, of whole records where they fit. False when there was no room in this time.
+    /// Writes one chunk, of whole records where they fit. Returns false if the output was not writable within
+    /// `wait`.
     pub(super) fn write_chunk(&mut self, wait: Duration) -> io::Result<bool> {
         let ends = self.left_bytes.iter().scan(0, |end, bytes| {
             *end += bytes;

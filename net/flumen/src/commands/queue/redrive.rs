@@ -1,8 +1,9 @@
-//! `flumen queue redrive`: moves dead letters back into their queue, one batch at a time.
+//! `flumen queue redrive`: moves dead-letter records back into their queue, one batch at a time.
 //!
-//! Each batch takes three durable steps: commit a [`Transfer`] that names the letters and an idempotent producer's sequence number,
-//! append the jobs under that number, delete the letters. A run that finds an unfinished transfer repeats its append, which the
-//! partition ignores if it has the batch already.
+//! Each batch takes three durable steps: commit a [`Transfer`] that names the records and an idempotent
+//! producer's sequence number, append the jobs with that number, and delete the dead-letter records. A run
+//! that finds an unfinished transfer repeats its append, which the partition ignores if it already has the
+//! batch.
 
 use crate::commands::node_client::{NodeClient, connect_for, now, settings};
 use crate::print::{self, OutputFormat, units};
@@ -24,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::{Duration, Instant};
 
-/// Every worker receives the whole batch of its job, so batches stay small.
+/// Every worker receives the whole batch that contains its job, so batches are kept small.
 const BATCH_BYTES_MAX: usize = 64 * 1024;
 /// How long a request is retried, and how long another run is waited for.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,10 +37,10 @@ struct Summary<'a> {
     records: u64,
 }
 
-/// One batch on its way back; stored as the metadata of a committed offset.
+/// A batch that is being moved back. It is stored as the metadata of a committed offset.
 #[derive(Serialize, Deserialize, Clone, Copy)]
 struct Transfer {
-    /// The offset after its last dead letter. The committed offset is that of the first.
+    /// The offset after the batch's last dead-letter record. The committed offset is that of the first.
     end: u64,
     /// The Raft group of the queue's partition.
     target: u64,
@@ -47,7 +48,7 @@ struct Transfer {
     sequence: i32,
 }
 
-/// A job without the headers that its dead letter added.
+/// A job without the headers that dead-lettering added.
 struct Job {
     offset: Offset,
     key: Option<Vec<u8>>,
@@ -101,7 +102,7 @@ impl Redrive {
             let mut lock = connect_for(FrameKind::Readers, node_client.server(), &settings())?;
             if lock.call(&ReadersRequest { subscription: subscription.clone(), is_reader: true })?.readers > 0
             {
-                let message = format!("another redrive of {} is running: wait for it to end", queue.name);
+                let message = format!("another redrive of {} is running; wait for it to finish", queue.name);
                 return Err(Error::new(Code::Busy, message));
             }
             Ok(lock)
@@ -128,7 +129,7 @@ impl Redrive {
             reply => reply?.positions,
         };
         for source in &dead_letters.partitions {
-            // Jobs that fail again during this run stay dead letters.
+            // Jobs that fail again during this run stay in the dead-letter topic.
             let end = self.node_client.offset(source, OffsetOf::Latest)?.unwrap_or_default();
             if let Some(stored) = unfinished.iter().find(|stored| stored.group == source.group)
                 && let Ok(transfer) = serde_json::from_str(&stored.metadata)
@@ -159,14 +160,15 @@ impl Redrive {
             units::counted(jobs.len() as u64, "dead letter")
         ));
         match self.append(&target, &jobs, transfer) {
-            // Some letters were deleted since, so this batch differs from the one that was appended.
+            // Some dead-letter records have been deleted since, so this batch differs from the one that was
+            // appended.
             Err(error) if error.code == Code::OutOfOrderSequence && log_start > start => {}
             appended => appended?,
         }
         self.delete(source, &jobs, transfer)
     }
 
-    /// Returns the offset after the letters that it moved; `None` when none is left.
+    /// Moves one batch, and returns the offset after it; `None` when no record is left.
     fn move_batch(
         &mut self,
         source: &PartitionMetadata,
@@ -297,7 +299,7 @@ impl Job {
         Job { offset: dead_letter.offset, key, value, headers }
     }
 
-    /// An upper bound of its size in a batch, including the batch's header.
+    /// An upper bound on the job's size in a batch, including the batch header.
     fn bytes(&self) -> usize {
         let length = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
         let headers = self.headers.iter().map(|(key, value)| 10 + key.len() + length(value));

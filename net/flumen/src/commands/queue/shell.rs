@@ -1,7 +1,8 @@
-//! The command of `queue take --exec`, run by `sh`.
+//! Execution of the `queue consume --exec` command through `sh`.
 //!
-//! The shell exits with 126 or 127 when it cannot execute or find a program, but a program that did start can exit with those codes
-//! too. To tell the two apart, the programs that the command line names are looked up without running them.
+//! The shell exits with 126 or 127 when it cannot execute or find a program, but a program that did start can
+//! exit with those codes too. To tell the two apart, the programs that the command line names are looked up
+//! without running them.
 
 use flumen_model::{Code, Error, Result};
 use std::ffi::OsStr;
@@ -26,7 +27,7 @@ pub(super) fn run(command: &str, input: &[u8]) -> Result<ExitStatus> {
     let failed = |error: std::io::Error| cannot_run(command, &error.to_string());
     let mut child = Command::new("sh").args(["-c", command]).stdin(Stdio::piped()).spawn().map_err(failed)?;
     if let Some(mut stdin) = child.stdin.take() {
-        // A command need not read what it is given.
+        // The command is not required to read its input.
         let _ = stdin.write_all(input);
     }
     let status = child.wait().map_err(failed)?;
@@ -36,8 +37,8 @@ pub(super) fn run(command: &str, input: &[u8]) -> Result<ExitStatus> {
     Ok(status)
 }
 
-/// Checks a command that is a single pipeline before any job is taken. A pipeline has the exit code of its last program, so a typo
-/// in an earlier one would accept every job.
+/// Checks a command that is a single pipeline before any job is acquired. A pipeline has the exit code of its
+/// last program, so a typo in an earlier one would accept every job.
 pub(super) fn check_before_run(command: &str) -> Result<()> {
     let (steps, is_complete) = parse(command);
     let programs = steps.iter().skip_while(|step| step.is_setup());
@@ -46,7 +47,7 @@ pub(super) fn check_before_run(command: &str) -> Result<()> {
 
 fn cannot_run(command: &str, cause: &str) -> Error {
     let message = format!(
-        "failed to run {command:?}: {cause}; correct --exec and start again, the jobs stay in the queue"
+        "failed to run {command:?}: {cause}; the jobs stay in the queue, so correct --exec and start again"
     );
     Error::new(Code::InvalidRequest, message)
 }

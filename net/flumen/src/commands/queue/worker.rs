@@ -1,5 +1,5 @@
-//! `flumen queue take`: a worker on the command line. A record is done when it was printed, or when the command that it was given
-//! to has ended well.
+//! `flumen queue consume`: a command-line worker. It accepts a record once the record has been printed, or
+//! once the `--exec` command has succeeded.
 
 use super::shell;
 use crate::cli::queue::WorkerArgs;
@@ -15,18 +15,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// How long a wait is before the signals are looked at.
+/// The poll timeout, which bounds how long a signal goes unnoticed.
 const WAIT: Duration = Duration::from_millis(100);
-/// The exit code of a command that gives a record up.
+/// The exit code with which a command rejects a record.
 const REJECT_EXIT_CODE: i32 = 100;
 
-/// Runs the verb.
+/// Runs the subcommand.
 pub(crate) fn run(args: &WorkerArgs, servers: &Servers, output: OutputFormat) -> Result<Exit> {
     let stop = stop_on_signals()?;
     let topic = NodeClient::connect(servers)?.topic(&args.name)?;
     if !super::is_queue(&topic) {
         let message =
-            format!("{0} is no queue: read it with `flumen consume {0}`, or set queue=true", args.name);
+            format!("{0} is not a queue; read it with `flumen consume {0}`, or set queue=true", args.name);
         return Err(Error::new(Code::InvalidRequest, message));
     }
     if let Some(command) = &args.exec {
@@ -36,13 +36,13 @@ pub(crate) fn run(args: &WorkerArgs, servers: &Servers, output: OutputFormat) ->
     let format = if output == OutputFormat::Json { &Format::Json } else { &args.format };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime
-        .map_err(|error| Error::new(Code::LimitReached, format!("the client cannot start: {error}")))?;
+        .map_err(|error| Error::new(Code::LimitReached, format!("failed to start the client: {error}")))?;
     let client = Client::of_servers(servers.clone(), settings());
     runtime.block_on(work(args, &client, format, &stop))
 }
 
 async fn work(args: &WorkerArgs, client: &Client, format: &Format, stop: &AtomicBool) -> Result<Exit> {
-    // A command may take long, and what it has not begun others can do.
+    // A command may take long, so acquire one record at a time and leave the rest to other workers.
     let records_max = match (args.count, &args.exec) {
         (_, Some(_)) => 1,
         (Some(count), None) => u32::try_from(count).unwrap_or(u32::MAX).min(64),
@@ -51,7 +51,7 @@ async fn work(args: &WorkerArgs, client: &Client, format: &Format, stop: &Atomic
     let mut worker =
         client.worker(&args.name, WorkerSettings { records_max, ..WorkerSettings::default() })?;
     let worked = process_all(args, &mut worker, format, stop).await;
-    // Others get at once what it has not looked at.
+    // Releases the unprocessed records, so that other workers get them immediately.
     worker.close().await;
     worked.map(|()| Exit::Ok)
 }
@@ -71,7 +71,7 @@ async fn process_all(
             continue;
         };
         let job = match job {
-            // Others come behind it.
+            // Later records can still be delivered.
             Err(error) if error.code == Code::BatchTooLarge => {
                 print::note(&format!("note: {error}"));
                 continue;
@@ -94,11 +94,12 @@ async fn process_all(
     Ok(())
 }
 
-/// Prints a record. False when nobody reads any more.
+/// Prints a record. Returns false if the output is closed.
 async fn print(job: &Job, format: &Format) -> Result<bool> {
     let mut text = Vec::new();
-    format.write(job, &mut text).expect("memory takes whatever it is given");
-    // A slow reader must not block the runtime, which renews this record and returns the buffered ones.
+    format.write(job, &mut text).expect("writing to memory cannot fail");
+    // A slow reader must not block the runtime, which renews this record's lock and releases the buffered
+    // records.
     let written = tokio::task::spawn_blocking(move || {
         let mut out = io::stdout().lock();
         out.write_all(&text).and_then(|()| out.flush())
@@ -107,22 +108,22 @@ async fn print(job: &Job, format: &Format) -> Result<bool> {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
         Err(error) => {
-            let message = format!("the output cannot be written: {error}; free space or redirect it");
+            let message = format!("failed to write the output: {error}; free some space or redirect it");
             Err(Error::new(Code::LogFailed, message))
         }
     }
 }
 
-/// Has a command do a record, and says what came of it.
+/// Runs the command for a record, and acknowledges the record according to the exit code.
 async fn run_command(command: &str, job: Job, format: &Format, worker: &Worker) -> Result<()> {
     let mut input = Vec::new();
     match format {
         Format::Value => input.extend_from_slice(job.value.as_deref().unwrap_or_default()),
-        _ => format.write(&job, &mut input).expect("memory takes whatever it is given"),
+        _ => format.write(&job, &mut input).expect("writing to memory cannot fail"),
     }
     let place = format!("{}/{} {}", job.topic, job.partition, job.offset);
     let run = command.to_owned();
-    // On a thread of its own: meanwhile the record stays ours.
+    // On another thread, so that the runtime keeps renewing the record's lock.
     let ended = tokio::task::spawn_blocking(move || shell::run(&run, &input)).await;
     let ended = match ended.expect("running a command does not panic") {
         Ok(ended) => ended,
@@ -133,13 +134,14 @@ async fn run_command(command: &str, job: Job, format: &Format, worker: &Worker) 
         Some(REJECT_EXIT_CODE) => worker.reject(job).await,
         _ => {
             let deliveries = job.deliveries();
-            print::note(&format!("note: {place} comes again, after {deliveries} tries: {ended}"));
+            print::note(&format!("note: {place} will be redelivered; attempt {deliveries} failed with {ended}"));
             worker.release(job, None).await
         }
     })
 }
 
-/// Another worker may have the record by now, or its queue was recreated: neither is a reason to stop.
+/// Turns two acknowledgement errors into notes: another worker has acquired the record, or its queue was
+/// recreated. Neither is a reason to stop.
 fn ignore_lost_lock(result: Result<()>) -> Result<()> {
     match result {
         Err(error) if matches!(error.code, Code::NotLent | Code::UnknownTopic) => {

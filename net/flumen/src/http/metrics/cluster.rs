@@ -1,4 +1,4 @@
-//! How the node stands in its cluster. Nothing of one that is alone.
+//! Cluster metrics: leaderships, replica lag, clock skew. A standalone node has none of them.
 
 use super::{Family, Labels, Value};
 use flumen_engine::ReplicaLag;
@@ -30,37 +30,38 @@ pub(super) fn families(cores: &[CoreReport]) -> Vec<Family> {
         .map(|shard| (vec![("shard", shard.shard.to_string())], Value::Gauge(shard.records_missing)));
     vec![
         each("partitions_led", "Partitions that this node leads", |status| status.leads),
-        each("partitions_without_leader", "Partitions with a replica here that nobody leads", |status| {
+        each("partitions_without_leader", "Partitions with a replica on this node and no leader", |status| {
             status.leaderless
         }),
         behind(
             "replicas_behind",
-            "Replicas on another node that lack committed records of partitions that are led here",
+            "Replicas on another node that lack committed records of partitions that this node leads",
             |behind| behind.replicas as u64,
         ),
-        behind("replicas_out_of_sync", "Those of these replicas that are outside the ISR", |behind| {
+        behind("replicas_out_of_sync", "Replicas on another node that are outside the ISR of partitions that this node leads", |behind| {
             behind.out_of_sync as u64
         }),
         behind(
             "replica_lag_entries",
-            "The most committed entries that one of these replicas lacks",
+            "Largest lag in committed log entries among another node's replicas of partitions that \
+             this node leads",
             |behind| behind.entries_max,
         ),
         each(
             "replicas_catching_up",
-            "Replicas here that are still copying records from other nodes",
+            "Replicas on this node that are still copying records from other nodes",
             |status| status.catching_up,
         ),
         Family {
             name: "catch_up_remaining_records",
             unit: None,
-            help: "Records that these replicas have left to copy",
+            help: "Records that replicas on this node have left to copy",
             rows: records_missing.collect(),
         },
         Family {
             name: "controller",
             unit: None,
-            help: "1 on the node that makes changes of the metadata",
+            help: "1 if this node is the controller",
             rows: controls.map(|controls| (Labels::new(), Value::Gauge(controls.into()))).collect(),
         },
     ]

@@ -1,5 +1,5 @@
-//! What the kernel says of this process, under the names and types of Prometheus' own client libraries. The files that
-//! tell are opened once, so that a process without a free descriptor can be asked, too.
+//! Process metrics from `/proc`, with the names and types of the Prometheus client libraries. The files are
+//! opened once, so that a scrape works even when no file descriptor is free.
 
 use super::{Family, Labels, Value};
 use prometheus_client::registry::Unit;
@@ -7,22 +7,22 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-/// Linux counts a process's time in hundredths of a second (`USER_HZ`).
+/// Linux reports process times in hundredths of a second (`USER_HZ`).
 const TICKS_PER_SECOND: f64 = 100.0;
-/// More than any of the files says.
+/// Larger than any of the files.
 const TEXT_BYTES_MAX: usize = 8192;
 
-/// Where the figures come from.
+/// The open `/proc` files.
 #[derive(Debug)]
 pub(in crate::http) struct Process {
     stat: File,
     status: File,
     limits: File,
-    /// When the machine started, in seconds since the Unix epoch.
+    /// The boot time, in seconds since the Unix epoch.
     boot_seconds: f64,
 }
 
-/// The figures of one moment; none where the kernel does not tell.
+/// Resource usage at one moment; `None` where the kernel does not report a value.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(in crate::http) struct Usage {
     pub(super) cpu_seconds: Option<f64>,
@@ -35,10 +35,10 @@ pub(in crate::http) struct Usage {
 }
 
 impl Process {
-    /// This process.
+    /// Opens the files of this process.
     ///
     /// # Errors
-    /// There is no `/proc`.
+    /// `/proc` is not mounted.
     pub(in crate::http) fn this() -> io::Result<Process> {
         let machine = std::fs::read_to_string("/proc/stat")?;
         Ok(Process {
@@ -49,10 +49,10 @@ impl Process {
         })
     }
 
-    /// What it uses now.
+    /// The current resource usage.
     pub(in crate::http) fn usage(&self) -> Usage {
         let (stat, status, limits) = (text(&self.stat), text(&self.status), text(&self.limits));
-        // The second field is the program's name, which may hold anything.
+        // The second field is the process name, which can contain any character.
         let fields: Vec<&str> =
             stat.rsplit_once(')').map_or_else(Vec::new, |(_, rest)| rest.split_whitespace().collect());
         let seconds = |field: usize| Some(fields.get(field)?.parse::<f64>().ok()? / TICKS_PER_SECOND);
@@ -69,30 +69,31 @@ impl Process {
     }
 }
 
-/// The whole text of a file of `/proc`, as it is now.
+/// The current contents of a `/proc` file.
 fn text(file: &File) -> String {
     let mut bytes = vec![0; TEXT_BYTES_MAX];
     let len = file.read_at(&mut bytes, 0).unwrap_or_default();
     String::from_utf8_lossy(&bytes[..len]).into_owned()
 }
 
-/// The first number behind a name at the start of a line.
+/// The first number after a name at the start of a line.
 fn number_after(text: &str, name: &str) -> Option<u64> {
     let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
     rest.split_whitespace().next()?.parse().ok()
 }
 
-/// From Linux 6.2 on the directory's size is their number, and to ask takes no descriptor.
+/// Since Linux 6.2 the directory's size is the number of open descriptors, and reading it needs no
+/// descriptor.
 fn open_fds() -> Option<u64> {
     const OPEN: &str = "/proc/self/fd";
     match std::fs::metadata(OPEN).ok()?.len() {
-        // The one that lists them is not counted.
+        // Exclude the descriptor that lists the directory.
         0 => Some(std::fs::read_dir(OPEN).ok()?.count().saturating_sub(1) as u64),
         count => Some(count),
     }
 }
 
-/// The figures as families.
+/// The usage as metric families.
 pub(super) fn families(usage: &Usage) -> Vec<Family> {
     let one = |name, unit, help, value: Option<Value>| {
         let rows = value.into_iter().map(|value| (Labels::new(), value)).collect();
@@ -106,7 +107,7 @@ pub(super) fn families(usage: &Usage) -> Vec<Family> {
             usage.cpu_seconds.map(Value::SecondsCounter),
         ),
         one("process_open_fds", None, "Open file descriptors", usage.open_fds.map(Value::Gauge)),
-        one("process_max_fds", None, "File descriptors that may be open", usage.max_fds.map(Value::Gauge)),
+        one("process_max_fds", None, "Maximum number of open file descriptors", usage.max_fds.map(Value::Gauge)),
         one(
             "process_virtual_memory",
             Some(Unit::Bytes),
@@ -122,10 +123,10 @@ pub(super) fn families(usage: &Usage) -> Vec<Family> {
         one(
             "process_start_time",
             Some(Unit::Seconds),
-            "Start of the process since the Unix epoch",
+            "Start time of the process since the Unix epoch",
             usage.start_seconds.map(Value::Seconds),
         ),
-        one("process_threads", None, "Threads of the operating system", usage.threads.map(Value::Gauge)),
+        one("process_threads", None, "Operating system threads", usage.threads.map(Value::Gauge)),
     ]
 }
 
@@ -134,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_tells_all_figures_of_this_process_and_they_fit_together() {
+    fn the_kernel_reports_all_values_and_they_are_consistent() {
         let held: Vec<File> = (0..50).map(|_| File::open("/dev/null").unwrap()).collect();
         let process = Process::this().unwrap();
         let usage = process.usage();

@@ -1,4 +1,5 @@
-//! The exposition byte for byte, and that the document and the dashboard speak of what there is.
+//! Tests of the metrics: a golden exposition, and its consistency with the documentation, the dashboard and
+//! the alerts.
 
 use super::*;
 use flumen_engine::{ReplicaLag, RetentionStatus, ShardStatus};
@@ -97,12 +98,12 @@ fn names(text: &str) -> BTreeSet<&str> {
 }
 
 #[test]
-fn the_exposition_is_the_same_byte_for_byte() {
+fn the_exposition_matches_the_golden_file() {
     assert_eq!(example(), GOLDEN);
 }
 
 #[test]
-fn a_node_that_starts_shows_its_release_and_nothing_made_up() {
+fn a_starting_node_exports_only_its_build_info() {
     let text = text(BUILD, &Usage::default(), &[], &[]);
     assert_eq!(names(&text), BTreeSet::from(["flumen_build_info"]), "{text}");
 }
@@ -115,7 +116,7 @@ fn every_metric_is_documented_and_nothing_else_is() {
 }
 
 #[test]
-fn dashboard_and_alerts_ask_only_for_metrics_that_there_are() {
+fn the_dashboard_and_alerts_use_only_existing_metrics() {
     let is_part = |char: char| char.is_ascii_alphanumeric() || char == '_';
     let asked =
         [DASHBOARD, ALERTS].into_iter().flat_map(|text| text.split(|char| !is_part(char))).filter(is_metric);
