@@ -1,4 +1,4 @@
-# From the root of the checkout: docker build -f systemd/Dockerfile -t flumen .
+# The container image. Build it from the root of the checkout: docker build -f systemd/Dockerfile -t flumen .
 FROM rust:1-bookworm AS build
 WORKDIR /source
 COPY . .
@@ -13,6 +13,6 @@ USER flumen
 VOLUME /var/lib/flumen
 HEALTHCHECK --start-period=5m CMD ["flumen", "status"]
 ENTRYPOINT ["flumen"]
-# On loopback, for --network host. With published ports:
+# The default listens on loopback, for --network host. With published ports, use:
 # start --insecure --native 0.0.0.0:9644 --kafka 0.0.0.0:9092 --set kafka_advertised=HOST
 CMD ["start"]

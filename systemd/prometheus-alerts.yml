@@ -1,4 +1,4 @@
-# For rule_files of a Prometheus that scrapes the nodes as the job "flumen". See docs/metrics.md and docs/trouble.md.
+# Alerting rules, for the rule_files of a Prometheus that scrapes the nodes as the job "flumen". See docs/metrics.md and docs/trouble.md.
 groups:
   - name: flumen
     rules:
@@ -6,38 +6,39 @@ groups:
         expr: up{job="flumen"} == 0
         for: 1m
         labels: {severity: critical}
-        annotations: {summary: "{{ $labels.instance }} does not answer: journalctl -u flumen"}
+        annotations: {summary: "{{ $labels.instance }} is down: journalctl -u flumen"}
       - alert: FlumenDiskFull
         expr: flumen_disk_full == 1
         for: 0m
         labels: {severity: critical}
-        annotations: {summary: "{{ $labels.instance }} refuses records: lower retention, or delete topics"}
+        annotations: {summary: "{{ $labels.instance }} rejects records because its disk is full: lower retention, or delete topics"}
       - alert: FlumenNoLeader
         expr: flumen_partitions_without_leader > 0
         for: 1m
         labels: {severity: critical}
-        annotations: {summary: "{{ $labels.instance }} has partitions that nobody leads: flumen cluster status"}
+        annotations: {summary: "{{ $labels.instance }} has partitions without a leader: flumen cluster status"}
       - alert: FlumenDamage
-        expr: flumen_partitions_damaged > 0
+        # Data corruption. The alert keeps its name because Alertmanager routes may match on it.
+        expr: flumen_partitions_corrupt > 0
         for: 0m
         labels: {severity: critical}
-        annotations: {summary: "{{ $labels.instance }} has damaged records: flumen topic list"}
+        annotations: {summary: "{{ $labels.instance }} has corrupt records: flumen topic list"}
       - alert: FlumenNoController
         expr: sum by (job) (flumen_controller) != 1
         for: 2m
         labels: {severity: critical}
-        annotations: {summary: "The cluster has no controller: start the nodes that are away"}
+        annotations: {summary: "The cluster has no controller: start the offline nodes"}
       - alert: FlumenReplicasBehind
-        # Under load a few entries are always on their way.
+        # Under load, a few entries are always in flight.
         expr: flumen_replica_lag_entries > 100 or (flumen_replica_lag_entries > 0 and on (instance, shard) rate(flumen_journal_appends_total[5m]) < 1)
         for: 15m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} leads replicas that stay behind on node {{ $labels.node }}: flumen cluster status"}
+        annotations: {summary: "{{ $labels.instance }} leads partitions with lagging replicas on node {{ $labels.node }}: flumen cluster status"}
       - alert: FlumenReplicasOutOfSync
         expr: sum by (job, node) (flumen_replicas_out_of_sync) > 0
         for: 15m
         labels: {severity: warning}
-        annotations: {summary: "Node {{ $labels.node }} has replicas outside the ISR; restart no other node: flumen cluster check"}
+        annotations: {summary: "Node {{ $labels.node }} has replicas outside the ISR; do not restart any other node: flumen cluster check"}
       - alert: FlumenRetentionLowered
         # The hold lasts one hour, and then the records are deleted.
         expr: sum by (instance) (flumen_retention_held_bytes{reason="default_lowered"}) > 0
@@ -68,19 +69,19 @@ groups:
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(flumen_append_duration_seconds_bucket[5m]))) > 0.1
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} takes over 100 ms for an ack: look at its disk"}
+        annotations: {summary: "{{ $labels.instance }} has a p99 produce latency above 100 ms: check its disk"}
       - alert: FlumenGroupLags
         expr: flumen_group_lag_seconds > 900
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} has a group that lags: flumen group describe {{ $labels.group }}"}
+        annotations: {summary: "{{ $labels.instance }} has a consumer group that lags by over 15 minutes: flumen group describe {{ $labels.group }}"}
       - alert: FlumenOpenFiles
         expr: process_open_fds{job="flumen"} / process_max_fds > 0.9
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} is near its limit of open files: raise LimitNOFILE"}
+        annotations: {summary: "{{ $labels.instance }} is near its open file limit: raise LimitNOFILE"}
       - alert: FlumenRestarts
         expr: changes(process_start_time_seconds{job="flumen"}[30m]) > 2
         for: 0m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} starts again and again: journalctl -u flumen"}
+        annotations: {summary: "{{ $labels.instance }} is restarting repeatedly: journalctl -u flumen"}
