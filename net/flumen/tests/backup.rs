@@ -1,4 +1,5 @@
-//! `flumen backup` of running nodes: `check` passes on it, and a node that starts from it has the same.
+//! Tests of `flumen backup` on running nodes: `check` passes on the backup, and a node started from it has
+//! the same data.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod common;
@@ -20,7 +21,7 @@ fn back_up(node: &Node, to: &Path) -> u64 {
     copied["records"].as_u64().unwrap()
 }
 
-/// All records, with places and times.
+/// All records, with their partitions, offsets and timestamps.
 fn all(node: &Node) -> BTreeSet<String> {
     node.ok(&["consume", "t*", "-o", "start", "-e", "-f", "%t %p %o %T %k %v"])
         .lines()
@@ -33,7 +34,7 @@ fn wide(from: u32, to: u32) -> String {
 }
 
 #[test]
-fn a_second_backup_copies_what_is_new_and_a_node_goes_on_from_it() {
+fn a_second_backup_is_incremental_and_a_node_can_start_from_it() {
     let (directory, node) = node();
     let copy = directory.path().join("copy");
     for topic in ["t", "t-anew", "t-cut"] {
@@ -50,7 +51,7 @@ fn a_second_backup_copies_what_is_new_and_a_node_goes_on_from_it() {
     node.produce(&["t", "-p", "1", "-z", "zstd"], &numbers(1, 9));
     assert_eq!(back_up(&node, &copy), 10);
     node.ok(&["consume", "t", "-g", "g", "-o", "start", "-n", "1500"]);
-    assert_eq!(back_up(&node, &copy), 0, "positions move without records");
+    assert_eq!(back_up(&node, &copy), 0, "only committed offsets changed");
     node.ok(&["topic", "create", "jobs", "--queue"]);
     node.produce(&["jobs"], &numbers(1, 5));
     node.ok(&["queue", "take", "jobs", "-n", "2"]);
@@ -66,12 +67,12 @@ fn a_second_backup_copies_what_is_new_and_a_node_goes_on_from_it() {
     let later = all(&restored);
     restored.kill();
     assert_output(&node.run(&["backup", copy.to_str().unwrap()]), 64, "a node has run on this backup");
-    assert_checks(&copy, "after a life of its own");
+    assert_checks(&copy, "after a node has run on it");
     assert!(later.len() == 5503 && all(&Node::start(&copy)) == later);
 }
 
 #[test]
-fn a_backup_that_is_killed_leaves_the_one_before_and_one_under_load_has_all_that_was_acked() {
+fn a_killed_backup_leaves_the_previous_one_and_a_backup_under_load_has_all_acked_records() {
     let (directory, node) = node();
     let copy = directory.path().join("copy");
     node.ok(&["topic", "create", "t", "-p", "2"]);
@@ -84,7 +85,7 @@ fn a_backup_that_is_killed_leaves_the_one_before_and_one_under_load_has_all_that
         let killed = ChildGuard(node.command(&slowly).spawn().unwrap());
         std::thread::sleep(std::time::Duration::from_millis(ms));
         drop(killed);
-        assert_checks(&copy, "of a backup that was cut off");
+        assert_checks(&copy, "of an interrupted backup");
     }
     let (acked, is_over) = (all(&node), AtomicBool::new(false));
     std::thread::scope(|scope| {
@@ -103,7 +104,7 @@ fn a_backup_that_is_killed_leaves_the_one_before_and_one_under_load_has_all_that
                 ]);
             }
         });
-        until("there are positions", || !node.ok(&["group", "list"]).is_empty());
+        until("offsets are committed", || !node.ok(&["group", "list"]).is_empty());
         let ran = node.run(&slowly);
         is_over.store(true, Ordering::Relaxed);
         assert_output(&ran, 0, "2 topics");
@@ -123,7 +124,7 @@ fn a_backup_that_is_killed_leaves_the_one_before_and_one_under_load_has_all_that
 }
 
 #[test]
-fn the_backup_of_a_cluster_has_what_other_nodes_hold_and_is_nobodys_peer() {
+fn a_cluster_backup_includes_other_nodes_partitions_and_restores_as_a_standalone_node() {
     let directory = tempfile::tempdir().unwrap();
     let free = || std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let start = |name: &str, more: &[&str]| {
@@ -148,7 +149,7 @@ fn the_backup_of_a_cluster_has_what_other_nodes_hold_and_is_nobodys_peer() {
     let restored = Node::start(&copy);
     assert!(all(&restored) == wanted);
     restored.terminate();
-    // It becomes a cluster as any node does that is alone.
+    // It can become a cluster like any standalone node.
     let (first, second) =
         (start("copy", &["--peer", &peer]), start("3", &["--peer", &free(), "--join", &peer]));
     first.ok(&["cluster", "move", "t/0", "--to", "2", "--shrink"]);
@@ -156,7 +157,7 @@ fn the_backup_of_a_cluster_has_what_other_nodes_hold_and_is_nobodys_peer() {
 }
 
 #[test]
-fn a_first_backup_that_was_cut_off_passes_no_check_and_starts_no_node_until_it_is_finished() {
+fn an_interrupted_first_backup_fails_check_and_cannot_start_until_it_is_finished() {
     let (directory, node) = node();
     let copy = directory.path().join("copy");
     let path = copy.to_str().unwrap();
@@ -175,7 +176,7 @@ fn a_first_backup_that_was_cut_off_passes_no_check_and_starts_no_node_until_it_i
 }
 
 #[test]
-fn a_restored_group_has_its_positions_and_no_members() {
+fn a_restored_group_has_its_committed_offsets_and_no_members() {
     let (directory, node) = node();
     let copy = directory.path().join("copy");
     node.ok(&["topic", "create", "t"]);
@@ -195,7 +196,7 @@ fn a_restored_group_has_its_positions_and_no_members() {
 }
 
 #[test]
-fn a_topic_that_is_deleted_during_a_backup_is_named_and_gone_with_the_next() {
+fn a_topic_deleted_during_a_backup_is_reported_and_removed_by_the_next_backup() {
     let (directory, node) = node();
     let copy = directory.path().join("copy");
     node.ok(&["topic", "create", "t"]);
@@ -204,7 +205,7 @@ fn a_topic_that_is_deleted_during_a_backup_is_named_and_gone_with_the_next() {
         let ran = scope.spawn(|| node.run(&["backup", copy.to_str().unwrap(), "--rate", "1MB"]));
         until("it copies", || copy.join("shard-00/t").exists() || copy.join("shard-01/t").exists());
         node.ok(&["topic", "delete", "t"]);
-        assert_output(&ran.join().unwrap(), 0, "topic t was deleted meanwhile");
+        assert_output(&ran.join().unwrap(), 0, "topic t was deleted during the backup");
     });
     assert_output(&node.run(&["backup", copy.to_str().unwrap()]), 0, "0 topics");
 }
@@ -219,7 +220,7 @@ fn journal_sizes(data: &Path) -> (u64, u64) {
 }
 
 #[test]
-fn a_small_backup_is_small_and_its_node_gets_the_journals_of_the_original() {
+fn a_small_backup_is_small_and_its_node_gets_the_original_journal_size() {
     let directory = tempfile::tempdir().unwrap();
     let (data, copy) = (directory.path().join("data"), directory.path().join("copy"));
     let node = Node::start(&data);

@@ -1,6 +1,7 @@
-//! Short runs of `flumen bench cluster` and `replicated`: three real nodes are killed, stopped, cut off from each other and left
-//! without room under load, and no promise is broken; nor does an ack wait for a slow one. `FLUMEN_CLUSTER_ROUNDS=90` makes the
-//! first ten minutes, `FLUMEN_CLUSTER_SEED` draws the same again.
+//! Short runs of `flumen bench cluster` and `flumen bench replicated`. Three real nodes are killed, paused,
+//! partitioned and run out of disk space under load. No invariant may be violated, and no ack may wait for a
+//! slow follower. `FLUMEN_CLUSTER_ROUNDS=90` extends the first test to ten minutes; `FLUMEN_CLUSTER_SEED`
+//! repeats a run's random choices.
 #![allow(clippy::unwrap_used, reason = "a test, helpers included")]
 
 mod common;
@@ -8,11 +9,11 @@ mod common;
 use common::{FLUMEN, output_text};
 use std::process::Command;
 
-/// One of each sort; longer runs have all.
+/// One fault of each kind; longer runs use all faults.
 const SHORT: &str = "kill_leader,kill_two,pause,isolate,rolling,kill_all,fill,wipe";
 
 #[test]
-fn what_three_nodes_acked_outlives_kills_and_cuts() {
+fn acked_records_survive_kills_and_network_partitions() {
     is_clean(&[], &["--rounds", "8", "--only", SHORT]);
 }
 
@@ -38,7 +39,7 @@ fn is_clean(sort: &[&str], short: &[&str]) {
     let output = command.output().unwrap();
     let said = output_text(&output);
     if !output.status.success() {
-        // What the nodes left is there to be looked at.
+        // Keep the nodes' directories for inspection.
         panic!("{said}\n{}", dir.keep().display());
     }
     assert!(said.contains("\n0 anomalies in "), "{said}");

@@ -1,4 +1,5 @@
-//! `flumen consume` keeps the positions of what it has written and of nothing else, however its output and its node behave.
+//! Tests that `flumen consume` commits the offsets of exactly the records that it has written, however its
+//! output and its node behave.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod common;
@@ -15,7 +16,7 @@ fn spawn(node: &Node, args: &[&str]) -> ChildGuard {
     ChildGuard(node.command(args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap())
 }
 
-/// Of the first partition; 0 while there is none.
+/// The committed offset of the first partition; 0 if there is none.
 fn committed_offset(node: &Node, name: &str) -> u64 {
     let described = serde_json::from_slice(&node.run(&["--json", "group", "describe", name]).stdout);
     described.ok().and_then(|it: serde_json::Value| it["positions"][0]["offset"].as_u64()).unwrap_or(0)
@@ -25,19 +26,19 @@ fn lines(from: u64, to: u64) -> String {
     (from..to).map(|number| format!("{number:09}\n")).collect()
 }
 
-/// What it has said when it ends, which it does soon.
+/// Sends SIGTERM, waits briefly for the exit, and returns standard error.
 fn terminate(reading: &mut ChildGuard) -> String {
     let (began, notes) = (Instant::now(), collect(reading.0.stderr.take().unwrap()));
     send_signal(reading.0.id(), "TERM");
     while reading.0.try_wait().unwrap().is_none() {
-        assert!(began.elapsed() < Duration::from_secs(15), "it does not end");
+        assert!(began.elapsed() < Duration::from_secs(15), "the consumer does not exit");
         std::thread::sleep(Duration::from_millis(20));
     }
     notes.join().unwrap()
 }
 
 #[test]
-fn a_member_whose_output_stands_still_for_longer_than_a_session_stays_and_prints_each_record_once() {
+fn a_member_whose_output_blocks_beyond_the_session_timeout_stays_and_prints_each_record_once() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "t"]);
     node.produce(&["t"], &lines(0, 30_000));
@@ -49,13 +50,13 @@ fn a_member_whose_output_stands_still_for_longer_than_a_session_stays_and_prints
 }
 
 #[test]
-fn with_a_full_pipe_exactly_the_written_records_are_kept_and_a_signal_cuts_none() {
+fn with_a_full_pipe_exactly_the_written_records_are_committed_and_a_signal_truncates_none() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "t"]);
     node.produce(&["t"], &lines(0, 30_000));
     for (flag, name) in COMMIT_FLAGS.into_iter().zip(["g", "s"]) {
         let mut reading = spawn(&node, &["consume", "t", flag, name, "-o", "start"]);
-        until("what is in the pipe is kept", || committed_offset(&node, name) > 1000);
+        until("the records in the pipe are committed", || committed_offset(&node, name) > 1000);
         terminate(&mut reading);
         let mut printed = String::new();
         reading.0.stdout.take().unwrap().read_to_string(&mut printed).unwrap();
@@ -65,7 +66,7 @@ fn with_a_full_pipe_exactly_the_written_records_are_kept_and_a_signal_cuts_none(
 }
 
 #[test]
-fn a_record_that_could_not_be_written_is_not_kept() {
+fn a_record_that_could_not_be_written_is_not_committed() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "t"]);
     let text = format!("{}\n2\n", "x".repeat(100_000));
@@ -73,13 +74,13 @@ fn a_record_that_could_not_be_written_is_not_kept() {
     for (flag, name) in COMMIT_FLAGS.into_iter().zip(["g", "s"]) {
         let args = ["consume", "t", flag, name, "-o", "start", "-e"];
         let full = File::options().write(true).open("/dev/full").unwrap();
-        assert_output(&node.command(&args).stdout(full).output().unwrap(), 74, "cannot be written");
+        assert_output(&node.command(&args).stdout(full).output().unwrap(), 74, "failed to write the output");
         assert!(node.ok(&args) == text, "{flag}");
     }
 }
 
 #[test]
-fn a_signal_ends_a_reader_whose_node_is_gone_and_it_says_what_is_not_kept() {
+fn a_signal_stops_a_consumer_whose_node_is_down_and_it_reports_the_failed_commit() {
     for flag in COMMIT_FLAGS {
         let (_directory, node) = node();
         node.ok(&["topic", "create", "t"]);
@@ -95,7 +96,7 @@ fn a_signal_ends_a_reader_whose_node_is_gone_and_it_says_what_is_not_kept() {
 }
 
 #[test]
-fn a_group_reads_partitions_that_are_newer_than_it_from_their_start_and_they_count_as_lag() {
+fn a_group_reads_added_partitions_from_their_start_and_they_count_as_lag() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "t"]);
     node.produce(&["t"], "1\n");
@@ -106,22 +107,22 @@ fn a_group_reads_partitions_that_are_newer_than_it_from_their_start_and_they_cou
     assert_eq!(node.json(&["group", "list"])["details"][0]["lag_records"], 3);
     assert_eq!(sorted(&node.ok(&["consume", "t", "-g", "g", "-e"])), [2, 3, 4]);
     node.ok(&["consume", "t", "--subscription", "s", "-p", "0", "-o", "start", "-e"]);
-    assert_eq!(node.json(&["group", "describe", "s"])["lag_records"], 0, "it has chosen its partition");
+    assert_eq!(node.json(&["group", "describe", "s"])["lag_records"], 0, "the subscription selected one partition");
 }
 
 #[test]
-fn a_group_passes_no_record_without_a_word() {
+fn a_group_skips_no_record_without_a_note() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "t"]);
     node.produce(&["t"], &numbers(1, 2));
-    assert_output(&node.run(&["consume", "t", "-g", "g", "-e"]), 0, "has no position in t");
+    assert_output(&node.run(&["consume", "t", "-g", "g", "-e"]), 0, "has no committed offset for t");
     node.produce(&["t"], &numbers(3, 9));
     node.ok(&["topic", "trim", "t", "--partition", "0", "--before", "7"]);
     assert_output(&node.run(&["consume", "t", "-g", "g", "-e"]), 0, "t/0: offsets 2 to 6 are gone");
 }
 
 #[test]
-fn a_member_that_displaces_a_subscriptions_reader_is_warned_and_the_reader_is_told_why() {
+fn a_member_that_displaces_a_subscriptions_consumer_is_warned_and_that_consumer_is_told_why() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "t"]);
     let mut reader = spawn(&node, &["consume", "t", "--subscription", "s"]);
@@ -131,21 +132,21 @@ fn a_member_that_displaces_a_subscriptions_reader_is_warned_and_the_reader_is_to
     node.produce(&["t"], "1\n");
     let said = collect(reader.0.stderr.take().unwrap()).join().unwrap();
     assert!(said.contains("the group has members, and only they commit"), "{said}");
-    assert!(terminate(&mut member).contains("is being read with --subscription"));
+    assert!(terminate(&mut member).contains("is reading s with --subscription"));
 }
 
 #[test]
-fn a_reading_to_the_end_ends_when_the_rest_of_a_queue_is_deleted_before_it_gets_there() {
+fn consuming_to_the_end_finishes_when_the_rest_of_a_queue_is_deleted_first() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "jobs", "--set", "queue=true"]);
-    // More than fits into a pipe and what a reader is sent ahead.
+    // More than fits in a pipe plus the consumer's prefetch.
     node.produce(&["jobs"], &format!("{}\n", "x".repeat(100_000)).repeat(400));
     let mut reading = spawn(&node, &["consume", "jobs", "-o", "start", "-e"]);
     let mut output = reading.0.stdout.take().unwrap();
     output.read_exact(&mut [0]).unwrap();
     node.ok(&["topic", "trim", "jobs", "--partition", "0", "--before", "400"]);
     let (printed, said) = (collect(output), collect(reading.0.stderr.take().unwrap()));
-    until("the reading ends", || reading.0.try_wait().unwrap().is_some());
+    until("the consumer exits", || reading.0.try_wait().unwrap().is_some());
     assert!(reading.0.wait().unwrap().success());
     let (count, said) = (printed.join().unwrap().lines().count(), said.join().unwrap());
     assert!(said.contains(&format!("jobs/0: offsets {count} to 399 are gone")), "{count} came: {said}");

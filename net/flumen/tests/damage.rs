@@ -1,5 +1,5 @@
-//! Files of a killed node that somebody damages by hand: `check` names file and place, nothing damaged is ever served,
-//! what is intact is, and a repair gives up what is damaged and not a record more.
+//! Tests that corrupt a killed node's files by hand. `check` names the file and position, corrupt data is
+//! never served, intact data is, and a repair discards only the corrupt records.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, clippy::print_stderr)]
 
 mod common;
@@ -14,9 +14,9 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
-/// Damaged journals where nobody asks for more with `FLUMEN_DAMAGE_ROUNDS`.
+/// The number of corrupted journals, unless `FLUMEN_DAMAGE_ROUNDS` is set.
 const ROUNDS: u64 = 1;
-/// Records of each partition where all of them are still in the journal.
+/// Records per partition, in tests where all of them are still in the journal.
 const RECORDS: u64 = 150;
 
 fn chance() -> Chance {
@@ -28,7 +28,7 @@ fn value(partition: u32, number: u64) -> String {
     format!("{partition} {number:06} {}", "x".repeat(100 * (number as usize % 20)))
 }
 
-/// Records `from..to` of a partition of `t`, one batch and one journal write each.
+/// Produces records to a partition of `t`, each in its own batch and journal write.
 fn produce(node: &Node, partition: u32, numbers: Range<u64>) {
     let client = Client::new(&node.addr.to_string(), Settings::default());
     let mut producer = client.producer(ProducerSettings::default()).unwrap();
@@ -49,13 +49,13 @@ fn killed_node(directory: &Path) -> PathBuf {
     data
 }
 
-/// What `consume` prints of a partition from its start on, and how it ends.
+/// Runs `consume` on a partition from its start.
 fn consume(node: &Node, partition: u32, until: &[&str]) -> Output {
     let args = ["consume", "t", "--partition", &partition.to_string(), "--from", "start"];
     node.run(&[&args[..], until].concat())
 }
 
-/// A partition has these records and no others.
+/// Asserts that a partition has exactly these records.
 fn assert_serves(node: &Node, partition: u32, numbers: impl Iterator<Item = u64>) {
     let output = consume(node, partition, &["--to-end"]);
     assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
@@ -63,9 +63,9 @@ fn assert_serves(node: &Node, partition: u32, numbers: impl Iterator<Item = u64>
     assert!(numbers.map(|number| value(partition, number)).eq(text.lines()), "partition {partition}");
 }
 
-/// A partition is served up to its damage, which is told, and takes no records.
+/// Asserts that a partition is served up to its corruption, reports it, and rejects new records.
 fn assert_serves_up_to(node: &Node, partition: u32, damaged_from: u64) {
-    // Who follows does not wait there for ever.
+    // A consumer that follows the topic must not wait there forever.
     let output = consume(node, partition, &[]);
     let text = String::from_utf8(output.stdout).unwrap();
     assert_eq!(output.status.code(), Some(65), "{}", String::from_utf8_lossy(&output.stderr));
@@ -82,7 +82,7 @@ fn assert_serves_up_to(node: &Node, partition: u32, damaged_from: u64) {
     assert_eq!((&described["state"], &described["damaged_from"]), (&"damaged".into(), &damaged_from.into()));
 }
 
-/// What `check` says, which ends with this code.
+/// The JSON output of `check`, which must exit with this code.
 fn checked(data: &Path, code: i32) -> Value {
     let output = flumen(&["--json", "check", data.to_str().unwrap()]);
     assert_eq!(output.status.code(), Some(code), "{}", output_text(&output));
@@ -91,7 +91,7 @@ fn checked(data: &Path, code: i32) -> Value {
     report
 }
 
-/// `check` names this place of this file, for people too.
+/// Asserts that `check` reports this range of this file, in JSON and in text.
 fn assert_named(data: &Path, file: &Path, place: Range<u64>) -> Value {
     let report = checked(data, 65);
     let damage = report["damage"].as_array().unwrap();
@@ -111,7 +111,7 @@ fn assert_named(data: &Path, file: &Path, place: Range<u64>) -> Value {
     report
 }
 
-/// Gives a partition's damaged records up; the offsets that are lost.
+/// Discards a partition's corrupt records, and returns the lost offsets.
 fn repair(data: &Path, partition: u32) -> Vec<(u64, u64)> {
     let place = format!("t/{partition}");
     let output = flumen(&["--json", "repair", data.to_str().unwrap(), "--accept-loss", &place]);
@@ -135,7 +135,8 @@ fn number(bytes: &[u8], at: usize, width: usize) -> u64 {
     u64::from_le_bytes(number)
 }
 
-/// A batch in a journal file: where its write begins, its group, its offset, its bytes with the header.
+/// A batch in a journal file: the start of its write, its Raft group, its offset, and its byte range
+/// including the header.
 #[derive(Clone, Debug)]
 struct JournalBatch {
     file: PathBuf,
@@ -152,7 +153,7 @@ const CHUNK_BYTES: u64 = 65_536;
 const KIND_BATCH: u8 = 1;
 const KIND_DIRECTORY: u8 = 9;
 
-/// The batches of one use of a journal file, after the document of its format.
+/// The batches in the current use of a journal file, parsed according to the format document.
 fn batches_of(file: &Path) -> Vec<JournalBatch> {
     let bytes = std::fs::read(file).unwrap();
     let first = number(&bytes, 56, 8);
@@ -174,7 +175,7 @@ fn batches_of(file: &Path) -> Vec<JournalBatch> {
     found
 }
 
-/// All batches of a group in a directory's journals, by offset.
+/// All batches of a Raft group in a directory's journals, sorted by offset.
 fn batches_in_journals(data: &Path, group: u64) -> Vec<JournalBatch> {
     let files = files_below(data, |path| path.parent().unwrap().ends_with("journal"));
     let mut all: Vec<JournalBatch> = files.iter().flat_map(|file| batches_of(file)).collect();
@@ -183,7 +184,7 @@ fn batches_in_journals(data: &Path, group: u64) -> Vec<JournalBatch> {
     all
 }
 
-/// The files in a directory and below it, by name.
+/// The matching files under a directory, sorted by name.
 fn files_below(directory: &Path, wanted: impl Fn(&Path) -> bool) -> Vec<PathBuf> {
     let (mut found, mut folders) = (Vec::new(), vec![directory.to_path_buf()]);
     while let Some(folder) = folders.pop() {
@@ -200,7 +201,7 @@ fn files_below(directory: &Path, wanted: impl Fn(&Path) -> bool) -> Vec<PathBuf>
     found
 }
 
-/// The group of a partition of `t`, as a stopped node's directory has it.
+/// The Raft group of a partition of `t`, read from a stopped node's directory.
 fn group_of(data: &Path, partition: u64) -> u64 {
     let report = checked(data, 0);
     let partitions = report["partitions"].as_array().unwrap();
@@ -208,7 +209,7 @@ fn group_of(data: &Path, partition: u64) -> u64 {
 }
 
 #[test]
-fn a_damaged_journal_is_named_its_partition_is_served_up_to_it_and_a_repair_gives_up_one_record() {
+fn a_corrupt_journal_is_reported_its_partition_is_served_up_to_it_and_a_repair_discards_one_record() {
     let mut rng = chance();
     let rounds = std::env::var("FLUMEN_DAMAGE_ROUNDS").map_or(ROUNDS, |text| text.parse().unwrap());
     for _ in 0..rounds {
@@ -226,7 +227,7 @@ fn a_damaged_journal_is_named_its_partition_is_served_up_to_it_and_a_repair_give
             let wanted = if one["partition"] == hit { lost.into() } else { Value::Null };
             assert_eq!(one["damaged_from"], wanted, "{report}");
         }
-        // Twice: what was found once is not forgotten.
+        // Twice, because the node must remember the corruption.
         for _ in 0..2 {
             let node = Node::start(&data);
             assert_serves_up_to(&node, hit, lost);
@@ -235,7 +236,7 @@ fn a_damaged_journal_is_named_its_partition_is_served_up_to_it_and_a_repair_give
         }
         assert_eq!(repair(&data, hit), vec![(lost, lost + 1)]);
         let again = flumen(&["repair", data.to_str().unwrap(), "--accept-loss", &format!("t/{hit}")]);
-        assert_eq!(again.status.code(), Some(64), "nothing more is given up: {}", output_text(&again));
+        assert_eq!(again.status.code(), Some(64), "nothing more is discarded: {}", output_text(&again));
 
         let node = Node::start(&data);
         assert_serves(&node, hit, (0..lost).chain(rest.clone()));
@@ -248,7 +249,7 @@ fn a_damaged_journal_is_named_its_partition_is_served_up_to_it_and_a_repair_give
 }
 
 #[test]
-fn a_damaged_copy_of_a_journal_files_header_costs_nothing() {
+fn one_corrupt_copy_of_a_journal_file_header_loses_nothing() {
     let mut rng = chance();
     let directory = tempfile::tempdir().unwrap();
     let data = killed_node(directory.path());
@@ -262,10 +263,10 @@ fn a_damaged_copy_of_a_journal_files_header_costs_nothing() {
 }
 
 #[test]
-fn a_journal_file_that_vanished_is_missed_and_its_partitions_do_not_pass_for_whole() {
+fn a_missing_journal_file_is_detected_and_its_partitions_count_as_corrupt() {
     let directory = tempfile::tempdir().unwrap();
     let data = killed_node(directory.path());
-    // Another file follows, which tells that there was one before.
+    // A later file shows that an earlier one existed.
     let node = Node::start(&data);
     (0..2).for_each(|partition| produce(&node, partition, RECORDS..RECORDS + 10));
     node.kill();
@@ -284,10 +285,10 @@ fn a_journal_file_that_vanished_is_missed_and_its_partitions_do_not_pass_for_who
 }
 
 #[test]
-fn the_newest_journal_file_is_missed_too_and_a_repair_lets_its_partition_go_on() {
+fn a_missing_newest_journal_file_is_detected_and_a_repair_lets_its_partition_continue() {
     let directory = tempfile::tempdir().unwrap();
     let data = killed_node(directory.path());
-    // The first file of its journal, and the only one that was ever written to.
+    // The journal's first file, and the only one that was ever written.
     let lost = batches_in_journals(&data, group_of(&data, 1))[0].file.clone();
     std::fs::remove_file(&lost).unwrap();
     let report = checked(&data, 65);
@@ -300,10 +301,10 @@ fn the_newest_journal_file_is_missed_too_and_a_repair_lets_its_partition_go_on()
     node.ok(&["topic", "create", "later", "--partitions", "2"]);
     (0..2).for_each(|partition| {
         let sent = node.feed(&["produce", "later", "--partition", &partition.to_string()], b"new\n");
-        assert_eq!(sent.status.code(), Some(0), "what is made later is new: {}", output_text(&sent));
+        assert_eq!(sent.status.code(), Some(0), "a later topic is not affected: {}", output_text(&sent));
     });
     node.kill();
-    // How many there were nobody knows any more.
+    // The number of lost records is unknown.
     assert_eq!(repair(&data, 1), vec![]);
     let node = Node::start(&data);
     let lines: String = (0..10).map(|number| value(1, number) + "\n").collect();
@@ -314,7 +315,7 @@ fn the_newest_journal_file_is_missed_too_and_a_repair_lets_its_partition_go_on()
     assert_serves(&node, 0, 0..RECORDS);
 }
 
-/// Records of the only partition where none of them is in the journal any more.
+/// Records of the only partition, in tests where none of them is in the journal any more.
 const STORED: u64 = 2_000;
 const SMALL_SEGMENTS: [&str; 1] = ["segment_bytes=256KiB"];
 
@@ -322,7 +323,8 @@ fn start_of_stored(data: &Path) -> Node {
     Node::restart(|| start_command_with(data, "127.0.0.1:0", 1, &SMALL_SEGMENTS), data)
 }
 
-/// A stopped node of one shard whose journal has turned since its records were written: they are in segments alone.
+/// A stopped single-shard node whose journal has wrapped around since the records were written, so they are
+/// only in segments.
 fn stored_node(directory: &Path) -> PathBuf {
     let data = directory.join("data");
     let node = start_of_stored(&data);
@@ -334,15 +336,15 @@ fn stored_node(directory: &Path) -> PathBuf {
     node.ok(&["produce", "other", "--file", file.to_str().unwrap()]);
     let (status, _, log) = node.terminate();
     assert_eq!(status.code(), Some(0), "{log}");
-    assert!(batches_in_journals(&data, group_of(&data, 0)).is_empty(), "the journal has forgotten them");
+    assert!(batches_in_journals(&data, group_of(&data, 0)).is_empty(), "the journal no longer has them");
     data
 }
 
-/// The files of the segments of `t` with this ending, oldest first.
+/// The segment files of `t` with this extension, oldest first.
 fn segments(data: &Path, ending: &str) -> Vec<PathBuf> {
     let is_mine = |path: &Path| path.extension().is_some_and(|extension| extension == ending);
     let all = files_below(&data.join("shard-00/t"), is_mine);
-    // `other` has more of them.
+    // Topic `other` has more segments.
     let folder_of = |path: &PathBuf| path.parent().unwrap().to_path_buf();
     let count = |folder: &Path| all.iter().filter(|path| path.parent() == Some(folder)).count();
     let mine = all.iter().map(folder_of).min_by_key(|folder| count(folder)).expect("there are segments");
@@ -350,13 +352,13 @@ fn segments(data: &Path, ending: &str) -> Vec<PathBuf> {
 }
 
 #[test]
-fn damaged_and_missing_indexes_are_named_and_cost_no_record() {
+fn corrupt_and_missing_indexes_are_reported_and_lose_no_record() {
     let mut rng = chance();
     let directory = tempfile::tempdir().unwrap();
     let data = stored_node(directory.path());
     let indexes = segments(&data, "idx");
     assert!(indexes.len() > 3, "the log has rolled: {indexes:?}");
-    // Somewhere in its header or its first entry, which every read needs.
+    // Somewhere in the header or the first entry, which every read needs.
     let place = rng.of(&[0, BLOCK_BYTES as u64]) + rng.below(32);
     flip_a_bit(&indexes[0], place, &mut rng);
     std::fs::remove_file(&indexes[1]).unwrap();
@@ -370,18 +372,18 @@ fn damaged_and_missing_indexes_are_named_and_cost_no_record() {
     assert_serves(&node, 0, 0..STORED);
     produce(&node, 0, STORED..STORED + 10);
     node.kill();
-    assert_checks(&data, "indexes are made anew by whoever reads");
+    assert_checks(&data, "a read rebuilds the indexes");
     assert_serves(&start_of_stored(&data), 0, 0..STORED + 10);
 }
 
 #[test]
-fn a_damaged_segment_is_named_served_up_to_it_and_a_repair_gives_up_its_chunk_alone() {
+fn a_corrupt_segment_is_reported_and_served_up_to_the_corruption_and_a_repair_discards_only_its_chunk() {
     let mut rng = chance();
     let directory = tempfile::tempdir().unwrap();
     let data = stored_node(directory.path());
     let segment = rng.of(&segments(&data, "log"));
     let base: u64 = segment.file_stem().unwrap().to_str().unwrap().parse().unwrap();
-    // The first half: never the padding at the end.
+    // In the first half, to avoid the padding at the end.
     let place = rng.below(std::fs::metadata(&segment).unwrap().len() / 2);
     flip_a_bit(&segment, place, &mut rng);
     let chunk = place / CHUNK_BYTES * CHUNK_BYTES;
@@ -396,9 +398,9 @@ fn a_damaged_segment_is_named_served_up_to_it_and_a_repair_gives_up_its_chunk_al
     }
     let lost = repair(&data, 0);
     let [(start, end)] = lost[..] else { panic!("{lost:?}") };
-    // Batches that reach into the chunk go with it; the smallest has some 100 bytes.
+    // Batches that overlap the chunk are lost with it. The smallest has about 100 bytes.
     assert!(start == from && end - start < CHUNK_BYTES / 100, "{lost:?}");
-    assert_checks(&data, "what was given up is no damage any more");
+    assert_checks(&data, "discarded records no longer count as corruption");
     let node = start_of_stored(&data);
     assert_serves(&node, 0, (0..start).chain(end..STORED));
     produce(&node, 0, STORED..STORED + 10);
@@ -407,14 +409,14 @@ fn a_damaged_segment_is_named_served_up_to_it_and_a_repair_gives_up_its_chunk_al
 }
 
 #[test]
-fn a_backup_names_a_damaged_partition_has_all_others_and_no_position_beyond_its_records() {
+fn a_backup_reports_a_corrupt_partition_copies_all_others_and_has_no_offset_beyond_its_records() {
     let directory = tempfile::tempdir().unwrap();
     let (data, copy) = (stored_node(directory.path()), directory.path().join("copy"));
     flip_a_bit(&segments(&data, "log")[0], 100, &mut chance());
     let node = start_of_stored(&data);
     node.ok(&["group", "reset", "g", "--to", "end", "--topic", "t"]);
     assert_output(&consume(&node, 0, &["--to-end"]), 65, "");
-    assert_output(&node.run(&["backup", copy.to_str().unwrap(), "--rate", "1GB"]), 65, "t/0 is not copied");
+    assert_output(&node.run(&["backup", copy.to_str().unwrap(), "--rate", "1GB"]), 65, "failed to copy t/0");
     assert_eq!(checked(&copy, 65)["backup"]["partitions_missing"], 1);
     let restored = start_of_stored(&copy);
     assert_eq!(restored.json(&["topic", "describe", "other"])["partitions"][0]["records"], 1_400);
@@ -422,7 +424,7 @@ fn a_backup_names_a_damaged_partition_has_all_others_and_no_position_beyond_its_
 }
 
 #[test]
-fn a_damaged_or_missing_superblock_copy_is_written_again_and_two_are_refused() {
+fn one_corrupt_or_missing_superblock_copy_is_rewritten_and_two_are_refused() {
     let mut rng = chance();
     let directory = tempfile::tempdir().unwrap();
     let data = killed_node(directory.path());
@@ -439,12 +441,12 @@ fn a_damaged_or_missing_superblock_copy_is_written_again_and_two_are_refused() {
         assert_eq!(
             copies.clone().map(|copy| std::fs::read(copy).unwrap()),
             wanted,
-            "both copies are whole again"
+            "both copies are intact again"
         );
     }
     copies.iter().for_each(|copy| flip_a_bit(copy, rng.below(BLOCK_BYTES as u64), &mut rng));
     let refused =
-        Node::try_start(&data, "127.0.0.1:0").err().expect("a node does not guess whose data it has");
+        Node::try_start(&data, "127.0.0.1:0").err().expect("a node must not start without a superblock");
     assert!(refused.contains("both copies of the superblock"), "{refused}");
     assert_eq!(flumen(&["check", data.to_str().unwrap()]).status.code(), Some(65));
     copies.iter().zip(&wanted).for_each(|(copy, bytes)| std::fs::write(copy, bytes).unwrap());
@@ -453,7 +455,7 @@ fn a_damaged_or_missing_superblock_copy_is_written_again_and_two_are_refused() {
 }
 
 #[test]
-fn a_damaged_first_superblock_without_a_second_is_no_reason_to_format_what_has_data() {
+fn a_corrupt_first_superblock_without_a_second_does_not_cause_data_to_be_formatted() {
     let mut rng = chance();
     let directory = tempfile::tempdir().unwrap();
     let data = killed_node(directory.path());

@@ -1,4 +1,5 @@
-//! A real node that runs out of descriptors: it goes on, on each host, loses nothing, and says so once.
+//! Tests of a real node that runs out of file descriptors. On each I/O backend it keeps running, loses
+//! nothing, and logs the problem once.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod common;
@@ -14,10 +15,11 @@ use std::process::Stdio;
 use std::time::Duration;
 
 const VALUE_BYTES: usize = 30_000;
-/// Kafka's first question, version 0: its length, key 18, the correlation 7, no client id.
+/// An ApiVersions request, version 0: length, API key 18, correlation id 7, no client id.
 const API_VERSIONS: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 0xff, 0xff];
 
-/// Lets a node have so many descriptors more. The limit is one on their numbers, of which the lowest free one is taken.
+/// Allows a node `more` additional descriptors. The limit applies to descriptor numbers, and the kernel
+/// assigns the lowest free one.
 fn allow_more(node: &Node, more: usize) {
     let open = std::fs::read_dir(format!("/proc/{}/fd", node.pid())).unwrap();
     let open: BTreeSet<u64> =
@@ -25,7 +27,7 @@ fn allow_more(node: &Node, more: usize) {
     set_limit(node, (0..).filter(|number| !open.contains(number)).nth(more));
 }
 
-/// As many as this test may have at most, which the node has inherited.
+/// Restores the hard limit, which the node inherited from this test.
 fn allow_all(node: &Node) {
     set_limit(node, getrlimit(Resource::Nofile).maximum);
 }
@@ -54,8 +56,8 @@ fn one_each(producer: &mut Producer, topic: &str, partitions: u32) {
     assert_eq!(acked, partitions);
 }
 
-/// All records. On the glommio host a connection takes a second descriptor for a moment, and is closed where there is
-/// none: then its client comes again.
+/// Consumes all records, with retries. On the glommio backend a new connection briefly needs a second
+/// descriptor, and is closed if there is none.
 fn consume_all(node: &Node) -> String {
     for _ in 0..600 {
         let output = node.run(&["consume", "orders", "--from", "start", "--to-end"]);
@@ -64,14 +66,14 @@ fn consume_all(node: &Node) -> String {
         }
         std::thread::sleep(Duration::from_millis(100));
     }
-    panic!("nobody is served any more");
+    panic!("the node no longer serves clients");
 }
 
 fn start(data: &std::path::Path, backend: &str) -> Node {
     Node::start_with(data, 1, &[&format!("host={backend}")])
 }
 
-/// Ends it; it must have said so often that something was refused.
+/// Stops the node, and asserts how often it logged a failed open.
 fn end(node: Node, times: usize) {
     let (status, _, said) = node.terminate();
     assert_eq!(status.code(), Some(0), "{said}");
@@ -79,7 +81,7 @@ fn end(node: Node, times: usize) {
 }
 
 #[test]
-fn idle_connections_that_take_all_descriptors_cost_no_record_and_no_node() {
+fn idle_connections_that_use_all_descriptors_lose_no_record_and_do_not_stop_the_node() {
     const PARTITIONS: u32 = 20;
     for backend in BACKENDS {
         let directory = tempfile::tempdir().unwrap();
@@ -95,7 +97,7 @@ fn idle_connections_that_take_all_descriptors_cost_no_record_and_no_node() {
                 _ => TcpStream::connect(node.kafka()).unwrap(),
             })
             .collect();
-        // More than the cache holds: it has to go to files that the node cannot open.
+        // More than the cache holds, so it must be flushed to files that the node cannot open.
         for _ in 0..20 {
             one_each(&mut old, "orders", PARTITIONS);
         }
@@ -130,7 +132,7 @@ fn more_partitions_than_descriptors_are_written_and_read() {
 }
 
 #[test]
-fn connections_wait_for_a_descriptor_and_are_served_in_both_protocols_then() {
+fn connections_of_both_protocols_wait_for_a_descriptor_and_are_then_served() {
     let directory = tempfile::tempdir().unwrap();
     let node = start(&directory.path().join("data"), "ring");
     node.ok(&["topic", "create", "orders"]);
@@ -146,5 +148,5 @@ fn connections_wait_for_a_descriptor_and_are_served_in_both_protocols_then() {
     assert!(status.wait().unwrap().success());
     let mut answer = [0; 8];
     kafka.read_exact(&mut answer).unwrap();
-    assert_eq!(answer[4..], API_VERSIONS[8..12], "the answer to that request");
+    assert_eq!(answer[4..], API_VERSIONS[8..12], "the correlation id of that request");
 }

@@ -1,4 +1,5 @@
-//! A node fits itself to its machine, for real: a directory of another machine, a disk that is memory.
+//! Tests of sizing on the real machine: a directory from a machine with other cores, and a memory-backed
+//! disk.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, clippy::print_stderr)]
 
 mod common;
@@ -44,7 +45,7 @@ fn a_directory_keeps_its_shards_on_a_machine_with_more_cores_and_on_one_with_few
 }
 
 #[test]
-fn a_journal_of_a_round_number_of_bytes_is_one_of_whole_blocks() {
+fn a_journal_size_is_rounded_to_whole_blocks() {
     let directory = tempfile::tempdir().unwrap();
     let start = plain_start(directory.path(), &["--shards", "1", "--set", "journal_bytes=70000000"]);
     let node = Node::try_run(start, directory.path()).unwrap();
@@ -53,22 +54,22 @@ fn a_journal_of_a_round_number_of_bytes_is_one_of_whole_blocks() {
 }
 
 #[test]
-fn a_node_whose_disk_is_memory_says_once_what_its_acks_mean() {
+fn a_node_on_a_memory_backed_disk_warns_once() {
     let Ok(directory) = tempfile::tempdir_in("/dev/shm") else {
-        eprintln!("left out: there is no /dev/shm");
+        eprintln!("skipped: there is no /dev/shm");
         return;
     };
     let node = match Node::try_run(plain_start(directory.path(), &["--shards", "1"]), directory.path()) {
         Ok(node) => node,
         Err(told) => {
-            // Before Linux 6.6 such a disk cannot be written to directly.
-            assert!(told.contains("lies in memory"), "{told}");
+            // Before Linux 6.6, tmpfs does not support direct I/O.
+            assert!(told.contains("is stored in memory"), "{told}");
             return;
         }
     };
     let (_, _, told) = node.terminate();
-    assert_eq!(told.matches("lies in memory (tmpfs)").count(), 1, "{told}");
+    assert_eq!(told.matches("is stored in memory (tmpfs)").count(), 1, "{told}");
     let elsewhere = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let node = Node::try_run(plain_start(elsewhere.path(), &["--shards", "1"]), elsewhere.path()).unwrap();
-    assert!(!node.terminate().2.contains("lies in memory"));
+    assert!(!node.terminate().2.contains("is stored in memory"));
 }

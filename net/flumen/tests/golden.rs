@@ -1,5 +1,6 @@
-//! Data directories that earlier versions wrote (`net/node/tests/golden` keeps and describes them), opened by the binary
-//! on the real machine: what `check` finds and every record are what the listing beside each says, and they take more.
+//! Tests of data directories that earlier versions wrote (kept and described in `net/node/tests/golden`),
+//! opened by the real binary. The `check` result and every record must match the directory's listing, and the
+//! node must accept new records.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod common;
@@ -23,7 +24,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The golden directories of all versions: each a packed one and its listing.
+/// The packed golden directories of all versions. Each has a listing beside it.
 fn all() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/tests/golden");
     let listed = |folder: &Path| folder.read_dir().unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -43,7 +44,7 @@ fn unpack(packed: &Path, data: &Path) {
     }
 }
 
-/// What `check` finds, in the words of a listing.
+/// The result of `check`, in the format of a listing.
 fn checked(data: &Path) -> String {
     let output = flumen(&["--json", "check", data.to_str().unwrap()]);
     let report: Value =
@@ -60,7 +61,7 @@ fn checked(data: &Path) -> String {
     out
 }
 
-/// The part of a listing that speaks of what `check` found, without the places of damage.
+/// The part of a listing with the `check` result, without the corrupt ranges.
 fn check_part(listing: &str) -> String {
     let lines = listing.lines().take_while(|line| line.starts_with("check") || line.starts_with("  "));
     let lines = lines.filter(|line| !line.starts_with("  damage in"));
@@ -69,7 +70,7 @@ fn check_part(listing: &str) -> String {
         .collect()
 }
 
-/// The lines of a partition's records in a listing, by its topic and number.
+/// The record lines of a listing, by topic and partition.
 fn records_part(listing: &str) -> Vec<((String, u32), Vec<&str>)> {
     let mut partitions = Vec::new();
     for line in listing.lines() {
@@ -133,7 +134,8 @@ fn directories_of_every_version_open_on_the_real_machine() {
     }
 }
 
-/// Writes 24 MB in large batches to a new topic, kills the node, and finds them again. Gives the bytes that its journals took.
+/// Writes 24 MB in large batches to a new topic, kills the node, and reads them back. Returns the bytes
+/// written to its journals.
 fn journaled(data: &Path, shards: u16, backend: &str, topic: &str) -> u64 {
     let start = || Node::start_with(data, shards, &[&format!("host={backend}"), "segment_bytes=16MiB"]);
     let node = start();
@@ -143,13 +145,13 @@ fn journaled(data: &Path, shards: u16, backend: &str, topic: &str) -> u64 {
     assert_output(&flumen(&["finalize", data.to_str().unwrap()]), 75, "stop it first");
     let status = node.json(&["status"]);
     node.kill();
-    assert_checks(data, "a kill leaves no damage");
+    assert_checks(data, "a kill leaves no corruption");
     assert!(start().ok(&["consume", topic, "--from", "start", "--to-end"]) == lines.concat(), "{topic}");
     status["shards"].as_array().unwrap().iter().map(|shard| shard["journal"]["bytes"].as_u64().unwrap()).sum()
 }
 
 #[test]
-fn a_directory_of_the_first_version_keeps_its_format_until_it_is_finalized_and_then_writes_once() {
+fn a_first_version_directory_keeps_its_format_until_it_is_finalized_and_then_bypasses_the_journal() {
     let (directory, packed) = (tempfile::tempdir().unwrap(), all().into_iter().min().unwrap());
     let data = directory.path().join("data");
     let (path, listing) = (data.to_str().unwrap(), read_to_string(packed.with_extension("txt")).unwrap());
@@ -174,9 +176,9 @@ fn a_directory_of_the_first_version_keeps_its_format_until_it_is_finalized_and_t
     }
 }
 
-/// Starts a node that others can join, and gives it with the address for them.
+/// Starts a node that others can join, and returns it with its peer address.
 fn member(data: &Path, more: &[&str]) -> (Node, String) {
-    // Connections within a machine begin at 127.0.0.1: none takes the port meanwhile.
+    // Local connections use 127.0.0.1 as their source, so none takes this port in the meantime.
     let peer = std::net::TcpListener::bind("127.0.0.2:0").unwrap().local_addr().unwrap().to_string();
     let mut command = common::start_command_with(data, "127.0.0.1:0", 2, &["spin_us=0"]);
     command.args(["--peer", &peer]).args(more);
@@ -184,19 +186,20 @@ fn member(data: &Path, more: &[&str]) -> (Node, String) {
 }
 
 #[test]
-fn a_cluster_that_is_finalized_lets_older_directories_write_once_while_they_run() {
+fn finalizing_a_cluster_enables_the_journal_bypass_in_running_older_directories() {
     let (directory, packed) = (tempfile::tempdir().unwrap(), all().into_iter().min().unwrap());
     let data = directory.path().join("data");
     unpack(&packed, &data);
     let (node, _) = member(&data, &[]);
     let writes_once = || read(data.join("super.A")).unwrap()[33] & 1 == 1;
     node.ok(&["topic", "create", "jobs", "--queue"]);
-    assert!(!writes_once(), "one feature is not all of them");
+    assert!(!writes_once(), "using one feature does not enable all of them");
     node.ok(&["cluster", "finalize"]);
     assert!(writes_once());
 }
 
-/// Has librdkafka write numbers for as long as something else is done, and says how many. A member of a group misses none.
+/// Produces numbers with librdkafka while `work` runs, and returns how many. A group member must receive them
+/// all.
 fn while_writing<T: Send>(kafka: &str, topic: &str, work: impl FnOnce() -> T + Send) -> (T, usize) {
     let producer: BaseProducer = face::config(kafka, &[("enable.idempotence", "true")]).create().unwrap();
     let member: BaseConsumer =
@@ -205,9 +208,9 @@ fn while_writing<T: Send>(kafka: &str, topic: &str, work: impl FnOnce() -> T + S
     let mut next = 0;
     let mut read = || {
         while let Some(message) = member.poll(Duration::ZERO) {
-            // The others are nodes that have gone, which it only tells of.
+            // The errors only report nodes that have left.
             let Ok(message) = message else { continue };
-            assert!(message.offset() <= next, "the group has passed over offset {next}");
+            assert!(message.offset() <= next, "the group skipped offset {next}");
             next = next.max(message.offset() + 1);
         }
         next as usize
@@ -229,7 +232,7 @@ fn while_writing<T: Send>(kafka: &str, topic: &str, work: impl FnOnce() -> T + S
 }
 
 #[test]
-fn a_directory_of_the_first_version_becomes_a_cluster_that_outlives_it() {
+fn a_first_version_directory_becomes_a_cluster_that_survives_its_removal() {
     let (directory, packed) =
         (tempfile::tempdir().unwrap(), all().into_iter().find(|one| one.ends_with("v1/closed.zst")).unwrap());
     let data = |node: &str| directory.path().join(node);
@@ -247,7 +250,7 @@ fn a_directory_of_the_first_version_becomes_a_cluster_that_outlives_it() {
         says(&new[1], "topic alter live --partitions 4", "changed");
         says(&new[1], "cluster balance", "is balanced");
         common::until("the cluster is healthy", || new[0].run(&["cluster", "check"]).status.success());
-        says(&new[0], "cluster status", "any one node more may die");
+        says(&new[0], "cluster status", "can tolerate the failure of any one node");
         says(&new[0], "cluster drain 2", "node 2 is empty");
         says(&new[0], "cluster undrain 2", "node 2 takes part again");
         says(&new[0], "cluster balance --stop", "nothing moves");
@@ -270,7 +273,7 @@ fn a_directory_of_the_first_version_becomes_a_cluster_that_outlives_it() {
     second.kill();
     fourth.kill();
     says(&third, "cluster recover --lost 2,4", "records from offset 1 on");
-    says(&third, "cluster recover --lost 2,4 --accept-loss", "goes on without them");
+    says(&third, "cluster recover --lost 2,4 --accept-loss", "continues without the lost nodes");
     let listing = read_to_string(packed.with_extension("txt")).unwrap();
     for (partition, records) in &records_part(&listing) {
         assert_eq!(&served(&third, partition, records.len()), records);

@@ -1,4 +1,4 @@
-//! `flumen subscription …` on the groups of Kafka's clients, which may have any name.
+//! Tests of `flumen group …` on Kafka consumer groups, which can have any name.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod common;
@@ -10,7 +10,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 #[test]
-fn whatever_is_listed_can_be_described_reset_and_deleted() {
+fn every_listed_group_can_be_described_reset_and_deleted() {
     let directory = tempfile::tempdir().unwrap();
     let node = Node::start(&directory.path().join("data"));
     node.ok(&["topic", "create", "orders"]);
@@ -42,13 +42,13 @@ fn whatever_is_listed_can_be_described_reset_and_deleted() {
         assert_eq!(refused.status.code(), Some(64), "{}", output_text(&refused));
         assert!(
             output_text(&refused).contains("contains ' '"),
-            "new ones keep their rule: {}",
+            "new names are still validated: {}",
             output_text(&refused)
         );
     }
 }
 
-/// What the metrics say of the group's lag: records and seconds.
+/// The group's lag according to the metrics, in records and seconds.
 fn lag(http: &str) -> [f64; 2] {
     let mut stream = TcpStream::connect(http).unwrap();
     write!(stream, "GET /metrics HTTP/1.1\r\nHost: node\r\n\r\n").unwrap();
@@ -61,7 +61,7 @@ fn lag(http: &str) -> [f64; 2] {
 }
 
 #[test]
-fn what_was_deleted_before_it_was_read_is_no_lag_wherever_that_is_shown() {
+fn records_deleted_before_they_were_consumed_count_as_lag_nowhere() {
     let directory = tempfile::tempdir().unwrap();
     let mut command = start_command(directory.path(), "127.0.0.1:0");
     command.args(["--http", "127.0.0.1:0"]);
@@ -73,9 +73,9 @@ fn what_was_deleted_before_it_was_read_is_no_lag_wherever_that_is_shown() {
     for (before, left) in [("0", 3), ("2", 1), ("3", 0)] {
         node.ok(&["topic", "trim", "orders", "--partition", "0", "--before", before]);
         assert_eq!(node.json(&["subscription", "describe", "billing"])["lag_records"], left);
-        // A core that is late with its report is shown as it was.
+        // A core whose report is late is shown with its previous one.
         let is_shown = (0..100).any(|_| lag(http)[0] == f64::from(left));
         assert!(is_shown, "before {before}: {} records", lag(http)[0]);
     }
-    assert_eq!(lag(http)[1], 0.0, "nothing waits");
+    assert_eq!(lag(http)[1], 0.0, "there is no lag");
 }

@@ -1,4 +1,4 @@
-//! What hands type that know other tools, and what files hold that other programs have saved.
+//! Tests of usability: flags from other tools, and input files that other programs have saved.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod common;
@@ -14,12 +14,12 @@ fn words(line: &str) -> Vec<&str> {
 }
 
 #[test]
-fn a_file_from_windows_loses_its_marks_once_aloud_and_utf_16_is_named() {
+fn a_windows_file_loses_its_bom_and_crs_with_one_note_and_utf_16_is_refused() {
     let (_directory, node) = node();
     node.ok(&words("topics create t"));
     let written = node
         .feed(&words(r"produce t --file - -K \t -k none -H a=b -Z"), b"\xef\xbb\xbfk\tv\r\nl\t\r\nx\ry\r\n");
-    assert_output(&written, 0, "line 1 loses a byte order mark");
+    assert_output(&written, 0, "line 1 had a byte order mark removed");
     assert_eq!(output_text(&written).matches("loses").count(), 1);
     for wide in [&b"\xff\xfea\0\n\0"[..], b"a\0b\0c\0\n\0", b"a\0\n\0", b"\0a\0\n\0b", b"\n\0a\0"] {
         assert_output(&node.feed(&words("produce t"), wide), 64, "UTF-16");
@@ -32,7 +32,7 @@ fn a_file_from_windows_loses_its_marks_once_aloud_and_utf_16_is_named() {
 }
 
 #[test]
-fn a_line_that_is_too_large_is_named_and_ends_everything_or_is_skipped() {
+fn a_line_that_is_too_large_is_reported_and_stops_the_command_or_is_skipped() {
     let (_directory, node) = node();
     for (topic, limit, bytes) in [("a", "1048588", 3 << 20), ("b", "1048588", 1_048_570), ("c", "2KB", 2000)]
     {
@@ -48,7 +48,7 @@ fn a_line_that_is_too_large_is_named_and_ends_everything_or_is_skipped() {
 }
 
 #[test]
-fn the_limit_of_the_node_holds_for_a_topic_without_one_of_its_own() {
+fn the_nodes_batch_limit_applies_to_a_topic_without_its_own() {
     for (settings, bytes) in [(&[][..], 1_500_000), (&["limits.batch_bytes_max=64KiB"], 70_000)] {
         let directory = tempfile::tempdir().unwrap();
         let (node, file) =
@@ -64,7 +64,7 @@ fn the_limit_of_the_node_holds_for_a_topic_without_one_of_its_own() {
 }
 
 #[test]
-fn times_and_last_records_are_found_over_topics_whose_other_partitions_are_empty() {
+fn times_and_last_records_are_found_across_topics_with_empty_partitions() {
     let (_directory, node) = node();
     let mut producer = Client::new(&node.addr.to_string(), Settings::default())
         .producer(ProducerSettings::default())
@@ -72,7 +72,7 @@ fn times_and_last_records_are_found_over_topics_whose_other_partitions_are_empty
     ["log-a", "log-b"]
         .iter()
         .for_each(|topic| drop(node.ok(&["topic", "create", topic, "-p", "3", "-c", "retention.ms=-1"])));
-    // One each hour of the first of January 2025, UTC.
+    // One record per hour on 1 January 2025, UTC.
     for hour in 0..12 {
         let record = NewRecord::to(["log-a", "log-b"][hour % 2]).key("k").value(hour.to_string());
         producer
@@ -99,7 +99,7 @@ fn times_and_last_records_are_found_over_topics_whose_other_partitions_are_empty
 }
 
 #[test]
-fn many_topics_go_only_by_a_yes_and_a_dry_run_moves_nothing() {
+fn deleting_several_topics_needs_confirmation_and_a_dry_run_changes_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let node = Node::start_with(directory.path(), 2, &["default_partitions=3", "journal_bytes=70MB"]);
     for topic in ["t.1", "t.2", "tx"] {
@@ -124,7 +124,7 @@ fn many_topics_go_only_by_a_yes_and_a_dry_run_moves_nothing() {
 }
 
 #[test]
-fn a_node_is_found_by_the_environment_and_kafkas_port_is_called_so() {
+fn the_server_can_come_from_the_environment_and_the_kafka_port_is_recognized() {
     let (_directory, node) = node();
     let status =
         |server: &str| Command::new(FLUMEN).arg("status").env("FLUMEN_SERVER", server).output().unwrap();
@@ -140,26 +140,26 @@ fn a_node_is_found_by_the_environment_and_kafkas_port_is_called_so() {
 }
 
 #[test]
-fn what_other_tools_call_otherwise_gets_a_hint_and_no_typo_is_taken() {
+fn flags_of_other_tools_get_a_hint_and_typos_are_refused() {
     for (line, code, text) in [
         ("start --server 9700 --config /none", 64, "--native 127.0.0.1:9700"),
-        ("consume --topic t", 64, "without a flag"),
+        ("consume --topic t", 64, "positional argument"),
         ("topic consume t", 64, "`flumen consume TOPIC`"),
         ("consume t -o -10", 64, "--last 10"),
         ("config --log-level inof", 78, "error, warn, info"),
         ("config --log-level WARNING", 0, "log_level = \"warn\""),
         ("config --log-level flumen_log=debug", 0, "\"error,flumen_log=debug\""),
-        ("config --data ~other/x", 78, "written out"),
+        ("config --data ~other/x", 78, "without ~"),
         ("config --data ~/x", 0, "data = \"/"),
         ("config --log-level flumen_lgo", 78, "error, warn, info"),
         ("config --log-level info,flumen_lgo=debug", 78, "error, warn, info"),
         ("config --log-level flumen_log=warning", 0, "flumen_log=warn\""),
-        ("config --set spin_us=1ms", 78, "1000 is over 100"),
+        ("config --set spin_us=1ms", 78, "1000 exceeds the maximum of 100"),
         ("config --config ~/no-such-file", 78, " /"),
         ("check ~/no-such-directory", 64, "error: /"),
-        ("produce t --file ~other/x", 64, "written out"),
+        ("produce t --file ~other/x", 64, "without ~"),
         ("consume t -o @20261221", 64, "2026-12-21"),
-        ("topic create t --if-not-exists", 64, "ask first"),
+        ("topic create t --if-not-exists", 64, "check first"),
         ("consume t -G g", 64, "--group NAME"),
         ("consume t --timeout-ms 5", 64, "--to-end"),
         ("produce t -f x", 64, "with --file"),
@@ -174,11 +174,11 @@ fn what_other_tools_call_otherwise_gets_a_hint_and_no_typo_is_taken() {
 }
 
 #[test]
-fn a_configuration_that_an_editor_has_spoiled_is_told_how() {
+fn encoding_problems_in_a_configuration_file_are_explained() {
     let file = tempfile::NamedTempFile::new().unwrap();
     for (bytes, code, text) in [
         (&b"\xff\xfed\0"[..], 78, "UTF-16"),
-        (b"\n# gr\xfcn\n", 78, "line 2 is no UTF-8"),
+        (b"\n# gr\xfcn\n", 78, "line 2 is not valid UTF-8"),
         ("\nspin_us\u{a0}= 1".as_bytes(), 78, "line 2 has a no-break space"),
         ("data = “x”".as_bytes(), 78, "typographic quote"),
         (
@@ -194,11 +194,11 @@ fn a_configuration_that_an_editor_has_spoiled_is_told_how() {
 }
 
 #[test]
-fn each_verb_has_a_man_page() {
+fn each_subcommand_has_a_man_page() {
     let directory = tempfile::tempdir().unwrap();
     assert_output(&flumen(&["man", directory.path().to_str().unwrap()]), 0, "");
     for (page, text) in
-        [("flumen", "durable log"), ("flumen-consume", "group"), ("flumen-topic-create", "partitions")]
+        [("flumen", "partitioned log"), ("flumen-consume", "group"), ("flumen-topic-create", "partitions")]
     {
         assert!(
             std::fs::read_to_string(directory.path().join(format!("{page}.1"))).unwrap().contains(text),

@@ -1,5 +1,5 @@
-//! The limits of a node at their full height, against a real process: ten thousand partitions on a core, ten thousand
-//! connections, and a clear word for the one that is too many.
+//! Tests of a real node at its limits: ten thousand partitions on a core, ten thousand connections, and a
+//! clear error for one more.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, clippy::print_stderr)]
 
 mod common;
@@ -18,10 +18,10 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-/// What a partition may cost in memory, with data or without.
+/// The memory budget per partition, with or without data.
 const PARTITION_BYTES_MAX: u64 = 16 * 1024;
-/// What a connection may cost while it waits: its tasks and its place in the tables, no buffer. The kernel's own memory
-/// for a socket is not the node's.
+/// The memory budget per idle connection: its tasks and table entries, but no buffer. The kernel's socket
+/// memory is not counted.
 const CONNECTION_BYTES_MAX: u64 = 2 * 1024;
 
 /// Topics that fill one shard up to `limits.partitions_per_shard_max`.
@@ -44,7 +44,7 @@ fn one_record_each(addr: SocketAddr, topic: &str, partitions: u32) {
     assert_eq!(acked, partitions);
 }
 
-/// Tries again until it is so. A background task of the node has all the time that a busy machine may take.
+/// Polls until a condition holds, with enough time for a background task on a busy machine.
 fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     for _ in 0..1200 {
         if is_so() {
@@ -52,7 +52,7 @@ fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
         }
         std::thread::sleep(Duration::from_millis(100));
     }
-    panic!("it never comes to be that {what}");
+    panic!("timed out waiting until {what}");
 }
 
 fn create(node: &Node, name: &str, partitions: u32) -> Output {
@@ -82,7 +82,7 @@ fn ten_thousand_partitions_on_a_core_cost_at_most_16_kib_each_and_one_more_is_re
     );
     assert!(each(with_data) <= PARTITION_BYTES_MAX, "{} bytes a partition", each(with_data));
 
-    // A node that holds as much from its start on costs no more.
+    // Recovering the same partitions costs no more memory.
     let data = node.data.clone();
     node.kill();
     let node = Node::start_with(&data, 1, &[]);
@@ -98,7 +98,7 @@ fn ten_thousand_partitions_on_a_core_cost_at_most_16_kib_each_and_one_more_is_re
         assert!(sentence.contains(word), "{word}: {sentence}");
     }
 
-    // Full is not stuck: what is there is served, and what is freed may be used again.
+    // A full shard still serves its partitions, and freed capacity can be reused.
     let last = (FULL_SHARD[0].1 - 1).to_string();
     assert_eq!(node.ok(&["consume", "many", "--partition", &last, "--from", "start", "--to-end"]), "small\n");
     node.ok(&["topic", "delete", "last"]);
@@ -110,20 +110,20 @@ fn ten_thousand_partitions_on_a_core_cost_at_most_16_kib_each_and_one_more_is_re
     assert_eq!(create(&node, "feather", 1).status.code(), Some(77), "the shard is full again");
 }
 
-/// Raises this process's descriptor limit as far as it goes; the nodes that it starts inherit it.
+/// Raises this process's open file limit to the hard limit. The nodes that it starts inherit it.
 fn descriptors_max() -> usize {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum }).unwrap();
     limit.maximum.map_or(usize::MAX, |most| most as usize)
 }
 
-/// Connections that do nothing: half of them said hello, half never say a word.
+/// Opens idle connections: half of them complete the handshake, and half send nothing.
 fn open_idle(addr: SocketAddr, count: usize) -> (Vec<RawConnection>, Vec<TcpStream>) {
     let patient = Settings { connect_timeout: Duration::from_secs(120), ..Settings::default() };
     let (mut greeted, mut silent) = (Vec::new(), Vec::new());
     for _ in 0..count / 2 {
         silent.push(TcpStream::connect(addr).unwrap());
-        // Its answer comes when the silent one before it was accepted.
+        // Its response also shows that the silent connection before it was accepted.
         greeted.push(RawConnection::connect_with(addr, None, &patient).unwrap());
     }
     (greeted, silent)
@@ -131,11 +131,11 @@ fn open_idle(addr: SocketAddr, count: usize) -> (Vec<RawConnection>, Vec<TcpStre
 
 #[test]
 fn ten_thousand_idle_connections_do_not_keep_others_from_being_served() {
-    // Beside them stand the node's files and what the test itself needs.
+    // Leave descriptors for the node's files and for the test itself.
     let count = descriptors_max().saturating_sub(500).min(10_000);
     assert!(count >= 1000, "a hard limit of {count} descriptors shows nothing: raise it (ulimit -Hn)");
     let directory = tempfile::tempdir().unwrap();
-    // However slow the machine is, the silent ones stay.
+    // The silent connections must not time out, however slow the machine is.
     let settings = ["limits.handshake_ms_max=1h", "limits.connections_max=20000"];
     let node = Node::start_with(&directory.path().join("data"), 2, &settings);
     node.ok(&["topic", "create", "orders", "--partitions", "2"]);
@@ -152,7 +152,7 @@ fn ten_thousand_idle_connections_do_not_keep_others_from_being_served() {
     assert_eq!(back, ["before", "meanwhile"]);
 
     drop(idle);
-    wait_until("the descriptors are given back", || node.open_descriptors() < descriptors + 100);
+    wait_until("the descriptors are closed", || node.open_descriptors() < descriptors + 100);
     node.produce(&["orders"], "thereafter\n");
     back = read_all(&node);
     assert_eq!(back, ["before", "meanwhile", "thereafter"]);
@@ -167,7 +167,7 @@ fn read_all(node: &Node) -> Vec<String> {
 }
 
 #[test]
-fn a_connection_above_the_limit_is_told_so_and_one_that_leaves_makes_room() {
+fn a_connection_above_the_limit_gets_an_error_and_a_closed_one_frees_a_slot() {
     const MAX: usize = 8;
     let directory = tempfile::tempdir().unwrap();
     let settings = ["limits.connections_max=8", "limits.handshake_ms_max=1h"];
@@ -182,12 +182,12 @@ fn a_connection_above_the_limit_is_told_so_and_one_that_leaves_makes_room() {
     assert_eq!(verb.status.code(), Some(77), "{}", output_text(&verb));
     assert!(output_text(&verb).contains("connections_max"), "{}", output_text(&verb));
     connected.pop();
-    wait_until("one that left makes room", || RawConnection::connect(node.addr, None).is_ok());
+    wait_until("a closed connection frees a slot", || RawConnection::connect(node.addr, None).is_ok());
     drop(connected);
     wait_until("the node serves again", || node.run(&["status"]).status.success());
 }
 
-/// A node that is started with so many descriptors, as prlimit(1) writes it: `soft:hard`.
+/// Starts a node with an open file limit in the notation of prlimit(1): `soft:hard`.
 fn start_with_descriptors(data: &Path, limit: &str, settings: &[&str]) -> Node {
     let start = start_command_with(data, "127.0.0.1:0", 1, settings);
     let mut command = Command::new("prlimit");
@@ -196,7 +196,7 @@ fn start_with_descriptors(data: &Path, limit: &str, settings: &[&str]) -> Node {
     Node::try_run(command, data).unwrap_or_else(|said| panic!("the node did not start: {said}"))
 }
 
-/// Writes so many records of 1,000 bytes to each partition, and waits for the acks.
+/// Writes `records` records of 1,000 bytes to each partition, and waits for the acks.
 fn write_to_each(producer: &mut Producer, partitions: u32, records: u32) {
     for _ in 0..records {
         for partition in 0..partitions {
@@ -210,7 +210,7 @@ fn write_to_each(producer: &mut Producer, partitions: u32, records: u32) {
 }
 
 #[test]
-fn idle_connections_beyond_the_usual_soft_limit_keep_nobody_from_writing() {
+fn idle_connections_beyond_the_usual_soft_limit_do_not_block_writes() {
     descriptors_max();
     let directory = tempfile::tempdir().unwrap();
     let node = start_with_descriptors(directory.path(), "1024:4096", &["limits.handshake_ms_max=1h"]);
@@ -230,7 +230,7 @@ fn idle_connections_beyond_the_usual_soft_limit_keep_nobody_from_writing() {
 #[test]
 fn a_node_with_fewer_descriptors_than_partitions_serves_them_all() {
     const PARTITIONS: u32 = 250;
-    // So many that each partition gets a segment.
+    // Enough that each partition gets a segment.
     const RECORDS: u32 = 150;
     let directory = tempfile::tempdir().unwrap();
     let node = start_with_descriptors(directory.path(), "200:200", &[]);

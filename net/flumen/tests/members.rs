@@ -1,4 +1,5 @@
-//! Native members of a group against a real node: each record is done once, whoever comes and goes.
+//! Tests of native consumer group members against a real node: each record is processed once while members
+//! join and leave.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod common;
@@ -27,7 +28,7 @@ fn next(member: &mut Subscriber) -> Option<u32> {
     member.next(Some(MOMENT)).unwrap().map(|record| number(&record.value.unwrap()))
 }
 
-/// Numbers, over all partitions.
+/// Produces numbers across all partitions.
 fn produce(node: &Node, from: u32, to: u32) {
     node.produce(
         &["t", "-K", ":"],
@@ -35,7 +36,7 @@ fn produce(node: &Node, from: u32, to: u32) {
     );
 }
 
-/// Lets members read, slowly, until each has so many partitions.
+/// Polls the members slowly until each has `each` partitions.
 fn share(members: &mut [Subscriber], each: usize, read: &mut Vec<u32>) {
     until("the partitions are shared", || {
         read.extend(members.iter_mut().filter_map(next));
@@ -44,7 +45,7 @@ fn share(members: &mut [Subscriber], each: usize, read: &mut Vec<u32>) {
 }
 
 #[test]
-fn each_record_is_read_once_while_members_come_and_go_the_topic_grows_and_the_node_dies() {
+fn each_record_is_read_once_while_members_join_and_leave_the_topic_grows_and_the_node_is_killed() {
     let (_directory, node) = node();
     let (mut members, mut read) = (vec![member(&node, true)], Vec::new());
     assert_eq!(members[0].next(Some(40 * MOMENT)).unwrap(), None, "it waits for its topic");
@@ -59,10 +60,10 @@ fn each_record_is_read_once_while_members_come_and_go_the_topic_grows_and_the_no
     node.ok(&["topic", "alter", "t", "-p", "6"]);
     produce(&node, 5001, 6000);
     share(&mut members, 3, &mut read);
-    // The first one gets back what it had, and must not go on from its own old positions.
+    // The first member gets its partitions back, and must not resume from its own stale positions.
     members.pop().unwrap().commit().unwrap();
     until("it has left", || node.json(&["group", "list"])["details"][0]["members"] == 1);
-    until("all is read and kept", || {
+    until("everything is read and committed", || {
         read.extend(std::iter::from_fn(|| next(&mut members[0])));
         read.len() >= 6000 && node.json(&["group", "describe", "g"])["lag_records"] == 0
     });
@@ -77,7 +78,7 @@ fn each_record_is_read_once_while_members_come_and_go_the_topic_grows_and_the_no
 }
 
 #[test]
-fn a_record_that_was_not_done_goes_to_the_next_member() {
+fn an_unprocessed_record_goes_to_the_next_member() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "t"]);
     produce(&node, 1, 1);
@@ -87,7 +88,7 @@ fn a_record_that_was_not_done_goes_to_the_next_member() {
         client.ping().await.unwrap();
         let mut first = client.group("g", &["t"], GroupSettings::default()).unwrap();
         assert_eq!((&mut first).take(1).count().await, 1);
-        // It works at it for longer than commits are apart, and fails.
+        // It processes the record for longer than the commit interval, and then fails.
         tokio::time::sleep(Duration::from_millis(2500)).await;
     });
     let mut second = member(&node, false);
@@ -100,7 +101,7 @@ fn a_record_that_was_not_done_goes_to_the_next_member() {
 }
 
 #[test]
-fn kafkas_consumers_and_the_command_line_share_one_group() {
+fn kafka_consumers_and_the_command_line_share_one_group() {
     for protocol in ["classic", "consumer"] {
         let (_directory, node) = node();
         node.ok(&["topic", "create", "t", "-p", "4"]);
@@ -109,7 +110,7 @@ fn kafkas_consumers_and_the_command_line_share_one_group() {
         let kafka: BaseConsumer = config.set("auto.offset.reset", "earliest").create().unwrap();
         kafka.subscribe(&["t"]).unwrap();
         let has = |count| {
-            until("Kafka's consumer has its part", || {
+            until("the Kafka consumer has its assignment", || {
                 kafka.poll(MOMENT).is_none() && kafka.assignment().unwrap().count() == count
             })
         };
@@ -136,7 +137,7 @@ fn kafkas_consumers_and_the_command_line_share_one_group() {
 }
 
 #[test]
-fn a_second_reader_of_a_subscription_is_told_and_nothing_is_moved_under_the_first() {
+fn a_second_consumer_of_a_subscription_is_warned_and_offsets_cannot_be_reset_under_the_first() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "t"]);
     let first = ChildGuard(
@@ -144,7 +145,7 @@ fn a_second_reader_of_a_subscription_is_told_and_nothing_is_moved_under_the_firs
     );
     until("it reads", || node.json(&["group", "list"])["details"][0]["readers"] == 1);
     produce(&node, 1, 1);
-    assert_output(&node.run(&["consume", "t", "--subscription", "s", "-e"]), 0, "another reader");
+    assert_output(&node.run(&["consume", "t", "--subscription", "s", "-e"]), 0, "another consumer");
     assert_output(&node.run(&["subscription", "reset", "s", "--to", "start"]), 64, "running");
     assert_output(&node.run(&["subscription", "delete", "s"]), 64, "running");
     drop(first);
@@ -152,7 +153,7 @@ fn a_second_reader_of_a_subscription_is_told_and_nothing_is_moved_under_the_firs
 }
 
 #[test]
-fn an_address_where_nobody_listens_is_a_trouble_and_fails_a_ping() {
+fn an_unreachable_address_is_reported_and_fails_a_ping() {
     let (_directory, node) = node();
     let client = Client::new(&node.addr.to_string(), Settings::default());
     node.kill();
@@ -164,7 +165,7 @@ fn an_address_where_nobody_listens_is_a_trouble_and_fails_a_ping() {
 }
 
 #[test]
-fn a_blocking_member_keeps_its_partitions_at_more_than_half_a_session_a_record() {
+fn a_blocking_member_keeps_its_partitions_when_a_record_takes_over_half_the_session_timeout() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "t"]);
     produce(&node, 1, 3);

@@ -1,5 +1,5 @@
-//! The machines that give a node or a tool less than it likes: no io_uring, no locked memory, a filesystem that cannot
-//! reserve space or cannot be written any more.
+//! Tests in restricted environments: no io_uring, no locked memory, a filesystem without fallocate, a
+//! read-only filesystem.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, clippy::print_stderr)]
 
 mod common;
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, SystemTime};
 
-/// `from..=to`, one a line.
+/// `from..=to`, one per line.
 fn numbers(from: u32, to: u32) -> String {
     (from..=to).map(|number| format!("{number}\n")).collect()
 }
@@ -19,7 +19,7 @@ fn all_of(node: &Node, topic: &str) -> String {
     node.ok(&["consume", topic, "--from", "start", "--to-end"])
 }
 
-/// Builds the program that forbids io_uring to the one that it starts.
+/// Builds the wrapper that runs a program with io_uring forbidden.
 fn cage(directory: &Path) -> PathBuf {
     let tool = directory.join("without_io_uring");
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/plain_without_io_uring.c");
@@ -28,7 +28,7 @@ fn cage(directory: &Path) -> PathBuf {
     tool
 }
 
-/// Everything in a directory, with size and time of the last change.
+/// Everything in a directory, with sizes and modification times.
 fn listing(directory: &Path) -> Vec<(PathBuf, u64, SystemTime)> {
     let mut all = Vec::new();
     for entry in std::fs::read_dir(directory).unwrap() {
@@ -71,7 +71,7 @@ fn a_node_that_may_not_use_io_uring_keeps_every_acked_record() {
     assert_eq!(all_of(&node, "orders"), numbers(1, 20_100));
     let (status, _, said) = node.terminate();
     assert!(status.success(), "{said}");
-    let about: Vec<&str> = said.lines().filter(|line| line.contains("plain host")).collect();
+    let about: Vec<&str> = said.lines().filter(|line| line.contains("plain I/O backend")).collect();
     assert!(about.len() == 1 && about[0].contains("io_uring_setup"), "one line says what to allow: {said}");
 
     let mut check = Command::new(FLUMEN);
@@ -104,7 +104,7 @@ fn a_filesystem_that_became_read_only_can_be_checked() {
         node.ok(&["topic", "create", "orders"]);
         node.produce(&["orders"], &numbers(1, 1000));
         node.kill();
-        // The kernel closes what a killed node's ring had open a moment after the process is gone.
+        // The kernel closes the files of a killed node's ring shortly after the process exits.
         let remount = || Command::new("mount").args(["-o", "remount,ro"]).arg(disk).output().unwrap();
         let is_done = || {
             remount().status.success() || {
@@ -116,7 +116,7 @@ fn a_filesystem_that_became_read_only_can_be_checked() {
         let data = data.to_str().unwrap();
         let check = flumen(&["check", data]);
         is_whole(&check);
-        assert!(output_text(&check).contains("could not be locked"), "{}", output_text(&check));
+        assert!(output_text(&check).contains("failed to lock"), "{}", output_text(&check));
         let repair = flumen(&["repair", data, "--accept-loss", "orders/0"]);
         assert!(
             !repair.status.success() && output_text(&repair).contains("Read-only"),
@@ -134,7 +134,7 @@ fn a_node_runs_where_no_space_can_be_reserved_and_says_so_once() {
     on_small_disk(name, 400, |disk| {
         let mounted = Command::new("sh").args(["-c", MOUNT]).current_dir(disk).output().unwrap();
         if !mounted.status.success() {
-            return eprintln!("left out: this machine mounts no ext3: {}", output_text(&mounted));
+            return eprintln!("skipped: this machine cannot mount ext3: {}", output_text(&mounted));
         }
         for backend in ["ring", "glommio", "plain"] {
             let data = disk.join("ext3").join(backend);

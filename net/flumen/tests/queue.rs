@@ -1,4 +1,5 @@
-//! A queue on the command line, as README shows it: what its own group has read is gone, and is never passed by unread.
+//! Tests of queues on the command line: records that the queue's own group has consumed are deleted, and
+//! unconsumed ones are never skipped.
 #![allow(clippy::unwrap_used)]
 
 mod common;
@@ -15,7 +16,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 #[test]
-fn what_the_subscription_of_its_name_has_read_is_deleted_and_nothing_is_passed_by_unasked() {
+fn records_consumed_by_the_queues_own_group_are_deleted_and_none_is_skipped_implicitly() {
     let directory = tempfile::tempdir().unwrap();
     let node = Node::start(directory.path());
     node.ok(&["topic", "create", "jobs", "--queue"]);
@@ -39,14 +40,14 @@ fn what_the_subscription_of_its_name_has_read_is_deleted_and_nothing_is_passed_b
     node.ok(&["topic", "create", "orders"]);
     let refused = node.run(&["queue", "purge", "orders"]);
     assert!(
-        !refused.status.success() && output_text(&refused).contains("is no queue"),
+        !refused.status.success() && output_text(&refused).contains("is not a queue"),
         "{}",
         output_text(&refused)
     );
 }
 
 #[test]
-fn workers_of_the_shell_do_each_record_once_and_what_they_give_up_is_kept_for_a_person() {
+fn shell_workers_process_each_record_once_and_failed_records_are_dead_lettered() {
     let directory = tempfile::tempdir().unwrap();
     let node = Node::start(directory.path());
     node.ok(&[
@@ -82,13 +83,13 @@ fn workers_of_the_shell_do_each_record_once_and_what_they_give_up_is_kept_for_a_
     dead.sort_unstable();
     assert_eq!(dead, ["bad", "broken"]);
     let refused = node.run(&["queue", "take", "nothing"]);
-    assert!(output_text(&refused).contains("there is no topic nothing"), "{}", output_text(&refused));
+    assert!(output_text(&refused).contains("topic nothing does not exist"), "{}", output_text(&refused));
 }
 
 #[test]
 fn ten_times_the_disk_goes_through_a_queue_whose_workers_keep_up() {
     const DISK_MIB: u32 = 256;
-    /// Records of a MiB together.
+    /// Records per MiB.
     const BURST: usize = 16;
     on_small_disk("ten_times_the_disk_goes_through_a_queue_whose_workers_keep_up", DISK_MIB, |disk| {
         let node = Node::start_with(&disk.join("data"), 1, &[]);
@@ -101,7 +102,7 @@ fn ten_times_the_disk_goes_through_a_queue_whose_workers_keep_up() {
             let (mut acked, mut done, mut refusals) = (0, 0, 0);
             while done < u64::from(10 * DISK_MIB) * BURST as u64 {
                 for sent in [(); BURST].map(|()| producer.send(record.clone())) {
-                    // A disk of memory is full in less time than it takes to free a segment.
+                    // A tmpfs fills up faster than a segment can be deleted.
                     if let Err(error) = sent.await {
                         refusals += 1;
                         assert!(error.code == Code::DiskFull && refusals < 1_000, "after {acked}: {error}");
@@ -138,7 +139,7 @@ fn wait_for_lines(output: &Path, lines: usize) {
 }
 
 #[test]
-fn a_command_that_cannot_start_stops_the_worker_and_costs_no_delivery() {
+fn a_command_that_cannot_start_stops_the_worker_and_uses_no_delivery_attempt() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "jobs", "--queue", "--set", "queue.deliveries.max=1"]);
     node.produce(&["jobs"], "1\n2\n");
@@ -173,7 +174,7 @@ fn a_running_worker_follows_added_partitions_and_a_recreated_queue() {
 }
 
 #[test]
-fn a_busy_worker_returns_records_that_it_has_not_started_without_a_delivery() {
+fn a_busy_worker_releases_unstarted_records_without_using_a_delivery_attempt() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "jobs", "--queue", "--partitions", "2"]);
     ["0", "1"].into_iter().for_each(|partition| node.produce(&["jobs", "--partition", partition], "1\n2\n"));
@@ -191,7 +192,7 @@ fn a_busy_worker_returns_records_that_it_has_not_started_without_a_delivery() {
     });
 }
 
-/// A queue with `count` dead letters, the numbers from 1.
+/// Creates a queue with `count` dead-letter records, numbered from 1.
 fn reject_all(node: &Node, count: u32) {
     node.ok(&["topic", "create", "jobs", "--queue", "--partitions", "2"]);
     node.produce(&["jobs", "--key", "key", "--header", "trace=7"], &numbers(1, count));

@@ -1,4 +1,5 @@
-//! `flumen quickstart` on a small file: every line comes back, and what it leaves behind is a directory like any other.
+//! Tests of `flumen quickstart` on a small file: every line is read back, and it leaves an ordinary data
+//! directory.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod common;
@@ -9,7 +10,7 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-/// A file of 30 lines, some of them odd.
+/// A file of 30 lines, some of them unusual.
 fn log(directory: &Path) -> PathBuf {
     let path = directory.join("some.log");
     let text: String = (0..28).map(|number| format!("2026-03-01 event {number} naïve\r\n")).collect();
@@ -24,7 +25,7 @@ fn quickstart(directory: &Path, more: &[&str]) -> Output {
 }
 
 #[test]
-fn every_line_comes_back_to_three_subscribers_and_the_data_stays() {
+fn three_subscribers_receive_every_line_and_the_data_is_kept() {
     let directory = tempfile::tempdir().unwrap();
     let file = log(directory.path());
     let output = quickstart(directory.path(), &[file.to_str().unwrap()]);
@@ -34,7 +35,7 @@ fn every_line_comes_back_to_three_subscribers_and_the_data_stays() {
         "some.log: 30 lines",
         "600 lines, all acked",
         "quorum-durable",
-        "every subscriber got all 600 lines",
+        "every subscriber received all 600 lines",
         "joined late",
         "flumen-quickstart",
         "flumen topic describe quickstart",
@@ -73,7 +74,7 @@ fn an_earlier_quickstart_in_the_directory_is_left_alone() {
 }
 
 #[test]
-fn a_quickstart_that_stays_serves_and_survives_kill_9() {
+fn a_quickstart_that_keeps_running_serves_clients_and_survives_kill_9() {
     let directory = tempfile::tempdir().unwrap();
     let (file, data) = (log(directory.path()), directory.path().join("data"));
     let mut command = Command::new(FLUMEN);
@@ -81,7 +82,7 @@ fn a_quickstart_that_stays_serves_and_survives_kill_9() {
     let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
     let mut out = BufReader::new(child.stdout.take().unwrap());
     let mut text = String::new();
-    while !text.contains("goes on until") {
+    while !text.contains("keeps running until") {
         assert!(out.read_line(&mut text).unwrap() > 0, "{text}");
     }
     let address = text.lines().find_map(|line| line.strip_prefix("node ")).unwrap().trim();
@@ -95,7 +96,7 @@ fn a_quickstart_that_stays_serves_and_survives_kill_9() {
 }
 
 #[test]
-fn a_quickstart_that_stays_ends_cleanly_on_a_signal() {
+fn a_quickstart_that_keeps_running_stops_cleanly_on_a_signal() {
     let directory = tempfile::tempdir().unwrap();
     let mut command = Command::new(FLUMEN);
     command.args(["quickstart", "--stay", "--lines", "300"]).arg(log(directory.path()));
@@ -103,7 +104,7 @@ fn a_quickstart_that_stays_ends_cleanly_on_a_signal() {
     let mut child = command.spawn().unwrap();
     let mut out = BufReader::new(child.stdout.take().unwrap());
     let mut text = String::new();
-    while !text.contains("goes on until") {
+    while !text.contains("keeps running until") {
         assert!(out.read_line(&mut text).unwrap() > 0, "{text}");
     }
     common::send_signal(child.id(), "TERM");
@@ -111,7 +112,7 @@ fn a_quickstart_that_stays_ends_cleanly_on_a_signal() {
 }
 
 #[test]
-fn a_file_that_is_no_text_to_publish_is_named() {
+fn an_unreadable_file_is_reported() {
     let directory = tempfile::tempdir().unwrap();
     let output = quickstart(directory.path(), &["/no/such/file"]);
     assert_eq!(output.status.code(), Some(64), "{}", output_text(&output));

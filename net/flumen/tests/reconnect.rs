@@ -11,7 +11,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 #[test]
-fn consume_says_when_it_lost_its_node_and_when_it_is_back_and_misses_nothing() {
+fn consume_reports_a_lost_connection_and_the_reconnect_and_misses_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
     let node = Node::start(&data);
@@ -28,15 +28,15 @@ fn consume_says_when_it_lost_its_node_and_when_it_is_back_and_misses_nothing() {
     node.kill();
     let mut lost = String::new();
     notes.read_line(&mut lost).unwrap();
-    assert!(lost.starts_with(&format!("note: lost the connection to {native}, trying again: ")), "{lost}");
-    // It tries more than once, and stays silent about it.
+    assert!(lost.starts_with(&format!("note: lost the connection to {native}, retrying: ")), "{lost}");
+    // It retries several times without further notes.
     std::thread::sleep(Duration::from_secs(1));
     let node = Node::restart(|| start_command(&data, &native), &data);
     node.produce(&["t"], "two\n");
     let (mut rest, mut said) = (String::new(), String::new());
     out.read_to_string(&mut rest).unwrap();
     notes.read_to_string(&mut said).unwrap();
-    assert_eq!((rest.as_str(), said), ("two\n", format!("note: connected to {native} again\n")));
+    assert_eq!((rest.as_str(), said), ("two\n", format!("note: reconnected to {native}\n")));
     assert!(reading.0.wait().unwrap().success());
 }
 

@@ -1,5 +1,5 @@
-//! A full disk, for real: a node on a small filesystem of its own, filled by its own records or by somebody else, down
-//! to the last block. Users' records are refused, nothing acked is lost, and what is deleted makes room again.
+//! Tests with a really full disk: a node on its own small filesystem, filled to the last block by its records
+//! or by another process. New records are rejected, nothing acked is lost, and deleting frees space.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, clippy::print_stderr)]
 
 mod common;
@@ -16,14 +16,14 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// Bytes of a record's value.
+/// The size of a record's value.
 const VALUE_BYTES: usize = 16 * 1024;
-/// Records that are sent before their acks are waited for: 1 MiB.
+/// Records sent before waiting for their acks: 1 MiB.
 const BURST: usize = 64;
-/// Bursts in the topic that is deleted to make room: 32 MiB, more than any watermark here.
+/// Bursts in the topic that is deleted to free space: 32 MiB, more than any threshold here.
 const OTHER_BURSTS: usize = 32;
 
-/// A record's value: its number, and filling that no compression of a filesystem makes small.
+/// A record's value: its number, and padding that a filesystem cannot compress.
 fn value(number: usize) -> String {
     let mut text = format!("{number:08}");
     let mut chance = number as u64 ^ 0x9E37_79B9_7F4A_7C15;
@@ -34,7 +34,7 @@ fn value(number: usize) -> String {
     text
 }
 
-/// Numbered records of one topic: which of them are acked.
+/// Produces numbered records to one topic, and tracks which are acked.
 struct Writer {
     producer: Producer,
     topic: &'static str,
@@ -49,7 +49,7 @@ impl Writer {
         Writer { producer, topic, next: 0, acked: Vec::new() }
     }
 
-    /// Writes a burst and waits for each record's fate; the errors.
+    /// Writes a burst, waits for every result, and returns the errors.
     fn burst(&mut self) -> Vec<Error> {
         let first = self.next;
         let mut tickets = Vec::new();
@@ -69,7 +69,7 @@ impl Writer {
         errors
     }
 
-    /// Writes until records are refused; how.
+    /// Writes until records are rejected, and returns the errors.
     fn until_refused(&mut self) -> Vec<Error> {
         loop {
             let errors = self.burst();
@@ -81,12 +81,12 @@ impl Writer {
     }
 }
 
-/// The disk is full for users' records, and says so everywhere.
+/// Asserts that records are rejected, and that every status shows the full disk.
 fn assert_full(node: &Node, errors: &[Error]) {
     for error in errors {
         assert_eq!(error.code, Code::DiskFull, "{error}");
     }
-    // A node that has just started looks at its space in the background.
+    // A node that has just started checks its free space in the background.
     let is_full = || node.json(&["status"])["shards"][0]["full"] == true;
     let mut looks = (0..600).inspect(|_| std::thread::sleep(std::time::Duration::from_millis(100)));
     assert!(is_full() || looks.any(|_| is_full()), "it never says that it is full");
@@ -99,7 +99,7 @@ fn assert_full(node: &Node, errors: &[Error]) {
     assert!(states.clone().all(|state| state == "full"), "{topics}");
 }
 
-/// The acked records of a topic are there from `from` on, each once and in order, and no other is.
+/// Asserts that the topic has exactly the acked records from `from` on, once and in order.
 fn assert_whole(node: &Node, topic: &str, acked: &[usize], from: usize) {
     let text = node.ok(&["consume", topic, "--from", "start", "--to-end"]);
     let mut lines = text.lines();
@@ -107,10 +107,10 @@ fn assert_whole(node: &Node, topic: &str, acked: &[usize], from: usize) {
         let got = lines.next();
         assert!(got == Some(&value(*number)), "{topic}, offset {place}: {:?}", got.map(|got| &got[..8]));
     }
-    assert_eq!(lines.next().map(|line| &line[..8]), None, "nothing stands behind what is acked");
+    assert_eq!(lines.next().map(|line| &line[..8]), None, "no record follows the acked ones");
 }
 
-/// Reading, positions, trimming and new topics do not need the space that records need.
+/// Consuming, committing, trimming and creating topics do not need the space that records need.
 fn everything_else_works(node: &Node, acked: &[usize]) {
     assert_whole(node, "big", acked, 0);
     let some = node.ok(&["consume", "big", "--subscription", "s", "--from", "start", "--count", "10"]);
@@ -122,8 +122,8 @@ fn everything_else_works(node: &Node, acked: &[usize]) {
     node.ok(&["topic", "delete", "empty"]);
 }
 
-/// Tries again until records are taken. Looking at the space and deleting are background work, and may take the time
-/// that a busy machine needs.
+/// Retries until records are accepted. Space checks and deletions run in the background, which can be slow on
+/// a busy machine.
 fn wait_for_space(writer: &mut Writer) {
     for _ in 0..600 {
         if writer.burst().is_empty() {
@@ -131,12 +131,12 @@ fn wait_for_space(writer: &mut Writer) {
         }
         std::thread::sleep(Duration::from_millis(100));
     }
-    panic!("records are refused for ever though there is room");
+    panic!("records are still rejected although there is free space");
 }
 
 fn assert_checks(data: &Path) {
     let check = Command::new(common::FLUMEN).arg("check").arg(data).output().unwrap();
-    assert_eq!(check.status.code(), Some(0), "a full disk leaves no damage: {}", output_text(&check));
+    assert_eq!(check.status.code(), Some(0), "a full disk leaves no corruption: {}", output_text(&check));
 }
 
 /// A node on a small disk, with a topic to fill and one to delete.
@@ -152,11 +152,11 @@ fn node_on(disk: &Path, settings: &[&str]) -> (Node, Writer, Writer) {
 }
 
 #[test]
-fn a_disk_filled_with_records_refuses_more_serves_all_and_has_room_again_after_a_delete() {
+fn a_disk_filled_with_records_rejects_more_serves_all_and_recovers_after_a_delete() {
     let name = "a_disk_filled_with_records_refuses_more_serves_all_and_has_room_again_after_a_delete";
     on_small_disk(name, 192, |disk| {
-        // Between two looks at the space a fast machine may write all that is left: below the watermark it is then
-        // the filesystem that refuses.
+        // A fast machine can use up the remaining space between two checks. Then the filesystem rejects the
+        // write before the threshold does.
         let settings = ["limits.disk_refuse_bytes=16MiB"];
         let (node, mut big, other) = node_on(disk, &settings);
         let errors = big.until_refused();
@@ -164,7 +164,7 @@ fn a_disk_filled_with_records_refuses_more_serves_all_and_has_room_again_after_a
         everything_else_works(&node, &big.acked);
         assert_whole(&node, "other", &other.acked, 0);
 
-        // Full, killed and started: as before.
+        // The state is the same after a kill and a restart.
         let data = node.data.clone();
         node.kill();
         let node = Node::start_with(&data, 1, &settings);
@@ -188,7 +188,7 @@ fn a_disk_filled_with_records_refuses_more_serves_all_and_has_room_again_after_a
     });
 }
 
-/// Takes every block that is left on the disk, at once.
+/// Allocates every remaining block on the disk.
 fn fill_with_ballast(path: &Path) {
     let file = std::fs::File::create(path).unwrap();
     let (mut at, mut piece) = (0, 64 << 20);
@@ -200,7 +200,7 @@ fn fill_with_ballast(path: &Path) {
     }
 }
 
-/// Commits positions until the journal has gone round twice: each of its files was freed and written anew.
+/// Commits offsets until the journal has wrapped around twice, so that each file was freed and reused.
 fn commit_for_two_turns(node: &Node) {
     let mut connection = RawConnection::connect(node.addr, Some(ShardId(0))).unwrap();
     let topic =
@@ -228,12 +228,12 @@ fn commit_for_two_turns(node: &Node) {
 }
 
 #[test]
-fn a_disk_that_somebody_else_fills_to_the_last_block_costs_no_acked_record_and_a_delete_gives_room() {
+fn a_disk_filled_by_another_process_loses_no_acked_record_and_recovers_after_a_delete() {
     let name =
         "a_disk_that_somebody_else_fills_to_the_last_block_costs_no_acked_record_and_a_delete_gives_room";
     on_small_disk(name, 192, |disk| {
-        // The watermark is so low that writing fails before the node looks: what is acked and not in its segment
-        // yet cannot get there.
+        // The threshold is so low that writes fail before the node checks, so acked records cannot be flushed
+        // to their segments.
         let (node, mut big, other) = node_on(disk, &["limits.disk_refuse_bytes=1MiB"]);
         assert_eq!(big.burst(), []);
         let ballast = disk.join("ballast");
@@ -244,7 +244,7 @@ fn a_disk_that_somebody_else_fills_to_the_last_block_costs_no_acked_record_and_a
         commit_for_two_turns(&node);
         assert_whole(&node, "big", &big.acked, 5);
 
-        // Without a free block a node starts all the same: who else could give room?
+        // A node must start even without a free block, because only it can free space.
         let data = node.data.clone();
         node.kill();
         let node = Node::start_with(&data, 1, &["limits.disk_refuse_bytes=1MiB"]);
@@ -267,7 +267,7 @@ fn a_disk_that_somebody_else_fills_to_the_last_block_costs_no_acked_record_and_a
 }
 
 #[test]
-fn a_deletion_that_no_room_was_left_for_is_finished_once_there_is_some() {
+fn a_deletion_that_lacked_space_finishes_once_there_is_some() {
     let name = "a_deletion_that_no_room_was_left_for_is_finished_once_there_is_some";
     on_small_disk(name, 192, |disk| {
         let (node, _, other) = node_on(disk, &[]);
@@ -287,11 +287,11 @@ fn a_deletion_that_no_room_was_left_for_is_finished_once_there_is_some() {
             }
             std::thread::sleep(Duration::from_millis(100));
         }
-        panic!("what could not be deleted at first stays for ever");
+        panic!("the deletion is never retried");
     });
 }
 
-/// `flumen start` as a person types it, with nothing set but what must differ between tests.
+/// `flumen start` with defaults, except for what must differ between tests.
 fn plain_start(data: &Path, more: &[&str]) -> Command {
     let mut command = Command::new(common::FLUMEN);
     command.args(["start", "--native", "127.0.0.1:0", "--kafka", "off", "--data"]).arg(data).args(more);
@@ -300,7 +300,7 @@ fn plain_start(data: &Path, more: &[&str]) -> Command {
 }
 
 #[test]
-fn a_node_on_a_small_disk_takes_records_without_a_setting() {
+fn a_node_on_a_small_disk_accepts_records_with_default_settings() {
     on_small_disk("a_node_on_a_small_disk_takes_records_without_a_setting", 700, |disk| {
         let data = disk.join("data");
         let start = || Node::try_run(plain_start(&data, &[]), &data).unwrap();
@@ -311,7 +311,7 @@ fn a_node_on_a_small_disk_takes_records_without_a_setting() {
             assert_eq!(big.burst(), []);
         }
         node.kill();
-        // The same marks hold after a restart, with less free.
+        // The same thresholds apply after a restart with less free space.
         let node = start();
         assert_whole(&node, "big", &big.acked, 0);
         assert_eq!(Writer::new(&node, "big").burst(), []);
@@ -319,7 +319,7 @@ fn a_node_on_a_small_disk_takes_records_without_a_setting() {
 }
 
 #[test]
-fn a_new_node_that_could_not_take_a_record_says_so_before_it_is_ready_and_writes_nothing() {
+fn a_new_node_without_space_for_records_fails_before_it_is_ready_and_writes_nothing() {
     let name = "a_new_node_that_could_not_take_a_record_says_so_before_it_is_ready_and_writes_nothing";
     on_small_disk(name, 256, |disk| {
         let data = disk.join("data");
@@ -332,10 +332,10 @@ fn a_new_node_that_could_not_take_a_record_says_so_before_it_is_ready_and_writes
                 assert!(told.contains(word), "{word}: {told}");
             }
         };
-        // What was set can never hold here.
+        // These thresholds can never be met on this disk.
         let marks = ["--set", "limits.disk_refuse_bytes=2GiB", "--set", "limits.disk_warn_bytes=8GiB"];
-        refused(&marks, 78, &["2.0 GiB that stay free", "lower limits.disk_refuse_bytes"]);
-        // Somebody else has the disk.
+        refused(&marks, 78, &["2.0 GiB kept free", "lower limits.disk_refuse_bytes"]);
+        // Another process has filled the disk.
         let ballast = disk.join("ballast");
         fill_with_ballast(&ballast);
         refused(&[], 74, &["64.0 MiB for the journals of 1 shard", "free some space"]);

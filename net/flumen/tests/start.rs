@@ -1,4 +1,5 @@
-//! `flumen start` as systemd and a shell see it: one ready line, one node a directory, clear refusals, a clean end.
+//! Tests of `flumen start` as systemd and a shell see it: one ready line, one node per directory, clear
+//! errors, a clean shutdown.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, clippy::print_stdout)]
 
 mod common;
@@ -15,7 +16,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 #[test]
-fn a_node_says_ready_once_and_ends_cleanly_on_sigterm() {
+fn a_node_prints_ready_once_and_stops_cleanly_on_sigterm() {
     let directory = tempfile::tempdir().unwrap();
     let node = Node::start(directory.path());
     let kafka = node.kafka();
@@ -24,11 +25,11 @@ fn a_node_says_ready_once_and_ends_cleanly_on_sigterm() {
     assert!(BACKENDS.map(wanted).contains(&node.ready_line), "{}", node.ready_line);
     let (status, out, err) = node.terminate();
     assert_eq!(status.code(), Some(0), "{err}");
-    assert_eq!(out, "", "nothing stands on standard output but the ready line");
+    assert_eq!(out, "", "standard output has only the ready line");
 }
 
 #[test]
-fn a_second_node_on_the_same_directory_is_refused_and_the_first_goes_on() {
+fn a_second_node_on_the_same_directory_is_refused_and_the_first_keeps_running() {
     let directory = tempfile::tempdir().unwrap();
     let first = Node::start(directory.path());
     let second = start_command(directory.path(), "127.0.0.1:0").output().unwrap();
@@ -39,7 +40,7 @@ fn a_second_node_on_the_same_directory_is_refused_and_the_first_goes_on() {
     first.ok(&["status"]);
 }
 
-/// A start that ends by itself.
+/// Runs a start that is expected to fail.
 fn refused(data: &Path, flags: &[&str]) -> Output {
     let (native, flags) = match flags {
         ["--native", native, flags @ ..] => (*native, flags),
@@ -49,17 +50,17 @@ fn refused(data: &Path, flags: &[&str]) -> Output {
 }
 
 #[test]
-fn an_address_that_may_be_free_later_is_named_before_anything_is_written() {
+fn an_unavailable_address_is_reported_before_anything_is_written() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = taken.local_addr().unwrap().to_string();
-    // Of a network for documentation: no machine has it.
+    // An address reserved for documentation, which no machine has.
     for address in [taken.as_str(), "192.0.2.1:9"] {
         for flag in ["--native", "--kafka", "--http"] {
             let directory = tempfile::tempdir().unwrap();
             let output = refused(directory.path(), &[flag, address, "--insecure"]);
             assert_eq!(output.status.code(), Some(75), "{flag} {address}: {}", output_text(&output));
             let err = String::from_utf8_lossy(&output.stderr);
-            assert!(err.contains(&format!("error: cannot listen on {address}")), "{err}");
+            assert!(err.contains(&format!("error: failed to listen on {address}")), "{err}");
             assert!(err.contains(flag), "{err}");
             assert!(!directory.path().join("shard-00").exists(), "{flag} {address}");
         }
@@ -67,14 +68,14 @@ fn an_address_that_may_be_free_later_is_named_before_anything_is_written() {
 }
 
 #[test]
-fn the_directory_of_a_node_that_was_alone_is_refused_by_a_cluster_and_stays_its_own() {
+fn a_standalone_nodes_directory_is_refused_as_an_initial_cluster_member_and_stays_usable() {
     let directory = tempfile::tempdir().unwrap();
     Node::start(directory.path()).terminate();
     let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let form = format!("1={free},2=127.0.0.2:1,3=127.0.0.3:1");
     let mut command = start_command(directory.path(), "127.0.0.1:0");
     let mut child = command.args(["--peer", &free, "--form", &form]).spawn().unwrap();
-    // One that is taken waits for the others, for ever.
+    // A node that was accepted would wait for the others forever.
     for _ in 0..12_000 {
         if child.try_wait().unwrap().is_some() {
             break;
@@ -88,18 +89,18 @@ fn the_directory_of_a_node_that_was_alone_is_refused_by_a_cluster_and_stays_its_
 }
 
 #[test]
-fn one_address_for_two_purposes_is_a_wrong_configuration() {
+fn one_address_for_two_listeners_is_a_configuration_error() {
     let directory = tempfile::tempdir().unwrap();
     let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     for flags in [["--native", &free, "--kafka", &free], ["--kafka", &free, "--http", &free]] {
         let output = refused(directory.path(), &flags);
         assert_eq!(output.status.code(), Some(78), "{}", output_text(&output));
-        assert!(output_text(&output).contains(&format!("{free} is given twice")), "{}", output_text(&output));
+        assert!(output_text(&output).contains(&format!("{free} is configured twice")), "{}", output_text(&output));
     }
 }
 
 #[test]
-fn an_address_that_others_reach_is_refused_unless_it_is_allowed() {
+fn a_non_loopback_address_is_refused_unless_it_is_allowed() {
     let directory = tempfile::tempdir().unwrap();
     let refused = start_command(directory.path(), "0.0.0.0:0").output().unwrap();
     assert_eq!(refused.status.code(), Some(78));
@@ -108,7 +109,7 @@ fn an_address_that_others_reach_is_refused_unless_it_is_allowed() {
 }
 
 #[test]
-fn a_cpu_that_is_not_there_is_a_wrong_configuration() {
+fn a_cpu_that_does_not_exist_is_a_configuration_error() {
     let directory = tempfile::tempdir().unwrap();
     let mut command = start_command(directory.path(), "127.0.0.1:0");
     let refused = command.args(["--cores", "8000"]).output().unwrap();
@@ -117,7 +118,7 @@ fn a_cpu_that_is_not_there_is_a_wrong_configuration() {
 }
 
 #[test]
-fn a_directory_of_somebody_else_is_refused_and_left_alone() {
+fn a_directory_with_foreign_files_is_refused_and_left_alone() {
     let directory = tempfile::tempdir().unwrap();
     let letter = directory.path().join("letter.txt");
     std::fs::write(&letter, "dear").unwrap();
@@ -129,11 +130,11 @@ fn a_directory_of_somebody_else_is_refused_and_left_alone() {
 }
 
 #[test]
-fn a_missing_mount_is_not_an_empty_node_and_may_still_come() {
+fn a_missing_mount_is_not_formatted_and_is_a_temporary_failure() {
     let directory = tempfile::tempdir().unwrap();
     let at = |name: &str| directory.path().join(name);
     fs::create_dir(at("empty")).unwrap();
-    // Some leave a note for whoever looks there.
+    // Some operators leave a marker file in an unmounted mount point.
     fs::create_dir(at("noted")).unwrap();
     fs::write(at("noted/NOT-MOUNTED"), "").unwrap();
     for backend in BACKENDS {
@@ -151,7 +152,7 @@ fn a_missing_mount_is_not_an_empty_node_and_may_still_come() {
 }
 
 #[test]
-fn a_file_in_the_place_of_the_directory_is_a_wrong_configuration() {
+fn a_file_in_place_of_the_directory_is_a_configuration_error() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("file");
     fs::write(&file, "").unwrap();
@@ -161,7 +162,8 @@ fn a_file_in_the_place_of_the_directory_is_a_wrong_configuration() {
     }
 }
 
-/// What a node tells systemd there, read as it comes: whoever speaks to a full socket waits.
+/// Receives a node's notifications to systemd. They are read continuously, because a full socket blocks the
+/// sender.
 fn systemd_at(socket: &Path) -> Receiver<String> {
     let (systemd, (tell, told)) = (UnixDatagram::bind(socket).unwrap(), channel());
     std::thread::spawn(move || {
@@ -176,7 +178,7 @@ fn systemd_at(socket: &Path) -> Receiver<String> {
 }
 
 #[test]
-fn a_first_start_tells_how_far_it_is_ends_when_told_to_and_goes_on_later() {
+fn a_first_start_reports_progress_stops_on_sigterm_and_resumes_later() {
     let directory = tempfile::tempdir().unwrap();
     let (data, socket) = (directory.path().join("data"), directory.path().join("systemd"));
     let systemd = systemd_at(&socket);
@@ -186,7 +188,7 @@ fn a_first_start_tells_how_far_it_is_ends_when_told_to_and_goes_on_later() {
         command.env("NOTIFY_SOCKET", &socket);
         command
     };
-    // On a fast disk it may have come to the end before the signal.
+    // On a fast disk, formatting may finish before the signal.
     let is_told_in_time = (0..10).any(|_| {
         let _ = fs::remove_dir_all(&data);
         let mut first = ChildGuard(command().spawn().unwrap());
@@ -197,9 +199,9 @@ fn a_first_start_tells_how_far_it_is_ends_when_told_to_and_goes_on_later() {
         told("STOPPING=1");
         !data.join("super.A").exists()
     });
-    assert!(is_told_in_time, "it waits for the end");
+    assert!(is_told_in_time, "the node ignored the signal until formatting had finished");
 
-    // The end of the first write: noise that no second formatting would make again.
+    // The end of the first write is random data, which a second formatting would not reproduce.
     let begun = data.join("shard-00/journal/J0000");
     let noise = |bytes: Vec<u8>| bytes[(1 << 20) - 4096..1 << 20].to_vec();
     let before = noise(fs::read(&begun).unwrap());
@@ -211,9 +213,9 @@ fn a_first_start_tells_how_far_it_is_ends_when_told_to_and_goes_on_later() {
 }
 
 #[test]
-fn a_filesystem_above_the_data_that_flushes_no_directory_is_no_obstacle() {
+fn a_parent_filesystem_that_cannot_fsync_directories_does_not_prevent_a_start() {
     let directory = tempfile::tempdir().unwrap();
-    // Seen by this one process alone: the directory, below one that answers a flush with "invalid argument".
+    // In a private namespace, mount the directory below one whose fsync fails with EINVAL.
     let mount = "mount --bind \"$0\" /proc/fs && exec \"$@\"";
     let inside = |program: &Command| {
         let mut command = Command::new("unshare");
@@ -222,7 +224,7 @@ fn a_filesystem_above_the_data_that_flushes_no_directory_is_no_obstacle() {
         command
     };
     if !inside(&Command::new("true")).output().is_ok_and(|output| output.status.success()) {
-        println!("left out: this machine lets the test mount nothing");
+        println!("skipped: the test may not mount anything on this machine");
         return;
     }
     let mut command = inside(&start_command(Path::new("/proc/fs/data"), "127.0.0.1:0"));
@@ -232,7 +234,7 @@ fn a_filesystem_above_the_data_that_flushes_no_directory_is_no_obstacle() {
 }
 
 #[test]
-fn a_verb_without_a_node_says_so_at_once() {
+fn a_subcommand_without_a_node_fails_immediately() {
     // Nothing listens on port 1 of a machine that runs tests.
     for verb in [&["status"][..], &["topic", "list"], &["consume", "t"], &["subscription", "list"]] {
         let output = Command::new(FLUMEN).args(["--server", "127.0.0.1:1"]).args(verb).output().unwrap();

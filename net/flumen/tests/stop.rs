@@ -1,6 +1,6 @@
-//! A process that stands still for seconds, as on a machine that swaps or is moved: node or client is stopped under load
-//! and goes on. Nothing is lost and nothing comes twice, whether the other side waits or gives the connection up. When one
-//! core alone stands still, nobody waits for it for ever.
+//! Tests of processes that pause for seconds, as on a machine that swaps or is migrated. The node or the
+//! client is stopped under load and then resumed. No record is lost or duplicated, whether the other side
+//! waits or drops the connection. A single stalled core aborts the node.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, clippy::print_stderr)]
 
 mod common;
@@ -17,21 +17,21 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 const LONG_STOP: Duration = Duration::from_secs(3);
-/// Short stops before the long one, each below so many milliseconds.
+/// The number of short pauses before the long one, and their maximum length.
 const SHORT_STOPS: u64 = 10;
 const SHORT_STOP_MILLIS: u64 = 60;
 const PARTITIONS: u64 = 2;
-/// Records that are sent before their acks are waited for.
+/// Records sent before waiting for their acks.
 const BURST: u64 = 50;
 
-/// How far the load has got, and whether to go on.
+/// The progress of the load, and the stop flag.
 #[derive(Default)]
 struct Load {
-    /// Records below were acked.
+    /// The number of acked records.
     acked: AtomicU64,
-    /// So many were read.
+    /// The number of records read.
     read: AtomicU64,
-    /// The reader gave its connection up.
+    /// The reader dropped its connection.
     disconnected: AtomicBool,
     stop: AtomicBool,
 }
@@ -41,17 +41,17 @@ impl Load {
         !self.stop.load(Ordering::Acquire)
     }
 
-    /// Waits until a count has risen by so many.
+    /// Waits until a count has increased by `more`.
     fn wait_for_more(&self, count: &AtomicU64, more: u64) {
         let wanted = count.load(Ordering::Acquire) + more;
         while count.load(Ordering::Acquire) < wanted {
-            assert!(self.is_running(), "somebody failed");
+            assert!(self.is_running(), "a client failed");
             std::thread::sleep(Duration::from_millis(2));
         }
     }
 }
 
-/// Stops everybody however the test ends, so that a failure shows at once.
+/// Stops all threads on drop, so that a failure shows immediately.
 struct StopAtEnd<'a>(&'a Load);
 
 impl Drop for StopAtEnd<'_> {
@@ -60,7 +60,7 @@ impl Drop for StopAtEnd<'_> {
     }
 }
 
-/// Writes numbered records to the partitions in turn; how many.
+/// Writes numbered records round-robin to the partitions, and returns how many.
 fn write(mut producer: Producer, load: &Load) -> u64 {
     let _at_end = StopAtEnd(load);
     let mut next = 0;
@@ -79,7 +79,7 @@ fn write(mut producer: Producer, load: &Load) -> u64 {
     next
 }
 
-/// Reads until it has what was written, each record once and in the order of its partition.
+/// Reads all written records, each once and in partition order.
 fn read(mut subscriber: Subscriber, load: &Load) {
     let _at_end = StopAtEnd(load);
     let mut next: Vec<u64> = (0..PARTITIONS).collect();
@@ -99,7 +99,7 @@ fn read(mut subscriber: Subscriber, load: &Load) {
     }
 }
 
-/// A partition of `t` has the records that were written to it, and nothing else.
+/// Asserts that a partition of `t` has exactly the records that were written to it.
 fn assert_whole(node: &Node, partition: u64, total: u64) {
     let args = ["consume", "t", "--partition", &partition.to_string(), "--from", "start", "--to-end"];
     let text = node.ok(&args);
@@ -108,7 +108,7 @@ fn assert_whole(node: &Node, partition: u64, total: u64) {
     assert!(wanted.eq(text.lines()), "partition {partition}: every record once, in order");
 }
 
-/// The node stops under load and goes on; clients behave as `settings` say.
+/// Pauses and resumes the node under load, with clients that use `settings`.
 fn stop_the_node(settings: &Settings, mut rng: Chance) {
     let directory = tempfile::tempdir().unwrap();
     let node = Node::start(&directory.path().join("data"));
@@ -136,9 +136,9 @@ fn stop_the_node(settings: &Settings, mut rng: Chance) {
         std::thread::sleep(LONG_STOP / 2);
         let half_way = load.acked.load(Ordering::Acquire);
         std::thread::sleep(LONG_STOP / 2);
-        assert_eq!(load.acked.load(Ordering::Acquire), half_way, "who stands still acks nothing");
+        assert_eq!(load.acked.load(Ordering::Acquire), half_way, "a paused node acks nothing");
         send_signal(node.pid(), "CONT");
-        patient.recv().expect("a connection outlives the stop of its node");
+        patient.recv().expect("a connection survives a pause of its node");
         load.wait_for_more(&load.acked, 500);
         load.wait_for_more(&load.read, 500);
         drop(at_end);
@@ -148,22 +148,22 @@ fn stop_the_node(settings: &Settings, mut rng: Chance) {
     assert_eq!(
         load.disconnected.into_inner(),
         impatient,
-        "who waits keeps its connection, who does not gives it up"
+        "only a client with a short timeout drops its connection"
     );
     (0..PARTITIONS).for_each(|partition| assert_whole(&node, partition, total));
     let (status, _, log) = node.terminate();
     assert_eq!(status.code(), Some(0), "{log}");
-    assert!(!log.contains("stands still"), "the watchdog watches cores, not the process: {log}");
+    assert!(!log.contains("has stalled"), "the watchdog watches cores, not the process: {log}");
 }
 
 #[test]
-fn a_node_that_was_stopped_goes_on_and_connections_that_waited_live_on() {
+fn a_paused_node_resumes_and_waiting_connections_survive() {
     let rng = Chance::of_run("a stopped node", "FLUMEN_STOP_SEED");
     stop_the_node(&Settings::default(), rng);
 }
 
 #[test]
-fn a_node_that_was_stopped_meets_clients_that_gave_it_up_and_repeats_nothing() {
+fn a_paused_node_whose_clients_timed_out_duplicates_nothing() {
     let rng = Chance::of_run("an abandoned node", "FLUMEN_STOP_SEED");
     let request_timeout = Duration::from_millis(300);
     stop_the_node(
@@ -173,7 +173,7 @@ fn a_node_that_was_stopped_meets_clients_that_gave_it_up_and_repeats_nothing() {
 }
 
 #[test]
-fn a_producer_that_was_stopped_goes_on_and_writes_every_line_once() {
+fn a_paused_producer_resumes_and_writes_every_line_once() {
     let directory = tempfile::tempdir().unwrap();
     let node = Node::start(&directory.path().join("data"));
     node.ok(&["topic", "create", "t"]);
@@ -184,7 +184,7 @@ fn a_producer_that_was_stopped_goes_on_and_writes_every_line_once() {
     let total = std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
             let mut number = 0;
-            // With the process stopped the pipe fills, and this waits.
+            // While the process is stopped, the pipe fills and this blocks.
             while !stop.load(Ordering::Acquire) && writeln!(input, "{number}").is_ok() {
                 number += 1;
                 lines.store(number, Ordering::Release);
@@ -197,7 +197,7 @@ fn a_producer_that_was_stopped_goes_on_and_writes_every_line_once() {
         }
         send_signal(producing.0.id(), "STOP");
         std::thread::sleep(LONG_STOP);
-        // Meanwhile the node has time for others.
+        // The node serves other clients meanwhile.
         node.produce(&["t", "--key-separator", ":"], "other:other\n");
         send_signal(producing.0.id(), "CONT");
         let before = lines.load(Ordering::Acquire);
@@ -215,13 +215,13 @@ fn a_producer_that_was_stopped_goes_on_and_writes_every_line_once() {
 }
 
 #[test]
-fn a_reader_that_was_stopped_keeps_nobody_waiting_and_then_reads_on_without_a_gap() {
+fn a_paused_consumer_blocks_no_producer_and_resumes_without_a_gap() {
     let directory = tempfile::tempdir().unwrap();
     let node = Node::start(&directory.path().join("data"));
     node.ok(&["topic", "create", "t"]);
     let line = |number: u64| format!("{number} {}", "x".repeat(1_000));
     let file = directory.path().join("lines");
-    // Several times what a reader is sent ahead, and more than the cache keeps.
+    // Several times a consumer's prefetch, and more than the cache holds.
     let lines: String = (0..24_000).map(|number| line(number) + "\n").collect();
     std::fs::write(&file, &lines).unwrap();
     let mut command = node.command(&["consume", "t", "--from", "start", "--count", "24001"]);
@@ -233,7 +233,7 @@ fn a_reader_that_was_stopped_keeps_nobody_waiting_and_then_reads_on_without_a_ga
     let written = node.run(&["produce", "t", "--file", file.to_str().unwrap()]);
     assert!(
         written.status.success(),
-        "a reader that stands still is no reason to wait: {}",
+        "a paused consumer must not block a producer: {}",
         output_text(&written)
     );
     std::thread::sleep(LONG_STOP);
@@ -245,10 +245,10 @@ fn a_reader_that_was_stopped_keeps_nobody_waiting_and_then_reads_on_without_a_ga
 }
 
 #[test]
-fn signals_that_people_and_tools_send_by_habit_end_no_node() {
+fn routine_signals_do_not_stop_a_node() {
     let directory = tempfile::tempdir().unwrap();
     let node = Node::start(&directory.path().join("data"));
-    // Twice each: a log is rotated every night.
+    // Twice each, since logs are rotated every night.
     for signal in ["HUP", "USR1", "USR2", "ALRM", "VTALRM", "PROF", "POLL", "XFSZ", "PIPE", "WINCH"] {
         for _ in 0..2 {
             send_signal(node.pid(), signal);
@@ -257,11 +257,11 @@ fn signals_that_people_and_tools_send_by_habit_end_no_node() {
     }
     let (status, _, log) = node.terminate();
     assert_eq!(status.code(), Some(0), "{log}");
-    assert!(log.matches("changes nothing").count() <= 1, "{log}");
+    assert!(log.matches("configuration changes require a restart").count() <= 1, "{log}");
 }
 
 #[test]
-fn a_node_outlives_whoever_reads_its_log() {
+fn a_node_survives_when_the_reader_of_its_log_exits() {
     let directory = tempfile::tempdir().unwrap();
     let mut command = start_command(&directory.path().join("data"), "127.0.0.1:0");
     let mut node = ChildGuard(command.args(["--log-level", "trace"]).spawn().unwrap());
@@ -274,7 +274,7 @@ fn a_node_outlives_whoever_reads_its_log() {
     assert_eq!(node.0.wait().unwrap().code(), Some(0));
 }
 
-/// A thread of the node by its name; the oldest where there are several.
+/// The id of the node's oldest thread with this name.
 fn thread_of(node: &Node, name: &str) -> String {
     let tasks = std::fs::read_dir(format!("/proc/{}/task", node.pid())).unwrap();
     let mut threads: Vec<u32> = tasks
@@ -287,7 +287,7 @@ fn thread_of(node: &Node, name: &str) -> String {
 }
 
 #[test]
-fn a_core_that_stands_still_ends_the_process() {
+fn a_stalled_core_aborts_the_process() {
     let directory = tempfile::tempdir().unwrap();
     let tool = directory.path().join("stand_still");
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/stand_still.c");
@@ -298,10 +298,10 @@ fn a_core_that_stands_still_ends_the_process() {
     command.arg(thread_of(&node, "core-1")).stdout(Stdio::piped());
     let mut stopping = ChildGuard(command.spawn().unwrap());
     if BufReader::new(stopping.0.stdout.take().unwrap()).lines().next().is_none() {
-        eprintln!("left out: this machine lets nobody stop a thread of another process");
+        eprintln!("skipped: the test may not stop a thread of another process on this machine");
         return;
     }
     let (status, said) = node.wait();
     assert_eq!(status.signal(), Some(6), "it aborts: {said}");
-    assert!(said.contains("a core stands still"), "{said}");
+    assert!(said.contains("a core has stalled"), "{said}");
 }

@@ -1,7 +1,7 @@
-//! The packaging: the unit is accepted and rated by systemd where that is installed, says what the node needs, and
-//! the sample configuration is the one that the binary makes.
+//! Tests of the packaging: systemd, where installed, accepts and rates the unit; the unit grants what the
+//! node needs; and the sample configuration matches the binary's.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
-// A test reaches the machine that it runs on.
+// Tests may use the machine's files and processes directly.
 #![allow(clippy::disallowed_methods)]
 
 use std::fs;
@@ -11,7 +11,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-/// The worst exposure that is accepted, in tenths; a unit without any hardening has 94.
+/// The worst accepted exposure score, in tenths. A unit without any hardening scores 94.
 const EXPOSURE_TENTHS_MAX: &str = "20";
 
 fn packaging(name: &str) -> PathBuf {
@@ -26,7 +26,7 @@ fn flumen(args: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_flumen")).args(args).output().unwrap()
 }
 
-/// Runs `systemd-analyze`, or prints that it is not there.
+/// Runs `systemd-analyze`, or prints that it is not installed.
 fn analyze(args: &[&str]) -> Option<Output> {
     match Command::new("systemd-analyze").args(args).output() {
         Ok(output) => Some(output),
@@ -37,7 +37,7 @@ fn analyze(args: &[&str]) -> Option<Output> {
     }
 }
 
-/// The unit with this build's binary, in a directory of its own.
+/// The unit with this build's binary, in a temporary directory.
 fn installed() -> (tempfile::TempDir, PathBuf) {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("flumen.service");
@@ -51,7 +51,7 @@ fn said(output: &Output) -> String {
 }
 
 #[test]
-fn systemd_accepts_the_unit_without_a_word() {
+fn systemd_accepts_the_unit_without_warnings() {
     let (_directory, path) = installed();
     let Some(output) = analyze(&["verify", "--man=no", path.to_str().unwrap()]) else { return };
     let said = said(&output);
@@ -72,8 +72,8 @@ fn systemd_accepts_the_unit_with_another_data_directory() {
 }
 
 #[test]
-fn a_directory_that_the_unit_does_not_allow_is_refused_with_what_allows_it() {
-    // Not even root makes a directory there.
+fn a_directory_that_the_unit_does_not_allow_is_refused_with_the_remedy() {
+    // Not even root can create a directory there.
     let data = "/sys/flumen";
     let start = |service: bool| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_flumen"));
@@ -107,7 +107,7 @@ fn errors_have_their_priority_in_the_journal_and_nowhere_else() {
         command.args(["start", "--native", "127.0.0.1:0", "--kafka", "127.0.0.1:0", "--data"]);
         command.arg(directory.path()).env("JOURNAL_STREAM", format!("{}:{inode}", stream.dev()));
         let mut node = command.stderr(writer).spawn().unwrap();
-        // It has the other end of the pipe too.
+        // The command holds a copy of the pipe's write end.
         drop(command);
         let mut log = String::new();
         reader.read_to_string(&mut log).unwrap();
@@ -131,7 +131,7 @@ fn systemd_rates_the_unit_as_well_hardened() {
 }
 
 #[test]
-fn the_unit_takes_nothing_away_that_a_node_needs() {
+fn the_unit_allows_everything_that_a_node_needs() {
     let unit = unit();
     let lines: Vec<&str> = unit.lines().filter(|line| !line.starts_with('#')).collect();
     let value = |key: &str| {
@@ -162,13 +162,13 @@ fn the_unit_takes_nothing_away_that_a_node_needs() {
 }
 
 #[test]
-fn codes_that_a_restart_cannot_mend_are_not_restarted() {
+fn exit_codes_that_a_restart_cannot_fix_prevent_a_restart() {
     let unit = unit();
     let codes = unit.lines().find_map(|line| line.strip_prefix("RestartPreventExitStatus=")).unwrap();
     assert_eq!(codes, "64 65 76 77 78");
     let value = |key: &str| unit.lines().find_map(|line| line.strip_prefix(key)).unwrap();
     assert_eq!(value("Restart="), "on-failure");
-    assert_eq!(value("StartLimitIntervalSec="), "0", "what time mends is tried for as long as it takes");
+    assert_eq!(value("StartLimitIntervalSec="), "0", "temporary failures are retried without limit");
     let help = said(&flumen(&["--help"]));
     for code in codes.split(' ') {
         assert!(help.contains(&format!("  {code}  ")), "{code} is not in --help");
@@ -196,7 +196,7 @@ fn the_unit_starts_the_binary_with_flags_that_it_knows() {
 }
 
 #[test]
-fn the_sample_configuration_is_the_one_that_the_binary_makes() {
+fn the_sample_configuration_matches_the_binarys() {
     let made = flumen(&["config", "--sample"]);
     assert!(made.status.success());
     let shipped = fs::read_to_string(packaging("flumen.toml")).unwrap();
@@ -213,7 +213,7 @@ fn the_sample_configuration_is_the_defaults() {
 }
 
 #[test]
-fn the_user_of_the_unit_is_made_by_the_packaging() {
+fn the_packaging_creates_the_units_user() {
     let unit = unit();
     let user = unit.lines().find_map(|line| line.strip_prefix("User=")).unwrap();
     let users = fs::read_to_string(packaging("flumen.sysusers.conf")).unwrap();
@@ -223,7 +223,7 @@ fn the_user_of_the_unit_is_made_by_the_packaging() {
 }
 
 #[test]
-fn a_wrong_configuration_ends_with_78_and_one_clear_line() {
+fn an_invalid_configuration_exits_with_78_and_one_clear_line() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("flumen.toml");
     fs::write(&path, "native = \"0.0.0.0:9644\"\n").unwrap();
@@ -239,7 +239,7 @@ fn a_wrong_configuration_ends_with_78_and_one_clear_line() {
 }
 
 #[test]
-fn a_wrong_command_line_ends_with_64() {
+fn an_invalid_command_line_exits_with_64() {
     for args in [&["no-such-verb"][..], &["topic"], &["consume"], &["start", "--no-such-flag"]] {
         assert_eq!(flumen(args).status.code(), Some(64), "{args:?}");
     }
@@ -248,7 +248,7 @@ fn a_wrong_command_line_ends_with_64() {
 }
 
 #[test]
-fn tune_check_answers_json_and_ends_with_its_own_codes() {
+fn tune_check_prints_json_and_uses_its_own_exit_codes() {
     let directory = tempfile::tempdir().unwrap();
     let at = directory.path().to_str().unwrap();
     let output = flumen(&["--json", "tune", "check", "--data", at]);

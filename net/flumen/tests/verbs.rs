@@ -1,5 +1,5 @@
-//! The verbs against a real node: what goes in comes out, what is wrong is said, and `--json` is what `docs/json.md`
-//! says.
+//! Tests of the subcommands against a real node: produced records come back, and invalid requests get helpful
+//! errors.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod common;
@@ -13,7 +13,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 #[test]
-fn every_line_comes_back_as_a_record_in_the_order_of_its_partition() {
+fn every_line_comes_back_as_a_record_in_partition_order() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "orders", "--partitions", "3"]);
     node.produce(&["orders"], &numbers(1, 5000));
@@ -29,7 +29,7 @@ fn every_line_comes_back_as_a_record_in_the_order_of_its_partition() {
 }
 
 #[test]
-fn a_text_comes_back_byte_for_byte_whatever_is_in_it() {
+fn any_text_comes_back_byte_for_byte() {
     let (directory, node) = node();
     let text = b"\n \r\n\xff\xfe\x00zero\n\nlong ".iter().chain([b'x'; 70_000].iter()).chain(b"\nlast\n");
     let text: Vec<u8> = text.copied().collect();
@@ -66,7 +66,7 @@ fn keys_choose_partitions_and_json_shows_everything() {
 }
 
 #[test]
-fn reading_begins_where_it_is_told_to() {
+fn consuming_starts_at_the_given_position() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "orders"]);
     node.produce(&["orders"], &numbers(0, 9));
@@ -84,7 +84,7 @@ fn reading_begins_where_it_is_told_to() {
 }
 
 #[test]
-fn a_named_subscription_goes_on_where_it_stopped_and_knows_its_lag() {
+fn a_named_subscription_resumes_where_it_stopped_and_knows_its_lag() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "orders", "--partitions", "2"]);
     node.produce(&["orders"], &numbers(1, 100));
@@ -109,7 +109,7 @@ fn a_named_subscription_goes_on_where_it_stopped_and_knows_its_lag() {
     assert_eq!(read(&["--to-end"]), "");
     let refused = node.run(&["subscription", "reset", "billing", "--to", "1000"]);
     assert_eq!(refused.status.code(), Some(64));
-    assert!(output_text(&refused).contains("nothing was moved"), "{}", output_text(&refused));
+    assert!(output_text(&refused).contains("no offsets were changed"), "{}", output_text(&refused));
     node.ok(&["subscription", "reset", "other", "--to", "end", "--topic", "orders"]);
     assert_eq!(node.ok(&["subscription", "list"]), "billing\nother\n");
 
@@ -119,7 +119,7 @@ fn a_named_subscription_goes_on_where_it_stopped_and_knows_its_lag() {
 }
 
 #[test]
-fn positions_outlive_the_node() {
+fn committed_offsets_survive_a_restart() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "orders"]);
     node.produce(&["orders"], &numbers(1, 10));
@@ -143,7 +143,7 @@ fn a_new_subscription_at_the_end_misses_nothing_from_then_on() {
 }
 
 #[test]
-fn an_interrupted_reader_has_kept_what_it_printed() {
+fn an_interrupted_consumer_has_committed_what_it_printed() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "orders"]);
     node.produce(&["orders"], &numbers(1, 3));
@@ -154,7 +154,7 @@ fn an_interrupted_reader_has_kept_what_it_printed() {
     while !line.ends_with("3\n") {
         assert!(out.read_line(&mut line).unwrap() > 0);
     }
-    // It follows: what is produced now is printed without being asked for again.
+    // It follows the topic, so new records are printed as they arrive.
     node.produce(&["orders"], "4\n");
     while !line.ends_with("4\n") {
         assert!(out.read_line(&mut line).unwrap() > 0);
@@ -168,7 +168,7 @@ fn an_interrupted_reader_has_kept_what_it_printed() {
 }
 
 #[test]
-fn a_reader_that_stops_listening_is_no_error() {
+fn a_closed_output_pipe_is_not_an_error() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "orders"]);
     node.produce(&["orders"], &numbers(1, 50_000));
@@ -183,10 +183,10 @@ fn a_reader_that_stops_listening_is_no_error() {
 }
 
 #[test]
-fn a_reader_to_the_end_does_not_wait_for_ever_for_a_node_that_is_gone() {
+fn consuming_to_the_end_does_not_wait_forever_for_a_dead_node() {
     let (directory, node) = node();
     node.ok(&["topic", "create", "orders"]);
-    // More than a reader is sent ahead of what it has printed.
+    // More than a consumer's prefetch.
     let file = directory.path().join("lines");
     std::fs::write(&file, format!("{}\n", "x".repeat(60_000)).repeat(400)).unwrap();
     node.ok(&["produce", "orders", "--file", file.to_str().unwrap()]);
@@ -195,7 +195,7 @@ fn a_reader_to_the_end_does_not_wait_for_ever_for_a_node_that_is_gone() {
     let mut out = BufReader::new(child.stdout.take().unwrap());
     let mut line = String::new();
     out.read_line(&mut line).unwrap();
-    // Nobody reads on, so the reader's pipe is full and it stands still.
+    // The test stops reading, so the consumer blocks on its full pipe.
     node.kill();
     let rest = common::collect(out);
     let output = child.wait_with_output().unwrap();
@@ -204,7 +204,7 @@ fn a_reader_to_the_end_does_not_wait_for_ever_for_a_node_that_is_gone() {
 }
 
 #[test]
-fn trimmed_records_are_gone_and_a_subscription_is_told() {
+fn trimmed_records_are_gone_and_a_subscription_gets_a_note() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "orders"]);
     node.produce(&["orders"], &numbers(0, 9));
@@ -219,7 +219,7 @@ fn trimmed_records_are_gone_and_a_subscription_is_told() {
 }
 
 #[test]
-fn topics_are_made_shown_changed_and_deleted() {
+fn topics_are_created_described_altered_and_deleted() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "b", "--partitions", "2", "--set", "retention.ms=60000"]);
     node.ok(&["topic", "create", "a"]);
@@ -249,7 +249,7 @@ fn topics_are_made_shown_changed_and_deleted() {
 }
 
 #[test]
-fn what_is_wrong_with_a_request_is_said_with_what_would_be_right() {
+fn an_invalid_request_is_reported_with_the_remedy() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "orders"]);
     for (args, wanted) in [
@@ -263,22 +263,22 @@ fn what_is_wrong_with_a_request_is_said_with_what_would_be_right() {
         (&["produce", "nowhere"], "flumen topic create nowhere"),
         (&["produce", "orders", "--partition", "9"], "no partition 9"),
         (&["produce", "orders", "--file", "/no/such/file"], "/no/such/file"),
-        (&["consume", "nowhere"], "there is no topic nowhere"),
+        (&["consume", "nowhere"], "topic nowhere does not exist"),
         (&["consume", "orders", "--subscription", "bad name"], "a-z A-Z 0-9"),
-        (&["subscription", "describe", "nobody"], "there is no subscription nobody"),
-        (&["subscription", "reset", "nobody", "--to", "start"], "there is no subscription nobody"),
+        (&["subscription", "describe", "nobody"], "there is no group or subscription nobody"),
+        (&["subscription", "reset", "nobody", "--to", "start"], "there is no group or subscription nobody"),
     ] {
         let output = node.run(args);
         assert_eq!(output.status.code(), Some(64), "{args:?}: {}", output_text(&output));
         let error = String::from_utf8(output.stderr.clone()).unwrap();
         assert!(error.starts_with("error: ") && error.contains(wanted), "{args:?}: {error}");
         assert_eq!(error.lines().count(), 1, "{error}");
-        assert!(output.stdout.is_empty(), "{args:?}: an error prints no answer");
+        assert!(output.stdout.is_empty(), "{args:?}: an error prints no result");
     }
 }
 
 #[test]
-fn a_record_over_the_limit_is_refused_and_what_came_before_it_is_written() {
+fn a_record_over_the_limit_is_refused_and_earlier_ones_are_written() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "small", "--set", "max.message.bytes=2048"]);
     let output = node.feed(&["produce", "small"], format!("first\n{}\n", "x".repeat(5000)).as_bytes());
@@ -289,7 +289,7 @@ fn a_record_over_the_limit_is_refused_and_what_came_before_it_is_written() {
 }
 
 #[test]
-fn produce_says_how_much_it_wrote_and_never_on_standard_output() {
+fn produce_prints_its_summary_to_standard_error() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "orders"]);
     let output = node.feed(&["produce", "orders"], numbers(1, 1000).as_bytes());
@@ -337,7 +337,7 @@ fn status_shows_every_shard() {
 }
 
 #[test]
-fn check_finds_a_clean_directory_whole_and_never_touches_a_running_node() {
+fn check_passes_a_clean_directory_and_never_touches_a_running_node() {
     let (directory, node) = node();
     node.ok(&["topic", "create", "orders", "--partitions", "2"]);
     node.produce(&["orders"], &numbers(1, 1000));
@@ -358,7 +358,7 @@ fn check_finds_a_clean_directory_whole_and_never_touches_a_running_node() {
     let nothing = directory.path().join("nothing").display().to_string();
     assert_eq!(flumen(&["check", &nothing]).status.code(), Some(64));
     let healthy = flumen(&["repair", &data, "--accept-loss", "orders/0"]);
-    assert_eq!(healthy.status.code(), Some(64), "what is whole is never given up: {}", output_text(&healthy));
+    assert_eq!(healthy.status.code(), Some(64), "intact records are never discarded: {}", output_text(&healthy));
 }
 
 #[test]
@@ -369,7 +369,7 @@ fn an_interrupted_bench_ends_as_one_and_leaves_no_files() {
     let mut bench = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let file = directory.path().join(format!("flumen-bench-{}/small", bench.id()));
     while !file.exists() {
-        assert_eq!(bench.try_wait().unwrap(), None, "it has begun nothing");
+        assert_eq!(bench.try_wait().unwrap(), None, "the benchmark exited before it started");
         std::thread::sleep(Duration::from_millis(5));
     }
     send_signal(bench.id(), "INT");

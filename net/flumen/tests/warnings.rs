@@ -1,4 +1,4 @@
-//! The log's warnings about topics, which an operator must be able to act on.
+//! Tests of the log's warnings about topics, which must tell an operator what to do.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod common;
@@ -36,7 +36,7 @@ fn warnings(node: Node, topic: &str) -> Vec<serde_json::Value> {
 }
 
 #[test]
-fn a_directory_of_an_earlier_release_is_held_and_the_warning_has_the_command_that_keeps_its_records() {
+fn retention_is_held_in_an_earlier_releases_directory_and_the_warning_has_the_command_that_keeps_its_records() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
     let node = Node::start(&data);

@@ -1,12 +1,11 @@
-//! Chance for tests that choose their moments and sizes: drawn anew in every run, printed, and drawn again the same
-//! when the seed is given. What the machine does between two draws is its own: a seed repeats the choices, not the
-//! scheduling.
+//! A random number generator for tests that pick random times and sizes. Each run prints its seed, and
+//! setting that seed repeats the run's choices, though not the machine's scheduling.
 
 #![allow(dead_code, unreachable_pub, clippy::print_stderr)]
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// A stream of numbers that look like chance (splitmix64).
+/// A splitmix64 generator.
 #[derive(Clone, Debug)]
 pub struct Chance(u64);
 
@@ -15,11 +14,12 @@ impl Chance {
         Chance(seed)
     }
 
-    /// The stream of this run: its seed is in the environment variable, or else from the clock. Printed either way.
+    /// The generator for this run, seeded from the environment variable or else from the clock. Prints the
+    /// seed.
     pub fn of_run(test: &str, variable: &str) -> Chance {
         let given = std::env::var(variable).ok();
         let seed = given.map_or_else(seed_of_now, |text| text.parse().expect("a seed is a number"));
-        eprintln!("{test}: {variable}={seed} chooses the same again");
+        eprintln!("{test}: set {variable}={seed} to repeat these choices");
         Chance(seed)
     }
 
@@ -40,17 +40,17 @@ impl Chance {
         self.below(times) == 0
     }
 
-    /// A time below so many milliseconds, in microseconds.
+    /// A duration below `millis` milliseconds, with microsecond resolution.
     pub fn millis_below(&mut self, millis: u64) -> Duration {
         Duration::from_micros(self.below(millis * 1000))
     }
 
-    /// One of these.
+    /// A random element.
     pub fn of<T: Clone>(&mut self, all: &[T]) -> T {
         all[self.below(all.len() as u64) as usize].clone()
     }
 
-    /// A stream of its own for somebody who draws at the same time.
+    /// An independent generator, for another thread.
     pub fn fork(&mut self) -> Chance {
         Chance(self.next())
     }

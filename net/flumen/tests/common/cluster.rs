@@ -1,4 +1,4 @@
-//! Three real processes that form a cluster on loopback.
+//! A test cluster of three real processes on loopback.
 
 use super::{Node, start_command_with};
 use std::net::TcpListener;

@@ -1,5 +1,5 @@
-//! Nodes and verbs as real processes, for the tests of the binary: each on a directory and a port of its own. A test
-//! ends only the processes that it started, by their id.
+//! Test helpers that run nodes and subcommands as real processes, each node with its own directory and ports.
+//! A test kills only the processes that it started, by their id.
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used, clippy::disallowed_methods)]
 
 pub mod chance;
@@ -16,10 +16,10 @@ use std::time::Duration;
 /// The binary under test.
 pub const FLUMEN: &str = env!("CARGO_BIN_EXE_flumen");
 
-/// The hosts that the binary can run on. What breaks processes is tried on each of them.
+/// The io_uring backends. Tests that kill or starve processes run on each of them.
 pub const BACKENDS: [&str; 2] = ["ring", "glommio"];
 
-/// Little of everything, so that a test's disk and memory hold many nodes, and a free port.
+/// Small sizes, so that many nodes fit on a test machine, and a free Kafka port.
 const SMALL: [&str; 7] = [
     "kafka=127.0.0.1:0",
     "journal_bytes=64MiB",
@@ -30,7 +30,7 @@ const SMALL: [&str; 7] = [
     "limits.disk_reserve_bytes=16MiB",
 ];
 
-/// A node in a process of its own. Killed when it is dropped.
+/// A node in its own process, which is killed on drop.
 pub struct Node {
     pub addr: SocketAddr,
     pub data: PathBuf,
@@ -45,11 +45,11 @@ pub fn start_command(data: &Path, native: &str) -> Command {
     start_command_with(data, native, 2, &[])
 }
 
-/// `flumen start` with small limits on so many shards, and with settings of its own: `key=value`.
+/// `flumen start` with small limits, a number of shards, and extra `key=value` settings.
 pub fn start_command_with(data: &Path, native: &str, shards: u16, settings: &[&str]) -> Command {
     let mut command = Command::new(FLUMEN);
     command.args(["start", "--native", native, "--shards", &shards.to_string(), "--data"]).arg(data);
-    // Of a key that is given twice the later value counts.
+    // If a key is given twice, the later value applies.
     for setting in SMALL.iter().chain(settings) {
         command.args(["--set", setting]);
     }
@@ -69,33 +69,33 @@ impl Node {
             .unwrap_or_else(|output_text| panic!("the node did not start: {output_text}"))
     }
 
-    /// Starts a node; what it said, when it ended instead.
+    /// Starts a node. The error is its output, if it exits instead.
     pub fn try_start(data: &Path, native: &str) -> Result<Node, String> {
         Node::try_run(start_command(data, native), data)
     }
 
-    /// Starts a node with a few settings of its own, and waits until it is ready.
+    /// Starts a node with extra settings, and waits until it is ready.
     pub fn start_with(data: &Path, shards: u16, settings: &[&str]) -> Node {
         let command = start_command_with(data, "127.0.0.1:0", shards, settings);
         Node::try_run(command, data)
             .unwrap_or_else(|output_text| panic!("the node did not start: {output_text}"))
     }
 
-    /// Starts a node where one was killed. Its port may be in somebody's hands for a moment.
+    /// Restarts a killed node. Retries while another process briefly holds its port.
     pub fn restart(start: impl Fn() -> Command, data: &Path) -> Node {
         let mut last = String::new();
         for _ in 0..100 {
             match Node::try_run(start(), data) {
                 Ok(node) => return node,
-                Err(output_text) if output_text.contains("cannot listen") => last = output_text,
-                Err(output_text) => panic!("the node does not come back: {output_text}"),
+                Err(output_text) if output_text.contains("failed to listen") => last = output_text,
+                Err(output_text) => panic!("the node failed to restart: {output_text}"),
             }
             std::thread::sleep(Duration::from_millis(100));
         }
-        panic!("the port stays taken: {last}");
+        panic!("the port is still in use: {last}");
     }
 
-    /// Runs a `flumen start`; what it said, when it ended instead.
+    /// Runs a `flumen start` command. The error is its output, if it exits instead.
     pub fn try_run(mut command: Command, data: &Path) -> Result<Node, String> {
         let mut child = command.spawn().unwrap();
         let stderr = collect(child.stderr.take().unwrap());
@@ -112,7 +112,7 @@ impl Node {
         Ok(Node { addr, data: data.to_path_buf(), ready_line, child, rest_of_stdout: stdout, stderr })
     }
 
-    /// Where Kafka's clients find it.
+    /// The Kafka listen address.
     pub fn kafka(&self) -> &str {
         self.ready_line.split(' ').find_map(|word| word.strip_prefix("kafka=")).unwrap()
     }
@@ -121,31 +121,31 @@ impl Node {
         self.child.id()
     }
 
-    /// Memory that the node has resident, in bytes (`VmRSS`, a multiple of 1 KiB).
+    /// The node's resident memory in bytes (`VmRSS`, a multiple of 1 KiB).
     pub fn resident_bytes(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
         line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() * 1024
     }
 
-    /// Descriptors that the node has open.
+    /// The number of open file descriptors.
     pub fn open_descriptors(&self) -> usize {
         std::fs::read_dir(format!("/proc/{}/fd", self.pid())).unwrap().count()
     }
 
-    /// kill -9, and the end of the process.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }
 
-    /// Waits for its end; its status, and what it said on standard error.
+    /// Waits for the process to exit. Returns its status and standard error.
     pub fn wait(mut self) -> (ExitStatus, String) {
         let status = self.child.wait().unwrap();
         (status, self.stderr.take().unwrap().join().unwrap())
     }
 
-    /// SIGTERM; its status, and what it said on standard output behind the ready line and on standard error.
+    /// Sends SIGTERM. Returns the exit status, standard output after the ready line, and standard error.
     pub fn terminate(mut self) -> (ExitStatus, String, String) {
         send_signal(self.pid(), "TERM");
         let status = self.child.wait().unwrap();
@@ -154,36 +154,36 @@ impl Node {
         (status, out, err)
     }
 
-    /// A verb against this node.
+    /// A subcommand that connects to this node.
     pub fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(FLUMEN);
         command.args(["--server", &self.addr.to_string()]).args(args).stdin(Stdio::null());
         command
     }
 
-    /// Runs a verb.
+    /// Runs a subcommand.
     pub fn run(&self, args: &[&str]) -> Output {
         self.command(args).output().unwrap()
     }
 
-    /// Runs a verb that must end with 0, and returns its standard output.
+    /// Runs a subcommand that must succeed, and returns its standard output.
     pub fn ok(&self, args: &[&str]) -> String {
         let output = self.run(args);
         assert!(output.status.success(), "{args:?}: {}", output_text(&output));
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// Runs a verb with `--json` that must end with 0.
+    /// Runs a subcommand with `--json` that must succeed.
     pub fn json(&self, args: &[&str]) -> serde_json::Value {
         serde_json::from_str(&self.ok(&[&["--json"], args].concat())).unwrap()
     }
 
-    /// Runs a verb with text on standard input.
+    /// Runs a subcommand with text on standard input.
     pub fn feed(&self, args: &[&str], input: &[u8]) -> Output {
         feed(self.command(args), input)
     }
 
-    /// Produces text, one record a line; must end with 0.
+    /// Produces one record per line; must succeed.
     pub fn produce(&self, args: &[&str], input: &str) {
         let output = self.feed(&[&["produce"], args].concat(), input.as_bytes());
         assert!(output.status.success(), "{args:?}: {}", output_text(&output));
@@ -192,7 +192,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // A child that has ended and was waited for keeps its status: nothing is signalled then.
+        // A child that has been waited for keeps its status, so no signal is sent to a reused pid.
         if matches!(self.child.try_wait(), Ok(None)) {
             let _ = self.child.kill();
             let _ = self.child.wait();
@@ -200,7 +200,7 @@ impl Drop for Node {
     }
 }
 
-/// A process that ends however its test ends.
+/// A child process that is killed on drop.
 pub struct ChildGuard(pub Child);
 
 impl Drop for ChildGuard {
@@ -226,7 +226,7 @@ pub fn feed(mut command: Command, input: &[u8]) -> Output {
     output
 }
 
-/// Everything that a child says, read on a thread so that it never waits for a reader.
+/// Reads a child's output on a thread, so that the child never blocks on a full pipe.
 pub fn collect(mut from: impl Read + Send + 'static) -> JoinHandle<String> {
     std::thread::spawn(move || {
         let mut all = Vec::new();
@@ -241,18 +241,18 @@ pub fn send_signal(pid: u32, signal: &str) {
     assert!(status.success());
 }
 
-/// Runs a verb that needs no node: `check` and `repair`.
+/// Runs a subcommand that needs no node, such as `check` or `repair`.
 pub fn flumen(args: &[&str]) -> Output {
     Command::new(FLUMEN).args(args).stdin(Stdio::null()).output().unwrap()
 }
 
-/// Nothing in a stopped node's directory is damaged.
+/// Asserts that `flumen check` finds no corruption in a stopped node's directory.
 pub fn assert_checks(data: &Path, why: &str) {
     let check = flumen(&["check", data.to_str().unwrap()]);
     assert_eq!(check.status.code(), Some(0), "{why}: {}", output_text(&check));
 }
 
-/// Both outputs of a process.
+/// Standard output followed by standard error.
 pub fn output_text(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
@@ -262,14 +262,14 @@ pub fn lines(text: &str) -> Vec<&str> {
     text.lines().collect()
 }
 
-/// A node with an empty directory of its own.
+/// A node with its own empty directory.
 pub fn node() -> (tempfile::TempDir, Node) {
     let directory = tempfile::tempdir().unwrap();
     let node = Node::start(&directory.path().join("data"));
     (directory, node)
 }
 
-/// `from..=to`, one a line.
+/// `from..=to`, one per line.
 pub fn numbers(from: u32, to: u32) -> String {
     (from..=to).map(|number| format!("{number}\n")).collect()
 }
@@ -280,16 +280,16 @@ pub fn sorted(text: &str) -> Vec<u32> {
     all
 }
 
-/// Waits until something is so.
+/// Waits until a condition holds.
 pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let began = std::time::Instant::now();
     while !is_so() {
-        assert!(began.elapsed().as_secs() < 90, "never: {what}");
+        assert!(began.elapsed().as_secs() < 90, "timed out waiting until {what}");
         std::thread::sleep(std::time::Duration::from_millis(20));
     }
 }
 
-/// Asserts an exit code, and that something is said.
+/// Asserts the exit code, and that the output contains a text.
 #[track_caller]
 pub fn assert_output(output: &Output, code: i32, text: &str) {
     assert!(

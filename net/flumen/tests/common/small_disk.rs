@@ -1,6 +1,6 @@
-//! A small filesystem for one test, mounted where nobody else sees it: the test runs again as a child in a mount
-//! namespace of its own, and with its last process the mount is gone, however it ends. Needs rights that not every
-//! machine gives; where none of the ways works the test says so and is left out.
+//! A small private filesystem for one test. The test reruns itself as a child process in its own mount
+//! namespace, so the mount disappears with its last process however the test ends. This needs privileges; if
+//! no method works, the test prints a note and is skipped.
 
 #![allow(clippy::print_stderr)]
 
@@ -10,16 +10,16 @@ use std::process::{Command, Stdio};
 /// Tells the child where the small disk is mounted.
 const MOUNTED_AT: &str = "FLUMEN_TEST_SMALL_DISK";
 
-/// A way to a small filesystem.
+/// A way to mount a small filesystem.
 struct MountMethod {
     what: &'static str,
     /// Arguments of unshare(1).
     namespace: &'static [&'static str],
-    /// Mounts `$MIB` MiB at `$DISK`; `$IMAGE` is a file for it to use.
+    /// Mounts `$MIB` MiB at `$DISK`, with `$IMAGE` as a backing file if needed.
     mount: &'static str,
 }
 
-/// The nearest to a real disk first.
+/// Ordered by similarity to a real disk.
 const MOUNT_METHODS: [MountMethod; 3] = [
     MountMethod {
         what: "ext4 on a loop device",
@@ -38,12 +38,12 @@ const MOUNT_METHODS: [MountMethod; 3] = [
     },
 ];
 
-/// A node needs direct I/O; not every tmpfs has it.
+/// A node needs direct I/O, which not every tmpfs supports.
 const DIRECT_IO_WORKS: &str =
     "dd if=/dev/zero of=\"$DISK/probe\" bs=4096 count=1 oflag=direct && rm \"$DISK/probe\"";
 
 impl MountMethod {
-    /// A shell in a namespace of its own that mounts and goes on with `then`.
+    /// A shell in its own namespace that mounts the filesystem and then runs `then`.
     fn command(&self, place: &Path, mib: u32, then: &str) -> Command {
         let mut command = Command::new("unshare");
         command.args(self.namespace).args(["--propagation", "private", "sh", "-c"]);
@@ -68,7 +68,7 @@ pub fn on_small_disk(name: &str, mib: u32, body: impl FnOnce(&Path)) {
     let place = directory.path();
     std::fs::create_dir(place.join("disk")).unwrap();
     let Some(method) = MOUNT_METHODS.iter().find(|method| method.works(place, mib)) else {
-        eprintln!("left out: {name}: this machine lets the test mount neither a loop device nor a tmpfs");
+        eprintln!("skipped: {name}: the test may mount neither a loop device nor a tmpfs");
         return;
     };
     eprintln!("{name}: on {}", method.what);
@@ -76,6 +76,6 @@ pub fn on_small_disk(name: &str, mib: u32, body: impl FnOnce(&Path)) {
     child.arg(std::env::current_exe().unwrap()).args(["--exact", name, "--nocapture"]);
     let output = child.env(MOUNTED_AT, place.join("disk")).output().unwrap();
     let told = super::output_text(&output);
-    // A name that is not the test's would run nothing and pass.
+    // A wrong test name would run nothing and pass.
     assert!(output.status.success() && told.contains("1 passed"), "{}: {told}", output.status);
 }

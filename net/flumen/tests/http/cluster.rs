@@ -1,4 +1,4 @@
-//! Status, metrics and the health check of three real nodes, through outages and catch-up.
+//! Tests of status, metrics and the health check on three real nodes, through outages and catch-up.
 
 use crate::common::cluster::Cluster;
 use crate::common::{Node, output_text, send_signal, until};
@@ -66,7 +66,7 @@ fn no_other_node_may_restart_while_one_is_down_or_catching_up() {
 }
 
 #[test]
-fn a_node_that_hears_no_other_fails_the_check_and_shows_unknown_values_as_unknown() {
+fn an_isolated_node_fails_the_check_and_shows_unknown_values_as_unknown() {
     let cluster = Cluster::start(&[]);
     let node = cluster.node(1);
     node.ok(&["topic", "create", "orders"]);
@@ -116,7 +116,7 @@ fn the_tools_show_node_ids_all_replicas_and_topics_at_risk() {
     }
     wait_healthy(&cluster);
 
-    // The only replica of a partition goes, and the consumer's lag is unknown.
+    // The only replica of a partition goes offline, so the consumer's lag is unknown.
     node.produce(&["one", "--acks", "leader"], "record\n");
     node.ok(&["subscription", "reset", "billing", "--to", "start", "--topic", "one"]);
     let holder = replicas("one")[0][0].as_u64().unwrap() as usize;

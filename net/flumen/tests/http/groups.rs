@@ -1,4 +1,4 @@
-//! Consumer groups as operators see them: their lag, and their names.
+//! Tests of consumer groups as operators see them: their lag and their names.
 
 use crate::common::{FLUMEN, Node, feed, output_text, start_command_with};
 use crate::{http_of, request_until, value};
@@ -25,7 +25,7 @@ fn the_lag_metric_counts_partitions_without_a_commit_as_describe_does() {
 }
 
 #[test]
-fn control_characters_in_a_group_name_reach_pipes_and_no_terminal() {
+fn control_characters_in_a_group_name_reach_pipes_but_not_terminals() {
     const NAME: &str = "a\x1b[2Jb\u{9b}c";
     let directory = tempfile::tempdir().unwrap();
     let node = Node::start_with(directory.path(), 1, &[]);

@@ -1,4 +1,5 @@
-//! The operators' door of a real node: what was produced shows in its metrics, and its health has an address.
+//! Tests of a real node's HTTP server: produced records show in the metrics, and the health endpoints
+//! respond.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 #[path = "../common/mod.rs"]
@@ -11,7 +12,7 @@ use common::{Node, output_text, start_command, start_command_with};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-/// The answer to one request: its status and its body.
+/// Sends one request, and returns the status and body.
 fn http_request(address: &str, request: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(address).unwrap();
     write!(stream, "{request} HTTP/1.1\r\nHost: node\r\n\r\n").unwrap();
@@ -32,7 +33,7 @@ fn value(metrics: &str, sample: &str) -> f64 {
     found.unwrap_or_else(|| panic!("no {sample} in\n{metrics}")).parse().unwrap()
 }
 
-/// Asks until the answer is as wanted: a core that was held up is left out of one answer, and is in the next.
+/// Repeats a request until the response matches. A delayed core can be missing from one response.
 fn request_until(http: &str, request: &str, is_wanted: impl Fn(u16, &str) -> bool) -> String {
     let mut response = (0, String::new());
     for _ in 0..600 {
@@ -42,17 +43,17 @@ fn request_until(http: &str, request: &str, is_wanted: impl Fn(u16, &str) -> boo
         }
         std::thread::sleep(std::time::Duration::from_millis(100));
     }
-    panic!("{request} says for ever: {response:?}");
+    panic!("{request} keeps returning {response:?}");
 }
 
 #[test]
-fn a_scrape_shows_what_was_produced_and_who_is_behind() {
+fn a_scrape_shows_produced_records_and_consumer_lag() {
     let directory = tempfile::tempdir().unwrap();
     let mut command = start_command(directory.path(), "127.0.0.1:0");
     command.args(["--http", "127.0.0.1:0"]);
     let node = Node::try_run(command, directory.path()).unwrap();
     let http = http_of(&node);
-    // On another shard than the groups: what several cores know is put together.
+    // One partition is on a different shard than the groups, so the reports of several cores must be merged.
     node.ok(&["topic", "create", "orders", "--partitions", "2"]);
     node.produce(&["orders"], "one\ntwo\nthree\n");
     node.ok(&["subscription", "reset", "billing", "--to", "start", "--topic", "orders"]);
@@ -97,9 +98,9 @@ fn a_scrape_shows_what_was_produced_and_who_is_behind() {
 }
 
 #[test]
-fn a_node_whose_disk_is_full_stays_ready_for_readers_and_says_why_it_takes_no_records() {
+fn a_node_with_a_full_disk_stays_ready_and_says_why_it_rejects_records() {
     let directory = tempfile::tempdir().unwrap();
-    // A new directory would be refused by such settings.
+    // A new directory would be refused with these settings.
     Node::start_with(directory.path(), 1, &[]).terminate();
     // More than any disk has free.
     let settings = ["limits.disk_warn_bytes=1000TiB", "limits.disk_refuse_bytes=1000TiB"];
@@ -107,8 +108,8 @@ fn a_node_whose_disk_is_full_stays_ready_for_readers_and_says_why_it_takes_no_re
     command.args(["--http", "127.0.0.1:0"]);
     let node = Node::try_run(command, directory.path()).unwrap();
     let http = http_of(&node);
-    let full = "{\"ready\":true,\"reasons\":[\"shard 0 refuses records: its disk is full\"]}\n";
-    // The free space is first looked at in the background.
+    let full = "{\"ready\":true,\"reasons\":[\"shard 0 rejects records: its disk is full\"]}\n";
+    // The first free-space check runs in the background.
     request_until(http, "GET /readyz", |status, health| (status, health) == (200, full));
     assert_eq!(
         (http_request(http, "GET /clusterz").0, node.run(&["cluster", "check"]).status.code()),

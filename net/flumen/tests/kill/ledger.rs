@@ -1,6 +1,6 @@
-//! What is known about the records of the topic `load`: what was sent, acked and read, and how far trims and positions
-//! were asked for and acked. Everybody writes here what they saw, and whoever sees something else fails: an offset
-//! that was acked or read once holds the same record for ever, or is trimmed.
+//! The oracle for the topic `load`: which records were sent, acked and read, and which trims and commits were
+//! requested and acked. Every client records its observations here, and a contradiction fails the test: an
+//! offset that was once acked or read must hold the same record until it is trimmed.
 
 use crate::common::chance::Chance;
 use std::collections::BTreeMap;
@@ -10,17 +10,17 @@ use std::sync::{Mutex, MutexGuard};
 pub(crate) const WRITERS: usize = 3;
 pub(crate) const PARTITIONS: usize = 4;
 
-/// Bytes of a record's value in front of its filling: writer, partition, number.
+/// The size of a value's header: writer, partition and sequence number.
 const HEAD_BYTES: usize = 16;
 
-/// Who sent a record, and its number among those of this writer in its partition.
+/// A record's writer, and its sequence number for that writer and partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
     pub(crate) writer: usize,
     pub(crate) number: u64,
 }
 
-/// A number that only rises: as far as it was acked, and as far as it was asked for.
+/// A monotonic offset, with the highest acked and the highest requested value.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Progress {
     pub(crate) acked: u64,
@@ -41,17 +41,17 @@ impl Progress {
 /// One partition.
 #[derive(Debug, Default)]
 pub(crate) struct PartitionState {
-    /// Numbers below were handed to the producer.
+    /// Per writer: the number of records handed to the producer.
     sent: [u64; WRITERS],
-    /// Numbers below are acked.
+    /// Per writer: the number of acked records.
     acked: [u64; WRITERS],
-    /// What an ack or a reading said stands at an offset.
+    /// The record at each offset, according to an ack or a read.
     known: BTreeMap<u64, Mark>,
-    /// Behind the highest of these offsets.
+    /// The offset after the highest known one.
     pub(crate) end: u64,
-    /// The log start, as trims were asked for.
+    /// The log start offset, according to trims.
     pub(crate) trimmed: Progress,
-    /// The named subscription's position.
+    /// The named subscription's committed offset.
     pub(crate) committed_offset: Progress,
 }
 
@@ -67,18 +67,18 @@ impl PartitionState {
     pub(crate) fn acked(&mut self, mark: Mark, offset: Option<u64>) {
         let acked = &mut self.acked[mark.writer];
         *acked = (*acked).max(mark.number + 1);
-        // A repeat may be known to be in the log, but not where.
+        // The ack of a retried batch may have no offset.
         offset.into_iter().for_each(|offset| self.learn(offset, mark));
     }
 
     pub(crate) fn read(&mut self, offset: u64, mark: Mark) {
         let sent = self.sent[mark.writer];
-        assert!(mark.number < sent, "offset {offset}: {mark:?}, which nobody sent yet ({sent})");
+        assert!(mark.number < sent, "offset {offset}: {mark:?} has not been sent yet ({sent})");
         self.learn(offset, mark);
     }
 }
 
-/// What holds of a partition at a moment, and must hold after it.
+/// Lower bounds for a partition at one moment, which must still hold later.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Snapshot {
     pub(crate) end: u64,
@@ -87,15 +87,16 @@ pub(crate) struct Snapshot {
     acked: [u64; WRITERS],
 }
 
-/// All partitions, and whether to go on.
+/// The state of all partitions, and the stop flag.
 #[derive(Debug)]
 pub(crate) struct Ledger {
     seed: u64,
     parts: Mutex<Vec<PartitionState>>,
     stop: AtomicBool,
-    /// Writers wait while more bytes than this are acked, so that a slow verification does not meet ever more.
+    /// Writers pause once this many bytes are acked, so that a slow verification does not fall further and
+    /// further behind.
     allowance: AtomicU64,
-    /// Records acked and bytes of their values, and positions acked.
+    /// The numbers of acked records, of their value bytes, and of acked commits.
     pub(crate) records: AtomicU64,
     pub(crate) bytes: AtomicU64,
     pub(crate) commits: AtomicU64,
@@ -115,7 +116,7 @@ impl Ledger {
     }
 
     pub(crate) fn parts(&self) -> MutexGuard<'_, Vec<PartitionState>> {
-        self.parts.lock().expect("nobody failed")
+        self.parts.lock().expect("no thread has panicked")
     }
 
     pub(crate) fn is_running(&self) -> bool {
@@ -126,7 +127,7 @@ impl Ledger {
         self.stop.store(true, Ordering::Release);
     }
 
-    /// Lets the writers go on until so many bytes more are acked.
+    /// Lets the writers continue until this many more bytes are acked.
     pub(crate) fn allow(&self, bytes: u64) {
         self.allowance.store(self.bytes.load(Ordering::Relaxed) + bytes, Ordering::Relaxed);
     }
@@ -147,7 +148,7 @@ impl Ledger {
         (mark, self.value(partition, mark))
     }
 
-    /// A record's value follows from its mark: most are small, a few large.
+    /// A record's value, derived from its mark. Most are small, a few are large.
     fn value(&self, partition: usize, mark: Mark) -> Vec<u8> {
         let Mark { writer, number } = mark;
         let mut rng = Chance::new(self.seed ^ number << 8 ^ (partition as u64) << 4 ^ writer as u64);
@@ -164,7 +165,7 @@ impl Ledger {
         value
     }
 
-    /// The mark of a record that was read; it is the whole record, byte for byte, or nobody wrote it.
+    /// The mark of a record that was read. Asserts that the whole value matches it.
     pub(crate) fn mark_of(&self, partition: usize, value: &[u8]) -> Mark {
         let number = |at: usize, bytes: usize| {
             let mut number = [0; 8];
@@ -173,12 +174,12 @@ impl Ledger {
         };
         assert!(value.len() >= HEAD_BYTES, "partition {partition}: a record of {} bytes", value.len());
         let mark = Mark { writer: number(0, 4) as usize, number: number(8, 8) };
-        assert!(mark.writer < WRITERS, "partition {partition}: {mark:?} is nobody's");
+        assert!(mark.writer < WRITERS, "partition {partition}: {mark:?} has an unknown writer");
         assert!(self.value(partition, mark) == value, "partition {partition}: {mark:?} has other bytes");
         mark
     }
 
-    /// What is known now.
+    /// The current lower bounds.
     pub(crate) fn snapshot(&self) -> Vec<Snapshot> {
         let of = |part: &PartitionState| Snapshot {
             end: part.end,
@@ -189,8 +190,8 @@ impl Ledger {
         self.parts().iter().map(of).collect()
     }
 
-    /// A partition was read from end to end: it has everything that is known of it, each record once and in order,
-    /// and nothing else. `sure` is what was known before the reading began.
+    /// Checks a complete read of a partition: it has every known record, once and in order, and nothing else.
+    /// `snapshot` was taken before the read began.
     pub(crate) fn check(
         &self,
         partition: usize,
@@ -222,7 +223,7 @@ impl Ledger {
             part.read(offset, mark);
         }
         for (writer, next) in next.into_iter().enumerate() {
-            // Where all of its records are trimmed there is nothing to see.
+            // If all of a writer's records are trimmed, there is nothing to check.
             let acked = snapshot.acked[writer];
             assert!(
                 next.is_none_or(|next| next >= acked),

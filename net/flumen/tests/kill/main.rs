@@ -1,6 +1,6 @@
-//! kill -9 under load, again and again, at random moments, also while the node recovers. Writers, a named reader and an
-//! operator go on all the while; after every kill the whole node is read back and held to everything that was acked.
-//! `FLUMEN_KILL_ROUNDS` makes the run longer, `FLUMEN_KILL_SEED` chooses the same again.
+//! Repeated kill -9 under load, at random moments, including during recovery. Writers, a named subscription
+//! and an operator run throughout. After every kill the whole node is read back and compared with everything
+//! that was acked. `FLUMEN_KILL_ROUNDS` extends the run; `FLUMEN_KILL_SEED` repeats its random choices.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, clippy::print_stderr)]
 
 #[path = "../common/mod.rs"]
@@ -23,16 +23,17 @@ use std::sync::Mutex;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Rounds where nobody asks for more.
+/// The number of rounds, unless `FLUMEN_KILL_ROUNDS` is set.
 const ROUNDS: u64 = 8;
-/// Acked bytes of values that most rounds wait for, so that the journals turn. The others end at any moment.
+/// The average acked bytes that most rounds wait for, so that the journals wrap around. The other rounds end
+/// at a random moment.
 const BYTES_A_ROUND: u64 = 10 << 20;
-/// What the writers may write beyond that, while the node is killed and read back.
+/// How much more the writers may write while the node is killed and verified.
 const BYTES_AHEAD: u64 = 8 << 20;
-/// A kill while it recovers, or formats, comes within this time.
+/// A kill during recovery or formatting comes within this time after the start.
 const RECOVERY_MILLIS: u64 = 250;
 
-/// How clients behave here: they come back soon, and do not give up for a busy machine.
+/// Client settings: reconnect quickly, and do not time out on a busy machine.
 fn settings(rng: &mut Chance) -> Settings {
     Settings {
         backoff_max: Duration::from_millis(100),
@@ -42,7 +43,7 @@ fn settings(rng: &mut Chance) -> Settings {
     }
 }
 
-/// Stops everybody however the test ends, so that a failure shows at once.
+/// Stops all threads on drop, so that a failure shows immediately.
 struct StopAtEnd<'a>(&'a Ledger);
 
 impl Drop for StopAtEnd<'_> {
@@ -51,13 +52,13 @@ impl Drop for StopAtEnd<'_> {
     }
 }
 
-/// Somebody's work; whoever fails stops everybody.
+/// Runs one client. A panic stops all others.
 fn work(ledger: &Ledger, work: impl FnOnce()) {
     let _at_end = StopAtEnd(ledger);
     work();
 }
 
-/// A data directory that stays when the test fails.
+/// A data directory that is kept if the test fails.
 struct Data(Option<tempfile::TempDir>);
 
 impl Data {
@@ -69,12 +70,12 @@ impl Data {
 impl Drop for Data {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("the data directory stays: {}", self.0.take().unwrap().keep().display());
+            eprintln!("the data directory is kept: {}", self.0.take().unwrap().keep().display());
         }
     }
 }
 
-/// One node, killed and started for ever.
+/// The node that is repeatedly killed and restarted.
 struct Victim<'a> {
     backend: &'a str,
     data: &'a Path,
@@ -85,12 +86,12 @@ struct Victim<'a> {
 impl Victim<'_> {
     fn command(&self) -> Command {
         let backend = format!("host={}", self.backend);
-        // The largest of the writers' batches are written once.
+        // The writers' largest batches bypass the journal.
         let settings = [&backend, "segment_bytes=256KiB", "limits.write_once_bytes_min=32KiB"];
         start_command_with(self.data, &self.addr.to_string(), 2, &settings)
     }
 
-    /// Starts it and kills it a moment later, wherever it is then.
+    /// Starts the node and kills it after a random delay.
     fn start_and_kill(&mut self, rng: &mut Chance) {
         let mut child = self.command().spawn().unwrap();
         std::thread::sleep(rng.millis_below(RECOVERY_MILLIS));
@@ -117,7 +118,7 @@ fn wait_for_the_moment(ledger: &Ledger, rng: &mut Chance) {
     std::thread::sleep(rng.millis_below(50));
 }
 
-/// Chance may have left something out in a short run.
+/// In a short run, some operation may not have happened yet.
 fn wait_until_everything_was_done(ledger: &Ledger, operator: &Mutex<Operator>) {
     let is_missing = || {
         let done = &operator.lock().unwrap().done;
@@ -128,7 +129,7 @@ fn wait_until_everything_was_done(ledger: &Ledger, operator: &Mutex<Operator>) {
     }
 }
 
-/// Kills it so often, and verifies each time. Returns the last node.
+/// Kills the node `rounds` times, and verifies it after each restart. Returns the last node.
 fn rounds(
     victim: &mut Victim<'_>,
     mut node: Node,
@@ -142,15 +143,15 @@ fn rounds(
         let snapshot = ledger.snapshot();
         node.kill();
         victim.kills += 1;
-        // Every third round at least once.
+        // At least once in every third round.
         for _ in 0..rng.below(2) + u64::from(round % 3 == 2) {
             victim.start_and_kill(rng);
         }
         if rng.one_in(4) {
-            assert_checks(victim.data, "a kill leaves no damage");
+            assert_checks(victim.data, "a kill leaves no corruption");
         }
         node = victim.start();
-        assert!(ledger.is_running(), "somebody failed");
+        assert!(ledger.is_running(), "a client failed");
         verify::verify(node.addr, ledger, &mut operator.lock().unwrap(), &snapshot, rng);
         if round % 25 == 24 {
             let records = ledger.records.load(Ordering::Relaxed);
@@ -160,7 +161,7 @@ fn rounds(
     node
 }
 
-/// How often each shard's journal has begun a file: the highest number of a use in its files' headers.
+/// How many files a shard's journal has started: the highest use number in its file headers.
 fn journal_uses(data: &Path, shard: usize) -> u64 {
     let folder = data.join(format!("shard-{shard:02}/journal"));
     let number = |path: PathBuf| {
@@ -170,17 +171,17 @@ fn journal_uses(data: &Path, shard: usize) -> u64 {
     std::fs::read_dir(folder).unwrap().map(|entry| number(entry.unwrap().path())).max().unwrap()
 }
 
-/// Nothing is left of deleted topics but what is still being deleted.
+/// Waits until the files of deleted topics are gone.
 fn wait_until_deleted_topics_are_gone(data: &Path, live: usize) {
     let stored = |shard: &str| std::fs::read_dir(data.join(shard).join("t")).unwrap().count();
     for _ in 0..600 {
-        // The small topics that are there, and `load`.
+        // The existing small topics, and `load`.
         if stored("shard-00").max(stored("shard-01")) <= live + 1 {
             return;
         }
         std::thread::sleep(Duration::from_millis(100));
     }
-    panic!("deleted topics keep their files for ever");
+    panic!("the files of deleted topics are never removed");
 }
 
 fn campaign(backend: &str, count: u64, mut rng: Chance) {
@@ -188,7 +189,7 @@ fn campaign(backend: &str, count: u64, mut rng: Chance) {
     let data = directory.path();
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
     let mut victim = Victim { backend, data: &data, addr: any, kills: 0 };
-    // Killed while it is formatted, too.
+    // Also kill it during formatting.
     (0..rng.below(3)).for_each(|_| victim.start_and_kill(&mut rng));
     let node = victim.start();
     victim.addr = node.addr;
@@ -217,14 +218,14 @@ fn campaign(backend: &str, count: u64, mut rng: Chance) {
     verify::verify(addr, &ledger, operator, &snapshot, &mut rng);
     wait_until_deleted_topics_are_gone(&data, operator.topics.len());
     node.kill();
-    assert_checks(&data, "the last kill leaves no damage");
+    assert_checks(&data, "the last kill leaves no corruption");
     let node = victim.start();
     verify::verify(addr, &ledger, operator, &snapshot, &mut rng);
     node.kill();
     report(&victim, &ledger, operator, count);
 }
 
-/// What happened; what never did was not tried.
+/// Prints what the run covered, and asserts that it covered the important cases.
 fn report(victim: &Victim<'_>, ledger: &Ledger, operator: &Operator, rounds: u64) {
     let uses = [0, 1].map(|shard| journal_uses(victim.data, shard));
     let count = |number: &std::sync::atomic::AtomicU64| number.load(Ordering::Relaxed);
@@ -238,7 +239,7 @@ fn report(victim: &Victim<'_>, ledger: &Ledger, operator: &Operator, rounds: u64
         bytes >> 20,
     );
     assert!(victim.kills > rounds, "it was killed while it recovered");
-    assert!(uses.iter().all(|uses| *uses > 8), "each journal has turned: {uses:?}");
+    assert!(uses.iter().all(|uses| *uses > 8), "each journal has wrapped around: {uses:?}");
 }
 
 #[test]

@@ -1,6 +1,6 @@
-//! An operator: trims the topic `load`, and creates, fills and deletes small topics whose few names come back again and
-//! again. What was acked stays so: a trim is not undone, a deleted topic does not come back, and a new topic of an old
-//! name never shows old records.
+//! The operator: trims the topic `load`, and creates, fills and deletes small topics under a few reused
+//! names. Acked operations must stick: a trim is not undone, a deleted topic does not return, and a new topic
+//! with an old name never shows old records.
 
 use crate::common::chance::Chance;
 use crate::ledger::Ledger;
@@ -13,26 +13,26 @@ use std::net::SocketAddr;
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// Names that small topics have.
+/// The names of the small topics.
 const NAMES: [&str; 5] = ["small-a", "small-b", "small-c", "small-d", "small-e"];
 
-/// A small topic that is there.
+/// An existing small topic.
 #[derive(Debug)]
 pub(crate) struct SmallTopic {
     pub(crate) id: TopicId,
     /// The values of each partition's records.
     pub(crate) records: Vec<Vec<Vec<u8>>>,
-    /// One for each life: what a producer knew of an older topic of the name is none of this test's business.
+    /// One per incarnation of the topic, because a producer's stale metadata is not what this test is about.
     producer: Producer,
 }
 
-/// What an operator did.
+/// The number of operations of each kind.
 #[derive(Debug, Default)]
 pub(crate) struct OperationCounts {
     pub(crate) created: u64,
     pub(crate) deleted: u64,
     pub(crate) trims: u64,
-    /// Answers that a kill took away.
+    /// Responses that were lost to a kill.
     pub(crate) unanswered: u64,
 }
 
@@ -40,15 +40,15 @@ pub(crate) struct Operator {
     pub(crate) admin: Admin,
     client: Client,
     rng: Chance,
-    /// The small topics that are there; no others are.
+    /// Exactly the small topics that exist.
     pub(crate) topics: BTreeMap<String, SmallTopic>,
-    /// Ids that topics had which are no more.
+    /// The ids of deleted topics.
     gone: BTreeSet<TopicId>,
     records_written: u64,
     pub(crate) done: OperationCounts,
 }
 
-/// Works until it is told to stop, one thing after the other, and lets others look between two of them.
+/// Runs random operations until stopped, and releases the lock between them.
 pub(crate) fn operate(operator: &Mutex<Operator>, ledger: &Ledger, mut rng: Chance) {
     while ledger.is_running() {
         operator.lock().unwrap().something(ledger);
@@ -80,7 +80,7 @@ impl Operator {
         }
     }
 
-    /// Trims a partition of `load` to somewhere in what it has.
+    /// Trims a partition of `load` to a random offset.
     fn trim(&mut self, ledger: &Ledger) {
         let partition = self.rng.below(PARTITIONS as u64) as usize;
         let before = {
@@ -123,7 +123,7 @@ impl Operator {
         self.done.deleted += 1;
     }
 
-    /// Whether a topic is there now, and its id, after an answer was lost: what was asked may have been done.
+    /// Looks up a topic's id after a lost response, since the request may have been applied.
     fn look(&mut self, name: &str, error: &Error) -> Option<TopicId> {
         assert!(matches!(error.kind(), Kind::Closed | Kind::Retry), "{name}: {error}");
         self.done.unanswered += 1;
@@ -134,7 +134,7 @@ impl Operator {
         }
     }
 
-    /// Writes a few records that say whose they are.
+    /// Writes a few records that contain the topic's id.
     fn fill(&mut self, name: &str) {
         let topic = self.topics.get_mut(name).expect("it is there");
         for _ in 0..=self.rng.below(5) {

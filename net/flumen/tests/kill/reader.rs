@@ -1,5 +1,6 @@
-//! A reader with a name: reads what the writers write, in order and without a gap, and commits its positions every now
-//! and then. Sometimes it ends and another takes its place, which must begin where the name's positions are.
+//! The consumer with a named subscription. It reads the writers' records in order and without gaps, and
+//! commits periodically. At random it is replaced by a new consumer, which must start at the committed
+//! offsets.
 
 use crate::common::chance::Chance;
 use crate::ledger::Ledger;
@@ -14,7 +15,7 @@ use std::time::Duration;
 /// The name of the subscription.
 pub(crate) const NAME: &str = "named";
 
-/// Reads until it is told to stop.
+/// Reads until stopped.
 pub(crate) fn read(addr: SocketAddr, ledger: &Ledger, mut rng: Chance) {
     let client = Client::new(&addr.to_string(), settings(&mut rng));
     while ledger.is_running() {
@@ -28,14 +29,14 @@ pub(crate) fn read(addr: SocketAddr, ledger: &Ledger, mut rng: Chance) {
     }
 }
 
-/// One subscriber and the offset that must come next of each partition.
+/// One subscriber, and the next expected offset of each partition.
 struct Reading {
     from: Subscriber,
     next: [Option<u64>; PARTITIONS],
 }
 
 impl Reading {
-    /// Reads up to so many records.
+    /// Reads up to this many records.
     fn some(&mut self, records: u64, ledger: &Ledger) {
         for _ in 0..records {
             if !ledger.is_running() {
@@ -55,16 +56,16 @@ impl Reading {
             Some(next) => next..=next,
             None => part.committed_offset.acked..=part.committed_offset.requested,
         };
-        // What was trimmed away is left out.
+        // Trimmed records are skipped.
         let jumped = offset > *wanted.end() && offset <= part.trimmed.requested;
         assert!(jumped || wanted.contains(&offset), "partition {partition}: offset {offset}, not {wanted:?}");
         part.read(offset, mark);
         self.next[partition] = Some(offset + 1);
     }
 
-    /// Commits, and holds the node to it.
+    /// Commits, and records the commit in the ledger.
     fn commit(&mut self, ledger: &Ledger) {
-        // A partition that was never read has no position of its own yet, or the one that is kept.
+        // A partition that was never read has either no position yet or the committed offset.
         let asked: Vec<(usize, u64)> =
             self.from.positions().iter().map(|(_, n, at)| (n.0 as usize, at.0)).collect();
         for &(partition, at) in &asked {

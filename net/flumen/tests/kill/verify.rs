@@ -1,5 +1,5 @@
-//! The oracle's eyes: reads a whole node back and holds it to what is known. The operator waits meanwhile, the writers
-//! and the named reader do not.
+//! Verification: reads a whole node back and compares it with the ledger. The operator pauses meanwhile; the
+//! writers and the named subscription do not.
 
 use crate::common::chance::Chance;
 use crate::ledger::{Ledger, Snapshot};
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// A reading that waits so long for what is there is stuck.
+/// A read that waits this long for existing records is stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
 
 /// A partition by topic and number.
@@ -62,7 +62,7 @@ pub(crate) fn verify(
     }
 }
 
-/// The topics that should be there are, and no others.
+/// Exactly the expected topics exist.
 fn topics(operator: &mut Operator) {
     let listed = operator.admin.list_topics().unwrap().into_iter();
     let mut listed: BTreeMap<_, _> = listed.map(|topic| (topic.name.clone(), topic)).collect();
@@ -79,7 +79,7 @@ fn topics(operator: &mut Operator) {
     }
 }
 
-/// Positions are where they were acked, or asked for since; never ahead.
+/// Each committed offset is between the last acked and the last requested one.
 fn positions(admin: &mut Admin, ledger: &Ledger, snapshot: &[Snapshot]) {
     let kept = match admin.describe_subscription(reader::NAME) {
         Ok(subscription) => subscription.positions,
@@ -90,7 +90,8 @@ fn positions(admin: &mut Admin, ledger: &Ledger, snapshot: &[Snapshot]) {
         kept.into_iter().map(|(_, number, position)| (number.0 as usize, position.offset.0)).collect();
     for (partition, part) in ledger.parts().iter().enumerate() {
         let position = kept.get(&partition).copied().unwrap_or_default();
-        // A reader that a trim has overtaken commits the log start, also before it knows where that is.
+        // A consumer that a trim has overtaken commits the log start offset, even before it knows that
+        // offset.
         let possible = snapshot[partition].committed_offset
             ..=part.committed_offset.requested.max(part.trimmed.requested);
         assert!(possible.contains(&position), "partition {partition}: position {position}, not {possible:?}");
@@ -99,7 +100,7 @@ fn positions(admin: &mut Admin, ledger: &Ledger, snapshot: &[Snapshot]) {
 
 fn bounds(admin: &mut Admin, topic: &str, partition: u32) -> (u64, u64) {
     let mut offset = |of| admin.offset(topic, partition, of).unwrap().expect("an end has an offset").0;
-    // The start first: it stands still while the operator waits.
+    // Read the start first: it cannot change while the operator is paused.
     (offset(OffsetOf::Earliest), offset(OffsetOf::Latest))
 }
 
@@ -126,7 +127,7 @@ fn read_back(
             record.unwrap_or_else(|| panic!("{open} partitions are stuck: {:?}", subscriber.trouble()));
         let place = (record.topic.to_string(), record.partition.0);
         let end = ends[&place].1;
-        // The writers go on: what is behind the end is for the next time.
+        // The writers continue, so records after the end are left for the next round.
         if record.offset.0 < end {
             open -= usize::from(record.offset.0 == end - 1);
             read.get_mut(&place).expect("it was asked for").push(record);

@@ -1,5 +1,5 @@
-//! A writer: an idempotent producer that sends records to all partitions, many in flight, and tells the ledger what is
-//! acked. Whatever happens to the node, each of its records must get its ack in the end.
+//! A writer: an idempotent producer that sends to all partitions with many records in flight, and records
+//! acks in the ledger. Every record must eventually be acked, whatever happens to the node.
 
 use crate::common::chance::Chance;
 use crate::ledger::{Ledger, Mark};
@@ -12,10 +12,10 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// A record under way: its partition, its mark, bytes of its value.
+/// An in-flight record: its partition, mark and value size.
 type Sent = (usize, Mark, u64);
 
-/// Writes until it is told to stop, and then until everything is acked.
+/// Writes until stopped, then waits for all acks.
 pub(crate) fn write(writer: usize, addr: SocketAddr, ledger: &Ledger, mut rng: Chance) {
     let how = ProducerSettings {
         acks: Acks::Quorum,
@@ -48,10 +48,10 @@ pub(crate) fn write(writer: usize, addr: SocketAddr, ledger: &Ledger, mut rng: C
     }
     producer.flush();
     take(&mut producer, &mut in_flight, ledger);
-    assert!(in_flight.is_empty(), "writer {writer}: {} records have no fate", in_flight.len());
+    assert!(in_flight.is_empty(), "writer {writer}: {} records have no result", in_flight.len());
 }
 
-/// Tells the ledger what is acked by now.
+/// Records the completed acks in the ledger.
 fn take(producer: &mut Producer, in_flight: &mut BTreeMap<Ticket, Sent>, ledger: &Ledger) {
     while let Some((ticket, result)) = producer.next_completed() {
         let (partition, mark, bytes) = in_flight.remove(&ticket).expect("it was sent");

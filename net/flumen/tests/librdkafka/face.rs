@@ -1,4 +1,4 @@
-//! What the tests ask of librdkafka, in few words. Its callbacks come on threads of its own.
+//! Thin wrappers around librdkafka for the tests. Its callbacks run on its own threads.
 
 use rdkafka::admin::{AdminClient, AdminOptions};
 use rdkafka::client::{ClientContext, DefaultClientContext};
@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-/// Longer than anything takes that works.
+/// Longer than any successful operation takes.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a client sends and reads: null and empty are two things.
+/// A record as sent and read. Null and empty are distinct.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
     pub key: Option<Vec<u8>>,
@@ -24,7 +24,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// One with nothing but a value.
+    /// A record with only a value.
     pub fn of(value: impl ToString) -> Record {
         Record { value: Some(value.to_string().into_bytes()), ..Record::default() }
     }
@@ -55,7 +55,7 @@ impl ProducerContext for DeliveryReports {
             Err((error, _)) => Err(error.clone()),
         };
         let before = self.0.lock().unwrap().insert(number, report);
-        assert!(before.is_none(), "record {number} has two fates");
+        assert!(before.is_none(), "record {number} has two delivery reports");
     }
 }
 
@@ -63,7 +63,7 @@ impl ProducerContext for DeliveryReports {
 pub fn config(node: &str, settings: &[(&str, &str)]) -> ClientConfig {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", node);
-    // A node that is killed is back soon.
+    // A killed node restarts quickly.
     config.set("reconnect.backoff.max.ms", "500");
     for (key, value) in settings {
         config.set(*key, *value);
@@ -71,7 +71,7 @@ pub fn config(node: &str, settings: &[(&str, &str)]) -> ClientConfig {
     config
 }
 
-/// Sends records to a partition, does something meanwhile, and returns their offsets once all are acked.
+/// Sends records to a partition, runs `meanwhile`, and returns their offsets once all are acked.
 pub fn produce(
     node: &str,
     (topic, partition): (&str, i32),
@@ -97,7 +97,7 @@ pub fn produce(
     reports.into_values().map(|report| report.unwrap()).collect()
 }
 
-/// Reads so many records of a partition from an offset on. They come without a hole.
+/// Reads `count` records of a partition from an offset, and asserts that there is no gap.
 pub fn read(node: &str, (topic, partition): (&str, i32), from: i64, count: usize) -> Vec<Record> {
     let reader: BaseConsumer = config(node, &[("group.id", "nobody")]).create().unwrap();
     let mut place = TopicPartitionList::new();
@@ -125,7 +125,7 @@ pub fn offset_of_time(node: &str, (topic, partition): (&str, i32), millis: i64) 
     found.elements()[0].offset()
 }
 
-/// An operator.
+/// An admin client.
 pub struct Admin {
     pub client: AdminClient<DefaultClientContext>,
     pub options: AdminOptions,
@@ -137,7 +137,7 @@ impl Admin {
         Admin { client: config(node, &[]).create().unwrap(), options }
     }
 
-    /// Waits for an answer.
+    /// Waits for a response.
     pub fn wait<T>(&self, response: impl Future<Output = Result<T, KafkaError>>) -> T {
         tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(response).unwrap()
     }

@@ -1,5 +1,5 @@
-//! librdkafka itself, in the version that its Rust crate brings, against a node: what most of Kafka's clients stand on.
-//! More clients and more of their habits are tried by `net/kafka-server/clients/run`.
+//! Tests with librdkafka, on which most Kafka clients are built, in the version that its Rust crate bundles.
+//! `net/kafka-server/clients/run` tests more clients and more of their behaviour.
 #![allow(unreachable_pub, clippy::unwrap_used, clippy::disallowed_methods, clippy::disallowed_types)]
 
 #[path = "../common/mod.rs"]
@@ -15,7 +15,7 @@ use rdkafka::{Offset, TopicPartitionList};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// A partition of a topic that is there when it is asked for.
+/// A partition of an auto-created topic.
 const FIRST: (&str, i32) = ("t", 0);
 
 fn node(directory: &tempfile::TempDir) -> Node {
@@ -27,7 +27,7 @@ fn numbers(count: usize) -> Vec<Record> {
 }
 
 #[test]
-fn records_come_back_as_they_were_by_every_codec_and_ack_level() {
+fn records_round_trip_with_every_codec_and_ack_level() {
     let directory = tempfile::tempdir().unwrap();
     let node = node(&directory);
     let header = |key: &str, value: Option<&[u8]>| (key.to_owned(), value.map(<[u8]>::to_vec));
@@ -48,7 +48,7 @@ fn records_come_back_as_they_were_by_every_codec_and_ack_level() {
             end += 4;
         }
     }
-    // Nobody hears where these went.
+    // With acks=0 the producer gets no offsets.
     produce(node.kafka(), FIRST, &[("acks", "0")], &records, || ());
     assert_eq!(read(node.kafka(), FIRST, end, 4), records);
 }
@@ -86,7 +86,7 @@ fn a_record_is_found_by_its_time() {
     assert_eq!(offset_of_time(node.kafka(), FIRST, now() + 60_000), Offset::End);
 }
 
-/// One of a group, that reads from the start where nothing is committed.
+/// A group member that starts at the beginning if nothing is committed.
 fn member(node: &Node) -> BaseConsumer {
     let settings = [
         ("group.id", "team"),
@@ -104,7 +104,7 @@ fn owned(member: &BaseConsumer) -> BTreeSet<i32> {
     member.assignment().unwrap().elements().iter().map(|element| element.partition()).collect()
 }
 
-/// Lets members read until something holds; the places of all records that they got.
+/// Polls the members until a condition holds. Returns the partition and offset of every record received.
 fn until(
     members: &[&BaseConsumer],
     mut holds: impl FnMut(&BTreeSet<(i32, i64)>) -> bool,
@@ -123,7 +123,7 @@ fn until(
 }
 
 #[test]
-fn members_of_a_group_share_its_partitions_and_take_over_from_the_commit_on() {
+fn group_members_share_partitions_and_take_over_from_the_committed_offset() {
     let directory = tempfile::tempdir().unwrap();
     let node = node(&directory);
     node.ok(&["topic", "create", "shared", "--partitions", "4"]);
@@ -146,7 +146,7 @@ fn members_of_a_group_share_its_partitions_and_take_over_from_the_commit_on() {
 }
 
 #[test]
-fn an_operator_makes_alters_trims_and_deletes_topics() {
+fn an_admin_client_creates_alters_trims_and_deletes_topics() {
     let directory = tempfile::tempdir().unwrap();
     let node = node(&directory);
     let admin = Admin::of(node.kafka());

@@ -1,5 +1,5 @@
-//! A pipeline of small native requests that each take much core time, against a real process: work takes no time on the
-//! simulated machine.
+//! A test of fairness with a pipeline of small native requests that each take much CPU time. It needs a real
+//! process, because work takes no time in the simulator.
 
 use crate::common::Node;
 use bytes::BytesMut;

@@ -1,4 +1,5 @@
-//! Kafka requests that ask for far more than their own size, against a real process under a memory cap.
+//! Tests of Kafka requests whose responses could be far larger than the requests, against a real process with
+//! a memory limit.
 
 use crate::common::Node;
 use bytes::{Bytes, BytesMut};
@@ -13,7 +14,8 @@ use std::net::TcpStream;
 const HEADROOM_BYTES: u64 = 96 << 20;
 const PARTITIONS: i32 = 200;
 const REPEATS: usize = 20_000;
-/// The most that a response with repetitions may take here: everything once, and the allowance for repetitions.
+/// The maximum size of a response to a repetitive request: every item once, plus the allowance for
+/// repetitions.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 const INVALID_REGULAR_EXPRESSION: i16 = 128;
 
