@@ -209,10 +209,7 @@ impl LoadedConfig {
         let bytes = std::fs::read(path).map_err(|error| {
             Error::new(
                 Code::InvalidSetting,
-                format!(
-                    "failed to read the configuration file {}: {error}; check --config",
-                    path.display()
-                ),
+                format!("failed to read the configuration file {}: {error}; check --config", path.display()),
             )
         })?;
         let name = path.display().to_string();
@@ -298,7 +295,10 @@ impl Config {
                 (1..=TOPIC_PARTITIONS_MAX).contains(&limits.default_partitions),
                 format!("default_partitions must be from 1 to {TOPIC_PARTITIONS_MAX}"),
             ),
-            (self.spin_us <= SPIN_US_MAX, format!("spin_us = {} exceeds the maximum of {SPIN_US_MAX}", self.spin_us)),
+            (
+                self.spin_us <= SPIN_US_MAX,
+                format!("spin_us = {} exceeds the maximum of {SPIN_US_MAX}", self.spin_us),
+            ),
             (
                 (JOURNAL_BYTES_MIN..=JOURNAL_BYTES_MAX).contains(&limits.journal_bytes),
                 format!(
@@ -326,7 +326,8 @@ impl Config {
             ),
             (
                 (1..=limits.group_session_ms_max).contains(&limits.group_session_ms_min),
-                "limits.group_session_ms_min must be at least 1 ms and at most group_session_ms_max".to_owned(),
+                "limits.group_session_ms_min must be at least 1 ms and at most group_session_ms_max"
+                    .to_owned(),
             ),
             (
                 limits.connections_max > 0

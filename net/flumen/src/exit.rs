@@ -46,10 +46,7 @@ impl Exit {
             Exit::Retry,
             "temporary failure (port or directory in use, address or mount not available yet): retry later",
         ),
-        (
-            Exit::Format,
-            "unsupported data format or protocol version: install a newer version",
-        ),
+        (Exit::Format, "unsupported data format or protocol version: install a newer version"),
         (Exit::Limit, "permission denied or limit reached: grant the permission or free resources"),
         (Exit::Config, "invalid configuration: see the message"),
     ];

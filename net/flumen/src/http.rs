@@ -64,7 +64,9 @@ impl HttpServer {
     /// The address is in use or not local, or the thread could not be started.
     pub(crate) fn open(address: SocketAddr) -> Result<HttpServer> {
         let failed = |error: std::io::Error| {
-            let message = format!("failed to listen on {address} for HTTP: {error}; choose another address with --http");
+            let message = format!(
+                "failed to listen on {address} for HTTP: {error}; choose another address with --http"
+            );
             Error::new(flumen_node::code_of_port(&error), message)
         };
         let listener = std::net::TcpListener::bind(address).map_err(failed)?;
@@ -131,7 +133,8 @@ async fn serve(stream: TcpStream, state: Arc<HttpState>) -> hyper::Result<()> {
 impl HttpState {
     async fn handle(&self, request: &Request<Incoming>) -> Response<Full<Bytes>> {
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
-            let mut refused = response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET and HEAD are supported\n".into());
+            let mut refused =
+                response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET and HEAD are supported\n".into());
             refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
             return refused;
         }

@@ -23,9 +23,9 @@ use tracing_subscriber::fmt::format::{FormatFields, Writer, debug_fn};
 
 /// Initializes logging. `level` is `info` or a list such as `info,flumen_log=debug`.
 pub(crate) fn start(level: &str, format: LogFormat) -> Result<()> {
-    let filter = EnvFilter::builder().parse(level).map_err(|error| {
-        Error::new(Code::InvalidSetting, format!("invalid log_level {level:?}: {error}"))
-    })?;
+    let filter = EnvFilter::builder()
+        .parse(level)
+        .map_err(|error| Error::new(Code::InvalidSetting, format!("invalid log_level {level:?}: {error}")))?;
     let log = Log { is_journal: is_journal() };
     if log.is_journal {
         let of_panic = log.line(&Level::ERROR);
@@ -36,7 +36,8 @@ pub(crate) fn start(level: &str, format: LogFormat) -> Result<()> {
         LogFormat::Text => builder.with_ansi(io::stderr().is_terminal()).fmt_fields(text_fields()).try_init(),
         LogFormat::Json => builder.json().flatten_event(true).with_current_span(false).try_init(),
     };
-    started.map_err(|error| Error::new(Code::InvalidSetting, format!("failed to initialize logging: {error}")))
+    started
+        .map_err(|error| Error::new(Code::InvalidSetting, format!("failed to initialize logging: {error}")))
 }
 
 /// The field format of the text log. The default one passes on the control characters of `%value` fields.

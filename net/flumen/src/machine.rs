@@ -58,7 +58,10 @@ fn best() -> Backend {
     let Err(refusal) = Backend::Ring.check() else { return Backend::Ring };
     let backend = if Backend::Glommio.check().is_ok() { Backend::Glommio } else { Backend::Plain };
     let refusal = refusal.message;
-    tracing::warn!("using the {} I/O backend, which is slower than the ring backend: {refusal}", backend.name());
+    tracing::warn!(
+        "using the {} I/O backend, which is slower than the ring backend: {refusal}",
+        backend.name()
+    );
     backend
 }
 
@@ -116,8 +119,9 @@ pub(crate) fn for_node(backend: Backend, config: &Config, cpus: &[usize], durabl
 /// Creates a single-core executor for a tool that reads or changes a data directory. It always uses the plain
 /// backend, which runs everywhere; a tool gains nothing from another.
 pub(crate) fn for_tool(reads_only: bool) -> Result<PlainMachine> {
-    let cpu =
-        *allowed()?.first().ok_or_else(|| Error::new(Code::Unsupported, "this process is not allowed to use any CPU"))?;
+    let cpu = *allowed()?
+        .first()
+        .ok_or_else(|| Error::new(Code::Unsupported, "this process is not allowed to use any CPU"))?;
     let (spin, dsync) = (Duration::ZERO, DsyncMethod::ODsync);
     Ok(PlainMachine::new(CoreConfig { cpus: vec![cpu], spin, dsync, read_only: reads_only }))
 }

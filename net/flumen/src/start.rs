@@ -136,7 +136,9 @@ pub(crate) fn launch(config: &Config) -> Result<RunningNode> {
             }
             ended
         })
-        .map_err(|error| Error::new(Code::LimitReached, format!("failed to start the node's thread: {error}")))?;
+        .map_err(|error| {
+            Error::new(Code::LimitReached, format!("failed to start the node's thread: {error}"))
+        })?;
     Ok(RunningNode { backend: host, handle, events, work, thread })
 }
 

@@ -126,5 +126,8 @@ fn node(text: &str) -> Result<NodeId, String> {
 
 fn target(text: &str) -> Result<Target, String> {
     let Some((number, shard)) = text.split_once(':') else { return Ok((node(text)?, None)) };
-    Ok((node(number)?, Some(ShardId(shard.trim().parse().map_err(|_| "the shard must be a number, starting at 0")?))))
+    Ok((
+        node(number)?,
+        Some(ShardId(shard.trim().parse().map_err(|_| "the shard must be a number, starting at 0")?)),
+    ))
 }

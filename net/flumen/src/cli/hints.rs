@@ -27,7 +27,10 @@ const HINTS: &[(&[&str], &str)] = &[
         &["--if-not-exists", "--if-exists"],
         "check first: flumen topic describe orders || flumen topic create orders",
     ),
-    (&["--timeout-ms"], "stop consuming with --to-end, --count or --until, or use timeout(1) for a time limit"),
+    (
+        &["--timeout-ms"],
+        "stop consuming with --to-end, --count or --until, or use timeout(1) for a time limit",
+    ),
     (
         &["--shift-by"],
         "`flumen group describe NAME` shows the committed offsets; set one with --partition P --to OFFSET",
@@ -63,7 +66,9 @@ pub(super) fn reject_server_without_listener(cli: Cli) -> Result<Cli, Error> {
     match &cli.node {
         Some(server) if !has_address => Err(Error::raw(
             ErrorKind::ArgumentConflict,
-            format!("--server names a node to connect to; to set the listen address, use --native {server}\n"),
+            format!(
+                "--server names a node to connect to; to set the listen address, use --native {server}\n"
+            ),
         )),
         _ => Ok(cli),
     }

@@ -20,7 +20,10 @@ pub(crate) fn write_pages(directory: &Path) -> Result<()> {
         .map_err(|error| {
             Error::new(
                 Code::InvalidRequest,
-                format!("failed to write man pages to {}: {error}; choose another directory", directory.display()),
+                format!(
+                    "failed to write man pages to {}: {error}; choose another directory",
+                    directory.display()
+                ),
             )
         })
 }

@@ -206,7 +206,9 @@ pub(crate) fn unescaped(text: &str) -> String {
 /// Parses seconds, or a duration with a unit, into milliseconds.
 pub(crate) fn duration_ms(text: &str) -> Result<u64, String> {
     let seconds = text.parse().ok().map(|seconds: u64| seconds.saturating_mul(1000));
-    seconds.or(units::millis(text)).ok_or_else(|| "must be seconds, or a duration such as 500ms or 5m".to_owned())
+    seconds
+        .or(units::millis(text))
+        .ok_or_else(|| "must be seconds, or a duration such as 500ms or 5m".to_owned())
 }
 
 /// Parses a rate in bytes per second.

@@ -103,7 +103,8 @@ fn check_reassigned(args: &ReassignArgs, servers: &Servers) -> Result<()> {
         && nodes_of(args, &NodeClient::connect(servers)?)? != args.to.iter().map(|(node, _)| *node).collect()
     {
         if began.elapsed() > NOTE_INTERVAL {
-            let message = "the partition was reassigned elsewhere in the meantime; see `flumen topic describe`";
+            let message =
+                "the partition was reassigned elsewhere in the meantime; see `flumen topic describe`";
             return Err(Error::new(Code::InvalidRequest, message));
         }
         std::thread::sleep(POLL_INTERVAL);

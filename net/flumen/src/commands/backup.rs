@@ -94,7 +94,10 @@ impl RemoteSource {
                 return Ok(CopyReply { piece: whole.freeze(), ..reply });
             }
             if reply.piece.is_empty() || whole.len() > PEER_FRAME_BYTES_MAX {
-                return Err(Error::new(Code::Corrupt, "the node's response is truncated or too large; check its log"));
+                return Err(Error::new(
+                    Code::Corrupt,
+                    "the node's response is truncated or too large; check its log",
+                ));
             }
         }
     }

@@ -326,8 +326,10 @@ pub(crate) fn finalize(args: &FinalizeArgs, output: OutputFormat) -> Result<()> 
     let changed = flumen_node::finalize(machine::for_tool(false)?, directory.clone())?;
     output.print(&FinalizeResult { directory, changed }, |done| {
         let what = match done.changed {
-            true => "large batches bypass the journal from the next start; earlier versions can no longer \
-                 open the directory",
+            true => {
+                "large batches bypass the journal from the next start; earlier versions can no longer \
+                 open the directory"
+            }
             false => "nothing to do: the directory already has the current format",
         };
         format!("{}: {what}\n", done.directory.display())

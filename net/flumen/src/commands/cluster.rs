@@ -146,8 +146,9 @@ impl Cluster {
                     "node {only} is the only voter, so its failure stops the cluster; with three or \
                      more nodes, any one can fail"
                 ),
-                _ if voters().count() == self.nodes.len() => "one more node failure would stop all writes; start the offline node"
-                    .to_owned(),
+                _ if voters().count() == self.nodes.len() => {
+                    "one more node failure would stop all writes; start the offline node".to_owned()
+                }
                 _ => format!(
                     "a failure of node {} would stop consumer groups and metadata changes; start the \
                      offline node",

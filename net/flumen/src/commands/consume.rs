@@ -389,7 +389,8 @@ impl Consumer<'_> {
                 Ok(_) => self.commit_if_due()?,
                 Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(false),
                 Err(error) => {
-                    let message = format!("failed to write the output: {error}; free some space or redirect it");
+                    let message =
+                        format!("failed to write the output: {error}; free some space or redirect it");
                     return Err(Error::new(Code::LogFailed, message));
                 }
             }
@@ -442,9 +443,9 @@ impl Consumer<'_> {
         self.last_commit = Some(Instant::now());
         match committed.as_ref().map_err(|error| error.code) {
             Err(Code::Timeout) => return Ok(false),
-            Err(Code::UnknownMember | Code::StaleMemberEpoch | Code::UnknownSubscription) => {
-                print::note("note: this member was removed from the group, so its last records will be redelivered")
-            }
+            Err(Code::UnknownMember | Code::StaleMemberEpoch | Code::UnknownSubscription) => print::note(
+                "note: this member was removed from the group, so its last records will be redelivered",
+            ),
             _ => committed?,
         }
         if !self.ends.is_empty() && !self.is_stopped() {
@@ -463,8 +464,10 @@ impl Consumer<'_> {
         let began = Instant::now();
         while !matches!(written, Ok(false)) && !self.commit()? {
             if began.elapsed() >= retry_timeout(self.stop) {
-                let message =
-                    format!("failed to commit the last offsets to {}; those records will be redelivered", self.servers);
+                let message = format!(
+                    "failed to commit the last offsets to {}; those records will be redelivered",
+                    self.servers
+                );
                 return Err(Error::new(Code::Closed, message));
             }
         }

@@ -218,7 +218,8 @@ pub(crate) fn committed_offsets_or_new(
 
 fn known(node_client: &mut NodeClient, name: &str) -> Result<BTreeMap<RaftGroupId, CommittedPosition>> {
     committed_offsets(node_client, name)?.ok_or_else(|| {
-        let message = format!("there is no group or subscription {name}; `flumen group list` shows all of them");
+        let message =
+            format!("there is no group or subscription {name}; `flumen group list` shows all of them");
         Error::new(Code::UnknownSubscription, message)
     })
 }
@@ -445,8 +446,10 @@ fn checked_offset(
     let states = node_client.describe([partition])?;
     let Some(state) = states.get(&partition.group) else { return Ok(offset) };
     if state.error.is_some() {
-        let message =
-            format!("{}/{number} is unavailable, so no offsets were changed; see `flumen cluster status`", topic.name);
+        let message = format!(
+            "{}/{number} is unavailable, so no offsets were changed; see `flumen cluster status`",
+            topic.name
+        );
         return Err(Error::new(Code::NotReady, message));
     }
     if (state.log_start..=state.high_watermark).contains(&offset) {

@@ -48,7 +48,9 @@ pub(crate) fn connect_for(kind: FrameKind, server: &str, settings: &Settings) ->
     if connection.hello().version < kind.since() {
         return Err(Error::new(
             Code::Unsupported,
-            format!("the node at {server} runs a release that does not support this command; upgrade it first"),
+            format!(
+                "the node at {server} runs a release that does not support this command; upgrade it first"
+            ),
         ));
     }
     Ok(connection)
@@ -182,7 +184,9 @@ impl NodeClient {
             .min();
         let hint = match near {
             Some((_, near)) => format!("did you mean {near}?"),
-            None => format!("`flumen topic list` shows all topics, and `flumen topic create {name}` creates it"),
+            None => {
+                format!("`flumen topic list` shows all topics, and `flumen topic create {name}` creates it")
+            }
         };
         Error::new(Code::UnknownTopic, format!("topic {name} does not exist; {hint}"))
     }
@@ -191,7 +195,8 @@ impl NodeClient {
     pub(crate) fn partition(topic: &TopicMetadata, number: PartitionNumber) -> Result<&PartitionMetadata> {
         topic.partitions.get(number.0 as usize).ok_or_else(|| {
             let last = topic.partitions.len().saturating_sub(1);
-            let message = format!("topic {} has no partition {number}; its partitions are 0 to {last}", topic.name);
+            let message =
+                format!("topic {} has no partition {number}; its partitions are 0 to {last}", topic.name);
             Error::new(Code::UnknownTopic, message)
         })
     }
@@ -233,6 +238,8 @@ impl NodeClient {
         }
         // No record is that late, so the next record to be produced is the first match.
         let end = self.offset(partition, OffsetOf::Latest)?;
-        end.ok_or_else(|| Error::new(Code::NotReady, "the partition's high watermark is not known yet; try again"))
+        end.ok_or_else(|| {
+            Error::new(Code::NotReady, "the partition's high watermark is not known yet; try again")
+        })
     }
 }

@@ -98,10 +98,7 @@ impl Input {
         let name = path.display().to_string();
         let opened = File::open(path).and_then(|file| Ok((file.metadata()?, file)));
         let (metadata, file) = opened.map_err(|error| {
-            Error::new(
-                Code::InvalidRequest,
-                format!("failed to read {name}: {error}; check --file"),
-            )
+            Error::new(Code::InvalidRequest, format!("failed to read {name}: {error}; check --file"))
         })?;
         let bar = if metadata.is_file() {
             progress::bytes("producing", metadata.len())
@@ -213,14 +210,14 @@ impl LineProducer {
             Error::new(error.code, format!("{}: {}", input.lines.location(), error.message))
         })?;
         if let Some(lost) = lost.filter(|_| !has_carriage_return) {
-            let text = format_args!("had {lost} removed, and later lines may too; use --raw to keep every byte");
+            let text =
+                format_args!("had {lost} removed, and later lines may too; use --raw to keep every byte");
             input.warn_once(|warned| &mut warned.lost_bytes, text);
         }
         // With --key, a line without the separator is expected.
         if lacks_separator && args.key.is_none() {
-            let text = format_args!(
-                "has no key separator, so it is produced without a key, as later lines may be"
-            );
+            let text =
+                format_args!("has no key separator, so it is produced without a key, as later lines may be");
             input.warn_once(|warned| &mut warned.missing_separator, text);
         }
         Ok(true)

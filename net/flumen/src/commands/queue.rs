@@ -145,8 +145,9 @@ fn dead(name: &str, servers: &Servers, output: OutputFormat) -> Result<Exit> {
 fn purge(node_client: &mut NodeClient, name: &str, output: OutputFormat) -> Result<()> {
     let topic = node_client.topic(name)?;
     if !is_queue(&topic) {
-        let message =
-            format!("{name} is not a queue, and other consumers may still need its records; use `flumen topic trim`");
+        let message = format!(
+            "{name} is not a queue, and other consumers may still need its records; use `flumen topic trim`"
+        );
         return Err(Error::new(Code::InvalidRequest, message));
     }
     let states = node_client.describe(&topic.partitions)?;

@@ -98,7 +98,8 @@ impl Row {
 impl Recovery {
     fn table(&self) -> String {
         if self.losses.is_empty() {
-            return "every partition still has a majority of its replicas, so nothing would be lost\n".to_owned();
+            return "every partition still has a majority of its replicas, so nothing would be lost\n"
+                .to_owned();
         }
         let (lost, kept): (Vec<_>, Vec<_>) = self.losses.iter().partition(|row| row.certain);
         let mut text = match lost.is_empty() {

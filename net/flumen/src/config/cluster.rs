@@ -10,7 +10,8 @@ use std::net::SocketAddr;
 
 /// The size of an initial cluster. With two nodes, the failure of either would stop it.
 const INITIAL_NODES: usize = 3;
-const INITIAL_CLUSTER_SYNTAX: &str = "the ids and peer addresses of three nodes, such as 1=node1:9300,2=node2:9300,3=node3:9300, or off";
+const INITIAL_CLUSTER_SYNTAX: &str =
+    "the ids and peer addresses of three nodes, such as 1=node1:9300,2=node2:9300,3=node3:9300, or off";
 
 /// The peer host and port of each node, by node id.
 pub(crate) type Members = BTreeMap<u32, (String, u16)>;
@@ -142,7 +143,8 @@ impl Config {
             ),
             (
                 !has_initial_cluster || self.join.is_empty(),
-                "initial_cluster creates a cluster and join enters an existing one; set only one of them".to_owned(),
+                "initial_cluster creates a cluster and join enters an existing one; set only one of them"
+                    .to_owned(),
             ),
             (
                 self.peer.is_none_or(|peer| {
@@ -158,7 +160,8 @@ impl Config {
             (
                 [1, REPLICAS_MAX].contains(&self.limits.default_replicas),
                 "default_replicas must be 1 or 3: with two replicas, the failure of either stops the \
-                 partition".to_owned(),
+                 partition"
+                    .to_owned(),
             ),
             (
                 self.limits.catch_up_bytes_per_second >= 1024,

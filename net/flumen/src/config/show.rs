@@ -115,7 +115,9 @@ pub(crate) fn sample() -> String {
         if key.table != table {
             table = key.table;
             let about = match table {
-                "topic" => "Defaults for topic settings. A topic can override them (`flumen topic create --set`).",
+                "topic" => {
+                    "Defaults for topic settings. A topic can override them (`flumen topic create --set`)."
+                }
                 _ => {
                     "Limits of this node. Unset limits are lowered to fit the machine; the log shows \
                      the result."

@@ -300,7 +300,11 @@ fn durable_write_follows_the_file_then_dsync() {
     let choice = |text: &str| read(text).unwrap().config.durable_write();
     assert_eq!(choice("durable_write = \"flush\""), (DurableWrite::Flush, None));
     assert_eq!(choice("durable_write = \"dsync\""), (DurableWrite::Dsync, None));
-    assert_eq!(choice("data = \"/nowhere\""), (DurableWrite::Dsync, None), "a missing default profile is not an error");
+    assert_eq!(
+        choice("data = \"/nowhere\""),
+        (DurableWrite::Dsync, None),
+        "a missing default profile is not an error"
+    );
     let (method, warning) = choice("profile = \"/nowhere/profile.toml\"");
     assert_eq!(method, DurableWrite::Dsync);
     assert!(warning.unwrap().contains("/nowhere/profile.toml"), "a configured profile must exist");

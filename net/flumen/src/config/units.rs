@@ -340,8 +340,9 @@ impl ValueType<Cores> for CoreList {
         if text.trim() == "auto" {
             return Ok(Cores::Auto);
         }
-        let invalid_value =
-            || invalid_value(text, "\"auto\", or a list of CPUs without duplicates, such as [2, 3] or \"0-3,6\"");
+        let invalid_value = || {
+            invalid_value(text, "\"auto\", or a list of CPUs without duplicates, such as [2, 3] or \"0-3,6\"")
+        };
         let mut list = Vec::new();
         for part in text.split(',') {
             let (from, to) = part.split_once('-').unwrap_or((part, part));

@@ -168,7 +168,11 @@ mod tests {
         assert_eq!(look(10, 0, 100), (0, Duration::ZERO));
         assert_eq!(look(20, 0, 200), (100, seconds(10)));
         assert_eq!(look(30, 0, 300), (200, seconds(20)));
-        assert_eq!(look(40, 250, 300), (50, seconds(15)), "half of the records that arrived between the last two scrapes");
+        assert_eq!(
+            look(40, 250, 300),
+            (50, seconds(15)),
+            "half of the records that arrived between the last two scrapes"
+        );
         assert_eq!(look(50, 300, 300), (0, Duration::ZERO), "nothing is left to read");
     }
 

@@ -40,7 +40,11 @@ mod tests {
         assert_eq!(detector.observe(&[9, 5], at(900)), [0; 0]);
         assert_eq!(detector.observe(&[10, 5], at(1000)), [1]);
         assert_eq!(detector.observe(&[11, 6], at(1100)), [0; 0]);
-        assert_eq!(detector.observe(&[90, 90], at(60_000)), [0; 0], "both have had a heartbeat since the last check");
+        assert_eq!(
+            detector.observe(&[90, 90], at(60_000)),
+            [0; 0],
+            "both have had a heartbeat since the last check"
+        );
         assert_eq!(detector.observe(&[90, 90], at(61_000)), [0, 1]);
     }
 }

@@ -252,19 +252,21 @@ fn of_shards(cores: &[CoreReport]) -> Vec<Family> {
         })
     });
     vec![
-        each(
-            "partitions",
-            None,
-            "Partition replicas on a shard",
-            |shard| Value::Gauge(shard.partitions.len() as u64),
-        ),
-        each("partitions_damaged", None, "Partitions whose replica on this node is known to be corrupt", |shard| {
-            Value::Gauge(shard.partitions_corrupt as u64)
+        each("partitions", None, "Partition replicas on a shard", |shard| {
+            Value::Gauge(shard.partitions.len() as u64)
         }),
+        each(
+            "partitions_damaged",
+            None,
+            "Partitions whose replica on this node is known to be corrupt",
+            |shard| Value::Gauge(shard.partitions_corrupt as u64),
+        ),
         each("disk_full", None, "1 while a shard rejects records because the disk is full", |shard| {
             Value::Gauge(u64::from(shard.is_full))
         }),
-        each("cached", bytes(), "Bytes of records in the cache", |shard| Value::Gauge(shard.log.cached_bytes as u64)),
+        each("cached", bytes(), "Bytes of records in the cache", |shard| {
+            Value::Gauge(shard.log.cached_bytes as u64)
+        }),
         each("journal_writes", None, "Durable writes to the journal", |shard| {
             Value::Counter(shard.journal.writes)
         }),
@@ -274,9 +276,12 @@ fn of_shards(cores: &[CoreReport]) -> Vec<Family> {
         each("journal_written", bytes(), "Bytes written to the journal", |shard| {
             Value::Counter(shard.journal.bytes)
         }),
-        each("journal_padding", bytes(), "Bytes written to the journal as padding to a block boundary", |shard| {
-            Value::Counter(shard.journal.padding)
-        }),
+        each(
+            "journal_padding",
+            bytes(),
+            "Bytes written to the journal as padding to a block boundary",
+            |shard| Value::Counter(shard.journal.padding),
+        ),
         Family {
             name: "journal_files",
             unit: None,
@@ -290,12 +295,13 @@ fn of_shards(cores: &[CoreReport]) -> Vec<Family> {
         each("spread", bytes(), "Bytes flushed to segments", |shard| {
             Value::Counter(shard.log.segment_flush_bytes)
         }),
-        each("written_once", bytes(), "Bytes that bypassed the journal and were written only to segments", |shard| {
-            Value::Counter(shard.log.bypass_bytes)
-        }),
-        each("segments_sealed", None, "Segments rolled", |shard| {
-            Value::Counter(shard.log.segments_rolled)
-        }),
+        each(
+            "written_once",
+            bytes(),
+            "Bytes that bypassed the journal and were written only to segments",
+            |shard| Value::Counter(shard.log.bypass_bytes),
+        ),
+        each("segments_sealed", None, "Segments rolled", |shard| Value::Counter(shard.log.segments_rolled)),
         each("segments_deleted", None, "Segments deleted by retention or a trim", |shard| {
             Value::Counter(shard.log.segments_deleted)
         }),

@@ -167,7 +167,10 @@ impl Report {
             Some(floor) => {
                 row(
                     "floor",
-                    &format!("{}   a minimal server on this machine: read 256 bytes, write durably, respond", floor.text()),
+                    &format!(
+                        "{}   a minimal server on this machine: read 256 bytes, write durably, respond",
+                        floor.text()
+                    ),
                 );
                 row("ack / floor", &self.ack.over(floor));
             }
@@ -190,9 +193,9 @@ impl Report {
     fn verdict(&self) -> String {
         let lines = units::count(self.lines);
         match self.whole {
-            true => format!(
-                "every subscriber received all {lines} lines unchanged, in order and exactly once"
-            ),
+            true => {
+                format!("every subscriber received all {lines} lines unchanged, in order and exactly once")
+            }
             false if self.records != self.lines => {
                 format!(
                     "WRONG: {lines} lines were published, but the topic has {}",

@@ -39,12 +39,15 @@ impl<'a> Verifier<'a> {
     ) -> Result<(), String> {
         let key = key.ok_or("received a record without a key")?;
         let text = String::from_utf8_lossy(key);
-        let number: u64 = text.parse().map_err(|_| format!("received a record with the invalid line number {text:?}"))?;
+        let number: u64 =
+            text.parse().map_err(|_| format!("received a record with the invalid line number {text:?}"))?;
         if number == 0 {
             return Err("received a record with the invalid line number 0".to_owned());
         }
         if partition_of(key, self.partitions) != partition {
-            return Err(format!("received line {number} from partition {partition}, where it does not belong"));
+            return Err(format!(
+                "received line {number} from partition {partition}, where it does not belong"
+            ));
         }
         let last = &mut self.last[partition.0 as usize];
         if number <= *last {

@@ -48,11 +48,7 @@ fn machines() -> Vec<(&'static str, Settings, Resources)> {
     let old = |shards, journals| Directory::Formatted { shards, journals_bytes: journals };
     vec![
         ("a small server", vec![], machine(4)),
-        (
-            "a workstation with 16 threads",
-            vec![],
-            Resources { memory_bytes: Some(32 * GIB), ..machine(16) },
-        ),
+        ("a workstation with 16 threads", vec![], Resources { memory_bytes: Some(32 * GIB), ..machine(16) }),
         ("the same, with an explicit shard count", vec![("shards", "16")], machine(16)),
         (
             "the same, with explicit cores",

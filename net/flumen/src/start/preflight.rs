@@ -13,7 +13,10 @@ use std::path::Path;
 pub(super) fn prepare_data_directory(config: &Config) -> Result<()> {
     let data = &config.data;
     if fs::symlink_metadata(data).is_ok() && !data.exists() {
-        let message = format!("{} is a symbolic link to a path that does not exist; check that its disk is mounted", data.display());
+        let message = format!(
+            "{} is a symbolic link to a path that does not exist; check that its disk is mounted",
+            data.display()
+        );
         return Err(Error::new(Code::NotReady, message));
     }
     if !config.require_existing {
@@ -29,7 +32,9 @@ pub(super) fn prepare_data_directory(config: &Config) -> Result<()> {
     let probe = data.join(format!(".flumen-probe-{}", std::process::id()));
     match fs::File::create(&probe).and_then(|_| fs::remove_file(&probe)) {
         // A full disk is not an error here: a running node can free space.
-        Err(error) if code_of(&error) == Code::LimitReached => Err(refused("failed to write to", data, &error)),
+        Err(error) if code_of(&error) == Code::LimitReached => {
+            Err(refused("failed to write to", data, &error))
+        }
         _ => Ok(()),
     }
 }

@@ -59,8 +59,15 @@ impl MountMethod {
     }
 }
 
-/// Runs `body` on a filesystem of so many MiB. `name` is the name of the test that calls, and this its only call.
-pub fn on_small_disk(name: &str, mib: u32, body: impl FnOnce(&Path)) {
+/// The full name of the test function in which a closure is written: `space::a_test` for `cli::space::a_test::{{closure}}`.
+fn test_of<F>(_closure: &F) -> &'static str {
+    let (_crate, path) = std::any::type_name::<F>().split_once("::").unwrap();
+    path.trim_end_matches("::{{closure}}")
+}
+
+/// Runs `body` on a filesystem of `mib` MiB. A test may call this only once, with a closure written in the test function.
+pub fn on_small_disk(mib: u32, body: impl FnOnce(&Path)) {
+    let name = test_of(&body);
     if let Some(disk) = std::env::var_os(MOUNTED_AT) {
         return body(Path::new(&disk));
     }

@@ -134,7 +134,9 @@ async fn run_command(command: &str, job: Job, format: &Format, worker: &Worker) 
         Some(REJECT_EXIT_CODE) => worker.reject(job).await,
         _ => {
             let deliveries = job.deliveries();
-            print::note(&format!("note: {place} will be redelivered; attempt {deliveries} failed with {ended}"));
+            print::note(&format!(
+                "note: {place} will be redelivered; attempt {deliveries} failed with {ended}"
+            ));
             worker.release(job, None).await
         }
     })

@@ -38,9 +38,11 @@ pub(super) fn families(cores: &[CoreReport]) -> Vec<Family> {
             "Replicas on another node that lack committed records of partitions that this node leads",
             |behind| behind.replicas as u64,
         ),
-        behind("replicas_out_of_sync", "Replicas on another node that are outside the ISR of partitions that this node leads", |behind| {
-            behind.out_of_sync as u64
-        }),
+        behind(
+            "replicas_out_of_sync",
+            "Replicas on another node that are outside the ISR of partitions that this node leads",
+            |behind| behind.out_of_sync as u64,
+        ),
         behind(
             "replica_lag_entries",
             "Largest lag in committed log entries among another node's replicas of partitions that \

@@ -107,7 +107,12 @@ pub(super) fn families(usage: &Usage) -> Vec<Family> {
             usage.cpu_seconds.map(Value::SecondsCounter),
         ),
         one("process_open_fds", None, "Open file descriptors", usage.open_fds.map(Value::Gauge)),
-        one("process_max_fds", None, "Maximum number of open file descriptors", usage.max_fds.map(Value::Gauge)),
+        one(
+            "process_max_fds",
+            None,
+            "Maximum number of open file descriptors",
+            usage.max_fds.map(Value::Gauge),
+        ),
         one(
             "process_virtual_memory",
             Some(Unit::Bytes),

@@ -1,0 +1,78 @@
+//! Tests of `flumen group …` on Kafka consumer groups, which can have any name.
+
+use crate::common::{Node, output_text, start_command};
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
+use rdkafka::{ClientConfig, Offset, TopicPartitionList};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+#[test]
+fn every_listed_group_can_be_described_reset_and_deleted() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Node::start(&directory.path().join("data"));
+    node.ok(&["topic", "create", "orders"]);
+    node.produce(&["orders"], "one\ntwo\nthree\n");
+    for name in ["billing/eu", "a:b@c", "two words", "-", "plain"] {
+        let client = ClientConfig::new()
+            .set("bootstrap.servers", node.kafka())
+            .set("group.id", name)
+            .create::<BaseConsumer>()
+            .unwrap();
+        let mut position = TopicPartitionList::new();
+        position.add_partition_offset("orders", 0, Offset::Offset(1)).unwrap();
+        client.commit(&position, CommitMode::Sync).unwrap();
+
+        assert_eq!(node.ok(&["subscription", "list"]), format!("{name}\n"));
+        assert_eq!(node.json(&["subscription", "describe", "--", name])["lag_records"], 2);
+        node.ok(&["subscription", "reset", "--to", "end", "--", name]);
+        assert_eq!(node.json(&["subscription", "describe", "--", name])["lag_records"], 0);
+        node.ok(&["subscription", "reset", "--to", "start", "--topic", "orders", "--", name]);
+        assert_eq!(node.json(&["subscription", "describe", "--", name])["lag_records"], 3);
+        node.ok(&["subscription", "delete", "--", name]);
+        assert_eq!(node.ok(&["subscription", "list"]), "");
+    }
+    for args in [
+        &["subscription", "reset", "two words", "--to", "end", "--topic", "orders"][..],
+        &["consume", "orders", "--subscription", "two words", "--to-end"],
+    ] {
+        let refused = node.run(args);
+        assert_eq!(refused.status.code(), Some(64), "{}", output_text(&refused));
+        assert!(
+            output_text(&refused).contains("contains ' '"),
+            "new names are still validated: {}",
+            output_text(&refused)
+        );
+    }
+}
+
+/// The group's lag according to the metrics, in records and seconds.
+fn lag(http: &str) -> [f64; 2] {
+    let mut stream = TcpStream::connect(http).unwrap();
+    write!(stream, "GET /metrics HTTP/1.1\r\nHost: node\r\n\r\n").unwrap();
+    let mut metrics = String::new();
+    stream.read_to_string(&mut metrics).unwrap();
+    ["records", "seconds"].map(|unit| {
+        let sample = format!("flumen_group_lag_{unit}{{group=\"billing\"}} ");
+        metrics.lines().find_map(|line| line.strip_prefix(&sample)).unwrap().parse().unwrap()
+    })
+}
+
+#[test]
+fn records_deleted_before_they_were_consumed_count_as_lag_nowhere() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut command = start_command(directory.path(), "127.0.0.1:0");
+    command.args(["--http", "127.0.0.1:0"]);
+    let node = Node::try_run(command, directory.path()).unwrap();
+    let http = node.ready_line.split(' ').find_map(|word| word.strip_prefix("http=")).unwrap();
+    node.ok(&["topic", "create", "orders"]);
+    node.produce(&["orders"], "one\ntwo\nthree\n");
+    node.ok(&["subscription", "reset", "billing", "--to", "start", "--topic", "orders"]);
+    for (before, left) in [("0", 3), ("2", 1), ("3", 0)] {
+        node.ok(&["topic", "trim", "orders", "--partition", "0", "--before", before]);
+        assert_eq!(node.json(&["subscription", "describe", "billing"])["lag_records"], left);
+        // A core whose report is late is shown with its previous one.
+        let is_shown = (0..100).any(|_| lag(http)[0] == f64::from(left));
+        assert!(is_shown, "before {before}: {} records", lag(http)[0]);
+    }
+    assert_eq!(lag(http)[1], 0.0, "there is no lag");
+}

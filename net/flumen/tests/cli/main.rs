@@ -1,0 +1,36 @@
+//! End-to-end tests of the `flumen` binary, with real processes, disks and sockets.
+//!
+//! They form one test binary, which links once, and they run in parallel threads. A test must therefore use its own directory and
+//! ports, and must not change the state of this process. Tests that need the machine to themselves are in `limits` and
+//! `cluster_bench`.
+
+#![allow(unreachable_pub, clippy::unwrap_used, clippy::print_stdout, clippy::print_stderr)]
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests use the machine directly")]
+
+#[path = "../common/mod.rs"]
+mod common;
+
+mod backup;
+mod commands;
+mod consume;
+mod corruption;
+mod descriptors;
+mod golden;
+mod groups;
+mod http;
+mod kill;
+mod librdkafka;
+mod manual;
+mod members;
+mod output;
+mod plain;
+mod queue;
+mod quickstart;
+mod reconnect;
+mod sizing;
+mod space;
+mod start;
+mod stop;
+mod systemd;
+mod usability;
+mod warnings;

@@ -1,0 +1,273 @@
+//! Tests of queues on the command line: records that the queue's own group has consumed are deleted, and
+//! unconsumed ones are never skipped.
+
+use crate::common::small_disk::on_small_disk;
+use crate::common::{ChildGuard, Node, node, numbers, output_text, sorted, until};
+use flumen_client::{Client, NewRecord, ProducerSettings, Settings, WorkerSettings};
+use flumen_model::Code;
+use flumen_wire::{FrameKind, Next, frame};
+use std::io::{Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+#[test]
+fn records_consumed_by_the_queues_own_group_are_deleted_and_none_is_skipped_implicitly() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Node::start(directory.path());
+    node.ok(&["topic", "create", "jobs", "--queue"]);
+    node.produce(&["jobs"], "one\ntwo\nthree\n");
+    assert_eq!(node.ok(&["consume", "jobs", "--subscription", "jobs", "--count", "2"]), "one\ntwo\n");
+    let log_start = || node.json(&["topic", "describe", "jobs"])["partitions"][0]["log_start"].as_u64();
+    for _ in 0..600 {
+        if log_start() == Some(2) {
+            break;
+        }
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    assert_eq!(node.ok(&["consume", "jobs", "--from", "start", "--to-end"]), "three\n");
+
+    let refused = node.run(&["subscription", "reset", "jobs", "--to", "end", "--topic", "jobs"]);
+    assert_eq!(refused.status.code(), Some(64), "{}", output_text(&refused));
+    assert!(output_text(&refused).contains("flumen queue purge jobs"), "{}", output_text(&refused));
+    assert_eq!(node.ok(&["queue", "purge", "jobs"]), "deleted 1 record of jobs\n");
+    assert_eq!(node.ok(&["consume", "jobs", "--from", "start", "--to-end"]), "");
+
+    node.ok(&["topic", "create", "orders"]);
+    let refused = node.run(&["queue", "purge", "orders"]);
+    assert!(
+        !refused.status.success() && output_text(&refused).contains("is not a queue"),
+        "{}",
+        output_text(&refused)
+    );
+}
+
+#[test]
+fn shell_workers_process_each_record_once_and_failed_records_are_dead_lettered() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Node::start(directory.path());
+    node.ok(&[
+        "topic",
+        "create",
+        "jobs",
+        "--queue",
+        "--set",
+        "queue.retry.ms=0",
+        "--set",
+        "queue.deliveries.max=2",
+    ]);
+    node.produce(&["jobs"], "one\ntwo\nthree\nbroken\nbad\n");
+    assert_eq!(node.ok(&["queue", "take", "jobs", "--count", "2"]), "one\ntwo\n");
+    let stats = node.json(&["queue", "stats", "jobs"]);
+    assert_eq!((&stats["queues"][0]["ready"], &stats["queues"][0]["lent"]), (&3.into(), &0.into()));
+
+    let done = directory.path().join("done");
+    let command = format!(
+        "read -r job; case $job in bad) exit 100;; broken) exit 1;; esac; echo \"$job\" >> {}",
+        done.display()
+    );
+    node.ok(&["queue", "take", "jobs", "--idle", "2", "--exec", &command]);
+    assert_eq!(std::fs::read_to_string(&done).unwrap(), "three\n");
+    for _ in 0..600 {
+        if node.json(&["queue", "stats", "jobs"])["queues"][0]["dead"] == 0 {
+            break;
+        }
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    let dead = node.ok(&["queue", "dead", "jobs"]);
+    let mut dead: Vec<&str> = dead.lines().collect();
+    dead.sort_unstable();
+    assert_eq!(dead, ["bad", "broken"]);
+    let refused = node.run(&["queue", "take", "nothing"]);
+    assert!(output_text(&refused).contains("topic nothing does not exist"), "{}", output_text(&refused));
+}
+
+#[test]
+fn ten_times_the_disk_goes_through_a_queue_whose_workers_keep_up() {
+    const DISK_MIB: u32 = 256;
+    /// Records per MiB.
+    const BURST: usize = 16;
+    on_small_disk(DISK_MIB, |disk| {
+        let node = Node::start_with(&disk.join("data"), 1, &[]);
+        node.ok(&["topic", "create", "jobs", "--queue"]);
+        tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+            let client = Client::new(&node.addr.to_string(), Settings::default());
+            let producer = client.producer(ProducerSettings::default()).unwrap();
+            let mut worker = client.worker("jobs", WorkerSettings::default()).unwrap();
+            let record = NewRecord::to("jobs").value(vec![7; (1 << 20) / BURST]);
+            let (mut acked, mut done, mut refusals) = (0, 0, 0);
+            while done < u64::from(10 * DISK_MIB) * BURST as u64 {
+                for sent in [(); BURST].map(|()| producer.send(record.clone())) {
+                    // A tmpfs fills up faster than a segment can be deleted.
+                    if let Err(error) = sent.await {
+                        refusals += 1;
+                        assert!(error.code == Code::DiskFull && refusals < 1_000, "after {acked}: {error}");
+                        tokio::time::sleep(Duration::from_millis(50)).await;
+                    } else {
+                        (acked, refusals) = (acked + 1, 0);
+                    }
+                }
+                while done < acked {
+                    let jobs = worker.next_all().await.unwrap();
+                    assert!(jobs.iter().map(|job| job.offset.0).eq((done..).take(jobs.len())), "from {done}");
+                    done += jobs.len() as u64;
+                    worker.accept_all(jobs).await.unwrap();
+                }
+            }
+        });
+    });
+}
+
+fn count(node: &Node, state: &str) -> u64 {
+    node.json(&["queue", "stats", "jobs"])["queues"][0][state].as_u64().unwrap()
+}
+
+/// Starts a worker that appends what it prints to `output`.
+fn worker(node: &Node, args: &[&str], output: &Path) -> ChildGuard {
+    let mut command = node.command(&[&["queue", "take", "jobs"], args].concat());
+    ChildGuard(command.stdout(std::fs::File::create(output).unwrap()).stderr(Stdio::null()).spawn().unwrap())
+}
+
+fn wait_for_lines(output: &Path, lines: usize) {
+    until("the worker has done its jobs", || {
+        std::fs::read_to_string(output).unwrap().lines().count() == lines
+    });
+}
+
+#[test]
+fn a_command_that_cannot_start_stops_the_worker_and_uses_no_delivery_attempt() {
+    let (_directory, node) = node();
+    node.ok(&["topic", "create", "jobs", "--queue", "--set", "queue.deliveries.max=1"]);
+    node.produce(&["jobs"], "1\n2\n");
+    for command in ["./typo.sh", "./typo.sh | cat", "read job; ./typo.sh"] {
+        let stopped = node.run(&["queue", "take", "jobs", "--count", "2", "--exec", command]);
+        assert_eq!(stopped.status.code(), Some(64), "{command}: {}", output_text(&stopped));
+        assert_eq!(count(&node, "ready"), 2, "{command}");
+    }
+    node.ok(&["queue", "take", "jobs", "--count", "1", "--exec", "sh -c ./typo.sh"]);
+    until("a command that started has used up the delivery", || node.ok(&["queue", "dead", "jobs"]) == "1\n");
+}
+
+#[test]
+fn a_running_worker_follows_added_partitions_and_a_recreated_queue() {
+    let (directory, node) = node();
+    node.ok(&["topic", "create", "jobs", "--queue"]);
+    let output = directory.path().join("done");
+    let mut worker = worker(&node, &[], &output);
+    node.produce(&["jobs"], "first\n");
+    wait_for_lines(&output, 1);
+    node.ok(&["topic", "alter", "jobs", "--partitions", "3"]);
+    ["1", "2"].into_iter().for_each(|partition| node.produce(&["jobs", "--partition", partition], "added\n"));
+    wait_for_lines(&output, 3);
+
+    node.ok(&["topic", "delete", "jobs", "--yes"]);
+    node.ok(&["topic", "create", "jobs", "--queue"]);
+    node.produce(&["jobs"], "recreated\n");
+    wait_for_lines(&output, 4);
+    node.ok(&["topic", "delete", "jobs", "--yes"]);
+    until("the worker of a deleted queue ends", || worker.0.try_wait().unwrap().is_some());
+    assert_eq!(worker.0.wait().unwrap().code(), Some(64));
+}
+
+#[test]
+fn a_busy_worker_releases_unstarted_records_without_using_a_delivery_attempt() {
+    let (_directory, node) = node();
+    node.ok(&["topic", "create", "jobs", "--queue", "--partitions", "2"]);
+    ["0", "1"].into_iter().for_each(|partition| node.produce(&["jobs", "--partition", partition], "1\n2\n"));
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+        let client = Client::new(&node.addr.to_string(), Settings::default());
+        let [mut busy, mut idle] =
+            [(); 2].map(|()| client.worker("jobs", WorkerSettings::default()).unwrap());
+        let long = busy.next().await.unwrap();
+        for _ in 0..3 {
+            let job = tokio::time::timeout(Duration::from_secs(20), idle.next()).await.unwrap().unwrap();
+            assert_eq!(job.deliveries(), 1);
+            idle.accept(job).await.unwrap();
+        }
+        busy.accept(long).await.unwrap();
+    });
+}
+
+/// Creates a queue with `count` dead-letter records, numbered from 1.
+fn reject_all(node: &Node, count: u32) {
+    node.ok(&["topic", "create", "jobs", "--queue", "--partitions", "2"]);
+    node.produce(&["jobs", "--key", "key", "--header", "trace=7"], &numbers(1, count));
+    node.ok(&["queue", "take", "jobs", "--count", &count.to_string(), "--exec", "exit 100"]);
+    until("all dead letters are written", || {
+        node.ok(&["queue", "dead", "jobs"]).lines().count() == count as usize
+    });
+}
+
+#[test]
+fn redrive_restores_each_job_once_and_keeps_dead_letters_that_the_queue_refuses() {
+    let (_directory, node) = node();
+    reject_all(&node, 20);
+    node.ok(&["topic", "alter", "jobs", "--set", "retention.bytes=1", "--set", "max.message.bytes=1024"]);
+    let refused = node.run(&["queue", "redrive", "jobs"]);
+    assert!(!refused.status.success(), "{}", output_text(&refused));
+    let dead = node.ok(&["queue", "dead", "jobs"]).lines().count() as u64;
+    assert!(dead > 0 && dead + count(&node, "ready") == 20, "{dead} dead letters");
+
+    node.ok(&["topic", "alter", "jobs", "--unset", "retention.bytes"]);
+    assert_eq!(node.json(&["queue", "redrive", "jobs"])["records"], dead);
+    assert_eq!(node.json(&["queue", "redrive", "jobs"])["records"], 0);
+    assert_eq!(node.ok(&["subscription", "list"]), "");
+    let first = node.json(&["queue", "take", "jobs", "--count", "1"]);
+    assert_eq!((&first["key"], first["headers"].as_array().unwrap().len()), (&"key".into(), 1), "{first}");
+    let rest = node.ok(&["queue", "take", "jobs", "--count", "19"]);
+    assert_eq!(sorted(&format!("{rest}{}\n", first["value"].as_str().unwrap())), Vec::from_iter(1..=20));
+    assert_eq!(count(&node, "ready"), 0);
+}
+
+/// Forwards connections to a node, and cuts the one that carries the first trim request before the node receives it.
+fn proxy_that_cuts_a_trim(node: SocketAddr) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    std::thread::spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            let mut server = TcpStream::connect(node).unwrap();
+            let (mut from, mut to) = (server.try_clone().unwrap(), client.try_clone().unwrap());
+            std::thread::spawn(move || std::io::copy(&mut from, &mut to));
+            std::thread::spawn(move || {
+                let mut buffer = [0; 65536];
+                while let Ok(length @ 1..) = client.read(&mut buffer) {
+                    let is_trim = matches!(frame::next(&buffer[..length], length), Ok(Next::Frame { header, .. })
+                        if FrameKind::of_number(header.kind()).is_some_and(|(kind, _)| kind == FrameKind::Trim));
+                    if is_trim || server.write_all(&buffer[..length]).is_err() {
+                        break;
+                    }
+                }
+                [client, server].iter().for_each(|stream| _ = stream.shutdown(Shutdown::Both));
+            });
+        }
+    });
+    address
+}
+
+#[test]
+fn a_redrive_that_is_interrupted_after_its_append_adds_no_duplicates() {
+    let (_directory, node) = node();
+    reject_all(&node, 3);
+    let proxy = proxy_that_cuts_a_trim(node.addr).to_string();
+    assert!(!crate::common::flumen(&["queue", "redrive", "jobs", "--server", &proxy]).status.success());
+    assert_eq!((count(&node, "ready"), node.ok(&["queue", "dead", "jobs"]).lines().count()), (3, 3));
+    // Two at once: one waits for the other.
+    let runs =
+        [(); 2].map(|()| node.command(&["queue", "redrive", "jobs"]).stdout(Stdio::null()).spawn().unwrap());
+    runs.into_iter().for_each(|mut run| _ = run.wait().unwrap());
+    assert_eq!((count(&node, "ready"), node.ok(&["queue", "dead", "jobs"])), (3, String::new()));
+}
+
+#[test]
+fn stats_show_no_counts_for_a_queue_without_a_leader() {
+    let mut cluster = crate::common::cluster::Cluster::start(&[]);
+    until("the queue is created", || {
+        cluster.node(1).run(&["topic", "create", "jobs", "--queue"]).status.success()
+    });
+    [2, 3].into_iter().for_each(|id| cluster.take(id).kill());
+    let stats = || cluster.node(1).run(&["queue", "stats"]);
+    until("the node has lost its majority", || !stats().status.success());
+    let table = String::from_utf8(stats().stdout).unwrap();
+    assert!(table.contains("jobs") && !table.contains('0'), "{table}");
+}

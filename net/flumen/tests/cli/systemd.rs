@@ -1,0 +1,255 @@
+//! Tests of the packaging: systemd, where installed, accepts and rates the unit; the unit grants what the
+//! node needs; and the sample configuration matches the binary's.
+
+use std::fs;
+use std::io::Read;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+
+/// The worst accepted exposure score, in tenths. A unit without any hardening scores 94.
+const EXPOSURE_TENTHS_MAX: &str = "20";
+
+fn packaging(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../systemd").join(name)
+}
+
+fn unit() -> String {
+    fs::read_to_string(packaging("flumen.service")).unwrap()
+}
+
+fn flumen(args: &[&str]) -> Output {
+    Command::new(env!("CARGO_BIN_EXE_flumen")).args(args).output().unwrap()
+}
+
+/// Runs `systemd-analyze`, or prints that it is not installed.
+fn analyze(args: &[&str]) -> Option<Output> {
+    match Command::new("systemd-analyze").args(args).output() {
+        Ok(output) => Some(output),
+        Err(error) => {
+            println!("skipped: systemd-analyze cannot be run: {error}");
+            None
+        }
+    }
+}
+
+/// The unit with this build's binary, in a temporary directory.
+fn installed() -> (tempfile::TempDir, PathBuf) {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("flumen.service");
+    let text = unit().replace("/usr/local/bin/flumen", env!("CARGO_BIN_EXE_flumen"));
+    fs::write(&path, text).unwrap();
+    (directory, path)
+}
+
+fn said(output: &Output) -> String {
+    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
+}
+
+#[test]
+fn systemd_accepts_the_unit_without_warnings() {
+    let (_directory, path) = installed();
+    let Some(output) = analyze(&["verify", "--man=no", path.to_str().unwrap()]) else { return };
+    let said = said(&output);
+    let about_it: Vec<&str> = said.lines().filter(|line| line.contains("flumen")).collect();
+    assert!(output.status.success() && about_it.is_empty(), "{said}");
+}
+
+#[test]
+fn systemd_accepts_the_unit_with_another_data_directory() {
+    let (directory, path) = installed();
+    let drop_ins = directory.path().join("flumen.service.d");
+    fs::create_dir(&drop_ins).unwrap();
+    fs::copy(packaging("data-directory.conf"), drop_ins.join("data-directory.conf")).unwrap();
+    let Some(output) = analyze(&["verify", "--man=no", path.to_str().unwrap()]) else { return };
+    let said = said(&output);
+    let about_it: Vec<&str> = said.lines().filter(|line| line.contains("flumen")).collect();
+    assert!(output.status.success() && about_it.is_empty(), "{said}");
+}
+
+#[test]
+fn a_directory_that_the_unit_does_not_allow_is_refused_with_the_remedy() {
+    // Not even root can create a directory there.
+    let data = "/sys/flumen";
+    let start = |service: bool| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_flumen"));
+        command.args(["start", "--data", data, "--native", "127.0.0.1:0", "--kafka", "127.0.0.1:0"]);
+        command.env_remove("INVOCATION_ID").env_remove("NOTIFY_SOCKET");
+        if service {
+            command.env("INVOCATION_ID", "1");
+        }
+        command.output().unwrap()
+    };
+    let drop_in = fs::read_to_string(packaging("data-directory.conf")).unwrap();
+    for service in [true, false] {
+        let output = start(service);
+        assert_eq!(output.status.code(), Some(77), "{}", said(&output));
+        for setting in ["RequiresMountsFor=", "ReadWritePaths="] {
+            assert!(drop_in.lines().any(|line| line.starts_with(setting)));
+            assert_eq!(said(&output).contains(&format!("{setting}{data}")), service, "{}", said(&output));
+        }
+    }
+}
+
+#[test]
+fn errors_have_their_priority_in_the_journal_and_nowhere_else() {
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join("letter.txt"), "dear").unwrap();
+    let start = |is_journal: bool| {
+        let (mut reader, writer) = std::io::pipe().unwrap();
+        let stream = fs::File::from(OwnedFd::from(writer.try_clone().unwrap())).metadata().unwrap();
+        let inode = stream.ino() + u64::from(!is_journal);
+        let mut command = Command::new(env!("CARGO_BIN_EXE_flumen"));
+        command.args(["start", "--native", "127.0.0.1:0", "--kafka", "127.0.0.1:0", "--data"]);
+        command.arg(directory.path()).env("JOURNAL_STREAM", format!("{}:{inode}", stream.dev()));
+        let mut node = command.stderr(writer).spawn().unwrap();
+        // The command holds a copy of the pipe's write end.
+        drop(command);
+        let mut log = String::new();
+        reader.read_to_string(&mut log).unwrap();
+        assert_eq!(node.wait().unwrap().code(), Some(64), "{log}");
+        log
+    };
+    let log = start(true);
+    assert!(log.lines().all(|line| line.starts_with('<')), "{log}");
+    assert!(log.lines().any(|line| line.starts_with("<3>error: ")), "{log}");
+    assert!(log.lines().any(|line| line.starts_with("<6>")), "{log}");
+    assert!(!start(false).contains('<'));
+}
+
+#[test]
+fn systemd_rates_the_unit_as_well_hardened() {
+    let (_directory, path) = installed();
+    let threshold = format!("--threshold={EXPOSURE_TENTHS_MAX}");
+    let args = ["security", "--offline=yes", "--no-pager", &threshold, path.to_str().unwrap()];
+    let Some(output) = analyze(&args) else { return };
+    assert!(output.status.success(), "{}", said(&output));
+}
+
+#[test]
+fn the_unit_allows_everything_that_a_node_needs() {
+    let unit = unit();
+    let lines: Vec<&str> = unit.lines().filter(|line| !line.starts_with('#')).collect();
+    let value = |key: &str| {
+        lines
+            .iter()
+            .find_map(|line| line.strip_prefix(key)?.strip_prefix('='))
+            .unwrap_or_else(|| panic!("no {key}="))
+    };
+    for removed in lines.iter().filter(|line| line.starts_with("SystemCallFilter=~")) {
+        for needed in ["@aio", "@resources", "@memlock", "@network-io", "@file-system"] {
+            assert!(!removed.contains(needed), "{removed}");
+        }
+    }
+    for forbidden in ["PrivateUsers", "ProcSubset", "PrivateNetwork", "DynamicUser"] {
+        assert!(!lines.iter().any(|line| line.starts_with(forbidden)), "{forbidden}");
+    }
+    assert_eq!(value("Type"), "notify");
+    assert_eq!(value("NotifyAccess"), "main");
+    assert_eq!(value("LimitMEMLOCK"), "infinity");
+    assert_eq!(value("AmbientCapabilities"), "CAP_IPC_LOCK");
+    assert_eq!(value("CapabilityBoundingSet"), "CAP_IPC_LOCK");
+    assert_eq!(value("RestrictAddressFamilies"), "AF_INET AF_INET6 AF_UNIX");
+    for bound in ["LimitNPROC", "TasksMax"] {
+        assert_eq!(value(bound), "infinity", "threads grow with the cores");
+    }
+    assert!(value("WatchdogSec").parse::<u32>().unwrap() > 0);
+    assert!(value("StateDirectory").split(' ').any(|name| name == "flumen"));
+}
+
+#[test]
+fn exit_codes_that_a_restart_cannot_fix_prevent_a_restart() {
+    let unit = unit();
+    let codes = unit.lines().find_map(|line| line.strip_prefix("RestartPreventExitStatus=")).unwrap();
+    assert_eq!(codes, "64 65 76 77 78");
+    let value = |key: &str| unit.lines().find_map(|line| line.strip_prefix(key)).unwrap();
+    assert_eq!(value("Restart="), "on-failure");
+    assert_eq!(value("StartLimitIntervalSec="), "0", "temporary failures are retried without limit");
+    let help = said(&flumen(&["--help"]));
+    for code in codes.split(' ') {
+        assert!(help.contains(&format!("  {code}  ")), "{code} is not in --help");
+    }
+}
+
+#[test]
+fn the_unit_starts_the_binary_with_flags_that_it_knows() {
+    let unit = unit();
+    let line = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).unwrap();
+    let line = line.replace("$FLUMEN_FLAGS", "--require-existing");
+    let args: Vec<&str> = line.split(' ').skip(1).collect();
+    assert_eq!(args[0], "start");
+    // `config` takes the flags of `start` and starts nothing.
+    let sample = packaging("flumen.toml");
+    let args: Vec<&str> = std::iter::once("config")
+        .chain(args[1..].iter().map(|arg| match *arg {
+            "/etc/flumen/flumen.toml" => sample.to_str().unwrap(),
+            other => other,
+        }))
+        .collect();
+    let output = flumen(&args);
+    assert!(output.status.success(), "{}", said(&output));
+    assert!(said(&output).contains("require_existing = true"), "{}", said(&output));
+}
+
+#[test]
+fn the_sample_configuration_matches_the_binarys() {
+    let made = flumen(&["config", "--sample"]);
+    assert!(made.status.success());
+    let shipped = fs::read_to_string(packaging("flumen.toml")).unwrap();
+    assert!(shipped == String::from_utf8_lossy(&made.stdout), "flumen config --sample > systemd/flumen.toml");
+}
+
+#[test]
+fn the_sample_configuration_is_the_defaults() {
+    let sample = packaging("flumen.toml");
+    let with = flumen(&["config", "--json", "--config", sample.to_str().unwrap()]);
+    let without = flumen(&["config", "--json"]);
+    assert!(with.status.success() && without.status.success());
+    assert_eq!(said(&with), said(&without));
+}
+
+#[test]
+fn the_packaging_creates_the_units_user() {
+    let unit = unit();
+    let user = unit.lines().find_map(|line| line.strip_prefix("User=")).unwrap();
+    let users = fs::read_to_string(packaging("flumen.sysusers.conf")).unwrap();
+    assert!(users.lines().any(|line| line.starts_with(&format!("u {user} "))), "{users}");
+    let files = fs::read_to_string(packaging("flumen.tmpfiles.conf")).unwrap();
+    assert!(files.contains(&format!("d /etc/flumen 0750 root {user} ")), "{files}");
+}
+
+#[test]
+fn an_invalid_configuration_exits_with_78_and_one_clear_line() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("flumen.toml");
+    fs::write(&path, "native = \"0.0.0.0:9644\"\n").unwrap();
+    for verb in ["start", "config"] {
+        let output = flumen(&[verb, "--config", path.to_str().unwrap()]);
+        assert_eq!(output.status.code(), Some(78), "{verb}");
+        let said = said(&output);
+        assert!(said.starts_with("error: ") && said.contains("--insecure"), "{said}");
+        assert_eq!(said.lines().count(), 1, "{said}");
+    }
+    let output = flumen(&["config", "--config", directory.path().join("none").to_str().unwrap()]);
+    assert_eq!(output.status.code(), Some(78));
+}
+
+#[test]
+fn an_invalid_command_line_exits_with_64() {
+    for args in [&["no-such-verb"][..], &["topic"], &["consume"], &["start", "--no-such-flag"]] {
+        assert_eq!(flumen(args).status.code(), Some(64), "{args:?}");
+    }
+    assert_eq!(flumen(&["--help"]).status.code(), Some(0));
+    assert_eq!(flumen(&["--version"]).status.code(), Some(0));
+}
+
+#[test]
+fn tune_check_prints_json_and_uses_its_own_exit_codes() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path().to_str().unwrap();
+    let output = flumen(&["--json", "tune", "check", "--data", at]);
+    assert!(matches!(output.status.code(), Some(0 | 3)), "{}", said(&output));
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(report["schema"], 1);
+}
