@@ -1,13 +1,14 @@
-//! Consumer groups by both of Kafka's protocols: who belongs to a group, who reads what, and which commits still
-//! count. In the classic one a member shares the partitions, in the newer one (KIP-848) the coordinator (`consumer`). Their
-//! positions are those of the native subscriptions of the same names. No codec of any wire lives here, but for what consumers
-//! tell one another through the node.
+//! Consumer groups under both of Kafka's protocols: membership, partition assignment, and fencing of offset
+//! commits. In the classic protocol the group leader, a client, assigns the partitions; in the consumer
+//! protocol (KIP-848, module `consumer`) the coordinator does. A group's committed offsets are those of the
+//! native subscription of the same name. This module has no wire codec, except for the subscriptions and
+//! assignments that classic consumers embed in their requests.
 //!
-//! Positions are forgotten as in Kafka: when nobody has used the group for long, or its members have left a topic for as
-//! long ([`flumen_model::node::limits::Limits::group_retention_ms`]). Where this is not Kafka: none goes soon after the node's
-//! start, and of a group without members all positions go together, so one partition without records costs nobody his
-//! place. A group id has at most 249 bytes. What a group's members say and are assigned is bounded, and so are the members
-//! themselves ([`Settings`]).
+//! Committed offsets expire as in Kafka: when the group has been unused, or unsubscribed from a topic, for
+//! [`flumen_model::node::limits::Limits::group_retention_ms`]. Differences from Kafka: no offset expires
+//! shortly after the node starts, and all offsets of an empty group expire together, so that an idle
+//! partition does not lose its offset while others are still committed. A group id has at most 249 bytes.
+//! [`Settings`] limits the number of members and the size of their subscriptions and assignments.
 
 mod classic_group;
 mod consumer;

@@ -1,5 +1,6 @@
-//! Deterministic state machines: metadata, positions, consumer groups, share groups and idempotent producers. The same commands in the
-//! same order give the same state on every replica. Time and chance come in as values; no disk, no socket, no task.
+//! Deterministic state machines: cluster metadata, committed offsets, consumer groups, share groups and
+//! idempotent producers. The same commands in the same order give the same state on every replica. Time and
+//! random bits are passed in as values; the crate uses no disk, socket or task.
 #![forbid(unsafe_code)]
 
 pub mod groups;

@@ -1,9 +1,10 @@
-//! Group 0's state machine: nodes, topics, their settings and places, and the counters that ids come from. It is pure: the
-//! same commands in the same order give the same state, outcomes and bytes on every node. It never reads a clock,
-//! draws chance or does I/O; a command brings its own time and random bits.
+//! The state machine of the metadata Raft group (number 0): nodes, topics with their settings and replica
+//! placement, and the id counters. It is pure: the same commands in the same order give the same state,
+//! outcomes and bytes on every node. It never reads a clock, uses an RNG or does I/O; each command carries
+//! its own time and random bits.
 //!
-//! Other cores follow through a [`MetadataView`], which costs one pointer to share: what shall be there and what shall go
-//! is read from it.
+//! Other cores follow it through a [`MetadataView`], which costs one pointer to share and tells them which
+//! replicas to create and delete.
 
 mod apply;
 mod availability;
@@ -40,41 +41,41 @@ use placement::Loads;
 use std::sync::Arc;
 use view::Tables;
 
-/// The finalized feature behind everything that one node alone does not need: more nodes, and the formats that know them.
-/// The bit is that of the superblock's feature.
+/// The finalized feature for multi-node clusters and their formats. It has the same bit as the superblock's
+/// feature.
 pub const FEATURE_CLUSTER: u64 = 4;
-/// The one behind nodes that join and leave, and replicas that move.
+/// The finalized feature for adding and removing nodes and reassigning replicas.
 pub const FEATURE_REASSIGNMENTS: u64 = 128;
 
-/// What a command did.
+/// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The metadata are born.
+    /// The metadata is initialized.
     Initialized,
-    /// The topic as it is now: created, altered or with more partitions.
+    /// The new state of a topic that was created, altered or given more partitions.
     Topic(Arc<Topic>),
     /// The topic is deleted.
     Deleted,
-    /// A block of producer ids is the proposer's.
+    /// A block of producer ids is allocated to the proposer.
     Producers {
         /// The first id.
         first: ProducerId,
         /// How many.
         count: u32,
     },
-    /// A shard's part of a tombstone is gone.
+    /// A shard's replicas are removed from a tombstone.
     Purged,
-    /// The features that are on now.
+    /// The features that are now finalized.
     Features(u64),
-    /// A node has other addresses or another state.
+    /// A node's addresses or state changed.
     Node,
-    /// The cluster, or where its partitions lie, is to be otherwise.
+    /// The cluster's membership or replica placement changed.
     TopologyChanged,
-    /// Everything was as asked already: a repeat.
+    /// The command was a duplicate and changed nothing.
     Unchanged,
 }
 
-/// The state machine of group 0.
+/// The state machine of the metadata Raft group.
 #[derive(Clone, Debug, Default)]
 pub struct Metadata {
     /// The index of the last command that was applied.
@@ -87,19 +88,19 @@ pub struct Metadata {
 }
 
 impl Metadata {
-    /// Nothing yet: the first command must be [`Command::Init`].
+    /// Creates empty metadata. The first command must be [`Command::Init`].
     pub fn new() -> Metadata {
         Metadata::default()
     }
 
-    /// Applies a committed command. A refused command changes nothing but the applied index.
+    /// Applies a committed command. A rejected command changes only the applied index.
     ///
     /// # Errors
-    /// What [`Command::decode`] and [`Metadata::rehearse`] refuse with. [`Code::Unsupported`] of a committed command
-    /// means that a newer release wrote it: this replica must stop, or it diverges.
+    /// Those of [`Command::decode`] and [`Metadata::validate`]. [`Code::Unsupported`] means that a newer
+    /// release wrote the command: this replica must stop, or it would diverge.
     ///
     /// # Panics
-    /// When `index` does not grow: the log is applied in order and once.
+    /// If `index` does not increase: each log entry is applied once, in order.
     ///
     /// [`Code::Unsupported`]: flumen_model::Code::Unsupported
     pub fn apply(&mut self, index: u64, command: &[u8]) -> Result<Outcome> {
@@ -108,20 +109,21 @@ impl Metadata {
         self.change(&Command::decode(command)?)
     }
 
-    /// Tells what a command would do if it were the next one, and changes nothing: for leaders that refuse early,
-    /// and for Kafka's `validate_only`.
+    /// Returns the outcome that a command would have if it were applied next, without changing anything.
+    /// Leaders use it to reject commands early, and for Kafka's `validate_only`.
     ///
     /// # Errors
-    /// `NotReady` before birth; `UnknownTopic`, `TopicExists`, `InvalidSetting`, `InvalidPartitions`; `LimitReached`
-    /// with the number and the limit; `Busy` when random bits collide; `InvalidRequest` for a second, other birth.
+    /// `NotReady` before initialization; `UnknownTopic`, `TopicExists`, `InvalidSetting`,
+    /// `InvalidPartitions`; `LimitReached` with the count and the limit; `Busy` if the random topic id
+    /// collides; `InvalidRequest` for a second, different initialization.
     pub fn validate(&self, command: &Command) -> Result<Outcome> {
         self.clone().change(command)
     }
 
-    /// As [`Metadata::rehearse`], in a cluster that has taken on moves.
+    /// Like [`Metadata::validate`], as if the reassignment feature were finalized.
     ///
     /// # Errors
-    /// As there.
+    /// The same as [`Metadata::validate`].
     pub fn validate_with_reassignments(&self, command: &Command) -> Result<Outcome> {
         let mut copy = self.clone();
         copy.change(&Command::FinalizeFeatures { features: FEATURE_REASSIGNMENTS })?;
@@ -133,12 +135,13 @@ impl Metadata {
         self.applied
     }
 
-    /// The picture for other cores. Costs one reference count; the next change copies only the pages that it meets.
+    /// An immutable view for other cores. It costs one reference count; the next change copies only the pages
+    /// that it touches.
     pub fn view(&self) -> MetadataView {
         MetadataView { tables: self.tables.clone(), next_raft_group: RaftGroupId(self.next_raft_group) }
     }
 
-    /// How many partitions a node's shard holds, deleted ones included that are not purged yet.
+    /// How many replicas a node's shard holds, including deleted ones that are not purged yet.
     pub fn held_by(&self, node: NodeId, shard: ShardId) -> u32 {
         self.loads.of(node, shard)
     }

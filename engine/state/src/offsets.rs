@@ -1,9 +1,9 @@
-//! The positions group's state machine: how far each named subscription has come in each partition. It is pure: the
-//! same commands in the same order give the same state, outcomes and bytes. It never reads a clock or does I/O, and
-//! never asks whether a topic exists: the proposer does.
+//! The state machine of the offsets Raft group: the committed offset of each subscription in each partition.
+//! It is pure: the same commands in the same order give the same state, outcomes and bytes. It never reads a
+//! clock or does I/O, and leaves it to the proposer to check that a topic exists.
 //!
-//! A subscription's name is Kafka's group id, and what a group's members share is kept here too, under the same name
-//! and in the same order as the positions: a commit stands before or behind a generation, never beside it.
+//! A subscription's name is Kafka's group id. A consumer group's generations are stored here too, under the
+//! same name and in the same log, so that commits and generations are totally ordered.
 
 mod command;
 mod generation;
@@ -24,45 +24,45 @@ use flumen_model::{Code, Error, PartitionNumber, Result, TopicId, UnixMillis};
 use shared_map::SharedMap;
 use subscription::bytes_of_generation;
 
-/// What a command did.
+/// The result of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The positions, or the generation, are committed.
+    /// The offsets or the generation are committed.
     Committed,
     /// The subscription is deleted.
     Deleted,
-    /// So many positions are forgotten.
+    /// This many committed offsets are deleted.
     Forgotten(u64),
-    /// So many subscriptions are expired.
+    /// This many subscriptions have expired.
     Expired(u64),
 }
 
-/// The state machine of the positions group. A clone is cheap, and stays as it is.
+/// The state machine of the offsets Raft group. A clone is cheap and unaffected by later changes.
 #[derive(Clone, Debug, Default)]
 pub struct Offsets {
     /// The index of the last command that was applied.
     applied: u64,
     subscriptions: SharedMap<SubscriptionName, Subscription>,
     settings: AllSettings,
-    /// What all subscriptions and settings take in a snapshot.
+    /// The size of all subscriptions and settings in a snapshot.
     bytes: u64,
 }
 
 impl Offsets {
-    /// No subscriptions.
+    /// Creates an empty state.
     pub fn new() -> Offsets {
         Offsets::default()
     }
 
-    /// Applies a committed command. A refused command changes nothing but the applied index.
+    /// Applies a committed command. A rejected command changes only the applied index.
     ///
     /// # Errors
-    /// What [`Command::decode`] refuses with; [`Code::UnknownSubscription`]; [`Code::LimitReached`] with the number
-    /// and the limit. [`Code::Unsupported`] of a committed command means that a newer release wrote it: this replica
-    /// must stop, or it diverges.
+    /// Those of [`Command::decode`]; [`Code::UnknownSubscription`]; [`Code::LimitReached`] with the count and
+    /// the limit. [`Code::Unsupported`] means that a newer release wrote the command: this replica must stop,
+    /// or it would diverge.
     ///
     /// # Panics
-    /// When `index` does not grow: the log is applied in order and once.
+    /// If `index` does not increase: each log entry is applied once, in order.
     pub fn apply(&mut self, index: u64, command: &[u8]) -> Result<Outcome> {
         assert!(index > self.applied, "index {index} is applied after {}", self.applied);
         self.applied = index;
@@ -89,7 +89,7 @@ impl Offsets {
         self.subscriptions.iter()
     }
 
-    /// The subscription of a name.
+    /// Looks up a subscription by name.
     pub fn subscription(&self, name: &str) -> Option<&Subscription> {
         self.subscriptions.get(name)
     }
@@ -104,12 +104,13 @@ impl Offsets {
         self.subscriptions.is_empty()
     }
 
-    /// What the subscriptions take in a snapshot, in bytes.
+    /// The size of the subscriptions in a snapshot, in bytes.
     pub fn state_bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// All or nothing. A commit that does not grow the state always passes, so that consumers go on at the limit.
+    /// Commits atomically. A commit that does not grow the state always succeeds, so that consumers can
+    /// continue at the limit.
     fn commit(&mut self, commit: Commit) -> Result<Outcome> {
         let Commit { subscription: name, time, bounds, entries } = commit;
         let subscription = self.subscriptions.get(&name);
@@ -126,7 +127,7 @@ impl Offsets {
         Ok(Outcome::Committed)
     }
 
-    /// Like a commit: a generation that is no larger than the one before it always passes.
+    /// As with commits, a generation that is no larger than the previous one always succeeds.
     fn set_generation(&mut self, set: SetGeneration) -> Result<Outcome> {
         let SetGeneration { group, bounds, generation } = set;
         let bytes = bytes_of_generation(&group, &generation);
@@ -137,7 +138,8 @@ impl Offsets {
         Ok(Outcome::Committed)
     }
 
-    /// The subscription of a name, made when there is none, if the limits let it grow by so many bytes.
+    /// Returns a subscription, creating it if needed, provided that the limits allow it to grow by `growth`
+    /// bytes.
     fn reserve(&mut self, name: SubscriptionName, growth: u64, bounds: Bounds) -> Result<&mut Subscription> {
         let is_new = self.subscriptions.get(&name).is_none();
         if is_new && self.subscriptions.len() >= bounds.subscriptions_max as usize {
@@ -152,7 +154,7 @@ impl Offsets {
         if is_new {
             self.subscriptions.insert(name.clone(), Subscription::default());
         }
-        Ok(self.subscriptions.get_mut(&name).expect("it is there by now"))
+        Ok(self.subscriptions.get_mut(&name).expect("the subscription exists or was just created"))
     }
 
     fn delete(&mut self, name: &SubscriptionName) -> Result<Outcome> {
@@ -166,7 +168,7 @@ impl Offsets {
         let reading = self.subscriptions.iter().filter(|(_, subscription)| subscription.has_topic(topic));
         let reading: Vec<SubscriptionName> = reading.map(|(name, _)| name.clone()).collect();
         for subscription in reading {
-            let subscription = self.subscriptions.get_mut(&subscription).expect("it was just seen");
+            let subscription = self.subscriptions.get_mut(&subscription).expect("the subscription was just listed");
             for committed in subscription.take_topic(topic) {
                 (count, bytes) = (count + 1, bytes + committed.bytes());
             }
@@ -196,13 +198,13 @@ impl Offsets {
         let old = self.subscriptions.iter().filter(|(_, subscription)| is_old(subscription));
         let old: Vec<SubscriptionName> = old.map(|(name, _)| name.clone()).collect();
         for name in &old {
-            self.delete(name).expect("it was just seen");
+            self.delete(name).expect("the subscription was just listed");
         }
         Outcome::Expired(old.len() as u64)
     }
 }
 
-/// What an entry adds to the state; 0 when it takes the place of one that is as large.
+/// How many bytes an entry adds to the state; 0 if it replaces one that is at least as large.
 fn growth_by(subscription: Option<&Subscription>, entry: &Entry) -> u64 {
     let old =
         subscription.and_then(|subscription| subscription.committed_offset(entry.topic, entry.partition));
@@ -211,20 +213,21 @@ fn growth_by(subscription: Option<&Subscription>, entry: &Entry) -> u64 {
 
 fn unknown(name: &SubscriptionName) -> Error {
     let message =
-        format!("there is no subscription {name}: it was deleted, or nothing was ever committed for it");
+        format!("consumer group or subscription {name} does not exist; it was deleted, or never committed an offset");
     Error::new(Code::UnknownSubscription, message)
 }
 
 fn too_many(name: &SubscriptionName, max: u32) -> Error {
     let message =
-        format!("subscription {name} would be one more than the limit of {max}: delete unused ones");
+        format!("failed to create consumer group or subscription {name}: the limit of {max} is reached; \
+             delete unused ones");
     Error::new(Code::LimitReached, message)
 }
 
 fn too_large(name: &SubscriptionName, bytes: u64, max: u64) -> Error {
     let message = format!(
-        "with this commit of {name} all positions would take {bytes} bytes, the limit is {max}: delete unused \
-         subscriptions, or commit shorter metadata"
+        "failed to commit for {name}: all committed offsets would take {bytes} bytes, and the limit is \
+         {max}; delete unused consumer groups or subscriptions, or commit shorter metadata"
     );
     Error::new(Code::LimitReached, message)
 }

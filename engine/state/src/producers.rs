@@ -1,10 +1,11 @@
-//! The idempotent producers of one partition: who may append which sequence, and what a repeat is answered
-//! (Kafka's `ProducerStateManager`, KIP-98 and KIP-679). A pure table: it never reads a clock, a batch's records or the
-//! log, and nothing in it depends on anything but the committed batches, except the queue of those in flight.
+//! The idempotent producer state of one partition: sequence validation and duplicate detection (Kafka's
+//! `ProducerStateManager`, KIP-98 and KIP-679). It never reads a clock, a batch's records or the log. Apart
+//! from the queue of batches in flight, it depends only on the committed batches.
 //!
-//! A batch is judged by [`Producers::check`] against what is committed *and* what is in flight, then noted with
-//! [`Producers::prepare`] under its log index, and becomes memory with [`Producers::commit`] or is forgotten with
-//! [`Producers::truncate_from`]. Followers prepare what they append, so that a new leader knows what its log ends with.
+//! [`Producers::check`] validates a batch against committed *and* in-flight batches. [`Producers::prepare`]
+//! records it under its log index. [`Producers::commit`] then moves it to the producer's history, or
+//! [`Producers::truncate_from`] discards it. Followers also prepare the batches that they append, so that a
+//! new leader knows the end of its log.
 
 mod history;
 mod sequence;
@@ -20,30 +21,30 @@ use history::ProducerHistory;
 use slab::Slab;
 use std::collections::{BTreeMap, VecDeque};
 
-/// No slot and no place in the queue.
+/// Marks the absence of a slot or queue entry.
 const NONE: u64 = u64::MAX;
 
-/// An idle partition's queue keeps room for this many batches at most (16 KiB).
+/// An idle partition's queue keeps capacity for at most this many batches (16 KiB).
 const QUEUE_KEPT_MAX: usize = 256;
 
-/// What becomes of a batch.
+/// The result of validating a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Check {
-    /// It is the next one: append it.
+    /// The batch has the next sequence: append it.
     Fresh,
-    /// It is a repeat: append nothing and give the first answer again.
+    /// The batch is a duplicate: do not append it, and repeat the original response.
     Duplicate {
-        /// The offset that the original was given.
+        /// The offset of the original.
         base_offset: Offset,
-        /// The timestamp that the original was given.
+        /// The timestamp of the original.
         timestamp: UnixMillis,
-        /// The log index of the original while it is not committed: the answer must wait for it to commit, and when
-        /// it is truncated instead, the producer must be told to send again.
+        /// The log index of the original if it is uncommitted. The response must wait for the commit; if the
+        /// original is truncated instead, the producer must be told to retry.
         pending: Option<u64>,
     },
 }
 
-/// A producer as `DescribeProducers` shows it; only what is committed.
+/// A producer's committed state, as `DescribeProducers` reports it.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerState {
     /// Its id.
@@ -61,42 +62,42 @@ struct Pending {
     slot: usize,
     epoch: i16,
     batch: BatchMetadata,
-    /// The number of the same producer's batch before it; stale once that one has left the queue.
+    /// The number of the same producer's previous batch; stale once that batch has left the queue.
     previous: u64,
 }
 
-/// One producer: what is committed of it and where its batches in flight begin.
+/// One producer: its committed history and the head of its list of batches in flight.
 #[derive(Clone, Debug)]
 struct Slot {
     producer: ProducerId,
     history: ProducerHistory,
-    /// What it was judged by when it was forgotten while it had batches in flight, and what was committed since. It
-    /// goes with the last of them, and is on no snapshot.
+    /// The producer's history if it was evicted while it had batches in flight, including batches committed
+    /// since. It is dropped with the last batch in flight, and is not part of snapshots.
     evicted: Option<Box<ProducerHistory>>,
     /// The number of its newest batch in flight.
     newest_pending: u64,
-    /// Neighbours in the order of last use; only producers with memory stand in it.
+    /// Links in the LRU list, which contains only producers with a history.
     newer: usize,
     older: usize,
 }
 
 impl Slot {
-    /// What is committed of it, as far as anybody here knows.
+    /// The history to validate against, including an evicted one.
     fn effective_history(&self) -> &ProducerHistory {
         self.evicted.as_deref().unwrap_or(&self.history)
     }
 }
 
-/// The end of the order of last use.
+/// The end of the LRU list.
 const END: usize = usize::MAX;
 
-/// The idempotent producers of one partition. Empty, it owns no memory.
+/// The idempotent producers of one partition. It allocates nothing while empty.
 #[derive(Clone, Debug)]
 pub struct Producers {
     producers_max: usize,
     slots: Slab<Slot>,
     by_id: BTreeMap<ProducerId, usize>,
-    /// Batches in flight by log index. The number of a batch is its place here plus `queue_first`.
+    /// Batches in flight, by log index. A batch's number is its index here plus `queue_first`.
     queue: VecDeque<Pending>,
     queue_first: u64,
     committed_index: u64,
@@ -106,7 +107,8 @@ pub struct Producers {
 }
 
 impl Producers {
-    /// No producers yet; at most `producers_max` are remembered (`Limits::producers_per_partition_max`, at least 1).
+    /// Creates an empty table that keeps at most `producers_max` producers
+    /// (`Limits::producers_per_partition_max`, at least 1).
     pub fn new(producers_max: usize) -> Producers {
         Producers {
             producers_max: producers_max.max(1),
@@ -121,14 +123,14 @@ impl Producers {
         }
     }
 
-    /// Judges a batch against everything appended so far, committed or not. Changes nothing.
+    /// Validates a batch against all appended batches, committed or not, without changing anything.
     ///
-    /// An unknown producer may begin with any sequence. A known one must go on where it ended; with a new epoch it
-    /// must begin at 0. A repeat of one of the last five batches is a [`Check::Duplicate`].
+    /// An unknown producer may start at any sequence. A known one must continue its sequence, or start at 0
+    /// with a new epoch. A retry of one of its last five batches is a [`Check::Duplicate`].
     ///
     /// # Errors
-    /// [`Code::ProducerFenced`] for an old epoch; [`Code::DuplicateSequence`] for a repeat of a committed batch older
-    /// than those remembered; [`Code::OutOfOrderSequence`] for anything else that is not next;
+    /// [`Code::ProducerFenced`] for an old epoch; [`Code::DuplicateSequence`] for a retry of a committed
+    /// batch that is older than the history; [`Code::OutOfOrderSequence`] for any other unexpected sequence;
     /// [`Code::InvalidBatch`] for negative fields.
     pub fn check(&self, sequence: &BatchSequence) -> Result<Check> {
         sequence.validate()?;
@@ -149,10 +151,10 @@ impl Producers {
         Err(self.sequence_error(slot, sequence, next_sequence))
     }
 
-    /// Notes a batch that was appended at log index `index` and not committed yet.
+    /// Records an uncommitted batch that was appended at log index `index`.
     ///
     /// # Panics
-    /// When `index` does not lie behind every index seen: the log appends in order.
+    /// If `index` is not above all previous indexes: the log appends in order.
     pub fn prepare(
         &mut self,
         index: u64,
@@ -169,7 +171,7 @@ impl Producers {
         self.queue.push_back(Pending { index, slot: key, epoch: sequence.epoch, batch, previous });
     }
 
-    /// Everything up to and with log index `index` is committed. Asking again changes nothing.
+    /// Commits all batches up to and including log index `index`. Idempotent.
     pub fn commit(&mut self, index: u64) {
         while let Some(pending) = self.queue.pop_front_if(|pending| pending.index <= index) {
             let number = self.queue_first;
@@ -185,10 +187,10 @@ impl Producers {
         self.shrink_queue();
     }
 
-    /// Everything from log index `index` on was cut off the log: as if it had never been prepared.
+    /// Discards the batches from log index `index` on, as if they had never been prepared.
     ///
     /// # Panics
-    /// When `index` is committed: what is committed is never cut off.
+    /// If `index` is committed: committed entries are never truncated.
     pub fn truncate_from(&mut self, index: u64) {
         assert!(index > self.committed_index, "index {index} is committed and cannot be truncated");
         while let Some(pending) = self.queue.pop_back_if(|pending| pending.index >= index) {
@@ -203,11 +205,11 @@ impl Producers {
         self.shrink_queue();
     }
 
-    /// Takes in a committed batch that recovery reads back from the log, from its header alone. Batches come in the
-    /// order of the log, from behind the snapshot on.
+    /// Applies a committed batch that recovery reads from the log, using only its header. Batches must come
+    /// in log order, starting after the snapshot.
     ///
     /// # Panics
-    /// When batches are in flight: recovery comes first.
+    /// If batches are in flight: recovery must come first.
     pub fn replay(&mut self, sequence: &BatchSequence, base_offset: Offset, timestamp: UnixMillis) {
         assert!(self.queue.is_empty(), "committed batches are replayed before any is prepared");
         let batch = BatchMetadata::new(sequence, base_offset, timestamp);
@@ -215,17 +217,17 @@ impl Producers {
         self.remember(key, sequence.epoch, batch);
     }
 
-    /// Whether a producer is remembered or has a batch in flight.
+    /// Whether a producer has a history or a batch in flight.
     pub fn knows(&self, producer: ProducerId) -> bool {
         self.by_id.contains_key(&producer)
     }
 
-    /// How many producers are remembered.
+    /// The number of producers with a history.
     pub fn len(&self) -> usize {
         self.known
     }
 
-    /// Whether no producer is remembered and none has a batch in flight.
+    /// Whether no producer has a history or a batch in flight.
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }
@@ -235,7 +237,7 @@ impl Producers {
         self.queue.len()
     }
 
-    /// The remembered producers in the order of their ids.
+    /// The producers with a history, in id order.
     pub fn describe(&self) -> impl Iterator<Item = ProducerState> {
         self.by_id.values().filter_map(|&key| {
             let Slot { producer, history, .. } = &self.slots[key];
@@ -247,7 +249,7 @@ impl Producers {
         })
     }
 
-    /// The epoch and next sequence of a producer, with what is in flight.
+    /// A producer's epoch and next sequence, including batches in flight.
     fn end_of(&self, slot: &Slot) -> (i16, i32) {
         match self.pending(slot.newest_pending) {
             Some(pending) => (pending.epoch, pending.batch.next_sequence()),
@@ -269,7 +271,7 @@ impl Producers {
             .take_while(move |pending| pending.epoch == epoch)
     }
 
-    /// The batch that `sequence` repeats, among the last five of its epoch.
+    /// The batch that `sequence` duplicates, among the last five of its epoch.
     fn original(&self, slot: &Slot, sequence: &BatchSequence) -> Option<Check> {
         let pending =
             self.pendings(slot, sequence.epoch).map(|pending| (&pending.batch, Some(pending.index)));
@@ -287,21 +289,21 @@ impl Producers {
             })
     }
 
-    /// Why a batch that is neither next nor a remembered repeat is refused. Only what is committed is ever called a
-    /// duplicate: clients take that for success.
+    /// The error for a batch that is neither next nor a duplicate in the history. Only committed batches are
+    /// reported as duplicates, because clients treat that error as success.
     fn sequence_error(&self, slot: &Slot, sequence: &BatchSequence, next_sequence: i32) -> Error {
         let in_flight = self.pendings(slot, sequence.epoch).take(PRODUCER_BATCHES_KEPT).count();
         let BatchSequence { producer, epoch, base_sequence, .. } = sequence;
         if slot.effective_history().was_before(sequence, PRODUCER_BATCHES_KEPT - in_flight) {
             let message = format!(
-                "producer {producer} repeats sequence {base_sequence} of epoch {epoch}: it was appended long ago, its \
-                 offset is no longer remembered"
+                "duplicate sequence {base_sequence} from producer {producer}, epoch {epoch}: the batch \
+                 was appended long ago, and its offset is no longer known"
             );
             return Error::new(Code::DuplicateSequence, message);
         }
         let message = format!(
-            "producer {producer} sent sequence {base_sequence} of epoch {epoch} where {next_sequence} comes next: \
-             send what is missing first, or begin a new epoch"
+            "out-of-order sequence from producer {producer}: received {base_sequence} in epoch \
+             {epoch}, expected {next_sequence}; send the missing batches first, or start a new epoch"
         );
         Error::new(Code::OutOfOrderSequence, message)
     }
@@ -320,9 +322,10 @@ impl Producers {
         })
     }
 
-    /// Takes a committed batch into a producer's memory, and forgets the least recently used producer when that is
-    /// one too many. Offsets only grow, so the order of commits is the order of last offsets. What is in flight has
-    /// no say in it, or replicas would differ; a forgotten producer's batches in flight stay known.
+    /// Adds a committed batch to a producer's history, and evicts the least recently used producer if the
+    /// table is over its limit. Offsets only grow, so commit order is the order of last offsets. Batches in
+    /// flight must not affect eviction, or replicas would diverge; an evicted producer's batches in flight
+    /// stay known.
     fn remember(&mut self, key: usize, epoch: i16, batch: BatchMetadata) {
         if self.slots[key].history.is_known() {
             self.unlink(key);
@@ -336,8 +339,8 @@ impl Producers {
         }
     }
 
-    /// Forgets what is committed of a producer. While it has batches in flight it is still judged by it: its client
-    /// may repeat what came before them.
+    /// Evicts a producer's history. While the producer has batches in flight the history is still used for
+    /// validation, because its client may retry earlier batches.
     fn forget(&mut self, key: usize) {
         self.unlink(key);
         let slot = &mut self.slots[key];
@@ -380,13 +383,13 @@ impl Producers {
         self.known += 1;
     }
 
-    /// Remembered producers, least recently used first.
+    /// The producers with a history, least recently used first.
     fn by_last_use(&self) -> impl Iterator<Item = &Slot> {
         let first = self.slots.get(self.oldest);
         std::iter::successors(first, |slot| self.slots.get(slot.newer))
     }
 
-    /// A burst must not leave its queue's memory with an idle partition.
+    /// Frees the queue capacity that a burst left behind in an idle partition.
     fn shrink_queue(&mut self) {
         if self.queue.is_empty() && self.queue.capacity() > QUEUE_KEPT_MAX {
             self.queue.shrink_to(QUEUE_KEPT_MAX);
@@ -396,7 +399,7 @@ impl Producers {
 
 fn fenced(sequence: &BatchSequence, epoch: i16) -> Error {
     let message = format!(
-        "producer {} has epoch {}, and a newer instance has {epoch}: this one must stop",
+        "producer {} with epoch {} is fenced by a newer instance with epoch {epoch}, and must stop",
         sequence.producer, sequence.epoch
     );
     Error::new(Code::ProducerFenced, message)

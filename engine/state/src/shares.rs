@@ -1,6 +1,6 @@
-//! Share groups of a partition: many workers take single records of it, and what they have settled never comes again.
-//! [`Shares`] is what every replica knows, and committed commands alone change it. [`Lending`] is what the leader knows beside
-//! that: who has which records now.
+//! The share groups of one partition (KIP-932): workers acquire individual records, and an acknowledged
+//! record is never redelivered. [`Shares`] is the replicated state, which only committed commands change.
+//! [`Acquisitions`] is the leader's additional in-memory state: which worker holds which records.
 
 mod acquisitions;
 mod command;
@@ -25,28 +25,29 @@ pub struct Shares {
 }
 
 impl Shares {
-    /// Whether there is none.
+    /// Whether the partition has no share groups.
     pub fn is_empty(&self) -> bool {
         self.ledgers.is_empty()
     }
 
-    /// What one has settled, if it was ever opened.
+    /// The ledger of a share group, if it was opened.
     pub fn get(&self, name: &str) -> Option<&Ledger> {
         self.ledgers.get(name)
     }
 
-    /// Whether one is there, and takes if it shall. When a topic becomes a queue its group begins anew: what that has passed by as a
-    /// mere reader must not be deleted.
+    /// Whether a share group exists, and deletes acknowledged records if that is required. When a topic
+    /// becomes a queue its group starts over, because records that it consumed as an ordinary share group
+    /// must not be deleted.
     pub fn has(&self, name: &str, deletes_acknowledged: bool) -> bool {
         self.get(name).is_some_and(|known| known.deletes_acknowledged() || !deletes_acknowledged)
     }
 
-    /// All of them.
+    /// All share groups.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Ledger)> {
         self.ledgers.iter().map(|(name, ledger)| (&**name, ledger))
     }
 
-    /// Does what a committed command says. One about a group that is gone does nothing.
+    /// Applies a committed command. A command for a deleted group has no effect.
     pub fn apply(&mut self, command: &Command) {
         match command {
             Command::Open { name, start, deletes_acknowledged } => {

@@ -1,5 +1,5 @@
-//! One consumer group: the questions of its members and how they are answered, by the rules of Kafka's classic
-//! protocol. Pure: time and chance are arguments, answers and commits are effects. The rounds are in `rounds`.
+//! A consumer group of Kafka's classic protocol: the handling of its members' requests. Time and random bits
+//! are arguments; responses and commits are effects. The rebalance state machine is in `rebalance`.
 
 mod rebalance;
 
@@ -18,20 +18,22 @@ use flumen_model::{Code, Error, Mono, Result, UnixMillis};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A member that joins for the first time is dropped after this long: its client may have gone while it waited.
+/// A member that joins for the first time is removed after this long, because its client may have
+/// disconnected while it waited.
 const NEW_MEMBER_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// One step of a group: when, by which settings, and where its effects go.
+/// The context of one step of a group: the time, the settings, and the output for effects.
 pub(super) struct Context<'a> {
     pub(super) now: Mono,
     pub(super) wall: UnixMillis,
     pub(super) settings: &'a Settings,
     pub(super) name: &'a SubscriptionName,
     pub(super) topics: &'a MetadataView,
-    /// When a member is to be heard of again that the coordinator gives its partitions, in ms; and one that waits for some.
+    /// The heartbeat interval of consumer-protocol members in ms, and the interval for a member that waits
+    /// for partitions.
     pub(super) heartbeat_ms: i32,
     pub(super) wait_ms: i32,
-    /// The session timeout of such a member.
+    /// The session timeout of consumer-protocol members.
     pub(super) session_ms: i32,
     pub(super) matching: &'a mut MatchBudget,
     pub(super) out: &'a mut Vec<Effect>,
@@ -46,7 +48,7 @@ impl Context<'_> {
         self.out.push(Effect::Synced(call, response));
     }
 
-    /// Refuses a join, or what a member of the other protocol has said.
+    /// Fails a classic member's JoinGroup or a consumer-protocol member's heartbeat.
     pub(super) fn reject(&mut self, call: CallId, is_classic: bool, error: Error) {
         match is_classic {
             true => self.joined(call, Err(error)),
@@ -55,34 +57,35 @@ impl Context<'_> {
     }
 }
 
-/// Where the group stands.
+/// The state of a classic group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Empty,
-    /// Waits for its members to join, at most until then.
+    /// Waiting for the members to join, until the deadline at most.
     Preparing {
         until: Mono,
         initial_delay: Option<InitialDelay>,
     },
-    /// Waits for the leader's assignment, or for that to be durable.
+    /// Waiting for the leader's assignment, or for it to become durable.
     Completing {
         assigned: bool,
     },
     Stable,
 }
 
-/// The first rebalance of an empty group waits a little for more members, again and again while they come.
+/// The delay of an empty group's first rebalance, which is extended as long as new members keep joining.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct InitialDelay {
-    /// What this wait takes.
+    /// The length of the current wait.
     delay: Duration,
-    /// What may be waited in all from its beginning on, beyond the first wait.
+    /// The remaining time for extensions, counted from the start of the current wait; the first wait is not
+    /// included.
     left: Duration,
-    /// Somebody came since it began.
+    /// Whether a member has joined during the current wait.
     grew: bool,
 }
 
-/// A group that has members, or is about to.
+/// A classic group that has members or pending members.
 #[derive(Debug)]
 pub(super) struct ClassicGroup {
     phase: Phase,
@@ -92,22 +95,22 @@ pub(super) struct ClassicGroup {
     /// Empty without members.
     leader: Box<str>,
     members: BTreeMap<Box<str>, Member>,
-    /// Static names and the members that hold them.
+    /// Member ids by instance id.
     static_members: BTreeMap<Box<str>, Box<str>>,
-    /// Ids that were given and not used yet, and until when they may be.
+    /// Member ids that were issued but have not joined yet, with their deadlines.
     pending_members: BTreeMap<Box<str>, Mono>,
-    /// Members that joined must ask for their assignment until then.
+    /// The deadline for the members of a new generation to send SyncGroup.
     sync_until: Option<Mono>,
-    /// That the last member is gone could not be stored: it is tried again then.
+    /// When to retry storing the empty generation after a failure.
     retry_store_empty_at: Option<Mono>,
-    /// Something of it is durable, or is about to be.
+    /// Whether a generation of the group is durable or being stored.
     pub(super) is_stored: bool,
-    /// Commits under way.
+    /// The number of stores in flight.
     pub(super) storing: u32,
 }
 
 impl ClassicGroup {
-    /// A group as it begins, or begins again behind an empty generation.
+    /// Creates an empty group, continuing from its empty durable generation if it has one.
     pub(super) fn new(stored: Option<&Generation>) -> ClassicGroup {
         ClassicGroup {
             phase: Phase::Empty,
@@ -125,8 +128,8 @@ impl ClassicGroup {
         }
     }
 
-    /// A group with the members of its durable generation. Their sessions begin now, so that nobody is dropped for
-    /// the time in which the node was down.
+    /// Restores a group from its durable generation. Sessions start now, so that downtime of the coordinator
+    /// does not expire any member.
     pub(super) fn restored(stored: &Generation, now: Mono) -> ClassicGroup {
         let mut group = ClassicGroup::new(Some(stored));
         for durable in &stored.members {
@@ -143,7 +146,7 @@ impl ClassicGroup {
         group
     }
 
-    /// Whether nothing is known of it that is not durable.
+    /// Whether the group has no state beyond what is durable.
     pub(super) fn is_idle(&self) -> bool {
         self.is_empty()
             && self.pending_members.is_empty()
@@ -155,7 +158,7 @@ impl ClassicGroup {
         self.phase == Phase::Empty
     }
 
-    /// What its members take in memory, about.
+    /// The approximate memory use of the members.
     pub(super) fn bytes(&self) -> u64 {
         let members: u64 = self.members.values().map(|member| member.durable.bytes()).sum();
         members
@@ -186,9 +189,9 @@ impl ClassicGroup {
         let is_same = member.durable.protocols == request.protocols;
         let is_leader = *self.leader == *request.member;
         let is_retry = match self.phase {
-            // Its answer may have been lost.
+            // The member's response may have been lost.
             Phase::Completing { .. } => is_same,
-            // A leader joins again to have the partitions shared anew, whatever it says.
+            // A leader rejoins to trigger a rebalance, even if its metadata is unchanged.
             Phase::Stable => is_same && !is_leader,
             _ => false,
         };
@@ -197,7 +200,7 @@ impl ClassicGroup {
             context.joined(call, Ok(JoinResponse::Joined(joined)));
             return Ok(());
         }
-        let member = self.members.get_mut(&*request.member).expect("it was looked at");
+        let member = self.members.get_mut(&*request.member).expect("the member was checked");
         member.update(request);
         if let Some(older) = member.joining.replace(call) {
             context.joined(older, Err(rebalancing()));
@@ -227,12 +230,12 @@ impl ClassicGroup {
         let differs = |sent: &Option<String>, is: &str| sent.as_ref().is_some_and(|sent| sent != is);
         if differs(&request.protocol_type, &self.protocol_type) || differs(&request.protocol, &self.protocol)
         {
-            return Err(inconsistent("the member takes the group for one of another protocol"));
+            return Err(inconsistent("the protocol or protocol type differs from the group's"));
         }
         if matches!(self.phase, Phase::Preparing { .. }) {
             return Err(rebalancing());
         }
-        let member = self.members.get_mut(&*request.member).expect("it was checked");
+        let member = self.members.get_mut(&*request.member).expect("the member was checked");
         member.owes_sync = false;
         if self.phase == Phase::Stable {
             let assignment = member.durable.assignment.clone();
@@ -252,7 +255,7 @@ impl ClassicGroup {
     pub(super) fn heartbeat(&mut self, now: Mono, request: &Heartbeat) -> Result<()> {
         self.check_member(&request.member, request.instance.as_deref())?;
         self.check_generation(request.generation)?;
-        self.members.get_mut(&*request.member).expect("it was checked").renew(now);
+        self.members.get_mut(&*request.member).expect("the member was checked").renew(now);
         if matches!(self.phase, Phase::Preparing { .. }) { Err(rebalancing()) } else { Ok(()) }
     }
 
@@ -285,7 +288,7 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// Whether positions may be committed in the name of this member; it was heard of if so.
+    /// Checks whether this member may commit offsets. An accepted commit also counts as a heartbeat.
     pub(super) fn check_commit(
         &mut self,
         now: Mono,
@@ -297,7 +300,7 @@ impl ClassicGroup {
             return Ok(());
         }
         if generation < 0 && member.is_empty() && instance.is_none() {
-            let message = "the group has members, and only they commit its positions: stop them, or join";
+            let message = "the group has active members, and only they can commit offsets; stop them or join the group";
             return Err(Error::new(Code::UnknownMember, message));
         }
         self.check_member(member, instance)?;
@@ -305,11 +308,11 @@ impl ClassicGroup {
         if matches!(self.phase, Phase::Completing { .. }) {
             return Err(rebalancing());
         }
-        self.members.get_mut(member).expect("it was checked").renew(now);
+        self.members.get_mut(member).expect("the member was checked").renew(now);
         Ok(())
     }
 
-    /// Whether positions in a topic may be forgotten.
+    /// Checks whether the committed offsets of a topic may be deleted.
     pub(super) fn check_delete_offsets(&self, topic: &str) -> Result<()> {
         let reads =
             |member: &Member| member.metadata(&self.protocol).is_none_or(|sent| subscribes(sent, topic));
@@ -317,18 +320,18 @@ impl ClassicGroup {
             return Ok(());
         }
         let message =
-            format!("the group is subscribed to {topic}: its positions there stay while it has members");
+            format!("cannot delete offsets of topic {topic} while members of the group are subscribed to it");
         Err(Error::new(Code::GroupSubscribed, message))
     }
 
-    /// Whether all members are consumers, have settled, and do not read the topic.
+    /// Whether the group is stable, consists of consumers, and none is subscribed to the topic.
     pub(super) fn is_unsubscribed_from(&self, topic: &str) -> bool {
         self.phase == Phase::Stable
             && &*self.protocol_type == "consumer"
             && self.check_delete_offsets(topic).is_ok()
     }
 
-    /// The type that all members have; empty when it never had any.
+    /// The members' protocol type; empty if the group never had members.
     pub(super) fn protocol_type(&self) -> &str {
         &self.protocol_type
     }
@@ -386,7 +389,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The member that joins again, by its id or its static name.
+    /// The existing member that sent this join, found by member id or instance id.
     fn rejoining_member(&self, request: &JoinGroup) -> Option<&Member> {
         let holder = request.instance.as_deref().and_then(|instance| self.static_members.get(instance));
         let id =
@@ -394,7 +397,7 @@ impl ClassicGroup {
         self.members.get(id)
     }
 
-    /// What the group would grow by if the member joined, in bytes.
+    /// How many bytes the group would grow by if the member joined.
     pub(super) fn growth(&self, request: &JoinGroup) -> u64 {
         let names = request.client_id.len()
             + request.client_host.len()
@@ -422,28 +425,28 @@ impl ClassicGroup {
             _ => known.is_none() && self.members.len() >= settings.members_max,
         };
         if is_full || (request.member.is_empty() && self.pending_members.len() >= settings.members_max) {
-            let message = format!("the group has {} members, which is its limit", settings.members_max);
+            let message = format!("the group has reached its limit of {} members", settings.members_max);
             return Err(Error::new(Code::GroupFull, message));
         }
         Ok(())
     }
 
-    /// Every member must know a protocol that the new one knows.
+    /// Checks that the new member supports a protocol that all members support.
     fn check_protocols(&self, request: &JoinGroup) -> Result<()> {
         if self.members.is_empty() {
             return match request.protocol_type.is_empty() || request.protocols.is_empty() {
-                true => Err(inconsistent("a member must name a protocol type and a protocol")),
+                true => Err(inconsistent("a member must send a protocol type and at least one protocol")),
                 false => Ok(()),
             };
         }
         let known_to_all = |name: &str| self.members.values().all(|member| member.supports(name));
         if *self.protocol_type != *request.protocol_type {
-            let message = format!("the group is one of type {:?}, the member is not", self.protocol_type);
+            let message = format!("the member's protocol type differs from the group's, which is {:?}", self.protocol_type);
             return Err(inconsistent(&message));
         }
         match request.protocols.iter().any(|protocol| known_to_all(&protocol.name)) {
             true => Ok(()),
-            false => Err(inconsistent("no protocol is known to the member and to all of the group")),
+            false => Err(inconsistent("the member supports none of the protocols that all other members support")),
         }
     }
 
@@ -452,7 +455,7 @@ impl ClassicGroup {
             && let Some(holder) = self.static_members.get(instance)
             && **holder != *id
         {
-            let message = format!("another member took over the static name {instance}");
+            let message = format!("fenced: another member has joined with instance id {instance}");
             return Err(Error::new(Code::FencedInstance, message));
         }
         let is_known = instance.is_none_or(|instance| self.static_members.contains_key(instance));
@@ -464,24 +467,24 @@ impl ClassicGroup {
             return Ok(());
         }
         let message =
-            format!("generation {generation} is over, the group is at {}: join again", self.generation);
+            format!("generation {generation} is not the group's current generation {}; rejoin the group", self.generation);
         Err(Error::new(Code::IllegalGeneration, message))
     }
 }
 
 pub(super) fn unknown_member() -> Error {
-    Error::new(Code::UnknownMember, "the group has no such member, or not any more: join again")
+    Error::new(Code::UnknownMember, "unknown member id; rejoin the group")
 }
 
 pub(super) fn rebalancing() -> Error {
-    Error::new(Code::RebalanceInProgress, "the group is sharing its partitions anew: join again")
+    Error::new(Code::RebalanceInProgress, "the group is rebalancing; rejoin the group")
 }
 
 pub(super) fn inconsistent(why: &str) -> Error {
     Error::new(Code::InconsistentProtocol, why)
 }
 
-/// A random id as UUID version 4.
+/// A version 4 UUID from random bits.
 pub(super) fn uuid(chance: u128) -> uuid::Uuid {
     uuid::Builder::from_random_bytes(chance.to_be_bytes()).into_uuid()
 }

@@ -1,10 +1,12 @@
-//! Groups whose partitions the coordinator shares itself (KIP-848). A member says in one heartbeat who it is, what it wants and
-//! what it has, and is told what it shall have. Nobody waits for all others: only partitions that move stand still, and a
-//! partition is given to nobody before whoever has it says that it has it no more.
+//! Groups of the consumer protocol (KIP-848), in which the coordinator assigns the partitions. A member
+//! reports its identity, subscription and owned partitions in a heartbeat, and receives its assignment in the
+//! response. There is no group-wide barrier: only partitions that move are paused, and a partition is
+//! assigned to its new owner only after the old owner has confirmed the revocation.
 //!
-//! A new target is durable before anybody is told of it, in the same form as a generation of the classic protocol (`kept`). What
-//! becomes of it is not: a coordinator that takes over takes for possible what was, until each member says what it has. Members
-//! of the classic protocol may be among the others (`classic`): so groups move from one protocol to the other while they run.
+//! A new target assignment is made durable, in the format of a classic generation (`durable`), before any
+//! member receives it. Reconciliation progress is not stored: after a failover the new coordinator assumes
+//! that each member owns all partitions that it might own, until the member reports them. The group may also
+//! contain classic members (`classic`), which allows online migration between the two protocols.
 
 mod assignor;
 mod classic;
@@ -39,37 +41,39 @@ pub(super) use durable::is_consumer_protocol;
 pub use partition_set::Assigned;
 pub(super) use patterns::MatchBudget;
 
-/// The epochs with which a member leaves, for good and for a while.
+/// The epochs with which a member leaves permanently or temporarily.
 const LEAVE_EPOCH: i32 = -1;
 const STATIC_LEAVE_EPOCH: i32 = -2;
 
-/// A group whose coordinator shares its partitions.
+/// A group of the consumer protocol.
 #[derive(Debug)]
 pub(super) struct ConsumerGroup {
-    /// Grows with everything that asks for another target.
+    /// The group epoch, which grows with each change that needs a new target assignment.
     epoch: i32,
-    /// That of the newest durable target.
+    /// The epoch of the newest durable target assignment.
     assignment_epoch: i32,
     assignor: Assignor,
     members: BTreeMap<Box<str>, Member>,
-    /// Static names and the members that hold them.
+    /// Member ids by instance id.
     static_members: BTreeMap<Box<str>, Box<str>>,
-    /// How many members have a partition, surely or perhaps. It is free when there is none.
+    /// How many members own, or may own, each partition. A partition without an entry is free.
     holders: BTreeMap<TopicPartition, u32>,
-    /// What members had that were dropped. They may come back until it is durable that they are gone.
+    /// Partitions of removed members. They stay reserved until the removal is durable, because a failover
+    /// would restore those members.
     orphaned: Vec<TopicPartition>,
-    /// What members want, and the topics that there are of it.
+    /// The distinct subscriptions, each with the existing topics that it resolves to.
     subscriptions: BTreeMap<Rc<TopicSubscription>, Rc<Topics>>,
     patterns: Patterns,
     partitions: PartitionCounts,
-    /// The metadata in which they were looked for, and when that may be done again.
+    /// The metadata version that the subscriptions were resolved against, and the earliest time to resolve
+    /// them again.
     metadata_version: u64,
     refresh_not_before: Mono,
-    /// The target that is about to be durable.
+    /// The target assignment that is being stored.
     pending_target: Option<PendingTarget>,
-    /// When there may be another one.
+    /// The earliest time for the next target assignment.
     assign_not_before: Mono,
-    /// Something of it is durable, or is about to be.
+    /// Whether a generation of the group is durable or being stored.
     is_stored: bool,
 }
 
@@ -85,28 +89,28 @@ pub(super) fn check_heartbeat(
     let is_join = request.epoch == 0;
     let has_nothing = request.owned.as_ref().is_some_and(Vec::is_empty);
     let wrong = [
-        (request.member.is_empty() && !is_join, "a member has an id"),
-        (request.instance.as_ref().is_some_and(String::is_empty), "a static name is not empty"),
-        (request.epoch < STATIC_LEAVE_EPOCH, "there is no such epoch"),
+        (request.member.is_empty() && !is_join, "the member id is empty"),
+        (request.instance.as_ref().is_some_and(String::is_empty), "the instance id is empty"),
+        (request.epoch < STATIC_LEAVE_EPOCH, "the member epoch is less than -2"),
         (
             is_join && request.rebalance_timeout_ms.is_none(),
-            "whoever joins says how long it may take to give partitions up",
+            "a joining member must send its rebalance timeout",
         ),
-        (is_join && !has_nothing, "whoever joins has no partitions yet"),
+        (is_join && !has_nothing, "a joining member must send an empty list of owned partitions"),
         (
             is_join && request.topics.is_none() && request.pattern.is_none(),
-            "whoever joins says what it reads",
+            "a joining member must subscribe to topics or a pattern",
         ),
         (
             request.epoch == STATIC_LEAVE_EPOCH && request.instance.is_none(),
-            "only static members leave for a while",
+            "only a static member can leave temporarily (epoch -2)",
         ),
     ];
     if let Some((_, what)) = wrong.into_iter().find(|(is_wrong, _)| *is_wrong) {
         return Err(Error::new(Code::InvalidRequest, what));
     }
     if let Some(name) = request.assignor.as_deref().filter(|name| Assignor::of_name(name).is_none()) {
-        let message = format!("there is no assignor {name:?}: name uniform or range, or none");
+        let message = format!("unsupported assignor {name:?}; use uniform or range, or leave it unset");
         return Err(Error::new(Code::UnsupportedAssignor, message.chars().take(200).collect::<String>()));
     }
     let is_new =
@@ -115,7 +119,7 @@ pub(super) fn check_heartbeat(
 }
 
 impl ConsumerGroup {
-    /// Behind the number of the group's last generation.
+    /// Creates an empty group whose epochs continue from `number`, that of its last generation.
     pub(super) fn new(number: i32, is_stored: bool) -> ConsumerGroup {
         ConsumerGroup {
             epoch: number,
@@ -140,28 +144,28 @@ impl ConsumerGroup {
         self.members.is_empty()
     }
 
-    /// All members by their ids.
+    /// All members in id order.
     fn members_by_id(&self) -> impl Iterator<Item = (&str, &Member)> {
         self.members.iter().map(|(id, member)| (&**id, member))
     }
 
-    /// Whether nothing is known of it that is not durable.
+    /// Whether the group has no state beyond what is durable.
     pub(super) fn is_idle(&self) -> bool {
         let is_settled = !self.is_stored || self.assignment_epoch == self.epoch;
         self.members.is_empty() && self.pending_target.is_none() && is_settled
     }
 
-    /// What its members take in memory, about.
+    /// The approximate memory use of the members.
     pub(super) fn bytes(&self) -> u64 {
         self.members.iter().map(|(id, member)| id.len() as u64 + member.bytes()).sum()
     }
 
-    /// What the group would grow by if a member said so many bytes.
+    /// How many bytes the group would grow by if a member sent a subscription of this size.
     pub(super) fn growth(&self, id: &str, subscription_bytes: u64) -> u64 {
         subscription_bytes.saturating_sub(self.members.get(id).map_or(0, Member::subscription_bytes))
     }
 
-    /// How many members are to be heard of by this protocol.
+    /// How many members send consumer-protocol heartbeats.
     pub(super) fn heartbeating(&self) -> usize {
         self.members.values().filter(|member| member.classic.is_none()).count()
     }
@@ -174,7 +178,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Takes in what a member says of itself. Its answer is an effect.
+    /// Handles a heartbeat. The response is an effect.
     pub(super) fn consumer_heartbeat(
         &mut self,
         context: &mut Context<'_>,
@@ -211,7 +215,7 @@ impl ConsumerGroup {
                 false
             }
         };
-        // What is durable must name a member before it is told anything.
+        // A member must be part of a durable target assignment before it gets a response.
         let mut epoch = if request.epoch == 0 { self.epoch } else { self.assignment_epoch };
         let is_full = request.rebalance_timeout_ms.is_some()
             && (request.topics.is_some() || request.pattern.is_some())
@@ -230,12 +234,12 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// Answers a member's call, once the target that it needs is durable.
+    /// Holds a member's request until the target assignment that it needs is durable, then responds.
     fn wait(&mut self, context: &mut Context<'_>, id: &str, mut waiting: PendingRequest) {
         if self.check_metadata(context) {
             waiting.epoch = self.epoch;
         }
-        let member = self.members.get_mut(id).expect("it was looked at");
+        let member = self.members.get_mut(id).expect("the member was checked");
         member.renew(context.now);
         if let Some(older) = member.waiting.replace(waiting) {
             context.reject(older.call, member.classic.is_some(), replaced());
@@ -244,7 +248,8 @@ impl ConsumerGroup {
         self.respond(context, id);
     }
 
-    /// A new member, one that was fenced, or one whose answer was lost. Tells whether the group did not know its id.
+    /// Handles the join of a new member, a fenced one, or one whose response was lost. Returns whether the
+    /// member id is new.
     fn join(&mut self, context: &mut Context<'_>, id: &str, request: &ConsumerHeartbeat) -> Result<bool> {
         let is_new = !self.members.contains_key(id);
         let holder =
@@ -255,12 +260,13 @@ impl ConsumerGroup {
                 && old.is_unconfirmed
                 && context.now < old.first_heartbeat_deadline(context.heartbeat_ms)
             {
-                let message = "whoever has the static name may live: it has a moment to say so";
+                let message = "the member with this instance id may still be alive after a coordinator failover; \
+                     retry shortly";
                 return Err(Error::new(Code::NotReady, message));
             }
             if old.classic.is_none() && !(old.has_left_temporarily || old.is_unconfirmed) {
                 let message =
-                    "another member has the static name: stop it, or wait until its session is over";
+                    "another member is using this instance id; stop it, or wait for its session to expire";
                 return Err(Error::new(Code::UnreleasedInstance, message));
             }
             self.replace_static_member(context, &holder, id);
@@ -269,19 +275,19 @@ impl ConsumerGroup {
             self.check_capacity(context)?;
             self.add(context, id, request.instance.as_deref(), context.session_ms);
         }
-        let member = self.members.get_mut(id).expect("it is there by now");
+        let member = self.members.get_mut(id).expect("the member exists or was just added");
         (member.has_left_temporarily, member.classic) = (false, None);
         (member.client_id, member.client_host) =
             (request.client_id.as_str().into(), request.client_host.as_str().into());
         Ok(is_new)
     }
 
-    /// Takes over what a member says anew, and tells whether that asks for another target.
+    /// Applies the changes in a heartbeat. Returns whether they need a new target assignment.
     fn update(&mut self, context: &Context<'_>, id: &str, request: &ConsumerHeartbeat) -> bool {
-        let member = self.members.get_mut(id).expect("it was looked at");
+        let member = self.members.get_mut(id).expect("the member was checked");
         member.session_ms = context.session_ms;
         member.rebalance_ms = request.rebalance_timeout_ms.unwrap_or(member.rebalance_ms);
-        // A new wish alone moves nothing: it counts at the next occasion.
+        // A change of the preferred assignor alone triggers no rebalance; it counts in the next one.
         member.assignor = request.assignor.as_deref().map_or(member.assignor, Assignor::of_name);
         if request.topics.is_none() && request.pattern.is_none() {
             return false;
@@ -295,7 +301,7 @@ impl ConsumerGroup {
         self.subscribe(context.topics, id, subscription)
     }
 
-    /// Refuses a newcomer for whom there is no place.
+    /// Rejects a new member if the group is full.
     pub(super) fn check_join(&self, context: &Context<'_>, request: &ConsumerHeartbeat) -> Result<()> {
         let has_place = |instance: &String| self.static_members.contains_key(&**instance);
         match request.instance.as_ref().is_some_and(has_place) || self.members.contains_key(&*request.member)
@@ -310,7 +316,7 @@ impl ConsumerGroup {
         if self.members.len() < max {
             return Ok(());
         }
-        Err(Error::new(Code::GroupFull, format!("the group has {max} members, which is its limit")))
+        Err(Error::new(Code::GroupFull, format!("the group has reached its limit of {max} members")))
     }
 
     fn add(&mut self, context: &Context<'_>, id: &str, instance: Option<&str>, session_ms: i32) {
@@ -337,11 +343,11 @@ impl ConsumerGroup {
         self.put(id.into(), member);
     }
 
-    /// A static member is back under a new id, and has what the old one had.
+    /// Moves a static member's state, including its assignment, to its new member id.
     fn replace_static_member(&mut self, context: &mut Context<'_>, old: &str, id: &str) {
-        let mut member = self.members.remove(old).expect("a static name belongs to a member");
+        let mut member = self.members.remove(old).expect("an instance id maps to a member");
         if let Some(waiting) = member.waiting.take() {
-            let error = Error::new(Code::FencedInstance, "another member took over the static name");
+            let error = Error::new(Code::FencedInstance, "fenced: another member has joined with the same instance id");
             context.reject(waiting.call, member.classic.is_some(), error);
         }
         (member.epoch, member.previous_epoch) = (0, 0);
@@ -355,16 +361,17 @@ impl ConsumerGroup {
         self.members.insert(id, member);
     }
 
-    /// A static member stops, to come back within its session. Its successor needs no new target.
+    /// Handles a static member that leaves and expects to return within its session timeout. Its replacement
+    /// needs no new target assignment.
     fn leave_temporarily(&mut self, context: &Context<'_>, id: &str) {
-        let member = self.members.get_mut(id).expect("it was checked");
+        let member = self.members.get_mut(id).expect("the member was checked");
         (member.has_left_temporarily, member.rebalance_deadline) = (true, None);
         member.renew(context.now);
         let revoked = std::mem::take(&mut member.revoking);
         self.release(revoked.keys());
     }
 
-    /// Drops a member; its call is answered.
+    /// Removes a member and fails its pending request.
     fn remove(&mut self, context: &mut Context<'_>, id: &str) {
         let Some(member) = self.members.remove(id) else { return };
         self.orphaned.extend(member.holds());
@@ -377,7 +384,7 @@ impl ConsumerGroup {
         self.epoch = next(self.epoch);
     }
 
-    /// Members leave by Kafka's older request, which admins send too.
+    /// Handles the classic LeaveGroup request, which admin clients also send.
     pub(super) fn leave(
         &mut self,
         context: &mut Context<'_>,
@@ -403,23 +410,23 @@ impl ConsumerGroup {
         match holder {
             Some(None) => Err(unknown_member()),
             Some(Some(holder)) if **holder != *id => {
-                Err(Error::new(Code::FencedInstance, "another member took over the static name"))
+                Err(Error::new(Code::FencedInstance, "fenced: another member has joined with the same instance id"))
             }
             _ if self.members.contains_key(id) => Ok(()),
             _ => Err(unknown_member()),
         }
     }
 
-    /// Whether a heartbeat is of the member's epoch, or repeats one whose answer was lost.
+    /// Checks that a heartbeat has the member's epoch, or is the retry of one whose response was lost.
     fn check_epoch(&mut self, id: &str, epoch: i32, request: &ConsumerHeartbeat) -> Result<()> {
         self.check_member(id, request.instance.as_deref())?;
-        let member = self.members.get_mut(id).expect("it was checked");
+        let member = self.members.get_mut(id).expect("the member was checked");
         if member.classic.is_some() {
             return Err(unknown_member());
         }
         if member.is_unconfirmed && epoch <= member.epoch {
             if request.owned.is_none() {
-                let message = "the group has a new coordinator: say what you have, then go on";
+                let message = "the group has a new coordinator; retry with the list of owned partitions";
                 return Err(Error::new(Code::NotReady, message));
             }
             (member.epoch, member.previous_epoch) = (epoch, epoch);
@@ -434,18 +441,18 @@ impl ConsumerGroup {
         if epoch == member.epoch || is_repeated() {
             return Ok(());
         }
-        let message = format!("the member is at epoch {}, not {epoch}: join again", member.epoch);
+        let message = format!("the member epoch is {}, not {epoch}; rejoin the group", member.epoch);
         Err(Error::new(Code::FencedMemberEpoch, message))
     }
 
-    /// Whether positions may be committed in the name of a member. Of an older epoch they may while the member has the
-    /// partitions since then: nobody else can have read there.
+    /// Checks whether a member may commit these offsets. An older epoch is accepted if the member has owned
+    /// all the partitions since that epoch, because no other member can have consumed them.
     pub(super) fn check_commit(&mut self, now: Mono, epoch: i32, id: &str, offsets: &[Entry]) -> Result<()> {
         if epoch < 0 && self.members.is_empty() {
             return Ok(());
         }
         if epoch < 0 && id.is_empty() {
-            let message = "the group has members, and only they commit its positions: stop them, or join";
+            let message = "the group has active members, and only they can commit offsets; stop them or join the group";
             return Err(Error::new(Code::UnknownMember, message));
         }
         let member = self.members.get_mut(id).ok_or_else(unknown_member)?;
@@ -455,7 +462,8 @@ impl ConsumerGroup {
         let code = if member.classic.is_some() { Code::IllegalGeneration } else { Code::StaleMemberEpoch };
         if !is_current {
             let message =
-                format!("the member is at epoch {}, and does not have all this since {epoch}", member.epoch);
+                format!("the member epoch is {}, and the member has not owned all of these partitions \
+                     since epoch {epoch}", member.epoch);
             return Err(Error::new(code, message));
         }
         if member.classic.is_some() {
@@ -464,7 +472,8 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// Does what time demands.
+    /// Removes members that timed out, continues pattern matching, and computes a target assignment that is
+    /// due.
     pub(super) fn tick(&mut self, context: &mut Context<'_>) {
         let now = context.now;
         let is_late = |member: &Member| {
@@ -478,7 +487,7 @@ impl ConsumerGroup {
         self.compute_target(context);
     }
 
-    /// When [`ConsumerGroup::tick`] has something to do, if nothing else happens.
+    /// The next deadline for [`ConsumerGroup::tick`].
     pub(super) fn next_wake(&self) -> Option<Mono> {
         let silent = self.members.values().filter(|member| member.waiting.is_none());
         let moves = self.members.values().filter_map(|member| member.rebalance_deadline);
@@ -493,15 +502,15 @@ impl ConsumerGroup {
 }
 
 fn replaced() -> Error {
-    Error::new(Code::NotReady, "a newer call of the member takes the place of this one")
+    Error::new(Code::NotReady, "superseded by a newer request from the same member")
 }
 
-/// The number behind an epoch; after the last one it begins again.
+/// The next epoch; wraps around to 1.
 fn next(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)
 }
 
-/// What classic members say and get, for tests.
+/// Embedded subscriptions and assignments of classic members, for tests.
 #[cfg(test)]
 pub(super) mod tests_of_classic {
     use super::embedded::EmbeddedAssignment;
@@ -514,7 +523,7 @@ pub(super) mod tests_of_classic {
         EmbeddedAssignment::write(&partitions, &[])
     }
 
-    /// In version 1: the topics, nothing for the assignor, and partitions of the first topic.
+    /// A version 1 subscription: the topics, no user data, and owned partitions of the first topic.
     pub(in crate::groups) fn subscription_bytes(topics: &[&str], has: &[u32]) -> Bytes {
         let names: Vec<Box<str>> = topics.iter().copied().map(Into::into).collect();
         let mut out = BytesMut::from(&super::embedded::EmbeddedSubscription::write(names.iter(), &[])[..]);

@@ -11,8 +11,8 @@ use std::ops::RangeInclusive;
 pub const CONSUMER_SETTINGS_PREFIX: &str = "consumer.";
 const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";
 const SESSION: &str = "consumer.session.timeout.ms";
-/// Native members count on the default session, and on several heartbeats within it. Kafka has the same least session and the same
-/// longest interval.
+/// Native members rely on the default session timeout, and on several heartbeats within it. Kafka has the
+/// same minimum session timeout and maximum heartbeat interval.
 const SESSION_MS: RangeInclusive<i32> = CONSUMER_SESSION_MS..=3_600_000;
 const HEARTBEAT_MS: RangeInclusive<i32> = 100..=15_000;
 
@@ -78,7 +78,7 @@ impl ConsumerSettings {
                 Change::Unset => None,
                 Change::Set(value) => Some(parse(key, value)?),
                 Change::Append(_) | Change::Subtract(_) => {
-                    return Err(invalid(format!("{key:.64} is not a list: set it")));
+                    return Err(invalid(format!("{key:.64} is not a list; use the set operation")));
                 }
             };
             updates.insert(key, value);
@@ -100,7 +100,7 @@ fn parse(key: &str, value: &str) -> Result<i32> {
     let Some(ConsumerSetting { range, .. }) = CONSUMER_SETTINGS.iter().find(|setting| setting.key == key)
     else {
         let keys = CONSUMER_SETTINGS.each_ref().map(|setting| setting.key).join(", ");
-        return Err(invalid(format!("a consumer group has no setting {key:.64}; there are {keys}")));
+        return Err(invalid(format!("unknown consumer group setting {key:.64}; valid settings are {keys}")));
     };
     let value = value.trim().parse().ok().filter(|value| range.contains(value));
     value.ok_or_else(|| invalid(format!("{key} must be {} to {}", range.start(), range.end())))

@@ -1,6 +1,7 @@
-//! All consumer groups with members, as one deterministic state machine: questions, time and chance come in, answers
-//! for waiting members and generations to commit go out. It knows no disk, clock or wire. What is durable of a group
-//! lies with the positions; a group without members is nowhere else.
+//! The group coordinator's deterministic state machine for all consumer groups that have members. Requests,
+//! time and random bits go in; responses and generations to commit come out as effects. It has no access to
+//! disk, clock or network. The durable state of a group is stored with its committed offsets, and an empty
+//! group exists only there.
 
 mod admin;
 
@@ -22,29 +23,29 @@ use flumen_model::{Code, Error, Mono, Result, UnixMillis};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The two times of a moment.
+/// The current time on both clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
-    /// For sessions and rounds: only runs forward.
+    /// Monotonic time, for session and rebalance timeouts.
     pub mono: Mono,
-    /// For what is kept.
+    /// Wall-clock time, for stored timestamps.
     pub wall: UnixMillis,
 }
 
-/// The bounds and delays of all groups.
+/// The limits and delays that apply to all groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Groups with members.
+    /// The maximum number of groups with members.
     pub groups_max: usize,
-    /// Members of one group.
+    /// The maximum number of members per group.
     pub members_max: usize,
-    /// What one group's members say and are assigned, in bytes.
+    /// The maximum size of one group's subscriptions and assignments, in bytes.
     pub group_bytes_max: u64,
-    /// The same of all groups together.
+    /// The same limit for all groups together.
     pub bytes_max: u64,
-    /// The shortest and the longest session timeout that a member may ask for, in ms.
+    /// The minimum and maximum session timeout that a member may request, in ms.
     pub session_ms: (i32, i32),
-    /// How long an empty group waits for more members before its first generation.
+    /// How long the first rebalance of an empty group waits for more members.
     pub initial_rebalance_delay: Duration,
 }
 
@@ -62,40 +63,40 @@ impl Settings {
     }
 }
 
-/// Why a generation is stored; comes back with [`Coordinator::stored`].
+/// The reason for storing a generation; passed back to [`Coordinator::stored`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreReason {
-    /// The leader has assigned.
+    /// The group leader has sent the assignment.
     Assigned {
         /// The generation.
         generation: i32,
     },
-    /// A static member came back under a new id.
+    /// A static member rejoined with a new member id.
     Replaced {
         /// The new id.
         member: Box<str>,
-        /// The leader before that.
+        /// The previous group leader.
         leader: Box<str>,
-        /// Whether the member can be told that nothing is to be assigned.
+        /// Whether the member supports skipping the assignment.
         may_skip: bool,
     },
-    /// The last member is gone.
+    /// The last member has left.
     Emptied,
-    /// The coordinator has shared the partitions.
+    /// The coordinator has computed a target assignment.
     TargetComputed {
-        /// The epoch of the group.
+        /// The group epoch.
         epoch: i32,
     },
 }
 
-/// What the coordinator wants done, in this order.
+/// An action that the caller must perform. Effects are performed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Answer a join.
+    /// Respond to a [`JoinGroup`].
     Joined(CallId, Result<JoinResponse>),
-    /// Answer a sync.
+    /// Respond to a [`SyncGroup`].
     Synced(CallId, Result<SyncResponse>),
-    /// Answer a [`ConsumerHeartbeat`].
+    /// Respond to a [`ConsumerHeartbeat`].
     HeartbeatResponse(CallId, Result<HeartbeatResponse>),
     /// Commit the generation, then call [`Coordinator::stored`].
     Store {
@@ -103,21 +104,21 @@ pub enum Effect {
         group: SubscriptionName,
         /// Its generation.
         generation: Generation,
-        /// To give back.
+        /// The value to pass back.
         reason: StoreReason,
     },
 }
 
-/// A group by who shares its partitions.
+/// A group of either protocol.
 #[derive(Debug)]
 enum GroupKind {
-    /// One of its members.
+    /// The classic protocol: the group leader assigns partitions.
     Classic(ClassicGroup),
-    /// The coordinator.
+    /// The consumer protocol: the coordinator assigns partitions.
     Consumer(ConsumerGroup),
 }
 
-/// The same of either kind.
+/// Evaluates the same expression for either kind of group.
 macro_rules! either {
     ($kind:expr, $group:ident => $what:expr) => {
         match $kind {
@@ -127,14 +128,14 @@ macro_rules! either {
     };
 }
 
-/// A group with what the coordinator counts of it.
+/// A group and the coordinator's accounting for it.
 #[derive(Debug)]
 struct GroupEntry {
     group: GroupKind,
-    /// When it is looked at next; never later than it must be.
+    /// When to tick the group next; may be early, but never late.
     wake: Option<Mono>,
     bytes: u64,
-    /// Members to whom the coordinator gives their partitions.
+    /// The number of consumer-protocol members.
     heartbeating: usize,
 }
 
@@ -154,9 +155,9 @@ pub struct Coordinator {
     settings: Settings,
     groups: BTreeMap<SubscriptionName, GroupEntry>,
     wakes: BTreeSet<(Mono, SubscriptionName)>,
-    /// What all members take.
+    /// The memory use of all members.
     bytes: u64,
-    /// Of all groups.
+    /// The number of consumer-protocol members in all groups.
     heartbeating: usize,
     topics: MetadataView,
     group_settings: AllSettings,
@@ -165,7 +166,7 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
-    /// Without groups.
+    /// Creates a coordinator without groups.
     pub fn new(settings: Settings) -> Coordinator {
         Coordinator {
             settings,
@@ -180,18 +181,18 @@ impl Coordinator {
         }
     }
 
-    /// These are the topics from now on.
+    /// Replaces the topic metadata.
     pub fn set_metadata(&mut self, topics: MetadataView) {
         self.topics = topics;
     }
 
-    /// These are the settings of the groups from now on. They apply from each member's next heartbeat.
+    /// Replaces the per-group settings. They apply from each member's next heartbeat.
     pub fn set_group_settings(&mut self, settings: AllSettings) {
         self.group_settings = settings;
     }
 
-    /// Takes over a durable generation: its members go on as if nothing had happened if they are heard of within
-    /// their session timeouts from now on.
+    /// Restores a group from its durable generation. Sessions restart now, so members that send a heartbeat
+    /// in time continue without a rebalance.
     pub fn restore(&mut self, now: Now, name: &SubscriptionName, stored: &Generation) {
         let take_over = || ConsumerGroup::from_generation(stored, now.mono, &self.topics, &mut self.matching);
         let group = match is_consumer_protocol(stored).then(take_over).flatten() {
@@ -206,17 +207,17 @@ impl Coordinator {
         self.update_accounting(name);
     }
 
-    /// What is to be done since the last call.
+    /// Returns the effects since the last call.
     pub fn take_effects(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.out)
     }
 
-    /// When [`Coordinator::tick`] must be called at the latest.
+    /// The next deadline for [`Coordinator::tick`].
     pub fn next_wake(&self) -> Option<Mono> {
         self.wakes.first().map(|(at, _)| *at)
     }
 
-    /// Does what time demands: rounds end, members that were not heard of are dropped.
+    /// Handles expired deadlines: completes rebalances and removes members whose session timed out.
     pub fn tick(&mut self, now: Now) {
         self.matching.refill();
         let is_due = |(at, _): &&(Mono, SubscriptionName)| *at <= now.mono;
@@ -226,7 +227,7 @@ impl Coordinator {
         }
     }
 
-    /// Takes in a join, whose answer is an effect. `stored` is the group's durable generation.
+    /// Handles a JoinGroup. The response is an effect. `stored` is the group's durable generation.
     pub fn join(
         &mut self,
         now: Now,
@@ -252,7 +253,7 @@ impl Coordinator {
         let (min, max) = self.settings.session_ms;
         if !(min..=max).contains(&request.session_timeout_ms) {
             let message =
-                format!("a session timeout must be {min} to {max} ms, not {}", request.session_timeout_ms);
+                format!("the session timeout must be {min} to {max} ms, not {}", request.session_timeout_ms);
             return Err(Error::new(Code::InvalidSessionTimeout, message));
         }
         if !self.groups.contains_key(&name) {
@@ -281,19 +282,19 @@ impl Coordinator {
                 group.join_classic(context, call, request, chance)
             }
         })
-        .expect("the group is there")
+        .expect("the group exists")
     }
 
     fn check_groups(&self) -> Result<()> {
         if self.groups.len() < self.settings.groups_max {
             return Ok(());
         }
-        let message = format!("the node has {} groups with members, which is its limit", self.groups.len());
+        let message = format!("the coordinator has reached its limit of {} groups with members", self.groups.len());
         Err(Error::new(Code::LimitReached, message))
     }
 
-    /// Takes in what a member says of itself whose partitions the coordinator shares. The answer is an effect. `stored` is the
-    /// group's durable generation.
+    /// Handles a consumer-protocol heartbeat. The response is an effect. `stored` is the group's durable
+    /// generation.
     pub fn consumer_heartbeat(
         &mut self,
         now: Now,
@@ -349,13 +350,13 @@ impl Coordinator {
             }
             match group {
                 GroupKind::Consumer(group) => group.consumer_heartbeat(context, call, request, chance),
-                GroupKind::Classic(_) => unreachable!("it was just made another one"),
+                GroupKind::Classic(_) => unreachable!("the group was just upgraded"),
             }
         })
-        .expect("the group is there")
+        .expect("the group exists")
     }
 
-    /// Takes in a sync, whose answer is an effect.
+    /// Handles a SyncGroup. The response is an effect.
     pub fn sync(&mut self, now: Now, call: CallId, request: SyncGroup) {
         let result = group_name(&request.group).and_then(|name| {
             let response = self.step(now, &name, |group, context| match group {
@@ -369,21 +370,21 @@ impl Coordinator {
         }
     }
 
-    /// A member lives.
+    /// Handles a classic heartbeat.
     ///
     /// # Errors
-    /// An unknown or fenced member, an old generation, or a rebalance that it must take part in.
+    /// An unknown or fenced member, an old generation, or a rebalance in progress.
     pub fn heartbeat(&mut self, now: Now, request: &Heartbeat) -> Result<()> {
         check_named(&request.group)?;
         let entry = self.groups.get_mut(request.group.as_str()).ok_or_else(unknown_member)?;
-        // It only ever lives longer: the wake-up that is set stays, and is early.
+        // A heartbeat only extends the session, so the scheduled wake-up can stay: it is merely early.
         either!(&mut entry.group, group => group.heartbeat(now.mono, request))
     }
 
-    /// Members leave.
+    /// Handles a LeaveGroup, with one result per member.
     ///
     /// # Errors
-    /// A group without members; what is wrong with a single one stands in its place.
+    /// The group has no members.
     pub fn leave(&mut self, now: Now, request: LeaveGroup) -> Result<Vec<Result<()>>> {
         let name = group_name(&request.group)?;
         let leave = |group: &mut GroupKind, context: &mut Context<'_>| either!(group, group => group.leave(context, request.members));
@@ -391,11 +392,11 @@ impl Coordinator {
         responses.ok_or_else(unknown_member)
     }
 
-    /// Whether positions may be committed. `is_known` says whether anything is durable of the group.
+    /// Checks whether offsets may be committed. `is_known` says whether the group has any durable state.
     ///
     /// # Errors
-    /// What Kafka refuses a commit with. [`Code::UnknownSubscription`] of a group that is not there: before
-    /// OffsetCommit 9 that is shown as [`Code::IllegalGeneration`].
+    /// The same as Kafka's. An unknown group yields [`Code::UnknownSubscription`], which OffsetCommit before
+    /// v9 reports as [`Code::IllegalGeneration`].
     pub fn check_commit(&mut self, now: Now, request: &CommitOffsets, is_known: bool) -> Result<()> {
         if let Some(entry) = self.groups.get_mut(request.group.as_str()) {
             let (instance, epoch, member) =
@@ -412,10 +413,10 @@ impl Coordinator {
         }
     }
 
-    /// What was to be stored is durable, or cannot be.
+    /// Handles the result of an [`Effect::Store`].
     pub fn stored(&mut self, now: Now, group: &SubscriptionName, reason: StoreReason, result: Result<()>) {
         self.step(now, group, |group, context| match (group, reason) {
-            // What the group was before it changed its kind counts no more.
+            // Ignore a store that began before the group changed its protocol.
             (GroupKind::Classic(_), StoreReason::TargetComputed { .. }) => {}
             (GroupKind::Classic(group), reason) => group.stored(context, reason, result),
             (GroupKind::Consumer(group), StoreReason::TargetComputed { epoch }) => {
@@ -425,7 +426,8 @@ impl Coordinator {
         });
     }
 
-    /// One step of a group, and what follows from it here; `None` when the group has no members.
+    /// Runs one step on a group, then downgrades it if needed and updates the accounting. `None` if the group
+    /// has no members.
     fn step<T>(
         &mut self,
         now: Now,
@@ -461,7 +463,8 @@ impl Coordinator {
         Some(response)
     }
 
-    /// Counts a group anew, sets its wake-up, and lets go of it when all that is known of it is durable.
+    /// Updates a group's counters and wake-up time, and drops the group once it has no state beyond what is
+    /// durable.
     fn update_accounting(&mut self, name: &SubscriptionName) {
         let Some(entry) = self.groups.get_mut(name) else { return };
         let (bytes, wake) = either!(&entry.group, group => (group.bytes(), group.next_wake()));
@@ -486,7 +489,7 @@ fn settings_of<'a>(all: &'a AllSettings, group: &SubscriptionName) -> &'a Consum
     all.get(group).unwrap_or(&DEFAULTS)
 }
 
-/// A group of the classic protocol becomes one whose partitions the coordinator shares.
+/// Upgrades a classic group to the consumer protocol.
 fn upgraded(
     classic: &mut ClassicGroup,
     context: &mut Context<'_>,
@@ -501,47 +504,48 @@ fn upgraded(
         ConsumerGroup::from_generation(generation, context.now, context.topics, context.matching)
     });
     let group = group.ok_or_else(|| {
-        let message = "the group's members share its partitions in a way of their own: stop them first";
+        let message = "cannot upgrade the group to the consumer protocol: its members use a custom protocol or \
+             assignor; stop them first";
         Error::new(Code::UnknownSubscription, message)
     })?;
-    // Nobody rebalances for one that is refused.
+    // A rejected member must not trigger a rebalance.
     group.check_join(context, request)?;
     classic.reject_waiting(context);
     Ok(group)
 }
 
-/// Refuses a member with which its group, or all groups, would grow by too much.
+/// Rejects a member that would exceed the memory limit of its group or of all groups.
 fn check_size(growth: u64, protocols: usize, held: u64, context: &Context<'_>, left: u64) -> Result<()> {
     if protocols > GROUP_PROTOCOLS_MAX {
-        let message = format!("a member names at most {GROUP_PROTOCOLS_MAX} protocols");
+        let message = format!("a member may list at most {GROUP_PROTOCOLS_MAX} protocols");
         return Err(Error::new(Code::GroupFull, message));
     }
     if growth > 0 && (growth > left || held + growth > context.settings.group_bytes_max) {
         let message =
-            "with this member the group, or all groups, would take more memory than the node gives them";
+            "this member would exceed the coordinator's memory limit for the group or for all groups";
         return Err(Error::new(Code::GroupFull, message));
     }
     Ok(())
 }
 
-/// A group's name, where it must have one.
+/// Parses a group id that must not be empty.
 fn group_name(id: &str) -> Result<SubscriptionName> {
     check_named(id)?;
     SubscriptionName::of_group(id)
 }
 
-/// Refuses the empty id, which only old clients' commits may have.
+/// Rejects the empty group id, which is only allowed for the offsets of old clients.
 ///
 /// # Errors
 /// [`Code::InvalidGroup`].
 pub fn check_named(id: &str) -> Result<()> {
     if id.is_empty() {
-        return Err(Error::new(Code::InvalidGroup, "the group id is empty: name the group"));
+        return Err(Error::new(Code::InvalidGroup, "the group id is empty; set a group id"));
     }
     Ok(())
 }
 
-/// Says that there is no such group.
+/// The error for a group that does not exist.
 pub fn unknown_group(group: &str) -> Error {
-    Error::new(Code::UnknownSubscription, format!("there is no group {group}"))
+    Error::new(Code::UnknownSubscription, format!("group {group} does not exist"))
 }

@@ -1,4 +1,4 @@
-//! A member as the coordinator sees it: what it said, which of its calls wait, and until when it counts as alive.
+//! A member of a classic group: its metadata, pending requests and session deadline.
 
 use super::requests::JoinGroup;
 use crate::offsets::{GroupMember, Protocol};
@@ -6,23 +6,24 @@ use bytes::Bytes;
 use flumen_model::Mono;
 use std::time::Duration;
 
-/// A call that waits for an answer. Numbers are the caller's own and never used twice.
+/// Identifies a request that awaits a response. The caller chooses the ids and never reuses one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CallId(pub u64);
 
 #[derive(Clone, Debug)]
 pub(super) struct Member {
-    /// What is durable of it with its generation.
+    /// The part that is stored with the generation.
     pub(super) durable: GroupMember,
-    /// Its join, until the generation begins.
+    /// Its pending JoinGroup, until the generation starts.
     pub(super) joining: Option<CallId>,
-    /// Its sync, until the assignment is durable.
+    /// Its pending SyncGroup, until the assignment is durable.
     pub(super) syncing: Option<CallId>,
-    /// When it is gone unless it is heard of; `None` once that has passed and it was waiting.
+    /// When its session expires; `None` if that time passed while it had a pending request.
     pub(super) session_deadline: Option<Mono>,
-    /// It never belonged to a generation: waiting does not keep it alive, for its client may be gone.
+    /// The member has never been part of a generation. A pending request does not keep it alive, because its
+    /// client may have disconnected.
     pub(super) is_new: bool,
-    /// It joined the generation and has not asked for its assignment yet.
+    /// The member has joined the generation and has not sent SyncGroup yet.
     pub(super) owes_sync: bool,
 }
 
@@ -50,19 +51,19 @@ impl Member {
         Member { durable, joining: None, syncing: None, session_deadline, is_new: false, owes_sync: false }
     }
 
-    /// Takes over what it says when it joins again.
+    /// Applies the timeouts and protocols of a rejoin.
     pub(super) fn update(&mut self, request: JoinGroup) {
         self.durable.session_timeout_ms = request.session_timeout_ms;
         self.durable.rebalance_timeout_ms = request.rebalance_timeout_ms;
         self.durable.protocols = owned(request.protocols);
     }
 
-    /// It was heard of.
+    /// Restarts the session timeout.
     pub(super) fn renew(&mut self, now: Mono) {
         self.session_deadline = Some(now.plus(millis(self.durable.session_timeout_ms)));
     }
 
-    /// Whether its time is over; while it waits for others it is not.
+    /// Whether the session has expired. A pending request keeps it alive, unless the member is new.
     pub(super) fn expires(&mut self, now: Mono) -> bool {
         if self.session_deadline.is_none_or(|until| until > now) {
             return false;
@@ -79,19 +80,19 @@ impl Member {
         self.metadata(protocol).is_some()
     }
 
-    /// What it said in a protocol.
+    /// Its metadata for a protocol.
     pub(super) fn metadata(&self, protocol: &str) -> Option<&Bytes> {
         let found = self.durable.protocols.iter().find(|known| &*known.name == protocol);
         found.map(|protocol| &protocol.metadata)
     }
 }
 
-/// A client's milliseconds; a negative time is none.
+/// Converts a client's milliseconds; negative values become zero.
 pub(super) fn millis(ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0))
 }
 
-/// Copies of their own, so that a member never keeps a whole request's buffer.
+/// Copies the metadata, so that a member does not keep the whole request buffer alive.
 pub(super) fn owned(mut protocols: Vec<Protocol>) -> Vec<Protocol> {
     for protocol in &mut protocols {
         protocol.metadata = Bytes::copy_from_slice(&protocol.metadata);

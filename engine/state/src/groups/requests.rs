@@ -1,5 +1,6 @@
-//! What is asked of the groups and what they answer, as plain values that may cross cores. Each question names its
-//! own answer; a refusal is an error whose code has Kafka's number ([`flumen_model::Code::kafka`]).
+//! Requests to the group coordinator and their responses, as plain values that can be sent between cores.
+//! Each request type names its response type. A rejected request yields an error whose code maps to Kafka's
+//! ([`flumen_model::Code::kafka`]).
 
 use super::consumer::Assigned;
 use super::consumer_settings::ConsumerSettings;
@@ -11,40 +12,41 @@ use bytes::Bytes;
 use flumen_model::{PartitionNumber, Result, TopicId};
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// Joins a group, or joins it again. Answered when the generation's members are all there, which may take the
-/// rebalance timeout; the answer of a caller that went away is dropped.
+/// Joins or rejoins a group. The response comes when all members of the generation have joined, which may
+/// take up to the rebalance timeout. It is dropped if the caller has disconnected.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct JoinGroup {
     /// The group's id.
     pub group: String,
     /// The member's id; empty when it has none yet.
     pub member: String,
-    /// The name of a static member, which outlives its member ids.
+    /// The `group.instance.id` of a static member, which outlives its member ids.
     pub instance: Option<String>,
-    /// What the client calls itself; begins new member ids.
+    /// The client id, used as the prefix of a new member id.
     pub client_id: String,
-    /// Where the client is, for people.
+    /// The client's address, for display only.
     pub client_host: String,
-    /// The member is gone when it was not heard of for this long, in ms.
+    /// The coordinator removes the member after this many ms without a heartbeat.
     pub session_timeout_ms: i32,
-    /// How long a rebalance waits for the member, in ms. JoinGroup 0 has none: give the session timeout.
+    /// How long a rebalance waits for the member, in ms. JoinGroup v0 has no such field: pass the session
+    /// timeout.
     pub rebalance_timeout_ms: i32,
-    /// `consumer`, `connect`; all members have the same.
+    /// For example `consumer` or `connect`; the same for all members.
     pub protocol_type: String,
-    /// The protocols that the member knows, the best first.
+    /// The protocols that the member supports, in order of preference.
     pub protocols: Vec<Protocol>,
-    /// Whether a new member is told its id first and joins with it (JoinGroup 4 and later).
+    /// Whether a new member first receives its id and then joins again with it (JoinGroup v4 and later).
     pub requires_member_id: bool,
-    /// Whether the leader understands that it shall not assign (JoinGroup 9 and later).
+    /// Whether the leader can be asked to skip the assignment (JoinGroup v9 and later).
     pub may_skip_assignment: bool,
 }
 
-/// What became of a join.
+/// The response to [`JoinGroup`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub enum JoinResponse {
     /// The member belongs to a generation.
     Joined(Joined),
-    /// A new member: join again with this id (Kafka's error 79, MEMBER_ID_REQUIRED, with the id).
+    /// The new member must join again with this id (Kafka's error 79, MEMBER_ID_REQUIRED).
     MemberIdRequired(String),
 }
 
@@ -53,32 +55,33 @@ pub enum JoinResponse {
 pub struct Joined {
     /// The generation.
     pub generation: i32,
-    /// `consumer`, `connect`.
+    /// For example `consumer` or `connect`.
     pub protocol_type: Box<str>,
-    /// The protocol that all members know and most prefer.
+    /// The protocol that all members support and most prefer.
     pub protocol: Box<str>,
-    /// The member that assigns.
+    /// The group leader, which computes the assignment.
     pub leader: Box<str>,
     /// The member that joined.
     pub member: Box<str>,
-    /// The leader keeps the assignment that there is: a static member came back unchanged.
+    /// The leader must keep the current assignment, because a static member rejoined unchanged.
     pub skip_assignment: bool,
-    /// All members, told only to the leader.
+    /// All members; empty except in the leader's response.
     pub members: Vec<JoinedMember>,
 }
 
-/// A member, as told to the leader.
+/// A member in the leader's join response.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct JoinedMember {
     /// The member's id.
     pub member: Box<str>,
-    /// The name of a static member.
+    /// The instance id of a static member.
     pub instance: Option<Box<str>>,
-    /// What it said in the chosen protocol.
+    /// Its metadata for the chosen protocol.
     pub metadata: Bytes,
 }
 
-/// Asks for the member's assignment; the leader brings everybody's. Answered when the assignment is durable.
+/// Requests the member's assignment. The leader's request carries the assignments of all members. The
+/// response comes when the assignment is durable.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct SyncGroup {
     /// The group's id.
@@ -87,28 +90,28 @@ pub struct SyncGroup {
     pub generation: i32,
     /// The member's id.
     pub member: String,
-    /// The name of a static member.
+    /// The instance id of a static member.
     pub instance: Option<String>,
-    /// What the member takes for the group's type; `None` before SyncGroup 5.
+    /// The protocol type that the member expects; `None` before SyncGroup v5.
     pub protocol_type: Option<String>,
-    /// What the member takes for the chosen protocol; `None` before SyncGroup 5.
+    /// The protocol that the member expects; `None` before SyncGroup v5.
     pub protocol: Option<String>,
     /// From the leader: member ids and their assignments.
     pub assignments: Vec<(String, Bytes)>,
 }
 
-/// A member's assignment.
+/// The response to [`SyncGroup`]: the member's assignment.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct SyncResponse {
-    /// The group's type.
+    /// The group's protocol type.
     pub protocol_type: Box<str>,
     /// The chosen protocol.
     pub protocol: Box<str>,
-    /// What the leader assigned; empty for nothing.
+    /// The assignment from the leader; empty if it has none for this member.
     pub assignment: Bytes,
 }
 
-/// Tells that a member lives.
+/// A heartbeat of the classic protocol.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     /// The group's id.
@@ -117,45 +120,47 @@ pub struct Heartbeat {
     pub generation: i32,
     /// The member's id.
     pub member: String,
-    /// The name of a static member.
+    /// The instance id of a static member.
     pub instance: Option<String>,
 }
 
-/// A member that leaves: by its id, or a static one by its name with an empty id.
+/// A member to remove, identified by its member id, or by its instance id with an empty member id.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct LeavingMember {
     /// The member's id, or empty.
     pub member: String,
-    /// The name of a static member.
+    /// The instance id of a static member.
     pub instance: Option<String>,
 }
 
-/// Takes members out of a group. Answered member by member, in the order of the question.
+/// Removes members from a group. The response has one result per member, in request order.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct LeaveGroup {
     /// The group's id.
     pub group: String,
-    /// Who leaves.
+    /// The members to remove.
     pub members: Vec<LeavingMember>,
 }
 
-/// Commits positions, all or none, when the member may. Answered when they are durable. Of a generation of a group that
-/// is not there it is refused with [`UnknownSubscription`](flumen_model::Code::UnknownSubscription) (69), which
-/// OffsetCommit before 9 shows as [`IllegalGeneration`](flumen_model::Code::IllegalGeneration) (22).
+/// Commits offsets atomically, unless the member is fenced. The response comes when they are durable. A
+/// commit that names a generation of an unknown group fails with
+/// [`UnknownSubscription`](flumen_model::Code::UnknownSubscription) (69), which OffsetCommit before v9
+/// reports as [`IllegalGeneration`](flumen_model::Code::IllegalGeneration) (22).
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct CommitOffsets {
-    /// The group's id; the empty one is allowed here alone, for old clients.
+    /// The group's id. An empty id is allowed for committing and fetching offsets only, for old clients.
     pub group: String,
-    /// The member's generation, or −1 of a consumer that belongs to no group.
+    /// The member's generation, or −1 for a consumer that is not a group member.
     pub generation: i32,
     /// The member's id, or empty.
     pub member: String,
-    /// The name of a static member.
+    /// The instance id of a static member.
     pub instance: Option<String>,
-    /// Of a native subscription: when it is new its name follows the rule for topics, and its positions stay until somebody
-    /// deletes them.
+    /// Whether this is a native subscription. The name of a new one must be a valid topic name, and its
+    /// offsets never expire.
     pub is_native: bool,
-    /// The positions. Leave out, and refuse by themselves, those that [`crate::positions::check_metadata`] refuses.
+    /// The offsets. The caller omits entries that fail [`crate::offsets::check_metadata`], and rejects them
+    /// individually.
     pub offsets: Vec<Entry>,
 }
 
@@ -169,7 +174,8 @@ pub struct ClearOffsets {
     pub cleared: Vec<(TopicId, PartitionNumber)>,
 }
 
-/// Updates the settings of a consumer group, which need not exist. In a cluster, the sender first has the feature finalized.
+/// Updates the settings of a consumer group, which need not exist. In a cluster, the sender must finalize the
+/// feature first.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct AlterGroupSettings {
     /// The group's id.
@@ -185,16 +191,16 @@ pub struct ListGroupSettings {
     pub group: Option<String>,
 }
 
-/// Asks for committed positions. A group that is not there has none.
+/// Requests committed offsets. An unknown group has none.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct FetchOffsets {
-    /// The group's id; the empty one is allowed as in [`CommitOffsets`].
+    /// The group's id; may be empty, as in [`CommitOffsets`].
     pub group: String,
-    /// Of these partitions; `None` for all.
+    /// The partitions to report; `None` for all.
     pub partitions: Option<Vec<(TopicId, PartitionNumber)>>,
 }
 
-/// A committed position.
+/// The committed offset of one partition.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {
     /// The topic.
@@ -205,22 +211,22 @@ pub struct CommittedOffset {
     pub committed: OffsetAndMetadata,
 }
 
-/// Asks for all groups.
+/// Requests a list of all groups.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListGroups;
 
-/// Where a group stands. The text is Kafka's.
+/// The state of a group, with Kafka's names.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupStatus {
-    /// It has positions and no members.
+    /// The group has committed offsets and no members.
     Empty,
-    /// Waits until its members have joined.
+    /// The coordinator waits for the members to join.
     PreparingRebalance,
-    /// Waits for the leader's assignment.
+    /// The coordinator waits for the leader's assignment.
     CompletingRebalance,
     /// Every member has its assignment.
     Stable,
-    /// There is no such group.
+    /// The group does not exist.
     Dead,
 }
 
@@ -237,31 +243,31 @@ impl GroupStatus {
     }
 }
 
-/// A group in the list.
+/// An entry in the response to [`ListGroups`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct GroupListing {
     /// The group's id.
     pub group: Box<str>,
-    /// `consumer`, `connect`; empty when it never had members.
+    /// For example `consumer` or `connect`; empty if the group never had members.
     pub protocol_type: Box<str>,
-    /// Where it stands.
+    /// The group's state.
     pub status: GroupStatus,
 }
 
-/// Asks about groups. Answered in the order of the question; of one that is not there with
-/// [`flumen_model::Code::UnknownSubscription`], which DescribeGroups before 6 shows as *Dead* without an error.
+/// Describes groups, in request order. An unknown group yields [`flumen_model::Code::UnknownSubscription`],
+/// which DescribeGroups before v6 reports as *Dead* without an error.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct DescribeGroups {
     /// The groups' ids.
     pub groups: Vec<String>,
 }
 
-/// A group as it stands.
+/// The description of a group.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct GroupDescription {
-    /// Where it stands.
+    /// The group's state.
     pub status: GroupStatus,
-    /// `consumer`, `connect`; empty when it never had members.
+    /// For example `consumer` or `connect`; empty if the group never had members.
     pub protocol_type: Box<str>,
     /// The chosen protocol; empty unless the group is stable.
     pub protocol: Box<str>,
@@ -269,102 +275,103 @@ pub struct GroupDescription {
     pub members: Vec<MemberDescription>,
 }
 
-/// A member as it stands.
+/// The description of a member.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct MemberDescription {
     /// The member's id.
     pub member: Box<str>,
-    /// The name of a static member.
+    /// The instance id of a static member.
     pub instance: Option<Box<str>>,
-    /// What the client calls itself.
+    /// The client id.
     pub client_id: Box<str>,
-    /// Where the client is.
+    /// The client's address.
     pub client_host: Box<str>,
-    /// What it said in the chosen protocol; empty unless the group is stable.
+    /// Its metadata for the chosen protocol; empty unless the group is stable.
     pub metadata: Bytes,
-    /// What the leader assigned; empty unless the group is stable.
+    /// Its assignment; empty unless the group is stable.
     pub assignment: Bytes,
 }
 
-/// Deletes groups without members, with their positions. Answered in the order of the question.
+/// Deletes empty groups and their committed offsets. The response has one result per group, in request order.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct DeleteGroups {
     /// The groups' ids.
     pub groups: Vec<String>,
 }
 
-/// Forgets positions of a group. Answered topic by topic, in the order of the question: a topic that a member is
-/// subscribed to is refused.
+/// Deletes committed offsets of a group. The response has one result per topic, in request order. It fails
+/// for a topic that a member is subscribed to.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct DeleteOffsets {
     /// The group's id.
     pub group: String,
-    /// What to forget.
+    /// The offsets to delete.
     pub topics: Vec<TopicOffsets>,
 }
 
-/// Positions of one topic.
+/// The partitions of one topic whose committed offsets are to be deleted.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct TopicOffsets {
     /// The topic.
     pub topic: TopicId,
-    /// Its name, by which members subscribe.
+    /// The topic's name, which is what members subscribe to.
     pub name: String,
-    /// Its partitions; without any, nothing is forgotten.
+    /// The partitions; if empty, nothing is deleted.
     pub partitions: Vec<PartitionNumber>,
 }
 
-/// What a member says of itself in the protocol in which the coordinator shares the partitions (KIP-848). `None` means: as last
-/// time. Answered when what it asks for is durable.
+/// A heartbeat of the consumer protocol (KIP-848). `None` means unchanged since the last heartbeat. The
+/// response comes when the target assignment that it needs is durable.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerHeartbeat {
     /// The group's id.
     pub group: String,
-    /// The member's id; empty when it joins and shall be given one.
+    /// The member's id; empty to join and have the coordinator generate one.
     pub member: String,
-    /// The epoch that it was told last. With 0 it joins, with −1 it leaves, and a static one with −2 for a while.
+    /// The last epoch that the member received. 0 joins, −1 leaves, and −2 leaves temporarily (static members
+    /// only).
     pub epoch: i32,
-    /// The name of a static member.
+    /// The instance id of a static member.
     pub instance: Option<String>,
-    /// What the client calls itself.
+    /// The client id.
     pub client_id: String,
-    /// Where the client is, for people.
+    /// The client's address, for display only.
     pub client_host: String,
-    /// How long it may take to give partitions up, in ms.
+    /// How long the member may take to revoke partitions, in ms.
     pub rebalance_timeout_ms: Option<i32>,
-    /// The topics that it reads.
+    /// The subscribed topics.
     pub topics: Option<Vec<String>>,
-    /// A regular expression that matches whole names of further topics; empty for none.
+    /// A regular expression that subscribes to further topics by matching their whole name; empty for none.
     pub pattern: Option<String>,
-    /// The assignor that it would like.
+    /// The member's preferred assignor.
     pub assignor: Option<String>,
-    /// The partitions that it has.
+    /// The partitions that the member owns.
     pub owned: Option<Assigned>,
 }
 
-/// What a member is told.
+/// The response to a heartbeat of a consumer group (KIP-848) or share group member.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct HeartbeatResponse {
     /// The member's id.
     pub member: Box<str>,
-    /// Its epoch from now on.
+    /// The member's new epoch.
     pub epoch: i32,
-    /// It shall be heard of again after so many ms.
+    /// When to send the next heartbeat, in ms.
     pub heartbeat_interval_ms: i32,
-    /// All partitions that it shall have from now on; `None` when they are the same.
+    /// The member's complete new assignment; `None` if it is unchanged.
     pub assigned: Option<Assigned>,
 }
 
-/// Where a group stands whose partitions the coordinator shares. The text is Kafka's.
+/// The state of a consumer-protocol group, with Kafka's names.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConsumerStatus {
-    /// It has no members.
+    /// The group has no members.
     Empty,
-    /// Another target is needed.
+    /// A new target assignment is needed.
     Assigning,
-    /// Some members do not have yet what they shall have.
+    /// Some members have not reached their target assignment yet.
     Reconciling,
-    /// Everybody has what he shall have.
+    /// All members have reached their target assignment.
     Stable,
 }
 
@@ -380,11 +387,11 @@ impl ConsumerStatus {
     }
 }
 
-/// Asks which groups are such that the coordinator shares their partitions, and where each stands.
+/// Lists the consumer-protocol groups with their states.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListConsumerGroups;
 
-/// Asks about such groups. Answered in the order of the question; of any other with
+/// Describes consumer-protocol groups, in request order. Any other group yields
 /// [`flumen_model::Code::UnknownSubscription`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct DescribeConsumerGroups {
@@ -392,67 +399,67 @@ pub struct DescribeConsumerGroups {
     pub groups: Vec<String>,
 }
 
-/// Such a group as it stands.
+/// The description of a consumer-protocol group.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerGroupDescription {
-    /// Where it stands.
+    /// The group's state.
     pub status: ConsumerStatus,
-    /// Grows with everything that asks for another target.
+    /// The group epoch, which grows with each change that needs a new target assignment.
     pub epoch: i32,
-    /// The epoch of the target that there is.
+    /// The epoch of the current target assignment.
     pub assignment_epoch: i32,
-    /// The assignor that made it.
+    /// The assignor that computed it.
     pub assignor: Box<str>,
     /// The members.
     pub members: Vec<ConsumerDescription>,
 }
 
-/// A member of such a group as it stands.
+/// The description of a member of a consumer-protocol group.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerDescription {
     /// The member's id.
     pub member: Box<str>,
-    /// The name of a static member.
+    /// The instance id of a static member.
     pub instance: Option<Box<str>>,
-    /// Its epoch.
+    /// The member epoch.
     pub epoch: i32,
-    /// What the client calls itself.
+    /// The client id.
     pub client_id: Box<str>,
-    /// Where the client is.
+    /// The client's address.
     pub client_host: Box<str>,
-    /// The topics that it names.
+    /// The topics that it subscribes to by name.
     pub topics: Vec<Box<str>>,
-    /// Its regular expression.
+    /// Its subscription pattern.
     pub pattern: Option<Box<str>>,
-    /// What it has.
+    /// Its current assignment.
     pub assigned: Assigned,
-    /// What it shall have.
+    /// Its target assignment.
     pub target: Assigned,
-    /// Whether it speaks the classic protocol.
+    /// Whether it uses the classic protocol.
     pub is_classic: bool,
 }
 
-/// A question with an answer of its own.
+/// A request to the group coordinator, with its response type.
 pub trait GroupRequest: Into<Ask> {
-    /// What a question that was not refused brings.
+    /// The response if the request succeeds.
     type Response;
 
-    /// The answer of this question.
+    /// Extracts this request's response.
     ///
     /// # Panics
-    /// When it is the answer of another one.
+    /// If the response belongs to another request type.
     fn from_response(response: Answer) -> Self::Response;
 }
 
 macro_rules! questions {
     ($($question:ident -> $answer:ty;)*) => {
-        /// Any question, to carry between cores.
+        /// Any group request, for sending between cores.
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub enum Ask { $(#[doc = concat!("See [`", stringify!($question), "`].")] $question($question),)* }
 
-        /// Any answer, to carry between cores.
+        /// Any group response, for sending between cores.
         #[derive(Clone, Debug, PartialEq, Eq)]
-        pub enum Answer { $(#[doc = concat!("Of [`", stringify!($question), "`].")] $question($answer),)* }
+        pub enum Answer { $(#[doc = concat!("The response to [`", stringify!($question), "`].")] $question($answer),)* }
 
         $(
             impl From<$question> for Ask {
@@ -467,7 +474,7 @@ macro_rules! questions {
                 fn from_response(answer: Answer) -> $answer {
                     match answer {
                         Answer::$question(answer) => answer,
-                        other => unreachable!("a question got the answer of another one: {other:?}"),
+                        other => unreachable!("response does not match the request type: {other:?}"),
                     }
                 }
             }

@@ -1,5 +1,6 @@
-//! Kafka's share groups (KIP-932) as their coordinator knows them. Durable are a group's settings and the topics that it reads;
-//! what it has settled lies with each partition ([`crate::shares`]), and its `members` are in memory alone.
+//! The coordinator's side of Kafka's share groups (KIP-932). A group's settings and subscribed topics are
+//! durable. Acknowledgements are stored with each partition ([`crate::shares`]), and `members` are kept in
+//! memory only.
 
 mod members;
 mod partition_counts;
@@ -17,98 +18,97 @@ use flumen_model::{Code, Error, Result, TopicId, UnixMillis};
 use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The type of such a group, and of its members' protocol.
+/// The group type and protocol type of share groups.
 pub const SHARE: &str = "share";
-/// The key of a topic among what is stored.
+/// The key of a topic entry in the stored form.
 const TOPIC: &str = "topic";
 
-/// What a member of a share group says of itself.
+/// A heartbeat of a share group member.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct ShareHeartbeat {
     /// The group's id.
     pub group: String,
-    /// The id that the member has made for itself.
+    /// The member id, which the client generates.
     pub member: String,
-    /// The epoch that it was told last. With 0 it joins, with −1 it leaves.
+    /// The last epoch that the member received. 0 joins and −1 leaves.
     pub epoch: i32,
-    /// What the client calls itself.
+    /// The client id.
     pub client_id: String,
-    /// Where the client is, for people.
+    /// The client's address, for display only.
     pub client_host: String,
-    /// The topics that it reads; `None` when they are the same.
+    /// The subscribed topics; `None` if unchanged.
     pub topics: Option<Vec<String>>,
 }
 
-/// Asks about share groups. Answered in the order of the question; of any other with
-/// [`Code::UnknownSubscription`].
+/// Describes share groups, in request order. Any other group yields [`Code::UnknownSubscription`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct DescribeShareGroups {
     /// The groups' ids.
     pub groups: Vec<String>,
 }
 
-/// A share group as it stands.
+/// The description of a share group.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct ShareGroupDescription {
-    /// What is durable.
+    /// The durable state.
     pub stored: ShareGroup,
-    /// Who is there.
+    /// The current members.
     pub live: ConsumerGroupDescription,
-    /// The coordinator is so new that some may not have told it yet.
+    /// The coordinator took over so recently that some members may not have sent it a heartbeat yet.
     pub is_partial: bool,
 }
 
 impl ShareGroupDescription {
-    /// What is durable, of a group that admins may move and delete.
+    /// The durable state, provided that the group is empty, so that an admin may reset or delete it.
     ///
     /// # Errors
-    /// [`Code::GroupNotEmpty`], or [`Code::NotReady`] while it may not be.
+    /// [`Code::GroupNotEmpty`], or [`Code::NotReady`] while the members are not known yet.
     pub fn without_members(self) -> Result<ShareGroup> {
         match self.live.members.len() {
             0 if self.is_partial => Err(Error::new(
                 Code::NotReady,
-                "the group's coordinator is new, and does not know yet who is in it: ask again in some seconds",
+                "the group has a new coordinator that does not know all members yet; retry in a few seconds",
             )),
             0 => Ok(self.stored),
             count => Err(Error::new(
                 Code::GroupNotEmpty,
-                format!("the group has members ({count}): stop them first"),
+                format!("the group has active members ({count}); stop them first"),
             )),
         }
     }
 }
 
-/// Changes what is durable of a share group, which is made if it is not there. Answered with all of that.
+/// Changes the durable state of a share group, creating it if needed. The response is the new state.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct AlterShareGroup {
     /// The group's id.
     pub group: String,
-    /// What shall be otherwise.
+    /// The change.
     pub change: ShareChange,
 }
 
-/// A change of a share group; twice is the same as once.
+/// An idempotent change of a share group.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub enum ShareChange {
-    /// Partitions of these topics will know of it.
+    /// Records topics whose partitions are about to hold state of the group.
     AddTopics(Vec<TopicId>),
-    /// They have forgotten it.
+    /// Removes topics whose partitions have deleted that state.
     RemoveTopics(Vec<TopicId>),
-    /// Its settings, all or none.
+    /// Changes settings atomically.
     Settings(Vec<(String, Change)>),
 }
 
-/// What is durable of a share group at its coordinator.
+/// The coordinator's durable state of a share group.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShareGroup {
-    /// What was set, by key.
+    /// The explicit settings, sorted by key.
     pub settings: Vec<(String, String)>,
-    /// Topics whose partitions may know of it, by id.
+    /// The topics whose partitions may hold state of the group, sorted by id.
     pub topics: Vec<TopicId>,
 }
 
 impl ShareGroup {
-    /// The group that a generation stands for, if it does; see `FORMAT.md` beside the crate.
+    /// Decodes the share group that a generation stores, if any; see the crate's `FORMAT.md`.
     pub fn of(generation: &Generation) -> Option<ShareGroup> {
         let mut group = generation.is_share_group().then(ShareGroup::default)?;
         for (key, value) in generation.protocol.lines().filter_map(|line| line.split_once('=')) {
@@ -120,7 +120,7 @@ impl ShareGroup {
         Some(group)
     }
 
-    /// As it is stored.
+    /// Encodes the group as a generation for storage.
     pub fn generation(&self, since: UnixMillis) -> Generation {
         let settings = self.settings.iter().map(|(key, value)| format!("{key}={value}\n"));
         let topics = self.topics.iter().map(|topic| format!("{TOPIC}={}\n", topic.0));
@@ -133,10 +133,10 @@ impl ShareGroup {
         }
     }
 
-    /// The group after a change.
+    /// Returns the group after a change.
     ///
     /// # Errors
-    /// [`Code::InvalidSetting`] says what a setting may be.
+    /// [`Code::InvalidSetting`], with the valid values.
     pub fn altered(mut self, change: &ShareChange) -> Result<ShareGroup> {
         match change {
             ShareChange::AddTopics(topics) => self.topics.extend(topics),

@@ -1,7 +1,7 @@
-//! Which topics a consumer says it reads: the first part of its metadata in Kafka's consumer protocol, the same in all
-//! versions of it (`ConsumerProtocolSubscription.json`). Read without allocation, never trusted.
+//! The topic list at the start of a classic consumer's metadata, which is the same in all versions of Kafka's
+//! `ConsumerProtocolSubscription.json`. It is parsed as untrusted input, without allocation.
 
-/// Whether a consumer's metadata name the topic. What cannot be read may name any.
+/// Whether a consumer's metadata lists the topic. Malformed metadata counts as subscribed to every topic.
 pub(super) fn subscribes(metadata: &[u8], topic: &str) -> bool {
     names(metadata, topic.as_bytes()).unwrap_or(true)
 }

@@ -1,5 +1,5 @@
-//! What the groups guarantee, rule by rule of Kafka's protocols, and rings of random members against
-//! oracles.
+//! Tests of consumer groups: the rules of Kafka's protocols one by one, and randomized members checked
+//! against invariants.
 
 mod commits;
 mod consumers;

@@ -1,4 +1,5 @@
-//! The changes of the metadata, one function each: all or nothing. What refuses does so before the first write.
+//! The application of metadata commands, one function per command. Each is atomic: all checks come before the
+//! first write.
 
 mod members;
 mod nodes;
@@ -17,7 +18,7 @@ use flumen_replication::ReplicaId;
 use std::sync::Arc;
 
 impl Metadata {
-    /// Makes a change, or refuses it and changes nothing.
+    /// Applies a command, or rejects it and changes nothing.
     pub(super) fn change(&mut self, command: &Command) -> Result<Outcome> {
         if let Command::Init(init) = command {
             return self.init(init);
@@ -25,11 +26,11 @@ impl Metadata {
         if self.tables.identity.is_none() {
             return Err(Error::new(
                 Code::NotReady,
-                "the metadata are not born yet: wait until the node has started",
+                "the cluster metadata is not initialized yet; wait until the node has started",
             ));
         }
         match command {
-            Command::Init(_) => unreachable!("births are handled above"),
+            Command::Init(_) => unreachable!("Init is handled above"),
             Command::CreateTopic(create) => self.create_topic(create),
             Command::DeleteTopic { topic } => self.delete_topic(*topic),
             Command::AlterTopic(alter) => self.alter_topic(alter),
@@ -49,7 +50,7 @@ impl Metadata {
         }
     }
 
-    /// The tables, for a change that a view shows.
+    /// Mutable access to the tables, which increments the metadata version.
     fn tables_mut(&mut self) -> &mut Tables {
         let tables = Arc::make_mut(&mut self.tables);
         tables.version += 1;
@@ -62,16 +63,16 @@ impl Metadata {
             return Err(topic_exists(create.name.as_str()));
         }
         if self.tables.topics.get(&id).is_some() || self.tables.tombstones.get(&id).is_some() {
-            return Err(Error::new(Code::Busy, "the random topic id is taken: send the request again"));
+            return Err(Error::new(Code::Busy, "the random topic id is already in use; retry the request"));
         }
         if create.partitions == 0 {
             return Err(invalid_partitions(
-                "a topic has at least one partition: ask for 1 or more".to_string(),
+                "a topic needs at least one partition".to_string(),
             ));
         }
         create.replication.check(self.tables.size())?;
         if !self.tables.is_cluster() && create.replication != ReplicationFactor::Cluster {
-            return Err(invalid("a node that is alone keeps no replication factor: leave it out"));
+            return Err(invalid("a standalone node does not store a replication factor; omit it"));
         }
         let partitions =
             self.new_partitions(&[], create.partitions, create.replication, create.partitions_per_shard_max)?;
@@ -92,7 +93,7 @@ impl Metadata {
         let more = partitions.checked_sub(has as u32).filter(|&more| more > 0).ok_or_else(|| {
             let name = &topic.name;
             invalid_partitions(format!(
-                "topic {name} has {has} partitions, and {partitions} are no more: ask for more"
+                "topic {name} already has {has} partitions; the new count {partitions} must be higher"
             ))
         })?;
         let new = self.new_partitions(&topic.partitions, more, topic.replication, per_shard_max)?;
@@ -101,7 +102,7 @@ impl Metadata {
         Ok(self.put(topic))
     }
 
-    /// Places partitions behind those that a topic has, and gives them their ids. The last step that can refuse.
+    /// Places new partitions after a topic's existing ones and allocates their ids. No later step can fail.
     fn new_partitions(
         &mut self,
         old: &[Partition],
@@ -113,7 +114,7 @@ impl Metadata {
         let total = first.saturating_add(partitions);
         if total > TOPIC_PARTITIONS_MAX {
             let message =
-                format!("{total} partitions are too many: a topic has at most {TOPIC_PARTITIONS_MAX}");
+                format!("too many partitions ({total}); a topic has at most {TOPIC_PARTITIONS_MAX}");
             return Err(invalid_partitions(message));
         }
         let replicas = replication.replicas(self.tables.size());
@@ -136,7 +137,7 @@ impl Metadata {
             Partition {
                 number: PartitionNumber(first + number),
                 raft_group: RaftGroupId(self.next_raft_group + u64::from(number)),
-                // The second of two is a copy, and comes as any later replica does.
+                // The second of two replicas does not vote, and starts like a replica that is added later.
                 initial_replicas: InitialReplicas {
                     lowest: replicas[0].id,
                     count: if replicas.len() == 2 && self.tables.has_reassignments() {
@@ -168,7 +169,8 @@ impl Metadata {
         let topic = self.topic(alter.topic)?.clone();
         let mut settings = topic.settings.clone();
         alter.unset.iter().try_for_each(|key| settings.unset(key))?;
-        // Not read as text again: what was accepted once stays, whatever today's ranges are.
+        // The values are not parsed again: a value that was accepted once stays valid even if the allowed
+        // range changes.
         let settings = alter.set.over(&settings);
         if settings == topic.settings {
             return Ok(Outcome::Unchanged);
@@ -179,7 +181,7 @@ impl Metadata {
     fn delete_topic(&mut self, id: TopicId) -> Result<Outcome> {
         self.topic(id)?;
         let tables = self.tables_mut();
-        let topic = tables.take(id).expect("it was there a line above");
+        let topic = tables.take(id).expect("the topic was just looked up");
         let unpurged = topic.partitions.iter().flat_map(|partition| {
             partition.stored().map(|&Replica { node, shard, .. }| Unpurged {
                 raft_group: partition.raft_group,
@@ -202,7 +204,7 @@ impl Metadata {
             return Outcome::Unchanged;
         }
         let left = Tombstone { topic: id, name: old.name.clone(), replicas };
-        // Not a new version: nobody waits for what is gone.
+        // The version stays the same, because no reader waits for a completed purge.
         let tombstones = &mut Arc::make_mut(&mut self.tables).tombstones;
         if left.replicas.is_empty() {
             tombstones.remove(&id);
@@ -217,7 +219,7 @@ impl Metadata {
         if count == 0 {
             return Err(Error::new(
                 Code::InvalidRequest,
-                "a block of producer ids has at least one: ask for 1 or more",
+                "a block of producer ids must contain at least one id",
             ));
         }
         let first = ProducerId(self.next_producer);
@@ -227,15 +229,15 @@ impl Metadata {
 
     fn topic(&self, id: TopicId) -> Result<&Arc<Topic>> {
         self.tables.topics.get(&id).ok_or_else(|| {
-            let message = format!("there is no topic with id {id}: it was deleted, or never created");
+            let message = format!("no topic has id {id}; it was deleted or never created");
             Error::new(Code::UnknownTopic, message)
         })
     }
 }
 
-/// Why no topic of this name can be created.
+/// The error for a topic name that is in use.
 pub fn topic_exists(name: &str) -> Error {
-    Error::new(Code::TopicExists, format!("topic {name} exists: use it, or delete it first"))
+    Error::new(Code::TopicExists, format!("topic {name} already exists; use it, or delete it first"))
 }
 
 fn invalid(why: impl Into<String>) -> Error {
@@ -247,5 +249,5 @@ fn invalid_partitions(message: String) -> Error {
 }
 
 fn ids_exhausted() -> Error {
-    Error::new(Code::LimitReached, "the counter of ids is used up: no more can be given out")
+    Error::new(Code::LimitReached, "failed to allocate an id: the counter is exhausted")
 }

@@ -1,5 +1,5 @@
-//! What the loss of nodes means for partitions: what stands still, and what one more lost node would stop. A pure function
-//! of the metadata and of who is alive.
+//! Partition availability under node failures: which partitions are unavailable now, and which would be after
+//! one more failure. A pure function of the metadata and the set of live nodes.
 
 use super::topic::{Partition, Place};
 use super::view::MetadataView;
@@ -7,23 +7,24 @@ use flumen_model::NodeId;
 use flumen_model::node::limits::REPLICAS_MAX;
 use std::collections::BTreeMap;
 
-/// How partitions stand while some nodes may be away.
+/// The availability of all partitions while some nodes may be offline.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Availability {
-    /// Partitions that stand still: most of their voters are away.
+    /// The number of partitions without a quorum of live voters.
     pub unavailable: usize,
-    /// For each node that is alive, how many partitions would stop with it that go on now.
+    /// For each live node, how many partitions that are available now would lose quorum without it.
     pub unavailable_without: BTreeMap<NodeId, usize>,
-    /// By node, how many partitions have acked records that no other one must have.
+    /// For each node, how many partitions may have acknowledged records on that node only.
     pub lost_with: BTreeMap<NodeId, usize>,
-    /// Partitions that have one replica because their topic asked for one: they stop with its node, whatever the others do.
+    /// The number of partitions with a requested replication factor of 1. Each is unavailable whenever its
+    /// node is.
     pub single_replica: usize,
-    /// Replicas that are away, or that the cluster could give and has not made yet.
+    /// The number of replicas that are offline, or that the cluster could provide but has not created yet.
     pub replicas_missing: usize,
 }
 
 impl MetadataView {
-    /// How partitions stand when these nodes are alive. Looks through all partitions: for status and metrics.
+    /// Computes availability for a set of live nodes. Scans all partitions; meant for status and metrics.
     pub fn availability(&self, is_alive: impl Fn(NodeId) -> bool) -> Availability {
         let alive = self.nodes().iter().map(|node| node.id).filter(|node| is_alive(*node));
         let mut availability = Availability {
@@ -41,7 +42,7 @@ impl MetadataView {
 
 impl Availability {
     fn add(&mut self, partition: &Partition, wanted: usize) {
-        // Until a move is over, nobody counts on those that come.
+        // Incoming replicas do not count until the reassignment is complete.
         let places = partition
             .reassignment
             .as_ref()

@@ -1,5 +1,6 @@
-//! What is proposed to group 0, as values and as bytes. A command brings its own time and chance, and the limits of
-//! the leader that proposed it, so that every replica does the same with it. Layouts: `FORMAT.md` beside the crate.
+//! The commands of the metadata Raft group and their encoding. A command carries its own time, random bits
+//! and the proposing leader's limits, so that all replicas apply it identically. The crate's `FORMAT.md` has
+//! the layouts.
 
 use super::FEATURE_CLUSTER;
 use super::factor::ReplicationFactor;
@@ -15,17 +16,18 @@ use uuid::Uuid;
 
 const READING: ReadContext = ReadContext { what: "metadata command", malformed: Code::InvalidRequest };
 
-/// The first replica id that the counter gives; all below belong to the state groups, which are there before it.
+/// The first replica id that the counter allocates. Lower ids belong to the replicated state machines, which
+/// exist before the counter.
 pub const FIRST_DATA_REPLICA: ReplicaId = ReplicaId(16);
 
 /// One change of the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// The first command of all. Repeating it changes nothing.
+    /// The first command. Idempotent.
     Init(Init),
     /// Creates a topic.
     CreateTopic(CreateTopic),
-    /// Deletes a topic; its groups leave a tombstone until their shards have purged them.
+    /// Deletes a topic. A tombstone remains until all shards have purged its replicas.
     DeleteTopic {
         /// The topic.
         topic: TopicId,
@@ -36,17 +38,17 @@ pub enum Command {
     AddPartitions {
         /// The topic.
         topic: TopicId,
-        /// How many it shall have in all.
+        /// The new total partition count.
         partitions: u32,
         /// The leader's `Limits::partitions_per_shard_max`.
         partitions_per_shard_max: u32,
     },
-    /// Takes a block of producer ids.
+    /// Allocates a block of producer ids.
     AllocateProducers {
         /// How many.
         count: u32,
     },
-    /// A shard has purged all of a deleted topic's groups. Repeating it changes nothing.
+    /// Reports that a shard has purged all of its replicas of a deleted topic. Idempotent.
     PurgeDone {
         /// The deleted topic.
         topic: TopicId,
@@ -55,63 +57,63 @@ pub enum Command {
         /// The node's shard.
         shard: ShardId,
     },
-    /// Turns features on for good.
+    /// Enables features permanently.
     FinalizeFeatures {
-        /// A bit each; bits that are set already stay.
+        /// One bit per feature; bits that are already set stay set.
         features: u64,
     },
-    /// A node says where it listens, at each start. Repeating it changes nothing.
+    /// Registers a node's addresses; sent at each start. Idempotent.
     Announce(Announcement),
-    /// A node shall take new replicas, or no more.
+    /// Sets whether a node accepts new replicas.
     SetNodeState {
         /// The node.
         node: NodeId,
-        /// What it shall be.
+        /// Its new state.
         state: NodeState,
     },
-    /// The controller has not heard from a node for some time, or hears from it again.
+    /// Marks a node offline after the controller has lost contact with it for some time, or online again.
     SetOffline {
         /// The node.
         node: NodeId,
-        /// Whether it is silent.
+        /// Whether it is offline.
         offline: bool,
     },
-    /// Another directory takes the number of a node over whose disk is lost. Repeating it changes nothing.
+    /// Gives the number of a node whose disk is lost to a new data directory. Idempotent.
     ReplaceNode(Member),
-    /// A directory that took a number over has everything that was lost with the one before it. Repeating it changes nothing.
+    /// Reports that a replacement data directory has recovered all data of the lost one. Idempotent.
     NodeRebuilt {
         /// The node.
         node: NodeId,
         /// The directory.
         directory: Uuid,
     },
-    /// A new replica takes the place of one whose log is damaged, on the same shard. Repeating it changes nothing.
+    /// Replaces a replica whose log is corrupt with a new one on the same shard. Idempotent.
     RenewReplica {
-        /// Its partition.
+        /// The partition's Raft group.
         raft_group: RaftGroupId,
-        /// The damaged one.
+        /// The corrupt replica.
         replica: ReplicaId,
     },
-    /// Changes who the nodes are, or where partitions lie.
+    /// Changes the cluster's membership or replica placement.
     Topology(TopologyChange),
 }
 
-/// The birth of the metadata.
+/// The initialization of the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Init {
     /// The cluster's id.
     pub cluster: Uuid,
     /// Its nodes, by number.
     pub members: Vec<Member>,
-    /// Features that are on from the start, a bit each.
+    /// The features that are enabled from the start, one bit each.
     pub features: u64,
     /// When it is proposed.
     pub time: UnixMillis,
-    /// The first group to give out; at least [`GroupId::FIRST_DATA`].
+    /// The first Raft group id to allocate; at least [`RaftGroupId::FIRST_DATA`].
     pub next_raft_group: RaftGroupId,
-    /// The first producer id to give out.
+    /// The first producer id to allocate.
     pub next_producer: ProducerId,
-    /// The first replica id to give out; at least [`FIRST_DATA_REPLICA`].
+    /// The first replica id to allocate; at least [`FIRST_DATA_REPLICA`].
     pub next_replica: ReplicaId,
 }
 
@@ -124,46 +126,46 @@ pub struct CreateTopic {
     pub id_bits: u128,
     /// When it is proposed.
     pub time: UnixMillis,
-    /// How many partitions it shall have.
+    /// Its partition count.
     pub partitions: u32,
     /// The leader's `Limits::partitions_per_shard_max`.
     pub partitions_per_shard_max: u32,
-    /// What is set for it.
+    /// Its explicit settings.
     pub settings: TopicSettings,
-    /// How many replicas its partitions shall have: see [`MetadataView::replication_factor`](super::MetadataView).
+    /// Its replication factor; see [`MetadataView::replication_factor`](super::MetadataView).
     pub replication: ReplicationFactor,
 }
 
-/// A change of a topic's settings, all or nothing.
+/// An atomic change of a topic's settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterTopic {
     /// The topic.
     pub topic: TopicId,
-    /// What shall be set; the rest stays.
+    /// The settings to set; others are unchanged.
     pub set: TopicSettings,
-    /// The keys that go back to their defaults.
+    /// The keys to reset to their defaults.
     pub unset: Vec<String>,
 }
 
 impl AlterTopic {
-    /// What makes new settings of a topic's old ones.
+    /// The change that turns the old settings into the new ones.
     pub fn between(topic: TopicId, old: &TopicSettings, new: &TopicSettings) -> AlterTopic {
         let (set, unset) = new.since(old);
         AlterTopic { topic, set, unset }
     }
 
-    /// Whether it asks for batches over 4 MiB. Versions that know none refuse such a change when they read it, with all else
-    /// that it sets.
+    /// Whether it allows batches over 4 MiB. Releases without support for those reject the whole change when
+    /// they decode it.
     pub fn wants_large_batches(&self) -> bool {
         let is_large =
             |value: String| value.parse().is_ok_and(|bytes: usize| bytes > ORDINARY_BATCH_BYTES_MAX);
         self.set.pairs().any(|(key, value)| key == "max.message.bytes" && is_large(value))
     }
 
-    /// A change from text; an empty value goes back to the default.
+    /// Parses a change from key-value pairs. An empty value resets the key to its default.
     ///
     /// # Errors
-    /// [`Code::InvalidSetting`] for an unknown key, a value out of range, or a key that stands there twice.
+    /// [`Code::InvalidSetting`] for an unknown key, a value out of range, or a duplicate key.
     pub fn from_pairs<'a>(
         topic: TopicId,
         pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
@@ -179,7 +181,7 @@ impl AlterTopic {
                 alter.set.set(key, value)?;
             }
             if twice {
-                let message = format!("{key} is changed twice in one request: say once what it shall be");
+                let message = format!("{key} appears twice in the request; set it only once");
                 return Err(Error::new(Code::InvalidSetting, message));
             }
         }
@@ -188,7 +190,7 @@ impl AlterTopic {
 }
 
 impl Init {
-    /// The birth of a node that is alone.
+    /// The initialization of a standalone node.
     pub fn fresh(cluster: Uuid, directory: Uuid, shards: u16, features: u64, time: UnixMillis) -> Init {
         let member = Member { id: NodeId::FIRST, directory, shards, batch_bytes_max: 0 };
         let (next_raft_group, next_producer, next_replica) =
@@ -196,17 +198,17 @@ impl Init {
         Init { cluster, members: vec![member], features, time, next_raft_group, next_producer, next_replica }
     }
 
-    /// The birth of a cluster, whose members are numbered from 1.
+    /// The initialization of a cluster whose members are numbered from 1.
     pub fn cluster(cluster: Uuid, members: Vec<Member>, time: UnixMillis) -> Init {
         Init { members, ..Init::fresh(cluster, Uuid::nil(), 0, FEATURE_CLUSTER, time) }
     }
 
-    /// Whether it has what a node that is alone does not need.
+    /// Whether the cluster feature is enabled.
     pub(super) fn is_cluster(&self) -> bool {
         self.features & FEATURE_CLUSTER != 0
     }
 
-    /// The one member of a node that is alone, which every release reads.
+    /// The only member, if this initializes a standalone node in the format that every release can read.
     pub(super) fn standalone_member(&self) -> Option<&Member> {
         match &self.members[..] {
             [one] if !self.is_cluster() => {
@@ -218,7 +220,7 @@ impl Init {
 }
 
 impl Command {
-    /// What it sets for a topic.
+    /// The topic settings that the command sets.
     pub fn settings(&self) -> Option<&TopicSettings> {
         match self {
             Command::CreateTopic(create) => Some(&create.settings),
@@ -227,7 +229,7 @@ impl Command {
         }
     }
 
-    /// The command as bytes.
+    /// Encodes the command.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(64);
         put_head(&mut out, self.kind(), self.version());
@@ -273,11 +275,11 @@ impl Command {
         out.freeze()
     }
 
-    /// The command of some bytes.
+    /// Decodes a command.
     ///
     /// # Errors
-    /// [`Code::Unsupported`] for a kind or version of another release, [`Code::InvalidRequest`] for bytes that are
-    /// no command, [`Code::InvalidName`] for an illegal topic name.
+    /// [`Code::Unsupported`] for a kind or version of another release, [`Code::InvalidRequest`] for malformed
+    /// bytes, [`Code::InvalidName`] for an invalid topic name.
     pub fn decode(bytes: &[u8]) -> Result<Command> {
         let mut reader = Reader::new(bytes, READING);
         let (kind, version) = reader.head()?;
@@ -314,13 +316,14 @@ impl Command {
             _ => return Err(reader.unsupported(kind, version)),
         };
         if command.version() != version {
-            return Err(reader.malformed("another version has this form"));
+            return Err(reader.malformed("its content belongs to another version"));
         }
         reader.end()?;
         Ok(command)
     }
 
-    /// The lowest that can say it: a node that is alone writes what every release reads.
+    /// The lowest version that can encode the command, so that every release can read what a standalone node
+    /// writes.
     fn version(&self) -> u16 {
         let is_newer = match self {
             Command::Init(init) => init.standalone_member().is_none(),
@@ -383,7 +386,7 @@ fn read_cluster(reader: &mut Reader<'_>) -> Result<Init> {
     Ok(Init { members, ..init })
 }
 
-/// What both versions of a birth have, without its members.
+/// Reads the fields that both versions of [`Init`] have, without the members.
 fn read_init_common(reader: &mut Reader<'_>, cluster: Uuid) -> Result<Init> {
     Ok(Init {
         cluster,

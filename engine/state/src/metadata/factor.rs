@@ -1,24 +1,24 @@
-//! How many replicas a topic has: what may be asked for, and what that means with so many nodes.
+//! The replication factor of a topic: valid values, and the replica count that each gives for a cluster size.
 
 use flumen_model::node::limits::REPLICAS_MAX;
 use flumen_model::{Code, Error, Result};
 use std::fmt::Display;
 
-/// How many replicas the partitions of a topic shall have. It belongs to the topic.
+/// The replication factor of a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReplicationFactor {
-    /// As many as the cluster gives, up to three: they grow with it. Kafka's −1.
+    /// Grows with the cluster, up to three. Kafka's −1.
     #[default]
     Cluster,
-    /// So many were asked for: 1 stays 1, whatever the cluster has.
+    /// An explicit factor. A factor of 1 stays 1 however large the cluster is.
     Fixed(u16),
 }
 
 impl ReplicationFactor {
-    /// What Kafka's number means in a cluster of so many nodes.
+    /// Converts Kafka's replication factor for a cluster of `nodes` nodes.
     ///
     /// # Errors
-    /// [`Code::InvalidReplication`] for what they cannot give.
+    /// [`Code::InvalidReplication`] if the cluster cannot provide it.
     pub fn new(requested: i16, nodes: usize) -> Result<ReplicationFactor> {
         let factor = match u16::try_from(requested) {
             Ok(requested) => ReplicationFactor::Fixed(requested),
@@ -28,7 +28,7 @@ impl ReplicationFactor {
         factor.check(nodes).map(|()| factor)
     }
 
-    /// Refuses what so many nodes cannot give.
+    /// Rejects a factor that `nodes` nodes cannot provide.
     pub(super) fn check(self, nodes: usize) -> Result<()> {
         match self {
             ReplicationFactor::Fixed(requested)
@@ -40,18 +40,18 @@ impl ReplicationFactor {
         }
     }
 
-    /// Whether one replica was asked for: the loss of its node is accepted.
+    /// Whether a factor of 1 was requested, which accepts data loss with the replica's node.
     pub fn is_single(self) -> bool {
         self == ReplicationFactor::Fixed(1)
     }
 
-    /// How many replicas that are with so many nodes. Two become three where there is a third node: two voters stop when
-    /// either dies.
+    /// The replica count in a cluster of `nodes` nodes. A factor of 2 becomes 3 if there is a third node,
+    /// because two voters lose quorum when either fails.
     pub fn replicas(self, nodes: usize) -> usize {
         if self.is_single() { 1 } else { nodes.min(REPLICAS_MAX) }
     }
 
-    /// The number on disk: 0 follows the cluster.
+    /// The stored value; 0 follows the cluster.
     pub(super) fn number(self) -> u16 {
         match self {
             ReplicationFactor::Cluster => 0,
@@ -70,9 +70,9 @@ impl ReplicationFactor {
 fn refused(requested: impl Display, nodes: usize) -> Error {
     let most = nodes.min(REPLICAS_MAX);
     let have = match nodes {
-        1 => "there is one node: ask for a replication factor of 1".to_string(),
-        _ => format!("there are {nodes} nodes: ask for a replication factor of 1 to {most}"),
+        1 => "the cluster has one node; use a replication factor of 1".to_string(),
+        _ => format!("the cluster has {nodes} nodes; use a replication factor of 1 to {most}"),
     };
-    let message = format!("{have}, or for -1, which follows the cluster, and not for {requested}");
+    let message = format!("{have}, or -1 to follow the cluster size, instead of {requested}");
     Error::new(Code::InvalidReplication, message)
 }

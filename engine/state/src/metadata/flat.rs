@@ -1,21 +1,22 @@
-//! Flat little-endian bytes: a bounded reader and the few writers that commands and snapshots of the state machines
-//! share. It never trusts a length: nothing is allocated and nothing is skipped before the bytes are seen to be there.
+//! The little-endian codec that the commands and snapshots of all state machines share: a bounds-checked
+//! reader and a few writers. Lengths are untrusted: nothing is allocated or skipped until the bytes are known
+//! to be present.
 
 use bytes::{BufMut, BytesMut};
 use flumen_model::{Code, Error, Result, TopicId};
 use uuid::Uuid;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// What the reader reads, for its error messages and for the code of a malformed input.
+/// Describes the input, for error messages and the error code.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadContext {
-    /// The name of the whole, for people: "metadata snapshot".
+    /// The input's name in messages, such as "metadata snapshot".
     pub(crate) what: &'static str,
-    /// [`Code::Corrupt`] for what this node stored, [`Code::InvalidRequest`] for a command.
+    /// [`Code::Corrupt`] for stored data, [`Code::InvalidRequest`] for a command.
     pub(crate) malformed: Code,
 }
 
-/// Reads flat bytes from the front; every step is checked against what is left.
+/// A sequential, bounds-checked reader.
 #[derive(Clone, Copy)]
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
@@ -28,7 +29,7 @@ impl<'a> Reader<'a> {
         Reader { rest: bytes, reading }
     }
 
-    /// An error that names the whole and says what is wrong in it.
+    /// An error that names the input and what is wrong with it.
     pub(crate) fn malformed(&self, why: &str) -> Error {
         Error::new(self.reading.malformed, format!("the {} is malformed: {why}", self.reading.what))
     }
@@ -36,12 +37,12 @@ impl<'a> Reader<'a> {
     /// The next `len` bytes.
     pub(crate) fn bytes(&mut self, len: usize) -> Result<&'a [u8]> {
         let (bytes, rest) =
-            self.rest.split_at_checked(len).ok_or_else(|| self.malformed("it ends too early"))?;
+            self.rest.split_at_checked(len).ok_or_else(|| self.malformed("it is truncated"))?;
         self.rest = rest;
         Ok(bytes)
     }
 
-    /// The next fixed part.
+    /// The next fixed-size structure.
     pub(crate) fn fixed<T: FromBytes + KnownLayout + Immutable + Unaligned>(&mut self) -> Result<&'a T> {
         let bytes = self.bytes(size_of::<T>())?;
         Ok(T::ref_from_bytes(bytes).expect("an unaligned view of exactly its own size"))
@@ -77,47 +78,48 @@ impl<'a> Reader<'a> {
         Ok(self.fixed::<zerocopy::little_endian::I64>()?.get())
     }
 
-    /// The next topic id: 16 bytes as they stand in its text.
+    /// The next topic id: 16 bytes in the order of its text form.
     pub(crate) fn topic_id(&mut self) -> Result<TopicId> {
         Ok(TopicId(self.uuid()?))
     }
 
-    /// The next UUID: 16 bytes as they stand in its text.
+    /// The next UUID: 16 bytes in the order of its text form.
     pub(crate) fn uuid(&mut self) -> Result<Uuid> {
         Ok(Uuid::from_bytes(*self.fixed::<[u8; 16]>()?))
     }
 
-    /// The next part, by a decoder that tells how much it took of what is left.
+    /// The next value, read by a decoder that returns how many bytes it consumed.
     pub(crate) fn part<T>(&mut self, decode: impl FnOnce(&'a [u8]) -> Result<(T, usize)>) -> Result<T> {
         let (part, len) = decode(self.rest)?;
         self.bytes(len)?;
         Ok(part)
     }
 
-    /// A command's head: its kind and version.
+    /// A command's header: its kind and version.
     pub(crate) fn head(&mut self) -> Result<(u16, u16)> {
         Ok((self.u16()?, self.u16()?))
     }
 
-    /// The error for a kind or version that this release does not have.
+    /// The error for a kind or version that this release does not support.
     pub(crate) fn unsupported(&self, kind: u16, version: u16) -> Error {
         let what = self.reading.what;
         let message =
-            format!("this release has no {what} of kind {kind}, version {version}: run a newer one");
+            format!("this release does not support a {what} of kind {kind}, version {version}; upgrade to \
+                 a newer release");
         Error::new(Code::Unsupported, message)
     }
 
-    /// A count of items that take at least `item_bytes` each; refused when so many cannot follow. So a vector
-    /// reserved by it is never larger than the input.
+    /// A count of items of at least `item_bytes` each. It is rejected if that many cannot follow, so a vector
+    /// reserved for it is never larger than the input.
     pub(crate) fn count(&mut self, item_bytes: usize) -> Result<usize> {
         let count = self.u32()? as usize;
         match count.checked_mul(item_bytes) {
             Some(bytes) if bytes <= self.rest.len() => Ok(count),
-            _ => Err(self.malformed("a count promises more than follows")),
+            _ => Err(self.malformed("a count exceeds the remaining bytes")),
         }
     }
 
-    /// A count and so many items, none of them empty. Memory grows with what was read.
+    /// A count followed by that many non-empty items. Memory use grows only with the bytes read.
     pub(crate) fn list<T, L: FromIterator<T>>(&mut self, read: impl Fn(&mut Self) -> Result<T>) -> Result<L> {
         (0..self.count(1)?).map(|_| read(self)).collect()
     }
@@ -129,13 +131,13 @@ impl<'a> Reader<'a> {
         std::str::from_utf8(bytes).map_err(|_| self.malformed("a string is not UTF-8"))
     }
 
-    /// The whole was read: bytes that nobody understands are an error, not an extension.
+    /// Checks that all input was consumed. Trailing bytes are an error, not an extension.
     pub(crate) fn end(self) -> Result<()> {
-        if self.rest.is_empty() { Ok(()) } else { Err(self.malformed("bytes follow its end")) }
+        if self.rest.is_empty() { Ok(()) } else { Err(self.malformed("it has trailing bytes")) }
     }
 }
 
-/// Appends a command's head: its kind and version.
+/// Appends a command's header: its kind and version.
 pub(crate) fn put_head(out: &mut BytesMut, kind: u16, version: u16) {
     out.put_u16_le(kind);
     out.put_u16_le(version);
@@ -159,7 +161,7 @@ pub(crate) fn put_list<T>(out: &mut BytesMut, items: &[T], put: impl Fn(&mut Byt
     items.iter().for_each(|item| put(out, item));
 }
 
-/// Appends a fixed part.
+/// Appends a fixed-size structure.
 pub(crate) fn put_fixed<T: IntoBytes + Immutable>(out: &mut BytesMut, fixed: &T) {
     out.extend_from_slice(fixed.as_bytes());
 }

@@ -1,5 +1,5 @@
-//! What group 0 knows of a node, and what a node says of itself at each start. Values and their bytes: nothing here
-//! changes itself.
+//! Nodes as recorded in the metadata, and the announcement that a node sends at each start. Plain values and
+//! their encoding.
 
 use super::flat::{Reader, put_count, put_string};
 use super::state_replica::state_replica;
@@ -17,55 +17,59 @@ pub struct Node {
     pub id: NodeId,
     /// The data directory that the number is bound to.
     pub directory: Uuid,
-    /// It has joined, or another directory had the number before: what this one has came to it from others.
+    /// Whether the node joined an existing cluster or replaced a lost data directory, and so received its
+    /// data from other nodes.
     pub joined_later: bool,
-    /// It has not yet everything again that was lost with its disk.
+    /// Whether the node is still recovering the data of its lost disk.
     pub is_rebuilding: bool,
-    /// The directory's shards, fixed when it is formatted.
+    /// The directory's shard count, fixed when it is formatted.
     pub shards: u16,
-    /// Whether it takes new replicas.
+    /// Whether it accepts new replicas.
     pub state: NodeState,
-    /// It does not answer the others: nobody is sent there, and new partitions go elsewhere where they can.
+    /// Whether the other nodes cannot reach it. Clients are not directed to an offline node, and new
+    /// partitions avoid it if possible.
     pub offline: bool,
-    /// The largest batch that its journal takes; 0 while it has not said.
+    /// The largest batch that its journal accepts; 0 until it has announced that.
     pub batch_bytes_max: u32,
-    /// Where it stands, for people and for Kafka's clients; empty when nobody said.
+    /// Its rack, shown to operators and Kafka clients; empty if not configured.
     pub rack: String,
-    /// Where it listens; none before its first start as part of a cluster.
+    /// Its listener addresses; `None` before its first start as a cluster member.
     pub addresses: Option<Addresses>,
-    /// Where it listened for the others when it joined, or came back elsewhere; until it announces all its addresses.
+    /// Its peer address from when it joined or rejoined at a new address; kept until it announces all of its
+    /// addresses.
     pub joined_at: Option<Address>,
-    /// It shall vote in the state groups; the others only follow them.
+    /// Whether it is meant to vote in the replicated state machines. Other nodes follow them without a vote.
     pub votes: bool,
-    /// By [`Side`], the bytes a second that moves may take of it; 0 where nobody has said.
+    /// Reassignment throttles in bytes per second, indexed by [`ThrottleSide`]; 0 if not set.
     pub throttles: [u64; 2],
 }
 
-/// What a node is to a partition that moves, in Kafka's words.
+/// A node's role in a reassignment, as in Kafka's throttle settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ThrottleSide {
-    /// It gives records.
+    /// The node sends records.
     Leader = 0,
-    /// It fetches them.
+    /// The node fetches records.
     Follower = 1,
 }
 
-/// Whether a node takes new replicas.
+/// Whether a node accepts new replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub enum NodeState {
-    /// It does.
+    /// Accepts new replicas.
     #[default]
     Active = 0,
-    /// Only where the others are too few: it shall be emptied.
+    /// Is being drained, and accepts replicas only if there are too few other nodes.
     Draining = 1,
-    /// It does not, and is removed once it is empty.
+    /// Accepts no replicas, and is removed once it is empty.
     Leaving = 2,
-    /// As that, and a person has given up what it has: nobody speaks with it any more.
+    /// Like `Leaving`, but an operator has declared its data lost, and the other nodes no longer communicate
+    /// with it.
     Lost = 3,
 }
 
-/// Where something listens, as others reach it.
+/// An advertised listener address.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Address {
     /// A name or an IP address.
@@ -74,47 +78,48 @@ pub struct Address {
     pub port: u16,
 }
 
-/// Where a node listens.
+/// A node's advertised addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Addresses {
     /// For the cluster's other nodes.
     pub peers: Address,
     /// For native clients.
     pub native: Address,
-    /// For Kafka's clients, in the order of the node's listeners: a client is told the others' at the same place.
+    /// For Kafka clients, in listener order. A client receives the other nodes' addresses at the index of the
+    /// listener that it used.
     pub kafka: Vec<Address>,
 }
 
-/// What a node says of itself at each start.
+/// The registration that a node sends at each start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Announcement {
     /// Its number.
     pub node: NodeId,
-    /// Its data directory: another one under the same number is refused.
+    /// Its data directory. A different directory with the same node number is rejected.
     pub directory: Uuid,
-    /// The largest batch that its journal takes.
+    /// The largest batch that its journal accepts.
     pub batch_bytes_max: u32,
-    /// Where it stands; empty when nobody said.
+    /// Its rack; empty if not configured.
     pub rack: String,
-    /// Where it listens.
+    /// Its advertised addresses.
     pub addresses: Addresses,
 }
 
-/// A node of a cluster that is being born.
+/// A node as it first enters the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Member {
     /// Its number; members are numbered from 1.
     pub id: NodeId,
     /// Its data directory.
     pub directory: Uuid,
-    /// The directory's shards, at least one.
+    /// The directory's shard count, at least one.
     pub shards: u16,
-    /// The largest batch that its journal takes; 0 for a node that is alone.
+    /// The largest batch that its journal accepts; 0 for a standalone node.
     pub batch_bytes_max: u32,
 }
 
 impl Node {
-    /// A member at the birth of its cluster, which has said nothing yet.
+    /// The record of an initial member that has not announced itself yet.
     pub(super) fn from_member(member: &Member) -> Node {
         let Member { id, directory, shards, batch_bytes_max } = *member;
         Node {
@@ -134,32 +139,32 @@ impl Node {
         }
     }
 
-    /// Whether it is to be a part of the cluster in future.
+    /// Whether the node is not being removed.
     pub fn stays(&self) -> bool {
         matches!(self.state, NodeState::Active | NodeState::Draining)
     }
 
-    /// Whether it has a number, and has not heard from the cluster yet. Perhaps nobody can reach it.
+    /// Whether the node has a number but has not been contacted by the cluster yet. It may be unreachable.
     pub fn is_joining(&self) -> bool {
         self.joined_at.is_some() && self.addresses.is_none()
     }
 
-    /// Whether it may be given replicas and a vote.
+    /// Whether it is eligible for replicas and a vote.
     pub fn is_eligible(&self) -> bool {
         self.stays() && !self.is_joining()
     }
 
-    /// Where it listens for the others, as it has said last.
+    /// Its most recently reported peer address.
     pub fn peer_address(&self) -> Option<&Address> {
         self.joined_at.as_ref().or(self.addresses.as_ref().map(|addresses| &addresses.peers))
     }
 
-    /// Whether two nodes are known to fail together.
+    /// Whether two nodes are in the same rack, and so may fail together.
     pub fn shares_rack(&self, other: &Node) -> bool {
         !self.rack.is_empty() && self.rack == other.rack
     }
 
-    /// Its replica of each state group.
+    /// Its replica id in each replicated state machine.
     pub fn state_replica(&self) -> ReplicaId {
         state_replica(self.id, self.joined_later.then_some(self.directory))
     }
@@ -214,7 +219,7 @@ impl NodeState {
             1 => Ok(NodeState::Draining),
             2 => Ok(NodeState::Leaving),
             3 => Ok(NodeState::Lost),
-            _ => Err(reader.malformed("a node is in no state that this release knows")),
+            _ => Err(reader.malformed("a node has an unknown state")),
         }
     }
 }
@@ -283,7 +288,7 @@ impl Announcement {
     }
 }
 
-/// Whether others can use what a node says of itself, and it is within the limits.
+/// Whether a node's announcement is usable by other nodes and within the limits.
 pub(super) fn is_valid_announcement(batch_bytes_max: u32, rack: &str, addresses: &Addresses) -> bool {
     batch_bytes_max > 0
         && rack.len() <= NAME_BYTES_MAX
@@ -295,11 +300,11 @@ pub(super) fn read_flag(reader: &mut Reader<'_>) -> Result<bool> {
     match reader.u8()? {
         0 => Ok(false),
         1 => Ok(true),
-        _ => Err(reader.malformed("what is said of a node is so or is not")),
+        _ => Err(reader.malformed("a flag is neither 0 nor 1")),
     }
 }
 
-/// The bytes of a member, which a node's begin with too.
+/// The encoded size of a member. A node's encoding starts with one.
 pub(super) const MEMBER_BYTES: usize = 4 + 16 + 2 + 4;
 
 pub(super) fn put_member(out: &mut BytesMut, member: &Member) {
@@ -318,8 +323,8 @@ pub(super) fn read_member(reader: &mut Reader<'_>) -> Result<Member> {
     })
 }
 
-/// Whether these are the numbers, directories and shards of a cluster, each with a directory of its own. Numbers rise from 1, and
-/// have no gaps unless nodes may have come and gone.
+/// Whether these numbers, directories and shard counts form a valid cluster, each node with its own
+/// directory. Numbers ascend from 1, without gaps unless `has_gaps` allows for removed nodes.
 pub(super) fn are_members(
     members: impl ExactSizeIterator<Item = (NodeId, Uuid, u16)> + Clone,
     has_gaps: bool,

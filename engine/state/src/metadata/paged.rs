@@ -1,10 +1,10 @@
-//! A sorted map whose copies share pages: a copy costs one pointer per page, a change one page. It knows nothing of
-//! what it holds.
+//! A generic copy-on-write sorted map. Clones share pages: a clone costs one pointer per page, and a change
+//! copies one page.
 
 use std::borrow::Borrow;
 use std::sync::Arc;
 
-/// A page is cut in two beyond this many entries. A thousand pages hold 100,000 entries.
+/// A page is split when it exceeds this many entries. A thousand pages hold 100,000 entries.
 const PAGE_ENTRIES_MAX: usize = 128;
 
 /// Entries in the order of their keys, on pages that are never empty.
@@ -35,7 +35,7 @@ impl<K: Ord + Clone, V: Clone> Paged<K, V> {
         page.binary_search_by(|(k, _)| k.borrow().cmp(key)).ok().map(|place| &page[place].1)
     }
 
-    /// Sets the value of a key and returns the one it had.
+    /// Sets the value of a key and returns the previous value.
     pub(super) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let at = self.page_of(&key);
         let Some(page) = self.pages.get_mut(at) else {
@@ -58,7 +58,7 @@ impl<K: Ord + Clone, V: Clone> Paged<K, V> {
         }
     }
 
-    /// Takes a key out and returns its value.
+    /// Removes a key and returns its value.
     pub(super) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
@@ -85,7 +85,8 @@ impl<K: Ord + Clone, V: Clone> Paged<K, V> {
         self.pages.iter().flat_map(|page| page.iter()).map(|(key, value)| (key, value))
     }
 
-    /// The entries of the pages that it does not share with another copy: all that differ are among them.
+    /// The entries of all pages that are not shared with another clone. They include every entry that
+    /// differs.
     pub(super) fn unshared(&self, other: &Paged<K, V>) -> impl Iterator<Item = &(K, V)> {
         let is_shared = |page: &Arc<Vec<(K, V)>>| {
             other.pages.get(other.page_of(&page[0].0)).is_some_and(|theirs| Arc::ptr_eq(page, theirs))
@@ -93,7 +94,7 @@ impl<K: Ord + Clone, V: Clone> Paged<K, V> {
         self.pages.iter().filter(move |page| !is_shared(page)).flat_map(|page| page.iter())
     }
 
-    /// The page where a key is or belongs; 0 when there is none.
+    /// The index of the page that holds, or would hold, a key; 0 if there are no pages.
     fn page_of<Q: Ord + ?Sized>(&self, key: &Q) -> usize
     where
         K: Borrow<Q>,
@@ -110,7 +111,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_a_sorted_map_and_copies_never_change(ops in prop::collection::vec((any::<bool>(), 0..400_u32), 0..2000)) {
+        fn behaves_like_a_btree_map_and_clones_are_unaffected(ops in prop::collection::vec((any::<bool>(), 0..400_u32), 0..2000)) {
             let (mut paged, mut map) = (Paged::default(), BTreeMap::new());
             let mut copies = Vec::new();
             for (time, (insert, key)) in ops.into_iter().enumerate() {

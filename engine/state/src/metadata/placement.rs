@@ -1,6 +1,7 @@
-//! Where new partitions go: their replicas on different nodes, the first ones spread over all, on each node to the shard
-//! that holds the fewest. Only counts; the same counts give the same places on every replica. So this never changes
-//! without a new version of the commands that place: builds that place differently would diverge.
+//! Replica placement for new partitions: replicas go to different nodes, preferred leaders are spread over
+//! all nodes, and each node uses its least loaded shard. Placement depends only on counts, so it is the same
+//! on every replica of the metadata. Any change to it needs a new version of the commands that place
+//! replicas, or different builds would diverge.
 
 use super::node::{Node, NodeState};
 use super::topic::{Partition, Places, Replica};
@@ -9,23 +10,24 @@ use flumen_model::{Code, Error, NodeId, Result, ShardId};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-/// New partitions of one topic.
+/// A request to place new partitions of one topic.
 pub(super) struct PlacementRequest<'a> {
-    /// How many.
+    /// The number of new partitions.
     pub(super) partitions: u32,
-    /// Replicas of each; never more than there are nodes.
+    /// Replicas per partition; at most the number of nodes.
     pub(super) replicas: usize,
-    /// The group of the first one.
+    /// The Raft group id of the first new partition.
     pub(super) first_raft_group: u64,
-    /// The partitions that the topic has already.
+    /// The topic's existing partitions.
     pub(super) old: &'a [Partition],
-    /// The most that a shard may hold.
+    /// The maximum number of replicas per shard.
     pub(super) per_shard_max: u32,
-    /// Whether racks count: releases without moves do not look at them.
+    /// Whether to consider racks. Releases without reassignments ignore them.
     pub(super) is_rack_aware: bool,
 }
 
-/// What each shard holds, the deleted ones included that still take room, and how many partitions each node leads first.
+/// The replica count of each shard, including deleted replicas that are not purged yet, and the preferred
+/// leader count of each node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Loads {
     held: BTreeMap<(NodeId, ShardId), u32>,
@@ -38,38 +40,38 @@ impl Loads {
         self.held.get(&(node, shard)).copied().unwrap_or(0)
     }
 
-    /// A shard holds one partition more.
+    /// Counts one more replica on a shard.
     pub(super) fn hold(&mut self, node: NodeId, shard: ShardId) {
         *self.held.entry((node, shard)).or_default() += 1;
     }
 
-    /// A shard holds one partition less.
+    /// Counts one replica less on a shard.
     pub(super) fn release(&mut self, node: NodeId, shard: ShardId) {
         decrement(&mut self.held, (node, shard));
     }
 
-    /// Counts a partition that lives.
+    /// Counts a live partition.
     pub(super) fn add(&mut self, partition: &Partition) {
         partition.stored().for_each(|replica| self.hold(replica.node, replica.shard));
         *self.leads.entry(partition.replicas[0].node).or_default() += 1;
     }
 
-    /// Counts a partition as it is now, in place of what it was.
+    /// Replaces a partition's old counts with its new ones.
     pub(super) fn exchange(&mut self, old: &Partition, new: &Partition) {
         old.stored().for_each(|replica| self.release(replica.node, replica.shard));
         self.delete(old);
         self.add(new);
     }
 
-    /// A partition is deleted: it takes room until it is purged, and nobody leads it.
+    /// Stops counting a deleted partition's leader. Its replicas count until they are purged.
     pub(super) fn delete(&mut self, partition: &Partition) {
         decrement(&mut self.leads, partition.replicas[0].node);
     }
 
-    /// Places for new partitions, in their order, all or none.
+    /// Places all new partitions, in order, or none.
     ///
     /// # Errors
-    /// [`Code::LimitReached`] when they do not fit under the limit.
+    /// [`Code::LimitReached`] if they exceed the per-shard limit.
     pub(super) fn place(&self, nodes: &[Node], request: &PlacementRequest<'_>) -> Result<Vec<Places>> {
         let mut candidates: Vec<_> = nodes
             .iter()
@@ -91,19 +93,19 @@ impl Loads {
         let full = full.map(|Candidate { node, .. }| {
             let of = (0..node.shards).map(|shard| u64::from(self.of(node.id, ShardId(shard))));
             let (id, held, shards) = (node.id, of.sum::<u64>(), node.shards);
-            format!("node {id} holds {held} and may hold {per_shard_max} on each of {shards} shards")
+            format!("node {id} holds {held} and allows {per_shard_max} on each of {shards} shards")
         });
-        // The first ones do: what a person frees there is free on the others too.
+        // A few nodes are enough: deleting topics there also frees capacity on the others.
         let full = full.take(REPLICAS_MAX).collect::<Vec<_>>().join(", ");
         let message = format!(
-            "{partitions} more partitions do not fit: {full}, deleted ones included that are not purged yet; delete \
-             topics or raise the limit"
+            "no capacity for {partitions} more partitions: {full}, including deleted ones that are not \
+             purged yet; delete topics or raise the limit"
         );
         Error::new(Code::LimitReached, message)
     }
 }
 
-/// Counts one less; what is not there counts as none, so that equal loads are equal values.
+/// Decrements a count. Zero counts are removed, so that equal loads compare equal.
 fn decrement<K: Ord>(counts: &mut BTreeMap<K, u32>, key: K) {
     let count = counts.get_mut(&key).expect("it was counted");
     *count -= 1;
@@ -112,7 +114,7 @@ fn decrement<K: Ord>(counts: &mut BTreeMap<K, u32>, key: K) {
     }
 }
 
-/// Chooses the nodes of one partition and a shard on each; `None` when too few have room.
+/// Chooses the nodes of one partition and a shard on each; `None` if too few have capacity.
 fn place_one(
     candidates: &mut [Candidate<'_>],
     raft_group: u64,
@@ -121,7 +123,8 @@ fn place_one(
     let (mut places, mut taken) = (Places::new(), Vec::new());
     while places.len() < request.replicas {
         let is_first = places.is_empty();
-        // Two nodes are one voter and its copies: all voters on one node, or the loss of either would stop something.
+        // In a two-node cluster each partition has one voter and a non-voting copy. All voters go to the same
+        // node; otherwise the failure of either node would make some partitions unavailable.
         let choice = if is_first && candidates.len() < REPLICAS_MAX { 1 } else { candidates.len() };
         let free = candidates[..choice].iter_mut().filter(|candidate| {
             candidate.has_capacity(request.per_shard_max)
@@ -144,12 +147,12 @@ fn place_one(
     Some(places)
 }
 
-/// A node that may get replicas, with what it would have by then.
+/// A node that may receive replicas, with its load including the placements so far.
 struct Candidate<'a> {
     node: &'a Node,
-    /// Whether it is away, and whether it shall be emptied: then the others come first.
+    /// Whether it is offline, and whether it is draining. Other nodes are preferred in both cases.
     unwanted: (bool, bool),
-    /// Partitions that it leads first and holds, of this topic and of all.
+    /// Its preferred leader and replica counts, for this topic and in total.
     topic_leads: u32,
     leads: u32,
     topic_held: u32,
@@ -157,7 +160,7 @@ struct Candidate<'a> {
     by_load: BinaryHeap<Reverse<(u32, u16)>>,
 }
 
-/// The lowest is the best.
+/// Lower is better.
 type Rank = (u32, u32, u32, u32, u64);
 
 impl<'a> Candidate<'a> {
@@ -181,32 +184,33 @@ impl<'a> Candidate<'a> {
         self.by_load.peek().is_some_and(|Reverse((held, _))| *held < per_shard_max)
     }
 
-    /// A topic's load is spread first, then that of all: one busy topic must not meet one node.
+    /// Balances the topic first and the total second, so that a busy topic is not concentrated on one node.
     fn rank_to_lead(&self, raft_group: u64) -> Rank {
         let Candidate { topic_leads, leads, topic_held, held, .. } = *self;
         (topic_leads, leads, topic_held, held, self.tie_breaker(raft_group))
     }
 
-    /// Among equals whoever leads more already: the others keep their room for when it is their turn.
+    /// Breaks ties in favour of the node that leads more partitions, so that the others keep capacity for
+    /// their turn as leader.
     fn rank_to_follow(&self, raft_group: u64) -> Rank {
         let Candidate { topic_leads, leads, topic_held, held, .. } = *self;
         (topic_held, held, u32::MAX - topic_leads, u32::MAX - leads, self.tie_breaker(raft_group))
     }
 
-    /// Decides between equals, another way for each group: by number the same few nodes would always share their
-    /// partitions, and the load of a dead one would fall on two others.
+    /// Breaks ties differently for each Raft group. With ties broken by node number, the same few nodes would
+    /// always share partitions, and a failed node's load would fall on just two others.
     fn tie_breaker(&self, raft_group: u64) -> u64 {
         let mixed = (raft_group ^ (u64::from(self.node.id.0) << 40)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         (mixed ^ (mixed >> 32)).wrapping_mul(0xd6e8_feb8_6659_fd93) >> 16
     }
 
-    /// Takes a partition in, on the shard that holds the fewest, ties to the lowest.
+    /// Places a replica on the least loaded shard; ties go to the lowest shard.
     fn add_replica(&mut self, leads: bool) -> (NodeId, ShardId) {
         self.topic_leads += u32::from(leads);
         self.leads += u32::from(leads);
         self.topic_held += 1;
         self.held += 1;
-        let mut least = self.by_load.peek_mut().expect("it has room");
+        let mut least = self.by_load.peek_mut().expect("the node has capacity");
         let Reverse((held, shard)) = *least;
         *least = Reverse((held + 1, shard));
         (self.node.id, ShardId(shard))

@@ -1,5 +1,5 @@
-//! Group 0's whole state as bytes. Layout: `FORMAT.md` beside the crate. Restoring trusts no length, and refuses
-//! what no history of commands leads to.
+//! The snapshot of the metadata state machine. The crate's `FORMAT.md` has the layout. Restoring treats
+//! lengths as untrusted, and rejects any state that no sequence of commands can produce.
 
 mod restore;
 mod rows;
@@ -14,16 +14,18 @@ use rows::{TOMBSTONE_BYTES_MIN, TOPIC_BYTES_MIN, put_tombstone, put_topic, read_
 use zerocopy::little_endian::{I64, U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// The version that a cluster with moves writes; one without them writes 2, and a node that is alone 1.
+/// The version that a cluster with reassignments writes. A cluster without them writes 2, and a standalone
+/// node 1.
 const VERSION: u16 = 3;
 
 const READING: ReadContext = ReadContext { what: "metadata snapshot", malformed: Code::Corrupt };
 
-/// What stands behind the version.
+/// The header after the version.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 struct Head {
-    /// Of a node that is alone; 0 when it is not born yet, and in version 2, where the nodes follow.
+    /// The shard count of a standalone node. 0 before initialization, and from version 2 on, where a node
+    /// list follows.
     shards: U16,
     reserved: U32,
     applied: U64,
@@ -33,13 +35,13 @@ struct Head {
     next_producer: I64,
     next_replica: U64,
     cluster: [u8; 16],
-    /// Of a node that is alone.
+    /// The data directory of a standalone node.
     directory: [u8; 16],
     created: I64,
 }
 
 impl Metadata {
-    /// The whole state. The same commands give the same bytes on every replica.
+    /// Encodes the whole state. The same commands give the same bytes on every replica.
     pub fn snapshot(&self) -> Bytes {
         let mut out = BytesMut::new();
         let (tables, version) = (&self.tables, self.format());
@@ -61,10 +63,10 @@ impl Metadata {
         out.freeze()
     }
 
-    /// The state of a snapshot.
+    /// Restores the state from a snapshot.
     ///
     /// # Errors
-    /// [`Code::Unsupported`] for a version of another release, [`Code::Corrupt`] for bytes that no state wrote.
+    /// [`Code::Unsupported`] for a version of another release, [`Code::Corrupt`] for invalid bytes.
     pub fn restore(bytes: &[u8]) -> Result<Metadata> {
         let mut reader = Reader::new(bytes, READING);
         let version = reader.u16()?;
@@ -96,7 +98,7 @@ impl Metadata {
         }
         let state = restoring.finish().map_err(|why| reader.malformed(why))?;
         if (state.format(), state.head().as_bytes()) != (version, head.as_bytes()) {
-            return Err(reader.malformed("its head says what no state says"));
+            return Err(reader.malformed("its header does not match its content"));
         }
         reader.end().map(|()| state)
     }

@@ -1,4 +1,4 @@
-//! The metadata of a backup: the same topics and groups, all on one node that knows no other.
+//! The metadata of a backup: the same topics and Raft groups, all placed on one standalone node.
 
 use super::node::{Member, Node};
 use super::topic::{InitialReplicas, Partition, Replica, Topic};
@@ -9,11 +9,13 @@ use flumen_replication::ReplicaId;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// The original goes on giving ids to producers, who may come to the copy one day: it leaves so many out.
+/// The copy skips this many producer ids, because the original keeps issuing ids to producers that may later
+/// connect to the copy.
 const PRODUCER_IDS_SKIPPED: i64 = 1 << 40;
 
 impl Metadata {
-    /// These metadata for a directory of its own. A group has the same shard and replica each time.
+    /// Converts the metadata for a standalone data directory. A Raft group gets the same shard and replica id
+    /// every time.
     pub fn to_standalone(&self, directory: Uuid, shards: u16) -> Metadata {
         let mut standalone = Metadata {
             applied: self.applied,

@@ -1,21 +1,22 @@
-//! The ids of the state groups' replicas. There are no metadata yet that could give them, so they say themselves on which node
-//! they are; and one that had the number before on a lost disk is never meant.
+//! Replica ids of the replicated state machines. They are needed before any metadata exists to allocate them,
+//! so each id encodes its node's number. A replacement data directory gets a different id than the lost one.
 
 use flumen_model::NodeId;
 use flumen_model::node::limits::NODE_NUMBER_MAX;
 use flumen_replication::ReplicaId;
 use uuid::Uuid;
 
-/// Set in the ids of replicas that came later than the cluster, where the number of their node is short.
+/// Set in the ids of replicas that were added after the cluster was created, if their node number fits in
+/// `SHORT_BITS`.
 const LATER: u64 = 1 << 63;
-/// The node's number in those, and in all others.
+/// The width of the node number in those ids, and in all others.
 const SHORT_BITS: u32 = 8;
 const NODE_BITS: u32 = 16;
 
 const _: () = assert!(NODE_NUMBER_MAX < 1 << NODE_BITS);
 
-/// The replica that a node has of each state group. The first ones have their node's number; a directory that took the number
-/// over later has a replica of its own, whose votes nobody takes for those of the lost one.
+/// A node's replica id in each replicated state machine. Initial members use their node number. A data
+/// directory that came later gets its own id, so that its votes are never mistaken for those of a lost one.
 pub fn state_replica(node: NodeId, later: Option<Uuid>) -> ReplicaId {
     match later {
         None => ReplicaId(node.0.into()),
@@ -31,7 +32,7 @@ pub fn state_replica(node: NodeId, later: Option<Uuid>) -> ReplicaId {
     }
 }
 
-/// The node that has a replica of the state groups.
+/// The node that holds a replica of the replicated state machines.
 pub fn node_of_state_replica(replica: ReplicaId) -> NodeId {
     let bits = if replica.0 & LATER == 0 { NODE_BITS } else { SHORT_BITS };
     NodeId(replica.0 as u32 & ((1 << bits) - 1))
@@ -53,7 +54,7 @@ mod tests {
         assert_eq!(
             state_replica(NodeId(2), None),
             ReplicaId(2),
-            "clusters that were formed before have these"
+            "existing clusters use these ids"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! What group 0's state machine guarantees, command by command; histories and bytes stand beside it.
+//! Tests of the metadata state machine, command by command. Submodules cover random histories and encodings.
 
 use super::*;
 use flumen_model::node::topic::{TopicName, TopicSettings};
@@ -17,7 +17,7 @@ mod replace;
 const NODE: Uuid = Uuid::from_u128(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
 const DIRECTORY: Uuid = Uuid::from_u128(0xd1);
 
-/// A machine and the index of its next command.
+/// A state machine and the index of its last command.
 struct Group {
     machine: Metadata,
     index: u64,
@@ -61,7 +61,7 @@ impl Group {
         let before = self.machine.validate(&command);
         self.index += 1;
         let after = self.machine.apply(self.index, &command.encode());
-        assert_eq!(before, after, "a rehearsal says what will be");
+        assert_eq!(before, after, "validation predicts the outcome");
         after
     }
 
@@ -102,14 +102,14 @@ fn groups_of(topic: &Topic) -> Vec<u64> {
 }
 
 #[test]
-fn nothing_goes_before_birth() {
+fn commands_are_rejected_before_initialization() {
     let mut raft_group = Group { machine: Metadata::new(), index: 0 };
     assert_eq!(raft_group.refused(Command::AllocateProducers { count: 1 }).code, Code::NotReady);
     assert!(raft_group.machine.view().identity().is_none());
 }
 
 #[test]
-fn a_birth_may_be_repeated_but_not_changed() {
+fn initialization_may_be_repeated_but_not_changed() {
     let mut raft_group = Group::born(2);
     let later = Init { time: UnixMillis(5), ..init(2) };
     assert_eq!(raft_group.run(Command::Init(later)), Outcome::Unchanged);
@@ -120,7 +120,7 @@ fn a_birth_may_be_repeated_but_not_changed() {
 }
 
 #[test]
-fn a_birth_below_the_reserved_ids_is_refused() {
+fn initialization_with_reserved_ids_is_rejected() {
     for bad in [
         init(0),
         Init { members: Vec::new(), ..init(1) },
@@ -134,7 +134,7 @@ fn a_birth_below_the_reserved_ids_is_refused() {
 }
 
 #[test]
-fn a_new_topic_is_placed_and_found_by_name_id_and_group() {
+fn a_new_topic_is_placed_and_found_by_name_id_and_raft_group() {
     let mut raft_group = Group::born(2);
     let topic = raft_group.create("orders", 3);
     let born: Vec<_> = topic
@@ -177,7 +177,7 @@ fn a_taken_name_is_refused_until_the_topic_is_deleted_and_then_gets_new_ids() {
     );
     let new = raft_group.create("orders", 1);
     assert_ne!(new.id, old.id);
-    assert_eq!((groups_of(&old), groups_of(&new)), (vec![16, 17], vec![18]), "groups are never used again");
+    assert_eq!((groups_of(&old), groups_of(&new)), (vec![16, 17], vec![18]), "Raft group ids are never reused");
     assert!(raft_group.machine.view().topic_by_id(old.id).is_none());
 }
 
@@ -235,7 +235,7 @@ fn altering_sets_and_unsets_and_keeps_the_rest() {
 }
 
 #[test]
-fn a_change_that_was_committed_once_holds_whatever_todays_ranges_are() {
+fn a_committed_setting_stays_valid_when_its_range_changes() {
     let mut raft_group = Group::born(1);
     let topic = raft_group.create("orders", 1).id;
     // An older release took any number for `message.timestamp.before.max.ms`, beside `retention.ms`.
@@ -278,7 +278,7 @@ fn commands_for_a_topic_that_is_gone_are_refused() {
 }
 
 #[test]
-fn a_deleted_topic_takes_room_until_every_shard_has_purged_it() {
+fn a_deleted_topic_counts_until_every_shard_has_purged_it() {
     let mut raft_group = Group::born(2);
     let topic = raft_group.create("orders", 3);
     raft_group.run(Command::DeleteTopic { topic: topic.id });
@@ -298,7 +298,7 @@ fn a_deleted_topic_takes_room_until_every_shard_has_purged_it() {
 }
 
 #[test]
-fn producer_ids_are_given_once() {
+fn producer_ids_are_allocated_once() {
     let mut raft_group = Group::born(1);
     let first = raft_group.run(Command::AllocateProducers { count: 1000 });
     let second = raft_group.run(Command::AllocateProducers { count: 5 });
@@ -341,7 +341,7 @@ fn a_view_never_changes_under_its_reader() {
 }
 
 #[test]
-fn a_view_may_go_to_other_cores() {
+fn a_view_can_be_sent_to_other_cores() {
     fn is_send<T: Send + Sync + 'static>() {}
     is_send::<MetadataView>();
 }

@@ -1,4 +1,5 @@
-//! What group 0 knows of a topic, and what is left of a deleted one. Values only: nothing here changes itself.
+//! Topics, partitions and replicas as recorded in the metadata, and the tombstones of deleted topics. Plain
+//! values.
 
 use super::factor::ReplicationFactor;
 use flumen_model::node::limits::REPLICAS_MAX;
@@ -7,10 +8,10 @@ use flumen_model::{NodeId, PartitionNumber, RaftGroupId, ShardId, TopicId, UnixM
 use flumen_replication::ReplicaId;
 use smallvec::SmallVec;
 
-/// One replica of a group: whose disk it is on, and which of that node's shards owns it there.
+/// One replica of a Raft group: its node, and the shard that owns it there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replica {
-    /// Its id. Another disk, or another try, is another replica.
+    /// Its id. A replica that is recreated, on the same disk or another, gets a new id.
     pub id: ReplicaId,
     /// The node.
     pub node: NodeId,
@@ -19,7 +20,7 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// Where it is.
+    /// Its node and shard.
     pub fn place(&self) -> Place {
         (self.node, self.shard)
     }
@@ -28,29 +29,29 @@ impl Replica {
 /// A shard of a node.
 pub type Place = (NodeId, ShardId);
 
-/// Where a partition's replicas are, whoever shall lead it first.
+/// The locations of a partition's replicas, with the preferred leader first.
 pub type Places = SmallVec<[Place; REPLICAS_MAX]>;
 
-/// A partition on its way to other replicas. All stay until those that are wanted have everything.
+/// A reassignment in progress. All replicas stay until the target replicas have caught up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
-    /// Names this aim: the version of the metadata that set it.
+    /// Identifies this target: the metadata version that set it.
     pub ticket: u64,
-    /// So many of the partition's replicas are wanted, from the first on. The others leave.
+    /// How many of the partition's replicas, from the first on, are target replicas. The others are outgoing.
     pub target_len: usize,
-    /// Where it was when it last stood still.
+    /// The replica locations before the reassignment began.
     pub original: Places,
-    /// Whether one replica was asked for then.
+    /// Whether the partition had a fixed replication factor of 1 then.
     pub was_single: bool,
 }
 
-/// The replicas that a group was born with: so many ids in a row. They begin together and with nothing; whoever comes later
-/// begins with what they have.
+/// The initial replicas of a Raft group, which have consecutive ids. They start together with an empty log;
+/// later replicas catch up from them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InitialReplicas {
     /// The lowest id.
     pub lowest: ReplicaId,
-    /// How many they were.
+    /// Their number.
     pub count: u16,
 }
 
@@ -61,89 +62,92 @@ impl InitialReplicas {
     }
 }
 
-/// The replicas of one group, whoever shall lead first in front.
+/// The replicas of one Raft group, with the preferred leader first.
 pub type Replicas = SmallVec<[Replica; 1]>;
 
 /// A topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
-    /// Its id. A new topic of an old name has another.
+    /// Its id. A recreated topic has a different id.
     pub id: TopicId,
     /// Its name.
     pub name: TopicName,
-    /// What was set for it.
+    /// Its explicit settings.
     pub settings: TopicSettings,
     /// When it was created.
     pub created: UnixMillis,
-    /// How many replicas its partitions shall have.
+    /// Its replication factor.
     pub replication: ReplicationFactor,
-    /// Its partitions; the place is the partition's number.
+    /// Its partitions, indexed by partition number.
     pub partitions: Vec<Partition>,
 }
 
 impl Topic {
-    /// The partition of a number.
+    /// Looks up a partition by number.
     pub fn partition(&self, number: PartitionNumber) -> Option<&Partition> {
         self.partitions.get(number.0 as usize)
     }
 }
 
-/// A partition and where it lies.
+/// A partition and its replica placement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partition {
     /// Its number within the topic.
     pub number: PartitionNumber,
-    /// The group that replicates it.
+    /// The Raft group that replicates it.
     pub raft_group: RaftGroupId,
-    /// Its replicas, at least one; those that are wanted are on different nodes. The first shall lead when nothing speaks against it.
+    /// Its replicas, at least one. Target replicas are on distinct nodes. The first is the preferred leader.
     pub replicas: Replicas,
-    /// The replicas that it began with.
+    /// Its initial replicas.
     pub initial_replicas: InitialReplicas,
-    /// The group's terms, Kafka's leader epochs, begin behind it: one that begins again with nothing must not fall back.
+    /// The Raft group's terms, which are Kafka's leader epochs, start above this value, so that they do not
+    /// go backwards when the partition is recreated empty.
     pub leader_epoch_base: u32,
-    /// One replica was asked for, of its topic or of this partition: it does not grow with the cluster.
+    /// Whether a replication factor of 1 was requested for the topic or this partition, so that it does not
+    /// grow with the cluster.
     pub is_single: bool,
-    /// Where it is going.
+    /// The reassignment in progress.
     pub reassignment: Option<Box<Move>>,
-    /// Replicas that have left it and still take room: the order to delete them.
+    /// Removed replicas that still use disk space. An entry here tells the node to delete the replica.
     pub retired: Vec<Replica>,
 }
 
 impl Partition {
-    /// The shard of its first replica: the only one on a node that is alone.
+    /// The shard of its first replica, which is the only one on a standalone node.
     pub fn shard(&self) -> ShardId {
         self.replicas[0].shard
     }
 
-    /// The replicas that it shall have.
+    /// The target replicas; all replicas unless a reassignment is in progress.
     pub fn target_replicas(&self) -> &[Replica] {
         &self.replicas
             [..self.reassignment.as_ref().map_or(self.replicas.len(), |reassignment| reassignment.target_len)]
     }
 
-    /// Where those are.
+    /// The locations of the target replicas.
     pub fn places(&self) -> Places {
         self.target_replicas().iter().map(Replica::place).collect()
     }
 
-    /// Whether a replica has come with a move that is not over: nobody counts on it yet.
+    /// Whether a replica is being added by a reassignment in progress, and so cannot be relied on yet.
     pub fn is_adding(&self, replica: &Replica) -> bool {
         self.reassignment
             .as_ref()
             .is_some_and(|reassignment| !reassignment.original.contains(&replica.place()))
     }
 
-    /// All replicas that take room.
+    /// All replicas that use disk space, including retired ones.
     pub fn stored(&self) -> impl Iterator<Item = &Replica> {
         self.replicas.iter().chain(&self.retired)
     }
 
-    /// The replica that a shard has, if it has one.
+    /// The replica on a shard, if any.
     pub fn at(&self, place: Place) -> Option<&Replica> {
         self.replicas.iter().find(|replica| replica.place() == place)
     }
 
-    /// The replicas that shall vote. Two would stop when either is lost: then the first one votes, and the other is a copy.
+    /// The replicas that are meant to vote. Two voters would lose quorum when either fails, so with two
+    /// replicas only the first votes and the second is a copy.
     pub fn voters(&self) -> &[Replica] {
         match self.target_replicas() {
             [voter, _copy] => std::slice::from_ref(voter),
@@ -151,13 +155,14 @@ impl Partition {
         }
     }
 
-    /// The replica that a node has, if it has one; the wanted one, while it moves between two of its shards.
+    /// The replica on a node, if any. During a reassignment between two shards of that node, the target
+    /// replica.
     pub fn on(&self, node: NodeId) -> Option<&Replica> {
         self.replicas.iter().find(|replica| replica.node == node)
     }
 }
 
-/// Where a group belongs.
+/// The topic and partition that a Raft group replicates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartitionRef {
     /// The topic.
@@ -166,23 +171,23 @@ pub struct PartitionRef {
     pub partition: PartitionNumber,
 }
 
-/// A deleted topic some of whose replicas still take room on a shard.
+/// A deleted topic that still has replicas on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tombstone {
     /// The topic's id.
     pub topic: TopicId,
-    /// The name that it had.
+    /// Its former name.
     pub name: TopicName,
     /// Its replicas that are not purged yet.
     pub replicas: Vec<Unpurged>,
 }
 
-/// A replica of a deleted topic that still takes room.
+/// A replica of a deleted topic that is still on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unpurged {
-    /// Its group.
+    /// Its Raft group.
     pub raft_group: RaftGroupId,
-    /// The node that it is on.
+    /// The node.
     pub node: NodeId,
     /// The node's shard.
     pub shard: ShardId,

@@ -1,5 +1,5 @@
-//! The commands that change who the nodes are and where partitions lie, as values and as bytes. All need the feature of moves.
-//! Layouts: `FORMAT.md` beside the crate.
+//! The commands that change cluster membership and replica placement, and their encoding. All need the
+//! reassignment feature. The crate's `FORMAT.md` has the layouts.
 
 use super::command::Command;
 use super::factor::ReplicationFactor;
@@ -10,50 +10,50 @@ use bytes::{BufMut, BytesMut};
 use flumen_model::{NodeId, RaftGroupId, Result, ShardId, TopicId};
 use flumen_replication::ReplicaId;
 
-/// One of them.
+/// A change of cluster membership or replica placement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TopologyChange {
-    /// A directory becomes a node; one that is a node already says where it is now.
+    /// Adds a data directory as a node, or updates the peer address of one that is already a node.
     Join(JoinNode),
-    /// A node that is leaving, has nothing and does not vote is gone.
+    /// Removes a node that is leaving, has no replicas and does not vote.
     RemoveNode(NodeId),
-    /// These shall vote in the state groups.
+    /// Sets the voters of the replicated state machines.
     SetVoters(Vec<NodeId>),
-    /// Partitions shall lie there.
+    /// Sets the target replicas of partitions.
     Assign(Vec<(RaftGroupId, Assignment)>),
-    /// Partitions have reached the aims of these tickets: their other replicas are retired.
+    /// Completes the reassignments with these tickets, and retires their outgoing replicas.
     FinishReassignments(Vec<(RaftGroupId, u64)>),
-    /// The files of retired replicas are gone.
+    /// Reports that the files of retired replicas are deleted.
     Discarded(Vec<(RaftGroupId, ReplicaId)>),
-    /// A topic shall have so many replicas.
+    /// Sets a topic's replication factor.
     SetReplication(TopicId, ReplicationFactor),
-    /// Partitions of which nothing is left begin again there, without records.
+    /// Recreates partitions that have lost all replicas, without records, on the given shards.
     RecreateEmpty(Vec<(RaftGroupId, Place)>),
-    /// Replicas and leaders shall be spread evenly, once.
+    /// Requests one rebalancing of replicas and leaders over the nodes.
     Balance,
-    /// The balance of this ticket is done, or given up.
+    /// Ends the rebalancing with this ticket, whether completed or cancelled.
     EndBalance(u64),
-    /// Moves may take so many bytes a second of a node; 0 takes that back.
+    /// Throttles reassignments on a node to this many bytes per second; 0 removes the throttle.
     Throttle(NodeId, ThrottleSide, u64),
 }
 
-/// Who wants to be a node.
+/// A request to add a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinNode {
-    /// Its directory, with the number that it wants or 0.
+    /// Its data directory, with the requested node number or 0.
     pub member: Member,
-    /// Where the others reach it.
+    /// Its peer address.
     pub peers: Address,
-    /// Whether a balance follows.
+    /// Whether to rebalance the cluster afterwards.
     pub rebalances: bool,
 }
 
-/// Where a partition shall lie.
+/// The target placement of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
     /// Its replicas.
     pub places: Places,
-    /// Whether one replica is asked for from now on; none leaves that as it is.
+    /// Whether the partition has a fixed replication factor of 1 from now on; `None` leaves that unchanged.
     pub is_single: Option<bool>,
 }
 
@@ -114,7 +114,7 @@ impl TopologyChange {
         }
     }
 
-    /// What follows the head of version 1 of a kind.
+    /// Reads the body of a version 1 command of this kind.
     pub(super) fn read(reader: &mut Reader<'_>, kind: u16) -> Result<TopologyChange> {
         Ok(match kind {
             15 => TopologyChange::Join(JoinNode {
@@ -172,7 +172,7 @@ fn read_assignment(reader: &mut Reader<'_>) -> Result<Assignment> {
     let is_single = [Some(false), Some(true), None].get(usize::from(reader.u8()?)).copied();
     Ok(Assignment {
         places,
-        is_single: is_single.ok_or_else(|| reader.malformed("a wish for one replica is 0, 1 or 2"))?,
+        is_single: is_single.ok_or_else(|| reader.malformed("the single-replica flag is not 0, 1 or 2"))?,
     })
 }
 

@@ -1,5 +1,5 @@
-//! What the other cores may see of group 0's state: an immutable picture that costs one pointer to share. It never
-//! changes under its reader; a newer one has a higher version.
+//! The immutable view of the metadata that other cores read. It costs one pointer to share and never changes;
+//! a newer view has a higher version.
 
 use super::factor::ReplicationFactor;
 use super::node::Node;
@@ -11,12 +11,12 @@ use flumen_model::{NodeId, RaftGroupId, Result, ShardId, TopicId, UnixMillis};
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// What was fixed when the metadata were born.
+/// The values that are fixed when the metadata is initialized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterIdentity {
-    /// The cluster's id. A node that is alone is a cluster too.
+    /// The cluster's id. A standalone node has one too.
     pub cluster: Uuid,
-    /// When it happened.
+    /// When the cluster was created.
     pub time: UnixMillis,
 }
 
@@ -26,13 +26,13 @@ pub(super) struct Tables {
     pub(super) version: u64,
     pub(super) identity: Option<ClusterIdentity>,
     pub(super) features: u64,
-    /// By number, which begins with 1; empty before birth.
+    /// Sorted by number, from 1; empty before initialization.
     pub(super) nodes: Arc<Vec<Node>>,
-    /// The numbers of nodes that are gone, rising.
+    /// The numbers of removed nodes, ascending.
     pub(super) removed: Arc<Vec<NodeId>>,
-    /// The version that said last who votes in the state groups.
+    /// The version that last set the voters of the replicated state machines.
     pub(super) voters_ticket: u64,
-    /// The version that asked for a balance; 0 when none is asked for.
+    /// The version that requested a cluster rebalancing; 0 if none is pending.
     pub(super) balance_ticket: u64,
     pub(super) names: Paged<TopicName, TopicId>,
     pub(super) topics: Paged<TopicId, Arc<Topic>>,
@@ -41,12 +41,12 @@ pub(super) struct Tables {
 }
 
 impl Tables {
-    /// Whether this is more than today's one node, in its formats too.
+    /// Whether the cluster feature is finalized, which also selects the newer formats.
     pub(super) fn is_cluster(&self) -> bool {
         self.features & FEATURE_CLUSTER != 0
     }
 
-    /// The node of a number.
+    /// Looks up a node by number.
     pub(super) fn node(&self, id: NodeId) -> Option<&Node> {
         self.nodes.binary_search_by_key(&id, |node| node.id).ok().map(|at| &self.nodes[at])
     }
@@ -59,7 +59,7 @@ impl Tables {
         self.nodes.iter().filter(|node| node.is_eligible()).count()
     }
 
-    /// Puts a topic in, or in the place of its older self. Groups never leave a living topic.
+    /// Inserts or replaces a topic. A live topic never loses Raft groups.
     pub(super) fn put(&mut self, topic: Arc<Topic>) {
         let old = self.topics.insert(topic.id, topic.clone());
         let known = old.map_or(0, |old| old.partitions.len());
@@ -71,7 +71,7 @@ impl Tables {
         }
     }
 
-    /// Takes a topic and its groups out.
+    /// Removes a topic and its Raft groups.
     pub(super) fn take(&mut self, id: TopicId) -> Option<Arc<Topic>> {
         let topic = self.topics.remove(&id)?;
         self.names.remove(&topic.name);
@@ -82,7 +82,7 @@ impl Tables {
     }
 }
 
-/// An immutable picture of the metadata, to be sent to other cores. Cloning it is one reference count.
+/// An immutable view of the metadata that can be sent to other cores. A clone costs one reference count.
 #[derive(Clone, Debug, Default)]
 pub struct MetadataView {
     pub(super) tables: Arc<Tables>,
@@ -90,68 +90,68 @@ pub struct MetadataView {
 }
 
 impl MetadataView {
-    /// Grows with every change that a view shows, but for a purge that is done: nobody waits for that.
+    /// Grows with every visible change, except completed purges, which no reader waits for.
     pub fn version(&self) -> u64 {
         self.tables.version
     }
 
-    /// No group from here on was ever made, as far as the metadata know.
+    /// The first Raft group id that has not been allocated, as of this view.
     pub fn next_raft_group(&self) -> RaftGroupId {
         self.next_raft_group
     }
 
-    /// Whether a group was made and is deleted: none ever leaves a topic that lives.
+    /// Whether a Raft group was allocated and its topic is deleted. A live topic never loses Raft groups.
     pub fn is_deleted(&self, raft_group: RaftGroupId) -> bool {
         raft_group < self.next_raft_group && self.partition_ref(raft_group).is_none()
     }
 
-    /// What was fixed at birth; `None` before.
+    /// The cluster's id and creation time; `None` before initialization.
     pub fn identity(&self) -> Option<&ClusterIdentity> {
         self.tables.identity.as_ref()
     }
 
-    /// The finalized features, a bit each.
+    /// The finalized features, one bit each.
     pub fn features(&self) -> u64 {
         self.tables.features
     }
 
-    /// Whether other nodes may belong to it. A node that is alone writes only what every release reads, and so has
-    /// nothing to announce.
+    /// Whether the cluster may have other nodes. A standalone node writes only what every release can read,
+    /// and so sends no announcement.
     pub fn is_cluster(&self) -> bool {
         self.tables.is_cluster()
     }
 
-    /// Whether nodes may join and leave, and replicas move.
+    /// Whether nodes may join and leave, and replicas may be reassigned.
     pub fn has_reassignments(&self) -> bool {
         self.tables.has_reassignments()
     }
 
-    /// How many nodes there are that count.
+    /// The number of nodes that are eligible for replicas.
     pub fn size(&self) -> usize {
         self.tables.size()
     }
 
-    /// Whether one of some places is on a node that does not answer.
+    /// Whether any of these locations is on an offline or unknown node.
     pub fn is_any_offline(&self, places: &[Place]) -> bool {
         places.iter().any(|(node, _)| self.node(*node).is_none_or(|node| node.offline))
     }
 
-    /// Whether some node is to be removed.
+    /// Whether any node is being removed.
     pub fn has_leaving_nodes(&self) -> bool {
         !self.nodes().iter().all(Node::stays)
     }
 
-    /// Whether a node of this number was there and is gone for good.
+    /// Whether a node with this number was permanently removed.
     pub fn is_removed(&self, node: NodeId) -> bool {
         self.tables.removed.contains(&node)
     }
 
-    /// Names who shall vote in the state groups now.
+    /// Identifies the current set of voters of the replicated state machines.
     pub fn voters_ticket(&self) -> u64 {
         self.tables.voters_ticket
     }
 
-    /// Names the balance that is asked for, if one is.
+    /// Identifies the pending cluster rebalancing, if any.
     pub fn balance_ticket(&self) -> Option<u64> {
         Some(self.tables.balance_ticket).filter(|ticket| *ticket > 0)
     }
@@ -166,49 +166,50 @@ impl MetadataView {
         &self.tables.nodes
     }
 
-    /// The node of a number.
+    /// Looks up a node by number.
     pub fn node(&self, id: NodeId) -> Option<&Node> {
         self.tables.node(id)
     }
 
-    /// The largest batch that every node's journal takes; `None` while none has said.
+    /// The largest batch that every node's journal accepts; `None` until a node has announced its limit.
     pub fn batch_bytes_max(&self) -> Option<u32> {
         self.nodes().iter().map(|node| node.batch_bytes_max).filter(|&bytes| bytes > 0).min()
     }
 
-    /// What Kafka's number of replicas means for a topic that is created here: −1, or 1 and more. A node that is alone
-    /// keeps no difference between −1 and 1: its topics grow with the cluster.
+    /// Converts Kafka's replication factor (−1, or 1 and more) for a new topic. A standalone node treats −1
+    /// and 1 alike, so that its topics grow with the cluster.
     ///
     /// # Errors
-    /// [`Code::InvalidReplication`](flumen_model::Code::InvalidReplication) for what the nodes cannot give.
+    /// [`Code::InvalidReplication`](flumen_model::Code::InvalidReplication) if the cluster cannot provide it.
     pub fn replication_factor(&self, requested: i16) -> Result<ReplicationFactor> {
         let factor = ReplicationFactor::new(requested, self.size())?;
         Ok(if self.size() > 1 { factor } else { ReplicationFactor::Cluster })
     }
 
-    /// The topic of a name.
+    /// Looks up a topic by name.
     pub fn topic(&self, name: &str) -> Option<&Arc<Topic>> {
         self.topic_by_id(*self.tables.names.get(name)?)
     }
 
-    /// The topic of an id.
+    /// Looks up a topic by id.
     pub fn topic_by_id(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.tables.topics.get(&id)
     }
 
-    /// Where a partition's group belongs; `None` for internal groups and deleted topics.
+    /// The topic id and partition number of a Raft group; `None` for internal Raft groups and deleted topics.
     pub fn partition_ref(&self, raft_group: RaftGroupId) -> Option<PartitionRef> {
         self.tables.raft_groups.get(&raft_group).copied()
     }
 
-    /// The topic and partition of a group.
+    /// The topic and partition of a Raft group.
     pub fn partition(&self, raft_group: RaftGroupId) -> Option<(&Arc<Topic>, &Partition)> {
         let home = self.partition_ref(raft_group)?;
         let topic = self.topic_by_id(home.topic)?;
         Some((topic, topic.partition(home.partition)?))
     }
 
-    /// Where the first replica of a group is that is there; `None` of no partition.
+    /// The location of a partition's first online replica, preferring one that is not being added. The outer
+    /// `None` means that the Raft group is not a partition.
     pub fn first_place(&self, raft_group: RaftGroupId) -> Option<Option<(NodeId, ShardId)>> {
         let is_offline = |node| self.node(node).is_some_and(|node| node.offline);
         let (_, partition) = self.partition(raft_group)?;
@@ -221,14 +222,15 @@ impl MetadataView {
         self.tables.names.iter().filter_map(|(_, &id)| self.topic_by_id(id))
     }
 
-    /// The topics that another view lacks, or may have in another form. Costs little where one view came of the other.
+    /// The topics that another view lacks or may have in a different state. Cheap if one view derives from
+    /// the other.
     pub fn topics_changed_from(&self, other: &MetadataView) -> impl Iterator<Item = &Arc<Topic>> {
         let topics = self.tables.topics.unshared(&other.tables.topics).map(|(_, topic)| topic);
         topics.filter(|topic| !other.topic_by_id(topic.id).is_some_and(|theirs| Arc::ptr_eq(topic, theirs)))
     }
 
-    /// All partitions with a replica on a node's shard, by group, each with its topic and that replica. Looks through all
-    /// groups: for boot and listings.
+    /// All partitions with a replica on a node's shard, in Raft group order, each with its topic and that
+    /// replica. Scans all partitions; meant for startup and listings.
     pub fn partitions_of(
         &self,
         node: NodeId,
@@ -241,17 +243,17 @@ impl MetadataView {
         })
     }
 
-    /// The deleted topics that still take room, by id.
+    /// The deleted topics that are not fully purged, by id.
     pub fn tombstones(&self) -> impl Iterator<Item = &Tombstone> {
         self.tables.tombstones.iter().map(|(_, tombstone)| &**tombstone)
     }
 
-    /// What is left of a deleted topic.
+    /// The tombstone of a deleted topic.
     pub fn tombstone(&self, topic: TopicId) -> Option<&Tombstone> {
         self.tables.tombstones.get(&topic).map(|tombstone| &**tombstone)
     }
 
-    /// The groups of deleted topics that a node's shard has not purged yet.
+    /// The Raft groups of deleted topics that a node's shard has not purged yet.
     pub fn unpurged_of(&self, node: NodeId, shard: ShardId) -> impl Iterator<Item = (TopicId, RaftGroupId)> {
         let all =
             self.tombstones().flat_map(|tomb| tomb.replicas.iter().map(|replica| (tomb.topic, replica)));
@@ -264,7 +266,7 @@ impl MetadataView {
         self.tables.topics.len()
     }
 
-    /// How many partitions all topics have.
+    /// The total number of partitions.
     pub fn partition_count(&self) -> usize {
         self.tables.raft_groups.len()
     }

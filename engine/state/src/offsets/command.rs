@@ -1,5 +1,6 @@
-//! What is proposed to the positions group, as values and as bytes. A command brings its own time, and the limits
-//! of the leader that proposed it, so that every replica does the same with it. Layouts: `FORMAT.md` beside the crate.
+//! The commands of the offsets Raft group and their encoding. A command carries its own time and the
+//! proposing leader's limits, so that all replicas apply it identically. The crate's `FORMAT.md` has the
+//! layouts.
 
 use super::generation::Generation;
 use super::settings::{UpdateSettings, put_updates, read_updates};
@@ -11,45 +12,45 @@ use uuid::Uuid;
 use zerocopy::little_endian::{I32, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// The longest metadata of one position, Kafka's `offset.metadata.max.bytes`. A format limit: commands with more
-/// are never applied.
+/// The maximum metadata size of one committed offset, Kafka's `offset.metadata.max.bytes`. This is a format
+/// limit: a command that exceeds it is never applied.
 pub const OFFSET_METADATA_BYTES_MAX: usize = 4096;
 
-const READING: ReadContext = ReadContext { what: "positions command", malformed: Code::InvalidRequest };
+const READING: ReadContext = ReadContext { what: "offsets command", malformed: Code::InvalidRequest };
 
-/// One change of the positions. Kinds 1 to 31 are the positions'; 32 to 63 are the consumer groups', 64 to 95 are
-/// kept for share groups.
+/// A command of the offsets Raft group. Kinds 1 to 31 are for offsets, 32 to 63 for consumer groups, and 64
+/// to 95 are reserved for share groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Commits positions, all or none; the subscription begins with its first commit.
+    /// Commits offsets atomically. The first commit creates the subscription.
     Commit(Commit),
-    /// Forgets a subscription.
+    /// Deletes a subscription.
     DeleteSubscription {
         /// The subscription.
         subscription: SubscriptionName,
     },
-    /// Forgets every position in a deleted topic.
+    /// Deletes all committed offsets of a deleted topic.
     DeleteTopic {
         /// The topic.
         topic: TopicId,
     },
-    /// Forgets positions of one subscription, which then begins as new there (Kafka's OffsetDelete).
+    /// Deletes committed offsets of one subscription (Kafka's OffsetDelete).
     Reset {
         /// The subscription.
         subscription: SubscriptionName,
         /// The topic.
         topic: TopicId,
-        /// The partitions; none means all of the topic.
+        /// The partitions; empty for the whole topic.
         partitions: Vec<PartitionNumber>,
     },
-    /// Forgets the subscriptions that nothing was committed for in a while.
+    /// Deletes the subscriptions that have had no commit for some time.
     Expire {
         /// When it is proposed.
         now: UnixMillis,
-        /// How long a subscription may lie unused.
+        /// How long a subscription may stay unused.
         unused_ms: u64,
     },
-    /// Takes the place of a consumer group's generation; the group begins with it, if not with a position.
+    /// Replaces a consumer group's generation, and creates the group if needed.
     SetGeneration(SetGeneration),
     /// Updates the settings of a consumer group. Needs the feature *group settings*.
     UpdateSettings(UpdateSettings),
@@ -66,7 +67,7 @@ pub struct SetGeneration {
     pub generation: Generation,
 }
 
-/// Positions to commit.
+/// Offsets to commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Commit {
     /// The subscription.
@@ -75,20 +76,20 @@ pub struct Commit {
     pub time: UnixMillis,
     /// The leader's limits.
     pub bounds: Bounds,
-    /// The positions. Of two for one partition the later holds.
+    /// The offsets. If a partition appears twice, the later entry wins.
     pub entries: Vec<Entry>,
 }
 
-/// The leader's limits on the state of all positions.
+/// The leader's limits on the size of the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
     /// `Limits::subscriptions_max`.
     pub subscriptions_max: u32,
-    /// The most bytes that a snapshot of all subscriptions may have.
+    /// The maximum size of a snapshot of all subscriptions.
     pub state_bytes_max: u64,
 }
 
-/// One position to commit.
+/// One offset to commit.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The topic.
@@ -99,7 +100,7 @@ pub struct Entry {
     pub offset: Offset,
     /// The leader epoch of the record before it, −1 when unknown.
     pub leader_epoch: i32,
-    /// What the consumer wants to remember; at most [`POSITION_METADATA_BYTES_MAX`] bytes.
+    /// The consumer's metadata; at most [`OFFSET_METADATA_BYTES_MAX`] bytes.
     pub metadata: Box<str>,
 }
 
@@ -113,19 +114,19 @@ struct EntryRow {
 }
 
 impl Entry {
-    /// What the position takes in a snapshot.
+    /// The size of the committed offset in a snapshot.
     pub(super) fn bytes(&self) -> u64 {
         OFFSET_BYTES + self.metadata.len() as u64
     }
 
-    /// The position that it becomes.
+    /// Converts the entry to a committed offset with this commit time.
     pub(super) fn at(self, time: UnixMillis) -> (Key, OffsetAndMetadata) {
         let Entry { topic, partition, offset, leader_epoch, metadata } = self;
         ((topic, partition), OffsetAndMetadata { offset, leader_epoch, metadata, time })
     }
 }
 
-/// Refuses metadata that are too long. Leaders ask before they propose, partition by partition.
+/// Rejects metadata that is too long. Leaders check each partition before they propose.
 ///
 /// # Errors
 /// [`Code::MetadataTooLarge`] with the length and the limit.
@@ -135,12 +136,12 @@ pub fn check_metadata(metadata: &str) -> Result<()> {
         return Ok(());
     }
     let message =
-        format!("a position's metadata have {len} bytes, at most {OFFSET_METADATA_BYTES_MAX} are kept");
+        format!("the offset metadata has {len} bytes, which exceeds the limit of {OFFSET_METADATA_BYTES_MAX}");
     Err(Error::new(Code::MetadataTooLarge, message))
 }
 
 impl Command {
-    /// The command as bytes.
+    /// Encodes the command.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(64);
         put_head(&mut out, self.kind(), self.version());
@@ -172,11 +173,11 @@ impl Command {
         out.freeze()
     }
 
-    /// The command of some bytes.
+    /// Decodes a command.
     ///
     /// # Errors
-    /// [`Code::Unsupported`] for a kind or version of another release, [`Code::InvalidRequest`] for bytes that are
-    /// no command or metadata that are too long, [`Code::InvalidName`] for an illegal name.
+    /// [`Code::Unsupported`] for a kind or version of another release, [`Code::InvalidRequest`] for malformed
+    /// bytes or metadata that is too long, [`Code::InvalidName`] for an invalid name.
     pub fn decode(bytes: &[u8]) -> Result<Command> {
         let mut reader = Reader::new(bytes, READING);
         let command = match reader.head()? {
@@ -219,7 +220,7 @@ impl Command {
         }
     }
 
-    /// Version 2 of a command is version 1 for a name that only a consumer group may have.
+    /// Version 2 has the layout of version 1, and allows names that only a consumer group may have.
     fn version(&self) -> u16 {
         match self {
             Command::Commit(Commit { subscription, .. })
@@ -287,8 +288,8 @@ fn read_name(reader: &mut Reader<'_>, version: u16) -> Result<SubscriptionName> 
         return SubscriptionName::new(reader.string()?);
     }
     let name = SubscriptionName::of_group(reader.string()?)?;
-    // A command has one form.
-    if name.is_plain() { Err(reader.malformed("its name is one of version 1")) } else { Ok(name) }
+    // Each command has exactly one encoding.
+    if name.is_plain() { Err(reader.malformed("its name must be encoded as version 1")) } else { Ok(name) }
 }
 
 fn read_partitions(reader: &mut Reader<'_>) -> Result<Vec<PartitionNumber>> {

@@ -1,31 +1,31 @@
-//! A consumer group's newest generation as it is durable: who belongs to it and what each member was assigned.
-//! Values and their bytes only; who may join, and when, is decided in `groups`. Layout: `FORMAT.md` beside the crate.
+//! The durable generation of a consumer group: its members and their assignments. Plain values and their
+//! encoding; the protocol is in `groups`. The crate's `FORMAT.md` has the layout.
 
 use crate::metadata::flat::{Reader, put_count, put_string};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Result, UnixMillis};
 
-/// One of the ways to share partitions that a member knows, with what it says in it.
+/// A protocol (assignor) that a member supports, with its metadata for it.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Protocol {
     /// The assignor's name: `range`, `cooperative-sticky`.
     pub name: Box<str>,
-    /// What the member says to the assignor. The node reads it only to learn which topics are subscribed to.
+    /// The member's metadata for the assignor. The coordinator reads it only to learn the subscribed topics.
     pub metadata: Bytes,
 }
 
-/// A generation of a group. Without members the group is empty, since then.
+/// A generation of a group. One without members marks the group as empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Generation {
     /// Its number; the next one's is higher.
     pub number: i32,
-    /// When it became so.
+    /// When the generation began.
     pub since: UnixMillis,
-    /// `consumer`, `connect`.
+    /// For example `consumer` or `connect`.
     pub protocol_type: Box<str>,
     /// The protocol that was chosen; empty without members.
     pub protocol: Box<str>,
-    /// The member that assigned; empty without members.
+    /// The group leader; empty without members.
     pub leader: Box<str>,
     /// The members, by id.
     pub members: Vec<GroupMember>,
@@ -34,40 +34,40 @@ pub struct Generation {
 /// A member of a generation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupMember {
-    /// Its id, given by the node.
+    /// Its id, issued by the coordinator.
     pub id: Box<str>,
-    /// The name of a static member, which outlives its ids.
+    /// The instance id of a static member, which outlives its member ids.
     pub instance: Option<Box<str>>,
-    /// What the client calls itself.
+    /// The client id.
     pub client_id: Box<str>,
-    /// Where the client was, for people.
+    /// The client's address, for display only.
     pub client_host: Box<str>,
-    /// It is gone when it was not heard of for this long.
+    /// The member is removed after this long without a heartbeat.
     pub session_timeout_ms: i32,
     /// How long a rebalance waits for it.
     pub rebalance_timeout_ms: i32,
-    /// What it was assigned.
+    /// Its assignment.
     pub assignment: Bytes,
-    /// The protocols that it knows, the best first.
+    /// The protocols that it supports, in order of preference.
     pub protocols: Vec<Protocol>,
 }
 
 /// Number, time, three lengths and the count of members.
 const GENERATION_BYTES: u64 = 4 + 8 + 3 * 4 + 4;
-/// Three lengths, the mark of a static name, two times, the assignment's length and the count of protocols.
+/// Three lengths, the static member flag, two timeouts, the assignment's length and the protocol count.
 const MEMBER_BYTES: u64 = 3 * 4 + 1 + 2 * 4 + 4 + 4;
 /// Two lengths.
 const PROTOCOL_BYTES: u64 = 8;
 
 impl Protocol {
-    /// What it takes in a snapshot.
+    /// Its size in a snapshot.
     pub(crate) fn bytes(&self) -> u64 {
         PROTOCOL_BYTES + (self.name.len() + self.metadata.len()) as u64
     }
 }
 
 impl GroupMember {
-    /// What it takes in a snapshot.
+    /// Its size in a snapshot.
     pub(crate) fn bytes(&self) -> u64 {
         let instance = self.instance.as_ref().map_or(0, |instance| 4 + instance.len());
         let own = self.id.len() + instance + self.client_id.len() + self.client_host.len();
@@ -98,7 +98,7 @@ impl GroupMember {
         let instance = match reader.u8()? {
             0 => None,
             1 => Some(reader.string()?.into()),
-            _ => return Err(reader.malformed("a member is neither static nor not")),
+            _ => return Err(reader.malformed("a member's static flag is neither 0 nor 1")),
         };
         Ok(GroupMember {
             id,
@@ -117,18 +117,18 @@ impl GroupMember {
 }
 
 impl Generation {
-    /// Whether it stands for a share group: no other one has a leader and no members.
+    /// Whether it stores a share group. No other generation has a leader but no members.
     pub fn is_share_group(&self) -> bool {
         self.members.is_empty() && &*self.leader == crate::groups::SHARE
     }
 
-    /// That of a group whose consumers only commit: it never had members.
+    /// The generation of a group that never had members, because its consumers only commit offsets.
     pub fn without_members(since: UnixMillis) -> Generation {
         let (protocol_type, protocol, leader) = Default::default();
         Generation { number: 0, since, protocol_type, protocol, leader, members: Vec::new() }
     }
 
-    /// What it takes in a snapshot, without its group's name.
+    /// Its size in a snapshot, without the group's name.
     pub(crate) fn bytes(&self) -> u64 {
         let names = self.protocol_type.len() + self.protocol.len() + self.leader.len();
         GENERATION_BYTES + names as u64 + self.members.iter().map(GroupMember::bytes).sum::<u64>()
@@ -139,7 +139,7 @@ impl Generation {
         self.members.iter().for_each(|member| member.put(out));
     }
 
-    /// All that stands before the members.
+    /// Writes the fields that precede the members.
     pub(super) fn put_head(&self, out: &mut BytesMut) {
         out.put_i32_le(self.number);
         out.put_i64_le(self.since.0);
@@ -161,7 +161,7 @@ impl Generation {
         for _ in 0..reader.count(MEMBER_BYTES as usize)? {
             let member = GroupMember::read(reader)?;
             if generation.members.last().is_some_and(|last| last.id >= member.id) {
-                return Err(reader.malformed("a group's members are not in the order of their ids"));
+                return Err(reader.malformed("a group's members are not sorted by id"));
             }
             generation.members.push(member);
         }

@@ -1,5 +1,5 @@
-//! The stored settings of consumer groups. As in Kafka they are independent of the groups: they may be set before a group exists,
-//! and remain when it expires or is deleted. Layout: `FORMAT.md` beside the crate.
+//! The stored settings of consumer groups. As in Kafka they are independent of the groups: they may be set
+//! before a group exists, and remain when it expires or is deleted. The crate's `FORMAT.md` has the layout.
 
 use super::{Bounds, Offsets, Outcome, SubscriptionName, too_large};
 use crate::groups::ConsumerSettings;
@@ -39,7 +39,7 @@ impl Offsets {
         !self.settings.is_empty()
     }
 
-    /// An update that does not grow the state always passes.
+    /// An update that does not grow the state always succeeds.
     pub(super) fn update_settings(&mut self, update: UpdateSettings) -> Result<Outcome> {
         let UpdateSettings { group, bounds, updates } = update;
         let old = self.settings.get(&group).cloned().unwrap_or_default();
@@ -50,7 +50,7 @@ impl Offsets {
         }
         if old.0.is_empty() && !new.0.is_empty() && self.settings.len() >= bounds.subscriptions_max as usize {
             let count = self.settings.len();
-            let message = format!("{count} groups have settings, which is the limit: delete unused settings");
+            let message = format!("the limit of {count} groups with settings is reached; delete unused settings");
             return Err(Error::new(Code::LimitReached, message));
         }
         self.bytes = bytes;
@@ -62,7 +62,7 @@ impl Offsets {
         Ok(Outcome::Committed)
     }
 
-    /// Takes over the settings of another state.
+    /// Adopts the settings of another state.
     pub(super) fn set_all_settings(&mut self, all: AllSettings) {
         self.bytes += all.iter().map(|(group, settings)| bytes_of(group, settings)).sum::<u64>();
         self.settings = all;

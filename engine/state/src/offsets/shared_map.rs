@@ -1,11 +1,11 @@
-//! A sorted map whose clone shares what does not change: a clone takes a pointer for each block of entries, and a change
-//! copies the block that it hits. So the whole state can be looked at, or written down, while it goes on.
+//! A copy-on-write sorted map. A clone costs one pointer per block of entries, and a change copies the block
+//! that it touches. This lets the whole state be read or snapshotted while it keeps changing.
 
 use std::borrow::Borrow;
 use std::fmt;
 use std::rc::Rc;
 
-/// Entries of a block, at most.
+/// The maximum number of entries per block.
 const BLOCK: usize = 64;
 
 /// The map. No block is empty, and all keys of a block lie before those of the next.
@@ -35,7 +35,7 @@ impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for SharedMap<K, V> {
     }
 }
 
-/// Where a key stands: its block, and its place there or the one where it would be.
+/// The location of a key: its block, and its index or insertion point there.
 struct Place {
     block: usize,
     at: Result<usize, usize>,
@@ -52,7 +52,7 @@ impl<K, V> SharedMap<K, V> {
         self.len == 0
     }
 
-    /// All entries, by their keys.
+    /// All entries in key order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         self.blocks.iter().flat_map(|block| block.iter().map(|(key, value)| (key, value)))
     }
@@ -62,7 +62,7 @@ impl<K, V> SharedMap<K, V> {
         self.blocks.last()?.last().map(|(key, value)| (key, value))
     }
 
-    /// All entries, by their keys, in runs that are still shared.
+    /// All entries in key order, in blocks that are still shared.
     pub(super) fn into_blocks(self) -> impl Iterator<Item = Rc<Vec<(K, V)>>> {
         self.blocks.into_iter()
     }
@@ -91,7 +91,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         Some(&self.blocks[block][at].1)
     }
 
-    /// The value of a key, to be changed.
+    /// Mutable access to the value of a key.
     pub(super) fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
@@ -100,13 +100,13 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         Some(&mut Rc::make_mut(&mut self.blocks[block])[at].1)
     }
 
-    /// The first key from this one on.
+    /// The first key at or after this one.
     pub(super) fn first_from(&self, key: &K) -> Option<&K> {
         let Place { block, at } = self.place(key);
         self.blocks.get(block).map(|entries| &entries[at.unwrap_or_else(|at| at)].0)
     }
 
-    /// Sets the value of a key and returns the one before it.
+    /// Sets the value of a key and returns the previous value.
     pub(super) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let Place { mut block, at } = self.place(&key);
         let mut at = match at {
@@ -118,7 +118,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         };
         self.len += 1;
         if block == self.blocks.len() {
-            // Behind all: most histories rise, and leave full blocks.
+            // Append. Keys mostly arrive in ascending order, which leaves full blocks.
             match self.blocks.last_mut().filter(|last| last.len() < BLOCK) {
                 Some(last) => Rc::make_mut(last).push((key, value)),
                 None => self.blocks.push(Rc::new(vec![(key, value)])),
@@ -136,7 +136,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         None
     }
 
-    /// Takes an entry out.
+    /// Removes an entry.
     pub(super) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
@@ -164,7 +164,7 @@ mod tests {
         (0..1000).for_each(|key| assert_eq!(map.insert(key, key), None));
         assert_eq!(map.blocks.len(), 1000_usize.div_ceil(BLOCK), "rising keys leave full blocks");
         let before = map.clone();
-        *map.get_mut(&500).expect("it is there") = 0;
+        *map.get_mut(&500).expect("the key exists") = 0;
         let shared = map.blocks.iter().zip(&before.blocks).filter(|(now, then)| Rc::ptr_eq(now, then));
         assert_eq!(shared.count(), map.blocks.len() - 1);
         assert_eq!((before.get(&500), map.get(&500)), (Some(&500), Some(&0)));
@@ -172,7 +172,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_a_sorted_map_and_its_clones_stay_as_they_were(
+        fn behaves_like_a_btree_map_and_clones_are_unaffected(
             steps in prop::collection::vec((0..8_u8, 0..400_u32, any::<u8>()), 1..1500),
         ) {
             let (mut map, mut model) = (SharedMap::default(), BTreeMap::new());

@@ -1,5 +1,5 @@
-//! All positions as bytes. Layout: `FORMAT.md` beside the crate. Restoring trusts no length, and refuses what no
-//! history of commands leads to.
+//! The snapshot of the offsets state machine. The crate's `FORMAT.md` has the layout. Restoring treats
+//! lengths as untrusted, and rejects any state that no sequence of commands can produce.
 
 use super::Offsets;
 use super::command::OFFSET_METADATA_BYTES_MAX;
@@ -17,21 +17,21 @@ use uuid::Uuid;
 use zerocopy::little_endian::{I32, I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// Without consumer groups: what every release reads.
+/// Without consumer groups; every release can read it.
 const PLAIN: u16 = 1;
-/// With names that only groups may have, and with their generations behind the subscriptions.
+/// Adds names that only consumer groups may have, and the generations after the subscriptions.
 const WITH_GROUPS: u16 = 2;
-/// Also with the settings of groups, behind the generations.
+/// Adds the group settings after the generations.
 const WITH_SETTINGS: u16 = 3;
 
 const COUNT_BYTES: usize = 4;
 /// Version, applied index, count.
 const HEAD_BYTES: usize = 2 + 8 + COUNT_BYTES;
 
-/// A snapshot of this size takes some 50 µs.
+/// Encoding a snapshot of this size takes about 50 µs.
 const AT_ONCE_BYTES_MAX: usize = 64 * 1024;
 
-const READING: ReadContext = ReadContext { what: "positions snapshot", malformed: Code::Corrupt };
+const READING: ReadContext = ReadContext { what: "offsets snapshot", malformed: Code::Corrupt };
 
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
@@ -44,17 +44,17 @@ struct OffsetRow {
 }
 
 const _: () =
-    assert!(size_of::<OffsetRow>() + 4 == OFFSET_BYTES as usize, "the bound counts what is written");
+    assert!(size_of::<OffsetRow>() + 4 == OFFSET_BYTES as usize, "the size accounting matches the encoding");
 
 impl Offsets {
-    /// The whole state. The same commands give the same bytes on every replica.
+    /// Encodes the whole state. The same commands give the same bytes on every replica.
     pub fn snapshot(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(self.snapshot_bytes());
         self.pieces().for_each(|piece| out.extend_from_slice(&piece));
         out.freeze()
     }
 
-    /// The same as pieces, when it is too large to be made at once.
+    /// The snapshot as a stream of pieces, if it is too large to encode at once.
     pub fn large(&self) -> Option<Pieces> {
         let bytes = self.snapshot_bytes();
         (bytes > AT_ONCE_BYTES_MAX).then(|| Pieces { bytes, pieces: Box::new(self.pieces()) })
@@ -65,7 +65,7 @@ impl Offsets {
         HEAD_BYTES + self.bytes as usize + usize::from(self.version() - PLAIN) * COUNT_BYTES
     }
 
-    /// The bytes of the state as it is now, made piece by piece, whatever happens to it meanwhile.
+    /// Encodes the current state lazily, piece by piece, unaffected by later changes.
     fn pieces(&self) -> impl Iterator<Item = Bytes> + use<> {
         let version = self.version();
         let head = piece(|out| {
@@ -82,16 +82,16 @@ impl Offsets {
             .chain(settings.into_iter().map(|all| piece(|out| settings::put_all(out, &all))))
     }
 
-    /// The state of a snapshot.
+    /// Restores the state from a snapshot.
     ///
     /// # Errors
-    /// [`Code::Unsupported`] for a version of another release, [`Code::Corrupt`] for bytes that no state wrote.
+    /// [`Code::Unsupported`] for a version of another release, [`Code::Corrupt`] for invalid bytes.
     pub fn restore(bytes: &[u8]) -> Result<Offsets> {
         let mut reader = Reader::new(bytes, READING);
         let version = reader.u16()?;
         if !(PLAIN..=WITH_SETTINGS).contains(&version) {
             let message = format!(
-                "the positions snapshot has version {version}, this release reads {PLAIN} to {WITH_SETTINGS}"
+                "the offsets snapshot has version {version}, this release reads {PLAIN} to {WITH_SETTINGS}"
             );
             return Err(Error::new(Code::Unsupported, message));
         }
@@ -99,7 +99,7 @@ impl Offsets {
         for _ in 0..reader.count(SUBSCRIPTION_BYTES as usize)? {
             let (name, subscription) = read_subscription(&mut reader, version)?;
             if state.subscriptions.last().is_some_and(|(last, _)| *last >= name) {
-                return Err(reader.malformed("its subscriptions are not in the order of their names"));
+                return Err(reader.malformed("its subscriptions are not sorted by name"));
             }
             state.bytes += subscription.bytes(&name);
             state.subscriptions.insert(name, subscription);
@@ -111,13 +111,13 @@ impl Offsets {
             state.set_all_settings(settings::read_all(&mut reader)?);
         }
         if state.version() != version {
-            return Err(reader.malformed("nothing in it needs its version"));
+            return Err(reader.malformed("its version is higher than its content needs"));
         }
         reader.end()?;
         Ok(state)
     }
 
-    /// The lowest version that can tell all of it.
+    /// The lowest version that can encode the state.
     fn version(&self) -> u16 {
         if self.has_group_settings() {
             return WITH_SETTINGS;
@@ -135,7 +135,7 @@ impl Offsets {
             let generation = Generation::read(reader)?;
             let group = self.subscriptions.get_mut(&name).filter(|_| last.as_ref() < Some(&name));
             let group = group
-                .ok_or_else(|| reader.malformed("a generation is out of order, or of no subscription"))?;
+                .ok_or_else(|| reader.malformed("a generation is out of order, or belongs to no subscription"))?;
             self.bytes += bytes_of_generation(&name, &generation);
             group.set_generation(generation);
             last = Some(name);
@@ -150,7 +150,7 @@ fn piece(put: impl FnOnce(&mut BytesMut)) -> Bytes {
     out.freeze()
 }
 
-/// All entries of a map that others may go on changing.
+/// All entries of a clone of a map whose original may keep changing.
 fn each<K: Clone, V: Clone>(map: SharedMap<K, V>) -> impl Iterator<Item = (K, V)> {
     map.into_blocks().flat_map(|block| (0..block.len()).map(move |at| block[at].clone()))
 }
@@ -170,7 +170,7 @@ fn pieces_of_subscription(
     std::iter::once(head).chain(offsets)
 }
 
-/// The list of generations: a piece for each member.
+/// The list of generations, with one piece per member.
 fn pieces_of_groups(groups: SharedMap<SubscriptionName, Subscription>) -> impl Iterator<Item = Bytes> {
     let count = groups.iter().filter(|(_, of)| of.generation().is_some()).count();
     let generations = each(groups).filter_map(|(name, of)| Some((name, of.shared_generation()?)));
@@ -198,7 +198,7 @@ fn read_subscription(reader: &mut Reader<'_>, version: u16) -> Result<(Subscript
     for _ in 0..reader.count(OFFSET_BYTES as usize)? {
         let (key, committed) = read_offset(reader)?;
         if !subscription.ends_before(&key) {
-            return Err(reader.malformed("a subscription's positions are not in order"));
+            return Err(reader.malformed("a subscription's offsets are not sorted"));
         }
         subscription.set(key, committed);
     }
@@ -224,7 +224,7 @@ fn read_offset(reader: &mut Reader<'_>) -> Result<(Key, OffsetAndMetadata)> {
     let row: &OffsetRow = reader.fixed()?;
     let metadata = reader.string()?;
     if metadata.len() > OFFSET_METADATA_BYTES_MAX {
-        return Err(reader.malformed("a position's metadata are too long"));
+        return Err(reader.malformed("the metadata of an offset is too long"));
     }
     let key = (TopicId(Uuid::from_bytes(row.topic)), PartitionNumber(row.partition.get()));
     let committed = OffsetAndMetadata {

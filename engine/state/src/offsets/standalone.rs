@@ -1,11 +1,13 @@
-//! The positions of a backup: the same groups without their members, and none beyond the records that were copied.
+//! The committed offsets of a backup: the same groups without their members, with no offset beyond the
+//! records that were copied.
 
 use super::{Generation, OffsetAndMetadata, Offsets};
 use flumen_model::{Offset, PartitionNumber, TopicId, UnixMillis};
 use std::collections::BTreeMap;
 
 impl Offsets {
-    /// These positions for a directory of its own. `ends` has the partitions that were not copied in full.
+    /// Converts the state for a standalone data directory. `ends` has the end offsets of partitions that were
+    /// not copied in full.
     pub fn to_standalone(
         &self,
         now: UnixMillis,
@@ -33,12 +35,12 @@ impl Offsets {
     }
 }
 
-/// What is stored when the last member has left.
+/// The generation that is stored when the last member leaves.
 fn emptied(generation: &Generation, now: UnixMillis) -> Generation {
     Generation {
         number: generation.number.saturating_add(1),
         protocol_type: generation.protocol_type.clone(),
-        // A protocol without a leader says that the coordinator shares the partitions.
+        // A protocol without a leader marks a consumer-protocol group.
         protocol: if generation.leader.is_empty() { generation.protocol.clone() } else { Box::default() },
         ..Generation::without_members(now)
     }

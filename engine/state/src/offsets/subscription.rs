@@ -1,4 +1,4 @@
-//! A named subscription and its positions, as values. Nothing here knows limits or commands.
+//! A named subscription and its committed offsets, as plain values without limits or commands.
 
 use super::generation::Generation;
 use super::shared_map::SharedMap;
@@ -10,27 +10,27 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::rc::Rc;
 
-/// What a position takes in a snapshot beside its metadata: the row and the length of the metadata.
+/// The size of a committed offset in a snapshot, excluding its metadata: the row and the metadata length.
 pub(super) const OFFSET_BYTES: u64 = 44;
-/// What a subscription takes in a snapshot beside its name: two lengths and a time.
+/// The size of a subscription in a snapshot, excluding its name: two lengths and a time.
 pub(super) const SUBSCRIPTION_BYTES: u64 = 16;
 
-/// The name of a subscription, which is Kafka's group id: by the rule for topic names when it is native, any short
-/// text when a Kafka client chose it.
+/// The name of a subscription, which is Kafka's group id. A native name follows the rules for topic names; a
+/// Kafka client may choose any short string.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SubscriptionName(Box<str>);
 
 impl SubscriptionName {
-    /// The name, or `InvalidName` with the rule that it breaks.
+    /// Validates a native name. Fails with `InvalidName` and the rule that it breaks.
     pub fn new(name: &str) -> Result<SubscriptionName> {
         check_name("subscription", name)?;
         Ok(SubscriptionName(name.into()))
     }
 
-    /// The name of a consumer group; the empty one is for old clients that only keep offsets.
+    /// Validates a consumer group's id. It may be empty, for old clients that only store offsets.
     ///
     /// # Errors
-    /// [`Code::InvalidGroup`] when it is too long.
+    /// [`Code::InvalidGroup`] if it is too long.
     pub fn of_group(id: &str) -> Result<SubscriptionName> {
         if id.len() <= NAME_BYTES_MAX {
             return Ok(SubscriptionName(id.into()));
@@ -44,7 +44,7 @@ impl SubscriptionName {
         &self.0
     }
 
-    /// Whether a native subscription may have it too.
+    /// Whether it is also a valid native name.
     pub(super) fn is_plain(&self) -> bool {
         check_name("subscription", &self.0).is_ok()
     }
@@ -62,30 +62,30 @@ impl Borrow<str> for SubscriptionName {
     }
 }
 
-/// How far a subscription has come in one partition.
+/// A subscription's committed offset in one partition.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct OffsetAndMetadata {
     /// The offset of the next record to read.
     pub offset: Offset,
     /// The leader epoch of the record before it, −1 when unknown (KIP-320).
     pub leader_epoch: i32,
-    /// What the consumer wanted to remember with it.
+    /// The consumer's metadata.
     pub metadata: Box<str>,
     /// When it was committed.
     pub time: UnixMillis,
 }
 
 impl OffsetAndMetadata {
-    /// What it takes in a snapshot.
+    /// Its size in a snapshot.
     pub(super) fn bytes(&self) -> u64 {
         OFFSET_BYTES + self.metadata.len() as u64
     }
 }
 
-/// A partition of a topic's id: a new topic of an old name has no positions.
+/// A topic id and partition. A recreated topic has a new id, and so no committed offsets.
 pub(super) type Key = (TopicId, PartitionNumber);
 
-/// A subscription's positions.
+/// A subscription's committed offsets and generation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subscription {
     last_commit_time: UnixMillis,
@@ -104,24 +104,24 @@ impl Default for Subscription {
 }
 
 impl Subscription {
-    /// The newest time of a commit.
+    /// The time of the newest commit.
     pub fn last_commit_time(&self) -> UnixMillis {
         self.last_commit_time
     }
 
-    /// The newest durable generation of the consumer group, when it had members since it began.
+    /// The newest durable generation, if the consumer group has ever had one.
     pub fn generation(&self) -> Option<&Generation> {
         self.generation.as_deref()
     }
 
-    /// Whether members were assigned partitions and the group was not empty since.
+    /// Whether the newest durable generation has members.
     pub fn has_members(&self) -> bool {
         self.generation.as_ref().is_some_and(|generation| !generation.members.is_empty())
     }
 
-    /// Whether it is a consumer group that nobody uses any more: without members and commits for so long, or without
-    /// members and positions. A native subscription, which never had a generation, is its owner's to delete; where only the
-    /// name can tell, one that no native subscription may have does. A share group stays, too.
+    /// Whether this is a consumer group that may expire: it has no members, and either no offsets or no
+    /// activity for `unused_ms`. Share groups never expire, nor do native subscriptions, which their owners
+    /// delete. A subscription counts as native if it has no generation and its name is a valid native name.
     pub fn is_unused(&self, name: &SubscriptionName, now: UnixMillis, unused_ms: u64) -> bool {
         let is_shared = self.generation().is_some_and(Generation::is_share_group);
         if is_shared || self.has_members() || (self.generation.is_none() && name.is_plain()) {
@@ -132,22 +132,22 @@ impl Subscription {
         is_old || self.offsets.is_empty()
     }
 
-    /// The position in one partition.
+    /// The committed offset in one partition.
     pub fn committed_offset(&self, topic: TopicId, partition: PartitionNumber) -> Option<&OffsetAndMetadata> {
         self.offsets.get(&(topic, partition))
     }
 
-    /// All positions in the order of topic ids and partition numbers.
+    /// All committed offsets, sorted by topic id and partition.
     pub fn offsets(&self) -> impl Iterator<Item = (TopicId, PartitionNumber, &OffsetAndMetadata)> {
         self.offsets.iter().map(|(&(topic, partition), committed)| (topic, partition, committed))
     }
 
-    /// How many positions there are.
+    /// The number of committed offsets.
     pub fn count(&self) -> usize {
         self.offsets.len()
     }
 
-    /// The partitions, by topic, in which nothing was committed for so long.
+    /// The partitions, by topic, that have had no commit for `unused_ms`.
     pub fn older(&self, now: UnixMillis, unused_ms: u64) -> BTreeMap<TopicId, Vec<PartitionNumber>> {
         let since = now.0.saturating_sub_unsigned(unused_ms);
         let mut older: BTreeMap<TopicId, Vec<PartitionNumber>> = BTreeMap::new();
@@ -157,59 +157,59 @@ impl Subscription {
         older
     }
 
-    /// The same as they are kept: shared with whoever changes them meanwhile.
+    /// The underlying copy-on-write map.
     pub(super) fn shared(&self) -> &SharedMap<Key, OffsetAndMetadata> {
         &self.offsets
     }
 
-    /// Whether there is a position in any partition of the topic.
+    /// Whether any partition of the topic has a committed offset.
     pub(super) fn has_topic(&self, topic: TopicId) -> bool {
         self.offsets.first_from(&(topic, PartitionNumber(0))).is_some_and(|(of, _)| *of == topic)
     }
 
-    /// What it takes in a snapshot, with its name.
+    /// Its size in a snapshot, including its name.
     pub(super) fn bytes(&self, name: &SubscriptionName) -> u64 {
         let generation = self.generation().map_or(0, |generation| bytes_of_generation(name, generation));
         let offsets = self.offsets.iter().map(|(_, committed)| committed.bytes()).sum::<u64>();
         Subscription::bytes_of_name(name) + generation + offsets
     }
 
-    /// What an empty subscription of this name takes in a snapshot.
+    /// The size of an empty subscription with this name in a snapshot.
     pub(super) fn bytes_of_name(name: &SubscriptionName) -> u64 {
         SUBSCRIPTION_BYTES + name.as_str().len() as u64
     }
 
-    /// It was used; a clock that jumped back changes nothing.
+    /// Records a commit time. A clock that jumps backwards has no effect.
     pub(super) fn touch(&mut self, time: UnixMillis) {
         self.last_commit_time = self.last_commit_time.max(time);
     }
 
-    /// Takes the place of the generation before it.
+    /// Replaces the generation.
     pub(super) fn set_generation(&mut self, generation: Generation) {
         self.generation = Some(Rc::new(generation));
     }
 
-    /// The generation as it is kept.
+    /// The generation as a shared pointer.
     pub(super) fn shared_generation(&self) -> Option<Rc<Generation>> {
         self.generation.clone()
     }
 
-    /// Sets a position and returns the one before it.
+    /// Sets a committed offset and returns the previous one.
     pub(super) fn set(&mut self, key: Key, committed: OffsetAndMetadata) -> Option<OffsetAndMetadata> {
         self.offsets.insert(key, committed)
     }
 
-    /// Whether all keys lie before this one: snapshots come in order.
+    /// Whether all keys sort before this one, as they must while a snapshot is restored.
     pub(super) fn ends_before(&self, key: &Key) -> bool {
         self.offsets.last().is_none_or(|(last, _)| last < key)
     }
 
-    /// Takes one position out.
+    /// Removes one committed offset.
     pub(super) fn take(&mut self, topic: TopicId, partition: PartitionNumber) -> Option<OffsetAndMetadata> {
         self.offsets.remove(&(topic, partition))
     }
 
-    /// Takes all positions of a topic out.
+    /// Removes all committed offsets of a topic.
     pub(super) fn take_topic(&mut self, topic: TopicId) -> Vec<OffsetAndMetadata> {
         let (first, mut taken) = ((topic, PartitionNumber(0)), Vec::new());
         while let Some(key) = self.offsets.first_from(&first).copied().filter(|(of, _)| *of == topic) {
@@ -219,7 +219,7 @@ impl Subscription {
     }
 }
 
-/// What a group's generation takes in a snapshot, with its name.
+/// The size of a group's generation in a snapshot, including its name.
 pub(super) fn bytes_of_generation(name: &SubscriptionName, generation: &Generation) -> u64 {
     4 + name.as_str().len() as u64 + generation.bytes()
 }

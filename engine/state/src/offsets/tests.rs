@@ -1,4 +1,4 @@
-//! What the positions' state machine guarantees, with golden bytes and random histories against a plain model.
+//! Tests of the offsets state machine, with golden encodings and random histories against a simple model.
 
 use super::*;
 use bytes::Bytes;
@@ -57,7 +57,7 @@ fn set_generation(group: &str, number: i32, members: Vec<GroupMember>) -> Comman
     Command::SetGeneration(SetGeneration { group, bounds: BOUNDS, generation })
 }
 
-/// A machine and the index of its next command.
+/// A state machine and the index of its last command.
 #[derive(Default)]
 struct Group {
     machine: Offsets,
@@ -92,21 +92,21 @@ impl Group {
     }
 }
 
-/// What the snapshot must take: with groups it has one more list.
+/// The expected snapshot size. With groups, the snapshot has one more list.
 fn counted(machine: &Offsets) -> u64 {
     let list = if machine.snapshot()[0] == 2 { 4 } else { 0 };
     2 + 8 + 4 + list + machine.state_bytes()
 }
 
 #[test]
-fn a_commit_makes_the_subscription_and_the_last_one_holds() {
+fn a_commit_creates_the_subscription_and_the_last_one_wins() {
     let mut group = Group::default();
     assert_eq!(group.run(commit("s", 10, vec![entry(1, 0, 5, "x"), entry(1, 1, 6, "")])), Outcome::Committed);
     group.run(commit("s", 12, vec![entry(1, 0, 3, "back"), entry(1, 1, 7, "a"), entry(1, 1, 8, "bc")]));
     let subscription = group.machine.subscription("s").expect("it was made");
     let offsets: Vec<_> =
         subscription.offsets().map(|(_, number, p)| (number.0, p.offset.0, &*p.metadata)).collect();
-    assert_eq!(offsets, [(0, 3, "back"), (1, 8, "bc")], "backwards is allowed, and the later of two holds");
+    assert_eq!(offsets, [(0, 3, "back"), (1, 8, "bc")], "offsets may go backwards, and the later entry wins");
     let committed = subscription.committed_offset(topic(1), PartitionNumber(0)).expect("committed");
     assert_eq!(
         (committed.leader_epoch, committed.time, subscription.last_commit_time()),
@@ -116,7 +116,7 @@ fn a_commit_makes_the_subscription_and_the_last_one_holds() {
 }
 
 #[test]
-fn subscriptions_beyond_the_limit_are_refused_and_known_ones_go_on() {
+fn new_subscriptions_beyond_the_limit_are_rejected_and_existing_ones_continue() {
     let mut group = Group::default();
     for subscription in ["a", "b", "c"] {
         group.run(commit(subscription, 1, vec![]));
@@ -167,7 +167,7 @@ fn a_deleted_subscription_is_unknown() {
 }
 
 #[test]
-fn a_deleted_topic_is_forgotten_everywhere_and_nothing_else_is() {
+fn deleting_a_topic_removes_exactly_its_offsets() {
     let mut group = Group::default();
     group.run(commit("a", 1, vec![entry(1, 0, 1, ""), entry(2, u32::MAX, 1, "m"), entry(3, 0, 1, "")]));
     group.run(commit("b", 1, vec![entry(2, 0, 1, "")]));
@@ -181,7 +181,7 @@ fn a_deleted_topic_is_forgotten_everywhere_and_nothing_else_is() {
 }
 
 #[test]
-fn a_reset_forgets_some_or_all_partitions_of_one_subscription() {
+fn a_reset_deletes_some_or_all_offsets_of_one_subscription() {
     let mut group = Group::default();
     let all = || (0..4).map(|partition| entry(1, partition, 9, "")).collect();
     group.run(commit("a", 1, all()));
@@ -248,7 +248,7 @@ fn golden() -> Vec<(Command, &'static str)> {
 }
 
 #[test]
-fn every_command_has_these_bytes_and_comes_back() {
+fn every_command_has_its_golden_encoding_and_round_trips() {
     for (command, bytes) in golden() {
         assert_eq!(hex(&command.encode()), bytes.replace(' ', ""), "{command:?}");
         assert_eq!(Command::decode(&command.encode()), Ok(command));
@@ -267,7 +267,7 @@ fn another_version_or_kind_is_refused_cleanly() {
 }
 
 #[test]
-fn a_cut_or_longer_command_is_refused() {
+fn a_truncated_or_extended_command_is_rejected() {
     for (command, _) in golden() {
         let bytes = command.encode();
         for end in 0..bytes.len() {
@@ -286,7 +286,7 @@ fn state() -> Offsets {
 }
 
 #[test]
-fn a_snapshot_of_version_1_has_these_bytes_and_comes_back() {
+fn a_snapshot_of_version_1_has_these_bytes_and_round_trips() {
     let golden = "0100 0200000000000000 02000000 \
         02000000 6162 0700000000000000 02000000 \
         000000000000000000000000000000a1 0400000000000000 0700000000000000 01000000 02000000 00000000 \
@@ -305,7 +305,7 @@ fn state_with_groups() -> Offsets {
 }
 
 #[test]
-fn a_snapshot_with_groups_is_of_version_2_has_these_bytes_and_comes_back() {
+fn a_snapshot_with_groups_is_version_2_and_round_trips() {
     let golden = "0200 0400000000000000 03000000 \
         03000000 612062 0000000000000080 00000000 \
         02000000 6162 0700000000000000 02000000 \
@@ -325,7 +325,7 @@ fn a_snapshot_with_groups_is_of_version_2_has_these_bytes_and_comes_back() {
 }
 
 #[test]
-fn a_damaged_snapshot_is_corrupt_and_another_version_unsupported() {
+fn a_truncated_snapshot_is_corrupt_and_another_version_unsupported() {
     for bytes in [state().snapshot(), state_with_groups().snapshot()] {
         for end in 0..bytes.len() {
             assert_eq!(Offsets::restore(&bytes[..end]).expect_err("cut").code, Code::Corrupt);
@@ -338,7 +338,7 @@ fn a_damaged_snapshot_is_corrupt_and_another_version_unsupported() {
 }
 
 #[test]
-fn a_generation_takes_the_place_of_the_one_before_and_leaves_the_positions() {
+fn a_generation_replaces_the_previous_one_and_keeps_the_offsets() {
     let mut group = Group::default();
     group.run(commit("g", 1, vec![entry(1, 0, 5, "")]));
     group.run(set_generation("g", 1, vec![member("a", "p0"), member("b", "p1")]));
@@ -350,7 +350,7 @@ fn a_generation_takes_the_place_of_the_one_before_and_leaves_the_positions() {
 }
 
 #[test]
-fn a_generation_beyond_the_limit_is_refused_and_an_emptied_group_never() {
+fn a_generation_beyond_the_limit_is_rejected_but_an_empty_one_never() {
     let mut group = Group::default();
     group.run(set_generation("g", 1, vec![member("a", &"x".repeat(500))]));
     let larger = set_generation("g", 2, vec![member("a", &"x".repeat(1000))]);
@@ -376,7 +376,7 @@ fn only_groups_without_members_for_long_are_unused() {
     assert!(!is_unused(&group, "g", 250), "the time runs from when it was empty");
     assert!(is_unused(&group, "g", 251));
     group.run(commit("native", 1, vec![entry(1, 0, 5, "")]));
-    assert!(!is_unused(&group, "native", i64::MAX), "a subscription without members is its owner's");
+    assert!(!is_unused(&group, "native", i64::MAX), "a native subscription never expires");
 }
 
 fn step() -> impl Strategy<Value = Option<Command>> {
@@ -401,7 +401,7 @@ fn step() -> impl Strategy<Value = Option<Command>> {
     ]
 }
 
-/// Name, topic and partition to offset and metadata: what a refused command leaves and an accepted one changes.
+/// Offset and metadata by name, topic and partition. Only accepted commands change it.
 type Model = BTreeMap<(String, TopicId, PartitionNumber), (u64, String)>;
 
 fn play(model: &mut Model, command: &Command, still: &Offsets) {
@@ -427,7 +427,7 @@ fn play(model: &mut Model, command: &Command, still: &Offsets) {
 
 proptest! {
     #[test]
-    fn replicas_stay_alike_through_any_history_and_any_restart(steps in prop::collection::vec(step(), 1..100)) {
+    fn replicas_stay_equal_through_any_history_and_any_restart(steps in prop::collection::vec(step(), 1..100)) {
         let (mut replica, mut restarted, mut model) = (Offsets::new(), Offsets::new(), Model::new());
         for (index, step) in (1..).zip(steps) {
             let Some(command) = step else {
@@ -464,7 +464,7 @@ proptest! {
     }
 
     #[test]
-    fn a_flipped_byte_is_refused_or_gives_a_state_that_writes_it_again(place in any::<usize>(), flip in 1..=255_u8) {
+    fn a_flipped_byte_is_rejected_or_round_trips(place in any::<usize>(), flip in 1..=255_u8) {
         let mut bytes = state_with_groups().snapshot().to_vec();
         let place = place % bytes.len();
         bytes[place] ^= flip;

@@ -1,13 +1,13 @@
-//! What is committed of one producer: its epoch and its last batches. It only ever takes in what was committed;
-//! what is in flight stands in the table's queue.
+//! The committed history of one producer: its epoch and its last batches. Batches in flight are in the
+//! table's queue instead.
 
 use super::sequence::{BatchMetadata, BatchSequence, behind};
 use flumen_model::node::limits::PRODUCER_BATCHES_KEPT;
 
-/// The run is counted up to here. Beyond it a sequence that lies behind could as well lie ahead.
+/// The cap on `run`. Beyond it, wrap-around makes it ambiguous whether a sequence is behind or ahead.
 const RUN_MAX: u32 = 1 << 30;
 
-/// The epoch of a producer of whom nothing is committed.
+/// The epoch of a producer without committed batches.
 const NO_EPOCH: i16 = -1;
 
 /// One producer's committed epoch and batches.
@@ -15,14 +15,15 @@ const NO_EPOCH: i16 = -1;
 pub(super) struct ProducerHistory {
     epoch: i16,
     kept: u8,
-    /// Records of this epoch that were committed one after another, up to the newest. It tells a repeat that is
-    /// merely too old from a batch that never came: only the first may be called a duplicate.
+    /// The number of records with consecutive sequences committed in this epoch, up to the newest. It
+    /// distinguishes an old duplicate from a batch that never arrived; only the former may be reported as a
+    /// duplicate.
     run: u32,
     batches: [BatchMetadata; PRODUCER_BATCHES_KEPT],
 }
 
 impl ProducerHistory {
-    /// Nothing is committed of this producer.
+    /// An empty history.
     pub(super) const NONE: ProducerHistory = ProducerHistory {
         epoch: NO_EPOCH,
         kept: 0,
@@ -35,7 +36,7 @@ impl ProducerHistory {
         }; PRODUCER_BATCHES_KEPT],
     };
 
-    /// The memory that a snapshot describes; `None` when no history leads to it.
+    /// The history that a snapshot describes; `None` if no sequence of batches can produce it.
     pub(super) fn restored(epoch: i16, run: u32, batches: &[BatchMetadata]) -> Option<ProducerHistory> {
         let newest = batches.last()?;
         let whole = batches.len() <= PRODUCER_BATCHES_KEPT
@@ -57,7 +58,7 @@ impl ProducerHistory {
         self.epoch != NO_EPOCH
     }
 
-    /// The newest committed epoch, −1 when nothing is.
+    /// The newest committed epoch; −1 if there is none.
     pub(super) fn epoch(&self) -> i16 {
         self.epoch
     }
@@ -67,18 +68,18 @@ impl ProducerHistory {
         self.run
     }
 
-    /// The remembered batches of the newest epoch, oldest first.
+    /// The retained batches of the newest epoch, oldest first.
     pub(super) fn batches(&self) -> &[BatchMetadata] {
         &self.batches[..usize::from(self.kept)]
     }
 
-    /// The newest remembered batch.
+    /// The newest retained batch.
     pub(super) fn newest(&self) -> Option<&BatchMetadata> {
         self.batches().last()
     }
 
-    /// Takes in a committed batch. The leader has judged it: here it is only remembered. An old epoch can come no
-    /// more, and would change nothing (Kafka only logs it on replicas).
+    /// Records a committed batch without validation, which the leader has done. A batch of an old epoch
+    /// cannot occur, and would be ignored (Kafka only logs it on followers).
     pub(super) fn remember(&mut self, epoch: i16, batch: BatchMetadata) {
         if epoch < self.epoch {
             return;
@@ -103,8 +104,8 @@ impl ProducerHistory {
         }
     }
 
-    /// Whether all of `sequence` was committed before the oldest of the newest `window` batches: a repeat of a batch
-    /// that is no longer remembered. False when in doubt.
+    /// Whether all of `sequence` was committed before the oldest of the newest `window` batches, which makes
+    /// it a duplicate of a batch that is no longer retained. False if in doubt.
     pub(super) fn was_before(&self, sequence: &BatchSequence, window: usize) -> bool {
         let Some(newest) = self.newest().filter(|_| self.epoch == sequence.epoch) else { return false };
         let next = newest.next_sequence();

@@ -1,16 +1,16 @@
-//! An idempotent batch's place in its producer's sequence, and arithmetic on sequences. Sequences count records from
-//! 0 to `i32::MAX` and then from 0 again; nothing here ever compares two of them with `<`.
+//! Producer sequence numbers of idempotent batches, and arithmetic on them. Sequences count records from 0 to
+//! `i32::MAX` and then wrap around, so they are never compared with `<`.
 
 use flumen_model::batch::BatchView;
 use flumen_model::{Code, Error, Offset, ProducerId, Result, UnixMillis};
 
-/// How many sequences there are before they begin again.
+/// The number of sequences before they wrap around.
 const SEQUENCES: i64 = 1 << 31;
 
-/// What a record batch's header says about its producer.
+/// The producer fields of a record batch's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchSequence {
-    /// The producer's id. Batches without one (−1) have no sequence and never come here.
+    /// The producer's id. Batches without one (−1) have no sequence and never reach this module.
     pub producer: ProducerId,
     /// The producer's epoch, from 0.
     pub epoch: i16,
@@ -21,7 +21,7 @@ pub struct BatchSequence {
 }
 
 impl BatchSequence {
-    /// The place of a batch; `None` when no producer's sequence counts it: it has no producer, or it is a control batch.
+    /// The sequence of a batch; `None` for a control batch or one without a producer.
     pub fn of(batch: &BatchView<'_>) -> Option<BatchSequence> {
         let producer = batch.producer_id().filter(|_| !batch.is_control())?;
         Some(BatchSequence {
@@ -37,8 +37,7 @@ impl BatchSequence {
         ahead(self.base_sequence, self.count.saturating_sub(1))
     }
 
-    /// Refuses what no producer sends: a negative id, epoch or sequence, or an impossible count
-    /// (Kafka's `LogValidator`).
+    /// Rejects a negative id, epoch or sequence, or an invalid count (Kafka's `LogValidator`).
     pub(super) fn validate(&self) -> Result<()> {
         let is_valid = self.producer.0 >= 0
             && self.epoch >= 0
@@ -50,30 +49,31 @@ impl BatchSequence {
         Err(Error::new(
             Code::InvalidBatch,
             format!(
-                "a batch of producer {} has epoch {}, base sequence {} and {} records: all must be there and none negative",
+                "invalid batch from producer {}: epoch {}, base sequence {}, {} records; none may be \
+                 missing or negative",
                 self.producer, self.epoch, self.base_sequence, self.count
             ),
         ))
     }
 }
 
-/// A batch that a producer's memory keeps, so that its repeat is answered with the first answer.
+/// A batch in a producer's history, kept so that a duplicate gets the original response.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BatchMetadata {
     /// The sequence of its first record.
     pub first_sequence: i32,
-    /// Its last offset less its first; the same distance lies between its sequences.
+    /// Its last offset minus its first, which is also the distance between its sequences.
     pub last_offset_delta: u32,
     /// The offset of its first record.
     pub base_offset: Offset,
-    /// Its maximum timestamp, or the append time where the topic stamps it.
+    /// Its maximum timestamp, or the log append time if the topic uses that.
     pub timestamp: UnixMillis,
 }
 
 impl BatchMetadata {
-    /// The memory of a batch that was given `base_offset`.
+    /// The metadata of a batch that was appended at `base_offset`.
     pub(super) fn new(sequence: &BatchSequence, base_offset: Offset, timestamp: UnixMillis) -> BatchMetadata {
-        assert!(sequence.validate().is_ok(), "only batches that were checked are appended: {sequence:?}");
+        assert!(sequence.validate().is_ok(), "only validated batches are appended: {sequence:?}");
         BatchMetadata {
             first_sequence: sequence.base_sequence,
             last_offset_delta: sequence.count - 1,
@@ -97,18 +97,19 @@ impl BatchMetadata {
         ahead(self.last_sequence(), 1)
     }
 
-    /// Whether `sequence` has exactly this batch's first and last sequence: Kafka's definition of a repeat.
+    /// Whether `sequence` has exactly this batch's first and last sequence, which is Kafka's definition of a
+    /// duplicate.
     pub(super) fn is_repeated_by(&self, sequence: &BatchSequence) -> bool {
         self.first_sequence == sequence.base_sequence && self.last_sequence() == sequence.last_sequence()
     }
 }
 
-/// The sequence `records` further on.
+/// The sequence `records` further on, with wrap-around.
 fn ahead(sequence: i32, records: u32) -> i32 {
     ((i64::from(sequence) + i64::from(records)) % SEQUENCES) as i32
 }
 
-/// How many records `sequence` lies behind `from`, taken the short way back.
+/// How many records `sequence` is behind `from`, with wrap-around.
 pub(super) fn behind(from: i32, sequence: i32) -> u32 {
     (i64::from(from) - i64::from(sequence)).rem_euclid(SEQUENCES) as u32
 }
@@ -118,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sequences_begin_again_at_zero_after_the_largest() {
+    fn sequences_wrap_around_to_zero() {
         assert_eq!(ahead(i32::MAX, 1), 0);
         assert_eq!(ahead(i32::MAX - 1, 3), 1);
         assert_eq!(ahead(5, 0), 5);
@@ -128,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeat_has_the_same_first_and_last_sequence() {
+    fn a_duplicate_has_the_same_first_and_last_sequence() {
         let sequence =
             BatchSequence { producer: ProducerId(1), epoch: 0, base_sequence: i32::MAX - 1, count: 4 };
         let kept = BatchMetadata::new(&sequence, Offset(9), UnixMillis(0));

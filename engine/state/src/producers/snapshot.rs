@@ -1,5 +1,6 @@
-//! The producers' table as bytes, part of a partition's checkpoint: only what is committed, the least recently used
-//! producer first. Layout: `FORMAT.md` beside the crate. Restoring never trusts a count.
+//! The snapshot of the producer table, which is part of a partition's checkpoint. It contains only committed
+//! state, least recently used producer first. The crate's `FORMAT.md` has the layout. Restoring treats counts
+//! as untrusted.
 
 use super::history::ProducerHistory;
 use super::sequence::BatchMetadata;
@@ -12,10 +13,10 @@ use smallvec::SmallVec;
 use zerocopy::little_endian::{I16, I32, I64, U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// The version that is written and the only one that is read.
+/// The only supported version.
 const VERSION: u16 = 1;
 
-const READING: ReadContext = ReadContext { what: "producers' snapshot", malformed: Code::Corrupt };
+const READING: ReadContext = ReadContext { what: "producer snapshot", malformed: Code::Corrupt };
 
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
@@ -55,17 +56,17 @@ impl Producers {
         }
     }
 
-    /// The table of a snapshot. When it has more than `producers_max` producers (the limit was lowered since), the
-    /// most recently used remain.
+    /// Restores the table from a snapshot. If that has more than `producers_max` producers, because the limit
+    /// was lowered, the most recently used remain.
     ///
     /// # Errors
-    /// [`Code::Unsupported`] for a version of another release, [`Code::Corrupt`] for bytes that no table wrote.
+    /// [`Code::Unsupported`] for a version of another release, [`Code::Corrupt`] for invalid bytes.
     pub fn restore(bytes: &[u8], producers_max: usize) -> Result<Producers> {
         let mut reader = Reader::new(bytes, READING);
         let version = reader.u16()?;
         if version != VERSION {
             let message =
-                format!("the producers' snapshot has version {version}, this release reads {VERSION}");
+                format!("the producer snapshot has version {version}, this release reads {VERSION}");
             return Err(Error::new(Code::Unsupported, message));
         }
         let mut table = Producers::new(producers_max);
@@ -86,12 +87,12 @@ impl Producers {
         history: ProducerHistory,
     ) -> std::result::Result<(), &'static str> {
         if self.by_id.contains_key(&producer) {
-            return Err("a producer stands in it twice");
+            return Err("a producer appears twice");
         }
         let newest = self.slots.get(self.newest).and_then(|slot| slot.history.newest());
         let grows = newest.map(BatchMetadata::last_offset) < history.newest().map(BatchMetadata::last_offset);
         if !grows {
-            return Err("its producers are not in the order of their last offsets");
+            return Err("its producers are not sorted by last offset");
         }
         let key = self.slot_of(producer);
         self.slots[key] = Slot { history, newest_pending: NONE, ..self.slots[key].clone() };
@@ -104,7 +105,7 @@ fn read_producer(reader: &mut Reader<'_>) -> Result<(ProducerId, ProducerHistory
     let row: &ProducerRow = reader.fixed()?;
     let kept = usize::from(row.kept.get());
     if kept > PRODUCER_BATCHES_KEPT || row.producer.get() < 0 {
-        return Err(reader.malformed("a producer has a negative id or more batches than are ever kept"));
+        return Err(reader.malformed("a producer has a negative id or too many batches"));
     }
     let mut batches = SmallVec::<[BatchMetadata; PRODUCER_BATCHES_KEPT]>::new();
     for _ in 0..kept {
@@ -113,7 +114,7 @@ fn read_producer(reader: &mut Reader<'_>) -> Result<(ProducerId, ProducerHistory
     let history = ProducerHistory::restored(row.epoch.get(), row.run.get(), &batches);
     Ok((
         ProducerId(row.producer.get()),
-        history.ok_or_else(|| reader.malformed("a producer's batches contradict"))?,
+        history.ok_or_else(|| reader.malformed("a producer's batches are inconsistent"))?,
     ))
 }
 

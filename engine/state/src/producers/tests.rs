@@ -1,11 +1,11 @@
-//! What the table of producers guarantees, rule by rule; the model test stands beside it.
+//! Tests of the producer table, rule by rule. The model test is in `model`.
 
 use super::*;
 use bytes::BytesMut;
 
 mod model;
 
-/// A table with room for many producers, and the next index and offset to use.
+/// A table with capacity for many producers, and the next index and offset to use.
 struct Log {
     table: Producers,
     index: u64,
@@ -62,7 +62,7 @@ fn an_unknown_producer_may_begin_with_any_sequence_and_epoch() {
 }
 
 #[test]
-fn a_known_producer_goes_on_where_it_ended() {
+fn a_known_producer_must_continue_its_sequence() {
     let mut log = Log::new();
     log.append(batch(7, 0, 0, 10));
     log.append(batch(7, 0, 10, 5));
@@ -98,7 +98,7 @@ fn a_new_epoch_begins_at_zero_and_fences_the_old_one() {
     assert_eq!(log.code(batch(7, 1, 10, 1)), Code::OutOfOrderSequence);
     log.append(batch(7, 1, 0, 1));
     assert_eq!(log.code(batch(7, 0, 10, 1)), Code::ProducerFenced);
-    assert_eq!(log.code(batch(7, 0, 0, 10)), Code::ProducerFenced, "not even a repeat");
+    assert_eq!(log.code(batch(7, 0, 0, 10)), Code::ProducerFenced, "not even a retry");
     assert_eq!(log.code(batch(7, 0, 0, 10)).kafka(), 47, "INVALID_PRODUCER_EPOCH");
 }
 
@@ -116,18 +116,18 @@ fn each_of_the_last_five_batches_is_a_duplicate_with_its_first_offset() {
 }
 
 #[test]
-fn a_sequence_from_before_a_producer_was_known_is_never_called_a_duplicate() {
+fn a_sequence_before_the_first_known_one_is_never_reported_as_a_duplicate() {
     let mut log = Log::new();
     for i in 0..9 {
         log.append_committed(batch(7, 0, 100 + i * 10, 10));
     }
     assert_eq!(log.code(batch(7, 0, 100, 10)), Code::DuplicateSequence);
-    assert_eq!(log.code(batch(7, 0, 90, 10)), Code::OutOfOrderSequence, "that one never came");
+    assert_eq!(log.code(batch(7, 0, 90, 10)), Code::OutOfOrderSequence, "that batch never arrived");
     assert_eq!(log.code(batch(7, 0, 95, 10)), Code::OutOfOrderSequence);
 }
 
 #[test]
-fn a_repeat_of_a_batch_in_flight_names_its_index_until_it_commits() {
+fn a_retry_of_a_batch_in_flight_names_its_index_until_it_commits() {
     let mut log = Log::new();
     let first = log.append(batch(7, 0, 0, 2));
     let second = log.append(batch(7, 0, 2, 2));
@@ -139,7 +139,7 @@ fn a_repeat_of_a_batch_in_flight_names_its_index_until_it_commits() {
 }
 
 #[test]
-fn an_old_repeat_of_a_batch_in_flight_is_never_called_a_duplicate() {
+fn an_old_retry_of_a_batch_in_flight_is_never_reported_as_a_duplicate() {
     let mut log = Log::new();
     let indexes: Vec<_> = (0..8).map(|i| log.append(batch(7, 0, i, 1)).0).collect();
     assert_eq!(log.code(batch(7, 0, 0, 1)), Code::OutOfOrderSequence, "clients take a duplicate for success");
@@ -149,7 +149,7 @@ fn an_old_repeat_of_a_batch_in_flight_is_never_called_a_duplicate() {
 }
 
 #[test]
-fn a_truncation_takes_back_exactly_what_was_cut_off() {
+fn a_truncation_discards_exactly_the_truncated_batches() {
     let mut log = Log::new();
     log.append_committed(batch(7, 0, 0, 1));
     log.append(batch(7, 0, 1, 1));
@@ -202,7 +202,7 @@ fn fields_that_no_producer_sends_are_refused() {
 }
 
 #[test]
-fn the_least_recently_used_producer_is_forgotten_first() {
+fn the_least_recently_used_producer_is_evicted_first() {
     let mut log = Log { table: Producers::new(3), ..Log::new() };
     for producer in [1, 2, 3] {
         log.append_committed(batch(producer, 0, 0, 1));
@@ -229,7 +229,7 @@ fn a_producer_with_a_batch_in_flight_stays_known_however_many_others_commit() {
 }
 
 #[test]
-fn a_repeat_is_one_while_its_producer_has_more_in_flight_however_many_others_commit() {
+fn duplicates_are_detected_while_an_evicted_producer_has_batches_in_flight() {
     let mut log = Log { table: Producers::new(2), ..Log::new() };
     let first = log.append_committed(batch(1, 0, 0, 10));
     let second = log.append_committed(batch(1, 0, 10, 10));
@@ -238,7 +238,7 @@ fn a_repeat_is_one_while_its_producer_has_more_in_flight_however_many_others_com
     let fourth = log.append(batch(1, 0, 30, 10));
     log.table.commit(others.last().expect("there are others").0);
     let known = |log: &Log| log.table.describe().map(|state| state.producer.0).collect::<Vec<_>>();
-    assert_eq!(known(&log), [3, 4], "what is in flight has no say in who is kept");
+    assert_eq!(known(&log), [3, 4], "batches in flight do not affect eviction");
     let repeats = |log: &Log| [0, 10, 20, 30].map(|sequence| log.duplicate(batch(1, 0, sequence, 10)));
     let pending = |(index, offset)| (offset, Some(index));
     assert_eq!(repeats(&log), [(first, None), (second, None), pending(third), pending(fourth)]);
@@ -251,7 +251,7 @@ fn a_repeat_is_one_while_its_producer_has_more_in_flight_however_many_others_com
 }
 
 #[test]
-fn a_forgotten_producer_leaves_nothing_behind_when_its_last_batch_is_cut_off() {
+fn an_evicted_producer_leaves_no_state_when_its_last_batch_is_truncated() {
     let mut log = Log { table: Producers::new(1), ..Log::new() };
     log.append_committed(batch(1, 0, 0, 10));
     let other = log.append(batch(2, 0, 0, 1));
@@ -320,7 +320,7 @@ fn a_snapshot_of_another_version_is_refused_cleanly() {
 }
 
 #[test]
-fn a_damaged_snapshot_is_corrupt_wherever_it_ends() {
+fn a_truncated_snapshot_is_corrupt() {
     let mut table = Producers::new(10);
     table.replay(&batch(1, 0, 0, 1), Offset(0), UnixMillis(0));
     table.replay(&batch(2, 0, 0, 1), Offset(1), UnixMillis(0));

@@ -1,6 +1,6 @@
-//! Who has which records of a share group, on its partition's leader and in its memory alone. Whoever leads next begins with
-//! what the ledger says: all that was lent is free again then, and may come a second time. Nothing is decided here for good:
-//! fates are planned, committed as a command, and noted when that has happened.
+//! The records of a share group that workers currently hold, kept only in the partition leader's memory. A
+//! new leader starts from the ledger, so records that were acquired become available and may be delivered
+//! again. Nothing here is final: new states are computed, committed as a command, and then applied.
 
 use super::{Acknowledge, DeadLetterReason, Ledger, RecordState, Rules};
 use crate::groups::Now;
@@ -9,88 +9,92 @@ use rangemap::RangeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-/// The longest wait between two deliveries that nobody asked for.
+/// The cap on the automatic redelivery backoff.
 const RETRY_MS_MAX: u64 = 60_000;
-/// Due by every clock, also by one that is set back and by that of the next leader.
+/// A time that is due on every clock, including one that was set back and the next leader's.
 const AT_ONCE: UnixMillis = UnixMillis(0);
-/// So often delivered, a record is lent alone.
+/// After this many deliveries, a record is delivered alone.
 const ALONE_AFTER: u8 = 2;
-/// So long a record may be held in all, however often that is renewed: it holds up the deletion of all behind it.
+/// The maximum total time that a record may be held, including renewals, because it blocks the deletion of
+/// all later records.
 const HELD_MAX: Duration = Duration::from_secs(12 * 3600);
-/// The window moves past at most this many ranges of records whose dead letters are unwritten. Each range is in every checkpoint.
+/// The window moves past at most this many ranges of records whose dead-letter records are not written yet.
+/// Each range is in every checkpoint.
 pub(super) const DEAD_RANGES_MAX: usize = 5_000;
 
-/// A worker, by a number of its own choice.
+/// A worker, identified by a number that it chooses.
 #[derive(
     rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord,
 )]
 pub struct Member(pub u64);
 
-/// Who takes records: a worker, over a line that ends when its connection does.
+/// The holder of acquired records: a worker on a particular connection.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holder {
     /// The worker.
     pub member: Member,
-    /// A number that no other connection has: the end of an old one takes nothing that came over a new one.
+    /// Unique per connection, so that closing an old connection does not release records acquired over a new
+    /// one.
     pub connection: u64,
 }
 
-/// Records that were lent to somebody.
+/// A range of acquired records.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Acquired {
-    /// The first.
+    /// The first offset.
     pub first: Offset,
-    /// The one behind the last.
+    /// The offset after the last.
     pub end: Offset,
-    /// How often they were delivered, this time counted. At least: a leader that dies forgets some.
+    /// The delivery count, including this delivery. It is a lower bound, because a leader failover loses some
+    /// counts.
     pub deliveries: u8,
 }
 
 impl Acquired {
-    /// Whether it is lent alone, since it may be what ends its workers.
+    /// Whether the record is delivered alone, because it may be crashing its workers.
     pub fn is_alone(&self) -> bool {
         self.deliveries > ALONE_AFTER
     }
 }
 
-/// What a worker says of records.
+/// A worker's acknowledgement of records.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AcknowledgeType {
-    /// They are done.
+    /// The records were processed.
     Accept,
-    /// Somebody shall try again, after so many milliseconds or when the topic says.
+    /// Redeliver the records after this many milliseconds, or after the topic's backoff.
     Release(Option<u32>),
-    /// They can never be done.
+    /// The records cannot be processed.
     Reject,
-    /// They are still worked on.
+    /// The records are still being processed: extend the lock.
     Renew,
-    /// They were not looked at: that was no delivery.
+    /// The records were not looked at, so this does not count as a delivery.
     Return,
 }
 
-/// What there is to lend.
+/// The offsets and time that bound what can be acquired.
 #[derive(Clone, Copy, Debug)]
 pub struct PartitionBounds {
-    /// Records below are deleted.
+    /// The log start offset.
     pub log_start: Offset,
-    /// The end of what can be read.
+    /// The end of the readable records.
     pub end: Offset,
-    /// The first unsettled record.
+    /// The first unacknowledged record.
     pub start: Offset,
-    /// When.
+    /// The current time.
     pub now: Now,
 }
 
-/// How many records are where.
+/// Record counts by state.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Counts {
-    /// Nobody has them.
+    /// Available for acquisition.
     pub ready: u64,
-    /// Workers have them.
+    /// Held by workers.
     pub acquired: u64,
-    /// They wait for the time of their next delivery.
+    /// Waiting for their next delivery time.
     pub waiting: u64,
-    /// They wait for their dead letters to be written.
+    /// Waiting for their dead-letter records to be written.
     pub dead: u64,
 }
 
@@ -104,11 +108,11 @@ enum Slot {
         holder: Holder,
         since: Mono,
         until: Mono,
-        /// What a renewal gives.
+        /// The lock duration that a renewal grants.
         lock: Duration,
         deliveries: u8,
     },
-    /// This is on its way into the log.
+    /// This state is being committed.
     Committing(RecordState),
     Dead {
         deliveries: u8,
@@ -122,24 +126,24 @@ impl Slot {
     }
 }
 
-/// See the head of this file.
+/// The leader's in-memory state of one share group in one partition.
 #[derive(Clone, Debug)]
 pub struct Acquisitions {
-    /// All that was lent once and is not settled.
+    /// All records that were acquired at some time and are not acknowledged.
     slots: RangeMap<Offset, Slot>,
-    /// From here on nothing was ever lent.
+    /// No record at or after this offset was ever acquired.
     next: Offset,
-    /// The first batch that was found too young to be lent, and its time.
+    /// The first batch found whose delivery delay had not passed, with its timestamp.
     young: Option<(Offset, UnixMillis)>,
 }
 
 impl Acquisitions {
-    /// Begins with what is durable.
+    /// Starts from the durable state.
     pub fn new(ledger: &Ledger) -> Acquisitions {
         let (next, mut slots) = (ledger.acquired_to(), RangeMap::new());
         let acquired = ledger.start()..next;
         if acquired.start < acquired.end {
-            // Somebody had them, and may have done something with them.
+            // A worker may have held and processed these records, so they count as delivered once.
             let unknown = Slot::Free { deliveries: 1, due: AT_ONCE };
             ledger.runs().gaps(&acquired).for_each(|gap| slots.insert(gap, unknown));
         }
@@ -160,12 +164,12 @@ impl Acquisitions {
         }
     }
 
-    /// The end of what was ever lent.
+    /// The end offset of all records that were ever acquired.
     pub fn acquired_to(&self) -> Offset {
         self.next
     }
 
-    /// The first record that can be lent now.
+    /// The first record that can be acquired now.
     pub fn first_free(&self, bounds: &PartitionBounds, rules: &Rules) -> Option<Offset> {
         let returned = self.slots.iter().find(|(range, slot)| {
             range.end > bounds.log_start && range.start < bounds.end && slot.is_free(bounds.now.wall)
@@ -182,7 +186,8 @@ impl Acquisitions {
         end.min(self.window_start().max(bounds.start).max(bounds.log_start).plus(rules.window))
     }
 
-    /// The first record that workers still have to process. A dead letter that cannot be written must not stall them.
+    /// The first record that workers still have to process. A dead-letter record that cannot be written must
+    /// not stall them.
     fn window_start(&self) -> Offset {
         let mut slots = self.slots.iter().enumerate();
         let first =
@@ -190,8 +195,8 @@ impl Acquisitions {
         first.map_or(self.next, |(_, (range, _))| range.start)
     }
 
-    /// Moves past offsets that have no record, however many. Returns the fates to commit; none if earlier records have not been
-    /// acquired yet, because the share group was reset in the meantime.
+    /// Moves past any number of offsets that have no record. Returns the states to commit; none if earlier
+    /// records have not been acquired yet, because the share group was reset in the meantime.
     pub fn skip_gap(
         &mut self,
         gap: Range<Offset>,
@@ -204,7 +209,8 @@ impl Acquisitions {
         vec![(gap, RecordState::Acknowledged)]
     }
 
-    /// Learns the times of batches, each with its offsets: nothing is lent from the first one on that must wait yet.
+    /// Takes note of batch timestamps. No record is acquired from the first batch on whose delivery delay has
+    /// not passed.
     pub fn note_times(
         &mut self,
         batches: impl Iterator<Item = (Range<Offset>, UnixMillis)>,
@@ -220,19 +226,20 @@ impl Acquisitions {
         }
     }
 
-    /// From where on records are known to wait for their first delivery, and until when.
+    /// The first record that is known to wait for its first delivery, and when it is due.
     fn delayed(&self, bounds: &PartitionBounds, rules: &Rules) -> Option<(Offset, UnixMillis)> {
         let (first, time) = self.young.filter(|(first, _)| *first >= self.next.max(bounds.log_start))?;
         let due = later(time, rules.delay_ms);
         (rules.delay_ms > 0 && due > bounds.now.wall).then_some((first, due))
     }
 
-    /// Whether a record would be lent alone.
+    /// Whether a record would be delivered alone.
     pub fn comes_alone(&self, offset: Offset) -> bool {
         matches!(self.slots.get(&offset), Some(Slot::Free { deliveries: ALONE_AFTER.., .. }))
     }
 
-    /// Refuses records that a worker does not have at this moment, as Kafka does. Of what is before the start it may say anything.
+    /// Rejects records that the worker does not currently hold, as Kafka does. Records before the start
+    /// offset are always accepted.
     ///
     /// # Errors
     /// [`Code::NotLent`].
@@ -245,8 +252,9 @@ impl Acquisitions {
         if is_held { Ok(()) } else { Err(not_acquired(range)) }
     }
 
-    /// Lends what is free of some records to a worker, `records_max` at most. What has come back twice is lent alone: it may be
-    /// what ends its workers, and must not take others along.
+    /// Acquires up to `records_max` available records within a range for a worker. A record that was already
+    /// delivered twice is delivered alone: it may be crashing its workers, and must not use up the deliveries
+    /// of other records.
     pub fn acquire(
         &mut self,
         holder: Holder,
@@ -277,7 +285,7 @@ impl Acquisitions {
         acquired
     }
 
-    /// What can be lent now of some records, with its deliveries so far.
+    /// The records within a range that can be acquired now, with their delivery counts.
     fn free(
         &self,
         within: Range<Offset>,
@@ -285,7 +293,7 @@ impl Acquisitions {
         rules: &Rules,
     ) -> Vec<(Range<Offset>, u8)> {
         let from = within.start.max(bounds.log_start);
-        // Behind a gap it would never be known what has become of the records in it.
+        // Never acquire beyond a gap, because the state of the records in the gap would be unknown.
         if from >= within.end || from > self.next.max(bounds.log_start) {
             return Vec::new();
         }
@@ -300,11 +308,12 @@ impl Acquisitions {
         returned.chain(Some((fresh, 0))).filter(|(range, _)| range.start < range.end).collect()
     }
 
-    /// What becomes of records of which a worker speaks: all or nothing. What is settled already stays so, and what came back
-    /// and nobody has yet can still be settled by whoever had it. [`Verdict::Renew`] is done at once.
+    /// Computes the new states for a worker's acknowledgements, all or none. Acknowledged records stay
+    /// acknowledged. A record whose lock has ended can still be accepted or rejected until another worker
+    /// acquires it. [`AcknowledgeType::Renew`] takes effect immediately.
     ///
     /// # Errors
-    /// [`Code::NotLent`] when somebody else has one of them, or nobody ever had.
+    /// [`Code::NotLent`] if another worker holds one of the records, or one was never acquired.
     pub fn resolve_acknowledgements(
         &mut self,
         member: Member,
@@ -333,7 +342,7 @@ impl Acquisitions {
                     (Slot::Free { deliveries, .. }, AcknowledgeType::Accept | AcknowledgeType::Reject) => {
                         states.push((part, state(*ack_type, deliveries, rules, now.wall)));
                     }
-                    // It was said before, and the answer may have been lost.
+                    // A retry: the response to the first attempt may have been lost.
                     (Slot::Committing(RecordState::Acknowledged), _)
                     | (
                         Slot::Committing(RecordState::Dead { .. }) | Slot::Dead { .. },
@@ -355,7 +364,8 @@ impl Acquisitions {
         Ok(states)
     }
 
-    /// What becomes of the records that workers have kept for too long, or that went over a line that has ended.
+    /// Computes the new states of records whose lock has expired, or that were acquired over the connection
+    /// `ended`.
     pub fn expired(&self, ended: Option<u64>, rules: &Rules, now: Now) -> Vec<(Range<Offset>, RecordState)> {
         let state = |(range, slot): (&Range<Offset>, &Slot)| match *slot {
             Slot::Acquired { holder, deliveries, .. } if ended == Some(holder.connection) => {
@@ -369,12 +379,12 @@ impl Acquisitions {
         self.slots.iter().filter_map(state).collect()
     }
 
-    /// These fates are on their way into the log: until then nobody gets the records.
+    /// Marks states as being committed. Until then no worker can acquire the records.
     pub fn mark_committing(&mut self, states: &[(Range<Offset>, RecordState)]) {
         states.iter().for_each(|(range, state)| self.slots.insert(range.clone(), Slot::Committing(*state)));
     }
 
-    /// Fates are committed.
+    /// Applies committed states.
     pub fn apply_committed(&mut self, acknowledge: &Acknowledge) {
         acknowledge.states.iter().for_each(|(range, state)| self.put(range.clone(), *state));
         if acknowledge.log_start > Offset(0) {
@@ -382,10 +392,10 @@ impl Acquisitions {
         }
     }
 
-    /// When there may be more to lend, or something to give up, without anybody doing anything.
+    /// The next time at which a record becomes available or a lock expires.
     pub fn next_change(&self, bounds: &PartitionBounds, rules: &Rules) -> Option<Mono> {
         let now = bounds.now;
-        // No wait is longer than a request's, and a time may be any that a producer has named.
+        // Cap the wait: a producer can set any timestamp, and no request waits longer than this.
         let at =
             |due: UnixMillis| now.mono.plus(Duration::from_millis(due.0.abs_diff(now.wall.0)).min(HELD_MAX));
         let turn = |slot: &Slot| match slot {
@@ -397,7 +407,7 @@ impl Acquisitions {
         self.slots.iter().filter_map(|(_, slot)| turn(slot)).chain(delayed).min()
     }
 
-    /// The first records at or after `from` that wait for their dead letters.
+    /// The first range at or after `from` that waits for its dead-letter records.
     pub fn dead(&self, from: Offset) -> Option<(Range<Offset>, u8, DeadLetterReason)> {
         self.slots.iter().find_map(|(range, slot)| match slot {
             Slot::Dead { deliveries, reason } if range.end > from => {
@@ -407,12 +417,12 @@ impl Acquisitions {
         })
     }
 
-    /// Whether there is nothing that time or a worker may change.
+    /// Whether no record is held, released or waiting for its dead-letter record.
     pub fn is_idle(&self) -> bool {
         self.slots.is_empty()
     }
 
-    /// How many records are where; `end` is that of what can be read.
+    /// Counts the records by state.
     pub fn counts(&self, bounds: &PartitionBounds, rules: &Rules) -> Counts {
         let fresh = bounds.end.0.saturating_sub(self.next.max(bounds.log_start).0);
         let waiting =
@@ -431,7 +441,7 @@ impl Acquisitions {
     }
 }
 
-/// What a verdict makes of records that were delivered so often.
+/// The state that an acknowledgement gives to records with this delivery count.
 fn state(ack_type: AcknowledgeType, deliveries: u8, rules: &Rules, now: UnixMillis) -> RecordState {
     let given_up = |reason| {
         if rules.has_dead_letters {
@@ -462,7 +472,7 @@ fn later(time: UnixMillis, ms: u64) -> UnixMillis {
 
 fn not_acquired(range: &Range<Offset>) -> Error {
     let message = format!(
-        "of the records {} to {} some are not lent to this worker any more: others may have them by now",
+        "the worker no longer holds some of the records {} to {}; other workers may have acquired them",
         range.start,
         range.end.0 - 1
     );

@@ -1,4 +1,4 @@
-//! A partition's commands about its share groups, and their bytes; see `FORMAT.md` beside the crate.
+//! A partition's share group commands and their encoding; see the crate's `FORMAT.md`.
 
 use super::{DeadLetterReason, RecordState};
 use crate::metadata::flat::{ReadContext, Reader, put_count, put_head, put_string};
@@ -6,47 +6,47 @@ use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Offset, Result, UnixMillis};
 use std::ops::Range;
 
-const READING: ReadContext = ReadContext { what: "share group's command", malformed: Code::InvalidRequest };
+const READING: ReadContext = ReadContext { what: "share group command", malformed: Code::InvalidRequest };
 
-/// What follows the first offset and the count of a run: its fate's number, deliveries, and a time.
+/// The encoded size of a run: first and end offset, state, delivery count and due time.
 const RUN_BYTES: usize = 8 + 8 + 1 + 1 + 8;
 
 /// A change of a partition's share groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Begins a group; one that is there stays as it is, unless it only takes from now on.
+    /// Creates a share group. An existing one is unchanged, unless it starts to delete acknowledged records.
     Open {
         /// Its name.
         name: Box<str>,
-        /// The first record that it lends.
+        /// The first record to deliver.
         start: Offset,
-        /// Whether the log start follows what it settles.
+        /// Whether the log start offset advances past acknowledged records.
         deletes_acknowledged: bool,
     },
-    /// Says what has become of records.
+    /// Records new states of records.
     Acknowledge(Acknowledge),
-    /// Forgets a group.
+    /// Deletes a share group.
     Close {
         /// Its name.
         name: Box<str>,
     },
 }
 
-/// What has become of records of a share group.
+/// New states of records in a share group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acknowledge {
     /// The group.
     pub name: Box<str>,
-    /// The end of what was ever lent.
+    /// The end offset of all records that were ever acquired.
     pub acquired_to: Offset,
-    /// Records below are deleted, which settles them.
+    /// Records below this offset are deleted, and count as acknowledged.
     pub log_start: Offset,
-    /// The records and their fates; later ones count.
+    /// The record ranges and their new states. Later entries win.
     pub states: Vec<(Range<Offset>, RecordState)>,
 }
 
 impl Command {
-    /// The command as bytes.
+    /// Encodes the command.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(64);
         match self {
@@ -71,10 +71,10 @@ impl Command {
         out.freeze()
     }
 
-    /// The command of some bytes; `None` of another command of a partition.
+    /// Decodes a command; `None` if it is another kind of partition command.
     ///
     /// # Errors
-    /// [`Code::Unsupported`] for a version of another release, [`Code::InvalidRequest`] for bytes that are no command.
+    /// [`Code::Unsupported`] for a version of another release, [`Code::InvalidRequest`] for malformed bytes.
     pub fn decode(bytes: &[u8]) -> Result<Option<Command>> {
         let mut reader = Reader::new(bytes, READING);
         let command = match reader.head()? {
@@ -101,7 +101,7 @@ impl Command {
 pub(super) fn read_flag(reader: &mut Reader<'_>) -> Result<bool> {
     match reader.u8()? {
         flag @ 0..=1 => Ok(flag == 1),
-        _ => Err(reader.malformed("a yes or no is neither")),
+        _ => Err(reader.malformed("a flag is neither 0 nor 1")),
     }
 }
 
@@ -120,7 +120,7 @@ pub(super) fn put_runs<'a>(
     }
 }
 
-/// A fate's number, its deliveries and its time.
+/// The encoded fields of a state: its number, delivery count and due time.
 fn written(state: RecordState) -> (u8, u8, UnixMillis) {
     match state {
         RecordState::Acknowledged => (0, 0, UnixMillis(0)),
@@ -147,10 +147,10 @@ fn read_run(reader: &mut Reader<'_>) -> Result<(Range<Offset>, RecordState)> {
         1 => RecordState::Released { deliveries, due },
         2 => RecordState::Dead { deliveries, reason: DeadLetterReason::Rejected },
         3 => RecordState::Dead { deliveries, reason: DeadLetterReason::DeliveryLimit },
-        _ => return Err(reader.malformed("a record has a fate that there is not")),
+        _ => return Err(reader.malformed("a record has an unknown state")),
     };
     if written(state) != (number, deliveries, due) {
-        return Err(reader.malformed("a record's fate says more than there is to say"));
+        return Err(reader.malformed("an unused field of a record's state is not zero"));
     }
     if range.is_empty() {
         return Err(reader.malformed("a run of records is empty"));

@@ -1,72 +1,73 @@
-//! What has become of a partition's records for one share group, as all replicas know it. Records that nobody has settled or
-//! given back take no room: what is kept are runs of neighbours with the same fate.
+//! The replicated record states of one share group in one partition. Records that were never acknowledged or
+//! released take no space; the others are stored as runs of adjacent records with the same state.
 
 use super::Acknowledge;
 use flumen_model::{Offset, UnixMillis};
 use rangemap::RangeMap;
 
-/// Why a record is given up.
+/// Why a record is sent to the dead-letter topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeadLetterReason {
-    /// A worker has rejected it.
+    /// A worker rejected it.
     Rejected,
-    /// It was delivered as often as its topic allows.
+    /// It reached the delivery limit.
     DeliveryLimit,
 }
 
-/// What has become of a record that was lent.
+/// The durable state of a record that was acquired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordState {
-    /// It never comes again.
+    /// It is never delivered again.
     Acknowledged,
-    /// It was given back.
+    /// It was released for redelivery.
     Released {
-        /// How often it was delivered.
+        /// Its delivery count.
         deliveries: u8,
-        /// It is not lent again before.
+        /// The earliest time of its next delivery.
         due: UnixMillis,
     },
-    /// It is given up, and settled once its dead letter is durable.
+    /// It is no longer delivered, and counts as acknowledged once its dead-letter record is durable.
     Dead {
-        /// How often it was delivered.
+        /// Its delivery count.
         deliveries: u8,
-        /// Why.
+        /// The reason.
         reason: DeadLetterReason,
     },
 }
 
-/// See the head of this file.
+/// The replicated record states of one share group in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ledger {
     pub(super) start: Offset,
     pub(super) acquired_to: Offset,
     pub(super) deletes_acknowledged: bool,
-    /// From the start on.
+    /// The states of records at or after `start`.
     pub(super) runs: RangeMap<Offset, RecordState>,
 }
 
 impl Ledger {
-    /// Everything from `start` on is to be lent. With `takes` the log start follows what is settled.
+    /// Creates a ledger that delivers all records from `start` on. With `deletes_acknowledged`, the log start
+    /// offset advances past acknowledged records.
     pub fn new(start: Offset, deletes_acknowledged: bool) -> Ledger {
         Ledger { start, acquired_to: start, deletes_acknowledged, runs: RangeMap::new() }
     }
 
-    /// All records below are settled.
+    /// All records below this offset are acknowledged.
     pub fn start(&self) -> Offset {
         self.start
     }
 
-    /// The end of what had ever been lent when something was last settled.
+    /// The end offset of all acquired records, as of the last committed acknowledgement.
     pub fn acquired_to(&self) -> Offset {
         self.acquired_to
     }
 
-    /// Whether the log start follows what is settled.
+    /// Whether the log start offset advances past acknowledged records.
     pub fn deletes_acknowledged(&self) -> bool {
         self.deletes_acknowledged
     }
 
-    /// What is known of single records, from the start on.
+    /// The states of records at or after the start.
     pub(super) fn runs(&self) -> &RangeMap<Offset, RecordState> {
         &self.runs
     }
@@ -82,7 +83,7 @@ impl Ledger {
         if acknowledge.log_start > self.start {
             self.runs.insert(self.start..acknowledge.log_start, RecordState::Acknowledged);
         }
-        // Neighbours of one fate are one run.
+        // Adjacent records with the same state form one run, so only the first run needs checking.
         if let Some((first, RecordState::Acknowledged)) = self.runs.first_range_value()
             && first.start == self.start
         {

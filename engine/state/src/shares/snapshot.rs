@@ -1,5 +1,5 @@
-//! Share groups as a part of their partition's checkpoint, behind its producers. A partition that has none writes what it wrote
-//! before there were any.
+//! The share group section of a partition's checkpoint, which follows the producer state. A partition without
+//! share groups keeps the format from before they existed.
 
 use super::command::{put_runs, read_flag, read_runs};
 use super::{Ledger, RecordState, Shares};
@@ -8,15 +8,15 @@ use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Offset, Result};
 use rangemap::RangeMap;
 
-/// Producers alone have version 1 in the same place.
+/// A snapshot with only producer state has version 1 in the same place.
 const VERSION: u16 = 2;
 
-/// Name, start, end of what was lent, whether it takes, and its runs.
+/// Name, start offset, acquired end offset, deletion flag, and run count.
 const LEDGER_BYTES_MIN: usize = 4 + 8 + 8 + 1 + 4;
 
-const READING: ReadContext = ReadContext { what: "partition's snapshot", malformed: Code::Corrupt };
+const READING: ReadContext = ReadContext { what: "partition snapshot", malformed: Code::Corrupt };
 
-/// What a partition's checkpoint says of its state beside the log.
+/// Combines the producer snapshot and the share groups into a partition's checkpoint state.
 pub fn join(producers: Bytes, shares: &Shares) -> Bytes {
     if shares.is_empty() {
         return producers;
@@ -37,10 +37,10 @@ pub fn join(producers: Bytes, shares: &Shares) -> Bytes {
     out.freeze()
 }
 
-/// The producers' part of what [`join`] gave, and the share groups.
+/// Splits the output of [`join`] into the producer snapshot and the share groups.
 ///
 /// # Errors
-/// [`Code::Corrupt`] for bytes that no partition wrote.
+/// [`Code::Corrupt`] for invalid bytes.
 pub fn split(bytes: &Bytes) -> Result<(Bytes, Shares)> {
     if !bytes.starts_with(&VERSION.to_le_bytes()) {
         return Ok((bytes.clone(), Shares::default()));
@@ -52,7 +52,7 @@ pub fn split(bytes: &Bytes) -> Result<(Bytes, Shares)> {
     let mut shares = Shares::default();
     let count = reader.count(LEDGER_BYTES_MIN)?;
     if count == 0 {
-        return Err(reader.malformed("it has no share group, which version 1 says"));
+        return Err(reader.malformed("it has no share group, so it must be version 1"));
     }
     for _ in 0..count {
         let (name, ledger) = read_ledger(&mut reader)?;
@@ -72,7 +72,8 @@ fn read_ledger(reader: &mut Reader<'_>) -> Result<(Box<str>, Ledger)> {
     let (mut runs, mut last) = (RangeMap::new(), (start, RecordState::Acknowledged));
     for (range, state) in read_runs(reader)? {
         let (from, before) = last;
-        // Neighbours of one fate are one run, and what is settled at the start moves it.
+        // Adjacent runs with the same state are merged, and an acknowledged run at the start advances the
+        // start.
         if range.start < from || (range.start == from && before == state) {
             return Err(reader.malformed("a share group's records are out of order"));
         }
@@ -81,7 +82,7 @@ fn read_ledger(reader: &mut Reader<'_>) -> Result<(Box<str>, Ledger)> {
     }
     let (from, _) = last;
     if from > acquired_to {
-        return Err(reader.malformed("a share group has settled what it never lent"));
+        return Err(reader.malformed("a share group has states for records that were never acquired"));
     }
     Ok((name, Ledger { start, acquired_to, deletes_acknowledged, runs }))
 }

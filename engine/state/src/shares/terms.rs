@@ -1,24 +1,25 @@
-//! How records are lent: as their queue says to the group that owns it, as in Kafka to any other, and to either as its own
-//! settings say where it has some.
+//! The delivery rules of a share group. A queue's own group uses the queue's settings and any other group
+//! uses Kafka's defaults; the group's own settings override both.
 
 use flumen_model::node::limits::{SHARE_GROUP_WINDOW_RECORDS, SHARE_WINDOW_RECORDS};
 use flumen_model::node::topic::TopicSettings;
 use rkyv::{Archive, Deserialize, Serialize};
 use std::time::Duration;
 
-/// A share group, as whoever takes in its name knows it.
+/// A share group's name and settings, as sent with an acquire request.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Share {
-    /// Its name. It owns the queue of that name.
+    /// Its name. It owns the queue with the same name.
     pub name: Box<str>,
-    /// What its settings say.
+    /// Its own settings.
     pub terms: Terms,
 }
 
-/// What a share group's own settings say; the default says nothing.
+/// A share group's own settings. The default overrides nothing.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Terms {
-    /// Where it begins in a partition that is new to it. A queue's owner always begins with all that is there.
+    /// Where the group starts in a partition that it has not consumed before. A queue's own group always
+    /// starts at the earliest record.
     pub start: Start,
     /// See [`Rules::lock`].
     pub lock_ms: Option<u64>,
@@ -31,29 +32,30 @@ pub struct Terms {
 /// Kafka's `share.auto.offset.reset`.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Start {
-    /// With what comes from now on.
+    /// At the end of the log.
     #[default]
     Latest,
-    /// With all that is there.
+    /// At the log start offset.
     Earliest,
-    /// With what is younger than so many milliseconds.
+    /// At the first record that is younger than this many milliseconds.
     Ago(u64),
 }
 
-/// What holds for a share group in a partition.
+/// The effective delivery rules of a share group in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rules {
-    /// So often a record is delivered before it is given up.
+    /// The maximum number of delivery attempts.
     pub deliveries_max: u8,
-    /// The wait before the first delivery, from the time of the record's batch.
+    /// The delay before the first delivery, counted from the batch's timestamp.
     pub delay_ms: u64,
-    /// The wait before the second delivery; it doubles each time.
+    /// The backoff before the second delivery; it doubles with each attempt.
     pub retry_ms: u64,
-    /// So long a record is lent before it is free again.
+    /// How long a worker holds a record before it is released.
     pub lock: Duration,
-    /// Offsets from the first unsettled record to the last that is lent.
+    /// The maximum distance in offsets from the first unacknowledged record to the last acquired one.
     pub window: u64,
-    /// What is given up becomes a dead letter. Where nothing is deleted by that, it is only passed by.
+    /// Whether undeliverable records go to the dead-letter topic. A group that deletes nothing just skips
+    /// them.
     pub has_dead_letters: bool,
 }
 
@@ -68,7 +70,7 @@ impl Rules {
         has_dead_letters: false,
     };
 
-    /// Of a group with these terms; `owned` are the settings of the queue if it owns it.
+    /// The rules for a group with these terms. `owned` has the queue's settings if the group owns a queue.
     pub fn of(terms: &Terms, owned: Option<&TopicSettings>) -> Rules {
         let usual = owned.map_or(Rules::KAFKA, |queue| Rules {
             deliveries_max: queue.deliveries_max(),

@@ -1,4 +1,4 @@
-//! Share groups against a table with a line for each record, over leaders that come and go.
+//! Tests of share group state against a per-record model, across leader changes.
 
 use super::*;
 use crate::groups::Now;
@@ -54,13 +54,13 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What is known of one record by watching from outside.
+/// The externally observed state of one record.
 #[derive(Clone, Copy, Default)]
 struct Seen {
     holder: Option<u64>,
     settled: bool,
     deliveries: u32,
-    /// Leader changes while it was lent: each may forget a delivery.
+    /// Deliveries that leader changes may have lost from its count.
     forgotten: u32,
 }
 
@@ -113,7 +113,7 @@ impl Game {
             }
         }
         let command = Command::Acknowledge(acknowledge);
-        // What travels is what was meant.
+        // The command survives encoding.
         assert_eq!(Command::decode(&command.encode()).unwrap().as_ref(), Some(&command));
         self.shares.apply(&command);
         if let Command::Acknowledge(acknowledge) = &command
@@ -123,7 +123,7 @@ impl Game {
         }
     }
 
-    /// An accept is answered when all before it is committed, and holds from then on.
+    /// An accept gets its response once all earlier commands are committed, and is final from then on.
     fn answer_accept(&mut self, records: std::ops::Range<u64>) {
         while !self.proposed.is_empty() {
             self.commit(true);
@@ -131,7 +131,7 @@ impl Game {
         for offset in records.map(Offset).filter(|offset| offset.0 < RECORDS) {
             let is_settled = offset < self.ledger().start()
                 || self.ledger().runs().get(&offset) == Some(&RecordState::Acknowledged);
-            assert!(is_settled, "{offset} was accepted, and comes again");
+            assert!(is_settled, "{offset} was accepted, but can be redelivered");
         }
     }
 
@@ -142,18 +142,18 @@ impl Game {
                 let Some(first) = self.lending.first_free(&wanted, &RULES) else { return };
                 let within = first..Offset((first.0 + 5).min(RECORDS));
                 let lent = self.lending.acquire(holder(member), within, records_max, &wanted, &RULES);
-                assert!(!lent.is_empty(), "what is free can be lent");
+                assert!(!lent.is_empty(), "an available record can be acquired");
                 assert!(lent.iter().map(|lent| lent.end.0 - lent.first.0).sum::<u64>() <= records_max);
                 for lent in lent {
                     assert!(lent.end.0 <= self.ledger().start().0.max(self.log_start) + RULES.window);
                     for offset in lent.first.0..lent.end.0 {
                         let seen = &mut self.seen[offset as usize];
                         assert!(offset >= self.log_start, "{offset} is deleted");
-                        assert!(!seen.settled, "{offset} was settled, and came again");
+                        assert!(!seen.settled, "{offset} was acknowledged, but was redelivered");
                         assert_eq!(seen.holder.replace(member), None, "{offset} has two holders");
                         seen.deliveries += 1;
                         let most = u32::from(RULES.deliveries_max) + seen.forgotten;
-                        assert!(seen.deliveries <= most, "{offset} never ends");
+                        assert!(seen.deliveries <= most, "{offset} exceeds the delivery limit");
                     }
                 }
             }
@@ -175,7 +175,7 @@ impl Game {
                 let is_others = holders.iter().any(|seen| seen.holder.is_some_and(|holder| holder != member));
                 match judged {
                     Ok(states) => {
-                        assert!(!is_others, "somebody else has one of them");
+                        assert!(!is_others, "another worker holds one of them");
                         self.propose(states);
                         if ack_type == AcknowledgeType::Accept {
                             self.answer_accept(first.max(self.log_start)..first + count);
@@ -196,9 +196,9 @@ impl Game {
             Step::Commit => self.commit(true),
             Step::Delete { to } => {
                 self.log_start = self.log_start.max(to.min(self.lending.acquired_to().0));
-                // Nobody has what is deleted.
+                // Deleted records have no holder.
                 self.seen[..self.log_start as usize].iter_mut().for_each(|seen| seen.holder = None);
-                // A settlement brings it to the log.
+                // An acknowledge command writes the new log start to the log.
                 let (acquired_to, log_start) = (self.lending.acquired_to(), Offset(self.log_start));
                 let acknowledge =
                     Acknowledge { name: "jobs".into(), acquired_to, log_start, states: Vec::new() };
@@ -226,7 +226,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_record_has_one_holder_and_never_comes_again_once_it_is_settled(
+    fn a_record_has_one_holder_and_is_never_redelivered_after_its_acknowledgement(
         steps in prop::collection::vec(step(), 1..150)
     ) {
         let mut game = Game::new();
@@ -234,7 +234,7 @@ proptest! {
     }
 }
 
-/// A leader with so many records, of which one worker has all.
+/// A leader on which one worker has acquired this many records.
 fn lent(records: u64) -> Game {
     let mut game = Game::new();
     let wanted = game.wanted();
@@ -244,7 +244,7 @@ fn lent(records: u64) -> Game {
 }
 
 #[test]
-fn the_start_moves_over_what_is_settled_and_no_further() {
+fn the_start_offset_advances_over_acknowledged_records_only() {
     let mut game = lent(10);
     for (range, start) in [(run(3, 5), 0), (run(0, 3), 5), (run(6, 10), 5), (run(5, 6), 10)] {
         let states = game
@@ -259,7 +259,7 @@ fn the_start_moves_over_what_is_settled_and_no_further() {
 }
 
 #[test]
-fn a_record_that_is_given_back_waits_longer_each_time_and_dies_after_the_last() {
+fn a_released_record_backs_off_longer_each_time_and_is_dead_after_the_last_delivery() {
     let mut game = lent(1);
     for (waits, deliveries) in [(10, 2), (20, 3)] {
         let release = [(run(0, 1), AcknowledgeType::Release(None))];
@@ -284,11 +284,11 @@ fn a_record_that_is_given_back_waits_longer_each_time_and_dies_after_the_last() 
     game.propose(states.unwrap());
     game.commit(true);
     assert_eq!(game.lending.dead(Offset(0)), Some((run(0, 1), 3, DeadLetterReason::DeliveryLimit)));
-    assert_eq!(game.ledger().start(), Offset(0), "it stays until its letter is written");
+    assert_eq!(game.ledger().start(), Offset(0), "it stays until its dead-letter record is written");
 }
 
 #[test]
-fn what_was_not_looked_at_counts_as_no_delivery() {
+fn a_returned_record_does_not_count_as_delivered() {
     let mut game = lent(2);
     let states = game
         .lending
@@ -301,7 +301,7 @@ fn what_was_not_looked_at_counts_as_no_delivery() {
 }
 
 #[test]
-fn an_accept_counts_after_the_lock_ran_out_and_after_a_new_leader_while_nobody_else_has_the_record() {
+fn an_accept_succeeds_after_lock_expiry_or_failover_unless_another_worker_holds_the_record() {
     let mut game = lent(2);
     let mut next = Acquisitions::new(&Ledger { acquired_to: Offset(2), ..game.ledger().clone() });
     let accept = [(run(0, 1), AcknowledgeType::Accept)];
@@ -321,7 +321,7 @@ fn an_accept_counts_after_the_lock_ran_out_and_after_a_new_leader_while_nobody_e
 }
 
 #[test]
-fn a_renewed_record_stays_lent_and_everything_said_of_what_was_never_lent_is_refused() {
+fn a_renewal_extends_the_lock_and_records_never_acquired_cannot_be_acknowledged() {
     let mut game = lent(2);
     let renew = [(run(0, 1), AcknowledgeType::Renew)];
     assert!(game.lending.resolve_acknowledgements(Member(1), &renew, &RULES, at(40)).unwrap().is_empty());
@@ -337,7 +337,7 @@ fn a_renewed_record_stays_lent_and_everything_said_of_what_was_never_lent_is_ref
 }
 
 #[test]
-fn bytes_stand_as_documented() {
+fn the_encoding_is_as_documented() {
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let open = Command::Open { name: "q".into(), start: Offset(7), deletes_acknowledged: true };
     assert_eq!(hex(&open.encode()), "030001000100000071070000000000000001");
@@ -362,7 +362,7 @@ fn bytes_stand_as_documented() {
 }
 
 #[test]
-fn what_comes_back_again_and_again_is_lent_alone_and_takes_no_others_along() {
+fn a_repeatedly_redelivered_record_is_delivered_alone() {
     let mut game = lent(4);
     for _ in 0..2 {
         let states = game.lending.expired(Some(1), &RULES, at(game.ms));
@@ -379,7 +379,7 @@ fn what_comes_back_again_and_again_is_lent_alone_and_takes_no_others_along() {
 }
 
 #[test]
-fn nothing_is_lent_behind_records_that_another_leader_has_lent() {
+fn nothing_is_acquired_beyond_a_gap() {
     let mut game = Game::new();
     let wanted = game.wanted();
     assert_eq!(game.lending.acquire(holder(1), run(5, 9), 9, &wanted, &RULES), []);

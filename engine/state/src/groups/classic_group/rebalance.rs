@@ -1,5 +1,5 @@
-//! How a group goes from one generation to the next: who is waited for, who is dropped, who assigns, and what is
-//! durable before anybody is told.
+//! The rebalance state machine of a classic group: waiting for members, removing late ones, choosing the
+//! leader, and making the assignment durable before members receive it.
 
 use super::{ClassicGroup, Context, InitialDelay, NEW_MEMBER_TIMEOUT, Phase, rebalancing, unknown_member};
 use crate::groups::coordinator::{Effect, StoreReason};
@@ -12,11 +12,11 @@ use flumen_model::{Code, Error, Mono, Result, UnixMillis};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A group whose members are all away is looked at again after this long at least.
+/// The minimum delay before a retry, when no member has rejoined or the empty generation could not be stored.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 
 impl ClassicGroup {
-    /// Something changed: begins a rebalance, or ends the one that this was waited for.
+    /// Starts a rebalance, or completes the current one if all members have now joined.
     pub(super) fn rebalance(&mut self, context: &mut Context<'_>) {
         match self.phase {
             Phase::Preparing { .. } => self.complete_if_all_joined(context),
@@ -24,7 +24,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Takes in a new member, whose join then waits.
+    /// Adds a new member, whose join waits for the rebalance.
     pub(super) fn add(&mut self, context: &mut Context<'_>, call: CallId, id: Box<str>, request: JoinGroup) {
         if let Phase::Preparing { initial_delay: Some(first), .. } = &mut self.phase {
             first.grew = true;
@@ -43,8 +43,9 @@ impl ClassicGroup {
         self.rebalance(context);
     }
 
-    /// A static member came back without its id: it gets a new one, and whoever still uses the old one is fenced. As
-    /// long as nothing changes for the others, it also gets its old assignment.
+    /// Handles a static member that rejoins without its member id. It gets a new id and the old one is
+    /// fenced. If the group is stable and its protocol does not change, the member keeps its assignment
+    /// without a rebalance.
     pub(super) fn replace(
         &mut self,
         context: &mut Context<'_>,
@@ -53,8 +54,8 @@ impl ClassicGroup {
         id: Box<str>,
         request: JoinGroup,
     ) {
-        let mut member = self.members.remove(old).expect("a static name belongs to a member");
-        let fenced = || Error::new(Code::FencedInstance, "another member took over the static name");
+        let mut member = self.members.remove(old).expect("an instance id maps to a member");
+        let fenced = || Error::new(Code::FencedInstance, "fenced: another member has joined with the same instance id");
         if let Some(call) = member.joining.replace(call) {
             context.joined(call, Err(fenced()));
         }
@@ -79,7 +80,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Drops a member; its calls are answered.
+    /// Removes a member and fails its pending requests.
     pub(super) fn remove(&mut self, context: &mut Context<'_>, id: &str) {
         let Some(member) = self.members.remove(id) else { return };
         if let Some(call) = member.joining {
@@ -96,7 +97,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Begins a rebalance: everybody must join again.
+    /// Starts a rebalance: all members must rejoin.
     fn prepare(&mut self, context: &mut Context<'_>) {
         if matches!(self.phase, Phase::Completing { .. }) {
             self.respond_to_syncs(context, Err(rebalancing()));
@@ -123,7 +124,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Begins the next generation with those who joined. Static members stay in it while their sessions last.
+    /// Starts the next generation with the members that have joined. Static members remain until their
+    /// sessions expire.
     fn complete(&mut self, context: &mut Context<'_>) {
         let is_late = |member: &&Member| member.joining.is_none() && !member.is_static();
         let late: Vec<_> =
@@ -157,18 +159,18 @@ impl ClassicGroup {
         }
     }
 
-    /// The last member is gone.
+    /// Moves to the empty state after the last member has left.
     fn become_empty(&mut self, context: &mut Context<'_>) {
         self.generation = next(self.generation);
         self.phase = Phase::Empty;
         (self.protocol, self.leader) = (Box::default(), Box::default());
-        // A group that never came as far as an assignment leaves no trace.
+        // A group that never stored an assignment leaves no durable state.
         if self.is_stored {
             self.store(context, StoreReason::Emptied);
         }
     }
 
-    /// The leader's assignment: durable first, then told.
+    /// Stores the leader's assignment. Members receive it once it is durable.
     pub(super) fn assign(&mut self, context: &mut Context<'_>, assignments: Vec<(String, Bytes)>) {
         let mut assignments: BTreeMap<String, Bytes> = assignments.into_iter().collect();
         for member in self.members.values_mut() {
@@ -179,7 +181,7 @@ impl ClassicGroup {
         let (bytes, max) = (self.bytes(), context.settings.group_bytes_max);
         if bytes > max {
             let message =
-                format!("the group's members and assignments take {bytes} bytes, the limit is {max}");
+                format!("the group's metadata and assignments take {bytes} bytes, which exceeds the limit of {max}");
             self.fail(context, &Error::new(Code::GroupFull, message));
             return;
         }
@@ -210,14 +212,16 @@ impl ClassicGroup {
         generation
     }
 
-    /// The newest generation, without those who joined since: they do that again, and may not know their ids yet.
+    /// The newest generation, without members that joined since. Those join again, and may not know their ids
+    /// yet.
     pub(crate) fn last_generation(&self, since: UnixMillis) -> Generation {
         let mut generation = self.to_store(since);
         generation.members.retain(|durable| !self.members[&durable.id].is_new);
         generation
     }
 
-    /// The coordinator shares the partitions from now on: whoever waits joins again.
+    /// Makes all members with a pending request rejoin, because the group is being upgraded to the consumer
+    /// protocol.
     pub(crate) fn reject_waiting(&mut self, context: &mut Context<'_>) {
         for member in self.members.values_mut() {
             member.joining.take().into_iter().for_each(|call| context.joined(call, Err(rebalancing())));
@@ -225,16 +229,16 @@ impl ClassicGroup {
         }
     }
 
-    /// A group whose partitions the coordinator has shared until now, and whose members shall do that again.
+    /// Creates a classic group from a downgraded consumer-protocol group, and starts a rebalance.
     pub(crate) fn downgraded(context: &mut Context<'_>, generation: &Generation) -> ClassicGroup {
         let mut group = ClassicGroup::restored(generation, context.now);
         group.prepare(context);
         group
     }
 
-    /// What was to be stored is durable, or cannot be.
+    /// Handles the result of storing a generation.
     pub(crate) fn stored(&mut self, context: &mut Context<'_>, reason: StoreReason, result: Result<()>) {
-        // One that was given back does not know what went before.
+        // A downgraded group has not counted stores that began before the upgrade.
         self.storing = self.storing.saturating_sub(1);
         match (reason, self.phase) {
             (StoreReason::Assigned { generation }, Phase::Completing { .. })
@@ -253,23 +257,24 @@ impl ClassicGroup {
                 let Some(call) = replaced.joining.take() else { return };
                 replaced.renew(context.now);
                 let response = result.map(|()| {
-                    // Older clients are told the old leader: so nobody takes itself for one and assigns anew.
+                    // Older clients receive the old leader's id, so that the member does not act as leader
+                    // and compute a new assignment.
                     let leader = if may_skip { &self.leader } else { &leader };
                     let skip = may_skip && *self.leader == *member;
                     JoinResponse::Joined(self.joined(&member, leader, skip))
                 });
                 context.joined(call, response);
             }
-            // Else its members would be there again after a restart.
+            // Without a retry, a restart would restore the departed members.
             (StoreReason::Emptied, Phase::Empty) if result.is_err() => {
                 self.retry_store_empty_at = Some(context.now.plus(RETRY_MIN));
             }
-            // The rebalance that came between answers everybody.
+            // A rebalance has started in the meantime, and responds to all members.
             _ => {}
         }
     }
 
-    /// The generation's assignment cannot be kept: nobody gets one, and everybody must join again.
+    /// Handles an assignment that cannot be stored: all syncs fail, and all members must rejoin.
     fn fail(&mut self, context: &mut Context<'_>, error: &Error) {
         self.respond_to_syncs(context, Err(error.clone()));
         self.prepare(context);
@@ -291,7 +296,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Does what time demands.
+    /// Handles expired session, sync and rebalance deadlines.
     pub(crate) fn tick(&mut self, context: &mut Context<'_>) {
         let now = context.now;
         let pending_count = self.pending_members.len();
@@ -328,7 +333,7 @@ impl ClassicGroup {
         }
     }
 
-    /// When [`Group::tick`] has something to do, if nothing else happens.
+    /// The next deadline for [`ClassicGroup::tick`].
     pub(crate) fn next_wake(&self) -> Option<Mono> {
         let round = match self.phase {
             Phase::Preparing { until, .. } => Some(until),
@@ -343,16 +348,16 @@ impl ClassicGroup {
             .min()
     }
 
-    /// The longest time that a member may take to join again.
+    /// The longest rebalance timeout of any member.
     fn rebalance_timeout(&self) -> Duration {
         let longest = self.members.values().map(|member| member.durable.rebalance_timeout_ms).max();
         millis(longest.unwrap_or(0))
     }
 
-    /// The protocol that most members prefer among those that all of them know.
+    /// The protocol that most members prefer among those that all support.
     fn choose_protocol(&self) -> Box<str> {
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
-        let first = self.members.values().next().expect("an empty group chooses nothing");
+        let first = self.members.values().next().expect("the group has a member");
         let known_to_all = |name: &str| self.members.values().all(|member| member.supports(name));
         let common: Vec<&str> = first
             .durable
@@ -364,15 +369,15 @@ impl ClassicGroup {
         for member in self.members.values() {
             let names = member.durable.protocols.iter().map(|protocol| &*protocol.name);
             let vote = names.into_iter().find(|name| common.contains(name));
-            *votes.entry(vote.expect("nobody joins without a common protocol")).or_default() += 1;
+            *votes.entry(vote.expect("a join without a common protocol is rejected")).or_default() += 1;
         }
         let most = votes.values().copied().max();
         let chosen = common.into_iter().find(|name| votes.get(name).copied() == most);
-        chosen.expect("somebody voted").into()
+        chosen.expect("every member has voted").into()
     }
 }
 
-/// The number behind a generation's; after the last one it begins again.
+/// The next generation number; wraps around to 1.
 fn next(generation: i32) -> i32 {
     generation.checked_add(1).unwrap_or(1)
 }

@@ -1,5 +1,6 @@
-//! How the coordinator shares partitions among consumers, by Kafka's two ways. Pure: who wants what and had what before comes
-//! in, everybody's share goes out. Each partition of a wanted topic is in one share, whatever was said before.
+//! Kafka's two server-side assignors, as pure functions from subscriptions and previous assignments to new
+//! assignments. Each partition of a subscribed topic is assigned to exactly one member, even if the previous
+//! assignments overlap.
 
 mod range;
 #[cfg(test)]
@@ -8,23 +9,24 @@ mod uniform;
 
 use super::partition_set::{PartitionCounts, PartitionSet, TopicPartition, Topics};
 
-/// A way to share partitions. The first one that most members name holds, and this order decides between equals.
+/// A partition assignor. The one that most members prefer is used; declaration order breaks ties.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::groups) enum Assignor {
-    /// As even as can be over all topics together, and what a member has stays with it.
+    /// Balances over all topics together, and is sticky.
     #[default]
     Uniform,
-    /// Topic by topic in ranges, so that the same partitions of several topics go to one member.
+    /// Assigns ranges topic by topic, so that equal partition numbers of several topics go to the same
+    /// member.
     Range,
 }
 
-/// A member as assignors see it.
+/// The assignor's input for one member.
 pub(super) struct MemberSpec<'a> {
     pub(super) id: &'a str,
     pub(super) instance: Option<&'a str>,
-    /// What it reads; all of it is among the partitions.
+    /// The subscribed topics; each has an entry in the partition counts.
     pub(super) topics: &'a Topics,
-    /// Its share until now.
+    /// Its previous target assignment.
     pub(super) previous: &'a PartitionSet,
 }
 
@@ -39,12 +41,12 @@ impl Assignor {
         }
     }
 
-    /// The one of Kafka's name.
+    /// Parses Kafka's name.
     pub(in crate::groups) fn of_name(name: &str) -> Option<Assignor> {
         Assignor::ALL.into_iter().find(|assignor| assignor.name() == name)
     }
 
-    /// The one that most members name.
+    /// The assignor that most members prefer.
     pub(super) fn chosen(named: impl Iterator<Item = Assignor>) -> Assignor {
         let mut votes = Assignor::ALL.map(|_| 0_usize);
         named.for_each(|assignor| votes[assignor as usize] += 1);
@@ -52,7 +54,7 @@ impl Assignor {
         most.unwrap_or_default()
     }
 
-    /// Everybody's share, in the order of the members.
+    /// Computes the assignments, in the order of `members`.
     pub(super) fn assign(
         self,
         members: &[MemberSpec<'_>],
@@ -66,7 +68,7 @@ impl Assignor {
 }
 
 impl MemberSpec<'_> {
-    /// Whether it wants the partition, and there is one.
+    /// Whether the partition exists and the member is subscribed to its topic.
     fn is_subscribed_to(&self, (topic, number): &TopicPartition, partitions: &PartitionCounts) -> bool {
         self.topics.contains(topic) && partitions.get(topic).is_some_and(|count| number.0 < *count)
     }

@@ -1,6 +1,7 @@
-//! Members of the classic protocol in a group whose partitions the coordinator shares. They join, sync and heartbeat as ever, but
-//! wait for nobody and assign nothing: their generation is their epoch, and a heartbeat sends them to join again when there is
-//! something to give up or to take. When only they are left, the group is theirs again.
+//! Classic members in a consumer-protocol group. They send JoinGroup, SyncGroup and Heartbeat as usual, but
+//! do not wait for other members and compute no assignment. Their generation is their member epoch, and a
+//! heartbeat response makes them rejoin when they have partitions to revoke or acquire. When only classic
+//! members remain, the group is downgraded to a classic group.
 
 use super::durable::{CONSUMER, with_topic_ids, with_topic_names};
 use super::embedded::EmbeddedAssignment;
@@ -15,7 +16,7 @@ use crate::offsets::Generation;
 use flumen_model::{Code, Error, Mono, Result};
 
 impl ConsumerGroup {
-    /// Takes in a classic member's join, whose answer is an effect.
+    /// Handles a classic member's JoinGroup. The response is an effect.
     pub(in crate::groups) fn join_classic(
         &mut self,
         context: &mut Context<'_>,
@@ -26,11 +27,11 @@ impl ConsumerGroup {
         let subscription =
             embedded_subscription(&request.protocols).filter(|_| request.protocol_type == CONSUMER);
         let subscription = subscription
-            .ok_or_else(|| inconsistent("the group's members are consumers, and this one is not"))?;
+            .ok_or_else(|| inconsistent("the group consists of consumers, and this member is not a consumer"))?;
         let others =
             || self.members.iter().filter(|(id, _)| ***id != *request.member).map(|(_, member)| member);
         if !request.protocols.iter().any(|protocol| others().all(|member| member.supports(&protocol.name))) {
-            return Err(inconsistent("no protocol is known to the member and to all of the group"));
+            return Err(inconsistent("the member supports none of the protocols that all other members support"));
         }
         let holder =
             request.instance.as_ref().and_then(|instance| self.static_members.get(&**instance)).cloned();
@@ -48,7 +49,7 @@ impl ConsumerGroup {
         match holder.filter(|holder| *holder != id) {
             Some(holder) if request.member.is_empty() => self.replace_static_member(context, &holder, &id),
             Some(_) => {
-                return Err(Error::new(Code::FencedInstance, "another member took over the static name"));
+                return Err(Error::new(Code::FencedInstance, "fenced: another member has joined with the same instance id"));
             }
             None => {}
         }
@@ -56,7 +57,7 @@ impl ConsumerGroup {
             self.check_capacity(context)?;
             self.add(context, &id, request.instance.as_deref(), request.session_timeout_ms);
         }
-        let member = self.members.get_mut(&id).expect("it is there by now");
+        let member = self.members.get_mut(&id).expect("the member exists or was just added");
         (member.session_ms, member.rebalance_ms) = (request.session_timeout_ms, request.rebalance_timeout_ms);
         (member.client_id, member.client_host) = (request.client_id.into(), request.client_host.into());
         (member.has_left_temporarily, member.assignor, member.classic) =
@@ -69,7 +70,7 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// What a classic member that joined is told.
+    /// The JoinGroup response for a classic member.
     pub(super) fn joined(&self, id: &str) -> JoinResponse {
         let member = &self.members[id];
         let protocol = member.classic.iter().flatten().map(|protocol| protocol.name.clone()).next();
@@ -84,7 +85,7 @@ impl ConsumerGroup {
         })
     }
 
-    /// Tells a classic member its partitions.
+    /// Handles a classic member's SyncGroup by sending its assignment.
     pub(in crate::groups) fn sync(
         &mut self,
         context: &mut Context<'_>,
@@ -110,14 +111,14 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// A classic member lives, and hears whether it must join again.
+    /// Handles a classic member's heartbeat. An error tells it to rejoin.
     pub(in crate::groups) fn heartbeat(&mut self, now: Mono, request: &Heartbeat) -> Result<()> {
         let epoch = self.epoch;
         let member = self.classic_member(&request.member, request.instance.as_deref(), request.generation)?;
         member.renew(now);
         let is_behind = member.is_unconfirmed || member.epoch != epoch || !member.revoking.is_empty();
         if is_behind || self.has_free_partitions(&self.members[&*request.member]) {
-            let member = self.members.get_mut(&*request.member).expect("it was looked at");
+            let member = self.members.get_mut(&*request.member).expect("the member was checked");
             return Err(member.require_rejoin(now));
         }
         Ok(())
@@ -129,18 +130,18 @@ impl ConsumerGroup {
         let member = member.ok_or_else(unknown_member)?;
         if generation != member.epoch && !member.is_unconfirmed {
             let message =
-                format!("the member is at generation {}, not {generation}: join again", member.epoch);
+                format!("the member's generation is {}, not {generation}; rejoin the group", member.epoch);
             return Err(Error::new(Code::IllegalGeneration, message));
         }
         Ok(member)
     }
 
-    /// Whether all that is left is classic.
+    /// Whether the group has members, and all of them are classic.
     pub(in crate::groups) fn has_only_classic_members(&self) -> bool {
         !self.members.is_empty() && self.members.values().all(|member| member.classic.is_some())
     }
 
-    /// The group as one that shares its partitions itself. Whoever waits joins again.
+    /// Converts the group to a classic generation. Members with a pending request must rejoin.
     pub(in crate::groups) fn downgrade(&mut self, context: &mut Context<'_>) -> Generation {
         let protocol = self.common_protocols().into_iter().next().unwrap_or_default();
         let calls = self.members.values_mut().filter_map(|member| member.waiting.take());
@@ -151,7 +152,7 @@ impl ConsumerGroup {
             member.stored(id, assignment, member.classic.clone().unwrap_or_default())
         };
         Generation {
-            // So they go on until they have joined again.
+            // This lets the members continue until they have rejoined.
             number: self.members.values().map(|member| member.epoch).max().unwrap_or(self.epoch),
             since: context.wall,
             protocol_type: CONSUMER.into(),
@@ -163,7 +164,7 @@ impl ConsumerGroup {
 }
 
 impl Member {
-    /// It must join again, and has so long as a rebalance may take.
+    /// Makes the member rejoin within its rebalance timeout.
     fn require_rejoin(&mut self, now: Mono) -> Error {
         let until = now.plus(millis(self.rebalance_ms));
         self.rebalance_deadline.get_or_insert(until);

@@ -1,4 +1,4 @@
-//! A group as it stands, for people and tools: in the words of this protocol, and in those of the classic one.
+//! Descriptions of a consumer-protocol group for admin clients, in the terms of either protocol.
 
 use super::ConsumerGroup;
 use super::durable::{CONSUMER, with_topic_names};
@@ -49,7 +49,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// For those who know the classic protocol alone.
+    /// The description for clients that only know the classic protocol.
     pub(in crate::groups) fn describe_as_classic(&self, topics: &MetadataView) -> GroupDescription {
         let member = |(id, member): (&str, &Member)| MemberDescription {
             member: id.into(),
@@ -67,7 +67,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether positions in a topic may be forgotten.
+    /// Checks whether the committed offsets of a topic may be deleted.
     pub(in crate::groups) fn check_delete_offsets(&self, topic: &str, topics: &MetadataView) -> Result<()> {
         let id = topics.topic(topic).map(|topic| topic.id);
         let is_read = self.members.values().any(|member| {
@@ -79,18 +79,18 @@ impl ConsumerGroup {
             return Ok(());
         }
         let message =
-            format!("the group is subscribed to {topic}: its positions there stay while it has members");
+            format!("cannot delete offsets of topic {topic} while members of the group are subscribed to it");
         Err(Error::new(Code::GroupSubscribed, message))
     }
 
-    /// Whether the members have settled, and do not read the topic.
+    /// Whether the target assignment is current and no member is subscribed to the topic.
     pub(in crate::groups) fn is_unsubscribed_from(&self, topic: &str, topics: &MetadataView) -> bool {
         self.epoch == self.assignment_epoch && self.check_delete_offsets(topic, topics).is_ok()
     }
 }
 
 impl ConsumerStatus {
-    /// What comes next to it in the classic protocol.
+    /// The closest state of the classic protocol.
     pub(in crate::groups) fn as_classic(self) -> GroupStatus {
         match self {
             ConsumerStatus::Empty => GroupStatus::Empty,
@@ -101,7 +101,7 @@ impl ConsumerStatus {
     }
 }
 
-/// A group without members whose last ones spoke this protocol.
+/// Describes an empty group whose last members used the consumer protocol.
 pub(in crate::groups) fn describe_empty(last: &Generation) -> ConsumerGroupDescription {
     ConsumerGroupDescription {
         status: ConsumerStatus::Empty,

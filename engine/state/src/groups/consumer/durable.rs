@@ -1,7 +1,9 @@
-//! What is durable of a group: its target, in the form of a generation of the classic protocol, so that every release reads it.
-//! One without a leader is this protocol's. A member's first protocol is then `consumer`, with what it wants, its assignor and
-//! its expression; beside it stand those that all classic members know, so that an older coordinator finds one for all. Behind a
-//! member's partitions stands what it had beyond them when they were shared: it may have that still.
+//! The durable state of a consumer-protocol group: its target assignment, stored as a classic generation so
+//! that every release can read it. A generation without a leader belongs to the consumer protocol. The first
+//! protocol of a consumer-protocol member is `consumer` and holds its topics, assignor and pattern. The
+//! protocols that all classic members support follow, so that an older coordinator finds a common one. The
+//! user data of an assignment lists the partitions that the member owned outside of its target, and may still
+//! own.
 
 use super::ConsumerGroup;
 use super::assignor::Assignor;
@@ -19,21 +21,22 @@ use bytes::Bytes;
 use flumen_model::Mono;
 use std::rc::Rc;
 
-/// The type of all members.
+/// The protocol type of all members.
 pub(super) const CONSUMER: &str = "consumer";
 
-/// Whether a generation is a target of this protocol, and not one that a member assigned.
+/// Whether a generation is a target assignment of the consumer protocol, rather than a classic leader's
+/// assignment.
 pub(in crate::groups) fn is_consumer_protocol(generation: &Generation) -> bool {
     generation.leader.is_empty() && !generation.protocol.is_empty()
 }
 
 impl ConsumerGroup {
-    /// The group with a new target, as it is stored.
+    /// Encodes the group with a new target assignment for storage.
     pub(super) fn to_generation(&self, next: &PendingTarget, context: &Context<'_>) -> Generation {
         let common = self.common_protocols();
         let member = |(id, member): (&str, &Member)| {
             let target = &next.assignments[id];
-            // It may be given all of its old target until this one is durable.
+            // Until the new target is durable, the member may still receive any partition of its old one.
             let before = member.holds().chain(&member.target);
             let beyond: PartitionSet = before.filter(|place| !target.contains(*place)).copied().collect();
             let beyond = match beyond.is_empty() {
@@ -55,7 +58,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The protocols that all classic members know.
+    /// The protocols that all classic members support.
     pub(super) fn common_protocols(&self) -> Vec<Box<str>> {
         let Some(first) = self.members.values().find_map(|member| member.classic.as_ref()) else {
             return Vec::new();
@@ -64,8 +67,9 @@ impl ConsumerGroup {
         names.filter(|name| self.members.values().all(|member| member.supports(name))).cloned().collect()
     }
 
-    /// A group that another coordinator had, or one whose members have assigned partitions themselves until now. What they
-    /// have is a guess until they say so. `None` when what classic members say is not Kafka's.
+    /// Restores a group after a coordinator failover, or upgrades a classic group. Each member's owned
+    /// partitions are unconfirmed until it reports them. `None` if the metadata of a classic member is not in
+    /// Kafka's consumer format.
     pub(in crate::groups) fn from_generation(
         generation: &Generation,
         now: Mono,
@@ -77,7 +81,7 @@ impl ConsumerGroup {
         for stored in &generation.members {
             let (subscription, assignment) =
                 (embedded_subscription(&stored.protocols)?, EmbeddedAssignment::read(&stored.assignment)?);
-            // An assignor of the clients' own has something to say that nobody here understands.
+            // The coordinator cannot interpret the user data of a custom client-side assignor.
             if !(assignment.user_data.is_empty() || is_consumer_protocol(generation)) {
                 return None;
             }
@@ -123,7 +127,7 @@ impl ConsumerGroup {
         group.match_patterns(topics, matching, now);
         // The stored target was computed with these matches; the comparison below finds a real difference.
         group.epoch = generation.number;
-        // Partitions may have come that nobody had seen.
+        // Partitions may have been added since the target was computed.
         let shared: PartitionSet =
             group.members.values().flat_map(|member| &member.target).copied().collect();
         if shared.len() != group.partitions.values().map(|count| *count as usize).sum::<usize>() {
@@ -133,7 +137,8 @@ impl ConsumerGroup {
     }
 }
 
-/// What a member of this protocol would say in those that others know.
+/// The stored protocols of a consumer-protocol member: its own, then those that the classic members have in
+/// common.
 fn protocols(member: &Member, common: &[Box<str>]) -> Vec<Protocol> {
     let mut preferences = vec![member.assignor.map_or(0, |assignor| 1 + assignor as u8)];
     preferences.extend(member.subscription.pattern.as_deref().unwrap_or_default().bytes());
@@ -147,7 +152,7 @@ fn protocols(member: &Member, common: &[Box<str>]) -> Vec<Protocol> {
     std::iter::once(own).chain(others).collect()
 }
 
-/// A member's assignor and its expression.
+/// Decodes a member's preferred assignor and its pattern.
 fn preferences(bytes: &[u8]) -> (Option<Assignor>, Option<String>) {
     let Some((assignor, pattern)) = bytes.split_first() else { return (None, None) };
     let assignor = match assignor {
@@ -158,7 +163,7 @@ fn preferences(bytes: &[u8]) -> (Option<Assignor>, Option<String>) {
     (assignor, String::from_utf8(pattern.to_vec()).ok())
 }
 
-/// Partitions by the names of their topics, without those that are deleted.
+/// Groups partitions by topic name, omitting deleted topics.
 pub(super) fn with_topic_names<'a>(
     places: impl Iterator<Item = &'a TopicPartition>,
     topics: &MetadataView,
@@ -169,7 +174,7 @@ pub(super) fn with_topic_names<'a>(
     known.collect()
 }
 
-/// The partitions that there are of those that are named.
+/// Resolves topic names to ids, omitting partitions that do not exist.
 pub(super) fn with_topic_ids(with_topic_names: &NamedPartitions, topics: &MetadataView) -> PartitionSet {
     let known = with_topic_names.iter().filter_map(|(name, numbers)| Some((topics.topic(name)?, numbers)));
     let each = known.flat_map(|(topic, numbers)| numbers.iter().map(move |number| (topic, *number)));

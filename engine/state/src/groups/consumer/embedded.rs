@@ -1,35 +1,36 @@
-//! What consumers of the classic protocol tell one another through the node: what they read and have (Kafka's
-//! `ConsumerProtocolSubscription`), and what they get (`ConsumerProtocolAssignment`). Big-endian, and never trusted.
+//! The messages that classic consumers embed in JoinGroup and SyncGroup: Kafka's
+//! `ConsumerProtocolSubscription` and `ConsumerProtocolAssignment`. They are big-endian, and are parsed as
+//! untrusted input.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::PartitionNumber;
 
-/// Partitions by the name of their topic.
+/// Partitions by topic name.
 pub(super) type NamedPartitions = Vec<(Box<str>, Vec<PartitionNumber>)>;
 
-/// What a member says.
+/// Kafka's `ConsumerProtocolSubscription`.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct EmbeddedSubscription {
     pub(super) topics: Vec<Box<str>>,
-    /// For its assignor.
+    /// Data for the client's assignor.
     pub(super) user_data: Bytes,
-    /// What it has; nothing before version 1, whose members give up everything before they join.
+    /// The owned partitions. Empty in version 0, whose members revoke everything before they rejoin.
     pub(super) owned: NamedPartitions,
 }
 
-/// What a member gets.
+/// Kafka's `ConsumerProtocolAssignment`.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct EmbeddedAssignment {
     pub(super) partitions: NamedPartitions,
-    /// From its assignor.
+    /// Data from the client's assignor.
     pub(super) user_data: Bytes,
 }
 
-/// The first version with the partitions that a member has.
+/// The first version that has owned partitions.
 const WITH_OWNED: i16 = 1;
 
 impl EmbeddedSubscription {
-    /// As a member wrote it; `None` for anything else.
+    /// Decodes a subscription; `None` if it is malformed.
     pub(super) fn read(bytes: &[u8]) -> Option<EmbeddedSubscription> {
         let mut reader = Reader(bytes);
         let version = reader.i16()?;
@@ -40,7 +41,7 @@ impl EmbeddedSubscription {
         Some(EmbeddedSubscription { topics, user_data, owned })
     }
 
-    /// In version 0, which everybody reads.
+    /// Encodes version 0, which all clients can read.
     pub(super) fn write<'a>(topics: impl ExactSizeIterator<Item = &'a Box<str>>, user_data: &[u8]) -> Bytes {
         let mut out = BytesMut::new();
         out.put_i16(0);
@@ -52,7 +53,7 @@ impl EmbeddedSubscription {
 }
 
 impl EmbeddedAssignment {
-    /// As an assignor wrote it; `None` for anything else. No bytes are no partitions.
+    /// Decodes an assignment; `None` if it is malformed. Empty input is an empty assignment.
     pub(super) fn read(bytes: &[u8]) -> Option<EmbeddedAssignment> {
         if bytes.is_empty() {
             return Some(EmbeddedAssignment::default());
@@ -62,7 +63,7 @@ impl EmbeddedAssignment {
         Some(EmbeddedAssignment { partitions: reader.named()?, user_data: reader.blob()? })
     }
 
-    /// In version 0, which everybody reads.
+    /// Encodes version 0, which all clients can read.
     pub(super) fn write(partitions: &NamedPartitions, user_data: &[u8]) -> Bytes {
         let mut out = BytesMut::new();
         out.put_i16(0);
@@ -82,7 +83,7 @@ fn put_text(out: &mut BytesMut, text: &str) {
     out.put_slice(text.as_bytes());
 }
 
-/// Nothing is null, as most clients write it.
+/// Writes empty bytes as null, as most clients do.
 fn put_blob(out: &mut BytesMut, bytes: &[u8]) {
     out.put_i32(if bytes.is_empty() { -1 } else { bytes.len() as i32 });
     out.put_slice(bytes);
@@ -116,7 +117,7 @@ impl<'a> Reader<'a> {
         std::str::from_utf8(self.bytes(len)?).ok().map(Into::into)
     }
 
-    /// Null is nothing.
+    /// Reads null as empty bytes.
     fn blob(&mut self) -> Option<Bytes> {
         let len = self.i32()?;
         self.bytes(usize::try_from(len.max(0)).ok()?).map(Bytes::copy_from_slice)
@@ -139,12 +140,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_kafkas_clients_write_is_read_and_nothing_else() {
+    fn client_subscriptions_are_decoded_and_truncated_ones_rejected() {
         // Version 3 of a cooperative consumer: topics, null, owned, a generation, a rack.
         let mut subscription =
             b"\0\x03\0\0\0\x02\0\x01b\0\x01a\xff\xff\xff\xff\0\0\0\x01\0\x01a\0\0\0\x02\0\0\0\0\0\0\0\x05"
                 .to_vec();
-        let read = EmbeddedSubscription::read(&subscription).expect("it is one");
+        let read = EmbeddedSubscription::read(&subscription).expect("a valid subscription");
         assert_eq!(read.topics, ["b".into(), "a".into()]);
         assert_eq!(read.owned, [("a".into(), vec![PartitionNumber(0), PartitionNumber(5)])]);
         (0..subscription.len())
@@ -153,20 +154,20 @@ mod tests {
         assert_eq!(
             EmbeddedSubscription::read(&subscription),
             Some(read),
-            "what newer versions add is passed over"
+            "fields of newer versions are ignored"
         );
-        assert_eq!(EmbeddedSubscription::read(b"\0\0\x7f\xff\xff\xff"), None, "no length is believed");
+        assert_eq!(EmbeddedSubscription::read(b"\0\0\x7f\xff\xff\xff"), None, "lengths are not trusted");
     }
 
     #[test]
-    fn what_is_written_comes_back() {
+    fn encoding_round_trips() {
         let named: NamedPartitions = vec![("orders".into(), vec![PartitionNumber(3)]), ("x".into(), vec![])];
         let assignment =
-            EmbeddedAssignment::read(&EmbeddedAssignment::write(&named, b"more")).expect("its own bytes");
+            EmbeddedAssignment::read(&EmbeddedAssignment::write(&named, b"more")).expect("a valid assignment");
         assert_eq!((assignment.partitions, &assignment.user_data[..]), (named, &b"more"[..]));
         let subscription =
             EmbeddedSubscription::read(&EmbeddedSubscription::write(["a".into(), "b".into()].iter(), &[]))
-                .expect("its own bytes");
+                .expect("a valid subscription");
         assert_eq!(
             subscription,
             EmbeddedSubscription { topics: vec!["a".into(), "b".into()], ..EmbeddedSubscription::default() }

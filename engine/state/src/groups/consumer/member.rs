@@ -1,5 +1,5 @@
-//! A member of a group whose partitions the coordinator shares: what it wants, what it shall have, and what it has. It goes
-//! from one to the other by itself, a step with each heartbeat.
+//! A member of a consumer-protocol group: its subscription, target assignment and owned partitions. Each
+//! heartbeat moves it one step towards its target, independently of the other members.
 
 use super::assignor::Assignor;
 use super::embedded::EmbeddedSubscription;
@@ -12,90 +12,92 @@ use flumen_model::Mono;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Partitions, and the epoch of the member since which it has each.
+/// Partitions, each with the member epoch since which the member has owned it.
 pub(super) type OwnedPartitions = BTreeMap<TopicPartition, i32>;
 
 #[derive(Clone, Debug)]
 pub(super) struct Member {
-    /// The name of a static member.
+    /// The instance id of a static member.
     pub(super) instance: Option<Box<str>>,
     pub(super) client_id: Box<str>,
     pub(super) client_host: Box<str>,
     pub(super) session_ms: i32,
     pub(super) rebalance_ms: i32,
     pub(super) subscription: Rc<TopicSubscription>,
-    /// The assignor that it would like.
+    /// Its preferred assignor.
     pub(super) assignor: Option<Assignor>,
-    /// The epoch that it was told last; 0 before the first.
+    /// The last epoch sent to it; 0 before the first.
     pub(super) epoch: i32,
-    /// The one before that: a lost answer is asked for again with it.
+    /// The epoch before that, which the member uses to retry after a lost response.
     pub(super) previous_epoch: i32,
-    /// What it shall have.
+    /// Its target assignment.
     pub(super) target: PartitionSet,
-    /// What it has, or is told to take.
+    /// The partitions that it owns or has been assigned.
     pub(super) assigned: OwnedPartitions,
-    /// What it has been told to give up and has not yet.
+    /// The partitions that it was asked to revoke and has not confirmed yet.
     pub(super) revoking: OwnedPartitions,
-    /// What it has is a guess of a coordinator that took over, and more than it can have, until it says so itself.
+    /// After a failover or upgrade, `assigned` and `revoking` are a superset of what the member owns, until
+    /// it reports its partitions.
     pub(super) is_unconfirmed: bool,
-    /// A static member that said it would come back. Its successor takes over.
+    /// A static member that left with epoch −2. The next member with its instance id replaces it.
     pub(super) has_left_temporarily: bool,
-    /// It is gone unless it is heard of until then.
+    /// The member is removed unless it sends a heartbeat by this time.
     pub(super) session_deadline: Mono,
-    /// It is gone unless it has given up, or joined again, what it was told to until then.
+    /// The member is removed unless it has revoked its partitions, or rejoined, by this time.
     pub(super) rebalance_deadline: Option<Mono>,
-    /// Its call, until the target that it needs is durable.
+    /// Its request, held until the target assignment that it needs is durable.
     pub(super) waiting: Option<PendingRequest>,
-    /// What it said as a member of the classic protocol, if it is one.
+    /// Its protocols, if it is a classic member.
     pub(super) classic: Option<Vec<Protocol>>,
 }
 
-/// A call that waits for its answer.
+/// A request that awaits its response.
 #[derive(Clone, Debug)]
 pub(super) struct PendingRequest {
     pub(super) call: CallId,
-    /// The epoch whose target it needs.
+    /// The epoch whose target assignment it needs.
     pub(super) epoch: i32,
-    /// What the member says it has.
+    /// The partitions that the member reports as owned.
     pub(super) owned: Option<PartitionSet>,
-    /// Whether it is told its partitions even if they are the same.
+    /// Whether the response includes the assignment even if it is unchanged.
     pub(super) sends_assignment: bool,
 }
 
 impl Member {
-    /// It was heard of.
+    /// Restarts the session timeout.
     pub(super) fn renew(&mut self, now: Mono) {
         self.session_deadline = now.plus(millis(self.session_ms));
     }
 
-    /// When a member that was taken over has been heard of, if it lives.
+    /// The time by which a restored member has sent a heartbeat if it is alive.
     pub(super) fn first_heartbeat_deadline(&self, heartbeat_ms: i32) -> Mono {
         let since = self.session_deadline.0.saturating_sub(millis(self.session_ms).as_nanos() as u64);
         Mono(since).plus(millis(heartbeat_ms))
     }
 
-    /// Whether it has what it shall have; else it waits for others to give it up.
+    /// Whether the member has reached its target assignment.
     pub(super) fn is_complete(&self) -> bool {
         self.revoking.is_empty() && self.assigned.len() == self.target.len()
     }
 
-    /// Whether it may commit a position in the partition, as of an epoch of its own: it had it then, and no other since.
+    /// Whether the member has owned the partition continuously since `epoch`, so that it may commit with that
+    /// epoch.
     pub(super) fn has_since(&self, place: &TopicPartition, epoch: i32) -> bool {
         let since = self.assigned.get(place).or_else(|| self.revoking.get(place));
         since.is_some_and(|since| *since <= epoch)
     }
 
-    /// What it has, surely or perhaps.
+    /// The partitions that it owns or may own.
     pub(super) fn holds(&self) -> impl Iterator<Item = &TopicPartition> {
         self.assigned.keys().chain(self.revoking.keys())
     }
 
-    /// Whether a member of the classic protocol knows a way to share.
+    /// Whether a classic member supports a protocol; always true for other members.
     pub(super) fn supports(&self, protocol: &str) -> bool {
         self.classic.as_ref().is_none_or(|known| known.iter().any(|one| &*one.name == protocol))
     }
 
-    /// What is durable of it.
+    /// The durable form of the member.
     pub(super) fn stored(&self, id: &str, assignment: Bytes, protocols: Vec<Protocol>) -> GroupMember {
         GroupMember {
             id: id.into(),
@@ -109,7 +111,7 @@ impl Member {
         }
     }
 
-    /// What it takes in memory, about.
+    /// Its approximate memory use.
     pub(super) fn bytes(&self) -> u64 {
         let names = self.client_id.len()
             + self.client_host.len()
@@ -118,13 +120,13 @@ impl Member {
         (names + places) as u64 + self.subscription_bytes()
     }
 
-    /// The same of what it has said.
+    /// The approximate memory use of its subscription and protocols.
     pub(super) fn subscription_bytes(&self) -> u64 {
         self.subscription.bytes + self.classic.iter().flatten().map(Protocol::bytes).sum::<u64>()
     }
 }
 
-/// What a member of the classic protocol says; that is the same in all protocols that it names.
+/// The subscription of a classic member, which is the same in all of its protocols.
 pub(super) fn embedded_subscription(protocols: &[Protocol]) -> Option<EmbeddedSubscription> {
     EmbeddedSubscription::read(&protocols.first()?.metadata)
 }

@@ -1,17 +1,17 @@
-//! Sets of partitions, as targets and members have them.
+//! Sets of partitions, as used in assignments.
 
 use flumen_model::{PartitionNumber, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A partition.
 pub(super) type TopicPartition = (TopicId, PartitionNumber);
-/// The partitions that a member shall have.
+/// A set of partitions, such as a member's assignment.
 pub(super) type PartitionSet = BTreeSet<TopicPartition>;
-/// Topics that are read.
+/// A set of topics.
 pub(super) type Topics = BTreeSet<TopicId>;
-/// Topics, and how many partitions each has.
+/// The partition count of each topic.
 pub(super) type PartitionCounts = BTreeMap<TopicId, u32>;
-/// Partitions by topic, as clients are told of them.
+/// Partitions by topic, as sent to clients.
 pub type Assigned = Vec<(TopicId, Vec<PartitionNumber>)>;
 
 /// All partitions of a topic.
@@ -19,7 +19,7 @@ pub(super) fn partitions_of(topic: TopicId, count: u32) -> impl Iterator<Item = 
     (0..count).map(move |number| (topic, PartitionNumber(number)))
 }
 
-/// Puts them together by topic; they come in order.
+/// Groups partitions by topic. The input must be sorted.
 pub(super) fn by_topic<'a>(partitions_of: impl Iterator<Item = &'a TopicPartition>) -> Assigned {
     let mut topics: Assigned = Vec::new();
     for (topic, number) in partitions_of {
@@ -31,7 +31,7 @@ pub(super) fn by_topic<'a>(partitions_of: impl Iterator<Item = &'a TopicPartitio
     topics
 }
 
-/// Takes them apart again.
+/// The inverse of [`by_topic`].
 pub(super) fn to_partition_set(topics: Assigned) -> PartitionSet {
     let each = |(topic, numbers): (TopicId, Vec<PartitionNumber>)| {
         numbers.into_iter().map(move |number| (topic, number))

@@ -1,5 +1,6 @@
-//! How a member comes from what it has to what it shall have: first it gives up, and says so, then it takes what is free. No
-//! partition is given to a member while another one has it, or may have it.
+//! Reconciliation of a member's owned partitions with its target assignment. The member first revokes
+//! partitions and confirms that, then acquires those that are free. A partition is never assigned while
+//! another member owns it, or may own it.
 
 use super::ConsumerGroup;
 use super::member::{Member, OwnedPartitions};
@@ -11,13 +12,13 @@ use crate::groups::requests::HeartbeatResponse;
 use flumen_model::Mono;
 
 impl ConsumerGroup {
-    /// Answers a member's call, if the target that it needs is durable.
+    /// Responds to a member's pending request if the target assignment that it needs is durable.
     pub(super) fn respond(&mut self, context: &mut Context<'_>, id: &str) {
         let target = self.assignment_epoch;
         let Some(member) = self.members.get_mut(id) else { return };
         let Some(waiting) = member.waiting.take_if(|waiting| waiting.epoch <= target) else { return };
         let is_changed = self.reconcile(id, waiting.owned.as_ref(), context.now);
-        let member = self.members.get_mut(id).expect("it is still there");
+        let member = self.members.get_mut(id).expect("reconciling keeps the member");
         member.renew(context.now);
         if member.classic.is_some() {
             let joined = self.joined(id);
@@ -33,9 +34,10 @@ impl ConsumerGroup {
         context.out.push(Effect::HeartbeatResponse(waiting.call, Ok(response)));
     }
 
-    /// Takes a member one step towards its target, by what it says it has, and tells whether its partitions changed.
+    /// Moves a member one step towards its target, given the partitions that it reports. Returns whether its
+    /// assignment changed.
     pub(super) fn reconcile(&mut self, id: &str, owned: Option<&PartitionSet>, now: Mono) -> bool {
-        let mut member = self.members.remove(id).expect("it was looked at");
+        let mut member = self.members.remove(id).expect("the member was checked");
         let is_changed = self.step(&mut member, owned, now);
         self.members.insert(id.into(), member);
         is_changed
@@ -73,7 +75,8 @@ impl ConsumerGroup {
         is_changed || member.assigned.len() != kept
     }
 
-    /// A member that was taken over says what it has: that holds, but for what another one has too. Tells whether all of it does.
+    /// Accepts the partitions that a restored member reports, except those that only another member is known
+    /// to own. Returns whether all were accepted.
     fn confirm_owned(&mut self, member: &mut Member, owned: &PartitionSet) -> bool {
         member.is_unconfirmed = false;
         let guessed: OwnedPartitions = std::mem::take(&mut member.assigned)
@@ -88,12 +91,12 @@ impl ConsumerGroup {
         member.assigned.len() == owned.len()
     }
 
-    /// Somebody has these partitions.
+    /// Counts one more owner for each partition.
     pub(super) fn hold<'a>(&mut self, places: impl Iterator<Item = &'a TopicPartition>) {
         places.for_each(|place| *self.holders.entry(*place).or_default() += 1);
     }
 
-    /// Somebody has them no more.
+    /// Counts one owner less for each partition.
     pub(super) fn release<'a>(&mut self, places: impl Iterator<Item = &'a TopicPartition>) {
         for place in places {
             if let Some(count) = self.holders.get_mut(place) {
@@ -105,7 +108,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether a member would be given more than it has if it asked now.
+    /// Whether a partition in the member's target is free and not yet assigned to it.
     pub(super) fn has_free_partitions(&self, member: &Member) -> bool {
         let lacks = |place: &&TopicPartition| !member.assigned.contains_key(*place);
         member.target.iter().filter(lacks).any(|place| !self.holders.contains_key(place))

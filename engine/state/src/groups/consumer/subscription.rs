@@ -5,18 +5,19 @@ use super::patterns::Patterns;
 use crate::metadata::MetadataView;
 use flumen_model::node::limits::NAME_BYTES_MAX;
 
-/// Topics by name, and by an expression.
+/// Subscribed topics, by name and by pattern.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct TopicSubscription {
-    /// In order, each once.
+    /// Sorted, without duplicates.
     pub(super) names: Vec<Box<str>>,
     pub(super) pattern: Option<Box<str>>,
-    /// What it takes in memory, about.
+    /// The approximate memory use.
     pub(super) bytes: u64,
 }
 
 impl TopicSubscription {
-    /// What a member says. An empty expression is none, and names that no topic can have are left out.
+    /// Normalizes a subscription: an empty pattern is none, and names that are too long for a topic are
+    /// dropped.
     pub(super) fn new(names: impl IntoIterator<Item = Box<str>>, pattern: Option<&str>) -> TopicSubscription {
         let mut names: Vec<Box<str>> =
             names.into_iter().filter(|name| name.len() <= NAME_BYTES_MAX).collect();

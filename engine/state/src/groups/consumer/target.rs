@@ -1,5 +1,6 @@
-//! What everybody shall have: looked for whenever the members, what they want or its topics change, and told to nobody before it
-//! is durable. What changes meanwhile waits for the next one.
+//! The target assignment of a consumer-protocol group. It is recomputed when the members, their subscriptions
+//! or the subscribed topics change, and is made durable before any member receives it. Changes that arrive
+//! meanwhile go into the next one.
 
 use super::ConsumerGroup;
 use super::assignor::{Assignor, MemberSpec};
@@ -15,30 +16,30 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A target that could not be stored is tried again after this long.
+/// The delay before retrying a target assignment that could not be stored.
 const STORE_RETRY: Duration = Duration::from_secs(1);
 
-/// A target that is about to be durable.
+/// A target assignment that is being stored.
 #[derive(Debug)]
 pub(super) struct PendingTarget {
     pub(super) epoch: i32,
     pub(super) assignor: Assignor,
     pub(super) assignments: BTreeMap<Box<str>, PartitionSet>,
-    /// What is free once it is durable.
+    /// Partitions of removed members, which become free once this target is durable.
     orphaned: Vec<TopicPartition>,
-    /// Whether anything of the group was durable before.
+    /// Whether the group had a durable generation before.
     was_stored: bool,
 }
 
 impl ConsumerGroup {
-    /// A member wants something; tells whether that is new.
+    /// Sets a member's subscription. Returns whether it changed.
     pub(super) fn subscribe(
         &mut self,
         topics: &MetadataView,
         id: &str,
         subscription: TopicSubscription,
     ) -> bool {
-        let member = self.members.get_mut(id).expect("it was looked at");
+        let member = self.members.get_mut(id).expect("the member was checked");
         if *member.subscription == subscription && self.subscriptions.contains_key(&member.subscription) {
             return false;
         }
@@ -70,7 +71,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Looks for the wanted topics again when there may be others, and tells whether there are.
+    /// Resolves the subscriptions again if the metadata has changed. Returns whether their topics or
+    /// partition counts changed.
     pub(super) fn check_metadata(&mut self, context: &mut Context<'_>) -> bool {
         if context.topics.version() == self.metadata_version || context.now < self.refresh_not_before {
             self.match_patterns(context.topics, context.matching, context.now);
@@ -120,7 +122,8 @@ impl ConsumerGroup {
             && self.patterns.are_resolved()
     }
 
-    /// Shares the partitions anew if that is needed and can be now, and has it stored.
+    /// Computes a new target assignment and starts storing it, if one is needed and none is pending or
+    /// rate-limited.
     pub(super) fn compute_target(&mut self, context: &mut Context<'_>) {
         if self.pending_target.is_some() || !self.needs_target() || context.now < self.assign_not_before {
             return;
@@ -138,7 +141,7 @@ impl ConsumerGroup {
         let (left, was_stored) = (std::mem::take(&mut self.orphaned), self.is_stored);
         let next = PendingTarget { epoch: self.epoch, assignor, assignments, orphaned: left, was_stored };
         let generation = self.to_generation(&next, context);
-        // A large group takes in many members at once.
+        // The pause grows with the group, so that a large group batches many joins into one target.
         self.assign_not_before =
             context.now.plus(GROUP_ASSIGNMENT_DELAY_PER_MEMBER * self.members.len() as u32);
         (self.pending_target, self.is_stored) = (Some(next), true);
@@ -146,7 +149,7 @@ impl ConsumerGroup {
         context.out.push(Effect::Store { group: context.name.clone(), generation, reason });
     }
 
-    /// A target is durable, or cannot be.
+    /// Handles the result of storing a target assignment.
     pub(in crate::groups) fn stored(&mut self, context: &mut Context<'_>, epoch: i32, result: Result<()>) {
         let Some(next) = self.pending_target.take_if(|next| next.epoch == epoch) else { return };
         match result {
@@ -164,7 +167,7 @@ impl ConsumerGroup {
         (self.assignment_epoch, self.assignor) = (next.epoch, next.assignor);
         self.release(next.orphaned.iter());
         for (id, member) in &mut self.members {
-            // Whoever came since is in the next one.
+            // Members that joined in the meantime are part of the next target.
             member.target = next.assignments.remove(id).unwrap_or_default();
         }
         let waiting = self.members.iter().filter(|(_, member)| member.waiting.is_some());
@@ -172,8 +175,9 @@ impl ConsumerGroup {
         waiting.iter().for_each(|id| self.respond(context, id));
     }
 
-    /// The old target holds. Whoever waits for the new one is told why there is none; a new member is none yet. Where only room
-    /// lacks, which ends a client, members go on with what they have.
+    /// Keeps the old target after a failed store. Waiting members receive the error, and new ones are
+    /// removed. The exception is a capacity limit: that error is fatal to a client, so existing members
+    /// continue with their current assignment.
     fn fail(&mut self, context: &mut Context<'_>, error: &Error) {
         self.assign_not_before = context.now.plus(STORE_RETRY);
         let (mut refused, mut continuing) = (Vec::new(), Vec::new());
@@ -197,7 +201,7 @@ impl ConsumerGroup {
 
 static NO_TOPICS: Topics = Topics::new();
 
-/// How many partitions these topics have.
+/// The partition counts of these topics.
 fn partition_counts(found: &Topics, topics: &MetadataView) -> Vec<(flumen_model::TopicId, u32)> {
     let partition_counts = found.iter().filter_map(|topic| topics.topic_by_id(*topic));
     partition_counts.map(|topic| (topic.id, topic.partitions.len() as u32)).collect()

@@ -1,4 +1,5 @@
-//! What people and tools may do with groups, and what they see of them.
+//! The coordinator's admin operations: describing and listing groups, and checks before deleting groups or
+//! offsets.
 
 use super::{Coordinator, GroupKind, unknown_group};
 use crate::groups::consumer::{describe_empty, is_consumer_protocol};
@@ -7,7 +8,7 @@ use crate::offsets::Generation;
 use flumen_model::{Code, Error, Result};
 
 impl Coordinator {
-    /// Whether the group may be deleted: it has no members.
+    /// Checks that the group has no members and may be deleted.
     ///
     /// # Errors
     /// [`Code::GroupNotEmpty`].
@@ -15,16 +16,16 @@ impl Coordinator {
         match self.groups.get(group) {
             Some(entry) if !entry.is_empty() => Err(Error::new(
                 Code::GroupNotEmpty,
-                format!("the group {group} has members: stop them first"),
+                format!("group {group} has active members; stop them first"),
             )),
             _ => Ok(()),
         }
     }
 
-    /// Whether positions of the group may be forgotten at all, and then for each topic.
+    /// Checks whether the group's committed offsets may be deleted, with one result per topic.
     ///
     /// # Errors
-    /// [`Code::GroupNotEmpty`] of a group whose members are no consumers: nobody knows what they read.
+    /// [`Code::GroupNotEmpty`] if the members are not consumers, because their subscriptions are unknown.
     pub fn check_delete_offsets<'a>(
         &self,
         group: &str,
@@ -44,7 +45,7 @@ impl Coordinator {
         }
     }
 
-    /// Whether the group's members are consumers that read a topic no more, in which it has positions.
+    /// Whether the group consists of consumers and none is subscribed to the topic.
     pub fn is_unsubscribed_from(&self, group: &str, topic: &str) -> bool {
         self.groups.get(group).is_some_and(|entry| match &entry.group {
             GroupKind::Classic(group) => group.is_unsubscribed_from(topic),
@@ -52,12 +53,12 @@ impl Coordinator {
         })
     }
 
-    /// Whether more is known of the group than what is durable.
+    /// Whether the coordinator has in-memory state for the group.
     pub fn has(&self, group: &str) -> bool {
         self.groups.contains_key(group)
     }
 
-    /// A group with members, as it stands.
+    /// Describes a group that has members.
     pub fn describe(&self, group: &str) -> Option<GroupDescription> {
         self.groups.get(group).map(|entry| match &entry.group {
             GroupKind::Classic(group) => group.describe(),
@@ -65,10 +66,10 @@ impl Coordinator {
         })
     }
 
-    /// A group whose partitions the coordinator shares, as it stands; `last` is its durable generation.
+    /// Describes a consumer-protocol group. `last` is its durable generation.
     ///
     /// # Errors
-    /// [`Code::UnknownSubscription`] of any other.
+    /// [`Code::UnknownSubscription`] for any other group.
     pub fn describe_consumers(
         &self,
         group: &str,
@@ -77,13 +78,13 @@ impl Coordinator {
         match self.groups.get(group).map(|entry| &entry.group) {
             Some(GroupKind::Consumer(group)) => Ok(group.describe()),
             None if last.is_some_and(is_consumer_protocol) => {
-                Ok(last.map(describe_empty).expect("it is there"))
+                Ok(last.map(describe_empty).expect("checked by the guard"))
             }
             _ => Err(unknown_group(group)),
         }
     }
 
-    /// Where a group stands whose partitions the coordinator shares; `None` for any other.
+    /// The state of a consumer-protocol group; `None` for any other group.
     pub fn consumer_status(&self, group: &str, last: Option<&Generation>) -> Option<ConsumerStatus> {
         match self.groups.get(group).map(|entry| &entry.group) {
             Some(GroupKind::Consumer(group)) => Some(group.status()),

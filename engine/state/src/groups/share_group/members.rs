@@ -1,5 +1,5 @@
-//! Who is in the share groups now, and which partitions each is told to take from. Nothing is fenced by that, so none of it is
-//! durable: another coordinator knows nobody, and has all back with their next heartbeats.
+//! The members of all share groups and their assignments. Assignments fence nothing, so none of this is
+//! durable: a new coordinator starts empty, and members rejoin after their next heartbeat.
 
 use super::{ShareGroup, ShareHeartbeat};
 use crate::groups::classic_group::unknown_member;
@@ -17,13 +17,13 @@ use std::time::Duration;
 
 const JOIN_EPOCH: i32 = 0;
 const LEAVE_EPOCH: i32 = -1;
-/// How often it is looked who is silent.
+/// How often sessions are checked for expiry.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
-/// What a member takes in memory beside its words, and each of its topics.
+/// The fixed memory cost of a member, and of each of its topics, excluding strings.
 const MEMBER_BYTES: usize = 200;
 const TOPIC_BYTES: usize = 80;
 
-/// A member's partitions of a topic: of so many, every `step`th from the `first` on.
+/// A member's assignment in one topic: every `step`th partition from `first` on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Stripe {
     topic: TopicId,
@@ -39,7 +39,7 @@ struct Member {
     client_host: Box<str>,
     topics: BTreeSet<Box<str>>,
     stripes: Vec<Stripe>,
-    /// The group's epoch and the version of the metadata of which the stripes are.
+    /// The group epoch and metadata version that the stripes were computed for.
     as_of: (i32, u64),
     session_deadline: Mono,
     bytes: u64,
@@ -58,15 +58,17 @@ impl Member {
 
 #[derive(Debug, Default)]
 struct Group {
-    /// Grows whenever somebody comes, goes or reads other topics.
+    /// Grows whenever a member joins, leaves or changes its subscription.
     epoch: i32,
     members: BTreeMap<Box<str>, Member>,
 }
 
 impl Group {
-    /// All compete for every partition, so that a slow member holds up none; but a record wakes all who wait at its partition.
+    /// Members share all partitions, so that a slow member blocks none. But a record wakes every member that
+    /// waits on its partition, so large groups are split into stripes.
     fn stripes_of(&self, id: &str, topics: &MetadataView) -> Vec<Stripe> {
-        // For each of the member's topics: its readers, and how many of them come before the member.
+        // For each of the member's topics: the number of subscribers, and how many of them sort before the
+        // member.
         let (own, mut readers) = (&self.members[id].topics, BTreeMap::<&str, (usize, usize)>::new());
         for (known, member) in &self.members {
             for name in member.topics.intersection(own) {
@@ -88,29 +90,29 @@ impl Group {
     }
 }
 
-/// See the head of this file.
+/// The members of all share groups.
 #[derive(Debug, Default)]
 pub struct ShareMembers {
     groups: BTreeMap<Box<str>, Group>,
-    /// Members of all groups, and what they take.
+    /// The number of members in all groups, and their memory use.
     count: i32,
     bytes: u64,
     swept_at: Mono,
 }
 
 impl ShareHeartbeat {
-    /// Whether the member joins.
+    /// Validates the heartbeat, and returns whether it is a join.
     ///
     /// # Errors
-    /// [`Code::InvalidRequest`] of one that can never be taken.
+    /// [`Code::InvalidRequest`].
     pub fn is_join(&self) -> Result<bool> {
         let wrong = match self.epoch {
-            _ if self.group.is_empty() => "the group id is empty: name the group",
-            _ if self.member.is_empty() => "a member makes its own id",
+            _ if self.group.is_empty() => "the group id is empty; set a group id",
+            _ if self.member.is_empty() => "the member id is empty; the client must generate one",
             JOIN_EPOCH if self.topics.as_ref().is_none_or(Vec::is_empty) => {
-                "a member that joins names its topics"
+                "a joining member must subscribe to at least one topic"
             }
-            epoch if epoch < LEAVE_EPOCH => "a member's epoch is -1 or more",
+            epoch if epoch < LEAVE_EPOCH => "the member epoch is less than -1",
             epoch => return Ok(epoch == JOIN_EPOCH),
         };
         Err(Error::new(Code::InvalidRequest, wrong))
@@ -118,7 +120,7 @@ impl ShareHeartbeat {
 }
 
 impl ShareMembers {
-    /// Drops those who were not heard of in time.
+    /// Removes members whose session has expired.
     pub fn sweep(&mut self, now: Mono) {
         if now.since(self.swept_at) < SWEEP_EVERY {
             return;
@@ -142,10 +144,11 @@ impl ShareMembers {
         }
     }
 
-    /// Takes in what a member says of itself.
+    /// Handles a heartbeat.
     ///
     /// # Errors
-    /// As [`ShareHeartbeat::joins`]; a member that is not known, an epoch that it was never told, a group that is full.
+    /// Those of [`ShareHeartbeat::is_join`]; an unknown member, an epoch that the member never received, or a
+    /// full group.
     pub fn heartbeat(
         &mut self,
         now: Mono,
@@ -167,23 +170,23 @@ impl ShareMembers {
         if !joins && request.epoch > self.member(request).ok_or_else(unknown_member)?.epoch {
             return Err(Error::new(
                 Code::FencedMemberEpoch,
-                "the member was never told this epoch: join again",
+                "the member epoch is newer than any that the coordinator issued; rejoin the group",
             ));
         }
         if let Some(names) = &request.topics {
             self.subscribe(request, names, bounds)?;
         }
-        let group = self.groups.get_mut(request.group.as_str()).expect("the member is in it");
+        let group = self.groups.get_mut(request.group.as_str()).expect("the member's group exists");
         let as_of = (group.epoch, topics.version());
         let stripes = (group.members[id].as_of != as_of).then(|| group.stripes_of(id, topics));
-        let member = group.members.get_mut(id).expect("it was there, or has joined");
+        let member = group.members.get_mut(id).expect("the member exists or has just joined");
         if let Some(stripes) =
             stripes.filter(|stripes| member.epoch == JOIN_EPOCH || *stripes != member.stripes)
         {
             (member.stripes, member.epoch) = (stripes, member.epoch.saturating_add(1).max(group.epoch));
         }
         (member.as_of, member.session_deadline) = (as_of, now.plus(millis(stored.session_ms())));
-        // An older epoch says that an answer was lost.
+        // An older epoch means that a response was lost.
         let sends_assignment = request.epoch != member.epoch || request.topics.is_some();
         let heartbeat_interval_ms =
             self.count.saturating_mul(CONSUMER_HEARTBEAT_EVERY_MS).max(CONSUMER_HEARTBEAT_MS.0);
@@ -208,7 +211,8 @@ impl ShareMembers {
         let all_bytes = self.bytes - before.unwrap_or(0) + bytes;
         if (before.is_none() && members >= bounds.members_max) || all_bytes > bounds.bytes_max {
             let message = format!(
-                "the group has {members} members, and the node no room for this one: stop some first"
+                "the group has {members} members, and the coordinator has no capacity for this one; \
+                 stop some members first"
             );
             return Err(Error::new(Code::GroupFull, message));
         }
@@ -231,7 +235,7 @@ impl ShareMembers {
         self.groups.contains_key(group)
     }
 
-    /// Who is in a group.
+    /// Describes a group's members.
     pub fn describe(&self, group: &str) -> ConsumerGroupDescription {
         let group = self.groups.get(group);
         let members = group.iter().flat_map(|group| &group.members).map(|(id, member)| ConsumerDescription {

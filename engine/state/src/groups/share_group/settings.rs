@@ -1,4 +1,4 @@
-//! The settings of a share group, by Kafka's names: what each may be, and what they say.
+//! The settings of a share group, under Kafka's names: validation and interpretation.
 
 use super::ShareGroup;
 use crate::shares::{Rules, Start, Terms};
@@ -15,7 +15,7 @@ const LOCK: &str = "share.record.lock.duration.ms";
 const RENEW: &str = "share.renew.acknowledge.enable";
 const SESSION: &str = "share.session.timeout.ms";
 const HOUR_MS: u64 = 3_600_000;
-/// No value that means something is longer.
+/// No valid value is longer.
 const VALUE_BYTES_MAX: usize = 64;
 
 /// A setting of share groups.
@@ -40,21 +40,23 @@ enum Values {
     Start,
 }
 
-/// All of them.
+/// All settings.
 pub static SHARE_SETTINGS: [ShareSetting; 9] = [
     ShareSetting {
         key: "share.assignment.interval.ms",
-        about: "Changes nothing: members get their partitions at once.",
+        about: "Has no effect: members receive their assignment immediately.",
         values: Values::Number { min: 0, max: HOUR_MS, default_value: 0 },
     },
     ShareSetting {
         key: START,
-        about: "Where the group begins in a partition that is new to it. A queue's own group begins with all that is there.",
+        about: "Where the group starts in a partition that it has not consumed before. A queue's own \
+             group always starts at the earliest record.",
         values: Values::Start,
     },
     ShareSetting {
         key: DELIVERIES,
-        about: "So often a record is delivered before it is given up. Without it a queue's own group follows queue.deliveries.max.",
+        about: "The maximum number of delivery attempts for a record. If it is not set, a queue's own \
+             group uses queue.deliveries.max.",
         values: Values::Number {
             min: 1,
             max: u8::MAX as u64,
@@ -63,17 +65,18 @@ pub static SHARE_SETTINGS: [ShareSetting; 9] = [
     },
     ShareSetting {
         key: HEARTBEAT,
-        about: "Members are to be heard of at least once in this many milliseconds.",
+        about: "The maximum time between heartbeats of a member, in milliseconds.",
         values: Values::Number { min: 100, max: HOUR_MS, default_value: CONSUMER_HEARTBEAT_MS.1 as u64 },
     },
     ShareSetting {
         key: "share.isolation.level",
-        about: "Changes nothing: there are no transactions.",
+        about: "Has no effect: transactions are not supported.",
         values: Values::Words(&["read_uncommitted", "read_committed"]),
     },
     ShareSetting {
         key: WINDOW,
-        about: "Offsets from the first record of a partition that is not settled to the last that is lent.",
+        about: "The maximum distance, in offsets, from a partition's first unacknowledged record to its \
+             last acquired one.",
         values: Values::Number {
             min: 1,
             max: SHARE_GROUP_WINDOW_RECORDS.1,
@@ -82,7 +85,8 @@ pub static SHARE_SETTINGS: [ShareSetting; 9] = [
     },
     ShareSetting {
         key: LOCK,
-        about: "A member has a record for this many milliseconds. Without it a queue's own group follows queue.lock.ms.",
+        about: "How long a member holds an acquired record, in milliseconds. If it is not set, a queue's \
+             own group uses queue.lock.ms.",
         values: Values::Number {
             min: 100,
             max: 12 * HOUR_MS,
@@ -91,18 +95,18 @@ pub static SHARE_SETTINGS: [ShareSetting; 9] = [
     },
     ShareSetting {
         key: RENEW,
-        about: "Whether members may ask for more time.",
+        about: "Whether members may renew the lock on acquired records.",
         values: Values::Words(&["true", "false"]),
     },
     ShareSetting {
         key: SESSION,
-        about: "A member is gone when it was not heard of for this many milliseconds.",
+        about: "The coordinator removes a member that sends no heartbeat for this many milliseconds.",
         values: Values::Number { min: 1_000, max: HOUR_MS, default_value: CONSUMER_SESSION_MS as u64 },
     },
 ];
 
 impl ShareSetting {
-    /// What holds when nothing is set, and its type.
+    /// The default value and its type.
     pub fn default_value(&self) -> (String, SettingType) {
         match self.values {
             Values::Number { default_value, .. } => (default_value.to_string(), SettingType::Int),
@@ -121,7 +125,7 @@ impl ShareSetting {
                 (words.iter().any(|word| word.eq_ignore_ascii_case(value)), words.join(" or "))
             }
             Values::Start => {
-                (start_of(value).is_some(), "latest, earliest, or like by_duration:P1DT2H30M".to_owned())
+                (start_of(value).is_some(), "latest, earliest, or a duration such as by_duration:P1DT2H30M".to_owned())
             }
         };
         match fits && value.len() <= VALUE_BYTES_MAX {
@@ -138,19 +142,19 @@ impl ShareGroup {
             Change::Set(value) => value.trim(),
             Change::Unset => return Ok(()),
             Change::Append(_) | Change::Subtract(_) => {
-                return Err(invalid("no setting of a group is a list: set it".to_owned()));
+                return Err(invalid("share group settings are not lists; use the set operation".to_owned()));
             }
         };
         let setting = SHARE_SETTINGS.iter().find(|setting| setting.key == key).ok_or_else(|| {
             let keys: Vec<_> = SHARE_SETTINGS.iter().map(|setting| setting.key).collect();
-            invalid(format!("a group has no setting {key:.VALUE_BYTES_MAX$}; there are {}", keys.join(", ")))
+            invalid(format!("unknown group setting {key:.VALUE_BYTES_MAX$}; valid settings are {}", keys.join(", ")))
         })?;
         setting.check(value)?;
         self.settings.push((key.to_owned(), value.to_owned()));
         Ok(())
     }
 
-    /// What was set under a key.
+    /// The explicit value of a setting.
     pub fn setting(&self, key: &str) -> Option<&str> {
         self.settings.iter().find(|(known, _)| known == key).map(|(_, value)| value.as_str())
     }
@@ -159,7 +163,7 @@ impl ShareGroup {
         self.setting(key)?.parse().ok()
     }
 
-    /// What partitions must know.
+    /// The settings that partition leaders need.
     pub fn terms(&self) -> Terms {
         Terms {
             start: self.setting(START).and_then(start_of).unwrap_or_default(),
@@ -169,7 +173,7 @@ impl ShareGroup {
         }
     }
 
-    /// Whether members may ask for more time.
+    /// Whether members may renew their locks.
     pub fn may_renew(&self) -> bool {
         self.setting(RENEW).is_none_or(|value| value.eq_ignore_ascii_case("true"))
     }
@@ -178,7 +182,7 @@ impl ShareGroup {
         self.number(SESSION).unwrap_or(CONSUMER_SESSION_MS)
     }
 
-    /// One heartbeat that is lost ends no session.
+    /// At most a third of the session timeout, so that one lost heartbeat does not end a session.
     pub(super) fn heartbeat_ms_max(&self) -> i32 {
         self.number(HEARTBEAT).unwrap_or(CONSUMER_HEARTBEAT_MS.1).min(self.session_ms() / 3)
     }
@@ -192,7 +196,7 @@ fn start_of(value: &str) -> Option<Start> {
     }
 }
 
-/// What follows the P of a duration by ISO 8601, from days down.
+/// Parses an ISO 8601 duration after its `P`, with days as the largest unit.
 fn duration_ms(text: &str) -> Option<u64> {
     let (days, time) = text.split_once('t').unwrap_or((text, ""));
     let mut sum = None;

@@ -1,4 +1,4 @@
-//! What members are told, what settings may be, and how a group is stored.
+//! Tests of share group heartbeats, settings and storage.
 
 use super::*;
 use crate::groups::{HeartbeatResponse, Settings};
@@ -45,7 +45,7 @@ fn beat(
 }
 
 #[test]
-fn up_to_a_hundred_members_have_all_partitions_and_more_take_turns() {
+fn up_to_a_hundred_members_share_all_partitions_and_more_are_striped() {
     for (count, partitions, each) in
         [(100, 8, 100..=100), (101, 8, 50..=51), (350, 8, 87..=88), (350, 1, 350..=350)]
     {
@@ -63,7 +63,7 @@ fn up_to_a_hundred_members_have_all_partitions_and_more_take_turns() {
 }
 
 #[test]
-fn a_member_is_told_of_a_new_topic_until_it_has_heard_and_joins_again_after_silence() {
+fn an_assignment_is_resent_until_confirmed_and_a_silent_member_expires() {
     let (members, topics) = (&mut ShareMembers::default(), &jobs(2));
     let first = beat(members, &MetadataView::default(), 1, 0).unwrap();
     assert_eq!(first.assigned, Some(Vec::new()));
@@ -82,7 +82,7 @@ fn starting(value: &str) -> Result<ShareGroup> {
 }
 
 #[test]
-fn a_start_is_taken_as_kafka_writes_it() {
+fn auto_offset_reset_accepts_kafkas_syntax() {
     for (value, start) in
         [(" EARLIEST", Start::Earliest), ("by_duration:P1DT2H3M4.5S", Start::Ago(93_784_500))]
     {
@@ -102,7 +102,7 @@ fn a_start_is_taken_as_kafka_writes_it() {
 }
 
 #[test]
-fn a_group_is_stored_as_lines_of_a_generation_that_no_other_group_has() {
+fn a_share_group_is_stored_as_a_distinguishable_generation() {
     let read = ShareChange::AddTopics(vec![TopicId(Uuid::from_u128(7))]);
     let group = starting("earliest").unwrap().altered(&read).unwrap();
     let stored = group.generation(UnixMillis(1));

@@ -1,4 +1,4 @@
-//! Whose commits count, and when positions may be forgotten: the errors are Kafka's, case by case.
+//! Tests of commit fencing and offset deletion. The error codes match Kafka's in each case.
 
 use super::node::*;
 use crate::groups::*;
@@ -18,7 +18,7 @@ fn commit(node: &mut Node, generation: i32, member: &str, instance: Option<&str>
 }
 
 #[test]
-fn a_commit_to_a_group_that_is_not_there_makes_it_unless_it_names_a_generation() {
+fn a_commit_creates_an_unknown_group_unless_it_names_a_generation() {
     let mut node = Node::new();
     assert_eq!(commit(&mut node, -1, "", None), Ok(()));
     assert_eq!(commit(&mut node, 0, "m", None), Err(Code::UnknownSubscription));
@@ -26,17 +26,17 @@ fn a_commit_to_a_group_that_is_not_there_makes_it_unless_it_names_a_generation()
 }
 
 #[test]
-fn a_commit_without_a_generation_counts_only_while_the_group_is_empty() {
+fn a_commit_without_a_generation_is_accepted_only_while_the_group_is_empty() {
     let mut node = Node::new();
     let (_, ids) = node.form(1);
     assert_eq!(commit(&mut node, -1, "", None), Err(Code::UnknownMember));
-    node.leave(&ids[0], None).expect("it is there");
+    node.leave(&ids[0], None).expect("the member exists");
     assert_eq!(commit(&mut node, -1, "", None), Ok(()));
     assert_eq!(commit(&mut node, 1, &ids[0], None), Err(Code::UnknownMember));
 }
 
 #[test]
-fn a_commit_counts_only_from_a_member_of_this_generation() {
+fn a_commit_is_accepted_only_from_a_member_of_the_current_generation() {
     let mut node = Node::new();
     let (generation, ids) = node.form(2);
     assert_eq!(commit(&mut node, generation, &ids[0], None), Ok(()));
@@ -48,12 +48,12 @@ fn a_commit_counts_only_from_a_member_of_this_generation() {
 }
 
 #[test]
-fn a_member_may_commit_before_it_joins_again_and_not_between_join_and_sync() {
+fn a_member_may_commit_before_rejoining_but_not_between_join_and_sync() {
     let mut node = Node::new();
     let (generation, ids) = node.form(2);
     let first = node.join(consumer(&node.leader()));
     assert_eq!(node.status(), GroupStatus::PreparingRebalance);
-    assert_eq!(commit(&mut node, generation, &ids[1], None), Ok(()), "what it read until now");
+    assert_eq!(commit(&mut node, generation, &ids[1], None), Ok(()), "commits its progress before rejoining");
     for id in &ids {
         node.join(consumer(id));
     }
@@ -64,7 +64,7 @@ fn a_member_may_commit_before_it_joins_again_and_not_between_join_and_sync() {
 }
 
 #[test]
-fn a_commit_is_a_sign_of_life() {
+fn a_commit_counts_as_a_heartbeat() {
     let mut node = Node::new();
     let (generation, ids) = node.form(1);
     for _ in 0..3 {
@@ -74,7 +74,7 @@ fn a_commit_is_a_sign_of_life() {
 }
 
 #[test]
-fn a_fenced_static_member_commits_nothing() {
+fn a_fenced_static_member_cannot_commit() {
     let mut node = Node::new();
     let first = node.join(static_consumer("", "worker"));
     node.pass(FIRST_MS);
@@ -85,21 +85,21 @@ fn a_fenced_static_member_commits_nothing() {
 }
 
 #[test]
-fn a_group_with_members_is_not_deleted_nor_its_positions_in_what_it_reads() {
+fn an_active_group_and_the_offsets_of_its_topics_cannot_be_deleted() {
     let mut node = Node::new();
     let topics = || ["orders", "others"].into_iter();
     let (_, ids) = node.form(1);
     assert_eq!(node.coordinator.check_delete("g").expect_err("it has members").code, Code::GroupNotEmpty);
-    let responses = node.coordinator.check_delete_offsets("g", topics()).expect("a consumer's");
-    assert_eq!(responses[0].as_ref().expect_err("it reads that").code, Code::GroupSubscribed);
+    let responses = node.coordinator.check_delete_offsets("g", topics()).expect("a group of consumers");
+    assert_eq!(responses[0].as_ref().expect_err("a subscribed topic").code, Code::GroupSubscribed);
     assert_eq!(responses[1], Ok(()));
-    node.leave(&ids[0], None).expect("it is there");
+    node.leave(&ids[0], None).expect("the member exists");
     assert_eq!(node.coordinator.check_delete("g"), Ok(()));
     assert_eq!(node.coordinator.check_delete_offsets("g", topics()), Ok(vec![Ok(()), Ok(())]));
 }
 
 #[test]
-fn nobody_knows_what_members_that_are_no_consumers_read() {
+fn offsets_cannot_be_deleted_if_the_subscriptions_are_unknown() {
     let mut node = Node::new();
     let unreadable = |protocol_type: &str| JoinGroup {
         protocol_type: protocol_type.into(),
@@ -111,14 +111,14 @@ fn nobody_knows_what_members_that_are_no_consumers_read() {
     node.join(unreadable("consumer"));
     node.pass(FIRST_MS);
     let topics = || ["orders"].into_iter();
-    let refused = node.coordinator.check_delete_offsets("connect", topics()).expect_err("not at all");
+    let refused = node.coordinator.check_delete_offsets("connect", topics()).expect_err("not a group of consumers");
     assert_eq!(refused.code, Code::GroupNotEmpty);
-    let responses = node.coordinator.check_delete_offsets("consumer", topics()).expect("a consumer's");
-    assert_eq!(responses[0].as_ref().expect_err("it may read that").code, Code::GroupSubscribed);
+    let responses = node.coordinator.check_delete_offsets("consumer", topics()).expect("a group of consumers");
+    assert_eq!(responses[0].as_ref().expect_err("possibly a subscribed topic").code, Code::GroupSubscribed);
 }
 
 #[test]
-fn a_description_tells_what_members_said_and_got_only_while_the_group_is_stable() {
+fn a_description_has_metadata_and_assignments_only_while_the_group_is_stable() {
     let mut node = Node::new();
     let (_, ids) = node.form(1);
     let stable = node.coordinator.describe("g").expect("it has members");

@@ -1,4 +1,5 @@
-//! Groups whose partitions the coordinator shares (KIP-848): what each member is told, rule by rule, and a ring of random members.
+//! Tests of consumer-protocol groups (KIP-848): the response to each heartbeat, rule by rule, and a
+//! randomized simulation.
 
 mod admins;
 mod groups;

@@ -1,4 +1,4 @@
-//! A coordinator with its positions, a clock that a test turns, and the answers as they came.
+//! A test fixture: a coordinator with its offsets state machine, a manual clock, and the responses so far.
 
 use crate::groups::*;
 use crate::metadata::MetadataView;
@@ -30,7 +30,7 @@ pub(super) struct Node {
     pub(super) syncs: BTreeMap<CallId, Result<SyncResponse>>,
     pub(super) response: BTreeMap<CallId, Result<HeartbeatResponse>>,
     topics: MetadataView,
-    /// Writes wait in `writes` until they are let go.
+    /// Whether writes wait in `writes` until the test completes them.
     pub(super) is_slow: bool,
     pub(super) writes: Vec<Write>,
 }
@@ -39,7 +39,7 @@ pub(super) fn settings() -> Settings {
     Settings::of(&Limits { group_members_max: 4, consumer_groups_max: 3, ..Limits::production() })
 }
 
-/// A consumer's metadata: it reads these topics.
+/// A consumer's metadata that subscribes to these topics.
 pub(super) fn reads(topics: &[&str]) -> Bytes {
     let mut out = vec![0, 1];
     out.extend((topics.len() as i32).to_be_bytes());
@@ -54,7 +54,7 @@ pub(super) fn protocols(names: &[&str]) -> Vec<Protocol> {
     names.iter().map(|&name| Protocol { name: name.into(), metadata: reads(&["orders"]) }).collect()
 }
 
-/// A join as most clients send it, but for old ones that are given no id first.
+/// A typical JoinGroup, in an old version that does not require a member id first.
 pub(super) fn consumer(member: &str) -> JoinGroup {
     JoinGroup {
         group: "g".into(),
@@ -96,7 +96,7 @@ impl Node {
         }
     }
 
-    /// The same node after a crash: what is not durable is gone, and so are all calls.
+    /// Simulates a crash: all state that is not durable is lost, and so are all pending requests.
     pub(super) fn restart(&mut self, settings: Settings) {
         self.coordinator = Coordinator::new(settings);
         self.coordinator.set_metadata(self.topics.clone());
@@ -128,7 +128,7 @@ impl Node {
         call
     }
 
-    /// There are these topics from now on.
+    /// Replaces the topic metadata.
     pub(super) fn know(&mut self, topics: MetadataView) {
         self.coordinator.set_metadata(topics.clone());
         self.topics = topics;
@@ -154,7 +154,7 @@ impl Node {
         responses.and_then(|mut responses| responses.remove(0))
     }
 
-    /// Takes in answers and makes commits durable, until nothing more follows.
+    /// Collects responses and completes writes until there are no more effects.
     pub(super) fn work(&mut self) {
         loop {
             for effect in self.coordinator.take_effects() {
@@ -169,7 +169,7 @@ impl Node {
                         None
                     }
                 };
-                assert_eq!(known, None, "no call is answered twice");
+                assert_eq!(known, None, "no request gets two responses");
             }
             if self.is_slow || self.writes.is_empty() {
                 return;
@@ -195,7 +195,7 @@ impl Node {
         self.offsets.apply(self.index, &command.encode()).expect("the limits are wide");
     }
 
-    /// Time passes, with a tick at each moment that was asked for.
+    /// Advances time, and ticks the coordinator at each of its deadlines.
     pub(super) fn pass(&mut self, ms: u64) {
         let end = self.now.mono.plus(Duration::from_millis(ms));
         while let Some(at) = self.coordinator.next_wake().filter(|at| *at <= end) {
@@ -211,7 +211,7 @@ impl Node {
         self.now.mono = to;
     }
 
-    /// The generation that a join came to.
+    /// The successful response to a join.
     pub(super) fn joined(&self, call: CallId) -> Joined {
         match &self.joins[&call] {
             Ok(JoinResponse::Joined(joined)) => joined.clone(),
@@ -223,7 +223,7 @@ impl Node {
         self.joins[&call].as_ref().expect_err("it must be refused").code
     }
 
-    /// What a member was assigned, or the code of the refusal.
+    /// A member's assignment, or the error code.
     pub(super) fn synced(&self, call: CallId) -> std::result::Result<&str, Code> {
         let response = self.syncs[&call].as_ref().map_err(|error| error.code)?;
         Ok(std::str::from_utf8(&response.assignment).expect("tests assign text"))
@@ -235,7 +235,7 @@ impl Node {
         joined.iter().map(|joined| self.sync(sync(joined))).collect()
     }
 
-    /// A stable group of so many members; their ids in the order of their joins.
+    /// Forms a stable group. Returns its generation and the member ids in join order.
     pub(super) fn form(&mut self, members: usize) -> (i32, Vec<String>) {
         let calls: Vec<_> = (0..members).map(|_| self.join(consumer(""))).collect();
         self.pass(2 * FIRST_MS);
@@ -271,5 +271,5 @@ pub(super) fn sync(joined: &Joined) -> SyncGroup {
 }
 
 pub(super) fn failed() -> Error {
-    Error::new(Code::LogFailed, "the disk is gone")
+    Error::new(Code::LogFailed, "the disk has failed")
 }

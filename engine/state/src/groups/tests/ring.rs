@@ -1,6 +1,6 @@
-//! Random members, as clients behave, on a node whose disk is slow, whose writes fail and which crashes. The oracle
-//! sees only what members are told: one generation has one assignment, nobody of an old generation commits, every
-//! waiting call is answered, and nothing is left when all are gone.
+//! A randomized simulation of classic clients. The coordinator's writes are slow or fail, and it crashes.
+//! Invariants, checked on the responses only: a generation has one assignment, no member of an old generation
+//! commits, every request gets a response, and no state remains when all members are gone.
 
 use super::node::*;
 use crate::groups::*;
@@ -14,7 +14,7 @@ const PARTITIONS: u8 = 6;
 
 #[derive(Clone, Debug, Default)]
 enum State {
-    /// Not of the group, or told to join again.
+    /// Not a member, or asked to rejoin.
     #[default]
     Out,
     Joining(CallId),
@@ -27,11 +27,11 @@ struct Client {
     id: String,
     instance: Option<String>,
     state: State,
-    /// Its wishes, which may change between joins.
+    /// Its protocols, which may change between joins.
     protocols: Vec<&'static str>,
 }
 
-/// Rounds begin at once, so that a history has many.
+/// Settings with a short initial delay, so that a run has many rebalances.
 fn quick() -> Settings {
     Settings { initial_rebalance_delay: Duration::from_millis(200), ..settings() }
 }
@@ -39,9 +39,9 @@ fn quick() -> Settings {
 struct Ring {
     node: Node,
     clients: Vec<Client>,
-    /// By generation: who was told which partitions. A static member is known by its name.
+    /// The partitions that each member received, by generation. Static members are keyed by instance id.
     durable: BTreeMap<i32, BTreeMap<String, Vec<u8>>>,
-    /// Makes every assignment another one.
+    /// Makes each assignment differ from the previous one.
     context: u8,
 }
 
@@ -60,7 +60,7 @@ impl Ring {
         }
     }
 
-    /// The client takes in its answer, or begins anew.
+    /// The client handles its response, or sends its next request.
     fn go_on(&mut self, number: usize, chance: u8) {
         let client = self.clients[number].clone();
         let state = match client.state {
@@ -106,7 +106,7 @@ impl Ring {
             protocols: protocols(&client.protocols),
             requires_member_id: chance.is_multiple_of(2),
             may_skip_assignment: chance.is_multiple_of(3),
-            // Shorter than a session: a static member may miss a round and still belong to the group.
+            // Shorter than a session, so that a static member can miss a rebalance and remain in the group.
             rebalance_timeout_ms: 4_000,
             ..consumer(&client.id)
         };
@@ -157,7 +157,7 @@ impl Ring {
                 return State::Out;
             }
             1 => return self.join(number, chance),
-            // It forgets who it was, and comes back: only a static member is known again.
+            // It restarts without its member id. Only a static member is recognized.
             2 => {
                 self.clients[number].id.clear();
                 return State::Out;
@@ -186,7 +186,7 @@ impl Ring {
         }
     }
 
-    /// Something happens to the node or to time.
+    /// Injects a coordinator fault, or advances time.
     fn befall(&mut self, kind: u8, ms: u64) {
         match kind {
             0 => {
@@ -198,7 +198,7 @@ impl Ring {
                 }
             }
             1 => self.node.is_slow = true,
-            // A connection breaks, and with it the client's call.
+            // A connection breaks, and the client's request is lost.
             5..8 => {
                 let client = &mut self.clients[ms as usize % 5];
                 if matches!(client.state, State::Joining(_) | State::Syncing(..)) {
@@ -215,24 +215,24 @@ impl Ring {
         }
     }
 
-    /// Everybody goes away for good.
+    /// All clients stop permanently.
     fn end(mut self) {
         self.node.is_slow = false;
         self.node.work();
         self.node.pass(1_000_000);
         for client in &self.clients {
             match client.state {
-                State::Joining(call) => assert!(self.node.joins.contains_key(&call), "a join waits for ever"),
+                State::Joining(call) => assert!(self.node.joins.contains_key(&call), "a join never gets a response"),
                 State::Syncing(call, _) => {
-                    assert!(self.node.syncs.contains_key(&call), "a sync waits for ever")
+                    assert!(self.node.syncs.contains_key(&call), "a sync never gets a response")
                 }
                 _ => {}
             }
         }
-        assert_eq!(self.node.coordinator.next_wake(), None, "nobody is left to wait for");
+        assert_eq!(self.node.coordinator.next_wake(), None, "no deadline remains");
         assert_eq!(self.node.coordinator.list().count(), 0);
         let kept = self.node.offsets.subscription("g");
-        assert!(kept.is_none_or(|group| !group.has_members()), "the log knows that all are gone");
+        assert!(kept.is_none_or(|group| !group.has_members()), "the empty group is durable");
     }
 }
 
@@ -240,7 +240,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 512, ..ProptestConfig::default() })]
 
     #[test]
-    fn members_are_told_one_thing_through_any_history(
+    fn assignments_are_consistent_through_any_history(
         steps in prop::collection::vec((0..8_usize, any::<u8>(), 0..8_000_u64), 1..400),
     ) {
         let mut ring = Ring::new();

@@ -1,4 +1,5 @@
-//! Joining and sharing: who is waited for, who leads, which protocol holds, and what is told when.
+//! Tests of classic rebalances: waiting for members, choosing the leader and protocol, and the timing of
+//! responses.
 
 use super::node::*;
 use crate::groups::*;
@@ -6,21 +7,21 @@ use bytes::Bytes;
 use flumen_model::Code;
 
 #[test]
-fn a_new_member_is_told_its_id_first_and_joins_with_it() {
+fn a_new_member_receives_its_id_first_and_joins_with_it() {
     let mut node = Node::new();
     let first = node.join(JoinGroup { requires_member_id: true, ..consumer("") });
     let Ok(JoinResponse::MemberIdRequired(id)) = node.joins[&first].clone() else {
         panic!("an id comes first")
     };
     assert!(id.starts_with("client-") && id.len() == "client-".len() + 36, "{id}");
-    assert_eq!(node.status(), GroupStatus::Empty, "an id is no membership");
+    assert_eq!(node.status(), GroupStatus::Empty, "a pending id is not a member");
     let second = node.join(JoinGroup { requires_member_id: true, ..consumer(&id) });
     node.pass(FIRST_MS);
     assert_eq!((&*node.joined(second).member, node.joined(second).generation), (&*id, 1));
 }
 
 #[test]
-fn a_promised_id_is_forgotten_when_it_is_not_used_in_time() {
+fn a_pending_member_id_expires_when_it_is_not_used_in_time() {
     let mut node = Node::new();
     let first = node.join(JoinGroup { requires_member_id: true, ..consumer("") });
     let Ok(JoinResponse::MemberIdRequired(id)) = node.joins[&first].clone() else {
@@ -33,7 +34,7 @@ fn a_promised_id_is_forgotten_when_it_is_not_used_in_time() {
 }
 
 #[test]
-fn a_promised_id_holds_the_round_up_until_it_is_used() {
+fn a_pending_member_id_delays_the_rebalance_until_it_is_used() {
     let mut node = Node::new();
     let (_, ids) = node.form(1);
     let promised = node.join(JoinGroup { requires_member_id: true, ..consumer("") });
@@ -41,25 +42,25 @@ fn a_promised_id_holds_the_round_up_until_it_is_used() {
         panic!("an id comes first")
     };
     let leader = node.join(consumer(&ids[0]));
-    assert!(!node.joins.contains_key(&leader), "somebody is about to join");
+    assert!(!node.joins.contains_key(&leader), "a pending member is about to join");
     node.join(consumer(&id));
     assert_eq!(node.joined(leader).members.len(), 2);
 }
 
 #[test]
-fn an_empty_group_waits_for_more_members_and_again_while_they_come() {
+fn the_initial_delay_is_extended_while_members_keep_joining() {
     let mut node = Node::new();
     let first = node.join(consumer(""));
     node.pass(FIRST_MS - 1);
     let second = node.join(consumer(""));
     node.pass(FIRST_MS);
-    assert!(node.joins.is_empty(), "somebody came: another wait");
+    assert!(node.joins.is_empty(), "a member joined, so the delay is extended");
     node.pass(1);
     assert_eq!((node.joined(first).generation, node.joined(second).generation), (1, 1));
 }
 
 #[test]
-fn the_first_wait_ends_with_the_rebalance_timeout_however_many_come() {
+fn the_initial_delay_ends_at_the_rebalance_timeout() {
     let mut node = Node::with(Settings { members_max: 100, ..settings() });
     let first = node.join(JoinGroup { rebalance_timeout_ms: 7_000, ..consumer("") });
     for _ in 0..14 {
@@ -72,7 +73,7 @@ fn the_first_wait_ends_with_the_rebalance_timeout_however_many_come() {
 }
 
 #[test]
-fn only_the_leader_is_told_what_all_members_said() {
+fn only_the_leader_receives_the_metadata_of_all_members() {
     let mut node = Node::new();
     let calls = [node.join(consumer("")), node.join(consumer(""))];
     node.pass(2 * FIRST_MS);
@@ -84,7 +85,7 @@ fn only_the_leader_is_told_what_all_members_said() {
 }
 
 #[test]
-fn the_protocol_that_most_prefer_among_those_that_all_know_is_chosen() {
+fn the_most_preferred_common_protocol_is_chosen() {
     let mut node = Node::new();
     let knows = |names: &[&str]| JoinGroup { protocols: protocols(names), ..consumer("") };
     let first = node.join(knows(&["only-mine", "range", "sticky"]));
@@ -95,7 +96,7 @@ fn the_protocol_that_most_prefer_among_those_that_all_know_is_chosen() {
 }
 
 #[test]
-fn a_member_that_has_nothing_in_common_with_the_group_is_refused() {
+fn a_member_without_a_common_protocol_is_rejected() {
     let mut node = Node::new();
     let nothing = [
         JoinGroup { protocols: vec![], ..consumer("") },
@@ -118,7 +119,7 @@ fn a_member_that_has_nothing_in_common_with_the_group_is_refused() {
 }
 
 #[test]
-fn a_follower_that_joins_again_unchanged_rebalances_nobody() {
+fn a_follower_that_rejoins_unchanged_triggers_no_rebalance() {
     let mut node = Node::new();
     let (generation, ids) = node.form(2);
     let follower = ids.iter().find(|id| **id != node.leader()).cloned().expect("one follows");
@@ -127,11 +128,11 @@ fn a_follower_that_joins_again_unchanged_rebalances_nobody() {
     let response = node.sync(sync(&node.joined(again)));
     assert_eq!(node.synced(response), Ok(&*follower), "and its assignment is the same");
     node.join(JoinGroup { protocols: protocols(&["range", "sticky"]), ..consumer(&follower) });
-    assert_eq!(node.status(), GroupStatus::PreparingRebalance, "changed, it does");
+    assert_eq!(node.status(), GroupStatus::PreparingRebalance, "a changed rejoin triggers a rebalance");
 }
 
 #[test]
-fn a_leader_that_joins_again_rebalances_everybody() {
+fn a_leader_that_rejoins_triggers_a_rebalance() {
     let mut node = Node::new();
     let (generation, ids) = node.form(2);
     let leader = node.leader();
@@ -148,17 +149,17 @@ fn a_leader_that_joins_again_rebalances_everybody() {
 }
 
 #[test]
-fn a_join_whose_answer_was_lost_is_answered_again() {
+fn a_join_retried_after_a_lost_response_gets_the_same_response() {
     let mut node = Node::new();
     let call = node.join(consumer(""));
     node.pass(FIRST_MS);
     let joined = node.joined(call);
     let again = node.join(consumer(&joined.member));
-    assert_eq!(node.joined(again), joined, "the leader is told all of it again");
+    assert_eq!(node.joined(again), joined, "the leader receives all members again");
 }
 
 #[test]
-fn a_second_join_of_a_member_takes_the_place_of_the_first_which_is_answered_too() {
+fn a_second_join_of_a_member_supersedes_the_first_which_gets_an_error() {
     let mut node = Node::new();
     let (_, ids) = node.form(2);
     let [first, second] = [node.join(consumer(&ids[0])), node.join(consumer(&ids[0]))];
@@ -168,13 +169,13 @@ fn a_second_join_of_a_member_takes_the_place_of_the_first_which_is_answered_too(
 }
 
 #[test]
-fn who_does_not_join_in_time_is_dropped() {
+fn a_member_that_does_not_rejoin_in_time_is_removed() {
     let mut node = Node::new();
     let (generation, ids) = node.form(2);
     let first = node.join(consumer(&ids[0]));
     let second = node.join(consumer(""));
     for _ in 0..REBALANCE_MS / 5_000 {
-        assert!(!node.joins.contains_key(&first), "the other one lives: it is waited for");
+        assert!(!node.joins.contains_key(&first), "the rebalance waits for the other member, which is alive");
         let response = node.heartbeat(&ids[1], generation);
         assert_eq!(response.expect_err("it must join").code, Code::RebalanceInProgress);
         node.pass(5_000);
@@ -186,7 +187,7 @@ fn who_does_not_join_in_time_is_dropped() {
 }
 
 #[test]
-fn nobody_is_told_an_assignment_before_it_is_durable() {
+fn no_member_receives_an_assignment_before_it_is_durable() {
     let mut node = Node::new();
     let calls = [node.join(consumer("")), node.join(consumer(""))];
     node.pass(2 * FIRST_MS);
@@ -202,7 +203,7 @@ fn nobody_is_told_an_assignment_before_it_is_durable() {
 }
 
 #[test]
-fn an_assignment_that_cannot_be_kept_is_told_to_nobody() {
+fn an_assignment_that_cannot_be_stored_reaches_no_member() {
     let mut node = Node::new();
     let calls = [node.join(consumer("")), node.join(consumer(""))];
     node.pass(2 * FIRST_MS);
@@ -223,7 +224,7 @@ fn a_generation_has_one_assignment_though_the_leader_sends_two() {
     let first = node.sync(sync(&joined));
     let other = vec![(joined.member.to_string(), Bytes::from_static(b"other"))];
     let second = node.sync(SyncGroup { assignments: other, ..sync(&joined) });
-    assert_eq!(node.synced(first), Err(Code::RebalanceInProgress), "the newer call waits");
+    assert_eq!(node.synced(first), Err(Code::RebalanceInProgress), "the newer request supersedes it");
     assert_eq!(node.writes.len(), 1);
     node.write_one(Ok(()));
     assert_eq!(node.synced(second), Ok(&*joined.member));
@@ -250,7 +251,7 @@ fn a_sync_of_another_generation_protocol_or_member_is_refused() {
 }
 
 #[test]
-fn a_cooperative_rebalance_moves_partitions_in_two_rounds_without_a_wait() {
+fn a_cooperative_rebalance_moves_partitions_in_two_rounds_without_a_delay() {
     let mut node = Node::new();
     let (generation, ids) = node.form(2);
     let began = node.now;
@@ -258,14 +259,14 @@ fn a_cooperative_rebalance_moves_partitions_in_two_rounds_without_a_wait() {
     let mut calls = vec![newcomer, node.join(consumer(&ids[0])), node.join(consumer(&ids[1]))];
     node.sync_all(&calls);
     let newcomer = node.joined(newcomer).member.to_string();
-    // Those who gave partitions up join again with what they have left; the newcomer follows when it is told to.
+    // Members that revoked partitions rejoin with the rest; the new member rejoins when its heartbeat fails.
     let own = |id: &str| JoinGroup {
         protocols: vec![Protocol { name: "range".into(), metadata: reads(&["orders", id]) }],
         ..consumer(id)
     };
     calls = vec![node.join(own(&ids[0])), node.join(own(&ids[1]))];
     assert_eq!(
-        node.heartbeat(&newcomer, generation + 1).expect_err("a round").code,
+        node.heartbeat(&newcomer, generation + 1).expect_err("a rebalance").code,
         Code::RebalanceInProgress
     );
     calls.push(node.join(consumer(&newcomer)));
@@ -290,7 +291,7 @@ fn a_full_group_and_a_full_node_refuse_new_members_and_keep_the_old() {
 }
 
 #[test]
-fn what_members_say_is_bounded_in_all() {
+fn member_metadata_is_limited_per_group_and_in_total() {
     let mut node = Node::with(Settings { group_bytes_max: 1_000, bytes_max: 1_500, ..settings() });
     let said = |group: &str, len: usize| JoinGroup {
         group: group.into(),

@@ -1,4 +1,4 @@
-//! Who counts as alive, who leaves, and what a restart of the node costs.
+//! Tests of classic sessions: expiry, leaving, and coordinator restarts.
 
 use super::node::*;
 use crate::groups::*;
@@ -19,24 +19,24 @@ fn a_session_timeout_out_of_bounds_and_an_empty_group_id_are_refused() {
 }
 
 #[test]
-fn a_member_that_is_not_heard_of_is_dropped_and_the_others_share_anew() {
+fn a_session_timeout_removes_the_member_and_triggers_a_rebalance() {
     let mut node = Node::new();
     let (generation, ids) = node.form(2);
     for _ in 0..3 {
         node.pass(SESSION_MS / 2);
         let response = node.heartbeat(&ids[0], generation);
         if node.status() == GroupStatus::PreparingRebalance {
-            assert_eq!(response.expect_err("a round").code, Code::RebalanceInProgress);
+            assert_eq!(response.expect_err("a rebalance").code, Code::RebalanceInProgress);
         }
     }
     assert_eq!(node.status(), GroupStatus::PreparingRebalance);
     let call = node.join(consumer(&ids[0]));
-    assert_eq!(node.joined(call).members.len(), 1, "nobody else is waited for");
+    assert_eq!(node.joined(call).members.len(), 1, "the rebalance waits for no other member");
     assert_eq!(node.heartbeat(&ids[1], generation).expect_err("gone").code, Code::UnknownMember);
 }
 
 #[test]
-fn a_heartbeat_of_another_generation_or_of_nobody_is_refused() {
+fn a_heartbeat_of_another_generation_or_an_unknown_member_is_rejected() {
     let mut node = Node::new();
     let (generation, ids) = node.form(1);
     let code = |response: flumen_model::Result<()>| response.expect_err("refused").code;
@@ -46,7 +46,7 @@ fn a_heartbeat_of_another_generation_or_of_nobody_is_refused() {
 }
 
 #[test]
-fn a_member_that_waits_for_others_is_alive() {
+fn a_pending_join_keeps_the_session_alive() {
     let mut node = Node::new();
     let (generation, ids) = node.form(2);
     let call = node.join(consumer(&ids[0]));
@@ -60,7 +60,7 @@ fn a_member_that_waits_for_others_is_alive() {
 }
 
 #[test]
-fn who_joins_and_never_asks_for_its_assignment_is_dropped() {
+fn a_member_that_joins_and_never_syncs_is_removed() {
     let mut node = Node::new();
     let calls = [node.join(consumer("")), node.join(consumer(""))];
     node.pass(2 * FIRST_MS);
@@ -77,7 +77,7 @@ fn who_joins_and_never_asks_for_its_assignment_is_dropped() {
 }
 
 #[test]
-fn who_leaves_is_gone_at_once_and_the_others_share_anew() {
+fn a_leave_removes_the_member_immediately_and_triggers_a_rebalance() {
     let mut node = Node::new();
     let (_, ids) = node.form(2);
     assert_eq!(node.leave(&ids[0], None), Ok(()));
@@ -88,19 +88,19 @@ fn who_leaves_is_gone_at_once_and_the_others_share_anew() {
 }
 
 #[test]
-fn the_last_member_leaves_an_empty_group_whose_generations_go_on() {
+fn generation_numbers_continue_after_the_group_was_empty() {
     let mut node = Node::new();
     let (generation, ids) = node.form(1);
     assert_eq!(node.leave(&ids[0], None), Ok(()));
-    assert_eq!(node.coordinator.describe("g"), None, "what is known of it is durable");
-    let kept = node.offsets.subscription("g").and_then(Subscription::generation).expect("it is kept");
+    assert_eq!(node.coordinator.describe("g"), None, "only durable state remains");
+    let kept = node.offsets.subscription("g").and_then(Subscription::generation).expect("it is stored");
     assert_eq!((kept.number, kept.members.len(), kept.since), (generation + 1, 0, node.now.wall));
-    assert_eq!(node.leave(&ids[0], None).expect_err("nobody is there").code, Code::UnknownMember);
+    assert_eq!(node.leave(&ids[0], None).expect_err("the group is empty").code, Code::UnknownMember);
     assert_eq!(node.form(1).0, generation + 2);
 }
 
 #[test]
-fn a_group_that_never_shared_anything_leaves_no_trace() {
+fn a_group_that_never_stored_an_assignment_leaves_no_state() {
     let mut node = Node::new();
     let call = node.join(consumer(""));
     node.pass(FIRST_MS);
@@ -124,11 +124,11 @@ fn a_restart_of_the_node_costs_no_rebalance_if_members_come_back_in_time() {
     node.pass(SESSION_MS - 1);
     let _ = node.heartbeat(&ids[0], generation);
     node.pass(1);
-    assert_eq!(node.status(), GroupStatus::PreparingRebalance, "who does not come back is dropped");
+    assert_eq!(node.status(), GroupStatus::PreparingRebalance, "a member that does not return is removed");
 }
 
 #[test]
-fn a_generation_that_was_never_shared_is_over_after_a_restart() {
+fn a_generation_without_a_stored_assignment_is_lost_in_a_restart() {
     let mut node = Node::new();
     let (generation, ids) = node.form(1);
     let call = node.join(consumer(&ids[0]));
@@ -141,7 +141,7 @@ fn a_generation_that_was_never_shared_is_over_after_a_restart() {
 }
 
 #[test]
-fn that_the_last_member_is_gone_is_stored_again_until_it_is_durable() {
+fn storing_the_empty_generation_is_retried_until_it_is_durable() {
     let mut node = Node::new();
     let (_, ids) = node.form(1);
     node.is_slow = true;

@@ -1,10 +1,11 @@
-//! Static members: a name that outlives its member ids (KIP-345), and comes back without a rebalance.
+//! Tests of static members (KIP-345), whose instance id outlives their member ids and lets them rejoin
+//! without a rebalance.
 
 use super::node::*;
 use crate::groups::*;
 use flumen_model::Code;
 
-/// A stable group of one member without and one with a static name, which follows.
+/// A stable group of a dynamic leader and a static follower.
 fn group(node: &mut Node) -> (String, String) {
     let calls = [node.join(consumer("")), node.join(static_consumer("", "worker"))];
     node.pass(2 * FIRST_MS);
@@ -15,7 +16,7 @@ fn group(node: &mut Node) -> (String, String) {
 }
 
 #[test]
-fn a_static_member_that_comes_back_gets_its_assignment_and_rebalances_nobody() {
+fn a_returning_static_member_gets_its_assignment_without_a_rebalance() {
     let mut node = Node::new();
     let (leader, old) = group(&mut node);
     node.is_slow = true;
@@ -42,12 +43,12 @@ fn the_old_id_of_a_static_member_is_fenced() {
     let join = node.join(static_consumer(&old, "worker"));
     assert_eq!(node.refused_join(join), Code::FencedInstance);
     assert_eq!(node.leave(&old, Some("worker")).expect_err("fenced").code, Code::FencedInstance);
-    let unnamed = node.heartbeat(&old, 1).expect_err("nobody has this id");
+    let unnamed = node.heartbeat(&old, 1).expect_err("the old id is unknown");
     assert_eq!(unnamed.code, Code::UnknownMember);
 }
 
 #[test]
-fn the_waiting_calls_of_a_replaced_member_are_fenced_too() {
+fn the_pending_requests_of_a_replaced_member_are_fenced_too() {
     let mut node = Node::new();
     let calls = [node.join(consumer("")), node.join(static_consumer("", "worker"))];
     node.pass(2 * FIRST_MS);
@@ -60,7 +61,7 @@ fn the_waiting_calls_of_a_replaced_member_are_fenced_too() {
 }
 
 #[test]
-fn a_static_leader_that_comes_back_does_not_assign_anew() {
+fn a_returning_static_leader_does_not_assign_again() {
     for (may_skip_assignment, leads) in [(true, true), (false, false)] {
         let mut node = Node::new();
         let first = node.join(static_consumer("", "worker"));
@@ -105,7 +106,7 @@ fn a_static_member_stays_while_its_session_lasts_though_it_does_not_join() {
 }
 
 #[test]
-fn a_static_member_leaves_by_its_name() {
+fn a_static_member_leaves_by_its_instance_id() {
     let mut node = Node::new();
     group(&mut node);
     assert_eq!(node.leave("", Some("nobody")).expect_err("unknown").code, Code::UnknownMember);

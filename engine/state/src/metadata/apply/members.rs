@@ -1,4 +1,5 @@
-//! Nodes that join and leave, and those among them that vote. A number is given once: whoever has left never comes back.
+//! Cluster membership: nodes joining and leaving, and the set of voters. A node number is never reused, so a
+//! removed node cannot return.
 
 use super::{Metadata, Outcome, invalid};
 use crate::metadata::node::Node;
@@ -11,7 +12,7 @@ impl Metadata {
     pub(super) fn check_reassignments(&self) -> Result<()> {
         match self.tables.has_reassignments() {
             true => Ok(()),
-            false => Err(invalid("the cluster has not taken on moves yet: see `flumen cluster finalize`")),
+            false => Err(invalid("reassignments are not enabled in this cluster yet; see `flumen cluster finalize`")),
         }
     }
 
@@ -48,7 +49,7 @@ impl Metadata {
 
     fn join(&mut self, JoinNode { member, peers, rebalances }: &JoinNode) -> Result<Outcome> {
         if !peers.is_reachable() {
-            return Err(invalid("a node names a host and a port where the others reach it"));
+            return Err(invalid("a joining node must give a host and port at which the other nodes can reach it"));
         }
         let (nodes, joined_at) = (&self.tables.nodes, Some(peers.clone()));
         let is_there = |node: &&Node| node.peer_address() == Some(peers);
@@ -63,7 +64,7 @@ impl Metadata {
         self.check_directory(member)?;
         if let Some(other) = nodes.iter().filter(is_there).find(|node| !node.offline) {
             let message =
-                format!("node {} answers at {peers}: give this one an address of its own", other.id);
+                format!("node {} is already online at {peers}; give this node its own address", other.id);
             return Err(Error::new(Code::Busy, message));
         }
         self.put_node(Node {
@@ -77,13 +78,14 @@ impl Metadata {
         Ok(if *rebalances { self.request_balance() } else { Outcome::TopologyChanged })
     }
 
-    /// The number that is asked for, or for 0 the next one.
+    /// The requested node number if it is unused, or the next one for 0.
     fn free_number(&self, requested: NodeId) -> Result<NodeId> {
         let given =
             || self.tables.nodes.iter().map(|node| node.id).chain(self.tables.removed.iter().copied());
         if given().any(|number| number == requested) {
             return Err(invalid(format!(
-                "another directory is or was node {requested}, and no number is given twice: leave --node out, and this one gets a new one"
+                "node number {requested} is or was used by another data directory, and numbers are \
+                 never reused; omit --node to get a new one"
             )));
         }
         let number = if requested.0 == 0 {
@@ -93,7 +95,8 @@ impl Metadata {
         };
         if self.tables.nodes.len() >= NODES_MAX || number > NODE_NUMBER_MAX {
             let message = format!(
-                "a cluster has at most {NODES_MAX} nodes, numbered up to {NODE_NUMBER_MAX}: remove one, or name a lower number with --node"
+                "a cluster has at most {NODES_MAX} nodes, numbered up to {NODE_NUMBER_MAX}; remove a \
+                 node, or choose a lower number with --node"
             );
             return Err(Error::new(Code::LimitReached, message));
         }
@@ -108,7 +111,7 @@ impl Metadata {
         let node = self.node(id)?;
         if node.stays() || node.votes || view.partitions().any(|partition| partition.on(id).is_some()) {
             return Err(invalid(format!(
-                "node {id} is still needed: `flumen cluster remove {id}` empties it first"
+                "node {id} is still in use; `flumen cluster remove {id}` drains it first"
             )));
         }
         self.edit(&self.stored_on(id), |partition, (), _| {
@@ -128,7 +131,8 @@ impl Metadata {
         let known = nodes.iter().filter(|node| voters.contains(&node.id)).count();
         if known != voters.len() || ![1, REPLICAS_MAX].contains(&known) {
             return Err(invalid(
-                "one node of the cluster votes, or three: two would stop when either is lost",
+                "the voters must be one or three nodes of the cluster; two would lose quorum when \
+                 either fails",
             ));
         }
         if nodes.iter().all(|node| node.votes == voters.contains(&node.id)) {

@@ -1,4 +1,4 @@
-//! Changes of the cluster itself: its birth, what its nodes say, the features that it uses.
+//! Cluster-level commands: initialization, node announcements and states, and feature finalization.
 
 use super::{Metadata, Outcome, invalid};
 use crate::metadata::command::{FIRST_DATA_REPLICA, Init};
@@ -27,8 +27,8 @@ impl Metadata {
             && init.next_replica >= FIRST_DATA_REPLICA;
         if !sound {
             return Err(invalid(
-                "a birth needs nodes that are numbered from 1, each with at least one shard and a directory of its own, \
-                 and counters behind the reserved ids",
+                "initialization needs nodes numbered from 1, each with at least one shard and its own \
+                 data directory, and counters above the reserved ids",
             ));
         }
         self.next_raft_group = init.next_raft_group.0;
@@ -46,13 +46,15 @@ impl Metadata {
         if node.directory != announcement.directory {
             let (id, known) = (announcement.node, node.directory);
             return Err(invalid(format!(
-                "node {id} has directory {known}, and this is {}: another disk does not take over a number by itself",
+                "node {id} is registered with data directory {known}, but this is {}; another disk \
+                 cannot take over a node number automatically",
                 announcement.directory
             )));
         }
         if !is_valid_announcement(announcement.batch_bytes_max, &announcement.rack, &announcement.addresses) {
             return Err(invalid(
-                "a node names a host and a port for each of its listeners, and the largest batch that its journal takes",
+                "a node must announce a host and port for each listener, and the maximum batch size of \
+                 its journal",
             ));
         }
         let Announcement { batch_bytes_max, rack, addresses, .. } = announcement.clone();
@@ -69,14 +71,15 @@ impl Metadata {
         let old = self.node(node)?;
         if old.state == NodeState::Lost && state != NodeState::Lost {
             return Err(invalid(format!(
-                "node {node} was given up for good: let its machine join with an empty directory"
+                "node {node} was permanently declared lost; let its machine join with an empty data \
+                 directory"
             )));
         }
         let node = Node { state, offline: old.offline || state == NodeState::Lost, ..old.clone() };
         if !node.stays() {
             self.check_reassignments()?;
             if old.is_eligible() && self.tables.size() == 1 {
-                return Err(invalid(format!("node {} is the last one: let another one join first", node.id)));
+                return Err(invalid(format!("node {} is the last node of the cluster; add another node first", node.id)));
             }
         }
         Ok(self.put_node(node))
@@ -96,12 +99,13 @@ impl Metadata {
         Outcome::Features(on)
     }
 
-    /// The node of a number, to be changed: one that is alone keeps nothing that older releases do not know.
+    /// Looks up a node in order to change it. Fails on a standalone node, which stores nothing that older
+    /// releases cannot read.
     pub(super) fn node(&self, id: NodeId) -> Result<&Node> {
         if !self.tables.is_cluster() {
-            return Err(invalid("a node that is alone has no others to tell: form or grow a cluster first"));
+            return Err(invalid("this is a standalone node; create a cluster or add a node first"));
         }
-        self.tables.node(id).ok_or_else(|| invalid(format!("there is no node {id} in the cluster")))
+        self.tables.node(id).ok_or_else(|| invalid(format!("node {id} is not in the cluster")))
     }
 
     pub(super) fn put_node(&mut self, node: Node) -> Outcome {
@@ -122,7 +126,7 @@ impl Metadata {
             nodes.map(|node| format!("{} with {} shards in {}", node.id, node.shards, node.directory));
         let nodes = nodes.take(3).collect::<Vec<_>>().join(", ");
         let message =
-            format!("the metadata were born as cluster {} of node {nodes}: that stays", born.cluster);
+            format!("the metadata is already initialized as cluster {} with node {nodes}, and that cannot change", born.cluster);
         Error::new(Code::InvalidRequest, message)
     }
 }

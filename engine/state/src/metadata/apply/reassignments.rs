@@ -1,5 +1,6 @@
-//! Partitions that go to other replicas. An aim only ever adds replicas; those that leave are retired when it is reached, and
-//! forgotten when their files are gone. So an aim may be changed or taken back at any moment.
+//! Partition reassignment. Setting a target only adds replicas. Outgoing replicas are retired when the target
+//! is reached, and dropped from the metadata when their files are deleted. A reassignment can therefore be
+//! changed or cancelled at any time.
 
 use super::replace::recreate_empty;
 use super::{Metadata, Outcome, ids_exhausted};
@@ -13,10 +14,10 @@ use flumen_replication::ReplicaId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What a change of partitions may give out.
+/// Allocates the ids that a change of partitions needs.
 pub(super) struct IdAllocator {
     next_replica: u64,
-    /// Names the aims that it sets.
+    /// Identifies the reassignments that this change starts.
     pub(super) ticket: u64,
 }
 
@@ -29,7 +30,7 @@ impl IdAllocator {
 }
 
 impl MetadataView {
-    /// Whether a partition can have its replicas there.
+    /// Checks whether a partition's replicas can be placed on these shards.
     ///
     /// # Errors
     /// [`Code::InvalidReplication`], with the reason.
@@ -37,36 +38,37 @@ impl MetadataView {
         let refused = |why: String| Err(Error::new(Code::InvalidReplication, why));
         if !(1..=REPLICAS_MAX).contains(&places.len()) {
             return refused(format!(
-                "a partition has 1 to {REPLICAS_MAX} replicas, and not {}",
+                "a partition needs 1 to {REPLICAS_MAX} replicas, not {}",
                 places.len()
             ));
         }
         for (at, &(id, shard)) in places.iter().enumerate() {
             let Some(node) = self.node(id) else {
-                return refused(format!("there is no node {id}: see `flumen cluster status`"));
+                return refused(format!("node {id} does not exist; see `flumen cluster status`"));
             };
             if places[..at].iter().any(|(other, _)| *other == id) {
-                return refused(format!("node {id} is named twice: each replica needs another one"));
+                return refused(format!("node {id} is listed twice; each replica needs a different node"));
             }
             if shard.0 >= node.shards {
                 return refused(format!(
-                    "node {id} has the shards 0 to {}, and no shard {shard}",
+                    "node {id} has shards 0 to {}, and no shard {shard}",
                     node.shards - 1
                 ));
             }
             if node.is_joining() {
                 return refused(format!(
-                    "node {id} has not heard from the others yet: do they reach its --peer?"
+                    "node {id} has not been contacted by the cluster yet; check that the other nodes \
+                     can reach its --peer address"
                 ));
             }
             if !node.stays() && partition.at((id, shard)).is_none() {
-                return refused(format!("node {id} is leaving the cluster: name another one"));
+                return refused(format!("node {id} is leaving the cluster; choose another node"));
             }
         }
         let new = places.iter().filter(|place| partition.at(**place).is_none()).count();
         if partition.replicas.len() + new > REASSIGNMENT_REPLICAS_MAX {
             return refused(
-                "the partition has changed its aim too often: let it arrive, or cancel its move".to_owned(),
+                "the reassignment's target has changed too often; let it finish, or cancel it".to_owned(),
             );
         }
         Ok(())
@@ -74,7 +76,7 @@ impl MetadataView {
 }
 
 impl Metadata {
-    /// Changes partitions, all or none. Those that were deleted meanwhile are passed over.
+    /// Changes partitions atomically. Partitions that were deleted in the meantime are skipped.
     pub(super) fn edit<T>(
         &mut self,
         changes: &[(RaftGroupId, T)],
@@ -93,7 +95,7 @@ impl Metadata {
         for (old, mut new) in topics.into_values().filter(|(old, new)| *old != new) {
             let changed = old.partitions.iter().zip(&new.partitions).filter(|(old, new)| old != new);
             changed.for_each(|(old, new)| self.loads.exchange(old, new));
-            // Kafka's tools change a topic's factor partition by partition.
+            // Kafka's tools change a topic's replication factor one partition at a time.
             let was_single = old.replication.is_single();
             if new.partitions.iter().all(|partition| partition.is_single != was_single) {
                 new.replication = ReplicationFactor::Fixed(if was_single { REPLICAS_MAX as u16 } else { 1 });
@@ -152,7 +154,8 @@ impl Metadata {
     }
 }
 
-/// Has a partition want its replicas there. Another order of the same voters is no move: only another one shall lead.
+/// Sets a partition's target replicas. Reordering the same voters only changes the preferred leader, and is
+/// not a reassignment.
 fn set_target(partition: &mut Partition, places: &[Place], ids: &mut IdAllocator) -> Result<()> {
     let old = partition.places();
     let is_same = old.len() == places.len()
@@ -164,7 +167,7 @@ fn set_target(partition: &mut Partition, places: &[Place], ids: &mut IdAllocator
     let is_elsewhere = |replica: &Replica| !places.contains(&replica.place());
     replicas.extend(partition.replicas.iter().copied().filter(is_elsewhere));
     partition.replicas = replicas;
-    // A new replica makes way for itself.
+    // A new replica deletes the files of a retired one on the same shard itself.
     partition.retired.retain(is_elsewhere);
     if !is_same {
         let (before, was_single) =

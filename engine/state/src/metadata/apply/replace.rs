@@ -1,6 +1,6 @@
-//! Another directory takes a node's number over, because its disk is lost. Whatever votes or has records there from now on is
-//! another replica: the lost ones are never asked again, and the new ones begin with what the others have. So it is with
-//! a single replica whose log is damaged.
+//! Replacement of a lost disk: a new data directory takes over a node's number. Every replica on that node
+//! gets a new replica id, so the lost replicas are never consulted again and the new ones catch up from the
+//! other nodes. A single replica with a corrupt log is replaced in the same way.
 
 use super::reassignments::IdAllocator;
 use super::{Metadata, Outcome, ids_exhausted, invalid};
@@ -11,8 +11,8 @@ use flumen_replication::ReplicaId;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// A partition that had its only replica on a lost disk begins again with nothing. Clients refuse a leader epoch below one that
-/// they know, so its terms begin that much higher.
+/// A partition whose only replica was on a lost disk is recreated empty. Clients reject a leader epoch below
+/// one that they have seen, so its terms start this much higher.
 const EPOCHS_PER_INCARNATION: u32 = 1 << 20;
 
 impl Metadata {
@@ -51,11 +51,12 @@ impl Metadata {
             return Ok(Outcome::Unchanged);
         };
         if partition.replicas.len() == 1 {
-            return Err(invalid("nobody else has what a partition's only replica has: see `flumen repair`"));
+            return Err(invalid("the partition has no other replica to recover from; see `flumen repair`"));
         }
         if let Some(other) = view.nodes().iter().find(|node| node.is_rebuilding && node.id != replica.node) {
             let message =
-                format!("node {} may still need what the damaged replica has: it goes after that", other.id);
+                format!("node {} is being rebuilt and may still need the corrupt replica's data; the \
+                     replica is replaced afterwards", other.id);
             return Err(Error::new(Code::Busy, message));
         }
         replica.id = ReplicaId(self.next_replica);
@@ -70,18 +71,20 @@ impl Metadata {
             return Err(Error::new(
                 Code::Busy,
                 format!(
-                    "node {} answers with directory {}: another one can take its number over when it has been silent for some \
-                     seconds",
+                    "node {} is online with data directory {}; another directory can take over its \
+                     number once it has been offline for a few seconds",
                     old.id, old.directory
                 ),
             ));
         }
-        // Some groups may still count on the lost disk: with two of them they would never have a leader again.
+        // Some Raft groups may still count the lost disk as a voter. With two such disks they could never
+        // elect a leader again.
         if let Some(other) = self.tables.nodes.iter().find(|node| node.is_rebuilding && node.id != old.id) {
             return Err(Error::new(
                 Code::Busy,
                 format!(
-                    "node {} has not everything again that it lost with its disk: node {} can begin in an empty directory after it",
+                    "node {} is still being rebuilt after losing its disk; node {} can start with an \
+                     empty data directory after that",
                     other.id, old.id
                 ),
             ));
@@ -89,30 +92,30 @@ impl Metadata {
         self.check_directory(new)
     }
 
-    /// Refuses a directory that cannot be a node of this cluster.
+    /// Rejects a data directory that cannot become a node of this cluster.
     pub(super) fn check_directory(&self, new: &Member) -> Result<()> {
         if new.shards == 0 || self.tables.nodes.iter().any(|node| node.directory == new.directory) {
-            return Err(invalid("a new directory has at least one shard, and is no other node's"));
+            return Err(invalid("a new data directory must have at least one shard, and must not belong to another node"));
         }
         let taken = self.tables.nodes.iter().map(|node| node.batch_bytes_max).min().unwrap_or(0);
         if new.batch_bytes_max < taken {
             return Err(invalid(format!(
-                "the cluster takes batches of up to {taken} bytes, and the new directory's journal only {}: format it with a \
-                 larger journal",
+                "the cluster accepts batches of up to {taken} bytes, but the new data directory's \
+                 journal only {}; format it with a larger journal",
                 new.batch_bytes_max
             )));
         }
         Ok(())
     }
 
-    /// The partitions that take room on a node.
+    /// The partitions that use disk space on a node.
     pub(super) fn stored_on(&self, node: NodeId) -> Vec<(RaftGroupId, ())> {
         let view = self.view();
         let there = view.partitions().filter(|one| one.stored().any(|replica| replica.node == node));
         there.map(|partition| (partition.raft_group, ())).collect()
     }
 
-    /// What was still to be deleted there is gone with the disk.
+    /// Marks a node's pending purges as done, because the data is gone with its disk.
     pub(super) fn forget_purges(&mut self, node: NodeId) {
         let unpurged = self.tables.tombstones.iter().flat_map(|(topic, tombstone)| {
             let there = tombstone.replicas.iter().filter(move |replica| replica.node == node);
@@ -125,7 +128,7 @@ impl Metadata {
     }
 }
 
-/// Puts a new replica in the place of the lost one, if that was wanted.
+/// Replaces the lost replica with a new one if it is among the partition's target replicas.
 fn replace_replica(partition: &mut Partition, new: &Member, ids: &mut IdAllocator) -> Result<()> {
     partition.retired.retain(|replica| replica.node != new.id);
     let wanted = partition.places();
@@ -142,7 +145,7 @@ fn replace_replica(partition: &mut Partition, new: &Member, ids: &mut IdAllocato
     Ok(())
 }
 
-/// Has a partition begin with nothing, on the one replica that it has.
+/// Recreates a partition without records on its only replica.
 pub(super) fn recreate_empty(partition: &mut Partition) {
     partition.initial_replicas = InitialReplicas { lowest: partition.replicas[0].id, count: 1 };
     partition.leader_epoch_base = partition.leader_epoch_base.saturating_add(EPOCHS_PER_INCARNATION);

@@ -1,4 +1,4 @@
-//! A state that is put together from a snapshot and checked, part by part.
+//! Validation and assembly of the metadata from the parts of a snapshot.
 
 use super::Head;
 use crate::metadata::command::FIRST_DATA_REPLICA;
@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// The right thing, or why there can be none.
+/// A validated value, or the reason why it is invalid.
 pub(super) type Checked<T> = std::result::Result<T, &'static str>;
 
 pub(super) struct Restorer {
@@ -22,7 +22,7 @@ pub(super) struct Restorer {
     raft_groups: BTreeSet<RaftGroupId>,
 }
 
-/// The nodes of version 1: the first one has everything; none before birth.
+/// The node list of a version 1 snapshot: the standalone node, or none before initialization.
 pub(super) fn standalone_nodes(head: &Head) -> Vec<Node> {
     let directory = Uuid::from_bytes(head.directory);
     let member = Member { id: NodeId::FIRST, directory, shards: head.shards.get(), batch_bytes_max: 0 };
@@ -44,7 +44,7 @@ impl Restorer {
             || !are_members(members, has_reassignments)
             || !nodes.iter().all(announcement)
         {
-            return Err("its nodes cannot be");
+            return Err("its node list is invalid");
         }
         let birth =
             ClusterIdentity { cluster: Uuid::from_bytes(head.cluster), time: UnixMillis(head.created.get()) };
@@ -74,7 +74,7 @@ impl Restorer {
         if !removed.is_sorted_by(|one, next| one < next)
             || removed.iter().any(|id| self.tables.node(*id).is_some())
         {
-            return Err("its removed nodes are out of order, or there");
+            return Err("its removed nodes are unsorted or still present");
         }
         let tables = &mut self.tables;
         (tables.removed, tables.voters_ticket, tables.balance_ticket) =
@@ -82,8 +82,8 @@ impl Restorer {
         Ok(())
     }
 
-    /// A group is given once, by the counter, and has its replicas on different shards that are there; the first `wanted` on
-    /// different nodes.
+    /// Checks that a Raft group id was allocated by the counter and appears once, that its replicas are on
+    /// distinct existing shards, and that the first `wanted` are on distinct nodes.
     fn raft_group(
         &mut self,
         raft_group: RaftGroupId,
@@ -92,7 +92,7 @@ impl Restorer {
     ) -> Checked<()> {
         let given = raft_group >= RaftGroupId::FIRST_DATA && raft_group.0 < self.state.next_raft_group;
         if !given || !self.raft_groups.insert(raft_group) {
-            return Err("a group was given twice or never");
+            return Err("a Raft group id is duplicated or was never allocated");
         }
         let is_there = |&(node, shard): &_| {
             self.tables.node(node).is_some_and(|node: &Node| ShardId(node.shards) > shard)
@@ -105,7 +105,7 @@ impl Restorer {
         if right {
             Ok(())
         } else {
-            Err("a group has no replicas, two on one node, or one on a shard that is not there")
+            Err("a partition has no replicas, two on one node, or one on a shard that does not exist")
         }
     }
 
@@ -116,21 +116,21 @@ impl Restorer {
             let mut ids =
                 partition.stored().map(|replica| replica.id).chain(partition.initial_replicas.ids());
             if !born || !ids.all(given) {
-                return Err("a partition has a replica that was never given");
+                return Err("a partition has a replica id that was never allocated");
             }
             let places: Vec<_> = partition.stored().map(Replica::place).collect();
             self.raft_group(partition.raft_group, &places, partition.target_replicas().len())?;
             self.state.loads.add(partition);
         }
         if self.tables.topics.last_key() >= Some(&topic.id) || self.tables.names.get(&topic.name).is_some() {
-            return Err("its topics are not in the order of their ids, or two have one name");
+            return Err("its topics are not sorted by id, or two have the same name");
         }
         self.tables.put(Arc::new(topic));
         Ok(())
     }
 
     pub(super) fn tombstone(&mut self, tombstone: Tombstone) -> Checked<()> {
-        // The replicas of a group stand together, as they did in the partition.
+        // The replicas of a Raft group are adjacent, as they were in the partition.
         for replicas in tombstone.replicas.chunk_by(|one, next| one.raft_group == next.raft_group) {
             let places: Vec<_> = replicas.iter().map(|replica| (replica.node, replica.shard)).collect();
             self.raft_group(
@@ -143,7 +143,7 @@ impl Restorer {
         let newest = self.tables.tombstones.last_key();
         let alive = self.tables.topics.get(&tombstone.topic).is_some();
         if alive || newest >= Some(&tombstone.topic) || tombstone.replicas.is_empty() {
-            return Err("a tombstone is empty, out of order, or of a topic that lives");
+            return Err("a tombstone is empty, out of order, or belongs to a live topic");
         }
         self.tables.tombstones.insert(tombstone.topic, Arc::new(tombstone));
         Ok(())
@@ -163,7 +163,7 @@ impl Restorer {
             }
         };
         if !sound {
-            return Err("its counters cannot be");
+            return Err("its counters are invalid");
         }
         state.tables = Arc::new(tables);
         Ok(state)

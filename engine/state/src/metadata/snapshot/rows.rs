@@ -1,4 +1,5 @@
-//! Topics and tombstones as bytes. A node that is alone writes the rows of version 1, which name no nodes.
+//! The snapshot encoding of topics and tombstones. A standalone node writes version 1 rows, which contain no
+//! node ids.
 
 use crate::metadata::factor::ReplicationFactor;
 use crate::metadata::flat::{Reader, put_count, put_fixed, put_list, put_string};
@@ -20,7 +21,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 struct PartitionRow {
     raft_group: U64,
     leader_epoch_base: U32,
-    /// In version 1 the shard of its one replica. Later each replica has its own, and this is how many there were at first.
+    /// In version 1, the shard of the only replica. In later versions each replica has its own shard field,
+    /// and this is the initial replica count.
     shard_or_first: U16,
     replicas: U16,
 }
@@ -32,9 +34,9 @@ struct UnpurgedRow {
     shard: U16,
 }
 
-/// The least bytes of a topic: id, time, name, settings, count, one partition with one replica.
+/// The minimum size of a topic: id, time, name, settings, count, and one partition with one replica.
 pub(super) const TOPIC_BYTES_MIN: usize = 16 + 8 + 4 + 2 + 4 + size_of::<PartitionRow>() + 8;
-/// The least bytes of a tombstone: id, name, count, one replica.
+/// The minimum size of a tombstone: id, name, count, and one replica.
 pub(super) const TOMBSTONE_BYTES_MIN: usize = 16 + 4 + 4 + size_of::<UnpurgedRow>();
 
 pub(super) fn put_topic(out: &mut BytesMut, topic: &Topic, version: u16) {
@@ -89,7 +91,7 @@ fn read_reassignment(reader: &mut Reader<'_>, replicas: usize) -> Result<Option<
     Ok(match usize::from(reader.u8()?) {
         0 => None,
         wanted if wanted > replicas => {
-            return Err(reader.malformed("a move wants replicas that are not there"));
+            return Err(reader.malformed("a reassignment has more target replicas than the partition has replicas"));
         }
         wanted => Some(Box::new(Move {
             target_len: wanted,

@@ -1,4 +1,4 @@
-//! Golden bytes of every command and of the snapshots, and what becomes of bytes that are none.
+//! Golden encodings of every command and snapshot version, and tests of malformed input.
 
 use super::cluster::{address, announcement, member, members};
 use super::*;
@@ -17,7 +17,7 @@ fn golden() -> Vec<(Command, &'static str)> {
     [alone(), clustered()].concat()
 }
 
-/// What only a cluster writes.
+/// The commands that only a cluster writes.
 fn clustered() -> Vec<(Command, &'static str)> {
     let init = Init::cluster(DIRECTORY, members(2, 3), UnixMillis(5));
     let create = CreateTopic { replication: ReplicationFactor::Fixed(2), ..create("ab", 3) };
@@ -58,7 +58,7 @@ fn clustered() -> Vec<(Command, &'static str)> {
     ]
 }
 
-/// What a node that is alone writes: version 1, which every release reads.
+/// The commands that a standalone node writes: version 1, which every release can read.
 fn alone() -> Vec<(Command, &'static str)> {
     let create = CreateTopic {
         name: name("ab"),
@@ -97,7 +97,7 @@ fn alone() -> Vec<(Command, &'static str)> {
 }
 
 #[test]
-fn every_command_has_these_bytes_and_comes_back() {
+fn every_command_has_its_golden_encoding_and_round_trips() {
     assert!(alone().iter().all(|(_, bytes)| bytes[5..].starts_with("0100")), "older releases read them");
     for (command, bytes) in golden() {
         assert_eq!(hex(&command.encode()), bytes.replace(' ', ""), "{command:?}");
@@ -116,7 +116,7 @@ fn another_version_or_kind_is_refused_cleanly() {
 }
 
 #[test]
-fn a_cut_or_longer_command_is_refused() {
+fn a_truncated_or_extended_command_is_rejected() {
     for (command, _) in golden() {
         let bytes = command.encode();
         for end in 0..bytes.len() {
@@ -160,7 +160,8 @@ fn a_snapshot_of_version_1_has_these_bytes() {
     assert_eq!(hex(&Metadata::new().snapshot()), format!("0100{}", "00".repeat(102)));
 }
 
-/// Two nodes, one of which has spoken and is drained, away since, a topic on both, and one replica that is not purged.
+/// Two nodes, one of them announced, draining and offline; a topic on both; and one replica that is not
+/// purged.
 fn state_of_two() -> Metadata {
     let mut raft_group = Group { machine: Metadata::new(), index: 0 };
     raft_group.run(Command::Init(Init::cluster(DIRECTORY, vec![member(1, 1), member(2, 2)], UnixMillis(5))));
@@ -192,7 +193,7 @@ fn a_snapshot_of_version_2_has_these_bytes() {
 }
 
 #[test]
-fn a_snapshot_comes_back_whole() {
+fn a_snapshot_round_trips() {
     for state in [Metadata::new(), Group::born(3).machine, state(), state_of_two()] {
         let restored = Metadata::restore(&state.snapshot()).expect("its own bytes");
         assert_eq!(restored.snapshot(), state.snapshot());
@@ -208,7 +209,7 @@ fn a_snapshot_of_another_version_is_refused_cleanly() {
 }
 
 #[test]
-fn a_cut_or_longer_snapshot_is_corrupt() {
+fn a_truncated_or_extended_snapshot_is_corrupt() {
     for bytes in [state().snapshot(), state_of_two().snapshot()] {
         for end in 0..bytes.len() {
             assert_eq!(Metadata::restore(&bytes[..end]).expect_err("cut").code, Code::Corrupt);
@@ -232,7 +233,7 @@ fn a_snapshot_with_two_replicas_on_one_node_is_corrupt() {
 }
 
 #[test]
-fn a_snapshot_that_gives_a_group_twice_is_corrupt() {
+fn a_snapshot_with_a_duplicate_raft_group_is_corrupt() {
     let mut bytes = state().snapshot().to_vec();
     let at = bytes.len() - 10;
     assert_eq!(bytes[at], 17);
@@ -257,7 +258,7 @@ proptest! {
     }
 
     #[test]
-    fn a_flipped_byte_is_refused_or_gives_a_state_that_writes_it_again(place in any::<usize>(), flip in 1..=255_u8, two in any::<bool>()) {
+    fn a_flipped_byte_is_rejected_or_round_trips(place in any::<usize>(), flip in 1..=255_u8, two in any::<bool>()) {
         let mut bytes = if two { state_of_two() } else { state() }.snapshot().to_vec();
         let place = place % bytes.len();
         bytes[place] ^= flip;

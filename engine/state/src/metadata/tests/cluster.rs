@@ -1,4 +1,4 @@
-//! A cluster of several nodes: how it is born, what its nodes say of themselves, what a node that is alone does not do.
+//! Tests of cluster initialization, node announcements, and the restrictions of a standalone node.
 
 use super::*;
 
@@ -20,7 +20,7 @@ pub(super) fn address(host: &str, port: u16) -> Address {
     Address { host: host.to_string(), port }
 }
 
-/// What node `id` says at its start.
+/// The announcement of node `id`.
 pub(super) fn announcement(id: u32) -> Announcement {
     Announcement {
         node: NodeId(id),
@@ -42,7 +42,7 @@ impl Group {
         raft_group
     }
 
-    /// Creates a topic as Kafka's clients ask for it.
+    /// Creates a topic with Kafka's replication factor.
     pub(super) fn create_replicated(
         &mut self,
         topic: &str,
@@ -56,7 +56,7 @@ impl Group {
 }
 
 #[test]
-fn a_cluster_is_born_with_its_first_members() {
+fn a_cluster_is_initialized_with_its_initial_members() {
     let raft_group = Group::cluster(3, 2);
     let view = raft_group.machine.view();
     assert!(view.is_cluster());
@@ -69,7 +69,7 @@ fn a_cluster_is_born_with_its_first_members() {
 }
 
 #[test]
-fn a_node_that_is_alone_is_node_1_and_has_everything() {
+fn a_standalone_node_is_node_1_and_holds_everything() {
     let mut raft_group = Group::born(2);
     raft_group.create("orders", 2);
     let view = raft_group.machine.view();
@@ -80,7 +80,7 @@ fn a_node_that_is_alone_is_node_1_and_has_everything() {
 }
 
 #[test]
-fn the_birth_of_a_cluster_may_be_repeated_but_not_changed() {
+fn cluster_initialization_may_be_repeated_but_not_changed() {
     let mut raft_group = Group::cluster(3, 2);
     assert_eq!(raft_group.run(birth(members(3, 2))), Outcome::Unchanged);
     let wiped = Member { directory: Uuid::from_u128(9), ..member(2, 2) };
@@ -88,13 +88,13 @@ fn the_birth_of_a_cluster_may_be_repeated_but_not_changed() {
         birth(members(4, 2)),
         birth(members(3, 1)),
         birth(vec![member(1, 2), wiped, member(3, 2)]),
-        // A node that was formed into another cluster.
+        // A node that was initialized as part of another cluster.
         Command::Init(Init::cluster(NODE, members(3, 2), UnixMillis(5))),
     ] {
         assert_eq!(raft_group.refused(other).code, Code::InvalidRequest);
     }
     let mut alone = Group::born(2);
-    assert_eq!(alone.refused(birth(members(3, 2))).code, Code::InvalidRequest, "it grows in another way");
+    assert_eq!(alone.refused(birth(members(3, 2))).code, Code::InvalidRequest, "a standalone node grows by joins");
 }
 
 #[test]
@@ -118,14 +118,14 @@ fn members_are_numbered_from_1_and_have_a_directory_each() {
 }
 
 #[test]
-fn a_node_that_says_at_every_start_what_it_said_before_changes_nothing() {
+fn a_repeated_announcement_changes_nothing() {
     let mut raft_group = Group::cluster(3, 2);
     assert_eq!(raft_group.run(Command::Announce(announcement(2))), Outcome::Node);
     let view = raft_group.machine.view();
     let node = view.node(NodeId(2)).expect("node 2");
     assert_eq!((node.rack.as_str(), &node.addresses), ("r1", &Some(announcement(2).addresses)));
     assert_eq!(raft_group.run(Command::Announce(announcement(2))), Outcome::Unchanged);
-    assert_eq!(raft_group.machine.view().version(), view.version(), "nobody is told again");
+    assert_eq!(raft_group.machine.view().version(), view.version(), "the version is unchanged");
     let moved = Addresses { native: address("elsewhere", 9), ..announcement(2).addresses };
     raft_group.run(Command::Announce(Announcement { addresses: moved.clone(), ..announcement(2) }));
     assert_eq!(raft_group.machine.view().node(NodeId(2)).expect("node 2").addresses, Some(moved));
@@ -142,12 +142,12 @@ fn a_wiped_disk_does_not_take_over_its_old_number() {
     assert_eq!(
         raft_group.refused(Command::Announce(announcement(4))).code,
         Code::InvalidRequest,
-        "a stranger"
+        "an unknown node"
     );
 }
 
 #[test]
-fn addresses_that_nobody_could_use_are_refused() {
+fn unusable_addresses_are_rejected() {
     let mut raft_group = Group::cluster(1, 1);
     let said = announcement(1);
     let with = |addresses| Announcement { addresses, ..announcement(1) };
@@ -164,10 +164,10 @@ fn addresses_that_nobody_could_use_are_refused() {
 }
 
 #[test]
-fn a_node_that_is_alone_is_asked_for_nothing_that_older_releases_cannot_read() {
+fn a_standalone_node_stores_nothing_that_older_releases_cannot_read() {
     let mut raft_group = Group::born(1);
     let factor = raft_group.machine.view().replication_factor(1);
-    assert_eq!(factor, Ok(ReplicationFactor::Cluster), "it keeps no difference between 1 and -1");
+    assert_eq!(factor, Ok(ReplicationFactor::Cluster), "1 and -1 are treated alike");
     let requested = CreateTopic { replication: ReplicationFactor::Fixed(1), ..create("orders", 1) };
     let draining = Command::SetNodeState { node: NodeId::FIRST, state: NodeState::Draining };
     let announced = Announcement { directory: DIRECTORY, ..announcement(1) };
@@ -178,7 +178,7 @@ fn a_node_that_is_alone_is_asked_for_nothing_that_older_releases_cannot_read() {
 }
 
 #[test]
-fn a_node_that_is_alone_becomes_a_cluster_with_all_that_it_has() {
+fn a_standalone_node_becomes_a_cluster_and_keeps_its_state() {
     let mut raft_group = Group::born(2);
     let topic = raft_group.create("orders", 3);
     let gone = raft_group.create("gone", 1);
@@ -188,7 +188,7 @@ fn a_node_that_is_alone_becomes_a_cluster_with_all_that_it_has() {
     assert_eq!(again.snapshot()[..2], [2, 0]);
     assert_eq!(again.view().topic("orders"), Some(&topic));
     assert_eq!(again.view().unpurged_of(NodeId::FIRST, ShardId(1)).count(), 1);
-    assert_eq!(raft_group.run(Command::Init(init(2))), Outcome::Unchanged, "as it says at each start");
+    assert_eq!(raft_group.run(Command::Init(init(2))), Outcome::Unchanged, "Init is repeated at each start");
     raft_group.run(Command::Announce(Announcement { directory: DIRECTORY, ..announcement(1) }));
     assert_eq!(raft_group.machine.view().batch_bytes_max(), Some(4097));
 }

@@ -1,5 +1,5 @@
-//! Random histories: two replicas, one of them restored again and again from snapshots, stay alike, and what must
-//! always hold of the state holds after every command.
+//! Randomized command histories. Two replicas, one of them repeatedly restored from snapshots, must stay
+//! equal, and the invariants must hold after every command.
 
 use super::cluster::{announcement, member};
 use super::*;
@@ -46,7 +46,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The command of a step in this state; topics are chosen by place, and sometimes there is none.
+/// The command for a step. Topics are chosen by index, and may not exist.
 fn command(state: &Metadata, step: &Step) -> Option<Command> {
     let view = state.view();
     let alive = |place: usize| view.topics().nth(place).map_or(TopicId::from_random(1), |topic| topic.id);
@@ -93,7 +93,7 @@ fn command(state: &Metadata, step: &Step) -> Option<Command> {
     })
 }
 
-/// What always holds. `next` is the first group that was not given before the command.
+/// Checks the invariants. `next` is the first Raft group id that was unallocated before the command.
 fn check(state: &Metadata, next: RaftGroupId) {
     let view = state.view();
     let mut held = BTreeMap::new();
@@ -121,13 +121,13 @@ fn check(state: &Metadata, next: RaftGroupId) {
         }
     }
     assert!(held.is_empty(), "replicas lie on shards that are there");
-    assert!(view.next_raft_group() >= next, "no group is given twice");
+    assert!(view.next_raft_group() >= next, "no Raft group id is allocated twice");
 }
 
 proptest! {
     #[test]
-    fn replicas_stay_alike_through_any_history_and_any_restart(
-        // None: a node that is alone.
+    fn replicas_stay_equal_through_any_history_and_any_restart(
+        // 0 is a standalone node.
         nodes in 0..=NODES_MAX,
         steps in prop::collection::vec(step(), 1..150),
     ) {

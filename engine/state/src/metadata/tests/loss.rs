@@ -1,4 +1,4 @@
-//! What the loss of nodes is said to mean.
+//! Tests of partition availability under node failures.
 
 use super::*;
 use proptest::prelude::*;
@@ -8,13 +8,13 @@ fn standing(raft_group: &Group, offline: &[u32]) -> Availability {
     raft_group.machine.view().availability(|node| !offline.contains(&node.0))
 }
 
-/// How many partitions stop with each node that is alive.
+/// How many partitions would become unavailable without each live node.
 fn stop_with(standing: &Availability) -> Vec<(u32, usize)> {
     standing.unavailable_without.iter().map(|(node, partitions)| (node.0, *partitions)).collect()
 }
 
 #[test]
-fn of_three_nodes_any_may_die_and_only_what_wished_for_one_replica_stops() {
+fn with_three_nodes_one_failure_stops_only_single_replica_partitions() {
     let mut raft_group = Group::cluster(3, 1);
     raft_group.create("orders", 6);
     raft_group.create_replicated("one", 3, 1).expect("three nodes give it");
@@ -23,13 +23,13 @@ fn of_three_nodes_any_may_die_and_only_what_wished_for_one_replica_stops() {
     assert_eq!(stop_with(&all), [(1, 1), (2, 1), (3, 1)]);
     let two = standing(&raft_group, &[2]);
     assert_eq!((two.unavailable, two.single_replica, two.replicas_missing), (1, 3, 7));
-    assert_eq!(stop_with(&two), [(1, 7), (3, 7)], "the next one stops everything that it has a part in");
+    assert_eq!(stop_with(&two), [(1, 7), (3, 7)], "a second failure stops every partition with a replica on that node");
     let one = standing(&raft_group, &[2, 3]);
     assert_eq!((one.unavailable, one.replicas_missing, stop_with(&one)), (8, 14, vec![(1, 1)]));
 }
 
 #[test]
-fn of_two_nodes_everything_stops_with_the_first_and_nothing_with_the_second() {
+fn with_two_nodes_all_partitions_depend_on_the_first_only() {
     let mut raft_group = Group::cluster(2, 1);
     raft_group.create("orders", 4);
     assert_eq!(stop_with(&standing(&raft_group, &[])), [(1, 4), (2, 0)]);
@@ -39,7 +39,7 @@ fn of_two_nodes_everything_stops_with_the_first_and_nothing_with_the_second() {
 }
 
 #[test]
-fn a_node_that_is_alone_misses_nothing_and_wishes_for_nothing_less() {
+fn a_standalone_node_has_no_missing_replicas() {
     let mut raft_group = Group::born(2);
     raft_group.create("orders", 4);
     let stop_with = BTreeMap::from([(NodeId::FIRST, 4)]);
@@ -55,7 +55,7 @@ fn a_node_that_is_alone_misses_nothing_and_wishes_for_nothing_less() {
 
 proptest! {
     #[test]
-    fn what_is_said_to_stop_with_a_node_stops_when_it_is_lost(
+    fn the_predicted_partitions_become_unavailable_when_a_node_fails(
         nodes in 1..7_u32,
         topics in prop::collection::vec((1..6_u32, prop_oneof![Just(1_i16), Just(-1)]), 0..6),
         offline in prop::collection::vec(1..7_u32, 0..4),

@@ -1,4 +1,5 @@
-//! Nodes that join and leave, and partitions that move: what is kept until when, and what is refused.
+//! Tests of nodes joining and leaving, and of partition reassignment: what is kept until when, and what is
+//! rejected.
 
 use super::cluster::{address, announcement, member};
 use super::*;
@@ -45,7 +46,7 @@ impl Group {
         self.machine.view().partition(id).expect("it is there").1.clone()
     }
 
-    /// What ends the moves that are under way now.
+    /// The command that completes the reassignments in progress.
     fn finish(&self) -> Command {
         let view = self.machine.view();
         TopologyChange::FinishReassignments(
@@ -58,9 +59,9 @@ impl Group {
 }
 
 #[test]
-fn a_replica_that_leaves_is_retired_only_by_the_end_of_the_newest_aim() {
+fn an_outgoing_replica_is_retired_only_when_the_newest_target_is_reached() {
     let (mut raft_group, id) = Group::with_partition();
-    assert_eq!(raft_group.partition(id).reassignment, None, "another leader is no move");
+    assert_eq!(raft_group.partition(id).reassignment, None, "a new preferred leader is not a reassignment");
     raft_group.run(assign(id, &[4, 2, 3]).into());
     let late = raft_group.finish();
     raft_group.run(assign(id, &[5, 1, 3]).into());
@@ -70,7 +71,8 @@ fn a_replica_that_leaves_is_retired_only_by_the_end_of_the_newest_aim() {
     let Partition { replicas, retired, .. } = raft_group.partition(id);
     assert_eq!((nodes(&replicas), nodes(&retired)), (vec![5, 1, 3], vec![4, 2]));
 
-    // Back before its files are gone: the word that they are must not be taken for the next one's.
+    // The node gets a new replica before the old files are deleted. The report of that deletion must not
+    // apply to the new one.
     raft_group.run(assign(id, &[2, 1, 3]).into());
     assert!(raft_group.partition(id).replicas[0].id > retired[1].id);
     raft_group.run(assign(id, &[5, 1, 3]).into());
@@ -81,7 +83,7 @@ fn a_replica_that_leaves_is_retired_only_by_the_end_of_the_newest_aim() {
 }
 
 #[test]
-fn a_topic_that_is_deleted_on_its_way_is_purged_wherever_it_was() {
+fn a_topic_deleted_during_a_reassignment_is_purged_on_all_its_nodes() {
     let (mut raft_group, id) = Group::with_partition();
     raft_group.run(assign(id, &[4, 2, 3]).into());
     raft_group.run(raft_group.finish());
@@ -94,13 +96,13 @@ fn a_topic_that_is_deleted_on_its_way_is_purged_wherever_it_was() {
 }
 
 #[test]
-fn a_node_goes_only_without_replicas_and_vote_and_its_number_is_never_given_again() {
+fn a_node_is_removed_only_without_replicas_or_vote_and_its_number_is_never_reused() {
     let (mut raft_group, id) = Group::with_partition();
     let remove = || TopologyChange::RemoveNode(NodeId(3)).into();
     raft_group.run(set(3, NodeState::Leaving));
     raft_group.run(assign(id, &[1, 2, 4]).into());
     raft_group.run(TopologyChange::SetVoters([1, 2, 4].map(NodeId).into()).into());
-    assert!(raft_group.refused(remove()).message.contains("still needed"));
+    assert!(raft_group.refused(remove()).message.contains("still in use"));
     raft_group.run(raft_group.finish());
     assert!(raft_group.refused(assign(id, &[1, 2, 3]).into()).message.contains("is leaving"));
     assert_eq!(
@@ -108,7 +110,7 @@ fn a_node_goes_only_without_replicas_and_vote_and_its_number_is_never_given_agai
         (Outcome::TopologyChanged, Outcome::Unchanged)
     );
     for taken in [3, 4] {
-        assert!(raft_group.refused(join(9, taken, 1).into()).message.contains("no number is given twice"));
+        assert!(raft_group.refused(join(9, taken, 1).into()).message.contains("numbers are never reused"));
     }
     assert_eq!(
         (raft_group.run(join(9, 0, 1).into()), raft_group.run(join(9, 0, 1).into())),
@@ -119,7 +121,7 @@ fn a_node_goes_only_without_replicas_and_vote_and_its_number_is_never_given_agai
         raft_group
             .refused(TopologyChange::SetVoters([1, 2].map(NodeId).into()).into())
             .message
-            .contains("two would stop")
+            .contains("two would lose quorum")
     );
 }
 
@@ -129,13 +131,13 @@ fn nodes_that_the_others_never_reach_get_no_replica() {
     (2..=3).for_each(|node| drop(raft_group.run(join(node, 0, 1).into())));
     let alone = raft_group.create("before", 1).partitions[0].clone();
     assert_eq!(nodes(&alone.replicas), [1]);
-    assert!(raft_group.refused(assign(alone.raft_group, &[2]).into()).message.contains("has not heard"));
+    assert!(raft_group.refused(assign(alone.raft_group, &[2]).into()).message.contains("has not been contacted"));
     (2..=3).for_each(|node| drop(raft_group.run(Command::Announce(announcement(node)))));
     assert_eq!(raft_group.create("after", 1).partitions[0].replicas.len(), 3);
 }
 
 #[test]
-fn nothing_changes_its_shape_before_all_nodes_can_read_that() {
+fn topology_changes_need_the_finalized_feature() {
     let mut raft_group = Group::cluster(3, 1);
     for command in [join(4, 0, 1).into(), TopologyChange::Balance.into(), set(1, NodeState::Leaving)] {
         assert!(raft_group.refused(command).message.contains("finalize"));
@@ -143,7 +145,7 @@ fn nothing_changes_its_shape_before_all_nodes_can_read_that() {
 }
 
 #[test]
-fn the_bytes_of_moves_never_change() {
+fn the_encoding_of_topology_changes_never_changes() {
     let (mut raft_group, id) = Group::with_partition();
     let topic = raft_group.machine.view().partition_ref(id).expect("it is there").topic;
     let commands = [
@@ -170,7 +172,7 @@ fn the_bytes_of_moves_never_change() {
 
 proptest! {
     #[test]
-    fn a_restart_changes_nothing_whatever_is_under_way(
+    fn a_restart_changes_nothing_during_any_reassignment(
         steps in prop::collection::vec((0..11_u8, 1..8_u32, prop::collection::vec((1..7_u32, 0..2_u16), 1..4)), 1..80),
     ) {
         let mut raft_group = Group::with_moves(3, 2);

@@ -1,4 +1,4 @@
-//! Where replicas go in a cluster, and how many a topic may ask for.
+//! Tests of replica placement and replication factors.
 
 use super::*;
 use proptest::prelude::*;
@@ -8,7 +8,7 @@ fn nodes_of(partition: &Partition) -> Vec<u32> {
     partition.replicas.iter().map(|replica| replica.node.0).collect()
 }
 
-/// How many partitions each node leads first, and how many it holds.
+/// The preferred leader count and the replica count of each node.
 fn counts<'a>(partitions: impl IntoIterator<Item = &'a Partition>, nodes: u32) -> (Vec<usize>, Vec<usize>) {
     let (mut leads, mut held) = (vec![0; nodes as usize], vec![0; nodes as usize]);
     for partition in partitions {
@@ -24,8 +24,8 @@ fn spread(counts: &[usize]) -> usize {
 }
 
 #[test]
-fn the_number_of_replicas_is_what_the_cluster_can_give() {
-    // For each number of nodes: what is asked for, and how many replicas there are; 0 is refused.
+fn the_replica_count_follows_the_factor_and_the_cluster_size() {
+    // For each cluster size: the requested factor and the resulting replica count; 0 means rejected.
     let table = [
         (1, [(-1, 1), (1, 1), (2, 0), (3, 0), (4, 0)]),
         (2, [(-1, 2), (1, 1), (2, 2), (3, 0), (4, 0)]),
@@ -53,7 +53,7 @@ fn the_number_of_replicas_is_what_the_cluster_can_give() {
 }
 
 #[test]
-fn a_node_that_is_alone_takes_1_and_the_clusters_number_and_refuses_more() {
+fn a_standalone_node_accepts_only_factor_1_and_minus_1() {
     let mut raft_group = Group::born(1);
     assert!(
         raft_group.create_replicated("one", 1, 1).is_ok()
@@ -114,7 +114,7 @@ fn of_two_nodes_the_first_votes_and_leads_and_the_other_has_copies() {
 }
 
 #[test]
-fn new_partitions_go_to_nodes_that_are_there_while_there_are_enough() {
+fn new_partitions_avoid_offline_nodes_while_enough_are_online() {
     let offline = |node, offline| Command::SetOffline { node: NodeId(node), offline };
     let mut raft_group = Group::cluster(4, 1);
     raft_group.run(offline(2, true));
@@ -127,7 +127,7 @@ fn new_partitions_go_to_nodes_that_are_there_while_there_are_enough() {
     let topic = raft_group.create("two-are-there", 6);
     for partition in &topic.partitions {
         assert_eq!(partition.replicas.len(), 3, "the number of replicas stays");
-        assert!([3, 4].contains(&partition.replicas[0].node.0), "who is away leads nothing new");
+        assert!([3, 4].contains(&partition.replicas[0].node.0), "an offline node leads no new partition");
     }
     assert_eq!(raft_group.run(offline(1, true)), Outcome::Unchanged);
     assert_eq!(raft_group.run(offline(1, false)), Outcome::Node);
@@ -173,7 +173,7 @@ fn a_topic_is_spread_over_all_nodes_even_when_one_of_them_is_emptier() {
 }
 
 #[test]
-fn a_topic_that_grows_goes_on_where_it_stopped() {
+fn a_topic_stays_balanced_as_it_grows() {
     let mut raft_group = Group::cluster(3, 2);
     let mut topic = raft_group.create("orders", 1);
     for partitions in 2..=12 {
@@ -183,7 +183,7 @@ fn a_topic_that_grows_goes_on_where_it_stopped() {
 }
 
 #[test]
-fn a_full_node_is_named_and_nothing_is_placed_by_halves() {
+fn a_full_node_is_named_and_placement_is_all_or_nothing() {
     let small = Member { shards: 1, ..cluster::member(3, 1) };
     let mut raft_group = Group { machine: Metadata::new(), index: 0 };
     raft_group.run(cluster::birth(vec![cluster::member(1, 4), cluster::member(2, 4), small]));
@@ -213,7 +213,7 @@ fn a_node_that_is_drained_gets_replicas_only_where_the_others_are_too_few() {
 
 /// Replicas that ran with different builds would diverge if this changed.
 #[test]
-fn the_same_commands_place_alike_in_every_release() {
+fn placement_is_the_same_in_every_release() {
     let topic = Group::cluster(5, 2).create("orders", 6);
     let places: Vec<Vec<_>> = topic
         .partitions

@@ -1,4 +1,5 @@
-//! Another directory takes a node's number over: what was there is lost, and everything gets a new replica in its place.
+//! Tests of disk replacement: a new data directory takes over a node's number, and every lost replica gets a
+//! new one.
 
 use super::cluster::{announcement, member};
 use super::*;
@@ -15,10 +16,10 @@ fn offline(raft_group: &mut Group, id: u32) {
 }
 
 #[test]
-fn only_a_silent_nodes_number_is_taken_over_and_only_by_a_directory_that_can() {
+fn only_an_offline_node_is_replaced_and_only_by_a_suitable_directory() {
     let mut raft_group = Group::cluster(3, 2);
     let answers = raft_group.refused(Command::ReplaceNode(new(2, 2)));
-    assert!(answers.code == Code::Busy && answers.message.contains("node 2 answers"), "{answers}");
+    assert!(answers.code == Code::Busy && answers.message.contains("node 2 is online"), "{answers}");
     offline(&mut raft_group, 2);
     let small = Member { batch_bytes_max: 4096, ..new(2, 2) };
     let others = Member { directory: member(3, 1).directory, ..new(2, 2) };
@@ -29,10 +30,10 @@ fn only_a_silent_nodes_number_is_taken_over_and_only_by_a_directory_that_can() {
     assert_eq!(
         raft_group.run(Command::ReplaceNode(new(2, 2))),
         Outcome::Unchanged,
-        "all who heard him say so"
+        "the command is idempotent"
     );
     let old = raft_group.refused(Command::Announce(announcement(2)));
-    assert!(old.message.contains(&NEW.to_string()), "the old disk is out for good: {old}");
+    assert!(old.message.contains(&NEW.to_string()), "the old disk is permanently rejected: {old}");
     let replicas = |raft_group: &Group| {
         raft_group.machine.view().nodes().iter().map(Node::state_replica).collect::<Vec<_>>()
     };
@@ -50,7 +51,7 @@ fn one_disk_is_replaced_after_the_other() {
     raft_group.run(Command::ReplaceNode(new(2, 1)));
     let next = Command::ReplaceNode(Member { directory: Uuid::from_u128(0x98), ..new(3, 1) });
     let early = raft_group.refused(next.clone());
-    assert!(early.code == Code::Busy && early.message.contains("node 2 has not everything"), "{early}");
+    assert!(early.code == Code::Busy && early.message.contains("node 2 is still being rebuilt"), "{early}");
     let old = member(2, 1).directory;
     assert_eq!(raft_group.run(Command::NodeRebuilt { node: NodeId(2), directory: old }), Outcome::Unchanged);
     // It may lose its disk again meanwhile.
@@ -74,7 +75,7 @@ fn each_lost_replica_gets_a_new_one_that_joins_those_that_are_there() {
         assert_eq!(
             (old.initial_replicas, new.leader_epoch_base),
             (new.initial_replicas, 0),
-            "whoever makes it late begins as the first ones did"
+            "the initial replicas are unchanged"
         );
         for (old, new) in old.replicas.iter().zip(&new.replicas) {
             if old.node != NodeId(2) {
@@ -97,7 +98,7 @@ fn each_lost_replica_gets_a_new_one_that_joins_those_that_are_there() {
 }
 
 #[test]
-fn a_partition_without_another_replica_begins_again_behind_all_epochs_that_it_had() {
+fn a_partition_without_another_replica_is_recreated_above_all_its_old_epochs() {
     let mut raft_group = Group::cluster(3, 1);
     let before = raft_group.create_replicated("single", 3, 1).expect("one replica is possible");
     offline(&mut raft_group, 2);
@@ -110,7 +111,7 @@ fn a_partition_without_another_replica_begins_again_behind_all_epochs_that_it_ha
                 assert_eq!(
                     new.initial_replicas.ids().collect::<Vec<_>>(),
                     [replica.id],
-                    "nobody has anything for it"
+                    "the new replica starts empty"
                 );
                 assert!(new.leader_epoch_base > 1_000_000, "{}", new.leader_epoch_base);
             }
@@ -120,7 +121,7 @@ fn a_partition_without_another_replica_begins_again_behind_all_epochs_that_it_ha
 }
 
 #[test]
-fn what_was_to_be_deleted_on_a_lost_disk_is_deleted_with_it() {
+fn pending_purges_on_a_lost_disk_count_as_done() {
     let mut raft_group = Group::cluster(3, 2);
     let topic = raft_group.create("gone", 4);
     raft_group.run(Command::DeleteTopic { topic: topic.id });

@@ -1,5 +1,6 @@
-//! The table against a plain reading of Kafka's rules that keeps everything and searches it: any sequence of
-//! appends, commits, truncations and restarts gives the same judgements and the same bytes.
+//! A model test of the producer table against a naive implementation of Kafka's rules that keeps and searches
+//! everything. Any sequence of appends, commits, truncations and restarts must give the same results and the
+//! same snapshot.
 
 use super::{batch, bytes_of};
 use crate::producers::{BatchSequence, Check, Producers};
@@ -16,7 +17,7 @@ struct Appended {
     offset: Offset,
 }
 
-/// Everything of one producer's newest epoch since it is known.
+/// All batches of a producer's newest epoch since it became known.
 #[derive(Clone, Debug, Default)]
 struct Entry {
     epoch: i16,
@@ -26,7 +27,7 @@ struct Entry {
 #[derive(Default)]
 struct Model {
     committed: BTreeMap<i64, Entry>,
-    /// Forgotten producers that have batches in flight, as if they had not been forgotten.
+    /// The histories of evicted producers that have batches in flight.
     aside: BTreeMap<i64, Entry>,
     /// Committed batches in order, for the replay.
     history: Vec<Appended>,
@@ -57,7 +58,7 @@ impl Entry {
 }
 
 impl Model {
-    /// A producer with what is in flight.
+    /// A producer's history, including batches in flight.
     fn entry(&self, producer: i64) -> Option<Entry> {
         let mut entry = self.judged_by(producer).cloned().unwrap_or_default();
         self.pending.iter().filter(|p| p.sequence.producer.0 == producer).for_each(|p| entry.add(*p));
@@ -132,7 +133,7 @@ impl Model {
 
 #[derive(Clone, Debug)]
 enum Op {
-    /// The next batch of a producer, as it should be.
+    /// The correct next batch of a producer.
     Next {
         producer: i64,
         count: u32,
@@ -142,7 +143,7 @@ enum Op {
         producer: i64,
         back: usize,
     },
-    /// Something else: sequence relative to the next one, epoch relative to the newest.
+    /// An arbitrary batch: its sequence is relative to the next one, its epoch to the newest.
     Odd {
         producer: i64,
         shift: i64,
@@ -280,7 +281,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(600))]
 
     #[test]
-    fn every_judgement_is_the_models(ops in prop::collection::vec(op(), 1..120)) {
+    fn every_result_matches_the_model(ops in prop::collection::vec(op(), 1..120)) {
         let mut both = Both::new();
         for op in ops {
             both.run(op);
@@ -298,7 +299,7 @@ proptest! {
     }
 
     #[test]
-    fn a_flipped_byte_is_refused_or_gives_a_table_that_writes_it_again(place in 0..200_usize, flip in 1..=255_u8) {
+    fn a_flipped_byte_is_rejected_or_round_trips(place in 0..200_usize, flip in 1..=255_u8) {
         let mut both = Both::new();
         for op in (0..4).flat_map(|producer| (1..3).map(move |count| Op::Next { producer, count })) {
             both.run(op);

@@ -1,12 +1,14 @@
-//! Kafka's `range`: each topic is cut into ranges, which go to its subscribers in one order. What was before does not count.
+//! Kafka's `range` assignor: each topic is split into ranges, which go to its subscribers in a fixed order.
+//! Previous assignments are ignored.
 
 use super::MemberSpec;
 use crate::groups::consumer::partition_set::{PartitionCounts, PartitionSet};
 use flumen_model::PartitionNumber;
 
-/// Everybody's share, in the order of the members.
+/// Computes the assignments, in the order of `members`.
 pub(super) fn share(members: &[MemberSpec<'_>], partitions: &PartitionCounts) -> Vec<PartitionSet> {
-    // Static members first, by their names: so ranges stay where they are when one comes back under a new id.
+    // Static members come first, sorted by instance id, so that ranges do not move when one rejoins with a
+    // new member id.
     let mut order: Vec<usize> = (0..members.len()).collect();
     order.sort_by_key(|&at| (members[at].instance.is_none(), members[at].instance, members[at].id));
     let mut assignments = vec![PartitionSet::new(); members.len()];

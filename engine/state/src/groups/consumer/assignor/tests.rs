@@ -1,4 +1,4 @@
-//! Kafka's results, case by case, and what holds for any group.
+//! Tests of the assignors: Kafka's results for specific cases, and properties of random groups.
 
 use super::*;
 use flumen_model::{PartitionNumber, TopicId};
@@ -9,7 +9,7 @@ fn topic(number: u32) -> TopicId {
     TopicId(Uuid::from_u128(u128::from(number)))
 }
 
-/// A member's topics, and what it had of the first one.
+/// A member's topics, and its previous partitions of the first topic.
 type Case<'a> = (&'a [u32], &'a [u32]);
 
 fn assignments(assignor: Assignor, counts: &[u32], members: &[Case<'_>]) -> Vec<Vec<(u32, u32)>> {
@@ -32,14 +32,14 @@ fn assignments(assignor: Assignor, counts: &[u32], members: &[Case<'_>]) -> Vec<
     assignments.iter().map(|share| share.iter().map(plain).collect()).collect()
 }
 
-/// Shares of the first topic alone.
+/// The assignments of the first topic only.
 fn first(assignor: Assignor, counts: &[u32], members: &[Case<'_>]) -> Vec<Vec<u32>> {
     let assignments = assignments(assignor, counts, members);
     assignments.into_iter().map(|share| share.into_iter().map(|(_, number)| number).collect()).collect()
 }
 
 #[test]
-fn ranges_are_those_of_kafka() {
+fn range_assignments_match_kafka() {
     let (both, second) = (&[1, 2][..], &[2][..]);
     assert_eq!(
         assignments(Assignor::Range, &[3, 3], &[(both, &[]), (both, &[])]),
@@ -55,7 +55,7 @@ fn ranges_are_those_of_kafka() {
 }
 
 #[test]
-fn static_members_come_first_by_their_names_whatever_their_ids_are() {
+fn static_members_come_first_sorted_by_instance_id() {
     let topics = Topics::from([topic(1)]);
     let before = PartitionSet::new();
     let spec = |id, instance| MemberSpec { id, instance, topics: &topics, previous: &before };
@@ -66,7 +66,7 @@ fn static_members_come_first_by_their_names_whatever_their_ids_are() {
 }
 
 #[test]
-fn uniform_shares_are_those_of_kafka() {
+fn uniform_assignments_match_kafka() {
     let share = |counts: &[u32], had: &[&[u32]]| {
         let members: Vec<Case<'_>> = had.iter().map(|had| (&[1][..], *had)).collect();
         first(Assignor::Uniform, counts, &members)
@@ -83,7 +83,7 @@ fn uniform_shares_are_those_of_kafka() {
 }
 
 #[test]
-fn the_assignor_that_most_name_is_chosen_and_uniform_when_nobody_does() {
+fn the_most_preferred_assignor_is_chosen_and_uniform_is_the_default() {
     use Assignor::{Range, Uniform};
     assert_eq!(Assignor::chosen([].into_iter()), Uniform);
     assert_eq!(Assignor::chosen([Range].into_iter()), Range);
@@ -95,10 +95,10 @@ fn the_assignor_that_most_name_is_chosen_and_uniform_when_nobody_does() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 512, ..ProptestConfig::default() })]
 
-    /// Whatever members read and had, even the same: all is shared, only to whoever reads it, as evenly as single moves can make
-    /// it, and the next time nothing moves.
+    /// For any subscriptions and previous assignments, even overlapping ones: every partition goes to one
+    /// subscriber, no single move improves the balance, and a second run moves nothing.
     #[test]
-    fn any_group_is_shared_whole_and_evenly_and_then_stays(
+    fn any_assignment_is_complete_balanced_and_stable(
         counts in prop::collection::vec(0..12_u32, 1..6),
         members in prop::collection::vec(
             (prop::collection::btree_set(1..7_u32, 0..6), prop::collection::btree_set((1..7_u32, 0..14_u32), 0..9)),
@@ -132,7 +132,7 @@ proptest! {
             prop_assert!(share.iter().all(|(topic, _)| topics[at].contains(topic)));
             for (other, smaller) in assignments.iter().enumerate().filter(|(_, smaller)| smaller.len() + 1 < share.len()) {
                 let could_move = share.iter().any(|(topic, _)| topics[other].contains(topic));
-                prop_assert!(is_range || !could_move, "{} and {} can be levelled", share.len(), smaller.len());
+                prop_assert!(is_range || !could_move, "sizes {} and {} could be balanced", share.len(), smaller.len());
             }
         }
         prop_assert_eq!(share(&assignments), assignments);

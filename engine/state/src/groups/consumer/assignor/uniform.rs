@@ -1,5 +1,6 @@
-//! Kafka's `uniform`: shares differ by one partition at most where all members read the same, and by as little as can be where
-//! they do not. As few partitions move as that allows, so a group in which nothing changed stays as it is.
+//! Kafka's `uniform` assignor. If all members have the same subscription, assignment sizes differ by at most
+//! one; otherwise they differ as little as possible. It moves as few partitions as that allows, so an
+//! unchanged group keeps its assignment.
 
 use super::MemberSpec;
 use crate::groups::consumer::partition_set::{PartitionCounts, PartitionSet, TopicPartition, partitions_of};
@@ -7,7 +8,7 @@ use flumen_model::{PartitionNumber, TopicId};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-/// Everybody's share, in the order of the members.
+/// Computes the assignments, in the order of `members`.
 pub(super) fn share(members: &[MemberSpec<'_>], partitions: &PartitionCounts) -> Vec<PartitionSet> {
     let Some((first, others)) = members.split_first() else { return Vec::new() };
     let is_same =
@@ -18,7 +19,8 @@ pub(super) fn share(members: &[MemberSpec<'_>], partitions: &PartitionCounts) ->
     }
 }
 
-/// What each member had and still wants. A partition that two had belongs to the first.
+/// The previous partitions that each member is still subscribed to. If two members had a partition, the first
+/// keeps it.
 fn kept(
     members: &[MemberSpec<'_>],
     partitions: &PartitionCounts,
@@ -31,13 +33,13 @@ fn kept(
     (kept.collect(), taken)
 }
 
-/// All read the same topics.
+/// Assigns when all members subscribe to the same topics.
 fn assign_homogeneous(members: &[MemberSpec<'_>], partitions: &PartitionCounts) -> Vec<PartitionSet> {
     let topics = members[0].topics.iter().filter_map(|topic| partitions.get_key_value(topic));
     let total: usize = topics.clone().map(|(_, count)| *count as usize).sum();
     let (each, mut larger) = (total / members.len(), total % members.len());
     let (kept, taken) = kept(members, partitions);
-    // Whoever has more than its share already keeps one more, as long as there are such shares.
+    // The remainder goes first to members that already have more than the minimum.
     let mut sizes = vec![each; members.len()];
     for (size, kept) in sizes.iter_mut().zip(&kept) {
         if larger > 0 && kept.len() > each {
@@ -61,7 +63,7 @@ fn assign_homogeneous(members: &[MemberSpec<'_>], partitions: &PartitionCounts) 
     assignments
 }
 
-/// Members read different topics.
+/// Assigns when subscriptions differ.
 fn assign_heterogeneous(members: &[MemberSpec<'_>], partitions: &PartitionCounts) -> Vec<PartitionSet> {
     let mut subscribers: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
     for (at, member) in members.iter().enumerate() {
@@ -71,7 +73,7 @@ fn assign_heterogeneous(members: &[MemberSpec<'_>], partitions: &PartitionCounts
         .iter()
         .filter_map(|(topic, subscribers)| Some((*topic, *partitions.get(topic)?, subscribers)));
     let mut topics: Vec<(TopicId, u32, &Vec<usize>)> = known.collect();
-    // Where there is the least choice comes first: the others make up for it.
+    // Topics with the most partitions per subscriber come first; the others then even out the sizes.
     topics.sort_by_key(|(_, count, subscribers)| {
         Reverse(u64::from(*count) * (1 << 20) / subscribers.len() as u64)
     });
@@ -81,12 +83,12 @@ fn assign_heterogeneous(members: &[MemberSpec<'_>], partitions: &PartitionCounts
         let mut smallest: BinaryHeap<_> =
             subscribers.iter().map(|&at| Reverse((assignments[at].len(), at))).collect();
         for place in partitions_of(*topic, *count).filter(|place| !taken.contains(place)) {
-            let Reverse((size, at)) = smallest.pop().expect("somebody reads the topic");
+            let Reverse((size, at)) = smallest.pop().expect("the topic has a subscriber");
             assignments[at].insert(place);
             smallest.push(Reverse((size + 1, at)));
         }
     }
-    // Each move makes the squares of all sizes smaller in sum: so it ends.
+    // This terminates because each move reduces the sum of the squared sizes.
     while topics
         .iter()
         .fold(false, |moved, (topic, _, subscribers)| balance(*topic, subscribers, &mut assignments) || moved)
@@ -95,7 +97,7 @@ fn assign_heterogeneous(members: &[MemberSpec<'_>], partitions: &PartitionCounts
     assignments
 }
 
-/// Moves partitions of one topic from large shares to small ones, and says whether any moved.
+/// Moves partitions of one topic from large assignments to small ones. Returns whether any moved.
 fn balance(topic: TopicId, subscribers: &[usize], assignments: &mut [PartitionSet]) -> bool {
     let all = (topic, PartitionNumber(0))..=(topic, PartitionNumber(u32::MAX));
     let last = |share: &PartitionSet| share.range(all.clone()).next_back().copied();

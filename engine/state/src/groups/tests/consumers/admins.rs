@@ -1,4 +1,4 @@
-//! Commits, and what admins see and may do.
+//! Tests of offset commits and admin operations on consumer-protocol groups.
 
 use super::rig::*;
 use crate::groups::tests::node::*;
@@ -26,11 +26,11 @@ fn commit(node: &mut Node, epoch: i32, member: &str, topic: TopicId, numbers: &[
 }
 
 #[test]
-fn a_commit_that_crosses_a_rebalance_counts_while_nobody_else_had_the_partition() {
+fn a_commit_across_a_rebalance_is_accepted_unless_another_member_owned_the_partition() {
     let mut node = Node::new();
     let topics = Topics::of(&mut node, &[("orders", 4)]);
     let orders = topics.id("orders");
-    assert_eq!(commit(&mut node, -1, "", orders, &[0]), Ok(()), "nobody is there");
+    assert_eq!(commit(&mut node, -1, "", orders, &[0]), Ok(()), "the group is empty");
     node.step(joins("a"));
     assert_eq!(commit(&mut node, 2, "a", orders, &[0, 3]), Ok(()));
     assert_eq!(commit(&mut node, -1, "", orders, &[0]), Err(Code::UnknownMember));
@@ -38,9 +38,9 @@ fn a_commit_that_crosses_a_rebalance_counts_while_nobody_else_had_the_partition(
     assert_eq!(commit(&mut node, 3, "a", orders, &[0]), Err(Code::StaleMemberEpoch));
     node.step(joins("b"));
     node.step(lives("a", 2));
-    assert_eq!(commit(&mut node, 2, "a", orders, &[0, 3]), Ok(()), "it commits before it gives up");
+    assert_eq!(commit(&mut node, 2, "a", orders, &[0, 3]), Ok(()), "it commits before it revokes");
     node.step(ConsumerHeartbeat { owned: Some(topics.places("orders", &[0, 1])), ..lives("a", 2) });
-    assert_eq!(commit(&mut node, 2, "a", orders, &[0, 1]), Ok(()), "it has had them since then");
+    assert_eq!(commit(&mut node, 2, "a", orders, &[0, 1]), Ok(()), "it has owned them since that epoch");
     assert_eq!(commit(&mut node, 2, "a", orders, &[0, 3]), Err(Code::StaleMemberEpoch));
     node.step(lives("b", 3));
     node.step(lives("b", -1));
@@ -48,13 +48,13 @@ fn a_commit_that_crosses_a_rebalance_counts_while_nobody_else_had_the_partition(
     assert_eq!(
         commit(&mut node, 3, "a", orders, &[3]),
         Err(Code::StaleMemberEpoch),
-        "another one had it between"
+        "another member owned it in between"
     );
     assert_eq!(commit(&mut node, 4, "a", orders, &[3]), Ok(()));
 }
 
 #[test]
-fn a_commit_is_no_sign_of_life() {
+fn a_commit_does_not_count_as_a_heartbeat() {
     let mut node = Node::new();
     let topics = Topics::of(&mut node, &[("orders", 1)]);
     node.step(joins("a"));
@@ -65,7 +65,7 @@ fn a_commit_is_no_sign_of_life() {
 }
 
 #[test]
-fn a_group_is_described_in_both_protocols_words_and_not_deleted_while_it_has_members() {
+fn a_group_is_described_for_both_protocols_and_not_deleted_while_it_has_members() {
     let mut node = Node::new();
     Topics::of(&mut node, &[("orders", 2), ("mail", 1)]);
     let wish =
@@ -82,12 +82,12 @@ fn a_group_is_described_in_both_protocols_words_and_not_deleted_while_it_has_mem
         (GroupStatus::Stable, "consumer", 1)
     );
     let said = [&[0, 0], &reads(&["orders"])[2..], &[255; 4]].concat();
-    assert_eq!(older.members[0].metadata, said, "as a classic member of version 0 says it");
+    assert_eq!(older.members[0].metadata, said, "encoded as a version 0 subscription");
     assert_eq!(node.coordinator.check_delete("g").expect_err("it has members").code, Code::GroupNotEmpty);
     let responses = node
         .coordinator
         .check_delete_offsets("g", ["orders", "mail", "x"].into_iter())
-        .expect("a consumer's");
+        .expect("a group of consumers");
     assert_eq!(responses.iter().map(Result::is_ok).collect::<Vec<_>>(), [false, false, true]);
     assert!(
         node.coordinator.is_unsubscribed_from("g", "x")
@@ -95,21 +95,21 @@ fn a_group_is_described_in_both_protocols_words_and_not_deleted_while_it_has_mem
     );
     node.step(lives("a", -1));
     let last = node.offsets.subscription("g").and_then(Subscription::generation);
-    let empty = node.coordinator.describe_consumers("g", last).expect("it is kept");
+    let empty = node.coordinator.describe_consumers("g", last).expect("it is stored");
     assert_eq!((empty.status, empty.epoch), (ConsumerStatus::Empty, 3));
     assert_eq!(node.coordinator.consumer_status("g", last), Some(ConsumerStatus::Empty));
     assert_eq!(node.coordinator.check_delete("g"), Ok(()));
 }
 
 #[test]
-fn a_group_and_all_groups_have_their_bounds() {
+fn member_group_and_memory_limits_are_enforced() {
     let mut node = Node::with(Settings { group_bytes_max: 2_000, ..settings() });
     Topics::of(&mut node, &[("orders", 2)]);
     let long = vec!["o".repeat(249); 10];
     assert_eq!(node.refused(ConsumerHeartbeat { topics: Some(long.clone()), ..joins("a") }), Code::GroupFull);
     (0..4).for_each(|number| drop(node.step(joins(&format!("m{number}")))));
     assert_eq!(node.refused(joins("fifth")), Code::GroupFull);
-    assert_eq!(node.step(joins("m3")).0, 5, "a member stays one");
+    assert_eq!(node.step(joins("m3")).0, 5, "an existing member may rejoin a full group");
     let grows = ConsumerHeartbeat { topics: Some(long), ..lives("m3", 5) };
     assert_eq!(node.refused(grows), Code::GroupFull);
     for group in ["h", "i"] {

@@ -1,4 +1,4 @@
-//! Joining, moving partitions, leaving: what moves stands still for a moment, and nothing else does.
+//! Tests of joining, reconciliation and leaving. Only partitions that move are paused.
 
 use super::rig::*;
 use crate::groups::tests::node::*;
@@ -11,8 +11,8 @@ fn two_members_share_four_partitions_step_by_step_as_in_kafka() {
     let topics = Topics::of(&mut node, &[("orders", 4)]);
     assert_eq!(node.step(joins("a")), (2, Some(vec![0, 1, 2, 3])));
     assert_eq!(node.step(joins("b")), (3, Some(vec![])), "it waits");
-    assert_eq!(node.step(lives("a", 2)), (2, Some(vec![0, 1])), "it gives up first");
-    assert_eq!(node.step(lives("b", 3)), (3, None), "nothing is free before that is said");
+    assert_eq!(node.step(lives("a", 2)), (2, Some(vec![0, 1])), "it revokes first");
+    assert_eq!(node.step(lives("b", 3)), (3, None), "nothing is free before the revocation is confirmed");
     let has = Some(topics.places("orders", &[0, 1]));
     assert_eq!(node.step(ConsumerHeartbeat { owned: has, ..lives("a", 2) }), (3, None));
     assert_eq!(node.step(lives("b", 3)), (3, Some(vec![2, 3])));
@@ -22,7 +22,7 @@ fn two_members_share_four_partitions_step_by_step_as_in_kafka() {
 }
 
 #[test]
-fn what_no_member_may_ask_is_refused() {
+fn invalid_heartbeats_are_rejected() {
     let mut node = Node::new();
     Topics::of(&mut node, &[("orders", 4)]);
     let owned = Some(vec![(flumen_model::TopicId::from_random(1), vec![])]);
@@ -46,7 +46,7 @@ fn what_no_member_may_ask_is_refused() {
     for (request, code) in wrong {
         assert_eq!(node.refused(request.clone()), code, "{request:?}");
     }
-    assert!(!node.coordinator.has("g"), "nothing is left of it");
+    assert!(!node.coordinator.has("g"), "no state remains");
     node.step(joins("a"));
     assert_eq!(node.refused(lives("x", 2)), Code::UnknownMember);
     assert_eq!(node.refused(lives("a", 3)), Code::FencedMemberEpoch);
@@ -63,7 +63,7 @@ fn a_member_without_an_id_is_given_one() {
 }
 
 #[test]
-fn a_lost_answer_is_given_again_and_moves_nothing() {
+fn a_retry_after_a_lost_response_moves_nothing() {
     let mut node = Node::new();
     let topics = Topics::of(&mut node, &[("orders", 4)]);
     node.step(joins("a"));
@@ -78,7 +78,7 @@ fn a_lost_answer_is_given_again_and_moves_nothing() {
 }
 
 #[test]
-fn one_that_joins_a_hundred_takes_no_more_than_its_share_and_stops_nobody_else() {
+fn a_member_that_joins_a_hundred_others_moves_only_its_own_partitions() {
     let mut node = Node::with(Settings { members_max: 200, ..settings() });
     let topics = Topics::of(&mut node, &[("orders", 1000)]);
     let ids: Vec<String> = (0..100).map(|number| format!("m{number:03}")).collect();
@@ -105,15 +105,15 @@ fn one_that_joins_a_hundred_takes_no_more_than_its_share_and_stops_nobody_else()
     settle(&mut node, &mut has);
     assert!(has.iter().all(|has| has.len() == 10), "a hundred members have ten each");
     node.beat(joins("new"));
-    assert_eq!(settle(&mut node, &mut has), 9, "a thousand by a hundred and one");
-    assert_eq!(has.iter().filter(|has| has.len() == 9).count(), 9, "the others never stopped");
+    assert_eq!(settle(&mut node, &mut has), 9, "1000 partitions over 101 members");
+    assert_eq!(has.iter().filter(|has| has.len() == 9).count(), 9, "the others were never paused");
     let epoch = node.consumers().epoch;
     assert_eq!(node.step(lives("new", epoch)).1.expect("they are free").len(), 9);
     assert_eq!(node.consumers().status, ConsumerStatus::Stable);
 }
 
 #[test]
-fn topics_that_grow_come_and_go_are_shared_anew() {
+fn growing_creating_or_deleting_a_topic_triggers_a_rebalance() {
     let mut node = Node::new();
     let mut topics = Topics::of(&mut node, &[("orders", 2)]);
     let both = Some(vec!["orders".into(), "mail".into()]);
@@ -127,17 +127,17 @@ fn topics_that_grow_come_and_go_are_shared_anew() {
     let only = topics.places("mail", &[0]);
     topics.delete(&mut node, "orders");
     node.pass(1_000);
-    assert_eq!(node.durable(lives("a", 4)).assigned, Some(only), "a topic that is gone is given up");
+    assert_eq!(node.durable(lives("a", 4)).assigned, Some(only), "a deleted topic is revoked");
 }
 
 #[test]
-fn an_expression_finds_whole_names_also_of_topics_that_come_later() {
+fn a_pattern_matches_whole_names_including_topics_created_later() {
     let mut node = Node::new();
     let mut topics = Topics::of(&mut node, &[("orders", 1), ("orders-eu", 1), ("mail", 1)]);
     let by_pattern =
         |pattern: &str| ConsumerHeartbeat { topics: None, pattern: Some(pattern.into()), ..joins("a") };
     let of = |response: HeartbeatResponse| response.assigned.map_or(0, |assigned| assigned.len());
-    assert_eq!(of(node.durable(by_pattern("order"))), 0, "a part of a name is none");
+    assert_eq!(of(node.durable(by_pattern("order"))), 0, "a prefix does not match");
     assert_eq!(of(node.durable(by_pattern("orders|mail"))), 2);
     assert_eq!(of(node.durable(by_pattern(r"^orders.*"))), 2);
     topics.create(&mut node, "orders-us", 1);
@@ -145,31 +145,31 @@ fn an_expression_finds_whole_names_also_of_topics_that_come_later() {
     let epoch = node.consumers().epoch;
     assert_eq!(of(node.durable(lives("a", epoch))), 3);
     let none = ConsumerHeartbeat { topics: Some(vec!["mail".into()]), ..by_pattern("") };
-    assert_eq!(node.durable(none).assigned, Some(topics.places("mail", &[0])), "an empty one is none");
+    assert_eq!(node.durable(none).assigned, Some(topics.places("mail", &[0])), "an empty pattern is no pattern");
 }
 
 #[test]
-fn who_is_silent_or_never_gives_up_is_dropped() {
+fn a_member_that_misses_its_session_or_rebalance_timeout_is_removed() {
     let mut node = Node::new();
     Topics::of(&mut node, &[("orders", 4)]);
     node.step(joins("a"));
     node.step(joins("b"));
     assert_eq!(node.step(lives("a", 2)), (2, Some(vec![0, 1])));
     for _ in 0..REBALANCE_MS / 5_000 {
-        assert_eq!(node.step(lives("b", 3)), (3, None), "it waits for what the other one still has");
+        assert_eq!(node.step(lives("b", 3)), (3, None), "it waits for the other member to revoke");
         assert_eq!(node.step(lives("a", 2)), (2, None));
         node.pass(5_000);
     }
-    assert_eq!(node.refused(lives("a", 2)), Code::UnknownMember, "it had its time");
+    assert_eq!(node.refused(lives("a", 2)), Code::UnknownMember, "its rebalance timeout has passed");
     assert_eq!(node.step(lives("b", 3)), (4, Some(vec![0, 1, 2, 3])));
     node.pass(45_000);
     assert_eq!(node.refused(lives("b", 4)), Code::UnknownMember);
-    assert!(!node.coordinator.has("g"), "what is known of it is durable");
-    assert_eq!(node.step(joins("c")).0, 6, "its epochs go on");
+    assert!(!node.coordinator.has("g"), "only durable state remains");
+    assert_eq!(node.step(joins("c")).0, 6, "the epochs continue");
 }
 
 #[test]
-fn nobody_is_told_a_target_before_it_is_durable() {
+fn no_member_receives_a_target_before_it_is_durable() {
     let mut node = Node::new();
     Topics::of(&mut node, &[("orders", 2)]);
     node.step(joins("a"));
@@ -177,28 +177,28 @@ fn nobody_is_told_a_target_before_it_is_durable() {
     let joined = node.beat(joins("b"));
     node.pass(1);
     assert!(!node.response.contains_key(&joined));
-    assert_eq!(node.step(lives("a", 2)), (2, None), "the old target holds, and nobody waits for the new one");
+    assert_eq!(node.step(lives("a", 2)), (2, None), "the old target still applies, without waiting for the new one");
     node.write_one(Err(failed()));
-    assert_eq!(node.response[&joined].as_ref().expect_err("it cannot be kept").code, Code::LogFailed);
+    assert_eq!(node.response[&joined].as_ref().expect_err("the store failed").code, Code::LogFailed);
     assert_eq!(node.refused(lives("b", 2)), Code::UnknownMember, "it never was a member");
     let again = node.beat(joins("b"));
     node.pass(1_000);
     node.write_one(Ok(()));
     assert_eq!(node.response[&again].as_ref().expect("it is durable").assigned, Some(vec![]));
-    assert_eq!(node.step(lives("a", 2)).1.expect("one goes").len(), 1);
+    assert_eq!(node.step(lives("a", 2)).1.expect("one partition is revoked").len(), 1);
 }
 
 #[test]
-fn where_no_room_is_left_for_a_new_target_members_go_on_and_new_groups_leave_nothing_behind() {
+fn at_the_storage_limit_members_keep_their_assignment_and_new_groups_leave_no_state() {
     let full = || Err(Error::new(Code::LimitReached, "too many groups"));
     let mut node = Node::new();
     let mut topics = Topics::of(&mut node, &[("orders", 2)]);
     node.is_slow = true;
     let joined = node.beat(joins("a"));
     node.write_one(full());
-    assert_eq!(node.response[&joined].as_ref().expect_err("there is no room").code, Code::LimitReached);
+    assert_eq!(node.response[&joined].as_ref().expect_err("the limit is reached").code, Code::LimitReached);
     node.pass(10_000);
-    assert!(node.writes.is_empty() && !node.coordinator.has("g"), "nobody is left, and nothing to keep");
+    assert!(node.writes.is_empty() && !node.coordinator.has("g"), "no member and no state remain");
     node.is_slow = false;
     node.step(joins("a"));
     topics.grow(&mut node, "orders", 4);
@@ -206,14 +206,14 @@ fn where_no_room_is_left_for_a_new_target_members_go_on_and_new_groups_leave_not
     node.is_slow = true;
     let response = node.beat(lives("a", 2));
     node.write_one(full());
-    assert_eq!(node.response[&response].as_ref().expect("the old target holds").epoch, 2);
+    assert_eq!(node.response[&response].as_ref().expect("the old target still applies").epoch, 2);
     node.pass(1_000);
     node.write_one(Ok(()));
     assert_eq!(node.step(lives("a", 2)), (3, Some(vec![0, 1, 2, 3])));
 }
 
 #[test]
-fn partitions_that_come_while_there_is_no_coordinator_are_shared_by_the_next_one() {
+fn partitions_added_during_a_failover_are_assigned_by_the_new_coordinator() {
     let mut node = Node::new();
     let mut topics = Topics::of(&mut node, &[("orders", 2)]);
     node.step(joins("a"));
@@ -225,31 +225,31 @@ fn partitions_that_come_while_there_is_no_coordinator_are_shared_by_the_next_one
 }
 
 #[test]
-fn a_new_coordinator_lets_everybody_keep_what_he_has() {
+fn members_keep_their_partitions_across_a_coordinator_failover() {
     let mut node = Node::new();
     let topics = Topics::of(&mut node, &[("orders", 4)]);
     node.step(joins("a"));
     node.step(joins("b"));
     node.step(lives("a", 2));
     let places = |numbers: &[u32]| Some(topics.places("orders", numbers));
-    // `b` waits for 2 and 3, which `a` has not given up yet.
+    // `b` waits for 2 and 3, which `a` has not revoked yet.
     node.restart(settings());
-    assert_eq!(node.refused(lives("b", 3)), Code::NotReady, "say what you have");
+    assert_eq!(node.refused(lives("b", 3)), Code::NotReady, "it must report its owned partitions");
     assert_eq!(node.step(ConsumerHeartbeat { owned: places(&[]), ..lives("b", 3) }), (3, None));
     let a = ConsumerHeartbeat { owned: places(&[0, 1, 2, 3]), ..lives("a", 2) };
-    assert_eq!(node.step(a), (2, Some(vec![0, 1])), "still to be given up");
+    assert_eq!(node.step(a), (2, Some(vec![0, 1])), "still to be revoked");
     assert_eq!(node.step(lives("b", 3)), (3, None));
     assert_eq!(node.step(ConsumerHeartbeat { owned: places(&[0, 1]), ..lives("a", 2) }), (3, None));
     assert_eq!(node.step(lives("b", 3)), (3, Some(vec![2, 3])));
     node.restart(settings());
     assert_eq!(node.step(ConsumerHeartbeat { owned: places(&[2, 3]), ..lives("b", 3) }), (3, None));
-    assert_eq!(node.step(joins("c")), (4, Some(vec![])), "`a` was not heard of, and has its own");
+    assert_eq!(node.step(joins("c")), (4, Some(vec![])), "`a` has not reported yet, and keeps its partitions");
     node.pass(45_000);
     assert_eq!(node.refused(lives("a", 3)), Code::UnknownMember);
 }
 
 #[test]
-fn heartbeats_are_seldom_where_there_are_many_members_and_frequent_for_who_waits() {
+fn the_heartbeat_interval_grows_with_the_member_count_and_is_short_for_waiting_members() {
     let mut node = Node::with(Settings { members_max: 5_000, ..settings() });
     Topics::of(&mut node, &[("orders", 2)]);
     assert_eq!(node.durable(joins("a")).heartbeat_interval_ms, 1_000);

@@ -1,4 +1,4 @@
-//! Groups that go from the classic protocol to the newer one and back while they run.
+//! Tests of online migration from the classic protocol to the consumer protocol and back.
 
 use super::rig::*;
 use crate::groups::consumer::tests_of_classic::{given, subscription_bytes};
@@ -7,7 +7,7 @@ use crate::groups::*;
 use bytes::Bytes;
 use flumen_model::Code;
 
-/// A classic member that has these partitions of `orders`.
+/// A classic member that owns these partitions of `orders`.
 fn classic(member: &str, has: &[u32]) -> JoinGroup {
     JoinGroup {
         protocols: vec![Protocol { name: "range".into(), metadata: subscription_bytes(&["orders"], has) }],
@@ -30,14 +30,14 @@ fn classic_group(node: &mut Node) -> (Vec<String>, i32) {
     (ids, joined[0].generation)
 }
 
-/// What a classic member is assigned after a join with what it has.
+/// Rejoins and syncs a classic member that owns these partitions. Returns its generation and assignment.
 fn goes_on(node: &mut Node, member: &str, has: &[u32]) -> (i32, Bytes) {
     let call = node.join(classic(member, has));
     node.pass(1);
     let joined = node.joined(call);
     assert_ne!(joined.leader, joined.member, "it assigns nothing");
     let call = node.sync(SyncGroup { assignments: Vec::new(), ..sync(&joined) });
-    (joined.generation, node.syncs[&call].as_ref().expect("nothing is newer").assignment.clone())
+    (joined.generation, node.syncs[&call].as_ref().expect("no newer epoch exists").assignment.clone())
 }
 
 fn called_back(node: &mut Node, member: &str, generation: i32) -> bool {
@@ -45,7 +45,7 @@ fn called_back(node: &mut Node, member: &str, generation: i32) -> bool {
 }
 
 #[test]
-fn nobody_rebalances_for_a_newcomer_that_a_full_group_refuses() {
+fn a_member_rejected_by_a_full_group_triggers_no_rebalance() {
     let mut node = Node::with(Settings { members_max: 2, ..settings() });
     Topics::of(&mut node, &[("orders", 4)]);
     let (ids, generation) = classic_group(&mut node);
@@ -60,8 +60,8 @@ fn a_classic_group_is_upgraded_and_downgraded_while_it_runs() {
     Topics::of(&mut node, &[("orders", 4)]);
     let (ids, generation) = classic_group(&mut node);
     let (epoch, has) = node.step(joins("new"));
-    assert_eq!((epoch, has), (generation + 1, Some(vec![])), "what the others have stays with them");
-    // One and two partitions for three members, and what stays never stops.
+    assert_eq!((epoch, has), (generation + 1, Some(vec![])), "the others keep their partitions");
+    // Three members get one or two partitions each, and partitions that stay are never paused.
     assert!(called_back(&mut node, &ids[0], generation) && called_back(&mut node, &ids[1], generation));
     let mut sizes = Vec::new();
     for (id, has) in ids.iter().zip([[0, 1], [2, 3]]) {
@@ -70,7 +70,7 @@ fn a_classic_group_is_upgraded_and_downgraded_while_it_runs() {
         assert_eq!(at, if moves { generation } else { epoch });
         if moves {
             assert_eq!(assignment, given("orders", &has[..1]));
-            assert!(called_back(&mut node, id, at), "it has given up, and says so by joining again");
+            assert!(called_back(&mut node, id, at), "it confirms the revocation by rejoining");
             assert_eq!(goes_on(&mut node, id, &has[..1]), (epoch, assignment.clone()));
         }
         assert_eq!(node.heartbeat(id, epoch), Ok(()));
@@ -80,7 +80,7 @@ fn a_classic_group_is_upgraded_and_downgraded_while_it_runs() {
     let group = node.consumers();
     assert_eq!(group.status, ConsumerStatus::Stable);
     assert_eq!(group.members.iter().filter(|member| member.is_classic).count(), 2);
-    // The last member of the newer protocol leaves: the others share by themselves again.
+    // The last consumer-protocol member leaves, so the group is downgraded.
     node.step(lives("new", -1));
     assert!(node.coordinator.describe_consumers("g", None).is_err());
     assert_eq!(node.status(), GroupStatus::PreparingRebalance);
@@ -94,7 +94,7 @@ fn a_classic_group_is_upgraded_and_downgraded_while_it_runs() {
 }
 
 #[test]
-fn an_eager_classic_member_among_others_has_its_share_back_at_once() {
+fn an_eager_classic_member_gets_its_assignment_back_immediately() {
     let mut node = Node::new();
     let topics = Topics::of(&mut node, &[("orders", 4)]);
     node.step(joins("a"));
@@ -105,13 +105,13 @@ fn an_eager_classic_member_among_others_has_its_share_back_at_once() {
     assert_eq!(node.step(lives("a", 2)), (2, Some(vec![0, 1])));
     assert_eq!(node.heartbeat(&id, 3), Ok(()), "nothing is free yet");
     node.step(ConsumerHeartbeat { owned: Some(topics.places("orders", &[0, 1])), ..lives("a", 2) });
-    assert!(called_back(&mut node, &id, 3), "there is something to take");
+    assert!(called_back(&mut node, &id, 3), "partitions have become free");
     assert_eq!(goes_on(&mut node, &id, &[]), (3, given("orders", &[2, 3])));
     assert_eq!(goes_on(&mut node, &id, &[]), (3, given("orders", &[2, 3])), "whenever it joins again");
 }
 
 #[test]
-fn who_waits_in_a_classic_round_joins_again_when_the_group_is_upgraded() {
+fn members_in_a_classic_rebalance_rejoin_when_the_group_is_upgraded() {
     let mut node = Node::new();
     Topics::of(&mut node, &[("orders", 4)]);
     let (ids, _) = classic_group(&mut node);
@@ -120,15 +120,15 @@ fn who_waits_in_a_classic_round_joins_again_when_the_group_is_upgraded() {
     node.step(joins("new"));
     assert_eq!([node.refused_join(waits), node.refused_join(also)], [Code::RebalanceInProgress; 2]);
     assert_ne!(goes_on(&mut node, &ids[1], &[2, 3]).1, given("orders", &[]));
-    assert_eq!(node.consumers().members.len(), 3, "nobody is left who does not know his id");
+    assert_eq!(node.consumers().members.len(), 3, "no member remains that does not know its id");
 }
 
 #[test]
-fn a_group_that_shares_in_its_own_way_is_not_upgraded_nor_disturbed() {
+fn a_group_with_a_custom_assignment_format_is_neither_upgraded_nor_disturbed() {
     let mut node = Node::new();
     Topics::of(&mut node, &[("orders", 4)]);
     let (generation, ids) = node.form(2);
-    assert_eq!(node.refused(joins("new")), Code::UnknownSubscription, "its assignments are no consumer's");
+    assert_eq!(node.refused(joins("new")), Code::UnknownSubscription, "its assignments are not in the consumer format");
     assert_eq!((node.status(), node.heartbeat(&ids[0], generation)), (GroupStatus::Stable, Ok(())));
     let connect = JoinGroup { group: "h".into(), protocol_type: "connect".into(), ..consumer("") };
     node.join(connect);
@@ -139,13 +139,13 @@ fn a_group_that_shares_in_its_own_way_is_not_upgraded_nor_disturbed() {
 }
 
 #[test]
-fn a_mixed_group_survives_its_coordinator() {
+fn a_mixed_group_survives_a_coordinator_failover() {
     let mut node = Node::new();
     let topics = Topics::of(&mut node, &[("orders", 4)]);
     let (ids, generation) = classic_group(&mut node);
     let (epoch, _) = node.step(joins("new"));
     node.restart(settings());
-    assert!(called_back(&mut node, &ids[0], generation), "its generation is over, its partitions are not");
+    assert!(called_back(&mut node, &ids[0], generation), "it must rejoin, but keeps its partitions");
     assert!(called_back(&mut node, &ids[1], generation));
     let owned = Some(topics.places("orders", &[]));
     assert_eq!(node.step(ConsumerHeartbeat { owned, ..lives("new", epoch) }), (epoch, None));
@@ -154,7 +154,7 @@ fn a_mixed_group_survives_its_coordinator() {
         let assignment = goes_on(&mut node, id, &has).1;
         left += usize::from(assignment == given("orders", &has));
     }
-    assert_eq!(left, 1, "one of them gives one up, the other one goes on with both");
+    assert_eq!(left, 1, "one member revokes a partition, and the other keeps both");
     let classic = node.join(JoinGroup { protocols: protocols(&["sticky"]), ..consumer("") });
     assert_eq!(node.refused_join(classic), Code::InconsistentProtocol);
 }

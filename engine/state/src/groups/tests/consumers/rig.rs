@@ -1,4 +1,4 @@
-//! Topics, and heartbeats as clients send them.
+//! Test fixtures: topic metadata, and heartbeats as clients send them.
 
 use crate::groups::tests::node::*;
 use crate::groups::*;
@@ -7,7 +7,7 @@ use flumen_model::node::topic::{TopicName, TopicSettings};
 use flumen_model::{Code, Error, PartitionNumber, TopicId, UnixMillis};
 use uuid::Uuid;
 
-/// What there is of topics, and how it changes.
+/// Topic metadata that a test can change.
 pub(super) struct Topics {
     metadata: Metadata,
     index: u64,
@@ -65,7 +65,7 @@ impl Topics {
     }
 }
 
-/// A plain heartbeat: nothing is new.
+/// A heartbeat without changes.
 pub(super) fn lives(member: &str, epoch: i32) -> ConsumerHeartbeat {
     ConsumerHeartbeat {
         group: "g".into(),
@@ -82,7 +82,7 @@ pub(super) fn lives(member: &str, epoch: i32) -> ConsumerHeartbeat {
     }
 }
 
-/// A new member that reads `orders`.
+/// The join of a new member that subscribes to `orders`.
 pub(super) fn joins(member: &str) -> ConsumerHeartbeat {
     ConsumerHeartbeat {
         rebalance_timeout_ms: Some(REBALANCE_MS as i32),
@@ -93,7 +93,7 @@ pub(super) fn joins(member: &str) -> ConsumerHeartbeat {
 }
 
 impl Node {
-    /// Targets of large groups come some milliseconds apart.
+    /// Advances time until the response arrives, because targets of large groups are rate-limited.
     fn response(&mut self, request: ConsumerHeartbeat) -> Result<HeartbeatResponse, Error> {
         let call = self.beat(request);
         while !self.response.contains_key(&call) {
@@ -110,14 +110,14 @@ impl Node {
         self.response(request).expect_err("it must be refused").code
     }
 
-    /// A member's epoch and its partitions of the first topic it has, when it is told.
+    /// Sends a heartbeat. Returns the member's epoch, and its partitions if the response has an assignment.
     pub(super) fn step(&mut self, request: ConsumerHeartbeat) -> (i32, Option<Vec<u32>>) {
         let response = self.durable(request);
         (response.epoch, response.assigned.map(numbers))
     }
 
     pub(super) fn consumers(&self) -> ConsumerGroupDescription {
-        self.coordinator.describe_consumers("g", None).expect("it is such a group")
+        self.coordinator.describe_consumers("g", None).expect("a consumer-protocol group")
     }
 }
 

@@ -1,6 +1,7 @@
-//! Random members, as clients behave, on a node whose disk is slow, whose writes fail and which crashes; answers are lost, and
-//! members die, leave, come back and change what they read. The oracle sees what each client reads from: no two members of the
-//! group ever read one partition, nobody commits where another one reads, and once the faults are over all is shared.
+//! A randomized simulation of consumer-protocol clients. The coordinator's writes are slow or fail and it
+//! crashes; responses are lost; members die, leave, return and change their subscriptions. Invariants: no two
+//! members consume the same partition, no member commits in a partition that another consumes, and all
+//! partitions are assigned once the faults end.
 
 use super::rig::*;
 use crate::groups::tests::node::*;
@@ -20,13 +21,13 @@ struct Client {
     instance: Option<String>,
     epoch: i32,
     reads: Places,
-    /// Told, and not done yet: it commits first, and takes its time.
+    /// An assignment that the client has received but not applied yet, because it commits first.
     durable: Option<Places>,
-    /// Its heartbeat, and whether the answer will come.
+    /// Its heartbeat in flight.
     waits: Option<CallId>,
-    /// Its next heartbeat says everything.
+    /// Whether its next heartbeat has all fields.
     sends_assignment: bool,
-    /// Its next heartbeat says what it has.
+    /// Whether its next heartbeat reports its owned partitions.
     says_owned: bool,
     wish: u8,
 }
@@ -60,7 +61,7 @@ impl Ring {
         ring
     }
 
-    /// A process starts; two of them are static members.
+    /// Starts a client process. Two of the clients are static members.
     fn begin(&mut self, number: usize) {
         self.born += 1;
         self.clients[number] = Client {
@@ -71,7 +72,7 @@ impl Ring {
         };
     }
 
-    /// The client takes in its answer, does what it was told, or says something.
+    /// The client handles its response, applies an assignment, or sends a request.
     fn go_on(&mut self, number: usize, chance: u8) {
         if let Some(call) = self.clients[number].waits {
             match self.node.response.remove(&call) {
@@ -119,10 +120,10 @@ impl Ring {
                 (client.epoch, client.reads) = (0, Places::new());
                 client.durable = None;
             }
-            // A client's end; somebody starts it again.
+            // Fatal for a client, which is then restarted.
             Code::UnreleasedInstance | Code::FencedInstance => self.begin(number),
             Code::NotReady | Code::LogFailed => {}
-            code => panic!("no client of its kind should hear {code:?}"),
+            code => panic!("unexpected error {code:?}"),
         }
     }
 
@@ -154,13 +155,14 @@ impl Ring {
         self.begin(number);
     }
 
-    /// Who the group takes for members, by their ids.
+    /// The ids of the group's current members.
     fn members(&self) -> BTreeSet<Box<str>> {
         let group = self.node.coordinator.describe_consumers("g", None);
         group.map_or(BTreeSet::new(), |group| group.members.into_iter().map(|member| member.member).collect())
     }
 
-    /// No two members read one partition. Who was dropped and does not know it yet may, but commits nothing.
+    /// No two members consume the same partition. A removed member may, until it finds out, but cannot
+    /// commit.
     fn check(&self) {
         let members = self.members();
         let mut readers: BTreeMap<(TopicId, PartitionNumber), &str> = BTreeMap::new();
@@ -203,7 +205,7 @@ impl Ring {
         }
     }
 
-    /// Something happens to the node, to time, or to an answer.
+    /// Injects a coordinator fault, loses a response, or advances time.
     fn befall(&mut self, kind: u8, ms: u64) {
         match kind {
             0 | 1 => {
@@ -223,11 +225,11 @@ impl Ring {
         self.check();
     }
 
-    /// The faults are over: within a few heartbeats everybody has what he shall have, and together they have everything.
+    /// Ends the faults. Within a few heartbeats all members reach their targets, which cover all partitions.
     fn end(mut self) {
         self.node.is_slow = false;
         self.node.work();
-        // What dead members had is free when their sessions are over.
+        // The partitions of dead members become free when their sessions expire.
         for _ in 0..10 {
             self.node.pass(6_000);
             self.settle();
@@ -257,7 +259,7 @@ impl Ring {
 }
 
 impl Client {
-    /// The connection breaks, and the answer with it.
+    /// The connection breaks, and the response is lost.
     fn lose(&mut self) {
         self.sends_assignment |= self.waits.take().is_some();
     }

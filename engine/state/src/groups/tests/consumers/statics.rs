@@ -1,4 +1,4 @@
-//! Static members: who comes back finds what it had, and nobody takes it away from one that lives.
+//! Tests of static members: one that returns keeps its assignment, and one that is alive cannot be replaced.
 
 use super::rig::*;
 use crate::groups::tests::node::*;
@@ -16,11 +16,11 @@ fn a_static_member_that_comes_back_in_time_finds_its_partitions() {
     node.step(named("one", joins("a")));
     node.step(joins("b"));
     let had = node.step(named("one", lives("a", 2))).1.expect("half");
-    assert_eq!(node.refused(named("one", joins("a2"))), Code::UnreleasedInstance, "the old one lives");
+    assert_eq!(node.refused(named("one", joins("a2"))), Code::UnreleasedInstance, "the old member is alive");
     assert_eq!(node.step(named("one", joins("a"))).1.expect("it is the same one").len(), 2);
     assert_eq!(node.step(named("one", lives("a", -2))), (-2, None));
     node.pass(20_000);
-    assert_eq!(node.step(lives("b", 3)).1.expect("what was to be given up is free").len(), 2);
+    assert_eq!(node.step(lives("b", 3)).1.expect("the partitions under revocation are free").len(), 2);
     assert_eq!(node.step(named("one", joins("a2"))).1, Some(had));
     assert_eq!(node.step(lives("b", 3)), (4, None), "nothing moved");
     assert_eq!(node.refused(named("one", lives("a", 3))), Code::FencedInstance);
@@ -28,7 +28,7 @@ fn a_static_member_that_comes_back_in_time_finds_its_partitions() {
 }
 
 #[test]
-fn a_static_member_that_stays_away_is_dropped_with_its_session() {
+fn a_static_member_that_does_not_return_is_removed_when_its_session_expires() {
     let mut node = Node::new();
     Topics::of(&mut node, &[("orders", 2)]);
     node.step(named("one", joins("a")));
@@ -38,14 +38,15 @@ fn a_static_member_that_stays_away_is_dropped_with_its_session() {
 }
 
 #[test]
-fn after_a_change_of_the_coordinator_a_successor_is_let_in() {
+fn after_a_coordinator_failover_a_replacement_static_member_is_admitted() {
     let mut node = Node::new();
     Topics::of(&mut node, &[("orders", 2)]);
     node.step(named("one", joins("a")));
     node.restart(settings());
-    assert_eq!(node.refused(named("one", joins("a2"))), Code::NotReady, "the old one may read on");
+    assert_eq!(node.refused(named("one", joins("a2"))), Code::NotReady, "the old member may still be consuming");
     node.pass(1_000);
-    // Nobody knows whether the old one had left: it would be refused for 45 seconds otherwise, which ends a client.
+    // The coordinator cannot know whether the old member left. Rejecting the new one for 45 seconds would be
+    // fatal to its client.
     assert_eq!(node.step(named("one", joins("a2"))).1, Some(vec![0, 1]));
     assert_eq!(node.refused(named("one", lives("a", 2))), Code::FencedInstance);
 }
