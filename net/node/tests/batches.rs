@@ -1,5 +1,5 @@
-//! What Kafka's producers send, on a whole node: times that are missing or out of all bounds, compressed batches, and
-//! batches that only Kafka's clients know how to read.
+//! Tests of batches from Kafka producers on a whole node: missing or out-of-range timestamps, compression,
+//! and batches that only Kafka clients can read.
 #![allow(clippy::unwrap_used)]
 
 mod common;
@@ -27,7 +27,7 @@ use std::time::Duration;
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// A node of one core and what a client does there; `change` makes other limits.
+/// Runs a client against a node with one core. `change` adjusts the limits.
 fn on_a_node<F: Future<Output = ()> + 'static>(
     world: &MemWorld,
     change: impl FnOnce(&mut Limits),
@@ -40,7 +40,7 @@ fn on_a_node<F: Future<Output = ()> + 'static>(
     assert!(seen.failed.get().is_none(), "{:?}", seen.failed.get());
 }
 
-/// What the tests want of a Kafka client.
+/// The Kafka requests that these tests need.
 struct Client(KafkaClient);
 
 impl Client {
@@ -68,7 +68,7 @@ impl Client {
         answer.responses.remove(0).partition_responses.remove(0)
     }
 
-    /// The code and the offset of a batch that was sent.
+    /// Produces a batch, and returns the error code and base offset.
     async fn sent(&self, topic: &str, batch: &Bytes) -> (i16, i64) {
         let answer = self.produce(topic, batch).await;
         (answer.error_code, answer.base_offset)
@@ -84,7 +84,7 @@ impl Client {
         part.records.clone().unwrap_or_default()
     }
 
-    /// Code, offset and timestamp that a time is answered with.
+    /// Looks up a time, and returns the error code, offset and timestamp.
     async fn offset_of(&self, version: i16, topic: &str, time: i64) -> (i16, i64, i64) {
         let part = ListOffsetsPartition::default().with_timestamp(time).with_current_leader_epoch(-1);
         let topic = ListOffsetsTopic::default().with_name(name(topic)).with_partitions(vec![part]);
@@ -104,7 +104,7 @@ fn batch(times: &[i64], value_bytes: usize, codec: Compression) -> Bytes {
     builder.finish()
 }
 
-/// The same as sarama sent it for years.
+/// The batch without a maximum timestamp, as sarama sent it for years.
 fn without_max_timestamp(batch: &Bytes) -> Bytes {
     let mut batch = batch.to_vec();
     correct_max_timestamp(&mut batch, UnixMillis(-1));
@@ -112,7 +112,7 @@ fn without_max_timestamp(batch: &Bytes) -> Bytes {
 }
 
 #[test]
-fn records_of_producers_that_tell_no_max_timestamp_are_found_by_time_and_go_with_their_age() {
+fn batches_without_a_max_timestamp_are_found_by_time_and_expire_by_age() {
     on_a_node(
         &MemWorld::new(),
         |_| {},
@@ -139,7 +139,7 @@ fn records_of_producers_that_tell_no_max_timestamp_are_found_by_time_and_go_with
             );
             stored.check_crc().unwrap();
             backend.sleep(Duration::from_secs(70)).await;
-            // The node has ended the silent connection.
+            // The node has closed the idle connection.
             let client = Client::connect(&backend).await;
             assert_eq!(client.offset_of(7, "sarama", -2).await, (0, 80, -1), "all are over a minute old");
         },
@@ -147,7 +147,7 @@ fn records_of_producers_that_tell_no_max_timestamp_are_found_by_time_and_go_with
 }
 
 #[test]
-fn times_out_of_a_topics_bounds_are_refused_with_kafkas_code_and_a_sentence() {
+fn timestamps_outside_a_topics_bounds_are_rejected_with_kafkas_code_and_a_message() {
     on_a_node(
         &MemWorld::new(),
         |_| {},
@@ -202,7 +202,7 @@ fn a_lookup_by_time_names_the_record_whatever_its_batch_is_compressed_with() {
             client.create("packed", &[]).await;
             for (number, codec) in (0..).zip(Compression::ALL) {
                 let times: Vec<i64> = (0..50).map(|record| 10_000 * number + 10 * record).collect();
-                // More than a piece of what is unpacked at once.
+                // Larger than the piece that is decompressed at once.
                 assert_eq!(client.sent("packed", &batch(&times, 5_000, codec)).await, (0, 50 * number));
             }
             for number in 0..5 {
@@ -250,12 +250,12 @@ fn special_times_are_known_from_the_version_that_brought_them_and_others_are_uns
     );
 }
 
-/// A journal that takes a little more than 5 MiB at once.
+/// Limits with a journal that accepts batches of a little over 5 MiB.
 fn roomy(limits: &mut Limits) {
     *limits = Limits { journal_bytes: 96 << 20, ..Limits::small() };
 }
 
-/// Beside what every new directory has.
+/// The directory's feature bits, except those that every new directory has.
 fn features(world: &MemWorld) -> u64 {
     let (tx, rx) = std::sync::mpsc::channel();
     let main = move |backend: MemBackend| async move {
@@ -268,7 +268,7 @@ fn features(world: &MemWorld) -> u64 {
 }
 
 #[test]
-fn a_large_batch_is_taken_once_a_topic_wants_it_and_only_then_older_versions_are_shut_out() {
+fn a_large_batch_is_accepted_once_a_topic_allows_it_and_only_then_sets_the_feature_bit() {
     let world = MemWorld::new();
     let times = vec![1_000; 5];
     let large = batch(&times, 1 << 20, Compression::None);
@@ -281,7 +281,7 @@ fn a_large_batch_is_taken_once_a_topic_wants_it_and_only_then_older_versions_are
         assert_eq!(client.sent("usual", &sent).await.0, 10);
         assert_eq!(client.sent("large", &batch(&[1_000], 1000, Compression::None)).await, (0, 0));
     });
-    assert_eq!(features(&world), 0, "nothing lies there that 4 MiB do not hold");
+    assert_eq!(features(&world), 0, "no stored batch exceeds 4 MiB");
     let sent = large.clone();
     on_a_node(&world, roomy, |backend| async move {
         let client = Client::connect(&backend).await;
@@ -304,7 +304,7 @@ fn a_large_batch_is_taken_once_a_topic_wants_it_and_only_then_older_versions_are
 }
 
 #[test]
-fn a_native_reader_is_told_of_a_batch_that_its_frames_cannot_hold_and_reads_on_behind_it() {
+fn a_native_reader_gets_an_error_for_an_oversized_batch_and_can_read_past_it() {
     let world = MemWorld::new();
     on_a_node(&world, roomy, |backend| async move {
         let client = Client::connect(&backend).await;
@@ -320,7 +320,7 @@ fn a_native_reader_is_told_of_a_batch_that_its_frames_cannot_hold_and_reads_on_b
 }
 
 #[test]
-fn a_worker_is_told_of_a_record_that_its_frames_cannot_hold_and_then_gets_what_lies_behind_it() {
+fn a_worker_gets_an_error_for_an_oversized_record_and_then_the_next_one() {
     on_a_node(&MemWorld::new(), roomy, |backend| async move {
         let client = Client::connect(&backend).await;
         client.create("large", &[("queue", "true"), ("max.message.bytes", "15728640")]).await;
@@ -337,7 +337,7 @@ fn a_worker_is_told_of_a_record_that_its_frames_cannot_hold_and_then_gets_what_l
     });
 }
 
-/// Reads the batches 0 and 2, and learns why 1 does not come.
+/// Reads batches 0 and 2, and checks the error for batch 1.
 async fn read_around(backend: &MemBackend) {
     let asker = Asker::connect(backend, 0).await;
     let raft_group = asker.groups("large").await[0];
@@ -374,7 +374,7 @@ async fn read_around(backend: &MemBackend) {
 }
 
 #[test]
-fn a_batch_beyond_the_journal_is_refused_with_the_journal_that_takes_it_and_holds_up_nobody() {
+fn a_batch_too_large_for_the_journal_is_rejected_with_the_needed_size_and_blocks_nothing() {
     on_a_node(
         &MemWorld::new(),
         |limits| *limits = Limits::small(),
@@ -384,7 +384,7 @@ fn a_batch_beyond_the_journal_is_refused_with_the_journal_that_takes_it_and_hold
             for (bytes, says) in
                 [(8 << 20, "journal_bytes of 137 MiB"), (40 << 20, "16777216"), (90 << 20, "16777216")]
             {
-                // Nothing but its size is looked at.
+                // Only its size is checked.
                 let refused = client.produce("large", &vec![0; bytes].into()).await;
                 assert_eq!(refused.error_code, 10);
                 let sentence = refused.error_message.unwrap();

@@ -1,4 +1,5 @@
-//! Many partitions beside a small journal: their checkpoints must not take all of it, and chase each other round.
+//! Tests of many partitions with a small journal. Their checkpoints must not fill the journal and keep
+//! triggering each other.
 #![allow(clippy::unwrap_used, clippy::disallowed_types)]
 
 mod common;
@@ -11,8 +12,8 @@ use flumen_model::node::limits::{JOURNAL_FILES, Limits};
 use flumen_node::NodeConfig;
 use std::time::Duration;
 
-/// Gives each of some partitions one record, sends the journal round twice, and reads them after a start. Says how many files the
-/// journal has then.
+/// Writes one record to each of some partitions, wraps the journal twice, and reads the records after a
+/// restart. Returns the number of journal files.
 fn journal_files_with(partitions: u32, record_bytes: usize) -> usize {
     let limits = Limits {
         journal_bytes: 16 << 20,
@@ -35,7 +36,7 @@ fn journal_files_with(partitions: u32, record_bytes: usize) -> usize {
             let (busy, large) = (asker.create("busy", 1).await[0], "x".repeat(256 << 10));
             for _ in 0..128 {
                 let acked = timeout(&backend, Duration::from_secs(10), asker.produce(busy, &[&large])).await;
-                acked.expect("the journal has room again").unwrap();
+                acked.expect("the journal has free space again").unwrap();
             }
             backend.sleep(Duration::from_secs(1)).await;
         },

@@ -1,5 +1,5 @@
-//! The end of a topic: what still writes to its files is done before they go, a crash at any step of it leaves
-//! nothing behind, and other topics never notice.
+//! Tests of topic deletion: pending writes finish before the files are removed, a crash at any step leaves no
+//! files behind, and other topics are unaffected.
 #![allow(clippy::unwrap_used, clippy::disallowed_types, clippy::print_stdout)]
 
 mod common;
@@ -32,7 +32,7 @@ async fn create(asker: &Asker, name: &str, partitions: u32) -> Vec<RaftGroupId> 
     asker.groups(name).await
 }
 
-/// A value that tells its number and is large.
+/// A large value that starts with its number.
 fn large(number: u64, bytes: usize) -> String {
     let mut value = format!("{number}.");
     value.extend(std::iter::repeat_n('v', bytes));
@@ -45,7 +45,7 @@ async fn fill(asker: &Asker, raft_group: RaftGroupId, from: u64, count: u64, byt
     }
 }
 
-/// All records of a group that [`fill`] wrote, in full.
+/// Checks that a partition has exactly the records that [`fill`] wrote.
 async fn is_whole(asker: &Asker, raft_group: RaftGroupId, count: u64, bytes: usize) {
     let read = asker.read_all(raft_group, 0).await.unwrap();
     let expected = (0..count).map(|number| (number, large(number, bytes)));
@@ -72,14 +72,14 @@ thread_local! {
     static DISK: RefCell<Option<MemWorld>> = const { RefCell::new(None) };
 }
 
-/// What is seen of a topic's files while it goes.
+/// Observations of a topic's files during its deletion.
 #[derive(Default)]
 struct Watch {
     /// Files in the topic's folder and in the trash with their bytes, as they were seen last.
     folder: BTreeMap<PathBuf, u64>,
     trash: BTreeMap<PathBuf, Vec<u8>>,
     moved: bool,
-    /// Whether a file grew after the topic's end was asked for.
+    /// Whether a file grew after the deletion was requested.
     grew: bool,
 }
 
@@ -110,8 +110,8 @@ impl Watch {
     }
 }
 
-/// Writes to two topics at once, deletes one in the middle, and watches its files. Tells whether it was still being
-/// written when its end was asked for.
+/// Writes to two topics, deletes one meanwhile, and watches its files. Returns whether it was still being
+/// written when the deletion was requested.
 fn delete_under_load(packed: &[u8], seed: u64) -> bool {
     let world = unpacked(packed, Path::new(DATA));
     DISK.set(Some(world.clone()));
@@ -152,7 +152,7 @@ const BYTES: usize = 40_000;
 const BEFORE: u64 = 9;
 const LOAD: u64 = 40;
 
-/// Writes with several batches on the way until the topic is gone or all is written; counts what is acked.
+/// Writes with several batches in flight until the topic is deleted or all are written. Counts the acks.
 fn load(backend: &MemHost, raft_group: RaftGroupId) -> Arc<AtomicU64> {
     let acked = Arc::new(AtomicU64::new(BEFORE));
     let (count, backend) = (acked.clone(), backend.clone());
@@ -186,7 +186,7 @@ async fn watch(backend: MemHost, topic: String, asked: Arc<AtomicBool>, done: Ar
     while !done.load(Ordering::Relaxed) {
         let world = DISK.with_borrow(|world| world.clone().expect("the test has put it there"));
         watch.look(&world, &topic);
-        // What the disk does takes longer; once the topic is gone there is time.
+        // Poll faster than any disk operation until the topic is gone.
         let gone = watch.moved && watch.trash.is_empty();
         let pause = if gone { SECOND / 100 } else { Duration::from_micros(if watch.moved { 25 } else { 5 }) };
         backend.sleep(pause).await;
@@ -195,7 +195,7 @@ async fn watch(backend: MemHost, topic: String, asked: Arc<AtomicBool>, done: Ar
     watch.grew
 }
 
-/// Two topics with several segments each, and records that lie in the journal alone.
+/// Two topics with several segments each, and records that are only in the journal.
 fn two_topics() -> Vec<u8> {
     let world = formatted(config(1));
     run_one(&world, 1, |backend| async move {
@@ -216,8 +216,8 @@ fn nothing_writes_to_a_deleted_topic_once_its_files_are_in_the_trash() {
     assert!(hits >= 3, "the topic was still being written in {hits} of 12 deletions only");
 }
 
-/// Deletes a topic on a directory and is stopped after so many polls, if that comes before the end. Tells whether the
-/// deletion was acked, and how many polls it took in all.
+/// Deletes a topic, and stops the node after at most `polls` polls. Returns whether the deletion was acked,
+/// and the number of polls.
 fn delete_and_stop(world: &MemWorld, polls: u64) -> (bool, u64) {
     let acked = Arc::new(AtomicBool::new(false));
     let told = acked.clone();
@@ -232,7 +232,7 @@ fn delete_and_stop(world: &MemWorld, polls: u64) -> (bool, u64) {
     (acked.load(Ordering::Relaxed), world.last_run().expect("a run").polls)
 }
 
-/// Starts a node where a deletion was cut short. The topic is there whole or gone; then nothing of it is left.
+/// Restarts a node after an interrupted deletion. The topic must be intact, or gone without any files.
 fn is_gone_or_whole(world: &MemWorld, acked: bool, what: &str) -> bool {
     let gone = Arc::new(AtomicBool::new(false));
     let told = gone.clone();
@@ -259,13 +259,13 @@ fn is_gone_or_whole(world: &MemWorld, acked: bool, what: &str) -> bool {
 }
 
 #[test]
-fn a_crash_at_any_step_of_a_deletion_leaves_the_topic_whole_or_nothing_of_it() {
+fn a_crash_at_any_step_of_a_deletion_leaves_the_topic_intact_or_gone() {
     let packed = two_topics();
     let fresh = || unpacked(&packed, Path::new(DATA));
     let (acked, all) = delete_and_stop(&fresh(), u64::MAX);
     assert!(acked);
     let (mut in_place, mut in_trash, mut whole) = (0, 0, 0);
-    // From the end back to where it has not begun.
+    // From the last poll back to before the deletion starts.
     for polls in (1..all).rev() {
         if whole == 12 {
             break;
@@ -297,11 +297,11 @@ fn a_crash_at_any_step_of_a_deletion_leaves_the_topic_whole_or_nothing_of_it() {
         whole += usize::from(!gone);
     }
     println!("{in_trash} stops with files in the trash, {in_place} before, {whole} before it was decided");
-    assert!(in_trash >= 5 && in_place >= 2 && whole >= 12, "the crashes fall everywhere");
+    assert!(in_trash >= 5 && in_place >= 2 && whole >= 12, "the crashes cover every phase");
 }
 
 #[test]
-fn what_recovery_brings_back_of_a_deleted_topic_leaves_no_files_however_late_it_is_written() {
+fn recovered_records_of_a_deleted_topic_leave_no_files_however_late_they_are_flushed() {
     for seed in 0..12 {
         let world = formatted(config(1));
         run_one(&world, seed, |backend| async move {
@@ -312,7 +312,7 @@ fn what_recovery_brings_back_of_a_deleted_topic_leaves_no_files_however_late_it_
             backend.sleep(SECOND).await;
         });
         assert!(topic_folders(&world).is_empty());
-        // The journal has its records still, and nobody asks for its purge again.
+        // The journal still has its records, and the purge is not requested again.
         let slow = Rate::per_million(500_000).on(&["/t/"]);
         let disk = DiskFaults { slow, slow_max: SECOND / 10, ..DiskFaults::default() };
         world.set_faults(Faults { disk, ..Faults::default() });

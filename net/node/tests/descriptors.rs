@@ -1,5 +1,5 @@
-//! A node on a machine that has no descriptor for it: it serves what it can, stores the rest later, and takes nothing for
-//! damage. And connections beyond the limit, which must not take the place of others.
+//! Tests of a node that runs out of file descriptors: it serves what it can, stores the rest later, and does
+//! not mistake that for corruption. Also, connections beyond the limit must not displace others.
 #![allow(clippy::unwrap_used, clippy::disallowed_types)]
 
 mod common;
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 const PARTITIONS: u32 = 20;
-/// What a partition gets in a round: enough to be spread.
+/// The bytes per partition and round: enough to trigger a segment flush.
 const VALUE_BYTES: usize = 70_000;
 
 /// A topic whose records stay, though they are old.
@@ -54,7 +54,7 @@ fn a_node_without_descriptors_goes_on_acking_and_stores_everything_once_there_ar
         backend.world().set_descriptors_max(0);
         produce(&asker, &groups).await;
         produce(&asker, &groups).await;
-        // Trims, the watch over free space and checkpoints want files meanwhile, too.
+        // Trims, free space checks and checkpoints also need files meanwhile.
         asker.ask(&TrimRequest { group: groups[0], before_offset: Offset(1) }).await.unwrap();
         backend.sleep(20 * SECOND).await;
         backend.world().set_descriptors_max(usize::MAX);
@@ -71,7 +71,7 @@ fn a_node_without_descriptors_goes_on_acking_and_stores_everything_once_there_ar
 }
 
 #[test]
-fn a_partition_that_cannot_be_read_for_want_of_a_descriptor_is_read_later_and_never_called_damaged() {
+fn a_read_that_fails_for_lack_of_a_descriptor_succeeds_later_and_is_not_corruption() {
     let world = MemWorld::new();
     let seen = run_one(&world, 1, |backend| async move {
         let asker = Asker::connect(&backend, 0).await;
@@ -97,7 +97,7 @@ fn a_partition_that_cannot_be_read_for_want_of_a_descriptor_is_read_later_and_ne
 }
 
 #[test]
-fn connections_that_are_refused_take_no_place_from_others_however_many_there_are() {
+fn rejected_connections_never_displace_others() {
     run_one(&MemWorld::new(), 1, |backend| async move {
         let mut served = Vec::new();
         for _ in 0..Limits::simulation().connections_max {
@@ -111,10 +111,10 @@ fn connections_that_are_refused_take_no_place_from_others_however_many_there_are
         }
         served.pop();
         backend.sleep(SECOND / 10).await;
-        // The refused ones still hold on to their ends.
+        // The rejected clients keep their sockets open.
         served.push(Raw::greeted(&backend, 0).await);
         let last = refused.pop().unwrap().frame().await;
-        assert!(!matches!(last, Ok(Some(_))), "so many at once are only closed");
+        assert!(!matches!(last, Ok(Some(_))), "beyond some number, connections are closed without an error");
         let first = refused.remove(0).frame().await.unwrap().and_then(|frame| frame.refusal());
         assert_eq!(first.map(|error| error.code), Some(Code::LimitReached));
     });

@@ -1,5 +1,5 @@
-//! The first start of a node: what is in its way shows before gigabytes are written, and one that was cut off leaves
-//! nothing behind that the next one does not use.
+//! Tests of a node's first start: obstacles are reported before gigabytes are written, and an interrupted
+//! start leaves no unused files behind.
 #![allow(clippy::unwrap_used, clippy::disallowed_types)]
 
 mod common;
@@ -26,7 +26,7 @@ fn with_kafka(shards: u16) -> NodeConfig {
 }
 
 #[test]
-fn a_port_that_is_taken_shows_before_anything_is_written() {
+fn a_port_in_use_is_reported_before_anything_is_written() {
     for taken in [NATIVE, KAFKA] {
         let world = MemWorld::new();
         let mut machine = MemMachine::new(world.clone(), 1);
@@ -74,7 +74,7 @@ fn a_port_that_a_killed_node_still_has_is_waited_for() {
 }
 
 #[test]
-fn what_a_formatting_with_more_shards_left_is_gone_with_the_next() {
+fn the_extra_shards_of_an_interrupted_format_are_removed_by_the_next() {
     let world = MemWorld::new();
     let mut machine = MemMachine::new(world.clone(), 1).stop_after_polls(400);
     let (seen, handle) = (Arc::new(Seen::default()), Arc::new(Handle::new(1)));

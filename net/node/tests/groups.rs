@@ -1,5 +1,5 @@
-//! Consumer groups of Kafka's clients on a whole node: who lists them, which codes refuse them, and what the native
-//! protocol may do with them.
+//! Tests of Kafka consumer groups on a whole node: listing, error codes, and access through the native
+//! protocol.
 #![allow(clippy::unwrap_used)]
 
 mod common;
@@ -29,7 +29,7 @@ fn on_a_node<F: Future<Output = ()> + 'static>(
     assert!(seen.failed.get().is_none(), "{:?}", seen.failed.get());
 }
 
-/// What the tests want of a Kafka client.
+/// The Kafka requests that these tests need.
 struct Client(KafkaClient);
 
 impl Client {
@@ -37,7 +37,7 @@ impl Client {
         Client(KafkaClient::connect_to(backend, ([127, 0, 0, 1], port).into()).await.unwrap())
     }
 
-    /// Commits offset 3 of the topic's first partitions in one request; the codes of the answer.
+    /// Commits offset 3 in the topic's first partitions with one request. Returns the error codes.
     async fn commit(&self, group: &'static str, metadata: &str, partitions: i32) -> Vec<i16> {
         let part = OffsetCommitRequestPartition::default()
             .with_committed_offset(3)
@@ -84,7 +84,8 @@ fn each_group_is_listed_by_one_broker_and_by_every_connection_of_a_single_one() 
             let second = Client::connect(&backend, KAFKA + u16::from(broker_per_core)).await;
             assert_eq!(second.commit("billing", "", 1).await, [codes::NONE]);
             assert_eq!(first.groups().await, ["billing"]);
-            // The coordinator is asked so often that the connection moves to its core: it stays one to this broker.
+            // So many coordinator requests migrate the connection to its core, but it still belongs to this
+            // broker.
             for _ in 0..20 {
                 second.commit("billing", "", 1).await;
             }
@@ -95,14 +96,14 @@ fn each_group_is_listed_by_one_broker_and_by_every_connection_of_a_single_one() 
 }
 
 #[test]
-fn what_clients_cannot_change_is_refused_with_codes_that_they_take_for_final() {
+fn permanent_failures_get_error_codes_that_clients_do_not_retry() {
     on_a_node(false, |backend| async move {
         Asker::connect(&backend, 0).await.create("orders", 1_000).await;
         let client = Client::connect(&backend, KAFKA).await;
         // More than the log takes at once.
         assert_eq!(client.commit("billing", &"m".repeat(4_000), 1_000).await, [28; 1_000]);
         assert_eq!(client.commit("billing", &"m".repeat(4_000), 10).await, [codes::NONE; 10]);
-        // Groups with members, or about to have some: the simulated node has room for sixteen.
+        // Groups with members or pending members: the simulated node allows sixteen.
         for number in 0..16 {
             assert_eq!(client.join(format!("group {number}")).await, codes::MEMBER_ID_REQUIRED);
         }
@@ -111,7 +112,7 @@ fn what_clients_cannot_change_is_refused_with_codes_that_they_take_for_final() {
 }
 
 #[test]
-fn nobody_coordinates_transactions_and_producers_are_told_for_good() {
+fn there_is_no_transaction_coordinator_and_the_error_is_permanent() {
     on_a_node(false, |backend| async move {
         let client = Client::connect(&backend, KAFKA).await;
         for version in 1..=6 {
@@ -129,7 +130,7 @@ fn nobody_coordinates_transactions_and_producers_are_told_for_good() {
 }
 
 #[test]
-fn a_group_of_any_name_can_be_read_and_moved_natively_and_no_new_subscription_gets_such_a_name() {
+fn a_group_of_any_name_can_be_read_and_reset_natively_but_new_subscriptions_need_valid_names() {
     const NAME: &str = "billing/eu:1 @home";
     on_a_node(false, |backend| async move {
         let native = Asker::connect(&backend, 0).await;
@@ -157,7 +158,7 @@ fn a_group_of_any_name_can_be_read_and_moved_natively_and_no_new_subscription_ge
 }
 
 #[test]
-fn consumers_that_leave_the_sharing_to_the_coordinator_are_shown_with_their_type_and_what_they_have() {
+fn consumer_protocol_groups_are_listed_and_described_with_their_type_and_assignment() {
     on_a_node(false, |backend| async move {
         Asker::connect(&backend, 0).await.create("orders", 3).await;
         let client = Client::connect(&backend, KAFKA).await;

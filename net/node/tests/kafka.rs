@@ -1,5 +1,5 @@
-//! Kafka's clients on a node of two cores: whatever the version, whoever owns the partition, and whatever a stranger
-//! sends.
+//! Tests of Kafka clients on a node with two cores: all API versions, partitions on either core, and
+//! malformed requests.
 #![allow(clippy::unwrap_used)]
 
 mod common;
@@ -63,7 +63,7 @@ fn fetch(topic: &str, partitions: i32, wait_ms: i32) -> FetchRequest {
 }
 
 #[test]
-fn one_log_has_two_faces_and_the_same_bytes() {
+fn both_protocols_read_and_write_the_same_log() {
     on_a_node(|backend| async move {
         let (native, kafka) = (Asker::connect(&backend, 0).await, KafkaClient::connect(&backend).await);
         let raft_group = native.create("faces", 1).await[0];
@@ -99,7 +99,7 @@ fn one_log_has_two_faces_and_the_same_bytes() {
 fn appends_to_partitions_of_all_cores_are_answered_in_the_order_of_the_requests() {
     on_a_node(|backend| async move {
         let client = KafkaClient::connect(&backend).await;
-        assert_eq!(client.partitions("orders").await, 4, "created by being asked for");
+        assert_eq!(client.partitions("orders").await, 4, "auto-created");
         let burst: Vec<u8> =
             (0..400).flat_map(|number| produce("orders", number / 10 % 4, -1, number, "v")).collect();
         client.send(burst).await;
@@ -169,7 +169,7 @@ fn what_is_read_ahead_from_disk_is_what_comes_next() {
 }
 
 #[test]
-fn each_listener_tells_its_own_address() {
+fn each_listener_advertises_its_own_address() {
     on_a_node(|backend| async move {
         for (address, told) in [(KAFKA, ("127.0.0.1", 9092)), (OUTSIDE, ("logs.example.net", 19092))] {
             let client = KafkaClient::connect_to(&backend, address.parse().unwrap()).await.unwrap();
@@ -183,7 +183,7 @@ fn each_listener_tells_its_own_address() {
 }
 
 #[test]
-fn a_commit_for_a_group_that_is_not_there_is_refused_in_words_that_the_client_knows() {
+fn a_commit_for_an_unknown_group_gets_the_error_code_of_its_version() {
     on_a_node(|backend| async move {
         let client = KafkaClient::connect(&backend).await;
         client.partitions("read").await;
@@ -203,7 +203,7 @@ fn a_commit_for_a_group_that_is_not_there_is_refused_in_words_that_the_client_kn
 }
 
 #[test]
-fn acks_0_has_no_answer_and_a_refused_one_ends_the_connection() {
+fn acks_0_has_no_response_and_a_failure_closes_the_connection() {
     on_a_node(|backend| async move {
         let client = KafkaClient::connect(&backend).await;
         client.partitions("quiet").await;
@@ -258,9 +258,9 @@ fn a_fetch_that_names_all_it_wants_needs_no_session() {
 }
 
 #[test]
-fn in_a_session_a_client_names_what_changes_and_hears_what_is_new_on_whatever_core() {
+fn an_incremental_fetch_session_sends_only_changes_on_any_core() {
     on_a_node(|backend| async move {
-        // Those of the other core draw the connection there, with its session.
+        // Partitions on the other core make the connection migrate, with its session.
         for partition in 0..4 {
             let client = KafkaClient::connect(&backend).await;
             client.partitions("session").await;
@@ -323,7 +323,7 @@ fn the_ends_of_leader_epochs_are_found_after_a_restart() {
             assert_eq!(end_of(epoch).await, (epoch, 3 * (life + 1)));
             assert_eq!(end_of(epoch + 1).await, (-1, -1), "there never was one");
             if life > 0 {
-                assert_eq!(end_of(epoch - 1).await, (epoch - 1, 3), "where the first life ended");
+                assert_eq!(end_of(epoch - 1).await, (epoch - 1, 3), "the log end before the restart");
             }
             assert_eq!(end_of(0).await, (0, 0), "everything is later");
         });
@@ -331,7 +331,7 @@ fn the_ends_of_leader_epochs_are_found_after_a_restart() {
 }
 
 #[test]
-fn whoever_announces_much_and_sends_little_does_not_hold_up_others_for_long() {
+fn a_large_request_that_stalls_does_not_block_others_for_long() {
     on_a_node(|backend| async move {
         // Connections go to the two cores by turns: the first and the third share one, and its memory.
         let (liar, _other, client) = (
@@ -467,7 +467,7 @@ fn every_api_is_answered_in_every_version() {
 }
 
 #[test]
-fn requests_cut_anywhere_and_changed_anywhere_harm_nobody_else() {
+fn truncated_or_mutated_requests_do_not_affect_other_clients() {
     on_a_node(|backend| async move {
         let bystander = KafkaClient::connect(&backend).await;
         for row in APIS {
@@ -482,7 +482,7 @@ fn requests_cut_anywhere_and_changed_anywhere_harm_nobody_else() {
                     let client = KafkaClient::connect(&backend).await;
                     client.send(bytes).await;
                     let _ = client.stream.shutdown(std::net::Shutdown::Write);
-                    // An answer or an end, but not for ever: some are asked to wait.
+                    // Expect a response or a close, with a timeout because some requests are long polls.
                     let _ = timeout(&backend, SECOND, client.answer()).await;
                 }
             }

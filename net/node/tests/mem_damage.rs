@@ -1,4 +1,4 @@
-//! Rot in acked data: reported and contained, never hidden.
+//! Tests of corruption of acked data in the journal: it is reported and contained, never hidden.
 #![allow(clippy::unwrap_used, clippy::disallowed_types)]
 
 mod common;
@@ -34,7 +34,7 @@ fn rot(world: &MemWorld, needle: &str) -> (PathBuf, u64) {
 }
 
 #[test]
-fn a_sound_directory_has_no_damage_and_check_tells_what_it_holds() {
+fn an_intact_directory_has_no_corruption_and_check_lists_its_content() {
     let world = MemWorld::new();
     fill(&world, 30);
     let report = checked(&world);
@@ -46,7 +46,7 @@ fn a_sound_directory_has_no_damage_and_check_tells_what_it_holds() {
 }
 
 #[test]
-fn rot_in_acked_data_makes_its_partition_read_only_up_to_it_until_the_loss_is_accepted() {
+fn corrupt_acked_data_makes_its_partition_read_only_until_the_loss_is_accepted() {
     let world = MemWorld::new();
     fill(&world, 30);
     let (file, _) = rot(&world, "order 20.");
@@ -56,13 +56,13 @@ fn rot_in_acked_data_makes_its_partition_read_only_up_to_it_until_the_loss_is_ac
     assert_eq!(report.partitions[0].corrupt.map(|damaged| damaged.from), Some(Offset(20)));
     assert_eq!(report.partitions[1].corrupt, None, "the other topic is unharmed");
 
-    // Twice: the damage is remembered even when the journal has moved on.
+    // Twice: the corruption is remembered even when the journal has moved on.
     for seed in [2, 3] {
         run_one(&world, seed, |backend| async move {
             let asker = Asker::connect(&backend, 0).await;
             let raft_group = asker.groups("orders").await[0];
             let read = asker.read_all(raft_group, 0).await;
-            let read = read.expect_err("a reader is told at the damage, not that it is at the end");
+            let read = read.expect_err("a reader gets an error at the corruption, not the end of the log");
             assert_eq!(read.code, Code::Corrupt);
             let fetch = FetchRequest {
                 group: raft_group,
@@ -72,7 +72,7 @@ fn rot_in_acked_data_makes_its_partition_read_only_up_to_it_until_the_loss_is_ac
                 bytes_min: 0,
             };
             let served = values_of(&asker.ask(&fetch).await.unwrap().batches);
-            assert_eq!(served.len(), 20, "what is before the damage is served");
+            assert_eq!(served.len(), 20, "records before the corruption are served");
             assert_eq!(asker.produce(raft_group, &["more"]).await.unwrap_err().code, Code::Corrupt);
             let other = asker.groups("other").await[0];
             assert!(asker.produce(other, &["more"]).await.is_ok());
@@ -100,7 +100,7 @@ fn rot_in_acked_data_makes_its_partition_read_only_up_to_it_until_the_loss_is_ac
         let read = asker.read_all(raft_group, 0).await.unwrap();
         let offsets: Vec<u64> = read.iter().map(|(offset, _)| *offset).collect();
         let expected: Vec<u64> = (0..20).chain(21..31).collect();
-        assert_eq!(offsets, expected, "only the damaged record is gone");
+        assert_eq!(offsets, expected, "only the corrupt record is gone");
     });
 }
 
@@ -134,7 +134,7 @@ fn journal_0(world: &MemWorld) -> Vec<(PathBuf, Vec<u8>)> {
     files.map(|(path, _)| (path.clone(), world.read_file(&path).unwrap())).collect()
 }
 
-/// Makes files what they were.
+/// Restores the files' former content.
 fn put_back(world: &MemWorld, files: &[(PathBuf, Vec<u8>)]) {
     for (path, were) in files {
         let are = world.read_file(path).unwrap();
@@ -144,7 +144,7 @@ fn put_back(world: &MemWorld, files: &[(PathBuf, Vec<u8>)]) {
     }
 }
 
-/// Starts a node on two shards that must not come to serve; why it does not.
+/// Starts a node with two shards that must fail, and returns its error.
 fn refusal(world: &MemWorld, seed: u64) -> flumen_model::Error {
     let mut machine = MemMachine::new(world.clone(), seed);
     let (seen, handle) = (Arc::new(Seen::default()), Arc::new(Handle::new(1)));
@@ -164,7 +164,7 @@ fn refusal(world: &MemWorld, seed: u64) -> flumen_model::Error {
 }
 
 #[test]
-fn a_node_whose_newest_metadata_are_lost_refuses_to_start_and_lets_go_of_nothing() {
+fn a_node_whose_newest_metadata_is_lost_refuses_to_start_and_deletes_nothing() {
     let world = MemWorld::new();
     let on_two_shards = |seed, name: &'static str| {
         run_node(
@@ -185,9 +185,9 @@ fn a_node_whose_newest_metadata_are_lost_refuses_to_start_and_lets_go_of_nothing
     let before = journal_0(&world);
     on_two_shards(2, "second");
     let newest = journal_0(&world);
-    // The disk said that it had written the second topic's metadata, and had not.
+    // The disk acknowledged the second topic's metadata, but lost it.
     put_back(&world, &before);
-    // Twice: a group's id would be given to another topic, and its records with it.
+    // Twice. Starting would give a Raft group id, and its records, to another topic.
     for seed in [3, 4] {
         let error = refusal(&world, seed);
         assert_eq!(error.code, Code::Corrupt, "{error}");

@@ -1,5 +1,4 @@
-//! Rot in the positions of subscriptions: they are refused where they are asked for, and keep nothing else from being
-//! served.
+//! Tests of corruption in the committed offsets: requests for them fail, and everything else is served.
 #![allow(clippy::unwrap_used, clippy::disallowed_types)]
 
 mod common;
@@ -30,7 +29,7 @@ fn rot_a_commit(world: &MemWorld) {
 }
 
 #[test]
-fn damaged_positions_are_refused_and_every_topic_is_served() {
+fn corrupt_committed_offsets_return_errors_and_every_topic_is_served() {
     let world = MemWorld::new();
     let filled = |backend| async move {
         let asker = Asker::connect(&backend, 0).await;
@@ -42,7 +41,7 @@ fn damaged_positions_are_refused_and_every_topic_is_served() {
     };
     run_one(&world, 1, filled);
     rot_a_commit(&world);
-    // Twice: the damage is remembered.
+    // Twice: the corruption is remembered.
     for seed in [2, 3] {
         let asks = move |backend| async move {
             let asker = Asker::connect(&backend, 0).await;
@@ -54,7 +53,7 @@ fn damaged_positions_are_refused_and_every_topic_is_served() {
             assert_eq!(asker.ask(&commit(raft_group, 1)).await.unwrap_err().code, Code::Corrupt);
             let name = format!("made-in-life-{seed}");
             asker.create(&name, 1).await;
-            asker.ask(&DeleteTopicRequest { name }).await.expect("positions are not needed for that");
+            asker.ask(&DeleteTopicRequest { name }).await.expect("deleting a topic needs no committed offsets");
         };
         run_one(&world, seed, asks);
     }

@@ -1,5 +1,5 @@
-//! Rot in stored segments, which no journal has any more: what is before it is served, the rest is refused until an
-//! operator accepts the loss, and then exactly the damaged records are gone.
+//! Tests of corruption in segments that the journal no longer covers. Records before it are served, and the
+//! rest fails until an operator accepts the loss, which removes exactly the corrupt records.
 #![allow(clippy::unwrap_used, clippy::disallowed_types)]
 
 mod common;
@@ -26,8 +26,8 @@ fn order(number: u64) -> String {
     format!("{:<VALUE_BYTES$}", format!("order {number}."))
 }
 
-/// `orders` with one batch a record, stored and checkpointed: so much goes to `other` afterwards that the journal
-/// has forgotten them.
+/// Fills `orders` with one batch per record, then writes enough to `other` that the journal no longer has
+/// them.
 fn filled() -> MemWorld {
     let world = MemWorld::new();
     run_node(
@@ -94,7 +94,7 @@ fn checked(world: &MemWorld) -> Report {
     check(machine, "/data".into(), Limits::simulation()).expect("the directory is readable")
 }
 
-/// Every byte is whole and nobody is marked: `flumen check` exits with 0.
+/// Whether no corruption is found or marked, so that `flumen check` exits with 0.
 fn is_whole(report: &Report) -> bool {
     report.corruption.is_empty() && report.partitions.iter().all(|partition| partition.corrupt.is_none())
 }
@@ -104,7 +104,7 @@ fn repair(world: &MemWorld, seed: u64) -> Result<Vec<(Offset, Offset)>> {
     accept_loss(machine, "/data".into(), Limits::simulation(), "orders".into(), PartitionNumber(0))
 }
 
-/// A node with a client that knows the two groups, `orders` first.
+/// Runs a node with a client that knows both partitions, `orders` first.
 fn run<F>(
     world: &MemWorld,
     seed: u64,
@@ -151,7 +151,7 @@ fn orders_without(lost: &Range<u64>, end: u64) -> Vec<(u64, String)> {
 }
 
 #[test]
-fn rot_in_a_stored_segment_makes_its_partition_read_only_up_to_it_until_the_loss_is_accepted() {
+fn a_corrupt_segment_makes_its_partition_read_only_until_the_loss_is_accepted() {
     let world = filled();
     assert!(is_whole(&checked(&world)));
     let lost = rot(&world, 30);
@@ -167,16 +167,16 @@ fn rot_in_a_stored_segment_makes_its_partition_read_only_up_to_it_until_the_loss
         assert_eq!(
             asker.produce(orders, &[&order(ORDERS)]).await,
             Ok(Offset(ORDERS)),
-            "nobody has met it yet"
+            "the corruption is not detected yet"
         );
         // A reader that comes from behind meets it first.
         assert_eq!(fetch(&asker, orders, hit.start + 2).await.unwrap_err().code, Code::Corrupt);
         let (served, at) = read_up(&asker, orders).await;
-        assert_eq!(at, Some((hit.start, Code::Corrupt)), "a reader is told at the exact offset");
+        assert_eq!(at, Some((hit.start, Code::Corrupt)), "the error is at the exact offset");
         assert_eq!(served, orders_without(&(0..0), hit.start));
         for beyond in [hit.end, ORDERS, ORDERS + 1] {
             let error = fetch(&asker, orders, beyond).await.unwrap_err();
-            assert_eq!(error.code, Code::Corrupt, "not out of range: nobody is sent back to the start");
+            assert_eq!(error.code, Code::Corrupt, "not out of range, which would reset the consumer's offset");
         }
         assert_eq!(asker.produce(orders, &["more"]).await.unwrap_err().code, Code::Corrupt);
         let trim = asker.ask(&TrimRequest { group: orders, before_offset: Offset(3) }).await;
@@ -205,7 +205,7 @@ fn rot_in_a_stored_segment_makes_its_partition_read_only_up_to_it_until_the_loss
         let (lost, end) = (lost.clone(), ORDERS + seed - 6);
         run(&world, seed, move |_, asker, orders, _| async move {
             let (served, at) = read_up(&asker, orders).await;
-            assert_eq!((served, at), (orders_without(&lost, end), None), "only the damaged records are gone");
+            assert_eq!((served, at), (orders_without(&lost, end), None), "only the corrupt records are gone");
             assert_eq!(asker.produce(orders, &[&order(end)]).await, Ok(Offset(end)));
             let of = OffsetOf::Time(flumen_model::UnixMillis(1_000));
             let found = asker.ask(&ListOffsetsRequest { group: orders, of }).await.unwrap();
@@ -216,7 +216,7 @@ fn rot_in_a_stored_segment_makes_its_partition_read_only_up_to_it_until_the_loss
 }
 
 #[test]
-fn a_read_that_the_device_failed_once_is_asked_for_again_and_damages_nothing() {
+fn a_transient_read_error_can_be_retried_and_is_not_corruption() {
     let world = filled();
     world.fail_next(DiskOp::Read, ".log");
     run(&world, 2, move |_, asker, orders, _| async move {
@@ -227,7 +227,7 @@ fn a_read_that_the_device_failed_once_is_asked_for_again_and_damages_nothing() {
 }
 
 #[test]
-fn a_repair_needs_no_reader_that_met_the_rot_before() {
+fn a_repair_finds_corruption_that_no_reader_has_hit() {
     let world = filled();
     let lost = rot(&world, 100);
     assert_eq!(repair(&world, 2), Ok(vec![(Offset(lost.start), Offset(lost.end))]));
@@ -238,11 +238,11 @@ fn a_repair_needs_no_reader_that_met_the_rot_before() {
 }
 
 #[test]
-fn rot_in_the_index_costs_no_record() {
+fn a_corrupt_index_costs_no_record() {
     let world = filled();
     let index = segments(&world)[0].0.with_extension("idx");
     let bytes = world.read_file(&index).unwrap().len() as u64;
-    // No reader looks at the footer: it is a repair alone that makes it anew.
+    // Readers do not check the footer, so only a repair rebuilds it.
     let footer = bytes - BLOCK_BYTES as u64 + 20;
     let places = [(2, 9, false), (3, 4096 + 70, false), (4, 4096 + 70, true), (5, footer, false)];
     for (seed, position, by_reader) in places {
@@ -257,22 +257,22 @@ fn rot_in_the_index_costs_no_record() {
         run(&world, seed + 10, move |_, asker, orders, _| async move {
             assert_eq!(read_up(&asker, orders).await, (orders_without(&(0..0), ORDERS), None));
         });
-        assert!(is_whole(&checked(&world)), "a reader makes it anew too");
+        assert!(is_whole(&checked(&world)), "a reader rebuilds it too");
     }
 }
 
 #[test]
-fn rot_of_a_record_below_the_log_start_and_of_its_index_entry_costs_nothing() {
+fn corruption_of_a_record_below_the_log_start_and_of_its_index_entry_costs_nothing() {
     let world = filled();
     run(&world, 2, |_, asker, orders, _| async move {
         let trim = TrimRequest { group: orders, before_offset: Offset(30) };
         assert_eq!(asker.ask(&trim).await.unwrap().log_start, Offset(30));
     });
     assert!(rot(&world, 3).end < 30);
-    // The entry of the chunk that has it: the batches cannot make it anew.
+    // The index entry of that record's chunk, which cannot be rebuilt from the batches.
     world.corrupt(segments(&world)[0].0.with_extension("idx"), BLOCK_BYTES as u64 + 9, 2).unwrap();
     run(&world, 3, |_, asker, orders, _| async move {
-        // The first reader may be asked to come again.
+        // The first reader may have to retry.
         let first = fetch(&asker, orders, 30).await;
         assert!(first.is_ok() || first.unwrap_err().code == Code::ReadFailed);
         let mut next = 30;
@@ -287,7 +287,7 @@ fn rot_of_a_record_below_the_log_start_and_of_its_index_entry_costs_nothing() {
 }
 
 #[test]
-fn rot_in_the_last_segment_costs_its_chunk_and_the_log_goes_on_at_its_end() {
+fn corruption_in_the_last_segment_costs_its_chunk_and_appends_continue_at_the_old_end() {
     let world = filled();
     let lost = rot(&world, ORDERS - 2);
     let hit = lost.clone();
@@ -316,8 +316,8 @@ fn rot_in_the_last_segment_costs_its_chunk_and_the_log_goes_on_at_its_end() {
     });
 }
 
-/// A run in which a reader meets rot at an offset while a producer has much in flight, killed after so many polls.
-/// The records that were acked, with their offsets; and whether the reader got as far.
+/// A run in which a reader hits corruption while a producer has many batches in flight, killed after `polls`
+/// polls. Returns the acked records with their offsets, and whether the reader hit the corruption.
 fn killed_while_found(world: &MemWorld, seed: u64, from: u64, polls: u64) -> (BTreeSet<(u64, String)>, bool) {
     let (acked, hear) = mpsc::channel();
     let (met, heard) = mpsc::channel();
@@ -351,7 +351,7 @@ fn killed_while_found(world: &MemWorld, seed: u64, from: u64, polls: u64) -> (BT
 }
 
 #[test]
-fn what_is_acked_while_the_rot_is_found_is_there_after_kills_and_a_repair() {
+fn records_acked_while_corruption_is_detected_survive_kills_and_a_repair() {
     let world = filled();
     let (mut acked, mut given_up) = (BTreeSet::new(), Vec::new());
     let (mut met, mut met_and_acked) = (0, 0);
@@ -378,7 +378,7 @@ fn what_is_acked_while_the_rot_is_found_is_there_after_kills_and_a_repair() {
 }
 
 #[test]
-fn a_mark_without_damage_is_cleared_by_a_repair_that_gives_nothing_up() {
+fn a_mark_without_corruption_is_cleared_by_a_repair_that_discards_nothing() {
     let world = filled();
     let before: Vec<_> = segments(&world).iter().map(|(path, _)| world.read_file(path).unwrap()).collect();
     rot(&world, 10);

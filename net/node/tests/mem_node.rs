@@ -1,4 +1,4 @@
-//! A whole node on the simulated machine: what a client sees of it, across clean stops and kills.
+//! Tests of a whole node on the simulated machine, across clean stops and kills.
 #![allow(clippy::unwrap_used, clippy::disallowed_types)]
 
 mod common;
@@ -178,7 +178,7 @@ fn a_deleted_topic_is_gone_and_its_successor_starts_empty() {
         asker.ask(&DeleteTopicRequest { name: "orders".into() }).await.unwrap();
         assert_eq!(asker.produce(old[0], &["late"]).await.unwrap_err().code, Code::UnknownTopic);
         let new = asker.create("orders", 2).await;
-        assert!(new.iter().all(|raft_group| !old.contains(raft_group)), "group ids are never used again");
+        assert!(new.iter().all(|raft_group| !old.contains(raft_group)), "Raft group ids are never reused");
         assert_eq!(asker.read_all(new[0], 0).await.unwrap(), []);
         backend.sleep(Duration::from_millis(200)).await;
     });
@@ -191,7 +191,7 @@ fn a_deleted_topic_is_gone_and_its_successor_starts_empty() {
 }
 
 #[test]
-fn positions_are_committed_through_any_core_and_kept() {
+fn offsets_are_committed_through_any_core_and_survive_a_restart() {
     let world = MemWorld::new();
     for round in 1..=2_u64 {
         run_node(

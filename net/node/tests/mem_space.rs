@@ -1,4 +1,4 @@
-//! Full disks: users' records are refused, nothing else is, and the reserve lets go on what must go on.
+//! Tests of full disks: only produce requests are rejected, and the reserve lets essential writes continue.
 #![allow(clippy::unwrap_used, clippy::disallowed_types)]
 
 mod common;
@@ -15,7 +15,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 #[test]
-fn a_full_disk_refuses_records_while_reads_deletes_and_positions_go_on() {
+fn a_full_disk_rejects_records_while_reads_deletes_and_offset_commits_continue() {
     let world = MemWorld::new();
     fill(&world, 20);
     let used: u64 = world.files().iter().map(|(_, bytes)| bytes).sum();
@@ -77,7 +77,7 @@ fn value() -> String {
     "x".repeat(8 * 1024)
 }
 
-/// No watermark but the reserve: what `statvfs` says refuses nothing, as under a quota.
+/// No free space thresholds, only the reserve. `statvfs` then triggers no rejection, as under a quota.
 fn only_a_reserve() -> NodeConfig {
     let limits = Limits { disk_warn_bytes: 0, disk_refuse_bytes: 0, ..config(1).limits };
     NodeConfig { limits, ..config(1) }
@@ -97,7 +97,7 @@ async fn until_refused(asker: &Asker<MemHost>, raft_group: RaftGroupId, value: &
     panic!("the disk never gets full");
 }
 
-/// One life of a node that only its reserve warns.
+/// Runs a node that only has its reserve to detect a full disk.
 fn life<F: Future<Output = ()> + 'static>(
     world: &MemWorld,
     seed: u64,
@@ -111,7 +111,7 @@ fn life<F: Future<Output = ()> + 'static>(
 }
 
 #[test]
-fn without_room_to_spread_the_reserve_is_given_back_and_records_are_taken_once_it_is_whole_again() {
+fn a_segment_flush_on_a_full_disk_frees_the_reserve_and_records_are_accepted_once_it_is_restored() {
     let world = MemWorld::new();
     life(&world, 1, |backend, asker| async move {
         asker.create("orders", 1).await;
@@ -124,14 +124,14 @@ fn without_room_to_spread_the_reserve_is_given_back_and_records_are_taken_once_i
     life(&world, 2, |backend, asker| async move {
         let raft_group = asker.groups("orders").await[0];
         let acked = until_refused(&asker, raft_group, &value()).await;
-        assert!(acked > 0, "the journal has room");
-        // Before retention looks: these records are old, and would go and make room.
+        assert!(acked > 0, "the journal has free space");
+        // Before retention runs, which would delete these old records and free space.
         backend.sleep(Duration::from_secs(3)).await;
         let error = asker.produce(raft_group, &[&value()]).await.unwrap_err();
-        assert_eq!(error.code, Code::DiskFull, "there is room, but it is the reserve's");
+        assert_eq!(error.code, Code::DiskFull, "the free space belongs to the reserve");
         assert_eq!(asker.read_all(raft_group, 0).await.unwrap().len() as u64, acked);
     });
-    assert_eq!(reserve(&world), None, "spreading has it");
+    assert_eq!(reserve(&world), None, "the segment flush has used it");
     assert!(spread(&world) > 0, "the batches lie in a segment");
 
     world.set_space_limit(None);
@@ -144,7 +144,7 @@ fn without_room_to_spread_the_reserve_is_given_back_and_records_are_taken_once_i
 }
 
 #[test]
-fn a_node_that_finds_its_reserve_whole_takes_records_though_a_second_one_would_not_fit() {
+fn a_node_with_an_intact_reserve_accepts_records_though_a_second_reserve_would_not_fit() {
     let world = MemWorld::new();
     fill(&world, 3);
     let used: u64 = world.files().iter().map(|(_, bytes)| bytes).sum();

@@ -1,5 +1,4 @@
-//! What a record costs in memory: nothing of its own on the way in and out, and never more than the bounds say,
-//! however much goes through. The counting allocator is this file's alone.
+//! Tests of memory use: no allocation per record on produce and push, and a bounded cache at any throughput.
 #![allow(clippy::unwrap_used, clippy::disallowed_types)]
 
 mod common;
@@ -42,7 +41,8 @@ fn batch_of(records: usize) -> bytes::Bytes {
     batch(&vec![value.as_str(); records])
 }
 
-/// Allocations of the whole simulated machine, client and host included, while batches are produced and pushed.
+/// Counts the allocations of the whole simulated machine, including the client and I/O backend, while batches
+/// are produced and pushed.
 async fn allocations(
     asker: &Rc<Asker>,
     pushed: &Rc<Asker>,
@@ -133,7 +133,7 @@ fn ten_times_the_cache_goes_through_and_memory_stays_within_its_bound() {
                     status.split("\"cached_bytes\":").nth(1).unwrap().split([',', '}']).next().unwrap();
                 cached_max = cached_max.max(cached.parse::<u64>().unwrap());
             }
-            // The bound: the cache, what each partition may have before it is spread, and what one flush brings.
+            // The bound: the cache, each partition's data before a segment flush, and one journal flush.
             let bound = cache + 4 * config(1).limits.segment_flush_bytes as u64 + 256 * 1024;
             assert!(cached_max <= bound, "{cached_max} bytes cached, {bound} allowed");
             for raft_group in groups {

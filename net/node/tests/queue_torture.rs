@@ -1,7 +1,9 @@
-//! Workers at a queue under kills and power losses at any poll. Whatever happens: no acked record is passed by, a record has one
-//! worker at a time, what was accepted never comes again, and when all is done nothing is left on the disk.
+//! A torture test of queue workers under kills and power losses at any poll. Invariants: no acked record is
+//! skipped, a record has one worker at a time, an accepted record is never redelivered, and nothing remains
+//! on disk at the end.
 //!
-//! `FLUMEN_TORTURE_SEEDS` runs more seeds, `FLUMEN_TORTURE_FIRST` begins elsewhere. A failure names its seed.
+//! `FLUMEN_TORTURE_SEEDS` runs more seeds, and `FLUMEN_TORTURE_FIRST` sets the first. A failure names its
+//! seed.
 #![allow(clippy::unwrap_used, clippy::disallowed_types, clippy::print_stderr)]
 
 mod common;
@@ -25,19 +27,19 @@ const WORKERS: u64 = 3;
 const LOCK: Duration = Duration::from_millis(400);
 const POLLS_MAX: u64 = 400_000_000;
 
-/// What the clients know, over all lives of their node.
+/// What the clients have observed, across all restarts of the node.
 #[derive(Debug, Default)]
 struct Book {
     next_id: u64,
     acked: BTreeSet<u64>,
-    /// An accept was answered: by offset.
+    /// The offsets whose accept succeeded.
     accepted: BTreeSet<u64>,
-    /// An accept or a rejection was sent, and its answer may be lost: by id.
+    /// The ids for which an accept or reject was sent; the response may have been lost.
     spoken: BTreeSet<u64>,
 }
 
 type Shared = Arc<Mutex<Book>>;
-/// Who has which offset in this life of the node, and until when at least.
+/// The holder of each offset since the node started, and the earliest end of its lock.
 type Held = Rc<RefCell<BTreeMap<u64, (u64, flumen_io::Mono)>>>;
 
 async fn find(backend: &MemHost, name: &str) -> Option<(RaftGroupId, u16)> {
@@ -47,7 +49,7 @@ async fn find(backend: &MemHost, name: &str) -> Option<(RaftGroupId, u16)> {
     Some((partition.group, partition.shard.0))
 }
 
-/// The queue; made in whichever life comes so far.
+/// Finds the queue, or creates it in the first run that gets this far.
 async fn queue(backend: &MemHost) -> (RaftGroupId, u16) {
     if let Some(found) = find(backend, "jobs").await {
         return found;
@@ -84,11 +86,11 @@ impl Worker {
             for offset in lent.first.0..lent.end.0 {
                 assert!(
                     !self.book.lock().unwrap().accepted.contains(&offset),
-                    "{offset} was accepted, and comes again"
+                    "{offset} was accepted, but was redelivered"
                 );
                 let before = self.held.borrow_mut().insert(offset, (self.number, asked.plus(LOCK)));
                 let is_free = before.is_none_or(|(_, until)| until <= self.backend.now());
-                assert!(is_free, "{offset} is lent to {} and to {before:?}", self.number);
+                assert!(is_free, "{offset} is held by {} and by {before:?}", self.number);
             }
         }
         taken
@@ -97,7 +99,7 @@ impl Worker {
     async fn say(&self, first: u64, end: u64, verdict: Verdict) -> bool {
         let settlements = vec![Settlement { first: Offset(first), end: Offset(end), verdict }];
         let settle = SettleRequest { group: self.queue.0, worker: self.number, settlements };
-        // From here on others may have them.
+        // From here on other workers may acquire them.
         self.held
             .borrow_mut()
             .retain(|offset, (holder, _)| *holder != self.number || !(first..end).contains(offset));
@@ -110,7 +112,7 @@ impl Worker {
         }
     }
 
-    /// From now on others may have what it has.
+    /// From now on other workers may acquire its records.
     fn end(&self) {
         self.held.borrow_mut().retain(|_, (holder, _)| *holder != self.number);
     }
@@ -136,7 +138,7 @@ impl Worker {
                     self.say(first, end, Verdict::Reject).await;
                 }
                 8 => {
-                    // It is gone without a word, and another one comes.
+                    // The worker disconnects silently, and a new one replaces it.
                     self.end();
                     self.asker = Asker::connect_newest(&self.backend, self.queue.1).await;
                     self.number += WORKERS;
@@ -198,7 +200,7 @@ async fn live(backend: MemHost, book: Shared, seed: u64, steps: u64) {
     }
 }
 
-/// Does all that is left, and looks whether that was everything.
+/// Processes all remaining records, and checks that none was lost.
 async fn finish(backend: MemHost, book: Shared) {
     let queue = queue(&backend).await;
     let asker = Asker::connect_newest(&backend, queue.1).await;
@@ -221,7 +223,7 @@ async fn finish(backend: MemHost, book: Shared) {
         }
         assert!(backend.now() < until, "it is never empty: {queue:?}");
     }
-    // After a start it is looked after with the next round of retention.
+    // After a start, the next retention pass deletes the processed records.
     backend.sleep(Duration::from_secs(8)).await;
     let native = Asker::connect(&backend, queue.1).await;
     assert_eq!(native.read_all(queue.0, 0).await.unwrap(), [], "what is done is gone");
@@ -232,14 +234,14 @@ async fn finish(backend: MemHost, book: Shared) {
     }
     let book = book.lock().unwrap();
     let lost: Vec<_> = book.acked.difference(&known).collect();
-    assert!(lost.is_empty(), "nobody has done or given up {lost:?}");
+    assert!(lost.is_empty(), "neither processed nor dead-lettered: {lost:?}");
 }
 
 fn env(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(default)
 }
 
-/// Says the seed when a run of it fails.
+/// Prints the seed when a run fails.
 struct Named(u64);
 
 impl Drop for Named {
@@ -251,7 +253,7 @@ impl Drop for Named {
 }
 
 #[test]
-fn no_record_is_passed_by_or_done_twice_over_kills_and_power_losses() {
+fn no_record_is_skipped_or_processed_twice_across_kills_and_power_losses() {
     let first = env("FLUMEN_TORTURE_FIRST", 0);
     for seed in first..first + env("FLUMEN_TORTURE_SEEDS", 12) {
         let _named = Named(seed);

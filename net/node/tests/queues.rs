@@ -1,4 +1,5 @@
-//! Queues on a whole node: what the group of the topic's name has committed is gone, and nothing else is.
+//! Tests of queues on a whole node: records that the group with the topic's name has committed are deleted,
+//! and no others.
 #![allow(clippy::unwrap_used)]
 
 mod common;
@@ -56,7 +57,7 @@ async fn committed(client: &KafkaClient, group: &str) -> i64 {
 }
 
 #[test]
-fn no_topic_becomes_a_queue_whose_dead_letters_could_have_no_name() {
+fn a_topic_cannot_become_a_queue_if_its_dead_letter_topic_name_would_be_too_long() {
     on_a_node(|backend| async move {
         let native = Asker::connect(&backend, 0).await;
         let (name, queue) = ("x".repeat(248), vec![("queue".to_owned(), "true".to_owned())]);
@@ -78,7 +79,7 @@ fn what_the_owner_has_committed_is_gone_and_a_consumer_without_an_offset_begins_
         }
         let client = KafkaClient::connect(&backend).await;
         assert_eq!((committed(&client, "jobs").await, committed(&client, "others").await), (0, -1));
-        // Others only look on.
+        // Commits of other groups delete nothing.
         commit(&native, "others", raft_group, 8).await;
         commit(&native, "jobs", raft_group, 4).await;
         backend.sleep(Duration::from_secs(3)).await;
@@ -90,7 +91,7 @@ fn what_the_owner_has_committed_is_gone_and_a_consumer_without_an_offset_begins_
 }
 
 #[test]
-fn nobody_passes_by_what_is_unread_from_outside_of_the_group() {
+fn a_commit_from_outside_the_group_cannot_skip_unread_records() {
     on_a_node(|backend| async move {
         let native = Asker::connect(&backend, 0).await;
         let raft_group = queue(&native, &[]).await;
@@ -113,7 +114,7 @@ fn nobody_passes_by_what_is_unread_from_outside_of_the_group() {
 }
 
 #[test]
-fn a_full_queue_refuses_more_and_drops_nothing_until_something_is_taken() {
+fn a_full_queue_rejects_records_and_drops_none_until_some_are_consumed() {
     on_a_node(|backend| async move {
         let native = Asker::connect(&backend, 0).await;
         let raft_group = queue(&native, &[("retention.bytes", "1")]).await;
@@ -175,7 +176,7 @@ fn a_member_of_a_deleted_queue_commits_nothing_in_the_one_that_takes_its_name() 
         for _ in 0..8 {
             native.produce(fresh, &["job"]).await.unwrap();
         }
-        assert_eq!(commit().await, 25, "UNKNOWN_MEMBER_ID: it joins again, and asks where to begin");
+        assert_eq!(commit().await, 25, "UNKNOWN_MEMBER_ID: it rejoins, and fetches its offset again");
         backend.sleep(Duration::from_secs(3)).await;
         assert_eq!(native.read_all(fresh, 0).await.unwrap().len(), 8);
     });

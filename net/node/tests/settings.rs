@@ -1,5 +1,5 @@
-//! What Kafka's admin clients and tools are told of settings: which hold and why, what is refused and in which words, and
-//! what a broker says of itself.
+//! Tests of settings through Kafka's admin API: effective values and their sources, errors and their
+//! messages, and broker settings.
 #![allow(clippy::unwrap_used)]
 
 mod common;
@@ -49,13 +49,13 @@ fn on_a_node<F: Future<Output = ()> + 'static>(client: impl FnOnce(MemHost) -> F
     life(&MemWorld::new(), node(&[], false), client);
 }
 
-/// What a version must know that opens the directory of the running node, beside what every new one has.
+/// The feature bits of the running node's directory, except those that every new directory has.
 async fn formats_taken_on(backend: &MemHost) -> u64 {
     let (superblock, _) = Superblock::read(backend, &config(1).data).await.unwrap().unwrap();
     superblock.features & !(flumen_log::superblock::Feature::JournalBypass as u64)
 }
 
-/// What the tests want of a Kafka client.
+/// The Kafka requests that these tests need.
 struct Admin(KafkaClient);
 
 impl Admin {
@@ -67,7 +67,7 @@ impl Admin {
         Admin(KafkaClient::connect_to(backend, ([127, 0, 0, 1], port).into()).await.unwrap())
     }
 
-    /// Creates a topic; returns Kafka's code and sentence.
+    /// Creates a topic. Returns Kafka's error code and message.
     async fn create(&self, topic: CreatableTopic) -> (i16, String) {
         let request = CreateTopicsRequest::default().with_topics(vec![topic]);
         let created: CreateTopicsResponse = self.0.ask(Api::CreateTopics, &request).await;
@@ -75,12 +75,12 @@ impl Admin {
         (created.error_code, created.error_message.as_ref().map(|text| text.to_string()).unwrap_or_default())
     }
 
-    /// Asks for a topic by name as a producer does, which may create it; returns Kafka's code.
+    /// Requests a topic's metadata as a producer does, which may auto-create it. Returns Kafka's error code.
     async fn want(&self, topic: &str) -> i16 {
         self.0.topic(topic).await.topics[0].error_code
     }
 
-    /// Changes settings one by one; returns Kafka's code and sentence.
+    /// Changes settings incrementally. Returns Kafka's error code and message.
     async fn change(&self, topic: &str, changes: &[(&str, i8, Option<&str>)]) -> (i16, String) {
         use incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
         let configs = changes.iter().map(|(key, operation, value)| {
@@ -98,7 +98,7 @@ impl Admin {
         (altered.error_code, altered.error_message.as_ref().map(|text| text.to_string()).unwrap_or_default())
     }
 
-    /// Replaces all settings; returns Kafka's code and sentence.
+    /// Replaces all settings. Returns Kafka's error code and message.
     async fn replace(&self, kind: i8, of: &str, pairs: &[(&str, &str)]) -> (i16, String) {
         use alter_configs_request::{AlterConfigsResource, AlterableConfig};
         let configs = pairs.iter().map(|(key, value)| {
@@ -151,7 +151,7 @@ fn topic(topic: &str, pairs: &[(&str, &str)]) -> CreatableTopic {
 }
 
 #[test]
-fn compaction_is_refused_as_a_setting_on_every_way_and_no_topic_comes_without_it() {
+fn compaction_is_rejected_by_every_api_and_no_topic_is_created_without_it() {
     on_a_node(|backend| async move {
         let (admin, native) = (Admin::connect(&backend).await, Asker::connect(&backend, 0).await);
         let compact = ("cleanup.policy", "compact");
@@ -179,7 +179,7 @@ fn compaction_is_refused_as_a_setting_on_every_way_and_no_topic_comes_without_it
 }
 
 #[test]
-fn whoever_creates_a_topic_that_is_there_is_told_so_before_anything_else() {
+fn creating_an_existing_topic_reports_that_before_any_other_error() {
     on_a_node(|backend| async move {
         let admin = Admin::connect(&backend).await;
         assert_eq!(admin.create(topic("there", &[])).await.0, 0);
@@ -216,7 +216,7 @@ fn a_nodes_defaults_hold_for_every_topic_without_a_value_of_its_own_also_when_th
         // The first partition lies on the first shard.
         let raft_group = native.groups("follows").await[0];
         let refused = native.produce(raft_group, &[&in_small]).await.unwrap_err();
-        assert_eq!(refused.code, Code::BatchTooLarge, "the default is more than shown");
+        assert_eq!(refused.code, Code::BatchTooLarge, "the default is enforced, not only shown");
     });
     life(&world, node(&[(key, "8192")], false), move |backend| async move {
         let (admin, native) = (Admin::connect(&backend).await, Asker::connect(&backend, 0).await);
@@ -236,7 +236,7 @@ fn a_nodes_defaults_hold_for_every_topic_without_a_value_of_its_own_also_when_th
 }
 
 #[test]
-fn kafkas_own_topics_never_come_into_being() {
+fn kafkas_internal_topics_cannot_be_created() {
     on_a_node(|backend| async move {
         let (admin, native) = (Admin::connect(&backend).await, Asker::connect(&backend, 0).await);
         for reserved in ["__consumer_offsets", "__transaction_state"] {
@@ -247,12 +247,12 @@ fn kafkas_own_topics_never_come_into_being() {
             assert_eq!(native.ask(&create).await.unwrap_err().code, Code::InvalidName);
             assert_eq!(admin.want(reserved).await, 3, "it is not there now, either");
         }
-        assert_eq!(admin.want("__schemas").await, 0, "others of such a name are anybody's");
+        assert_eq!(admin.want("__schemas").await, 0, "other names with that prefix are allowed");
     });
 }
 
 #[test]
-fn a_broker_says_what_tools_read_of_it_and_that_it_is_read_only() {
+fn a_broker_describes_the_settings_that_tools_read_as_read_only() {
     on_a_node(|backend| async move {
         let admin = Admin::connect(&backend).await;
         let (code, configs) = admin.describe(BROKER, "1").await;
@@ -302,7 +302,7 @@ fn brokers_of_one_node_show_each_partition_and_their_disk_once() {
 }
 
 #[test]
-fn a_topic_that_is_gone_is_answered_with_the_id_that_it_was_asked_for_by() {
+fn an_unknown_topic_is_reported_with_the_requested_id() {
     on_a_node(|backend| async move {
         let admin = Admin::connect(&backend).await;
         let gone = uuid::Uuid::from_u128(0x77);
@@ -319,7 +319,7 @@ fn a_topic_that_is_gone_is_answered_with_the_id_that_it_was_asked_for_by() {
 }
 
 #[test]
-fn a_change_that_older_versions_refuse_when_they_read_it_shuts_them_out() {
+fn a_change_that_older_versions_cannot_read_sets_a_feature_bit() {
     on_a_node(|backend| async move {
         let admin = Admin::connect(&backend).await;
         admin.create(topic("grows", &[])).await;
@@ -376,7 +376,7 @@ fn lists_are_appended_to_and_subtracted_from_and_other_settings_are_not() {
 }
 
 #[test]
-fn whoever_takes_a_broker_for_a_controller_is_told_so() {
+fn describing_controller_endpoints_at_a_broker_is_rejected() {
     on_a_node(|backend| async move {
         let admin = Admin::connect(&backend).await;
         for (endpoints, code) in [(1, 0), (2, 114), (3, 115)] {

@@ -1,5 +1,5 @@
-//! What a topic's settings and the node's limits promise, on a whole node: durability in memory, settings changed
-//! while it runs, lookups by time, thousands of empty partitions, one node a directory.
+//! Tests of topic settings and node limits on a whole node: in-memory durability, live setting changes,
+//! lookups by time, thousands of empty partitions, and the directory lock.
 #![allow(clippy::unwrap_used, clippy::disallowed_types)]
 
 mod common;
@@ -121,7 +121,7 @@ fn memory_durability_loses_at_most_unread_memory_acks_and_leader_acks_stay() {
             for (number, (offset, value)) in read.iter().enumerate() {
                 assert_eq!((*offset, value), (number as u64, &format!("value {number}")), "seed {seed}");
             }
-            assert!(read.len() as u64 <= told.sent, "nothing appears that nobody sent");
+            assert!(read.len() as u64 <= told.sent, "every record was sent");
             for (offset, value) in told.read.iter().chain(&told.acked_leader) {
                 assert_eq!(
                     read.get(*offset as usize),
@@ -242,7 +242,7 @@ fn retention_set_later_deletes_whole_segments_and_their_files() {
 
 #[test]
 fn of_two_trims_at_once_the_further_holds_whichever_commits_last() {
-    // Which of them comes first, and whether both come before either has committed, is the seed's.
+    // The seed decides which comes first, and whether both arrive before either commits.
     for seed in 0..10 {
         run_node(
             &MemWorld::new(),
@@ -511,7 +511,7 @@ fn a_second_node_on_a_directory_is_refused_and_the_first_goes_on() {
     flumen_io::Machine::run(machine, all).unwrap();
     assert_eq!(first.failed.get(), None);
     assert!(second.ready.get().is_none());
-    // Stopped, it gives the directory back.
+    // A stopped node releases the directory lock.
     let again = run_node(
         &world,
         9,

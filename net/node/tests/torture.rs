@@ -1,9 +1,11 @@
-//! A whole node under kills and power losses at any poll: while it formats, recovers, checkpoints, makes and deletes
-//! topics. The oracle knows everything that was sent, acked and read, and exempts nothing: acked records are there
-//! exactly once at their offset, in order; what was read stays; nothing appears that nobody sent; positions and log
-//! starts never run back; deleted topics stay deleted; `check` finds no damage.
+//! A torture test of a whole node under kills and power losses at any poll: while it formats, recovers,
+//! checkpoints, and creates and deletes topics. The model knows everything that was sent, acked and read.
+//! Invariants: acked records exist exactly once, at their offset and in order; records that were read stay;
+//! no record appears that was not sent; committed offsets and log start offsets never go backwards; deleted
+//! topics stay deleted; `check` finds no corruption.
 //!
-//! `FLUMEN_TORTURE_SEEDS` runs more seeds, `FLUMEN_TORTURE_FIRST` begins elsewhere. A failure names its seed.
+//! `FLUMEN_TORTURE_SEEDS` runs more seeds, and `FLUMEN_TORTURE_FIRST` sets the first. A failure names its
+//! seed.
 #![allow(clippy::unwrap_used, clippy::disallowed_types, clippy::print_stderr)]
 
 mod common;
@@ -125,7 +127,7 @@ struct Known {
 struct Model {
     topics: BTreeMap<String, Known>,
     parts: BTreeMap<u64, Part>,
-    /// Groups of deleted topics: never back.
+    /// The Raft groups of deleted topics, which must never return.
     gone: BTreeSet<u64>,
     next_id: u64,
     served: bool,
@@ -135,7 +137,7 @@ struct Model {
 
 type Shared = Arc<Mutex<Model>>;
 
-/// What a seed is like.
+/// The parameters of a seed.
 #[derive(Clone, Copy, Debug)]
 struct Style {
     cores: usize,
@@ -176,7 +178,7 @@ impl Client {
         self.model.lock().unwrap().parts.keys().copied().collect()
     }
 
-    /// Compares the node with the model after a start, and settles what a kill left open.
+    /// Compares the node with the model after a start, and resolves outcomes that a kill left unknown.
     async fn verify(&mut self) {
         self.learn_topics().await;
         for group in self.groups() {
@@ -236,10 +238,10 @@ impl Client {
         {
             let model = &mut *self.model.lock().unwrap();
             let part = model.parts.get_mut(&group).unwrap();
-            assert!(start >= part.log_start_seen, "the log start of {group} ran back: {start}");
+            assert!(start >= part.log_start_seen, "the log start of {group} went backwards: {start}");
             assert!(
                 part.bounded || start <= part.trim_asked,
-                "nobody asked for a log start of {start} in {group}"
+                "no trim requested a log start of {start} in {group}"
             );
             assert!(
                 end >= part.end_seen,
@@ -301,7 +303,7 @@ impl Client {
                     let value = std::str::from_utf8(record.value.unwrap()).unwrap();
                     let id = value.split('/').next().unwrap().parse().unwrap();
                     let one: &Sent =
-                        part.sent.get(&id).unwrap_or_else(|| panic!("nobody sent {id} to {group}"));
+                        part.sent.get(&id).unwrap_or_else(|| panic!("{id} was never sent to {group}"));
                     assert!(*sent.get_or_insert(*one) == *one, "one batch, one id");
                     assert!(value == one.value(number as u32), "the record is what was sent");
                 }
@@ -380,14 +382,14 @@ impl Client {
                 asked.push((group, sent));
             }
         }
-        // At times the topic goes while its batches are on their way.
+        // Sometimes delete the topic while its batches are in flight.
         if self.rng.below(150) == 0 {
             return self.delete(asked).await;
         }
         self.take_acks(asked, None).await;
     }
 
-    /// Puts as many batches on the way as the window has room for.
+    /// Sends as many batches as the window allows.
     async fn send_some(&mut self, group: u64) -> Vec<Sent> {
         self.ensure_producer(group).await;
         let mut all: Vec<Sent> = self.model.lock().unwrap().parts[&group].unacked.iter().copied().collect();
@@ -450,7 +452,7 @@ impl Client {
         for (group, all) in asked {
             let asker = self.asker(group);
             for sent in all {
-                let (correlation, body) = asker.reply().await.expect("the connection lives");
+                let (correlation, body) = asker.reply().await.expect("the connection is open");
                 assert_eq!(correlation, sent.id as u32, "replies come in the order of requests");
                 match decode_reply::<ProduceRequest>(&body) {
                     Ok(reply) => self.acked(group, &sent, reply.base_offset.0),
@@ -503,7 +505,7 @@ impl Client {
         self.learn_topics().await;
     }
 
-    /// Deletes a topic, at times one whose batches are on their way.
+    /// Deletes a topic, sometimes one with batches in flight.
     async fn delete(&mut self, asked: Vec<(u64, Vec<Sent>)>) {
         let (name, groups) = {
             let model = &mut *self.model.lock().unwrap();
@@ -584,12 +586,12 @@ fn forget(model: &mut Model, known: &Known) {
     }
 }
 
-/// The directory as a crash left it: no damage, and nothing of what was acked is missing.
+/// Checks the directory as a crash left it: no corruption, and no acked record is missing.
 fn check_directory(world: &MemWorld, model: &Shared) {
     let report = check(MemMachine::new(world.clone(), 5), "/data".into(), Limits::simulation());
     match report {
         Ok(report) => {
-            assert_eq!(report.corruption, [], "a crash is no damage");
+            assert_eq!(report.corruption, [], "a crash causes no corruption");
             assert!(report.partitions.iter().all(|partition| partition.corrupt.is_none()));
         }
         Err(error) => assert!(!model.lock().unwrap().served, "the directory served before: {error}"),
@@ -637,7 +639,7 @@ fn env(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(default)
 }
 
-/// Says the seed when a run of it fails.
+/// Prints the seed when a run fails.
 struct Named(u64, Style);
 
 impl Drop for Named {
@@ -660,7 +662,7 @@ fn what_was_acked_survives_kills_and_power_losses_at_any_moment() {
 }
 
 #[test]
-fn nothing_is_lost_while_the_journal_turns_around_and_segments_come_and_go() {
+fn nothing_is_lost_while_the_journal_wraps_around_and_segments_come_and_go() {
     let first = env("FLUMEN_TORTURE_FIRST", 0);
     let mut turns = 0;
     for seed in first..first + env("FLUMEN_TORTURE_SEEDS", 24).div_ceil(24) {

@@ -1,4 +1,5 @@
-//! Workers at a queue on a whole node: each record is one worker's at a time, and gone once somebody has done it.
+//! Tests of queue workers on a whole node: each record has one worker at a time, and is deleted once it is
+//! accepted.
 #![allow(clippy::unwrap_used)]
 
 mod common;
@@ -68,7 +69,7 @@ impl Worker {
         self.asker.ask(&take).await.unwrap()
     }
 
-    /// Takes one record, and tells it with its deliveries.
+    /// Acquires one record. Returns its offset and delivery count.
     async fn one(&self, wait_ms: u32) -> Option<(u64, u8)> {
         let taken = self.take(1, wait_ms).await;
         let LentRecords { first, end, deliveries } = taken.lent.first()?.clone();
@@ -125,7 +126,7 @@ fn stats_count_partitions_on_every_shard_of_a_single_node() {
 }
 
 #[test]
-fn each_record_has_one_worker_and_what_is_accepted_is_gone_for_all_over_a_restart_too() {
+fn each_record_has_one_worker_and_accepted_records_stay_gone_after_a_restart() {
     let world = MemWorld::new();
     on_a_node(&world, |backend| async move {
         let queue = queue(&backend, &[], 6).await;
@@ -133,16 +134,16 @@ fn each_record_has_one_worker_and_what_is_accepted_is_gone_for_all_over_a_restar
         assert_eq!(one.take(2, 0).await.lent[0].end, Offset(2));
         assert_eq!(two.take(2, 0).await.lent[0].first, Offset(2));
         let error = two.say(1, 3, Verdict::Accept).await.unwrap_err();
-        assert_eq!(error.code, Code::NotLent, "the first is somebody else's: nothing of it counts");
+        assert_eq!(error.code, Code::NotLent, "another worker holds the first record, so the whole request fails");
         two.say(2, 4, Verdict::Accept).await.unwrap();
         one.say(0, 1, Verdict::Accept).await.unwrap();
-        // The answer may have been lost.
+        // A retry, as after a lost response.
         one.say(0, 1, Verdict::Accept).await.unwrap();
         backend.sleep(Duration::from_secs(2)).await;
         assert_eq!(
             left(&backend, queue).await,
             [1, 2, 3, 4, 5],
-            "1 is not done, and holds what lies behind it"
+            "1 is not done, and blocks the deletion of later records"
         );
     });
     on_a_node(&world, |backend| async move {
@@ -153,7 +154,7 @@ fn each_record_has_one_worker_and_what_is_accepted_is_gone_for_all_over_a_restar
         while let Some(one) = worker.one(0).await {
             again.push(one);
         }
-        assert_eq!(again, [(1, 2), (4, 1), (5, 1)], "1 was lent before, the accepted ones never come again");
+        assert_eq!(again, [(1, 2), (4, 1), (5, 1)], "1 is redelivered, and the accepted records are not");
         worker.say(1, 6, Verdict::Accept).await.unwrap();
         backend.sleep(Duration::from_secs(2)).await;
         assert_eq!(left(&backend, queue).await, [0; 0]);
@@ -161,7 +162,7 @@ fn each_record_has_one_worker_and_what_is_accepted_is_gone_for_all_over_a_restar
 }
 
 #[test]
-fn a_worker_that_is_gone_leaves_its_records_to_others_at_once_and_a_silent_one_when_its_time_is_over() {
+fn records_are_released_immediately_on_disconnect_and_otherwise_when_their_lock_expires() {
     on_a_node(&MemWorld::new(), |backend| async move {
         let queue = queue(&backend, &[("queue.lock.ms", "2000"), ("queue.retry.ms", "0")], 2).await;
         let (gone, silent) = (Worker::new(&backend, queue, 1).await, Worker::new(&backend, queue, 2).await);
@@ -173,7 +174,7 @@ fn a_worker_that_is_gone_leaves_its_records_to_others_at_once_and_a_silent_one_w
         assert_eq!(next.one(5000).await, Some((0, 2)));
         assert!(backend.now().since(began) < Duration::from_millis(500));
         next.say(0, 1, Verdict::Accept).await.unwrap();
-        // The silent one says once that it lives.
+        // The silent worker renews its lock once.
         backend.sleep(Duration::from_millis(1500)).await;
         silent.say(1, 2, Verdict::Renew).await.unwrap();
         assert_eq!(next.one(1000).await, None);
@@ -183,7 +184,7 @@ fn a_worker_that_is_gone_leaves_its_records_to_others_at_once_and_a_silent_one_w
 }
 
 #[test]
-fn a_record_that_nobody_can_do_becomes_a_dead_letter_and_holds_up_nobody() {
+fn an_unprocessable_record_becomes_a_dead_letter_and_blocks_no_other() {
     on_a_node(&MemWorld::new(), |backend| async move {
         let queue = queue(&backend, &[("queue.deliveries.max", "2"), ("queue.retry.ms", "0")], 3).await;
         let worker = Worker::new(&backend, queue, 1).await;

@@ -1,4 +1,4 @@
-//! Topics made, and what each broker says of itself.
+//! Tests of topic creation, and of each broker's own settings and log directories.
 
 mod group_settings;
 mod offsets;
@@ -16,7 +16,7 @@ const NOT_ENOUGH_REPLICAS: i16 = 19;
 const INVALID_REPLICATION_FACTOR: i16 = 38;
 
 #[test]
-fn a_topic_has_as_many_replicas_as_it_is_asked_for_and_the_cluster_says_where() {
+fn a_topic_gets_the_requested_replicas_and_metadata_lists_them() {
     on_three(5, |three| async move {
         let controller = three.controller().await;
         for (wanted, given) in [(1, 1), (2, 2), (3, 3), (-1, 3)] {
@@ -32,7 +32,7 @@ fn a_topic_has_as_many_replicas_as_it_is_asked_for_and_the_cluster_says_where() 
 }
 
 #[test]
-fn topics_are_made_grown_and_deleted_at_any_broker_which_knows_it_at_once() {
+fn topics_are_created_grown_and_deleted_at_any_broker_which_sees_the_change_immediately() {
     on_three(8, |three| async move {
         for id in 1..=3 {
             let (client, named) = (three.client(id).await, format!("at_{id}"));
@@ -47,9 +47,9 @@ fn topics_are_made_grown_and_deleted_at_any_broker_which_knows_it_at_once() {
             assert_eq!(answer.results[0].error_code, 0);
             assert!(is_led().await && client.partitions(&named).await == 5);
 
-            assert!(client.partitions(&format!("used_at_{id}")).await == 6, "created by being asked for");
+            assert!(client.partitions(&format!("used_at_{id}")).await == 6, "auto-created");
 
-            // Whoever does not know it yet deletes it all the same.
+            // A broker that does not know the topic yet can still delete it.
             let deleted = delete_topics_request::DeleteTopicState::default().with_name(Some(name(&named)));
             let request = DeleteTopicsRequest::default().with_topics(vec![deleted]);
             let answer: DeleteTopicsResponse =
@@ -60,7 +60,7 @@ fn topics_are_made_grown_and_deleted_at_any_broker_which_knows_it_at_once() {
 }
 
 #[test]
-fn a_broker_speaks_of_its_own_settings_and_its_own_disk() {
+fn a_broker_describes_its_own_settings_and_log_dirs() {
     on_three(6, |three| async move {
         three.make(topic("single", 3, 1, &[])).await;
         let mut shown = Vec::new();
@@ -90,7 +90,8 @@ fn a_broker_speaks_of_its_own_settings_and_its_own_disk() {
         shown.sort_unstable();
         let led = three.told(1, &["single"]).await.unwrap().leaders();
         for id in 1..=3 {
-            // Who has no replica knows where the only one is, and no epoch: clients would take a wrong one for news.
+            // A broker without a replica knows the location of the only one, but reports no epoch: clients
+            // would trust a wrong one.
             for (error, leader, epoch) in three.told(id, &["single"]).await.unwrap().partitions {
                 assert_eq!((error, epoch > 0, epoch == -1), (0, leader == id, leader != id), "broker {id}");
             }
@@ -100,7 +101,7 @@ fn a_broker_speaks_of_its_own_settings_and_its_own_disk() {
 }
 
 #[test]
-fn an_append_that_wants_more_replicas_than_answer_is_refused_until_they_do() {
+fn an_append_is_rejected_while_the_isr_is_below_min_insync_replicas() {
     on_three(7, |three| async move {
         three.make(topic("safe", 1, 3, &[("min.insync.replicas", "3")])).await;
         let leader = three.leader("safe").await;
@@ -116,6 +117,6 @@ fn an_append_that_wants_more_replicas_than_answer_is_refused_until_they_do() {
         three.backend.sleep(FAILOVER_MOST).await;
         assert_eq!((append(-1).await, append(1).await), (NOT_ENOUGH_REPLICAS, 0));
         three.start(follower);
-        three.wait("it answers again", async || (append(-1).await == 0).then_some(())).await;
+        three.wait("the follower is back in the ISR", async || (append(-1).await == 0).then_some(())).await;
     });
 }

@@ -1,4 +1,4 @@
-//! Leaders die while clients write and read.
+//! Tests of leader failover while clients produce and consume.
 
 use crate::producer::Producer;
 use crate::reader::Reader;

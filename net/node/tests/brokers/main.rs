@@ -1,4 +1,4 @@
-//! Three nodes and a Kafka client: it sees three brokers, finds who leads what, and follows when a node dies.
+//! Tests of three nodes with a Kafka client: broker discovery, partition leaders, and failover.
 #![allow(clippy::unwrap_used, unreachable_pub, reason = "a test, helpers included")]
 
 #[path = "../common/mod.rs"]

@@ -1,5 +1,5 @@
-//! An idempotent producer with five batches in flight, as Kafka's clients are by default: whatever has no ack is sent again in
-//! order, to whoever leads now.
+//! An idempotent producer with five batches in flight, as in Kafka's clients by default. Unacknowledged
+//! batches are resent in order to the current leader.
 
 use crate::common::kafka::{KafkaClient, produce_of};
 use crate::three::{SECOND, Three};
@@ -14,7 +14,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 const IN_FLIGHT: usize = 5;
-/// Between two acks, so that others have time for something beside it.
+/// The pause between two acks, which leaves time for other tasks.
 const PAUSE: Duration = Duration::from_millis(10);
 /// The last version that names topics.
 const PRODUCE: i16 = 12;
@@ -24,9 +24,9 @@ pub struct Producer {
     id: ProducerId,
     /// Batches that were acked; each has one record, whose value is its number.
     pub acked: Cell<usize>,
-    /// When the last ack came, and who gave it.
+    /// The time of the last ack, and the node that sent it.
     pub last: Cell<(Mono, i32)>,
-    /// It shall send nothing new.
+    /// Whether to stop sending new batches.
     pub ends: Cell<bool>,
 }
 
@@ -58,7 +58,7 @@ impl Producer {
         builder.finish()
     }
 
-    /// Sends one batch after the other through whatever happens, until it shall end and all that it sent is acked.
+    /// Produces through all failures, until it is told to stop and all batches are acked.
     pub async fn run(&self, three: &Three) {
         let mut made = 0;
         while !self.ends.get() || self.acked.get() < made {
@@ -70,7 +70,8 @@ impl Producer {
         }
     }
 
-    /// Sends to one leader until that refuses, or says nothing any more. `made` counts the batches that were ever sent.
+    /// Sends to one leader until it returns an error or times out. `made` counts the batches that were ever
+    /// sent.
     async fn send(&self, three: &Three, leader: i32, client: &KafkaClient, made: &mut usize) {
         let mut sent = self.acked.get();
         loop {
@@ -90,10 +91,10 @@ impl Producer {
             let answer: ProduceResponse = client::read_response(header, answer).unwrap();
             let part = &answer.responses[0].partition_responses[0];
             match part.error_code {
-                0 => assert_eq!(part.base_offset, number as i64, "a batch has the place that it got first"),
+                0 => assert_eq!(part.base_offset, number as i64, "a retried batch keeps its first offset"),
                 // UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER and REQUEST_TIMED_OUT: clients send again.
                 3 | 6 | 7 => return,
-                error => panic!("batch {number} is refused for good with {error}: {:?}", part.error_message),
+                error => panic!("batch {number} failed permanently with {error}: {:?}", part.error_message),
             }
             self.acked.set(number + 1);
             self.last.set((three.backend.now(), leader));

@@ -1,5 +1,5 @@
-//! A consumer at the very end of a partition, which follows its leaders: where it is may never be out of range, and the end
-//! never falls.
+//! A consumer at the end of a partition that follows leader changes. Its offset must never be out of range,
+//! and the log end must never go backwards.
 
 use crate::common::kafka::{KafkaClient, name};
 use crate::common::values_of;
@@ -10,8 +10,8 @@ use flumen_kafka::Api;
 use flumen_kafka::messages::*;
 use std::cell::Cell;
 
-/// What a consumer repeats by itself: UNKNOWN_TOPIC_OR_PARTITION, LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER and
-/// OFFSET_NOT_AVAILABLE.
+/// The errors that a consumer retries: UNKNOWN_TOPIC_OR_PARTITION, LEADER_NOT_AVAILABLE,
+/// NOT_LEADER_OR_FOLLOWER and OFFSET_NOT_AVAILABLE.
 const REPEATED: [i16; 4] = [3, 5, 6, 78];
 
 pub struct Reader {
@@ -25,21 +25,21 @@ impl Reader {
         Reader { topic, read: Cell::new(0) }
     }
 
-    /// Reads through whatever happens, until it has all.
+    /// Consumes through all failures, until it has all records.
     pub async fn run(&self, three: &Three, has_all: impl Fn(usize) -> bool) {
         while !has_all(self.read.get()) {
             let leader = three.leader(self.topic).await;
             if let Some(client) = three.connect(leader).await {
                 let reading =
                     async { while !has_all(self.read.get()) && self.step(&client).await.is_some() {} };
-                // A dead leader says nothing for ever.
+                // A dead leader never responds.
                 let _ = timeout(&three.backend, 2 * SECOND, reading).await;
             }
             three.backend.sleep(SECOND / 50).await;
         }
     }
 
-    /// Asks for the end, and for what comes next; `None` where another leads.
+    /// Requests the log end and the next records; `None` if the node is not the leader.
     async fn step(&self, client: &KafkaClient) -> Option<()> {
         let part = list_offsets_request::ListOffsetsPartition::default().with_timestamp(-1);
         let topic = list_offsets_request::ListOffsetsTopic::default().with_name(name(self.topic));
@@ -79,7 +79,7 @@ impl Reader {
     fn go_on(&self, error: i16) -> Option<()> {
         assert!(
             error == 0 || REPEATED.contains(&error),
-            "at offset {} it is sent away with {error}",
+            "at offset {} the consumer got error {error}",
             self.read.get()
         );
         (error == 0).then_some(())

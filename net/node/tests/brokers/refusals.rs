@@ -1,4 +1,4 @@
-//! Whoever comes to a node that does not lead is refused, and told who does.
+//! Tests that a node that is not the leader rejects requests and names the leader.
 
 use crate::common::batch;
 use crate::common::kafka::{name, produce_of};
@@ -15,7 +15,7 @@ fn endpoint(id: BrokerId, host: &StrBytes, port: i32) -> (i32, String) {
 }
 
 #[test]
-fn a_follower_takes_and_gives_no_records_and_names_the_leader() {
+fn a_follower_rejects_produce_and_fetch_and_names_the_leader() {
     on_three(3, |three| async move {
         three.make(topic("orders", 1, 3, &[])).await;
         let told = three.told(1, &["orders"]).await.unwrap();
@@ -32,7 +32,7 @@ fn a_follower_takes_and_gives_no_records_and_names_the_leader() {
                 answer.node_endpoints.iter().map(|one| endpoint(one.node_id, &one.host, one.port)).collect();
             assert_eq!(part.error_code, NOT_LEADER_OR_FOLLOWER);
             match version {
-                9 => assert_eq!((named, at), ((-1, -1), vec![]), "it would not understand"),
+                9 => assert_eq!((named, at), ((-1, -1), vec![]), "this version has no leader hint"),
                 _ => assert_eq!((named, at), ((leader, epoch), endpoints.clone())),
             }
         }
@@ -56,7 +56,7 @@ fn a_follower_takes_and_gives_no_records_and_names_the_leader() {
 }
 
 #[test]
-fn what_only_a_leader_knows_a_follower_does_not_say() {
+fn a_follower_rejects_requests_that_only_the_leader_can_serve() {
     on_three(4, |three| async move {
         three.make(topic("orders", 1, 3, &[])).await;
         let leader = three.leader("orders").await;

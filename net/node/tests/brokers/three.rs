@@ -1,4 +1,5 @@
-//! Three simulated nodes that are one cluster, as Kafka's clients know them: by addresses, and by what they are told.
+//! A fixture of three simulated nodes in one cluster, seen as Kafka clients see it: through addresses and
+//! metadata.
 
 use crate::common::kafka::{KafkaClient, listening, name, text};
 use crate::common::{MemHost, Seen, config};
@@ -22,7 +23,7 @@ use std::time::Duration;
 pub const SECOND: Duration = Duration::from_secs(1);
 /// A cluster of three has a new leader for everything within this time.
 pub const FAILOVER_MOST: Duration = Duration::from_secs(3);
-/// How often something is looked at that comes by itself.
+/// The polling interval of [`Three::wait`].
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 const PEERS: u16 = 9300;
 const NATIVE: u16 = 9644;
@@ -43,7 +44,7 @@ pub struct Three {
     nodes: [Node; 3],
 }
 
-/// Hosts are addresses here.
+/// Resolves host names that are IP addresses.
 #[derive(Debug)]
 struct Numbers;
 
@@ -84,13 +85,13 @@ pub fn on_three_with<F: Future<Output = ()> + 'static>(
     cluster.run(seed, script).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
 }
 
-/// What a node says of the cluster.
+/// A node's metadata response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Told {
     /// Each broker with its address.
     pub brokers: Vec<(i32, String)>,
     pub controller: i32,
-    /// Of each partition its error, its leader and the leader's epoch.
+    /// The error code, leader and leader epoch of each partition.
     pub partitions: Vec<(i16, i32, i32)>,
 }
 
@@ -173,17 +174,17 @@ impl Three {
         (1..=3).filter(|id| self.node(*id).process.borrow().is_some()).collect()
     }
 
-    /// A new connection; `None` where nobody answers.
+    /// A new connection; `None` if the node is down.
     pub async fn connect(&self, id: i32) -> Option<KafkaClient> {
         KafkaClient::connect_to(&self.backend, self.node(id).machine.address(KAFKA)).await.ok()
     }
 
-    /// A connection to a node that is there.
+    /// A connection to a running node.
     pub async fn client(&self, id: i32) -> KafkaClient {
         self.connect(id).await.expect("the node is there")
     }
 
-    /// What a node says of the cluster and of topics; `None` while it says nothing.
+    /// A node's metadata for these topics; `None` if it does not respond.
     pub async fn told(&self, id: i32, topics: &[&str]) -> Option<Told> {
         let client = self.connect(id).await?;
         let wanted = topics
@@ -206,7 +207,7 @@ impl Three {
         })
     }
 
-    /// Waits for something that comes by itself.
+    /// Polls until a condition holds.
     pub async fn wait<T>(&self, what: &str, look: impl AsyncFn() -> Option<T>) -> T {
         let began = self.backend.now();
         loop {
@@ -214,12 +215,12 @@ impl Three {
                 return found;
             }
             let waited = self.backend.now().since(began);
-            assert!(waited < 20 * SECOND, "after {waited:?} it still is not so: {what}; {}", self.in_words());
+            assert!(waited < 20 * SECOND, "timed out after {waited:?} waiting until: {what}; {}", self.in_words());
             self.backend.sleep(LOOK_EVERY).await;
         }
     }
 
-    /// How the nodes are, for whoever looks for a fault.
+    /// The state of the nodes, for failure messages.
     fn in_words(&self) -> String {
         let nodes = self.nodes.iter().map(|node| {
             let seen = node.seen.borrow();
@@ -228,7 +229,7 @@ impl Three {
         nodes.collect::<Vec<_>>().join("; ")
     }
 
-    /// Creates a topic by way of a node; returns Kafka's code and sentence.
+    /// Creates a topic through a node. Returns Kafka's error code and message.
     pub async fn create(&self, id: i32, topic: CreatableTopic) -> (i16, String) {
         let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(5000);
         let answer: CreateTopicsResponse = self.client(id).await.ask(Api::CreateTopics, &request).await;
@@ -236,7 +237,7 @@ impl Three {
         (topic.error_code, topic.error_message.as_ref().map(|text| text.to_string()).unwrap_or_default())
     }
 
-    /// Creates a topic that all nodes know and lead when this returns.
+    /// Creates a topic, and waits until all nodes know it and its leaders.
     pub async fn make(&self, topic: CreatableTopic) {
         let (name, partitions) = (topic.name.to_string(), topic.num_partitions as usize);
         let created = self.create(self.controller().await, topic).await;
@@ -265,7 +266,7 @@ impl Three {
         (found.coordinators[0].error_code, found.coordinators[0].node_id.0)
     }
 
-    /// Who leads a topic's first partition, as somebody says who is there.
+    /// The leader of a topic's first partition, according to any running node.
     pub async fn leader(&self, topic: &str) -> i32 {
         self.wait("the partition has a leader", async || {
             for id in self.alive() {
@@ -285,7 +286,7 @@ pub fn others(id: i32) -> [i32; 2] {
     [1 + id % 3, 1 + (id + 1) % 3]
 }
 
-/// A topic as it is asked for.
+/// A topic for a CreateTopics request.
 pub fn topic(topic: &str, partitions: i32, replicas: i16, pairs: &[(&str, &str)]) -> CreatableTopic {
     let configs = pairs.iter().map(|(key, value)| {
         CreatableTopicConfig::default().with_name(text(key)).with_value(Some(text(value)))

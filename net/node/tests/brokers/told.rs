@@ -1,4 +1,4 @@
-//! What clients are told of brokers, leaders, controller and coordinator.
+//! Tests of the brokers, leaders, controller and coordinator that nodes report to clients.
 
 use crate::three::{FAILOVER_MOST, SECOND, on_three, others, topic};
 use flumen_io::IoBackend;
@@ -6,7 +6,7 @@ use flumen_kafka::messages::*;
 use flumen_kafka::{Api, codes};
 
 #[test]
-fn each_node_tells_the_same_brokers_and_leaders_and_these_are_spread() {
+fn every_node_reports_the_same_brokers_and_evenly_spread_leaders() {
     on_three(1, |three| async move {
         three.make(topic("orders", 6, 3, &[])).await;
         let told = three.told(1, &["orders"]).await.unwrap();
@@ -38,7 +38,7 @@ fn each_node_tells_the_same_brokers_and_leaders_and_these_are_spread() {
 }
 
 #[test]
-fn whoever_is_left_alone_names_no_leader_and_itself_as_a_broker_and_is_well_again_with_the_others() {
+fn a_node_without_quorum_reports_no_leader_and_recovers_when_the_others_return() {
     on_three(2, |three| async move {
         three.make(topic("orders", 3, 3, &[])).await;
         let before = three.told(1, &["orders"]).await.unwrap();
@@ -51,13 +51,13 @@ fn whoever_is_left_alone_names_no_leader_and_itself_as_a_broker_and_is_well_agai
         assert_eq!(three.coordinator(1).await, (codes::COORDINATOR_NOT_AVAILABLE, -1));
         let groups: ListGroupsResponse =
             three.client(1).await.ask(Api::ListGroups, &ListGroupsRequest::default()).await;
-        assert_ne!(groups.error_code, 0, "no answer looks as if there were no groups");
+        assert_ne!(groups.error_code, 0, "the response must not look like an empty group list");
 
         [2, 3].into_iter().for_each(|id| three.start(id));
         let began = three.backend.now();
         for id in 1..=3 {
             let is_well = async || three.told(id, &["orders"]).await.filter(|told| told.is_whole());
-            let after = three.wait("it is led again", is_well).await;
+            let after = three.wait("the partitions have leaders again", is_well).await;
             let epochs = before.partitions.iter().zip(&after.partitions);
             assert!(epochs.into_iter().all(|(before, after)| before.2 < after.2), "{before:?} {after:?}");
         }

@@ -1,5 +1,5 @@
-//! A backup whose machine loses its power at drawn changes of its disk, while the nodes that it copies die by turns;
-//! and backups through a node that lags.
+//! Tests of backups: the backup machine loses power at random disk writes while the source nodes fail in
+//! turn, and backups through a lagging node.
 
 use crate::each;
 use crate::nodes::{Nodes, ms};
@@ -43,7 +43,8 @@ impl BackupSource for Cluster {
     fn expect_records(&mut self, _: u64) {}
 }
 
-/// Backs up until the power goes: at a change, or right behind the end. Tells where the first topic ends on that disk then.
+/// Runs a backup until the power is cut, at a given write or right after the end. Returns the end offset of
+/// the first topic on that disk.
 async fn back_up_until(nodes: &Rc<Nodes>, changes: u64) -> u64 {
     let (machine, config, mut original) =
         (nodes.machine(SPARE).clone(), nodes.config(SPARE), Cluster(nodes.clone()));
@@ -72,7 +73,7 @@ async fn back_up_until(nodes: &Rc<Nodes>, changes: u64) -> u64 {
 }
 
 #[test]
-fn a_loss_of_power_leaves_a_backup_whole_and_never_shorter() {
+fn a_power_loss_leaves_a_backup_consistent_and_never_shorter() {
     each(4, |nodes| async move {
         nodes.stock("orders", -1, 20).await;
         let raft_group = nodes.insist(&MetadataRequest { topics: Vec::new() }).await.unwrap().topics[0]

@@ -1,4 +1,4 @@
-//! A Kafka client that takes a dead node for no answer, and the requests that the tests need.
+//! A Kafka client that returns `None` for a dead node, and builders for the requests that the tests need.
 
 use crate::common::batch;
 use bytes::BytesMut;
@@ -29,7 +29,7 @@ impl Client {
         Some(Client { stream, received: RefCell::default() })
     }
 
-    /// The answer, unless the node goes away before.
+    /// The response, unless the connection closes first.
     pub async fn ask<A: Decodable>(&self, api: Api, version: i16, request: &impl Encodable) -> Option<A> {
         let header = Header { api, version, correlation: 7 };
         self.stream.write(vec![client::request(header, "test", request).into()]).await.0.ok()?;
@@ -83,7 +83,7 @@ pub fn produce(topic: &str, partition: i32, value: &str) -> ProduceRequest {
     ProduceRequest::default().with_acks(-1).with_timeout_ms(10_000).with_topic_data(vec![topic])
 }
 
-/// Asks for a partition from an offset on.
+/// A fetch of one partition from an offset.
 pub fn fetch(topic: &str, partition: i32, offset: i64) -> FetchRequest {
     let part = FetchPartition::default()
         .with_partition(partition)
@@ -94,7 +94,7 @@ pub fn fetch(topic: &str, partition: i32, offset: i64) -> FetchRequest {
     FetchRequest::default().with_max_bytes(1 << 20).with_session_epoch(-1).with_topics(vec![topic])
 }
 
-/// Commits an offset of the topic's first partition, as a member or as nobody.
+/// A commit for the topic's first partition, with or without group membership.
 pub fn commit(of: &str, topic: &str, offset: i64, (member, generation): (&str, i32)) -> OffsetCommitRequest {
     let part = OffsetCommitRequestPartition::default().with_committed_offset(offset);
     let topic = OffsetCommitRequestTopic::default().with_name(name(topic)).with_partitions(vec![part]);
@@ -121,7 +121,7 @@ pub fn join(of: &str, member: &str) -> JoinGroupRequest {
         .with_protocols(vec![protocol])
 }
 
-/// The leader, who is alone, takes everything.
+/// The sync of a leader that is the only member.
 pub fn sync(of: &str, (member, generation): (&str, i32)) -> SyncGroupRequest {
     let all = SyncGroupRequestAssignment::default()
         .with_member_id(text(member))

@@ -1,4 +1,4 @@
-//! A node whose disk is lost starts again with an empty one, under its old number.
+//! Tests of a node that loses its disk and restarts with an empty one under its old number.
 
 use crate::client::{describe, fetch};
 use crate::common::values_of;
@@ -9,11 +9,11 @@ use flumen_kafka::Api;
 use flumen_kafka::messages::{FetchResponse, MetadataResponse};
 use std::time::Duration;
 
-/// A new disk has everything after this long, votes, and leads what it shall.
+/// After this long a new disk has all data, votes, and leads its preferred partitions.
 const WHOLE_AFTER: Duration = Duration::from_secs(30);
 
 impl Nodes {
-    /// As a dead disk, and a person who starts the node again over another one.
+    /// Simulates a disk failure and an operator who restarts the node on a new disk.
     pub fn lose_disk(&self, node: usize) {
         self.kill(node);
         self.machine(node).replace_disk();
@@ -30,12 +30,12 @@ impl Nodes {
         self.ask((Api::Metadata, 9), &describe(topic), epoch).await
     }
 
-    /// All that a partition has, from whoever leads it, and who that is.
+    /// Reads a whole partition from its leader. Returns the leader and the values.
     async fn read(&self, topic: &str, partition: usize) -> (usize, Vec<String>) {
         let until = self.backend.now().plus(WHOLE_AFTER);
         let (mut next, mut values) = (0, Vec::new());
         loop {
-            assert!(self.backend.now() < until, "nobody serves {topic}/{partition}");
+            assert!(self.backend.now() < until, "no node serves {topic}/{partition}");
             for node in (0..3).filter(|node| self.runs(*node)) {
                 let request = fetch(topic, partition as i32, next);
                 let answer: Option<FetchResponse> = self.ask_one(node, Api::Fetch, 11, &request).await;
@@ -68,7 +68,7 @@ fn every_disk_may_be_lost_one_after_the_other_and_everything_is_still_there() {
             }
             nodes.commit("orders", 10 * round, ("", -1)).await;
             if round == 0 {
-                // The lost disk can no longer say that it has purged it.
+                // The lost disk can no longer report its purge.
                 nodes.delete("gone").await;
             }
             nodes.lose_disk((draw + round as usize) % 3);
@@ -80,20 +80,20 @@ fn every_disk_may_be_lost_one_after_the_other_and_everything_is_still_there() {
             nodes.backend.sleep(WHOLE_AFTER).await;
             nodes.wait_equal().await;
         }
-        assert_eq!(nodes.positions().await, 1, "what the group has committed outlives all first disks");
+        assert_eq!(nodes.positions().await, 1, "the committed offset outlives all original disks");
         let mut leaders = Vec::new();
         let written = (0..3).flat_map(|round| [format!("before-{round}"), format!("during-{round}")]);
         let written: Vec<_> = written.collect();
         for partition in 0..3 {
             let (leader, mut values) = nodes.read("orders", partition).await;
-            // What was written again because its answer was lost stands there twice.
+            // A record that was retried after a lost response is stored twice.
             values.dedup();
             assert_eq!(values, written, "partition {partition} on node {}", leader + 1);
             leaders.push(leader);
         }
         leaders.sort_unstable();
         assert_eq!(leaders, [0, 1, 2], "each new disk serves what it was given by the others");
-        // Now it counts whether the new ones vote.
+        // This only works if the new replicas vote.
         nodes.kill(draw % 3);
         nodes.produce("orders", 0, "two are enough").await;
         nodes.commit("orders", 100, ("", -1)).await;
@@ -102,7 +102,7 @@ fn every_disk_may_be_lost_one_after_the_other_and_everything_is_still_there() {
 }
 
 #[test]
-fn a_partition_with_one_replica_begins_again_when_that_is_lost_and_clients_take_it_for_newer() {
+fn a_single_replica_partition_is_recreated_with_a_higher_epoch_when_its_disk_is_lost() {
     each(2, |nodes| async move {
         nodes.create("single", 3, 1).await;
         for partition in 0..3 {
@@ -128,7 +128,7 @@ fn a_partition_with_one_replica_begins_again_when_that_is_lost_and_clients_take_
 }
 
 #[test]
-fn a_new_disk_waits_for_the_others_and_begins_nothing_of_its_own() {
+fn a_new_disk_waits_for_a_quorum_and_does_not_bootstrap() {
     each(2, |nodes| async move {
         nodes.create("orders", 2, -1).await;
         nodes.produce("orders", 0, "kept").await;
@@ -147,7 +147,7 @@ fn a_new_disk_waits_for_the_others_and_begins_nothing_of_its_own() {
 }
 
 impl Nodes {
-    /// Flips a bit wherever the journals of a node have a text.
+    /// Flips a bit wherever a node's journals contain a text.
     fn damage_journals(&self, node: usize, text: &str) {
         let disk = self.machine(node).world();
         let journals =
@@ -161,7 +161,7 @@ impl Nodes {
 }
 
 #[test]
-fn a_replica_with_a_damaged_journal_is_made_anew_and_counts_again() {
+fn a_replica_with_a_corrupt_journal_is_rebuilt_and_votes_again() {
     each(3, |nodes| async move {
         nodes.create("orders", 1, -1).await;
         let mut written = Vec::new();
@@ -175,7 +175,7 @@ fn a_replica_with_a_damaged_journal_is_made_anew_and_counts_again() {
             nodes.kill(node);
             nodes.damage_journals(node, &format!("rotten-{node}"));
             nodes.start(node);
-            // It ends once more: before, while or after it is made anew.
+            // Kill it once more: before, during or after the rebuild.
             nodes.backend.sleep(ms(4_900 + nodes.backend.entropy() % 1_500)).await;
             nodes.kill(node);
             nodes.start(node);
@@ -189,7 +189,7 @@ fn a_replica_with_a_damaged_journal_is_made_anew_and_counts_again() {
 }
 
 #[test]
-fn damaged_replicas_stay_while_the_others_are_no_majority() {
+fn corrupt_replicas_are_kept_while_the_others_are_no_majority() {
     each(1, |nodes| async move {
         nodes.create("orders", 1, -1).await;
         for value in ["before", "rotten", "behind"] {

@@ -1,5 +1,5 @@
-//! Features that every node must be able to read before the cluster takes them on. One that is killed is played by this test, with
-//! its number and its directory's id: it says that it cannot read queues.
+//! Tests of features that every node must support before the cluster finalizes them. The test stands in for a
+//! killed node, with its number and directory id, and reports that it does not support queues.
 
 use super::each_unstarted;
 use crate::nodes::{Nodes, PEERS, SECRET};
@@ -39,7 +39,7 @@ impl LinkHandler for Ears {
     }
 }
 
-/// A node that speaks with the controller alone.
+/// A stand-in for a node that only talks to the controller.
 struct Played {
     roster: Rc<Roster>,
     router: Rc<Router<MemBackend>>,
@@ -64,7 +64,7 @@ impl Played {
     }
 }
 
-/// Whether a node's directory has taken queues on, in both copies of its superblock.
+/// Whether both superblock copies of a node have the queue feature.
 fn has_taken_on(nodes: &Nodes, node: usize) -> bool {
     ["super.A", "super.B"].iter().all(|copy| {
         let block = nodes.machine(node).world().read_file(format!("/data/{copy}")).unwrap();
@@ -90,7 +90,8 @@ impl Nodes {
         introduce(&self.backend, &roster, self.machine(node).address(PEERS)).await.unwrap()
     }
 
-    /// Forms a cluster whose third node only greets the others, as release 0.1.0. Returns that node's process.
+    /// Forms a cluster whose third node only performs the handshake, as release 0.1.0. Returns that node's
+    /// process.
     pub async fn form_with_older_release(&self) -> MemProcess {
         (0..2).for_each(|node| self.start(node));
         let features_known = FEATURES_OF_MEMBERS | FEATURES_BEFORE_JOURNAL_BYPASS;
@@ -109,7 +110,8 @@ impl Nodes {
         process
     }
 
-    /// Grows a cluster of three from a directory that has served alone. It turns features on only when they are used.
+    /// Grows a cluster of three from a directory that has served standalone. Such a cluster enables features
+    /// only on first use.
     pub async fn grow_from_used_directory(&self) {
         self.start_with(0, |config| config.cluster = None);
         self.wait_ready().await;
@@ -156,7 +158,7 @@ fn a_new_cluster_of_fewer_than_three_nodes_still_admits_release_0_1_0() {
 }
 
 #[test]
-fn a_feature_comes_only_when_all_can_read_it_and_then_nobody_gets_in_who_cannot() {
+fn a_feature_is_finalized_only_when_all_nodes_support_it_and_then_excludes_older_nodes() {
     each_unstarted(2, |nodes| async move {
         nodes.grow_from_used_directory().await;
         let controller = nodes.leaders().await.0.unwrap();
@@ -177,7 +179,7 @@ fn a_feature_comes_only_when_all_can_read_it_and_then_nobody_gets_in_who_cannot(
         nodes.backend.sleep(Duration::from_secs(5)).await;
         let said = old.finalize(QUEUES).await.unwrap_err().message;
         assert!(said.starts_with(&format!("node {third_id} does not answer")), "{said}");
-        assert!((0..3).all(|node| !has_taken_on(&nodes, node)), "nothing was asked for that was done");
+        assert!((0..3).all(|node| !has_taken_on(&nodes, node)), "a rejected request enabled nothing");
 
         nodes.start(third);
         nodes.wait_ready().await;
@@ -199,7 +201,7 @@ fn a_feature_comes_only_when_all_can_read_it_and_then_nobody_gets_in_who_cannot(
         (0..3).for_each(|node| nodes.kill(node));
         (0..3).for_each(|node| nodes.start(node));
         nodes.wait_ready().await;
-        assert_eq!(who(third).await.features_needed, MOVES | QUEUES, "a start forgets nothing");
+        assert_eq!(who(third).await.features_needed, MOVES | QUEUES, "features survive a restart");
         nodes.create("orders", 1, -1).await;
     });
 }

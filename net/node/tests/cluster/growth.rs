@@ -1,4 +1,4 @@
-//! Nodes that join, leave and come back: who is refused, and that nobody is left behind.
+//! Tests of nodes that join, leave and return, and of joins that are rejected.
 
 use crate::client::{describe, produce};
 use crate::each;
@@ -23,7 +23,7 @@ impl Nodes {
 }
 
 #[test]
-fn strangers_other_clusters_used_directories_and_numbers_are_refused_with_a_sentence() {
+fn a_wrong_secret_another_cluster_and_used_directories_or_numbers_are_rejected_with_a_message() {
     each(1, |nodes| async move {
         let is_refused = async |change: fn(&mut NodeConfig), why: &str| {
             nodes.start_with(3, change);
@@ -49,7 +49,7 @@ fn strangers_other_clusters_used_directories_and_numbers_are_refused_with_a_sent
 }
 
 #[test]
-fn a_machine_that_joins_takes_the_place_of_a_dead_one_without_an_order_and_a_fresh_disk_is_a_new_node() {
+fn a_joining_machine_replaces_a_dead_one_automatically_and_a_fresh_disk_is_a_new_node() {
     each(2, |nodes| async move {
         nodes.stock("orders", -1, 40).await;
         nodes.kill(0);
@@ -67,7 +67,7 @@ fn a_machine_that_joins_takes_the_place_of_a_dead_one_without_an_order_and_a_fre
 }
 
 #[test]
-fn a_node_that_comes_back_elsewhere_finds_a_controller_that_joined_while_it_was_away() {
+fn a_node_that_returns_at_a_new_address_finds_a_controller_that_joined_while_it_was_offline() {
     each(1, |nodes| async move {
         nodes.stock("orders", -1, 3).await;
         nodes.let_join(3).await;
@@ -104,7 +104,7 @@ fn a_node_without_a_replica_names_the_new_leader_and_its_epoch() {
 }
 
 #[test]
-fn of_two_nodes_an_ack_means_both_disks_where_the_topic_asks_for_that() {
+fn with_two_nodes_an_ack_needs_both_disks_if_min_insync_replicas_is_two() {
     each(2, |nodes| async move {
         nodes.stock("orders", -1, 1).await;
         nodes.remove(2).await;

@@ -1,4 +1,4 @@
-//! What must not keep a cluster from healing: full disks, slow moves, fresh disks, another controller.
+//! Tests that a cluster heals despite full disks, slow reassignments, fresh disks and controller failovers.
 
 use crate::nodes::{Nodes, ms};
 use crate::{each, each_unstarted};
@@ -9,7 +9,7 @@ use flumen_model::{NodeId, ShardId};
 use flumen_wire::{GrowTopicRequest, ReplicasRequest};
 
 impl Nodes {
-    /// Waits until the controller says something.
+    /// Waits until the controller reports matching progress.
     pub async fn progress_when(&self, is_so: impl Fn(&Progress) -> bool) -> Progress {
         let mut progress = Progress::default();
         for _ in 0..100 {
@@ -33,7 +33,7 @@ impl Nodes {
 }
 
 #[test]
-fn a_full_node_gets_nothing_that_must_move_and_is_named_by_a_move_that_waits_for_it() {
+fn a_full_node_gets_no_drained_replicas_and_is_named_by_a_reassignment_that_waits_for_it() {
     each(2, |nodes| async move {
         nodes.let_join(3).await;
         nodes.let_join(4).await;
@@ -52,7 +52,7 @@ fn a_full_node_gets_nothing_that_must_move_and_is_named_by_a_move_that_waits_for
 }
 
 #[test]
-fn a_dead_nodes_replicas_wait_neither_for_a_large_move_nor_for_a_throttle_that_was_left_behind() {
+fn replacing_a_dead_node_waits_neither_for_a_large_reassignment_nor_for_a_stale_throttle() {
     each(1, |nodes| async move {
         nodes.let_join(3).await;
         for (topic, records, on) in [("large", 250, &[2][..]), ("a", 20, &[1, 2, 3]), ("b", 20, &[1, 2, 3])] {
@@ -70,7 +70,7 @@ fn a_dead_nodes_replicas_wait_neither_for_a_large_move_nor_for_a_throttle_that_w
 }
 
 #[test]
-fn a_fresh_disk_takes_the_place_of_the_one_before_it_at_once_and_that_one_holds_no_feature_up() {
+fn a_fresh_disk_replaces_its_predecessor_immediately_which_then_blocks_no_feature() {
     each(1, |nodes| async move {
         let start = |node| nodes.start_with(node, |config| config.limits.replace_after_ms = 3_600_000);
         (0..3).for_each(|node| nodes.kill(node));
@@ -89,7 +89,7 @@ fn a_fresh_disk_takes_the_place_of_the_one_before_it_at_once_and_that_one_holds_
 }
 
 #[test]
-fn a_node_that_was_emptied_as_dead_gets_its_share_back_from_the_next_controller_too() {
+fn a_node_that_was_drained_as_dead_gets_replicas_back_even_after_a_controller_failover() {
     each(2, |nodes| async move {
         nodes.create("orders", 4, -1).await;
         nodes.let_join(3).await;
@@ -109,7 +109,7 @@ fn a_node_that_was_emptied_as_dead_gets_its_share_back_from_the_next_controller_
 }
 
 #[test]
-fn only_the_replacement_of_a_node_turns_moves_on_while_nobody_knows_its_release() {
+fn only_a_node_replacement_enables_reassignments_while_a_nodes_release_is_unknown() {
     each_unstarted(1, |nodes| async move {
         nodes.form_with_older_release().await.kill();
         (0..2).for_each(|node| nodes.kill(node));
@@ -124,7 +124,7 @@ fn only_the_replacement_of_a_node_turns_moves_on_while_nobody_knows_its_release(
 }
 
 #[test]
-fn partitions_are_added_beside_a_join_whoever_loses_his_power() {
+fn partitions_are_added_during_a_join_whichever_node_loses_power() {
     each(3, |nodes| async move {
         nodes.stock("orders", -1, 10).await;
         nodes.start(3);
@@ -135,7 +135,7 @@ fn partitions_are_added_beside_a_join_whoever_loses_his_power() {
             nodes.kill(node);
             nodes.start(node);
         };
-        // An answer that was lost may have added them.
+        // An attempt whose response was lost may have added them.
         let grown = GrowTopicRequest { name: "orders".to_owned(), partitions: 4 };
         let _ = join2(nodes.insist(&grown), fails).await;
         nodes.wait_ready().await;
@@ -148,7 +148,7 @@ fn partitions_are_added_beside_a_join_whoever_loses_his_power() {
 }
 
 #[test]
-fn a_node_without_a_vote_that_was_removed_while_it_was_cut_off_hears_of_it() {
+fn a_non_voting_node_learns_that_it_was_removed_while_it_was_cut_off() {
     each(1, |nodes| async move {
         nodes.let_join(3).await;
         nodes.cut_off(3);

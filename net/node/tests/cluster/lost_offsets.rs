@@ -203,7 +203,7 @@ fn readers_skip_nothing_after_the_only_replica_lost_its_disk() {
 }
 
 #[test]
-fn readers_skip_nothing_after_the_only_replica_was_given_up_twice() {
+fn readers_skip_nothing_after_the_only_replica_was_declared_lost_twice() {
     each(1, |nodes| async move {
         nodes.let_join(3).await;
         nodes.let_join(4).await;

@@ -1,5 +1,5 @@
-//! Three nodes on simulated machines, seen by Kafka's clients: topics, consumer groups and producer ids outlive whoever led
-//! them, and what a node knows after a start is never older than what it knew before.
+//! Tests of three nodes on simulated machines with Kafka clients. Topics, consumer groups and producer ids
+//! survive the failure of their leaders, and a node's state after a restart is never older than before.
 #![allow(clippy::unwrap_used, clippy::print_stderr, unreachable_pub, reason = "a test, helpers included")]
 
 #[path = "../common/mod.rs"]
@@ -33,14 +33,14 @@ use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How many seeds each test runs; `FLUMEN_SEEDS` asks for more, from `FLUMEN_SEED` on.
+/// The seeds that each test runs: `FLUMEN_SEEDS` of them, starting at `FLUMEN_SEED`.
 fn seeds(few: u64) -> std::ops::Range<u64> {
     let of = |name| std::env::var(name).ok().and_then(|number| number.parse::<u64>().ok());
     let first = of("FLUMEN_SEED").unwrap_or(0);
     first..first + of("FLUMEN_SEEDS").unwrap_or(few)
 }
 
-/// Runs `script` beside three nodes that have formed a cluster, for each seed anew.
+/// Runs `script` against a cluster of three nodes, once for each seed.
 fn each<F: Future<Output = ()> + 'static>(few: u64, script: impl Fn(Rc<Nodes>) -> F + Copy + 'static) {
     each_unstarted(few, move |nodes| async move {
         (0..3).for_each(|node| nodes.start(node));
@@ -65,7 +65,7 @@ fn each_unstarted<F: Future<Output = ()> + 'static>(
     }
 }
 
-/// Says which seed it was when a test panics, and what happened last.
+/// Prints the seed and the most recent events when a test panics.
 struct Last {
     seed: u64,
     cluster: MemCluster,
@@ -83,7 +83,7 @@ impl Nodes {
     async fn create(&self, topic: &str, partitions: i32, replicas: i16) {
         let request = create(topic, partitions, replicas);
         self.ask((Api::CreateTopics, 5), &request, |answer: CreateTopicsResponse| {
-            // An answer that was lost may have created it.
+            // An attempt whose response was lost may have created it.
             [codes::NONE, 36].contains(&answer.topics[0].error_code).then_some(())
         })
         .await;
@@ -107,7 +107,7 @@ impl Nodes {
         .await;
     }
 
-    /// How many partitions a topic has on a node; none when it does not know it.
+    /// A topic's partition count on a node; `None` if the node does not know the topic.
     async fn partitions_of(&self, node: usize, topic: &str) -> Option<usize> {
         let answer: Option<MetadataResponse> = self.ask_one(node, Api::Metadata, 9, &describe(topic)).await;
         let topic = &answer?.topics[0];
@@ -144,7 +144,7 @@ impl Nodes {
 }
 
 #[test]
-fn a_group_and_everything_else_go_on_whoever_is_killed_and_who_returns_agrees() {
+fn groups_topics_and_producers_survive_any_kill_and_the_restarted_node_catches_up() {
     each(2, |nodes| async move {
         nodes.create("orders", 3, -1).await;
         let joined = nodes.join().await;
@@ -159,7 +159,7 @@ fn a_group_and_everything_else_go_on_whoever_is_killed_and_who_returns_agrees() 
             let killed = if round % 2 == 0 { coordinator } else { controller }.unwrap();
             nodes.kill(killed);
             let began = nodes.backend.now();
-            // Nobody has to join again.
+            // The member does not have to rejoin.
             nodes.commit("orders", before + 2, member).await;
             nodes
                 .ask((Api::Heartbeat, 3), &heartbeat("billing", member), |answer: HeartbeatResponse| {
@@ -171,7 +171,7 @@ fn a_group_and_everything_else_go_on_whoever_is_killed_and_who_returns_agrees() 
             nodes.produce("orders", 1, "goes on").await;
             producers.insert(nodes.new_producer().await);
             let took = nodes.backend.now().since(began);
-            assert!(took < WELL_WITHIN, "everything went on after {took:?}");
+            assert!(took < WELL_WITHIN, "recovery took {took:?}");
             nodes.start(killed);
             nodes.wait_ready().await;
             nodes.wait_equal().await;
@@ -181,7 +181,7 @@ fn a_group_and_everything_else_go_on_whoever_is_killed_and_who_returns_agrees() 
 }
 
 #[test]
-fn when_a_process_is_killed_others_lead_at_once_and_do_not_wait_until_they_miss_it() {
+fn a_killed_process_fails_over_without_waiting_for_an_election_timeout() {
     each(2, |nodes| async move {
         nodes.create("orders", 6, -1).await;
         for killed in 0..3 {
@@ -193,7 +193,7 @@ fn when_a_process_is_killed_others_lead_at_once_and_do_not_wait_until_they_miss_
             }
             nodes.new_producer().await;
             let took = nodes.backend.now().since(began);
-            assert!(took < ms(500), "everything went on after {took:?}");
+            assert!(took < ms(500), "recovery took {took:?}");
             nodes.start(killed);
             nodes.wait_ready().await;
             nodes.wait_equal().await;
@@ -202,7 +202,7 @@ fn when_a_process_is_killed_others_lead_at_once_and_do_not_wait_until_they_miss_
 }
 
 #[test]
-fn whoever_waits_at_a_coordinator_that_is_cut_off_is_sent_to_look_for_another() {
+fn a_join_pending_at_an_isolated_coordinator_fails_with_a_retriable_error() {
     each(2, |nodes| async move {
         nodes.join().await;
         let coordinator = nodes.leaders().await.1.unwrap();
@@ -221,7 +221,7 @@ fn whoever_waits_at_a_coordinator_that_is_cut_off_is_sent_to_look_for_another() 
 }
 
 #[test]
-fn a_topic_is_there_when_its_partitions_have_leaders() {
+fn topic_creation_returns_when_all_partitions_have_leaders() {
     each(2, |nodes| async move {
         for (one, other) in [(0, 1), (1, 2), (2, 0)] {
             let far = Link { delay: ms(50), ..Link::default() };
@@ -237,11 +237,11 @@ fn a_topic_is_there_when_its_partitions_have_leaders() {
 }
 
 #[test]
-fn nobody_is_told_an_older_offset_than_was_acked_whomever_he_asks() {
+fn no_node_returns_an_older_committed_offset_than_was_acked() {
     each(2, |nodes| async move {
         nodes.create("orders", 1, -1).await;
         nodes.commit("orders", 0, ("", -1)).await;
-        // A request that is under way to a leader that is cut off is lost without a word.
+        // A request in flight to an isolated leader is lost silently.
         nodes.within.set(Duration::from_secs(10));
         let (acked, reads, is_over) =
             (Rc::new(Cell::new(0)), Rc::new(Cell::new(0)), Rc::new(Cell::new(false)));
@@ -266,7 +266,7 @@ fn nobody_is_told_an_older_offset_than_was_acked_whomever_he_asks() {
         for round in 0..3 {
             let cut = (nodes.backend.entropy() % 3) as usize;
             nodes.cut_off(cut);
-            // What it passes on would come when the links are good again: later than what is committed meanwhile.
+            // Commits that it forwards would arrive when the links heal, after newer ones.
             nodes.avoided.set(Some(cut));
             for offset in 1..=20 {
                 nodes.commit("orders", round * 100 + offset, ("", -1)).await;
@@ -282,13 +282,13 @@ fn nobody_is_told_an_older_offset_than_was_acked_whomever_he_asks() {
 }
 
 #[test]
-fn a_node_that_begins_again_is_silent_until_it_knows_what_it_knew_and_deletes_nothing() {
+fn a_restarted_node_serves_nothing_until_it_has_its_previous_metadata_and_deletes_nothing() {
     each(2, |nodes| async move {
         nodes.create("old", 2, -1).await;
         nodes.produce("old", 0, "kept").await;
         let draw = |end: u64| nodes.backend.entropy() % end;
         let node = draw(3) as usize;
-        // When the second shard makes partitions, the first may not have written yet that they are committed.
+        // When the second shard creates partitions, the first may not have recorded their commit yet.
         let aim = DiskTrigger { path: "shard-01/".into(), changes: 1, polls: draw(8) };
         join2(nodes.cut_power_at(node, aim), nodes.create("new", 4, -1)).await;
         let files = nodes.machine(node).world().files();
@@ -310,7 +310,7 @@ fn a_node_that_begins_again_is_silent_until_it_knows_what_it_knew_and_deletes_no
 }
 
 #[test]
-fn topics_and_deletions_of_one_node_are_seen_on_all_and_after_all_have_begun_again() {
+fn topic_creations_and_deletions_reach_all_nodes_and_survive_a_full_restart() {
     each(2, |nodes| async move {
         nodes.create("kept", 3, -1).await;
         let rest = PARTITIONS_MAX - 3;
@@ -318,7 +318,7 @@ fn topics_and_deletions_of_one_node_are_seen_on_all_and_after_all_have_begun_aga
         nodes.produce("gone", 0, "forgotten").await;
         nodes.commit("gone", 1, ("", -1)).await;
         nodes.delete("gone").await;
-        // There is room for it only when all nodes have purged the other one, and the controller knows.
+        // It only fits once all nodes have purged the deleted topic and the controller knows that.
         nodes.create("next", rest as i32, -1).await;
         for begun_again in [false, true] {
             if begun_again {
@@ -332,13 +332,13 @@ fn topics_and_deletions_of_one_node_are_seen_on_all_and_after_all_have_begun_aga
                 assert_eq!(nodes.partitions_of(node, "gone").await, None);
                 assert_eq!(nodes.ends(node).await.len(), PARTITIONS_MAX);
             }
-            assert_eq!(nodes.positions().await, 0, "what was committed in a deleted topic goes with it");
+            assert_eq!(nodes.positions().await, 0, "the offsets of a deleted topic are deleted too");
         }
     });
 }
 
 #[test]
-fn what_is_new_goes_to_the_nodes_that_are_there() {
+fn new_partitions_go_to_online_nodes() {
     each(1, |nodes| async move {
         let away = (nodes.backend.entropy() % 3) as usize;
         nodes.kill(away);
@@ -351,9 +351,9 @@ fn what_is_new_goes_to_the_nodes_that_are_there() {
         assert_eq!(held, 6, "a partition with one replica lies on a dead node");
         nodes.start(away);
         nodes.wait_ready().await;
-        // The others look for it once a second.
+        // The others try to reconnect once a second.
         nodes.backend.sleep(Duration::from_secs(3)).await;
         nodes.create("more", 6, 1).await;
-        assert!(!nodes.ends(away).await.is_empty(), "it is there again, and has the most room");
+        assert!(!nodes.ends(away).await.is_empty(), "it is back, and has the fewest partitions");
     });
 }

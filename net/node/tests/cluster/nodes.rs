@@ -1,4 +1,5 @@
-//! Simulated machines, three with a node on each and more for nodes that join, which a script starts, kills and cuts off, and what it asks of them.
+//! A fixture of simulated machines: three initial nodes and spares that can join. A script starts, kills,
+//! isolates and queries them.
 
 use crate::client::Client;
 use crate::common::config;
@@ -25,13 +26,13 @@ pub const MACHINES: usize = 6;
 pub const NATIVE: u16 = 9644;
 pub const PEERS: u16 = 9645;
 const KAFKA: u16 = 9092;
-/// What all three know.
+/// The cluster secret.
 pub const SECRET: &[u8] = b"known to all three";
-/// So many partitions may a node have, deleted ones included that still take room somewhere.
+/// The partition limit of a node, including deleted partitions that are not purged everywhere yet.
 pub const PARTITIONS_MAX: usize = 16;
-/// So long a client waits for an answer before it tries another node.
+/// How long a client waits for a response before it tries another node.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// Everything goes on after this long, whoever was killed.
+/// The cluster recovers from any kill within this time.
 pub const WELL_WITHIN: Duration = Duration::from_secs(3);
 
 pub const fn ms(ms: u64) -> Duration {
@@ -52,7 +53,7 @@ impl Names for Literal {
     }
 }
 
-/// What a node has said.
+/// The events that a node has reported.
 #[derive(Default)]
 struct Seen {
     ready: OnceLock<()>,
@@ -71,7 +72,7 @@ impl Observer for Seen {
     }
 }
 
-/// One life of a node.
+/// One run of a node's process.
 struct Life {
     process: MemProcess,
     seen: Arc<Seen>,
@@ -81,9 +82,9 @@ struct Life {
 pub struct Nodes {
     pub backend: MemBackend,
     pub cluster: MemCluster,
-    /// A node that clients do not ask.
+    /// A node that clients do not contact.
     pub avoided: Cell<Option<usize>>,
-    /// Whatever is asked for is there after this long.
+    /// The deadline for a request to succeed.
     pub within: Cell<Duration>,
     machines: Vec<ClusterMachine>,
     lives: RefCell<Vec<Option<Life>>>,
@@ -144,12 +145,12 @@ impl Nodes {
         self.start_with(node, |_| {});
     }
 
-    /// Why a node has given up, which it must do soon.
+    /// Waits for a node to fail, and returns its error message.
     pub async fn last_word(&self, node: usize) -> String {
         let seen = self.lives.borrow()[node].as_ref().expect("it runs").seen.clone();
         assert!(
             self.cluster.until(Duration::from_secs(30), || seen.failed.get().is_some()).await,
-            "node {} goes on",
+            "node {} keeps running",
             node + 1
         );
         self.kill(node);
@@ -175,7 +176,7 @@ impl Nodes {
         self.lives.borrow_mut()[node].take().expect("it runs").process.kill();
     }
 
-    /// Takes a node's power soon after a certain change of its disk: all that is not durable may be gone.
+    /// Cuts a node's power shortly after a given disk write. Anything that is not durable may be lost.
     pub async fn cut_power_at(&self, node: usize, aim: DiskTrigger) {
         let process = self.lives.borrow()[node].as_ref().expect("it runs").process.clone();
         let machine = self.machines[node].clone();
@@ -215,7 +216,7 @@ impl Nodes {
         Client::connect(&self.backend, self.machines[node].address(KAFKA)).await.unwrap()
     }
 
-    /// Asks one node, if it answers in time.
+    /// Sends a request to one node; `None` on a timeout.
     pub async fn ask_one<A: Decodable>(
         &self,
         node: usize,
@@ -231,7 +232,7 @@ impl Nodes {
         timeout(&self.backend, PATIENCE, answer).await.ok().flatten()
     }
 
-    /// Asks one node after the other until `good` takes an answer, which must not take long.
+    /// Tries the nodes in turn until `good` accepts a response, within the deadline.
     pub async fn ask<A: Decodable, T>(
         &self,
         (api, version): (Api, i16),
@@ -250,7 +251,7 @@ impl Nodes {
         }
     }
 
-    /// What a node counts.
+    /// A node's metrics report.
     async fn report(&self, node: usize) -> CoreReport {
         let handle = self.lives.borrow()[node].as_ref().expect("it runs").handle.clone();
         handle.request_reports();
@@ -262,14 +263,14 @@ impl Nodes {
         }
     }
 
-    /// How far each partition has come on a node, by topic and number.
+    /// The high watermark of each partition on a node, by topic and partition.
     pub async fn ends(&self, node: usize) -> BTreeMap<String, Offset> {
         let report = self.report(node).await;
         let partitions = report.shards.iter().flat_map(|shard| &shard.partitions);
         partitions.map(|part| (format!("{}/{}", part.topic, part.number), part.high_watermark)).collect()
     }
 
-    /// The node that leads the metadata, and the one that coordinates the groups when there are any.
+    /// The controller, and the group coordinator if there are any groups.
     pub async fn leaders(&self) -> (Option<usize>, Option<usize>) {
         let (mut controller, mut coordinator) = (None, None);
         for node in (0..MACHINES).filter(|node| self.runs(*node)) {
@@ -281,20 +282,20 @@ impl Nodes {
         (controller, coordinator)
     }
 
-    /// How many partitions have no leader, as a node knows.
+    /// How many partitions have no leader, according to a node.
     pub async fn leaderless(&self, node: usize) -> usize {
         let report = self.report(node).await;
         report.shards.iter().filter_map(|shard| shard.status.as_ref()).map(|one| one.leaderless).sum()
     }
 
-    /// Positions that the coordinator has.
+    /// The number of committed offsets at the coordinator.
     pub async fn positions(&self) -> usize {
         let (_, coordinator) = self.leaders().await;
         let Some(node) = coordinator else { return 0 };
         self.report(node).await.groups.iter().map(|group| group.committed_offsets.len()).sum()
     }
 
-    /// Waits until all three nodes have the same partitions, as far.
+    /// Waits until all three nodes have the same partitions and high watermarks.
     pub async fn wait_equal(&self) {
         let until = self.backend.now().plus(Duration::from_secs(10));
         loop {

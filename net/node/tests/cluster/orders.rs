@@ -1,4 +1,4 @@
-//! What `flumen cluster` asks of the nodes, and what tests of a changing cluster look at.
+//! Helpers that send the admin operations of `flumen cluster`, and inspect a changing cluster.
 
 use crate::client::fetch;
 use crate::common::raw::{Raw, request};
@@ -17,7 +17,7 @@ use flumen_wire::{
 };
 
 impl Nodes {
-    /// Asks one node in the native protocol; none when it does not answer.
+    /// Sends a native request to one node; `None` if it does not respond.
     pub async fn native<R: Request>(&self, node: usize, asked: &R) -> Option<Result<R::Reply>> {
         let answer = async {
             let (raw, mut opening) = (
@@ -32,7 +32,7 @@ impl Nodes {
         timeout(&self.backend, ms(20_000), answer).await.ok()?
     }
 
-    /// Asks any node, until one says yes or no.
+    /// Tries the nodes in turn until the request succeeds or fails permanently.
     pub async fn insist<R: Request>(&self, asked: &R) -> Result<R::Reply> {
         for node in (0..MACHINES).cycle().filter(|node| self.runs(*node)).take(300) {
             match self.native(node, asked).await {
@@ -49,7 +49,7 @@ impl Nodes {
         Ok(self.insist(&OrderRequest { order }).await?.progress)
     }
 
-    /// Gives an order, and waits until nothing moves.
+    /// Submits an admin operation, and waits until no reassignment is in progress.
     pub async fn carry_out(&self, order: Order) {
         let mut progress = self.order(order).await.unwrap();
         for _ in 0..300 {
@@ -62,7 +62,7 @@ impl Nodes {
         panic!("it does not end: {progress:?}");
     }
 
-    /// The order to have a topic's first partition on some nodes, by their numbers.
+    /// The operation that reassigns a topic's first partition to these nodes.
     pub async fn move_of(&self, topic: &str, to: &[u32]) -> Order {
         self.backend.sleep(ms(100)).await;
         let told = self.insist(&MetadataRequest { topics: vec![topic.to_owned()] }).await.unwrap();
@@ -75,7 +75,7 @@ impl Nodes {
         self.carry_out(Order::Look).await;
     }
 
-    /// The numbers of the nodes that have a topic's first partition, rising.
+    /// The nodes that hold a topic's first partition, in ascending order.
     pub async fn holders(&self, topic: &str) -> Vec<u32> {
         let told = self.insist(&ReplicasRequest { topic: topic.to_owned() }).await.unwrap();
         let mut nodes: Vec<u32> = told.partitions[0].wanted.iter().map(|(node, _)| node.0).collect();
@@ -91,7 +91,7 @@ impl Nodes {
         }
     }
 
-    /// How many batches a reader gets of it.
+    /// The number of batches that a consumer reads from the topic.
     pub async fn count(&self, topic: &str) -> usize {
         let (mut next, mut count) = (0, 0);
         loop {

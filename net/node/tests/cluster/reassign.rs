@@ -1,4 +1,4 @@
-//! The requests of Kafka's tools and of Cruise Control: throttle, reassign, watch, cancel, elect.
+//! Tests of the requests of Kafka's tools and Cruise Control: throttle, reassign, list, cancel, elect.
 
 use crate::client::{describe, text};
 use crate::each;
@@ -23,7 +23,7 @@ fn numbers(brokers: &[BrokerId]) -> Vec<i32> {
 }
 
 impl Nodes {
-    /// Gives Kafka's code.
+    /// Returns Kafka's error code.
     async fn reassign(&self, to: Option<&[i32]>, may_resize: bool) -> i16 {
         let part = ReassignablePartition::default()
             .with_replicas(to.map(|to| to.iter().copied().map(BrokerId).collect()));
@@ -38,7 +38,7 @@ impl Nodes {
         self.ask((Api::AlterPartitionReassignments, 1), &request, code).await
     }
 
-    /// All replicas of what moves, those that come, and those that go.
+    /// For each reassignment: all replicas, those being added, and those being removed.
     async fn listed(&self) -> Vec<[Vec<i32>; 3]> {
         let request = ListPartitionReassignmentsRequest::default().with_topics(None);
         let answer: ListPartitionReassignmentsResponse =
@@ -52,7 +52,7 @@ impl Nodes {
             .collect()
     }
 
-    /// Sets a broker's throttle or takes it back, and sees that it is shown so.
+    /// Sets or removes a broker's throttle, and checks that it reads back.
     pub async fn throttle(&self, broker: usize, rate: Option<&str>) {
         let name = text(&broker.to_string());
         let config = AlterableConfig::default()
@@ -92,7 +92,7 @@ impl Nodes {
 }
 
 #[test]
-fn a_throttled_move_is_listed_until_it_is_cancelled_or_let_go() {
+fn a_throttled_reassignment_is_listed_until_it_is_cancelled_or_unthrottled() {
     each(2, |nodes| async move {
         nodes.stock("orders", -1, 60).await;
         nodes.start_with(3, |config| config.cluster.as_mut().unwrap().rack = "east".to_owned());
@@ -139,12 +139,12 @@ fn wrong_assignments_get_kafkas_codes_and_elections_happen_at_once() {
         assert_eq!(nodes.elect(0).await, 80);
         nodes.kill(1);
         nodes.backend.sleep(ms(5_000)).await;
-        assert_eq!(nodes.elect(1).await, 83, "no request of a client gives records up");
+        assert_eq!(nodes.elect(1).await, 83, "no client request can trigger an unclean election");
     });
 }
 
 #[test]
-fn a_drain_begins_no_more_than_its_budget_has_room_for() {
+fn a_drain_starts_no_more_reassignments_than_its_budget_allows() {
     each(1, |nodes| async move {
         nodes.let_join(3).await;
         for topic in ["a", "b", "c"] {

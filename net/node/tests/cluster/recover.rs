@@ -1,4 +1,5 @@
-//! Going on after the loss of a majority: only by order, with what is left, whatever breaks meanwhile.
+//! Tests of forced recovery after the loss of a majority: it happens only on an operator's request, keeps
+//! what is left, and tolerates failures meanwhile.
 
 use crate::each;
 use crate::nodes::{Nodes, ms};
@@ -30,7 +31,7 @@ fn told(losses: &[Loss]) -> Vec<(&str, Option<u32>, u64)> {
 }
 
 #[test]
-fn the_last_of_three_says_what_is_lost_goes_on_and_grows_again_even_if_its_power_fails_on_the_way() {
+fn the_last_of_three_nodes_reports_losses_recovers_and_grows_again_despite_a_power_loss() {
     each(6, |nodes| async move {
         nodes.stock("orders", -1, 30).await;
         nodes.stock("scratch", 1, 2).await;
@@ -49,7 +50,7 @@ fn the_last_of_three_says_what_is_lost_goes_on_and_grows_again_even_if_its_power
             );
         }
         let fails = async {
-            // While the state groups are seized, or the partitions.
+            // During the forced reconfiguration of the replicated state machines, or of the partitions.
             nodes
                 .backend
                 .sleep(ms(nodes.backend.entropy() % 200 + nodes.backend.entropy() % 2 * 2_050))
@@ -64,7 +65,7 @@ fn the_last_of_three_says_what_is_lost_goes_on_and_grows_again_even_if_its_power
             assert_eq!(nodes.count(topic).await, kept + 1);
         }
         assert!(nodes.new_producer().await > producer);
-        // Together they would be a majority of what they knew.
+        // Together they would be a majority of the old configuration.
         (1..3).for_each(|node| nodes.start(node));
         for node in 1..3 {
             assert!(nodes.last_word(node).await.contains("was removed"));
@@ -78,7 +79,7 @@ fn the_last_of_three_says_what_is_lost_goes_on_and_grows_again_even_if_its_power
 }
 
 #[test]
-fn only_partitions_without_a_majority_are_touched_and_one_that_was_half_copied_keeps_what_it_has() {
+fn only_partitions_without_a_majority_are_recovered_and_a_partial_copy_keeps_its_records() {
     each(3, |nodes| async move {
         nodes.let_join(3).await;
         nodes.let_join(4).await;
@@ -122,7 +123,7 @@ fn only_partitions_without_a_majority_are_touched_and_one_that_was_half_copied_k
 }
 
 #[test]
-fn what_the_newest_replica_lacks_and_an_older_one_has_is_not_given_up() {
+fn records_that_only_an_older_replica_has_are_not_discarded() {
     each(2, |nodes| async move {
         nodes.kill(1);
         nodes.start_with(1, |config| config.limits.catch_up_bytes_per_second = 30_000);
@@ -145,7 +146,7 @@ fn what_the_newest_replica_lacks_and_an_older_one_has_is_not_given_up() {
 }
 
 #[test]
-fn an_only_replica_whose_disk_is_lost_on_its_way_is_named_and_goes_on_by_order() {
+fn an_only_replica_lost_during_its_reassignment_is_reported_and_recovered_on_request() {
     each(2, |nodes| async move {
         nodes.stock("scratch", 1, 40).await;
         nodes.carry_out(nodes.move_of("scratch", &[1]).await).await;

@@ -1,5 +1,5 @@
-//! Retention deletes only what was meant: not by one node's configuration or clock, not right after a default was lowered,
-//! and not right after the append.
+//! Tests that retention deletes only what was intended: not because of one node's configuration or clock, not
+//! right after a default was lowered, and not right after the append.
 
 use crate::client::{committed, create, produce, text};
 use crate::common::{self, Asker, config, run_node};

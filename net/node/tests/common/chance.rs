@@ -1,6 +1,6 @@
-//! A small generator, so that a failing seed says everything.
+//! A small seeded RNG, so that a seed reproduces a failure.
 
-/// Chance from a seed.
+/// A seeded RNG.
 pub(crate) struct Chance(u64);
 
 impl Chance {

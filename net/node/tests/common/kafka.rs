@@ -1,4 +1,5 @@
-//! A Kafka client of one connection that asks in any version, waits for the answer, and may send anything else.
+//! A single-connection Kafka client that sends requests in any version, or arbitrary bytes, and waits for the
+//! response.
 
 use super::{MemHost, batch};
 use bytes::{Bytes, BytesMut};
@@ -13,10 +14,10 @@ use std::cell::RefCell;
 use std::io;
 use std::net::SocketAddr;
 
-/// Where a node listens that is alone.
+/// The Kafka address of a standalone node.
 pub const KAFKA: &str = "127.0.0.1:9092";
 
-/// A node's Kafka side with one listener.
+/// A Kafka configuration with one listener.
 pub fn listening(at: SocketAddr, default_partitions: u32) -> KafkaConfig {
     KafkaConfig {
         listeners: vec![KafkaListener { listen: at, advertised: None }],
@@ -44,7 +45,7 @@ impl KafkaClient {
         let _ = self.stream.write(vec![bytes.into()]).await;
     }
 
-    /// The next answer without its length; `None` when the connection has ended.
+    /// The next response without its length prefix; `None` if the connection is closed.
     pub async fn answer(&self) -> Option<Bytes> {
         loop {
             let mut received = self.received.take();
@@ -62,7 +63,7 @@ impl KafkaClient {
         }
     }
 
-    /// Asks in a version; `None` when the connection has ended.
+    /// Sends a request in a given version; `None` if the connection is closed.
     pub async fn try_ask<A: Decodable>(&self, api: Api, version: i16, request: &impl Encodable) -> Option<A> {
         let header = Header { api, version, correlation: 7 };
         self.send(client::request(header, "test", request)).await;
@@ -70,21 +71,21 @@ impl KafkaClient {
     }
 
     pub async fn ask_in<A: Decodable>(&self, api: Api, version: i16, request: &impl Encodable) -> A {
-        self.try_ask(api, version, request).await.expect("the connection lives")
+        self.try_ask(api, version, request).await.expect("the connection is open")
     }
 
-    /// Asks in the newest version.
+    /// Sends a request in the newest version.
     pub async fn ask<A: Decodable>(&self, api: Api, request: &impl Encodable) -> A {
         self.ask_in(api, newest(api), request).await
     }
 
-    /// What the node says of a topic, which may come into being by that.
+    /// The metadata of a topic, which may be auto-created.
     pub async fn topic(&self, topic: &str) -> MetadataResponse {
         let wanted = MetadataRequestTopic::default().with_name(Some(name(topic)));
         self.ask(Api::Metadata, &MetadataRequest::default().with_topics(Some(vec![wanted]))).await
     }
 
-    /// So many partitions a topic has.
+    /// A topic's partition count.
     pub async fn partitions(&self, topic: &str) -> usize {
         self.topic(topic).await.topics[0].partitions.len()
     }

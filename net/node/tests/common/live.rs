@@ -1,5 +1,5 @@
-//! Counts the bytes that this thread has allocated and not freed. The simulated machine runs on the test's own
-//! thread, so that tests beside each other do not disturb the count.
+//! An allocator that counts allocations and live bytes per thread. The simulated machine runs on the test's
+//! own thread, so concurrent tests do not disturb each other's counts.
 
 #![allow(unreachable_pub)]
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -34,14 +34,14 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-/// Bytes that live now; the peak begins here anew.
+/// The bytes that are live now. Resets the peak.
 pub fn live_bytes() -> isize {
     let now = LIVE.with(Cell::get);
     PEAK.with(|peak| peak.set(now));
     now
 }
 
-/// The most that lived since the last [`live_bytes`].
+/// The peak of live bytes since the last [`live_bytes`].
 pub fn peak_bytes() -> isize {
     PEAK.with(Cell::get)
 }

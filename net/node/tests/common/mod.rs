@@ -1,4 +1,4 @@
-//! A node on the simulated machine with a scripted client beside it, for the tests of this crate.
+//! Shared test fixtures: a node on the simulated machine, and scripted clients.
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used)]
 
 pub mod chance;
@@ -103,8 +103,8 @@ where
     run_node(world, seed, 1, config(1), |machine| machine, client)
 }
 
-/// Two topics; the records of `orders` are "order 0." and so on, those of `other` alike: one batch and one journal write
-/// each.
+/// Creates the topics `orders` and `other` with the records "order 0.", "other 0." and so on, one batch and
+/// journal write each.
 pub fn fill(world: &MemWorld, records: u64) {
     run_one(world, 1, move |backend| async move {
         let asker = Asker::connect(&backend, 0).await;
@@ -117,7 +117,7 @@ pub fn fill(world: &MemWorld, records: u64) {
     });
 }
 
-/// A client of one connection that asks and waits.
+/// A single-connection native client that sends a request and waits for the response.
 pub struct Asker<B: IoBackend = MemHost> {
     stream: B::Stream,
     received: RefCell<BytesMut>,
@@ -156,7 +156,7 @@ impl<B: IoBackend> Asker<B> {
         let mut out = BytesMut::new();
         encode_opening(0, &hello, &mut out).unwrap();
         asker.send(out.freeze()).await;
-        let (_, body) = asker.reply().await.expect("a hello is answered");
+        let (_, body) = asker.reply().await.expect("the hello gets a response");
         assert_eq!(Some(decode_reply::<HelloRequest>(&body).unwrap().shard), hello.shard_wanted);
         asker
     }
@@ -181,7 +181,7 @@ impl<B: IoBackend> Asker<B> {
     pub async fn take_pushes(&self) -> Vec<(u32, Bytes)> {
         if self.pushes.borrow().is_empty() {
             let Some((correlation, role, kind, body)) = self.frame().await else { return Vec::new() };
-            assert_eq!((role, kind), (Role::Push, FrameKind::Push), "nothing was asked");
+            assert_eq!((role, kind), (Role::Push, FrameKind::Push), "no request is pending");
             self.pushes.borrow_mut().push((correlation, body));
         }
         self.pushes.take()
@@ -212,7 +212,7 @@ impl<B: IoBackend> Asker<B> {
         let mut out = BytesMut::new();
         encode_request(correlation, request, &mut out).unwrap();
         self.send(out.freeze()).await;
-        let (answered, body) = self.reply().await.expect("the connection lives");
+        let (answered, body) = self.reply().await.expect("the connection is open");
         assert_eq!(answered, correlation, "replies come in the order of requests");
         decode_reply::<R>(&body)
     }

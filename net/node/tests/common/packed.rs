@@ -1,6 +1,6 @@
-//! A data directory in one small file: its files without their blocks of zeros, in one Zstandard frame. It is written
-//! from the simulated disk and put on any host's, so that many lives can begin at the same point. It knows nothing of
-//! what the files hold. `packed_files.rs` has the bytes and reads them.
+//! A data directory packed into one small file: its files without their zero blocks, in one Zstandard frame.
+//! It is packed from the simulated disk and can be unpacked on any I/O backend, so that many runs can start
+//! from the same state. The content of the files is opaque. `packed_files.rs` describes and reads the format.
 
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used)]
 
@@ -22,8 +22,8 @@ use packed_files::{WINDOW_LOG, opened};
 const LEVEL: i32 = 12;
 const RUN_BYTES_MAX: usize = 1 << 20;
 
-/// A directory that was just formatted, with zeros in the place of the noise that its journal is made of: what is not
-/// written yet says nothing, and noise cannot be packed.
+/// A freshly formatted directory whose journal is filled with zeros instead of random bytes. Unwritten
+/// journal space has no meaning, and random bytes do not compress.
 pub fn formatted(config: NodeConfig) -> MemWorld {
     let world = MemWorld::new();
     let main = move |backend: MemBackend| async move {
@@ -97,7 +97,7 @@ fn runs(bytes: &[u8]) -> Vec<(usize, usize)> {
     runs
 }
 
-/// Puts a packed directory on a host's disk, durably.
+/// Unpacks a directory durably through an I/O backend.
 pub async fn unpack<B: IoBackend>(backend: &B, packed: &[u8], data: &Path) {
     let mut folders = BTreeSet::new();
     for file in opened(packed) {

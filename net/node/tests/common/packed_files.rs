@@ -1,8 +1,8 @@
-//! Reads a packed directory (`packed.rs` writes it): one Zstandard frame.
+//! The reader of packed directories, which `packed.rs` writes as one Zstandard frame.
 //!
-//! Inside the frame, all little-endian, for each file in the order of paths: u16 length and bytes of its path in the
-//! data directory; u64 size; u32 number of runs; for each run u64 position, u32 length and bytes. What no run covers
-//! is zero.
+//! The frame contains, little-endian, for each file in path order: the u16 length and bytes of its path in
+//! the data directory; its u64 size; the u32 number of runs; and for each run its u64 position, u32 length
+//! and bytes. Bytes outside the runs are zero.
 
 #![allow(unreachable_pub, clippy::unwrap_used)]
 
@@ -10,8 +10,8 @@ use bytes::{Buf, Bytes};
 use std::io::Read;
 use std::path::PathBuf;
 
-/// The distance over which the frame finds repeats: the whole journal, so that what lies in it and in a segment
-/// counts once.
+/// The compression window. It covers the whole journal, so that data in both the journal and a segment is
+/// stored once.
 pub const WINDOW_LOG: u32 = 27;
 
 /// One file of a packed directory.

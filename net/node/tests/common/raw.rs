@@ -1,5 +1,5 @@
-//! A connection whose client may do anything: send any bytes, read or not, leave at any moment. It never helps the
-//! test to be polite.
+//! A raw native connection that does not enforce the protocol: a test may send any bytes, stop reading, or
+//! disconnect at any time.
 
 use super::{MemHost, NATIVE};
 use bytes::{Buf, Bytes, BytesMut};
@@ -12,7 +12,7 @@ use std::cell::RefCell;
 use std::io;
 use std::time::Duration;
 
-/// One frame as it came.
+/// A received frame.
 #[derive(Clone, Debug)]
 pub struct Came {
     pub kind: u16,
@@ -32,7 +32,7 @@ impl Came {
     }
 }
 
-/// A connection without manners.
+/// A raw native connection.
 pub struct Raw {
     pub backend: MemHost,
     pub stream: <MemHost as IoBackend>::Stream,
@@ -40,7 +40,7 @@ pub struct Raw {
 }
 
 impl Raw {
-    /// Connected, nothing said.
+    /// Connects without sending anything.
     pub async fn connect(backend: &MemHost) -> Raw {
         Raw::connect_to(backend, NATIVE.parse().unwrap()).await.unwrap()
     }
@@ -57,7 +57,7 @@ impl Raw {
     pub async fn greeted(backend: &MemHost, shard: u16) -> Raw {
         let raw = Raw::connect(backend).await;
         raw.send(opening(shard)).await.unwrap();
-        let hello = raw.frame().await.unwrap().expect("a hello is answered");
+        let hello = raw.frame().await.unwrap().expect("the hello gets a response");
         assert_eq!(hello.refusal(), None);
         raw
     }
@@ -66,7 +66,7 @@ impl Raw {
         self.stream.write(vec![bytes.into()]).await.0
     }
 
-    /// Sends as much as goes within a time; true when all of it went. The stream is closed otherwise.
+    /// Sends with a timeout, and returns whether everything was sent. Otherwise the stream is closed.
     pub async fn send_within(&self, bytes: Bytes, time: Duration) -> bool {
         matches!(timeout(&self.backend, time, self.send(bytes)).await, Ok(Ok(())))
     }
@@ -96,22 +96,23 @@ impl Raw {
         }
     }
 
-    /// Every frame until the end, which must come within a time. A reset is no end: it would take the reason away.
+    /// All frames until the connection closes, which it must within `within`. A reset fails the test, because
+    /// it could discard the error frame.
     pub async fn rest(&self, within: Duration) -> Vec<Came> {
         let mut all = Vec::new();
         let ended = timeout(&self.backend, within, async {
-            while let Some(came) = self.frame().await.expect("the connection ends, it is not reset") {
+            while let Some(came) = self.frame().await.expect("the connection is closed, not reset") {
                 all.push(came);
             }
         });
-        assert!(ended.await.is_ok(), "the connection still stands after {within:?}");
+        assert!(ended.await.is_ok(), "the connection is still open after {within:?}");
         all
     }
 
     /// The error that the connection ended with.
     pub async fn last_word(&self, within: Duration) -> Error {
         let rest = self.rest(within).await;
-        rest.last().and_then(Came::refusal).expect("the last frame says why")
+        rest.last().and_then(Came::refusal).expect("the last frame has the error")
     }
 
     /// Whether the connection is gone within a time, however it ended.
@@ -135,7 +136,7 @@ pub fn request<R: Request>(correlation: u32, request: &R) -> Bytes {
     out.freeze()
 }
 
-/// Sixteen bytes of header, as a liar writes them.
+/// A 16-byte frame header with arbitrary field values.
 pub fn header(body_bytes: u32, kind: u16, version: u8, flags: u8, aux: u32) -> Vec<u8> {
     let mut out = body_bytes.to_le_bytes().to_vec();
     out.extend(kind.to_le_bytes());

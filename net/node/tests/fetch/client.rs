@@ -1,4 +1,4 @@
-//! A Kafka client that says exactly what it wants of a fetch, and sees exactly what came.
+//! A Kafka client with full control over its fetch requests.
 
 use crate::common::kafka::{KafkaClient, name, produce_of};
 use crate::common::{MemHost, batch, values_of};
@@ -11,7 +11,7 @@ const TOPIC: &str = "orders";
 
 pub struct Client(KafkaClient);
 
-/// What a fetch asks for, beside partitions.
+/// The options of a fetch.
 #[derive(Clone, Copy)]
 pub struct Ask {
     pub bytes_max: i32,
@@ -28,7 +28,7 @@ impl Default for Ask {
     }
 }
 
-/// What came of one partition.
+/// The result for one partition.
 #[derive(Debug)]
 pub struct Part {
     pub number: i32,
@@ -36,7 +36,7 @@ pub struct Part {
     pub values: Vec<(u64, String)>,
 }
 
-/// An answer, and how many bytes it had.
+/// A fetch response and its size.
 pub struct Fetched {
     pub bytes: usize,
     pub session: i32,
@@ -44,7 +44,7 @@ pub struct Fetched {
 }
 
 impl Fetched {
-    /// The partitions that brought records, with the offset behind them.
+    /// The partitions that returned records, each with its next offset.
     pub fn served(&self) -> Vec<(i32, i64)> {
         let next = |part: &Part| part.values.last().map(|last| (part.number, last.0 as i64 + 1));
         self.parts.iter().filter_map(next).collect()
@@ -85,7 +85,7 @@ impl Client {
             .with_forgotten_topics_data(vec![gone; named(forgotten.is_empty())]);
         let header = Header { api: Api::Fetch, version: 11, correlation: 7 };
         self.0.send(client::request(header, "test", &request)).await;
-        let answer = self.0.answer().await.expect("the connection lives");
+        let answer = self.0.answer().await.expect("the connection is open");
         let bytes = answer.len();
         let answer: FetchResponse = client::read_response(header, answer).unwrap();
         assert_eq!(answer.error_code, 0);

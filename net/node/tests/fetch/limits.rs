@@ -1,12 +1,13 @@
-//! How large an answer may be. librdkafka ends the connection when one is larger than `receive.message.max.bytes`, which
-//! it wants 512 bytes above `fetch.max.bytes`, and asks for the same again.
+//! Tests of the size of fetch responses. librdkafka closes the connection if one exceeds
+//! `receive.message.max.bytes`, which it requires to be 512 bytes above `fetch.max.bytes`, and then repeats
+//! the request.
 
 use super::*;
 
 const BEYOND: usize = 512;
 
 #[test]
-fn of_large_batches_on_several_shards_one_comes_at_a_time_and_all_come() {
+fn large_batches_on_several_shards_are_all_returned_one_at_a_time() {
     const EACH: i64 = 5;
     on_a_node(
         4,
@@ -34,7 +35,7 @@ fn of_large_batches_on_several_shards_one_comes_at_a_time_and_all_come() {
 }
 
 #[test]
-fn one_batch_comes_however_large_it_is_and_alone() {
+fn one_batch_is_returned_alone_however_large_it_is() {
     on_a_node(
         4,
         |_| {},
@@ -47,14 +48,14 @@ fn one_batch_comes_however_large_it_is_and_alone() {
             for first in 0..4 {
                 let wanted: Vec<(i32, i64)> = (0..4).map(|at| ((first + at) % 4, 0)).collect();
                 let fetched = client.fetch(ask, &wanted, &[]).await;
-                assert_eq!(fetched.served(), [(first, 1)], "whoever was named first");
+                assert_eq!(fetched.served(), [(first, 1)], "the first partition in the request");
             }
         },
     );
 }
 
 #[test]
-fn what_an_answer_has_beside_records_counts_too() {
+fn response_overhead_counts_towards_the_size_limit() {
     const PARTS: i32 = 60;
     on_a_node(
         PARTS as u32,

@@ -1,4 +1,5 @@
-//! What comes of a fetch over partitions of several shards: one limit, one wait, and a turn for each of them.
+//! Tests of fetches over partitions on several shards: one size limit, one wait, and fairness between
+//! partitions.
 #![allow(clippy::unwrap_used, unreachable_pub, reason = "a test, helpers included")]
 
 #[path = "../common/mod.rs"]
@@ -24,7 +25,7 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A node of two cores, whose topics have so many partitions: those with even numbers lie on the first.
+/// Runs a client against a node with two cores. Even-numbered partitions are on the first.
 fn on_a_node<F: Future<Output = ()> + 'static>(
     partitions: u32,
     change: impl FnOnce(&mut Limits),

@@ -1,4 +1,4 @@
-//! The same for who is pushed to.
+//! Tests of fairness between native push subscriptions.
 
 use crate::common::{Asker, config, run_node};
 use bytes::BytesMut;
@@ -7,7 +7,7 @@ use flumen_model::{Offset, RaftGroupId};
 use flumen_wire::*;
 
 #[test]
-fn a_subscription_with_credit_for_all_that_it_lacks_still_takes_turns_with_the_others() {
+fn a_subscription_with_ample_credit_still_takes_turns_with_the_others() {
     const SUBSCRIPTIONS: usize = 4;
     const EACH: usize = 60;
     const BATCH: usize = 60_000;

@@ -1,9 +1,9 @@
-//! What a reader hears when something cannot be read, and how often.
+//! Tests of fetch errors: which error a consumer gets, and how often.
 
 use super::*;
 
 #[test]
-fn a_refusal_comes_at_once_and_whoever_asks_for_the_same_again_does_not_spin() {
+fn an_error_is_returned_immediately_and_retries_are_throttled() {
     on_a_node(
         4,
         |_| {},
@@ -23,14 +23,14 @@ fn a_refusal_comes_at_once_and_whoever_asks_for_the_same_again_does_not_spin() {
                     let took = backend.now().since(began);
                     assert!(answers > 1 || took < SECOND / 20, "the first one after {took:?}");
                 }
-                assert!((3..=11).contains(&answers), "{answers} answers in a second for {wanted:?}");
+                assert!((3..=11).contains(&answers), "{answers} responses in a second for {wanted:?}");
             }
         },
     );
 }
 
 #[test]
-fn records_come_at_once_beside_a_partition_that_is_refused_again_and_again() {
+fn records_are_returned_immediately_beside_a_partition_that_keeps_failing() {
     on_a_node(
         4,
         |_| {},
@@ -53,7 +53,7 @@ fn records_come_at_once_beside_a_partition_that_is_refused_again_and_again() {
 }
 
 #[test]
-fn users_hear_of_damaged_records_and_read_what_is_before_them() {
+fn consumers_read_up_to_corrupt_records_and_then_get_an_error() {
     on_a_node(
         4,
         |_| {},
@@ -80,7 +80,7 @@ fn users_hear_of_damaged_records_and_read_what_is_before_them() {
                     _ => break fetched.parts.remove(0).error,
                 }
             };
-            // CORRUPT_MESSAGE; consumers would keep KAFKA_STORAGE_ERROR to themselves and ask for ever.
+            // CORRUPT_MESSAGE. Consumers would retry KAFKA_STORAGE_ERROR forever without reporting it.
             assert_eq!(error, 2);
             assert!((1..=20).contains(&next), "{next} records came before");
         },

@@ -1,10 +1,10 @@
-//! Whose turn it is among partitions that all have more than an answer takes.
+//! Tests of fairness between partitions that all have more data than fits in a response.
 
 use super::*;
 use std::collections::BTreeMap;
 
-/// Reads 12 partitions in one session, and returns how often each brought records in so many answers. Those of the first
-/// shard have small records, those of the second large ones: it serves one at a time.
+/// Reads 12 partitions in one session, and counts how many responses had records for each. The first shard
+/// has small records; the second has large ones, and serves one at a time.
 async fn served(backend: &MemHost, answers: i32, forgets: bool) -> BTreeMap<i32, usize> {
     let client = Client::connect(backend, 12).await;
     for _ in 0..30 {
@@ -49,7 +49,7 @@ fn each_partition_of_a_session_has_its_turn_whatever_the_others_have() {
 }
 
 #[test]
-fn who_reads_many_partitions_from_disk_reads_each_byte_about_once() {
+fn fetching_many_partitions_from_disk_reads_each_byte_about_once() {
     const PARTS: i32 = 24;
     const BATCHES: i64 = 16;
     const BATCH: usize = 32 * 1024;

@@ -1,4 +1,4 @@
-//! How long a fetch waits for more.
+//! Tests of how long a fetch waits for data.
 
 use super::*;
 
@@ -25,7 +25,7 @@ async fn fetch_beside(
 }
 
 #[test]
-fn what_is_worth_an_answer_counts_over_all_shards() {
+fn min_bytes_counts_over_all_shards() {
     on_a_node(
         4,
         |_| {},
@@ -40,7 +40,7 @@ fn what_is_worth_an_answer_counts_over_all_shards() {
 }
 
 #[test]
-fn a_reader_that_is_behind_waits_for_nobody() {
+fn a_lagging_consumer_does_not_wait() {
     on_a_node(
         4,
         |_| {},
@@ -54,7 +54,7 @@ fn a_reader_that_is_behind_waits_for_nobody() {
             let (took, fetched) = fetch_beside(&backend, ask, &[(0, 0), (1, 0)], &[]).await;
             assert!(took < SECOND, "{took:?}");
             assert_eq!(fetched.served(), [(0, 2)]);
-            // Its last records are all that there is: they wait for more.
+            // Once it has reached the log end, the fetch waits for more.
             let (took, fetched) =
                 fetch_beside(&backend, Ask { wait_ms: 3_000, ..ask }, &[(0, 8), (1, 0)], &[]).await;
             assert!((3 * SECOND..4 * SECOND).contains(&took), "{took:?}");
@@ -64,7 +64,7 @@ fn a_reader_that_is_behind_waits_for_nobody() {
 }
 
 #[test]
-fn a_partition_that_is_not_there_ends_no_wait() {
+fn an_unknown_partition_does_not_end_the_wait() {
     on_a_node(
         4,
         |_| {},

@@ -1,5 +1,5 @@
-//! Where a golden directory is put and a node is run on it: the simulated machine. Whatever is done there ends before
-//! the next thing begins.
+//! Runs a node or `check` on a golden directory on the simulated machine. Each run ends before the next
+//! begins.
 
 use super::DATA;
 use super::common::{MemHost, Seen, config};

@@ -1,6 +1,6 @@
-//! Everything that a client can read of a node, as text: topics with settings, every record, positions, and what
-//! becomes of a producer's repeats. Reading it changes nothing on the node. And what `check` finds, without its
-//! wording, which may change.
+//! A text listing of everything that a client can read from a node: topics with settings, records, committed
+//! offsets, and the responses to producer retries. Creating it changes nothing on the node. Also lists the
+//! findings of `check`, without its wording, which may change.
 
 use super::common::Asker;
 use bytes::BytesMut;
@@ -21,11 +21,11 @@ use std::rc::Rc;
 /// One partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartitionListing {
-    /// Where it is and from where to where it goes.
+    /// Its Raft group, shard and offset range.
     pub head: String,
     /// A line for each batch and record, in order; the last one says why reading ended before the end.
     pub records: Vec<String>,
-    /// A line for each batch of an idempotent producer: the answer when it is sent once more.
+    /// A line for each batch of an idempotent producer: the response when it is retried.
     pub repeats: Vec<String>,
 }
 
@@ -36,7 +36,7 @@ pub struct Listing {
     pub topics: BTreeMap<String, String>,
     /// By name of the topic and number.
     pub partitions: BTreeMap<(String, usize), PartitionListing>,
-    /// A line for each position.
+    /// A line for each committed offset.
     pub positions: Vec<String>,
 }
 
@@ -189,7 +189,7 @@ fn sum(bytes: Option<&[u8]>) -> String {
     bytes.map_or("none".to_string(), |bytes| format!("{}:{:08x}", bytes.len(), crc32c::crc32c(bytes)))
 }
 
-/// The answer when an idempotent batch is sent once more, as a client does that saw no ack.
+/// The response when an idempotent batch is retried, as by a client that saw no ack.
 async fn repeat<B: IoBackend>(
     owner: &Asker<B>,
     raft_group: RaftGroupId,
@@ -197,7 +197,7 @@ async fn repeat<B: IoBackend>(
 ) -> Option<String> {
     let producer = batch.producer_id()?;
     let mut bytes = BytesMut::from(batch.bytes());
-    // As it was before it was given its place; the checksum does not cover that.
+    // Reset the offset and leader epoch, which the checksum does not cover.
     flumen_model::batch::assign(&mut bytes, Offset(0), 0);
     let again = ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: bytes.freeze() };
     let answer = match owner.ask(&again).await {

@@ -1,9 +1,10 @@
-//! Directories that earlier versions wrote, which every later version must open: unpacked, read and compared with the
-//! listing beside each, checked, written to and started again. `flumen`'s own test of that name does it on the real machine.
+//! Tests that data directories written by earlier versions still open. Each is unpacked, read and compared
+//! with its listing, checked, written to and restarted. The `flumen` crate has a test of the same name for
+//! the real machine.
 //!
-//! A folder here holds the set of one version of the formats. Its files are never changed: a version that cannot open
-//! them is broken. A new set, after a change of a format, is written into a new folder by
-//! `FLUMEN_GOLDEN_WRITE=v2 cargo test -p flumen-node --test golden -- a_new_set`.
+//! Each folder here holds the set for one format version. Its files never change: a version that cannot open
+//! them is broken. After a format change, write a new set into a new folder with `FLUMEN_GOLDEN_WRITE=v2
+//! cargo test -p flumen-node --test node -- a_new_set`.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_types,
@@ -33,7 +34,7 @@ use std::path::{Path, PathBuf};
 
 /// The data directory on the simulated disk.
 const DATA: &str = "/data";
-/// All sets together are part of every checkout.
+/// Limits the size of a set, because all sets are part of every checkout.
 const SET_BYTES_MAX: usize = 200 * 1024;
 const TOPIC_TO_DELETE: &str = "special.stamped";
 
@@ -43,7 +44,7 @@ struct Golden {
     /// Version and name.
     name: String,
     packed: Vec<u8>,
-    /// What `check` said and the node held.
+    /// The output of `check` and the node's listing.
     text: String,
 }
 
@@ -125,7 +126,7 @@ async fn go_on(backend: MemHost, native: SocketAddr) {
     reader.control.ask(&commit).await.unwrap();
 }
 
-/// Appends where that may be; a damaged partition says that it is.
+/// Appends to a healthy partition; a corrupt one must return an error.
 async fn write_on(owner: &Asker<MemHost>, raft_group: RaftGroupId) {
     let state = owner.ask(&DescribeRequest { groups: vec![raft_group] }).await.unwrap().groups.remove(0);
     let written = owner.produce(raft_group, &["one more", "and another"]).await;
@@ -135,7 +136,7 @@ async fn write_on(owner: &Asker<MemHost>, raft_group: RaftGroupId) {
     }
 }
 
-/// All that was there is there, with what was added and without what was deleted.
+/// Checks that the old data is intact, apart from what was added or deleted.
 fn went_on(name: &str, before: &Listing, after: &Listing) {
     for ((topic, number), partition) in &before.partitions {
         if topic == TOPIC_TO_DELETE {
@@ -157,8 +158,8 @@ fn went_on(name: &str, before: &Listing, after: &Listing) {
     assert!(after.positions.iter().any(|line| line.contains("after/0")), "{name}: positions are taken");
 }
 
-/// The lines before the one that says that reading ended in damage. A node that has met damage before says so by its
-/// state instead.
+/// The lines before the one that reports corruption. A node that has already found the corruption reports it
+/// in the partition's state instead.
 fn up_to_damage(records: &[String]) -> &[String] {
     let damage = records.iter().position(|line| line.ends_with("Corrupt"));
     &records[..damage.unwrap_or(records.len())]
@@ -172,7 +173,7 @@ fn directories_of_every_version_open() {
 }
 
 #[test]
-fn a_packed_directory_is_the_directory() {
+fn packing_a_directory_round_trips() {
     let golden = all().remove(0);
     let world = put(&golden);
     let copy = put(&Golden { packed: packed::pack(&world, Path::new(DATA)), ..golden });
@@ -182,7 +183,7 @@ fn a_packed_directory_is_the_directory() {
     assert!(files(&world) == files(&copy));
 }
 
-/// Writes the set of a new version when it is asked to, by name of its folder, which must not be there.
+/// Writes the set of a new version into the folder that `FLUMEN_GOLDEN_WRITE` names, which must not exist.
 #[test]
 fn a_new_set_is_written_only_when_asked_and_never_over_an_old_one() {
     let Some(version) = std::env::var_os("FLUMEN_GOLDEN_WRITE") else { return };
@@ -192,7 +193,7 @@ fn a_new_set_is_written_only_when_asked_and_never_over_an_old_one() {
     for (name, make) in making::ALL {
         let packed = packed::pack(&make(), Path::new(DATA));
         let golden = Golden { name: name.to_string(), packed, text: String::new() };
-        // What is written down is what comes out of the file, not what went in.
+        // Describe the unpacked file, not the original directory.
         let (text, _) = described(&put(&golden));
         bytes += golden.packed.len() + text.len();
         std::fs::write(folder.join(format!("{name}.zst")), &golden.packed).unwrap();

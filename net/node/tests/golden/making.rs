@@ -1,5 +1,5 @@
-//! How golden directories come to be: each one a life of a node on the simulated machine, the same every time. They
-//! hold every kind of thing that this version writes. Nothing here is used to open one.
+//! The generators of golden directories. Each is a deterministic run of a node on the simulated machine, and
+//! together they contain every kind of data that this version writes. Opening a directory uses none of this.
 
 use super::DATA;
 use super::common::*;
@@ -35,7 +35,7 @@ const FOR_EVER: (&str, &str) = ("retention.ms", "-1");
 const PASSING: [(&str, &str); 2] = [FOR_EVER, ("retention.bytes", "1000000")];
 const SMALL_SEGMENTS: (&str, &str) = ("segment.bytes", "262144");
 
-/// A life of a node until its client returns.
+/// Runs a node until its client returns.
 fn live<F: Future<Output = ()> + 'static>(
     world: &MemWorld,
     shards: u16,
@@ -143,10 +143,10 @@ fn closed() -> MemWorld {
         write_orders(&mut writer).await;
         write_segments(&mut writer).await;
         write_special(&mut writer).await;
-        // Retention, spreading and the purge of what was deleted have their turn.
+        // Let retention, segment flushes and purges run.
         writer.backend.sleep(20 * SECOND).await;
     });
-    // A second life: later terms, and something that is in the journal alone.
+    // A second run adds later terms, and records that are only in the journal.
     live(&world, 2, |writer| async move {
         writer.produce("orders", 0, rich(Compression::Zstd, 500, 3, None)).await;
         writer.produce("special.memory", 0, rich(Compression::None, 20, 2, None)).await;
@@ -217,8 +217,8 @@ async fn write_special(writer: &mut Writer) {
     writer.produce("deleted.and.made.again", 0, rich(Compression::None, 0, 2, None)).await;
 }
 
-/// A node that lost its power while it wrote: the last write is torn, records lie in the journal alone, and what is
-/// written lazily is missing. The first such moment that is found is taken.
+/// A node that lost power while writing: the last write is torn, some records are only in the journal, and
+/// lazily written data is missing. The first seed that gives such a state is used.
 fn killed() -> MemWorld {
     let empty = pack(&formatted(config(1)), Path::new(DATA));
     for seed in 0.. {
@@ -256,7 +256,7 @@ fn referred() -> MemWorld {
     world
 }
 
-/// Writes to several partitions until the end of the world.
+/// Writes to several partitions until the machine stops.
 async fn busy(mut writer: Writer) {
     writer.create("busy", 2, &[FOR_EVER, SMALL_SEGMENTS]).await;
     writer.create("quiet", 1, &[FOR_EVER]).await;
@@ -275,7 +275,8 @@ async fn busy(mut writer: Writer) {
     }
 }
 
-/// A node whose journal has turned around: every file was used again, checkpoints carry what was in them.
+/// A node whose journal has wrapped around: every file was reused, and checkpoints carry their former
+/// content.
 fn turned() -> MemWorld {
     let world = formatted(config(1));
     live(&world, 1, |mut writer| async move {
@@ -305,8 +306,9 @@ async fn turn_journal(writer: &Writer) {
     assert!(turns.parse::<u64>().unwrap() > 0, "the journal has turned: {status}");
 }
 
-/// A node with damage to acked records, in the journal and in sealed segments that no journal can mend any more: of
-/// each some that an operator gave up and some that nobody did; and a topic that is whole.
+/// A node with corrupt acked records, in the journal and in sealed segments that the journal can no longer
+/// repair. For each there is one partition whose loss an operator accepted, and one that is still corrupt.
+/// One topic is intact.
 fn damaged() -> MemWorld {
     let world = formatted(config(1));
     live(&world, 1, |mut writer| async move {

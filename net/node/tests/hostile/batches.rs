@@ -1,8 +1,8 @@
-//! Batches, groups, subscriptions and fetches that lie or make no sense.
+//! Tests of invalid batches, Raft group ids, subscriptions and fetches.
 
 use super::*;
 
-/// A batch whose header was changed at a place, with the checksum made right again when asked.
+/// A batch with some header bytes overwritten, and optionally a corrected checksum.
 fn lying(at: usize, bytes: &[u8], good_crc: bool) -> Bytes {
     let mut lie = batch(&["one", "two", "three"]).to_vec();
     lie[at..at + bytes.len()].copy_from_slice(bytes);
@@ -14,7 +14,7 @@ fn lying(at: usize, bytes: &[u8], good_crc: bool) -> Bytes {
 }
 
 #[test]
-fn a_batch_that_lies_is_refused_with_its_reason_and_nothing_of_it_is_stored() {
+fn an_invalid_batch_is_rejected_with_its_reason_and_not_stored() {
     attack(6, |backend, raft_group| async move {
         let asker = Asker::connect(&backend, 0).await;
         let honest = batch(&["one", "two", "three"]);
@@ -53,7 +53,7 @@ fn a_batch_that_lies_is_refused_with_its_reason_and_nothing_of_it_is_stored() {
             for acks in [Acks::Quorum, Acks::Leader] {
                 let refused =
                     asker.ask(&ProduceRequest { group: raft_group, acks, batch: batch.clone() }).await;
-                let error = refused.expect_err(&format!("case {number} is a lie"));
+                let error = refused.expect_err(&format!("case {number} is invalid"));
                 assert!(
                     error.code == code || (code == Code::InvalidBatch && error.code == Code::Unsupported),
                     "case {number}: {:?} {error}",
@@ -86,7 +86,7 @@ fn a_batch_that_lies_is_refused_with_its_reason_and_nothing_of_it_is_stored() {
 }
 
 #[test]
-fn groups_that_are_nobodys_or_the_nodes_own_are_refused_to_everybody() {
+fn unknown_and_internal_raft_groups_are_rejected() {
     attack(8, |backend, _| async move {
         let asker = Asker::connect(&backend, 0).await;
         for raft_group in [0, 1, 2, 15, 9_999, u64::MAX].map(RaftGroupId) {
@@ -139,7 +139,7 @@ fn groups_that_are_nobodys_or_the_nodes_own_are_refused_to_everybody() {
 }
 
 #[test]
-fn subscriptions_that_make_no_sense_are_refused_and_credit_never_overflows() {
+fn invalid_subscriptions_are_rejected_and_credit_never_overflows() {
     attack(9, |backend, raft_group| async move {
         let asker = Asker::connect(&backend, 0).await;
         asker.produce(raft_group, &["a"]).await.unwrap();
@@ -174,7 +174,7 @@ fn subscriptions_that_make_no_sense_are_refused_and_credit_never_overflows() {
 }
 
 #[test]
-fn fetches_at_the_edges_are_answered_within_their_bounds() {
+fn fetches_with_extreme_parameters_stay_within_their_bounds() {
     attack(10, |backend, raft_group| async move {
         let asker = Asker::connect(&backend, 0).await;
         asker.produce(raft_group, &["a"]).await.unwrap();
@@ -194,7 +194,7 @@ fn fetches_at_the_edges_are_answered_within_their_bounds() {
         let before = backend.now();
         assert!(asker.ask(&fetch(2, u32::MAX, u32::MAX, u32::MAX)).await.unwrap().batches.is_empty());
         assert!(backend.now().since(before) <= 61 * SECOND, "no wait is longer than a minute");
-        // Enough is never more than what the fetch may bring.
+        // The minimum size is capped at the maximum size.
         let waited = asker.ask(&fetch(0, 1, u32::MAX, u32::MAX)).await.unwrap();
         assert_eq!(values_of(&waited.batches).len(), 1);
         assert!(backend.now().since(before) <= 62 * SECOND);

@@ -1,4 +1,4 @@
-//! Clients that ask for more than they take, leave in the middle, or are too many.
+//! Tests of clients that do not read their responses, disconnect midway, or exceed the connection limit.
 
 use super::*;
 
@@ -25,8 +25,8 @@ fn thousands_of_requests_without_reading_are_not_read_and_the_stalled_connection
         let flood = Bytes::from(fetch.repeat(10_000));
         let before = live::live_bytes();
         let raw = Raw::greeted(&backend, 0).await;
-        assert!(!raw.send_within(flood, 3 * SECOND).await, "what is not answered is not read either");
-        // The pipes to and fro, what waits in the queue and one answer more.
+        assert!(!raw.send_within(flood, 3 * SECOND).await, "the node stops reading while responses are unread");
+        // The socket buffers, the queued responses, and one more response.
         let held = live::peak_bytes() - before;
         assert!(held < 4 << 20, "{held} bytes for one connection");
         drop(raw);
@@ -50,7 +50,7 @@ fn thousands_of_requests_without_reading_are_not_read_and_the_stalled_connection
         while let Ok(Some(_)) = stalled.frame().await {
             frames += 1;
         }
-        assert!(frames < 32, "a client that takes nothing for five seconds is closed");
+        assert!(frames < 32, "a client that reads nothing for five seconds is disconnected");
     });
 }
 
@@ -91,7 +91,7 @@ fn replies_that_wait_behind_a_long_fetch_are_bounded_too() {
 }
 
 #[test]
-fn a_client_that_leaves_takes_its_waiting_fetches_along() {
+fn a_disconnect_cancels_the_clients_waiting_fetches() {
     attack(13, |backend, raft_group| async move {
         let before = live::live_bytes();
         for _ in 0..50 {
@@ -136,10 +136,10 @@ fn cold_subscriptions_of_one_connection_are_read_only_as_fast_as_it_takes_them()
         backend.sleep(3 * SECOND).await;
         let held = live::peak_bytes() - before;
         assert!(held < 5 << 20, "{held} bytes wait for one connection");
-        // It is not forgotten either.
+        // The subscriptions still make progress.
         let mut pushed = [0_usize; 16];
         while pushed.iter().any(|bytes| *bytes < 900_000) {
-            let came = raw.frame().await.unwrap().expect("it still stands");
+            let came = raw.frame().await.unwrap().expect("the connection is open");
             if came.kind == FrameKind::Push.number() {
                 pushed[came.correlation as usize] += came.body.len();
             }
@@ -148,7 +148,7 @@ fn cold_subscriptions_of_one_connection_are_read_only_as_fast_as_it_takes_them()
 }
 
 #[test]
-fn a_subscriber_that_never_reads_holds_up_itself_alone() {
+fn a_subscriber_that_never_reads_blocks_only_itself() {
     attack(15, |backend, raft_group| async move {
         let mute = Raw::greeted(&backend, 0).await;
         mute.send(request(
@@ -177,7 +177,7 @@ fn a_subscriber_that_never_reads_holds_up_itself_alone() {
         let held = live::peak_bytes() - before;
         assert!(held < 16 << 20, "{held} bytes");
         backend.sleep(10 * SECOND).await;
-        assert!(mute.is_gone(SECOND).await, "who takes nothing is closed");
+        assert!(mute.is_gone(SECOND).await, "a client that reads nothing is disconnected");
         assert_eq!(poor.take_pushes().await.len(), 1, "credit of one byte is one batch");
         assert!(poor.ask(&PingRequest {}).await.is_ok());
         assert!(poor.pushes.borrow().is_empty());
@@ -189,7 +189,7 @@ fn request_credit(handle: u32, bytes: usize) -> Bytes {
 }
 
 #[test]
-fn a_client_that_closes_its_half_is_let_go_and_what_it_sent_whole_is_stored() {
+fn a_half_closed_connection_is_closed_and_its_complete_requests_are_stored() {
     attack(16, |backend, raft_group| async move {
         let before = live::live_bytes();
         for _ in 0..20 {
@@ -208,7 +208,7 @@ fn a_client_that_closes_its_half_is_let_go_and_what_it_sent_whole_is_stored() {
 }
 
 #[test]
-fn a_client_that_closes_its_half_and_takes_nothing_is_closed_too() {
+fn a_half_closed_connection_that_reads_nothing_is_closed_too() {
     attack(19, |backend, raft_group| async move {
         let asker = Asker::connect(&backend, 0).await;
         for _ in 0..20 {
@@ -218,7 +218,7 @@ fn a_client_that_closes_its_half_and_takes_nothing_is_closed_too() {
                 .unwrap();
         }
         let mut raws = Vec::new();
-        // Nearly all connections that there are; each holds on to its end.
+        // Nearly all allowed connections; each client keeps its socket open.
         for number in 0..config(1).limits.connections_max - 4 {
             let raw = Raw::greeted(&backend, 0).await;
             let fetch = FetchRequest {
@@ -254,7 +254,7 @@ fn a_reset_in_the_middle_of_a_produce_stores_nothing_of_it() {
             let raw = Raw::greeted(&backend, 0).await;
             raw.send(request(1, &PingRequest {})).await.unwrap();
             raw.send(produce.slice(..cut)).await.unwrap();
-            // The reply to the ping is never read: a reset, not an end.
+            // The ping's reply is never read, so closing sends a reset.
             backend.sleep(SECOND / 10).await;
             drop(raw);
         }
@@ -273,11 +273,11 @@ fn a_reset_in_the_middle_of_a_produce_stores_nothing_of_it() {
 }
 
 #[test]
-fn one_connection_too_many_is_refused_by_name_and_there_is_room_again_afterwards() {
+fn a_connection_over_the_limit_is_rejected_with_the_limit_and_capacity_returns_afterwards() {
     attack(18, |backend, _| async move {
         let max = config(1).limits.connections_max;
         for _ in 0..3 {
-            // One is the witness.
+            // One connection is the bystander's.
             let mut raws = Vec::new();
             for _ in 1..max {
                 raws.push(Raw::greeted(&backend, 0).await);

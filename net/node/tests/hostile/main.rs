@@ -1,5 +1,5 @@
-//! What a stranger may send: it costs bounded memory and is answered with what is wrong, and everybody else is
-//! served as if nothing had happened. Nothing here is polite, except the witness.
+//! Tests of untrusted input. It must cost bounded memory and get a descriptive error, and other clients must
+//! be served normally.
 #![allow(clippy::unwrap_used, clippy::disallowed_types)]
 
 #[path = "../common/mod.rs"]
@@ -33,11 +33,11 @@ use std::time::Duration;
 static ALLOCATOR: live::Counting = live::Counting;
 
 const SECOND: Duration = Duration::from_secs(1);
-/// A run that turns in circles fails instead of hanging.
+/// Makes a livelock fail instead of hang.
 const POLLS_MAX: u64 = 30_000_000;
 
-/// Runs an attack on a node that has topic `orders`, beside a bystander that appends every second and is served each
-/// time; afterwards a newcomer gets full service.
+/// Runs a misbehaving client against a node with the topic `orders`. A bystander appends every second and
+/// must be served each time, and afterwards a new client must be served normally.
 fn attack<F: Future<Output = ()> + 'static>(
     seed: u64,
     attack: impl FnOnce(MemHost, RaftGroupId) -> F + Send + 'static,
@@ -78,7 +78,7 @@ fn attack_with<F: Future<Output = ()> + 'static>(
     assert_eq!(seen.failed.get(), None, "the node lives");
 }
 
-/// Appends once a second and is acked in time, until it is over.
+/// Appends once a second and expects a timely ack, until `over` is set.
 async fn stand_by(backend: MemHost, asker: Rc<Asker>, over: Rc<Cell<bool>>) {
     let raft_group = asker.groups("bystander").await[0];
     let mut next = 0;
@@ -92,7 +92,7 @@ async fn stand_by(backend: MemHost, asker: Rc<Asker>, over: Rc<Cell<bool>>) {
     assert_eq!(asker.read_all(raft_group, 0).await.unwrap().len() as u64, next);
 }
 
-/// Appends, reads, is pushed to, and asks the control groups.
+/// Checks produce, fetch, push and the control requests.
 async fn full_service(asker: &Rc<Asker>) {
     let raft_group = asker.groups("witness").await[0];
     let at = asker.produce(raft_group, &["a", "b"]).await.unwrap();
@@ -114,7 +114,7 @@ async fn full_service(asker: &Rc<Asker>) {
     assert!(asker.ask(&StatusRequest {}).await.unwrap().json.contains("\"shard\":0"));
 }
 
-/// The bytes that the node holds for strangers settle at what they were.
+/// Waits until the node's memory use is back near `before`.
 async fn settles(backend: &MemHost, before: isize, slack: isize) {
     for _ in 0..120 {
         backend.sleep(SECOND).await;
@@ -130,7 +130,7 @@ fn filler(bytes: usize) -> Bytes {
     batch(&[&value])
 }
 
-/// A small generator, so that a failing seed says everything.
+/// A small seeded RNG, so that a seed reproduces a failure.
 struct Chance(u64);
 
 impl Chance {
@@ -145,7 +145,7 @@ impl Chance {
     }
 }
 
-/// A frame that begins honest and is then hurt: bytes changed, cut, repeated, or all noise.
+/// A valid frame that may then be mutated: bits flipped, truncated, extended, or replaced by noise.
 fn hurt(rng: &mut Chance, raft_group: RaftGroupId) -> Bytes {
     let raft_group = if rng.below(4) == 0 { RaftGroupId(rng.below(16)) } else { raft_group };
     let offset = Offset(if rng.below(4) == 0 { rng.next() } else { rng.below(4) });
@@ -246,7 +246,7 @@ fn random_frames_on_one_connection_never_harm_another() {
                 let value = format!("round {round}");
                 assert_eq!(witness.produce(own, &[&value]).await, Ok(Offset(round)), "seed {seed}");
                 if sent && rng.below(2) == 0 {
-                    // Some stay and read what they are told.
+                    // Some clients stay and read the responses.
                     let _ = flumen_io::local::timeout(&backend, SECOND, async {
                         while let Ok(Some(_)) = raw.frame().await {}
                     })

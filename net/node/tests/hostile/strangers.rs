@@ -1,9 +1,9 @@
-//! Bytes of who knows no protocol, or does not keep to it.
+//! Tests of clients that use another protocol or violate the native one.
 
 use super::*;
 
 #[test]
-fn who_is_no_flumen_client_is_told_so_and_the_connection_ends() {
+fn a_client_of_another_protocol_gets_an_error_and_is_disconnected() {
     attack(1, |backend, _| async move {
         let hello = opening(0);
         let changed = |at: usize, byte: u8| {
@@ -35,7 +35,7 @@ fn who_is_no_flumen_client_is_told_so_and_the_connection_ends() {
 }
 
 #[test]
-fn silence_before_the_hello_is_over_ends_in_the_handshakes_time() {
+fn an_incomplete_hello_hits_the_handshake_timeout() {
     attack(2, |backend, _| async move {
         let hello = opening(0);
         for sent in [0, 1, 7, 8, 20, hello.len() - 1] {
@@ -45,7 +45,7 @@ fn silence_before_the_hello_is_over_ends_in_the_handshakes_time() {
             }
             let word = raw.last_word(2 * SECOND).await;
             assert_eq!(word.code, Code::Timeout, "{word}");
-            // A byte now and then is no excuse.
+            // Trickling bytes does not extend the timeout.
             let slow = Raw::connect(&backend).await;
             for byte in hello.iter().take(20) {
                 if slow.send(Bytes::copy_from_slice(&[*byte])).await.is_err() {
@@ -59,7 +59,7 @@ fn silence_before_the_hello_is_over_ends_in_the_handshakes_time() {
 }
 
 #[test]
-fn a_frame_that_cannot_be_right_ends_its_connection_with_the_reason() {
+fn an_invalid_frame_closes_its_connection_with_the_reason() {
     attack(3, |backend, raft_group| async move {
         let ping = FrameKind::Ping.number();
         let produce = FrameKind::Produce.number();
@@ -84,11 +84,11 @@ fn a_frame_that_cannot_be_right_ends_its_connection_with_the_reason() {
         for (mut bytes, code, says) in cases {
             bytes.resize(bytes.len().max(64), 0);
             let raw = Raw::greeted(&backend, 0).await;
-            // What was asked properly before is answered first.
+            // The valid request before it gets its response first.
             let good = ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: batch(&["good"]) };
             raw.send([&request(1, &good)[..], &bytes].concat()).await.unwrap();
             let rest = raw.rest(5 * SECOND).await;
-            let word = rest.last().and_then(Came::refusal).expect("the last frame says why");
+            let word = rest.last().and_then(Came::refusal).expect("the last frame has the error");
             assert_eq!(word.code, code, "{word}");
             assert!(word.message.contains(says), "{word}");
         }

@@ -1,4 +1,4 @@
-//! The shipped client beside the nodes: moves its core's bytes over simulated streams and keeps its time.
+//! A driver that runs the shipped client's core over simulated streams and time.
 
 use crate::common::MemHost;
 use bytes::{Buf, Bytes, BytesMut};
@@ -23,14 +23,15 @@ struct Wire {
     queued: Notify,
 }
 
-/// A client's core with its sockets. Everything happens in the one task that keeps its time, but reads and writes.
+/// A client core with its sockets. One task drives the core and its timers; reads and writes have their own
+/// tasks.
 pub struct Client<E> {
     backend: MemHost,
     engine: RefCell<E>,
     wires: RefCell<BTreeMap<SocketId, Rc<Wire>>>,
     /// Requests for routes so far.
     asked: Cell<usize>,
-    /// Wakes the keeper.
+    /// Wakes the driving task.
     wake: Notify,
 }
 
@@ -56,12 +57,12 @@ impl<E: Engine> Client<E> {
         Moment(Duration::from_nanos(self.backend.now().0))
     }
 
-    /// The time of day: what is older than a topic keeps is deleted.
+    /// The current wall-clock time, so that retention does not delete the records.
     pub fn time(&self) -> UnixMillis {
         UnixMillis(self.backend.wall_ms())
     }
 
-    /// Does something to the core; what follows from it is done at once.
+    /// Calls the core, and wakes the driving task.
     pub fn act<T>(&self, act: impl FnOnce(&mut E, Moment) -> T) -> T {
         let result = act(&mut self.engine.borrow_mut(), self.now());
         self.wake.notify_one();
@@ -73,12 +74,12 @@ impl<E: Engine> Client<E> {
         self.wires.borrow().values().any(|wire| wire.address == address.to_string())
     }
 
-    /// How often it has asked who leads what.
+    /// How many route requests it has sent.
     pub fn asked(&self) -> usize {
         self.asked.get()
     }
 
-    /// Lets a moment pass, in which something may change.
+    /// Waits a millisecond.
     pub async fn news(&self) {
         self.backend.sleep(Duration::from_millis(1)).await;
     }

@@ -1,4 +1,5 @@
-//! The shipped client takes records straight to their leader, goes on with the next one, and finds a way where leaders are hidden.
+//! Tests of the shipped client's routing: it sends records directly to the leader, follows failovers, and
+//! uses forwarding when leaders are unreachable.
 
 use crate::client::Client;
 use crate::going_on::{Reader, Writer};
@@ -11,11 +12,11 @@ use flumen_model::Offset;
 use flumen_wire::{CreateTopicRequest, SubscribeRequest, TrimRequest};
 use std::time::Duration;
 
-/// Less than between two questions for routes: only who is told is as fast.
+/// Shorter than the interval between route requests, so only a notified client is this fast.
 const AT_ONCE: Duration = Duration::from_millis(100);
 
 #[test]
-fn a_new_leader_has_the_records_right_behind_its_election_and_is_not_asked_for_again_and_again() {
+fn a_client_reaches_the_new_leader_right_after_the_election_with_few_route_requests() {
     for seed in 0..2 {
         on_three(seed, |nodes| async move {
             let backend = nodes.backend.clone();
@@ -36,13 +37,13 @@ fn a_new_leader_has_the_records_right_behind_its_election_and_is_not_asked_for_a
             assert!(waited < AT_ONCE, "{waited:?} behind the election");
             reader.has_all(&backend, &writer).await;
             let asked = writer.client.asked() - asked;
-            assert!(asked <= 12, "{asked} questions in some two seconds");
+            assert!(asked <= 12, "{asked} route requests in about two seconds");
         });
     }
 }
 
 #[test]
-fn what_is_for_hidden_leaders_goes_through_the_node_that_can_be_reached() {
+fn requests_for_unreachable_leaders_are_forwarded_by_the_reachable_node() {
     on_three_told(5, Some("10.0.0.66"), |nodes| async move {
         let backend = nodes.backend.clone();
         nodes.connect(0, 0).await.create("t", 3).await;
@@ -59,7 +60,7 @@ fn what_is_for_hidden_leaders_goes_through_the_node_that_can_be_reached() {
 
 #[test]
 fn a_subscriber_is_told_that_the_log_start_of_a_queue_has_passed_it() {
-    // A node that passes the subscription on learns of the gap when its fetch times out.
+    // A node that forwards the subscription learns of the gap when its fetch times out.
     for (hidden, seconds) in [(None, 1), (Some("10.0.0.66"), 12)] {
         on_three_told(3, hidden, move |nodes| async move {
             let backend = nodes.backend.clone();

@@ -1,4 +1,4 @@
-//! The shipped producer and subscriber over the death of the nodes that they talk to.
+//! Tests of the shipped producer and subscriber when the nodes that they use fail.
 
 use crate::client::Client;
 use crate::common::MemHost;
@@ -13,9 +13,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Nobody listens there.
+/// An address without a listener.
 const DEAD: &str = "10.0.0.9:9644";
-/// Whatever dies, everything is written and read again after this long.
+/// After any failure, all records are written and read within this time.
 const PATIENCE: Duration = Duration::from_secs(8);
 
 /// Sends numbers, each to the partition that it belongs to, several batches in flight.
@@ -28,7 +28,7 @@ pub struct Writer {
 
 impl Writer {
     pub fn start(backend: &MemHost, servers: &str, partitions: u64) -> Writer {
-        // A record each, so that there are always several on their way.
+        // One record per batch, so that several are always in flight.
         let settings = ProducerSettings { batch_bytes: 1, ..ProducerSettings::default() };
         let engine = ProducerEngine::new(Settings::default(), settings).unwrap();
         let client = Client::start(backend, servers, engine);
@@ -53,7 +53,7 @@ impl Writer {
 
     pub fn look(&self) -> usize {
         while let Some(done) = self.client.act(|engine, _| engine.next_done()) {
-            let Done::Record { tag, result } = done else { panic!("nobody flushes") };
+            let Done::Record { tag, result } = done else { panic!("the test never flushes") };
             let place = result.unwrap_or_else(|error| panic!("record {tag}: {error}"));
             let offset = place.offset.expect("the node remembers where it is").0;
             assert!(self.acked.borrow_mut().insert(tag, (place.partition.0, offset)).is_none());
@@ -73,7 +73,7 @@ impl Writer {
     }
 }
 
-/// Reads at the tail, and sees that nothing is missing, twice or out of order.
+/// Reads at the tail, and checks that no record is missing, duplicated or out of order.
 pub struct Reader {
     client: Rc<Client<SubscriberEngine>>,
     got: RefCell<BTreeMap<u32, Vec<u64>>>,
@@ -114,13 +114,13 @@ impl Reader {
     }
 }
 
-/// All nodes, and first one that is none.
+/// A server list with a dead address followed by all nodes.
 pub fn list(nodes: &Nodes) -> String {
     (0..3).fold(DEAD.to_owned(), |list, node| format!("{list},{}", nodes.native(node)))
 }
 
 #[test]
-fn producers_and_subscribers_go_on_when_the_node_dies_that_they_talk_to() {
+fn producers_and_subscribers_continue_when_their_node_dies() {
     for seed in 0..2 {
         on_three(seed, move |nodes| async move {
             let backend = nodes.backend.clone();
@@ -129,7 +129,7 @@ fn producers_and_subscribers_go_on_when_the_node_dies_that_they_talk_to() {
             let reader = Reader::start(&backend, &list(&nodes));
             writer.send(100);
             writer.settle(&backend).await;
-            // Each of them in turn, so that whoever is asked, or leads, is one of them.
+            // Each node in turn, which covers both the contacted node and the leader.
             for node in 0..3 {
                 writer.send(50);
                 backend.sleep(Duration::from_micros(300 * seed)).await;

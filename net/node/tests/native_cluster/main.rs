@@ -1,5 +1,5 @@
-//! Programs of today on three nodes: they ask one node for everything, whoever leads, and nothing is lost, twice, or out of
-//! order when a leader dies.
+//! Tests of native clients on three nodes. They may send any request to any node, and no record is lost,
+//! duplicated or reordered when a leader dies.
 #![allow(clippy::unwrap_used, unreachable_pub, reason = "a test, helpers included")]
 
 mod client;
@@ -22,11 +22,11 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Whatever is asked for is done within this time, whoever was killed.
+/// Every request succeeds within this time, whichever node was killed.
 const PATIENCE: Duration = Duration::from_secs(8);
 const CREDIT: u32 = 2_000;
 
-/// Asks until the answer is no passing error.
+/// Retries until the response is not a retriable error.
 async fn insist<R: Request + std::fmt::Debug>(nodes: &Nodes, asker: &Asker, request: &R) -> Result<R::Reply> {
     let until = nodes.backend.now().plus(PATIENCE);
     loop {
@@ -41,7 +41,7 @@ async fn insist<R: Request + std::fmt::Debug>(nodes: &Nodes, asker: &Asker, requ
     }
 }
 
-/// Appends numbered records, one batch each, as an idempotent producer that repeats what was refused.
+/// An idempotent producer of numbered records, one per batch, that retries on errors.
 struct Writer {
     asker: Rc<Asker>,
     raft_group: RaftGroupId,
@@ -104,7 +104,7 @@ async fn subscribe(nodes: &Rc<Nodes>, node: usize) -> Got {
 }
 
 #[test]
-fn whoever_is_asked_takes_and_pushes_every_record_once_and_in_order_while_leaders_die() {
+fn any_node_accepts_and_pushes_every_record_once_and_in_order_while_leaders_die() {
     for seed in 0..3 {
         on_three(seed, |nodes| async move {
             nodes.connect(0, 0).await.create("t", 1).await;
@@ -115,10 +115,10 @@ fn whoever_is_asked_takes_and_pushes_every_record_once_and_in_order_while_leader
             writer.write(&nodes, 100).await;
             nodes.kill(leader);
             writer.write(&nodes, 100).await;
-            // It may lead again: then both clients' nodes pass on once more.
+            // It may become leader again, and then both clients' nodes forward once more.
             nodes.restart(leader).await;
             writer.write(&nodes, 100).await;
-            // Whoever cannot reach the others says so in time; nothing that was under way comes twice.
+            // An isolated node returns errors in time, and requests in flight are not duplicated.
             nodes.cut_off(writes, Duration::from_secs(5));
             writer.write(&nodes, 100).await;
             let all = || got.borrow().len() >= 400;
@@ -130,7 +130,7 @@ fn whoever_is_asked_takes_and_pushes_every_record_once_and_in_order_while_leader
 }
 
 #[test]
-fn any_node_answers_for_topics_offsets_positions_and_producers() {
+fn any_node_serves_topic_offset_commit_and_producer_requests() {
     on_three(7, |nodes| async move {
         let ids = RefCell::new(Vec::new());
         for round in 0..4 {
@@ -208,7 +208,7 @@ fn any_node_answers_for_topics_offsets_positions_and_producers() {
 }
 
 #[test]
-fn a_change_is_known_to_the_node_that_was_asked_when_it_answers() {
+fn a_node_knows_a_change_by_the_time_it_responds_to_it() {
     on_three(8, |nodes| async move {
         nodes.delay_links();
         insist(

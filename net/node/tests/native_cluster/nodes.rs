@@ -1,4 +1,4 @@
-//! Three simulated machines with a node on each, as a client of the native protocol meets them.
+//! A fixture of three simulated nodes, as native clients see them.
 
 use crate::common::{Asker, MemHost, Seen, config};
 use flumen_io::IoBackend;
@@ -18,7 +18,7 @@ const NATIVE: u16 = 9644;
 const PEERS: u16 = 9300;
 const CORES: usize = 2;
 
-/// Hosts are addresses here.
+/// Resolves host names that are IP addresses.
 #[derive(Debug)]
 struct Numbers;
 
@@ -33,7 +33,7 @@ pub struct Nodes {
     pub backend: MemHost,
     pub cluster: MemCluster,
     machines: [ClusterMachine; 3],
-    /// The host under which all nodes say that clients reach them, if that is not where they listen.
+    /// The host that all nodes advertise to clients, if it differs from their listen address.
     told: Option<&'static str>,
     lives: RefCell<Vec<(MemProcess, Arc<Seen>)>>,
 }
@@ -43,7 +43,7 @@ pub fn on_three<F: Future<Output = ()> + 'static>(seed: u64, client: impl FnOnce
     on_three_told(seed, None, client);
 }
 
-/// As [`on_three`], where all nodes tell clients another host.
+/// As [`on_three`], with another advertised host.
 pub fn on_three_told<F: Future<Output = ()> + 'static>(
     seed: u64,
     told: Option<&'static str>,
@@ -102,7 +102,7 @@ impl Nodes {
         self.wait_ready().await;
     }
 
-    /// From now on an answer may overtake the news that it speaks of.
+    /// Adds jitter to the links, so that a response may overtake the metadata update that it refers to.
     pub fn delay_links(&self) {
         let link = Link { spread: Duration::from_millis(30), ..Link::default() };
         for (one, other) in [(0, 1), (0, 2), (1, 2)] {
@@ -138,7 +138,7 @@ impl Nodes {
         Asker::connect_to(&self.backend, self.native(node), shard).await
     }
 
-    /// A connection to where a node says that it has the only partition of a topic.
+    /// A connection to the shard that a node reports for a topic's only partition.
     pub async fn home(&self, node: usize, topic: &str) -> (Rc<Asker>, RaftGroupId) {
         let asker = self.connect(node, 0).await;
         let topics = asker.ask(&MetadataRequest { topics: vec![topic.into()] }).await.unwrap().topics;

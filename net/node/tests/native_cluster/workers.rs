@@ -1,4 +1,5 @@
-//! Workers at a queue on three nodes: what was accepted stays done when its leader dies, and what was lent comes again.
+//! Tests of queue workers on three nodes. After a leader failure, accepted records stay done and acquired
+//! records are redelivered.
 
 use crate::common::{Asker, values_of};
 use crate::insist;
@@ -27,7 +28,7 @@ fn take(raft_group: RaftGroupId, records_max: u32) -> TakeRequest {
 }
 
 #[test]
-fn what_was_accepted_never_comes_again_and_what_was_lent_does_when_a_leader_dies() {
+fn after_a_failover_acquired_records_are_redelivered_and_accepted_ones_are_not() {
     for seed in 0..3 {
         on_three(seed, |nodes| async move {
             let settings = vec![("queue".to_owned(), "true".to_owned())];
@@ -58,14 +59,14 @@ fn what_was_accepted_never_comes_again_and_what_was_lent_does_when_a_leader_dies
             let mut came = Vec::new();
             while came.len() < 4 {
                 let taken = insist(&nodes, &asker, &take(raft_group, 1)).await.unwrap();
-                let lent = taken.lent.first().expect("what is not done comes again").clone();
+                let lent = taken.lent.first().expect("unacknowledged records are redelivered").clone();
                 let value = values_of(&taken.batches).into_iter().find(|(offset, _)| *offset == lent.first.0);
                 assert_eq!(value.unwrap().1, lent.first.0.to_string());
                 came.push((lent.first.0, lent.deliveries));
             }
             assert_eq!(came, [(0, 2), (3, 2), (4, 1), (5, 1)]);
             insist(&nodes, &asker, &accept(0, 6)).await.unwrap();
-            // On an old disk it learns what was done without it, be it by the log or by a checkpoint.
+            // The restarted node catches up, from the log or from a checkpoint.
             nodes.restart(dies).await;
             nodes.backend.sleep(Duration::from_secs(15)).await;
             let (_, asker, _) = leader(&nodes, &[0, 1, 2]).await;

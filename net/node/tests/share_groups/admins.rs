@@ -1,4 +1,4 @@
-//! Share groups from outside: moved, deleted, and kept apart from consumer groups.
+//! Tests of share group administration: resetting offsets, deletion, and separation from consumer groups.
 
 use crate::common::kafka::{name, text};
 use crate::rig::*;
@@ -62,14 +62,14 @@ impl Rig {
 }
 
 #[test]
-fn a_group_without_members_stays_until_it_is_moved_or_deleted_and_then_leaves_nothing_behind() {
+fn an_empty_group_stays_until_it_is_reset_or_deleted_and_then_leaves_no_state() {
     on_a_node(|rig| async move {
         rig.create(2, &[]).await;
         rig.produce(0, 5).await;
         let mut member = rig.member("crew").await;
         assert_eq!((member.beat(0).await.error_code, member.take(9, 0).await), (0, vec![]));
         assert_eq!((rig.reset("crew", 2).await.0, rig.delete("crew").await), (NOT_EMPTY, NOT_EMPTY));
-        // The member's session ends, and consumer groups without positions are forgotten.
+        // The member's session expires, and so would a consumer group without offsets.
         for _ in 0..7 {
             rig.sleep_ms(20_000).await;
             assert_eq!(rig.starts("crew").await, [5, 0]);
@@ -82,7 +82,7 @@ fn a_group_without_members_stays_until_it_is_moved_or_deleted_and_then_leaves_no
 }
 
 #[test]
-fn no_admin_makes_a_queue_pass_records_by_or_bring_settled_ones_back() {
+fn an_admin_cannot_make_a_queue_skip_records_or_redeliver_acknowledged_ones() {
     on_a_node(|rig| async move {
         rig.create(1, &QUEUE).await;
         rig.produce(0, 2).await;
@@ -113,7 +113,7 @@ fn a_name_is_one_kind_of_group_until_it_is_deleted() {
 }
 
 #[test]
-fn a_new_coordinator_deletes_no_group_before_its_members_could_have_told_it() {
+fn a_new_coordinator_deletes_no_group_before_its_members_could_send_a_heartbeat() {
     let world = MemWorld::new();
     in_world(&world, |rig| async move { assert_eq!(rig.member("crew").await.beat(0).await.error_code, 0) });
     in_world(&world, |rig| async move {

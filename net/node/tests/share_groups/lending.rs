@@ -1,4 +1,4 @@
-//! Who gets which records when, and what is deleted by that.
+//! Tests of record acquisition in share groups, and of the deletion that follows it.
 
 use crate::common::kafka::name;
 use crate::rig::*;
@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 #[test]
-fn the_owner_begins_with_all_that_is_there_and_it_alone_deletes_or_writes_dead_letters() {
+fn only_the_queues_own_group_starts_at_the_earliest_record_deletes_and_writes_dead_letters() {
     on_a_node(|rig| async move {
         rig.create(1, &QUEUE).await;
         rig.produce(0, 3).await;
@@ -56,7 +56,7 @@ fn after_a_power_loss_a_group_goes_on_in_the_middle_of_a_batch_with_its_settings
         let mut member = rig.member("crew").await;
         assert_eq!(member.take(9, 0).await, []);
         rig.produce(0, 5).await;
-        assert_eq!(member.take(1, 0).await, [(0, 0, 4, 1)], "the whole batch travels anyway");
+        assert_eq!(member.take(1, 0).await, [(0, 0, 4, 1)], "the whole batch is sent anyway");
         assert_eq!(member.say(0, 3, &[ACCEPT, ACCEPT, RELEASE, ACCEPT]).await, 0);
     });
     world.crash(1);
@@ -69,7 +69,7 @@ fn after_a_power_loss_a_group_goes_on_in_the_middle_of_a_batch_with_its_settings
 }
 
 #[test]
-fn a_member_speaks_only_of_what_it_has_now() {
+fn a_member_can_only_acknowledge_records_that_it_holds() {
     on_a_node(|rig| async move {
         rig.create(1, &[QUEUE[0], QUEUE[1], ("queue.lock.ms", "2000")]).await;
         rig.produce(0, 3).await;
@@ -80,14 +80,14 @@ fn a_member_speaks_only_of_what_it_has_now() {
         rig.sleep_ms(1_500).await;
         assert_eq!(one.say(0, 0, &[RENEW]).await, 0);
         rig.sleep_ms(1_500).await;
-        assert_eq!(one.say(0, 1, &[ACCEPT]).await, NOT_LENT, "the time of one is over");
+        assert_eq!(one.say(0, 1, &[ACCEPT]).await, NOT_LENT, "the lock of one record has expired");
         assert_eq!(other.take(9, 0).await, [(0, 1, 1, 2)]);
         assert_eq!(one.say(0, 0, &[ACCEPT]).await, 0);
     });
 }
 
 #[test]
-fn records_that_are_deleted_while_lent_may_be_settled_and_never_come_again() {
+fn records_deleted_while_acquired_can_be_acknowledged_and_are_never_redelivered() {
     on_a_node(|rig| async move {
         rig.create(1, &[]).await;
         let mut member = rig.member("crew").await;
@@ -134,7 +134,7 @@ fn a_waiting_member_gets_a_record_of_any_core_at_once_and_no_full_partition_star
 }
 
 #[test]
-fn a_record_that_ends_its_members_takes_none_of_other_partitions_along() {
+fn a_record_that_crashes_its_members_is_delivered_without_records_of_other_partitions() {
     on_a_node(|rig| async move {
         rig.create(4, &QUEUE).await;
         rig.produce(0, 1).await;
@@ -158,7 +158,7 @@ fn a_record_that_ends_its_members_takes_none_of_other_partitions_along() {
 }
 
 #[test]
-fn a_topic_that_becomes_a_queue_loses_nothing_that_was_passed_by_and_one_that_is_none_any_more_keeps_all() {
+fn turning_the_queue_setting_on_or_off_loses_no_record() {
     on_a_node(|rig| async move {
         rig.create(1, &[]).await;
         rig.produce(0, 2).await;
@@ -191,7 +191,7 @@ fn a_delayed_record_comes_when_its_time_is_there_or_the_delay_is_taken_away() {
 }
 
 #[test]
-fn what_is_rejected_while_a_group_begins_anew_as_an_owner_is_not_deleted_without_a_letter() {
+fn a_record_rejected_while_its_group_becomes_the_owner_is_not_deleted_without_a_dead_letter() {
     for late_us in (0..400).step_by(50) {
         on_a_node(move |rig| async move {
             rig.create(1, &[]).await;

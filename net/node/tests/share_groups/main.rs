@@ -1,4 +1,4 @@
-//! Kafka's share groups on a whole node: what members are lent, what their sessions allow, and what admins may do.
+//! Tests of Kafka's share groups on a whole node: acquisition, sessions and administration.
 #![allow(clippy::unwrap_used)]
 
 mod admins;

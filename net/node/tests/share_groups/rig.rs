@@ -1,4 +1,4 @@
-//! A node with two shards, somebody who makes and fills topics there, and members as bare as the protocol.
+//! A fixture for share group tests: a node with two shards, an admin client, and minimal members.
 
 use crate::common::kafka::{KAFKA, KafkaClient, listening, name, produce_of, text};
 use crate::common::{Asker, MemHost, config, run_node};
@@ -85,7 +85,7 @@ impl Rig {
         self.backend.sleep(Duration::from_millis(ms)).await;
     }
 
-    /// Of the first partition, when it has had time to move.
+    /// The log start offset of the first partition, after giving it time to advance.
     pub(crate) async fn log_start(&self) -> i64 {
         self.sleep_ms(1_000).await;
         let first = vec![ListOffsetsPartition::default().with_timestamp(-2)];
@@ -114,7 +114,7 @@ pub(crate) struct Member {
     id: String,
     pub(crate) topic: TopicId,
     partitions: i32,
-    /// Of the session's next request.
+    /// The epoch of the session's next request.
     pub(crate) epoch: i32,
 }
 
@@ -135,7 +135,7 @@ impl Member {
         self.client.ask_in(Api::ShareFetch, 1, &request).await
     }
 
-    /// What it is lent: partition, first and last offset, deliveries.
+    /// Acquires records. Returns the partition, first and last offset, and delivery count of each range.
     pub(crate) async fn take(&mut self, records_max: i32, wait_ms: i32) -> Vec<(i32, i64, i64, i16)> {
         let request = self.next().with_max_records(records_max).with_max_wait_ms(wait_ms);
         let (answer, mut lent) = (self.ask(request).await, Vec::new());
@@ -150,7 +150,7 @@ impl Member {
         lent
     }
 
-    /// Speaks of records of the first partition.
+    /// Acknowledges records of the first partition.
     pub(crate) async fn say(&mut self, first: i64, last: i64, types: &[i8]) -> i16 {
         let said = AcknowledgementBatch::default().with_first_offset(first).with_last_offset(last);
         let mut request = self.next();

@@ -1,4 +1,4 @@
-//! A member's session at a node: its epochs, its partitions, and its end.
+//! Tests of share sessions: their epochs, their partitions, and how they end.
 
 use crate::common::Asker;
 use crate::rig::*;
@@ -7,7 +7,7 @@ use flumen_kafka::messages::share_fetch_request::ForgottenTopic;
 use flumen_wire::DeleteTopicRequest;
 
 #[test]
-fn what_is_out_of_turn_or_makes_no_sense_is_refused_and_settles_nothing() {
+fn an_out_of_order_or_invalid_request_is_rejected_and_acknowledges_nothing() {
     on_a_node(|rig| async move {
         rig.create(1, &QUEUE).await;
         rig.produce(0, 3).await;
@@ -37,7 +37,7 @@ fn what_is_out_of_turn_or_makes_no_sense_is_refused_and_settles_nothing() {
 }
 
 #[test]
-fn the_last_request_settles_what_it_names_and_frees_the_rest_as_the_end_of_a_connection_does() {
+fn closing_a_session_applies_its_acknowledgements_and_releases_the_rest_like_a_disconnect() {
     on_a_node(|rig| async move {
         rig.create(1, &QUEUE).await;
         rig.produce(0, 2).await;
@@ -56,7 +56,7 @@ fn the_last_request_settles_what_it_names_and_frees_the_rest_as_the_end_of_a_con
 }
 
 #[test]
-fn a_forgotten_partition_lends_no_more_and_what_it_has_lent_can_be_settled() {
+fn a_forgotten_partition_delivers_no_more_and_its_acquired_records_can_be_acknowledged() {
     on_a_node(|rig| async move {
         rig.create(1, &QUEUE).await;
         rig.produce(0, 1).await;
@@ -71,7 +71,7 @@ fn a_forgotten_partition_lends_no_more_and_what_it_has_lent_can_be_settled() {
 }
 
 #[test]
-fn a_member_of_a_deleted_queue_settles_nothing_in_the_one_that_takes_its_name_and_is_told_of_it() {
+fn a_member_of_a_deleted_queue_acknowledges_nothing_in_its_successor_and_is_assigned_to_it() {
     on_a_node(|rig| async move {
         rig.create(1, &QUEUE).await;
         rig.produce(0, 1).await;

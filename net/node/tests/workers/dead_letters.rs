@@ -1,4 +1,5 @@
-//! Dead letters that are hard to write or to keep: no job is dropped, and the queue does not stall.
+//! Tests of dead-letter records that are hard to write or to keep: no job is dropped, and the queue does not
+//! stall.
 
 use super::*;
 use flumen_model::node::limits::SHARE_WINDOW_RECORDS;

@@ -1,4 +1,5 @@
-//! Workers at a queue whose records are deleted or lost, and the size limit of a queue whose log start moves.
+//! Tests of workers at a queue whose records are deleted or lost, and of the size limit of a queue whose log
+//! start moves.
 
 use super::*;
 use flumen_io::mem::MemMachine;
