@@ -168,7 +168,8 @@ impl Offsets {
         let reading = self.subscriptions.iter().filter(|(_, subscription)| subscription.has_topic(topic));
         let reading: Vec<SubscriptionName> = reading.map(|(name, _)| name.clone()).collect();
         for subscription in reading {
-            let subscription = self.subscriptions.get_mut(&subscription).expect("the subscription was just listed");
+            let subscription =
+                self.subscriptions.get_mut(&subscription).expect("the subscription was just listed");
             for committed in subscription.take_topic(topic) {
                 (count, bytes) = (count + 1, bytes + committed.bytes());
             }
@@ -212,15 +213,17 @@ fn growth_by(subscription: Option<&Subscription>, entry: &Entry) -> u64 {
 }
 
 fn unknown(name: &SubscriptionName) -> Error {
-    let message =
-        format!("consumer group or subscription {name} does not exist; it was deleted, or never committed an offset");
+    let message = format!(
+        "consumer group or subscription {name} does not exist; it was deleted, or never committed an offset"
+    );
     Error::new(Code::UnknownSubscription, message)
 }
 
 fn too_many(name: &SubscriptionName, max: u32) -> Error {
-    let message =
-        format!("failed to create consumer group or subscription {name}: the limit of {max} is reached; \
-             delete unused ones");
+    let message = format!(
+        "failed to create consumer group or subscription {name}: the limit of {max} is reached; \
+             delete unused ones"
+    );
     Error::new(Code::LimitReached, message)
 }
 

@@ -300,7 +300,8 @@ impl ClassicGroup {
             return Ok(());
         }
         if generation < 0 && member.is_empty() && instance.is_none() {
-            let message = "the group has active members, and only they can commit offsets; stop them or join the group";
+            let message =
+                "the group has active members, and only they can commit offsets; stop them or join the group";
             return Err(Error::new(Code::UnknownMember, message));
         }
         self.check_member(member, instance)?;
@@ -441,12 +442,17 @@ impl ClassicGroup {
         }
         let known_to_all = |name: &str| self.members.values().all(|member| member.supports(name));
         if *self.protocol_type != *request.protocol_type {
-            let message = format!("the member's protocol type differs from the group's, which is {:?}", self.protocol_type);
+            let message = format!(
+                "the member's protocol type differs from the group's, which is {:?}",
+                self.protocol_type
+            );
             return Err(inconsistent(&message));
         }
         match request.protocols.iter().any(|protocol| known_to_all(&protocol.name)) {
             true => Ok(()),
-            false => Err(inconsistent("the member supports none of the protocols that all other members support")),
+            false => {
+                Err(inconsistent("the member supports none of the protocols that all other members support"))
+            }
         }
     }
 
@@ -466,8 +472,10 @@ impl ClassicGroup {
         if generation == self.generation {
             return Ok(());
         }
-        let message =
-            format!("generation {generation} is not the group's current generation {}; rejoin the group", self.generation);
+        let message = format!(
+            "generation {generation} is not the group's current generation {}; rejoin the group",
+            self.generation
+        );
         Err(Error::new(Code::IllegalGeneration, message))
     }
 }

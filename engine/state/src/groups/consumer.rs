@@ -347,7 +347,10 @@ impl ConsumerGroup {
     fn replace_static_member(&mut self, context: &mut Context<'_>, old: &str, id: &str) {
         let mut member = self.members.remove(old).expect("an instance id maps to a member");
         if let Some(waiting) = member.waiting.take() {
-            let error = Error::new(Code::FencedInstance, "fenced: another member has joined with the same instance id");
+            let error = Error::new(
+                Code::FencedInstance,
+                "fenced: another member has joined with the same instance id",
+            );
             context.reject(waiting.call, member.classic.is_some(), error);
         }
         (member.epoch, member.previous_epoch) = (0, 0);
@@ -409,9 +412,10 @@ impl ConsumerGroup {
         let holder = instance.map(|instance| self.static_members.get(instance));
         match holder {
             Some(None) => Err(unknown_member()),
-            Some(Some(holder)) if **holder != *id => {
-                Err(Error::new(Code::FencedInstance, "fenced: another member has joined with the same instance id"))
-            }
+            Some(Some(holder)) if **holder != *id => Err(Error::new(
+                Code::FencedInstance,
+                "fenced: another member has joined with the same instance id",
+            )),
             _ if self.members.contains_key(id) => Ok(()),
             _ => Err(unknown_member()),
         }
@@ -452,7 +456,8 @@ impl ConsumerGroup {
             return Ok(());
         }
         if epoch < 0 && id.is_empty() {
-            let message = "the group has active members, and only they can commit offsets; stop them or join the group";
+            let message =
+                "the group has active members, and only they can commit offsets; stop them or join the group";
             return Err(Error::new(Code::UnknownMember, message));
         }
         let member = self.members.get_mut(id).ok_or_else(unknown_member)?;
@@ -461,9 +466,11 @@ impl ConsumerGroup {
             epoch == member.epoch || (0 < epoch && epoch < member.epoch && offsets.iter().all(may));
         let code = if member.classic.is_some() { Code::IllegalGeneration } else { Code::StaleMemberEpoch };
         if !is_current {
-            let message =
-                format!("the member epoch is {}, and the member has not owned all of these partitions \
-                     since epoch {epoch}", member.epoch);
+            let message = format!(
+                "the member epoch is {}, and the member has not owned all of these partitions \
+                     since epoch {epoch}",
+                member.epoch
+            );
             return Err(Error::new(code, message));
         }
         if member.classic.is_some() {

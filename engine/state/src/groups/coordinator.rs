@@ -289,7 +289,8 @@ impl Coordinator {
         if self.groups.len() < self.settings.groups_max {
             return Ok(());
         }
-        let message = format!("the coordinator has reached its limit of {} groups with members", self.groups.len());
+        let message =
+            format!("the coordinator has reached its limit of {} groups with members", self.groups.len());
         Err(Error::new(Code::LimitReached, message))
     }
 

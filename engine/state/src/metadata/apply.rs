@@ -66,9 +66,7 @@ impl Metadata {
             return Err(Error::new(Code::Busy, "the random topic id is already in use; retry the request"));
         }
         if create.partitions == 0 {
-            return Err(invalid_partitions(
-                "a topic needs at least one partition".to_string(),
-            ));
+            return Err(invalid_partitions("a topic needs at least one partition".to_string()));
         }
         create.replication.check(self.tables.size())?;
         if !self.tables.is_cluster() && create.replication != ReplicationFactor::Cluster {

@@ -103,9 +103,10 @@ impl<'a> Reader<'a> {
     /// The error for a kind or version that this release does not support.
     pub(crate) fn unsupported(&self, kind: u16, version: u16) -> Error {
         let what = self.reading.what;
-        let message =
-            format!("this release does not support a {what} of kind {kind}, version {version}; upgrade to \
-                 a newer release");
+        let message = format!(
+            "this release does not support a {what} of kind {kind}, version {version}; upgrade to \
+                 a newer release"
+        );
         Error::new(Code::Unsupported, message)
     }
 

@@ -51,10 +51,6 @@ mod tests {
             assert!(ids.iter().all(|id| node_of_state_replica(*id) == node), "{ids:?}");
             assert!((1..ids.len()).all(|at| !ids[..at].contains(&ids[at])), "{ids:?}");
         }
-        assert_eq!(
-            state_replica(NodeId(2), None),
-            ReplicaId(2),
-            "existing clusters use these ids"
-        );
+        assert_eq!(state_replica(NodeId(2), None), ReplicaId(2), "existing clusters use these ids");
     }
 }

@@ -177,7 +177,11 @@ fn a_taken_name_is_refused_until_the_topic_is_deleted_and_then_gets_new_ids() {
     );
     let new = raft_group.create("orders", 1);
     assert_ne!(new.id, old.id);
-    assert_eq!((groups_of(&old), groups_of(&new)), (vec![16, 17], vec![18]), "Raft group ids are never reused");
+    assert_eq!(
+        (groups_of(&old), groups_of(&new)),
+        (vec![16, 17], vec![18]),
+        "Raft group ids are never reused"
+    );
     assert!(raft_group.machine.view().topic_by_id(old.id).is_none());
 }
 

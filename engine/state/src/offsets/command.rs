@@ -135,8 +135,9 @@ pub fn check_metadata(metadata: &str) -> Result<()> {
     if len <= OFFSET_METADATA_BYTES_MAX {
         return Ok(());
     }
-    let message =
-        format!("the offset metadata has {len} bytes, which exceeds the limit of {OFFSET_METADATA_BYTES_MAX}");
+    let message = format!(
+        "the offset metadata has {len} bytes, which exceeds the limit of {OFFSET_METADATA_BYTES_MAX}"
+    );
     Err(Error::new(Code::MetadataTooLarge, message))
 }
 

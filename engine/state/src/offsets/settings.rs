@@ -50,7 +50,8 @@ impl Offsets {
         }
         if old.0.is_empty() && !new.0.is_empty() && self.settings.len() >= bounds.subscriptions_max as usize {
             let count = self.settings.len();
-            let message = format!("the limit of {count} groups with settings is reached; delete unused settings");
+            let message =
+                format!("the limit of {count} groups with settings is reached; delete unused settings");
             return Err(Error::new(Code::LimitReached, message));
         }
         self.bytes = bytes;

@@ -134,8 +134,9 @@ impl Offsets {
             let name = read_name(reader, WITH_GROUPS)?;
             let generation = Generation::read(reader)?;
             let group = self.subscriptions.get_mut(&name).filter(|_| last.as_ref() < Some(&name));
-            let group = group
-                .ok_or_else(|| reader.malformed("a generation is out of order, or belongs to no subscription"))?;
+            let group = group.ok_or_else(|| {
+                reader.malformed("a generation is out of order, or belongs to no subscription")
+            })?;
             self.bytes += bytes_of_generation(&name, &generation);
             group.set_generation(generation);
             last = Some(name);

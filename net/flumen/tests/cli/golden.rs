@@ -2,7 +2,7 @@
 //! opened by the real binary. The `check` result and every record must match the directory's listing, and the
 //! node must accept new records.
 
-#[path = "../../../node/tests/common/packed_files.rs"]
+#[path = "../../../node/tests/node/common/packed_files.rs"]
 mod packed_files;
 
 use crate::common::{BACKENDS, Node, assert_checks, assert_output, flumen, output_text};

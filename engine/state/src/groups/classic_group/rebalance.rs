@@ -55,7 +55,9 @@ impl ClassicGroup {
         request: JoinGroup,
     ) {
         let mut member = self.members.remove(old).expect("an instance id maps to a member");
-        let fenced = || Error::new(Code::FencedInstance, "fenced: another member has joined with the same instance id");
+        let fenced = || {
+            Error::new(Code::FencedInstance, "fenced: another member has joined with the same instance id")
+        };
         if let Some(call) = member.joining.replace(call) {
             context.joined(call, Err(fenced()));
         }
@@ -180,8 +182,9 @@ impl ClassicGroup {
         self.phase = Phase::Completing { assigned: true };
         let (bytes, max) = (self.bytes(), context.settings.group_bytes_max);
         if bytes > max {
-            let message =
-                format!("the group's metadata and assignments take {bytes} bytes, which exceeds the limit of {max}");
+            let message = format!(
+                "the group's metadata and assignments take {bytes} bytes, which exceeds the limit of {max}"
+            );
             self.fail(context, &Error::new(Code::GroupFull, message));
             return;
         }

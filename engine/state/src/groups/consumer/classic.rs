@@ -26,12 +26,15 @@ impl ConsumerGroup {
     ) -> Result<()> {
         let subscription =
             embedded_subscription(&request.protocols).filter(|_| request.protocol_type == CONSUMER);
-        let subscription = subscription
-            .ok_or_else(|| inconsistent("the group consists of consumers, and this member is not a consumer"))?;
+        let subscription = subscription.ok_or_else(|| {
+            inconsistent("the group consists of consumers, and this member is not a consumer")
+        })?;
         let others =
             || self.members.iter().filter(|(id, _)| ***id != *request.member).map(|(_, member)| member);
         if !request.protocols.iter().any(|protocol| others().all(|member| member.supports(&protocol.name))) {
-            return Err(inconsistent("the member supports none of the protocols that all other members support"));
+            return Err(inconsistent(
+                "the member supports none of the protocols that all other members support",
+            ));
         }
         let holder =
             request.instance.as_ref().and_then(|instance| self.static_members.get(&**instance)).cloned();
@@ -49,7 +52,10 @@ impl ConsumerGroup {
         match holder.filter(|holder| *holder != id) {
             Some(holder) if request.member.is_empty() => self.replace_static_member(context, &holder, &id),
             Some(_) => {
-                return Err(Error::new(Code::FencedInstance, "fenced: another member has joined with the same instance id"));
+                return Err(Error::new(
+                    Code::FencedInstance,
+                    "fenced: another member has joined with the same instance id",
+                ));
             }
             None => {}
         }

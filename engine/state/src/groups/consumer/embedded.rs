@@ -162,8 +162,8 @@ mod tests {
     #[test]
     fn encoding_round_trips() {
         let named: NamedPartitions = vec![("orders".into(), vec![PartitionNumber(3)]), ("x".into(), vec![])];
-        let assignment =
-            EmbeddedAssignment::read(&EmbeddedAssignment::write(&named, b"more")).expect("a valid assignment");
+        let assignment = EmbeddedAssignment::read(&EmbeddedAssignment::write(&named, b"more"))
+            .expect("a valid assignment");
         assert_eq!((assignment.partitions, &assignment.user_data[..]), (named, &b"more"[..]));
         let subscription =
             EmbeddedSubscription::read(&EmbeddedSubscription::write(["a".into(), "b".into()].iter(), &[]))

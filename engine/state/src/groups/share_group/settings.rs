@@ -124,9 +124,10 @@ impl ShareSetting {
             Values::Words(words) => {
                 (words.iter().any(|word| word.eq_ignore_ascii_case(value)), words.join(" or "))
             }
-            Values::Start => {
-                (start_of(value).is_some(), "latest, earliest, or a duration such as by_duration:P1DT2H30M".to_owned())
-            }
+            Values::Start => (
+                start_of(value).is_some(),
+                "latest, earliest, or a duration such as by_duration:P1DT2H30M".to_owned(),
+            ),
         };
         match fits && value.len() <= VALUE_BYTES_MAX {
             true => Ok(()),
@@ -147,7 +148,10 @@ impl ShareGroup {
         };
         let setting = SHARE_SETTINGS.iter().find(|setting| setting.key == key).ok_or_else(|| {
             let keys: Vec<_> = SHARE_SETTINGS.iter().map(|setting| setting.key).collect();
-            invalid(format!("unknown group setting {key:.VALUE_BYTES_MAX$}; valid settings are {}", keys.join(", ")))
+            invalid(format!(
+                "unknown group setting {key:.VALUE_BYTES_MAX$}; valid settings are {}",
+                keys.join(", ")
+            ))
         })?;
         setting.check(value)?;
         self.settings.push((key.to_owned(), value.to_owned()));

@@ -111,9 +111,11 @@ fn offsets_cannot_be_deleted_if_the_subscriptions_are_unknown() {
     node.join(unreadable("consumer"));
     node.pass(FIRST_MS);
     let topics = || ["orders"].into_iter();
-    let refused = node.coordinator.check_delete_offsets("connect", topics()).expect_err("not a group of consumers");
+    let refused =
+        node.coordinator.check_delete_offsets("connect", topics()).expect_err("not a group of consumers");
     assert_eq!(refused.code, Code::GroupNotEmpty);
-    let responses = node.coordinator.check_delete_offsets("consumer", topics()).expect("a group of consumers");
+    let responses =
+        node.coordinator.check_delete_offsets("consumer", topics()).expect("a group of consumers");
     assert_eq!(responses[0].as_ref().expect_err("possibly a subscribed topic").code, Code::GroupSubscribed);
 }
 

@@ -222,7 +222,9 @@ impl Ring {
         self.node.pass(1_000_000);
         for client in &self.clients {
             match client.state {
-                State::Joining(call) => assert!(self.node.joins.contains_key(&call), "a join never gets a response"),
+                State::Joining(call) => {
+                    assert!(self.node.joins.contains_key(&call), "a join never gets a response")
+                }
                 State::Syncing(call, _) => {
                     assert!(self.node.syncs.contains_key(&call), "a sync never gets a response")
                 }

@@ -12,7 +12,9 @@ impl Metadata {
     pub(super) fn check_reassignments(&self) -> Result<()> {
         match self.tables.has_reassignments() {
             true => Ok(()),
-            false => Err(invalid("reassignments are not enabled in this cluster yet; see `flumen cluster finalize`")),
+            false => Err(invalid(
+                "reassignments are not enabled in this cluster yet; see `flumen cluster finalize`",
+            )),
         }
     }
 
@@ -49,7 +51,9 @@ impl Metadata {
 
     fn join(&mut self, JoinNode { member, peers, rebalances }: &JoinNode) -> Result<Outcome> {
         if !peers.is_reachable() {
-            return Err(invalid("a joining node must give a host and port at which the other nodes can reach it"));
+            return Err(invalid(
+                "a joining node must give a host and port at which the other nodes can reach it",
+            ));
         }
         let (nodes, joined_at) = (&self.tables.nodes, Some(peers.clone()));
         let is_there = |node: &&Node| node.peer_address() == Some(peers);

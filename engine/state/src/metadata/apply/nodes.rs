@@ -79,7 +79,10 @@ impl Metadata {
         if !node.stays() {
             self.check_reassignments()?;
             if old.is_eligible() && self.tables.size() == 1 {
-                return Err(invalid(format!("node {} is the last node of the cluster; add another node first", node.id)));
+                return Err(invalid(format!(
+                    "node {} is the last node of the cluster; add another node first",
+                    node.id
+                )));
             }
         }
         Ok(self.put_node(node))
@@ -125,8 +128,10 @@ impl Metadata {
         let nodes =
             nodes.map(|node| format!("{} with {} shards in {}", node.id, node.shards, node.directory));
         let nodes = nodes.take(3).collect::<Vec<_>>().join(", ");
-        let message =
-            format!("the metadata is already initialized as cluster {} with node {nodes}, and that cannot change", born.cluster);
+        let message = format!(
+            "the metadata is already initialized as cluster {} with node {nodes}, and that cannot change",
+            born.cluster
+        );
         Error::new(Code::InvalidRequest, message)
     }
 }

@@ -37,10 +37,7 @@ impl MetadataView {
     pub fn check_places(&self, partition: &Partition, places: &[Place]) -> Result<()> {
         let refused = |why: String| Err(Error::new(Code::InvalidReplication, why));
         if !(1..=REPLICAS_MAX).contains(&places.len()) {
-            return refused(format!(
-                "a partition needs 1 to {REPLICAS_MAX} replicas, not {}",
-                places.len()
-            ));
+            return refused(format!("a partition needs 1 to {REPLICAS_MAX} replicas, not {}", places.len()));
         }
         for (at, &(id, shard)) in places.iter().enumerate() {
             let Some(node) = self.node(id) else {

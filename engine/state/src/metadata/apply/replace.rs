@@ -54,9 +54,11 @@ impl Metadata {
             return Err(invalid("the partition has no other replica to recover from; see `flumen repair`"));
         }
         if let Some(other) = view.nodes().iter().find(|node| node.is_rebuilding && node.id != replica.node) {
-            let message =
-                format!("node {} is being rebuilt and may still need the corrupt replica's data; the \
-                     replica is replaced afterwards", other.id);
+            let message = format!(
+                "node {} is being rebuilt and may still need the corrupt replica's data; the \
+                     replica is replaced afterwards",
+                other.id
+            );
             return Err(Error::new(Code::Busy, message));
         }
         replica.id = ReplicaId(self.next_replica);
@@ -95,7 +97,9 @@ impl Metadata {
     /// Rejects a data directory that cannot become a node of this cluster.
     pub(super) fn check_directory(&self, new: &Member) -> Result<()> {
         if new.shards == 0 || self.tables.nodes.iter().any(|node| node.directory == new.directory) {
-            return Err(invalid("a new data directory must have at least one shard, and must not belong to another node"));
+            return Err(invalid(
+                "a new data directory must have at least one shard, and must not belong to another node",
+            ));
         }
         let taken = self.tables.nodes.iter().map(|node| node.batch_bytes_max).min().unwrap_or(0);
         if new.batch_bytes_max < taken {

@@ -91,7 +91,9 @@ fn read_reassignment(reader: &mut Reader<'_>, replicas: usize) -> Result<Option<
     Ok(match usize::from(reader.u8()?) {
         0 => None,
         wanted if wanted > replicas => {
-            return Err(reader.malformed("a reassignment has more target replicas than the partition has replicas"));
+            return Err(
+                reader.malformed("a reassignment has more target replicas than the partition has replicas")
+            );
         }
         wanted => Some(Box::new(Move {
             target_len: wanted,

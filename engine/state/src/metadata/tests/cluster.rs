@@ -94,7 +94,11 @@ fn cluster_initialization_may_be_repeated_but_not_changed() {
         assert_eq!(raft_group.refused(other).code, Code::InvalidRequest);
     }
     let mut alone = Group::born(2);
-    assert_eq!(alone.refused(birth(members(3, 2))).code, Code::InvalidRequest, "a standalone node grows by joins");
+    assert_eq!(
+        alone.refused(birth(members(3, 2))).code,
+        Code::InvalidRequest,
+        "a standalone node grows by joins"
+    );
 }
 
 #[test]

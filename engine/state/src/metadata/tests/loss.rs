@@ -23,7 +23,11 @@ fn with_three_nodes_one_failure_stops_only_single_replica_partitions() {
     assert_eq!(stop_with(&all), [(1, 1), (2, 1), (3, 1)]);
     let two = standing(&raft_group, &[2]);
     assert_eq!((two.unavailable, two.single_replica, two.replicas_missing), (1, 3, 7));
-    assert_eq!(stop_with(&two), [(1, 7), (3, 7)], "a second failure stops every partition with a replica on that node");
+    assert_eq!(
+        stop_with(&two),
+        [(1, 7), (3, 7)],
+        "a second failure stops every partition with a replica on that node"
+    );
     let one = standing(&raft_group, &[2, 3]);
     assert_eq!((one.unavailable, one.replicas_missing, stop_with(&one)), (8, 14, vec![(1, 1)]));
 }

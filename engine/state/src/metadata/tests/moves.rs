@@ -131,7 +131,9 @@ fn nodes_that_the_others_never_reach_get_no_replica() {
     (2..=3).for_each(|node| drop(raft_group.run(join(node, 0, 1).into())));
     let alone = raft_group.create("before", 1).partitions[0].clone();
     assert_eq!(nodes(&alone.replicas), [1]);
-    assert!(raft_group.refused(assign(alone.raft_group, &[2]).into()).message.contains("has not been contacted"));
+    assert!(
+        raft_group.refused(assign(alone.raft_group, &[2]).into()).message.contains("has not been contacted")
+    );
     (2..=3).for_each(|node| drop(raft_group.run(Command::Announce(announcement(node)))));
     assert_eq!(raft_group.create("after", 1).partitions[0].replicas.len(), 3);
 }

@@ -145,7 +145,11 @@ fn a_pattern_matches_whole_names_including_topics_created_later() {
     let epoch = node.consumers().epoch;
     assert_eq!(of(node.durable(lives("a", epoch))), 3);
     let none = ConsumerHeartbeat { topics: Some(vec!["mail".into()]), ..by_pattern("") };
-    assert_eq!(node.durable(none).assigned, Some(topics.places("mail", &[0])), "an empty pattern is no pattern");
+    assert_eq!(
+        node.durable(none).assigned,
+        Some(topics.places("mail", &[0])),
+        "an empty pattern is no pattern"
+    );
 }
 
 #[test]
@@ -177,7 +181,11 @@ fn no_member_receives_a_target_before_it_is_durable() {
     let joined = node.beat(joins("b"));
     node.pass(1);
     assert!(!node.response.contains_key(&joined));
-    assert_eq!(node.step(lives("a", 2)), (2, None), "the old target still applies, without waiting for the new one");
+    assert_eq!(
+        node.step(lives("a", 2)),
+        (2, None),
+        "the old target still applies, without waiting for the new one"
+    );
     node.write_one(Err(failed()));
     assert_eq!(node.response[&joined].as_ref().expect_err("the store failed").code, Code::LogFailed);
     assert_eq!(node.refused(lives("b", 2)), Code::UnknownMember, "it never was a member");
@@ -243,7 +251,11 @@ fn members_keep_their_partitions_across_a_coordinator_failover() {
     assert_eq!(node.step(lives("b", 3)), (3, Some(vec![2, 3])));
     node.restart(settings());
     assert_eq!(node.step(ConsumerHeartbeat { owned: places(&[2, 3]), ..lives("b", 3) }), (3, None));
-    assert_eq!(node.step(joins("c")), (4, Some(vec![])), "`a` has not reported yet, and keeps its partitions");
+    assert_eq!(
+        node.step(joins("c")),
+        (4, Some(vec![])),
+        "`a` has not reported yet, and keeps its partitions"
+    );
     node.pass(45_000);
     assert_eq!(node.refused(lives("a", 3)), Code::UnknownMember);
 }

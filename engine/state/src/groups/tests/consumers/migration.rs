@@ -128,7 +128,11 @@ fn a_group_with_a_custom_assignment_format_is_neither_upgraded_nor_disturbed() {
     let mut node = Node::new();
     Topics::of(&mut node, &[("orders", 4)]);
     let (generation, ids) = node.form(2);
-    assert_eq!(node.refused(joins("new")), Code::UnknownSubscription, "its assignments are not in the consumer format");
+    assert_eq!(
+        node.refused(joins("new")),
+        Code::UnknownSubscription,
+        "its assignments are not in the consumer format"
+    );
     assert_eq!((node.status(), node.heartbeat(&ids[0], generation)), (GroupStatus::Stable, Ok(())));
     let connect = JoinGroup { group: "h".into(), protocol_type: "connect".into(), ..consumer("") };
     node.join(connect);

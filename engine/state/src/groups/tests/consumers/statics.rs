@@ -43,7 +43,11 @@ fn after_a_coordinator_failover_a_replacement_static_member_is_admitted() {
     Topics::of(&mut node, &[("orders", 2)]);
     node.step(named("one", joins("a")));
     node.restart(settings());
-    assert_eq!(node.refused(named("one", joins("a2"))), Code::NotReady, "the old member may still be consuming");
+    assert_eq!(
+        node.refused(named("one", joins("a2"))),
+        Code::NotReady,
+        "the old member may still be consuming"
+    );
     node.pass(1_000);
     // The coordinator cannot know whether the old member left. Rejecting the new one for 45 seconds would be
     // fatal to its client.

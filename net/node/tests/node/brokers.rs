@@ -1,0 +1,14 @@
+//! Tests of three nodes with a Kafka client: broker discovery, partition leaders, and failover.
+
+mod admin;
+mod appends;
+mod bounds;
+mod cut_off;
+mod failover;
+mod fixture;
+mod lease;
+mod metadata;
+mod not_leader;
+mod offsets;
+mod producer;
+mod reader;

@@ -1,0 +1,40 @@
+//! Tests of whole nodes and clusters on the simulated machine.
+//!
+//! They are one binary, because each binary compiles the whole node again. Run a module or a single test
+//! with `cargo test -p flumen-node --test node NAME`.
+#![allow(
+    clippy::unwrap_used,
+    clippy::disallowed_types,
+    clippy::print_stderr,
+    clippy::print_stdout,
+    unreachable_pub,
+    reason = "a test, helpers included"
+)]
+
+mod batches;
+mod brokers;
+mod checkpoints;
+mod cluster;
+mod common;
+mod deletion;
+mod descriptors;
+mod fetch;
+mod first_start;
+mod full_disk;
+mod golden;
+mod groups;
+mod journal_corruption;
+mod kafka;
+mod memory;
+mod native_cluster;
+mod offsets_corruption;
+mod queue_torture;
+mod queues;
+mod segment_corruption;
+mod settings;
+mod share_groups;
+mod single_node;
+mod topics;
+mod torture;
+mod untrusted_input;
+mod workers;

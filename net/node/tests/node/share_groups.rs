@@ -1,0 +1,6 @@
+//! Tests of Kafka's share groups on a whole node: acquisition, sessions and administration.
+
+mod acquisition;
+mod admins;
+mod fixture;
+mod sessions;
