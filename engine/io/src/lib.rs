@@ -3,6 +3,7 @@
 //! only this one uses glommio or io-uring, reads clocks or contains `unsafe`. It knows nothing about logs,
 //! partitions or protocols.
 
+pub mod any_backend;
 mod check;
 #[cfg(test)]
 mod contract;

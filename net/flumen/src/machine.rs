@@ -2,6 +2,7 @@
 
 use crate::config::{BackendChoice, Config, Cores};
 use flumen_bench::{BackendEntry, Placement};
+use flumen_io::any_backend::AnyMachine;
 use flumen_io::executor::{CoreConfig, DsyncMethod, cpus_allowed};
 use flumen_io::glommio_backend::{self, GlommioConfig, GlommioMachine};
 use flumen_io::plain_backend::PlainMachine;
@@ -86,44 +87,45 @@ fn allowed() -> Result<Vec<usize>> {
     })
 }
 
-/// A node's executor. Code that runs on it is compiled once per backend, so only one function should match on
-/// it.
-pub(crate) enum Machine {
-    /// The ring backend.
-    Ring(RingMachine),
-    /// The glommio backend.
-    Glommio(GlommioMachine),
-    /// The plain backend.
-    Plain(PlainMachine),
-}
-
 /// Creates a node's executor on these CPUs.
-pub(crate) fn for_node(backend: Backend, config: &Config, cpus: &[usize], durable: DurableWrite) -> Machine {
+pub(crate) fn for_node(
+    backend: Backend,
+    config: &Config,
+    cpus: &[usize],
+    durable: DurableWrite,
+) -> AnyMachine {
     let dsync = match durable {
         DurableWrite::Dsync => DsyncMethod::ODsync,
         DurableWrite::Flush => DsyncMethod::WriteFlush,
     };
     let (cpus, spin) = (cpus.to_vec(), Duration::from_micros(config.spin_us));
     match backend {
-        Backend::Ring => Machine::Ring(RingMachine::new(CoreConfig { cpus, spin, dsync, read_only: false })),
+        Backend::Ring => {
+            AnyMachine::Ring(RingMachine::new(CoreConfig { cpus, spin, dsync, read_only: false }))
+        }
         Backend::Plain => {
-            Machine::Plain(PlainMachine::new(CoreConfig { cpus, spin, dsync, read_only: false }))
+            AnyMachine::Plain(PlainMachine::new(CoreConfig { cpus, spin, dsync, read_only: false }))
         }
         Backend::Glommio => {
             let probe_dir = config.data.clone();
-            Machine::Glommio(GlommioMachine::new(GlommioConfig { cpus, spin, dsync, probe_dir }))
+            AnyMachine::Glommio(GlommioMachine::new(GlommioConfig { cpus, spin, dsync, probe_dir }))
         }
     }
 }
 
 /// Creates a single-core executor for a tool that reads or changes a data directory. It always uses the plain
 /// backend, which runs everywhere; a tool gains nothing from another.
-pub(crate) fn for_tool(reads_only: bool) -> Result<PlainMachine> {
+pub(crate) fn for_tool(reads_only: bool) -> Result<AnyMachine> {
     let cpu = *allowed()?
         .first()
         .ok_or_else(|| Error::new(Code::Unsupported, "this process is not allowed to use any CPU"))?;
     let (spin, dsync) = (Duration::ZERO, DsyncMethod::ODsync);
-    Ok(PlainMachine::new(CoreConfig { cpus: vec![cpu], spin, dsync, read_only: reads_only }))
+    Ok(AnyMachine::Plain(PlainMachine::new(CoreConfig {
+        cpus: vec![cpu],
+        spin,
+        dsync,
+        read_only: reads_only,
+    })))
 }
 
 /// The backends that can run here, the default first, for the benchmark's baselines.
@@ -131,12 +133,19 @@ pub(crate) fn baseline_backends() -> Vec<BackendEntry> {
     let all = [
         (
             Backend::Ring,
-            BackendEntry::new(Backend::Ring.name(), |place| Ok(RingMachine::new(core_config(place)))),
+            BackendEntry::new(Backend::Ring.name(), |place| {
+                Ok(AnyMachine::Ring(RingMachine::new(core_config(place))))
+            }),
         ),
-        (Backend::Glommio, BackendEntry::new(Backend::Glommio.name(), |place| Ok(glommio(place)))),
+        (
+            Backend::Glommio,
+            BackendEntry::new(Backend::Glommio.name(), |place| Ok(AnyMachine::Glommio(glommio(place)))),
+        ),
         (
             Backend::Plain,
-            BackendEntry::new(Backend::Plain.name(), |place| Ok(PlainMachine::new(core_config(place)))),
+            BackendEntry::new(Backend::Plain.name(), |place| {
+                Ok(AnyMachine::Plain(PlainMachine::new(core_config(place))))
+            }),
         ),
     ];
     all.into_iter().filter(|(backend, _)| backend.check().is_ok()).map(|(_, entry)| entry).collect()

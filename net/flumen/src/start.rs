@@ -13,7 +13,7 @@ use crate::config::{Config, LoadedConfig};
 use crate::exit::Exit;
 use crate::http::HttpServer;
 use crate::logging;
-use crate::machine::{self, Machine};
+use crate::machine;
 use crate::print;
 use crate::sizing;
 use flumen_model::{Code, Error, NodeId, Result};
@@ -125,12 +125,7 @@ pub(crate) fn launch(config: &Config) -> Result<RunningNode> {
     let thread = std::thread::Builder::new()
         .name("node".to_owned())
         .spawn(move || {
-            let watching = observer.clone();
-            let ended = match machine {
-                Machine::Ring(machine) => flumen_node::run(machine, cores, node, watching, of_node),
-                Machine::Glommio(machine) => flumen_node::run(machine, cores, node, watching, of_node),
-                Machine::Plain(machine) => flumen_node::run(machine, cores, node, watching, of_node),
-            };
+            let ended = flumen_node::run(machine, cores, node, observer.clone(), of_node);
             if let Err(error) = &ended {
                 observer.failed(machine_failed(error));
             }

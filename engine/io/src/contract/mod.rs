@@ -8,6 +8,7 @@ pub(crate) mod sockets;
 pub(crate) mod streams;
 pub(crate) mod tasks;
 
+mod on_any;
 mod on_glommio;
 mod on_mem;
 mod on_plain;
