@@ -1,6 +1,9 @@
-//! The record batch, Kafka's format v2: 61 bytes of big-endian header, viewed in place, and the records behind it.
-//! Byte for byte what the producer sent; the leader patches the base offset and the leader epoch, both outside the
-//! checksum, and a max timestamp that is not its records'. A view never decompresses, allocates, or trusts a length.
+//! The record batch in Kafka's format v2: a 61-byte big-endian header, viewed in place, followed by the
+//! records.
+//!
+//! A batch is stored byte for byte as the producer sent it. The leader patches only the base offset and the
+//! leader epoch, which the checksum does not cover, and a max timestamp that disagrees with the records. A
+//! view never decompresses or allocates, and checks every length.
 //!
 //! ```text
 //!  0 base offset i64        16 magic i8 (2)          27 base timestamp i64    51 producer epoch i16
@@ -8,7 +11,8 @@
 //! 12 leader epoch i32       21 attributes i16        43 producer id i64       57 record count i32
 //!                           23 last offset delta i32                          61 records
 //! ```
-//! The length counts from the leader epoch on. The checksum covers neither offset, length, epoch nor magic.
+//! The length counts from the leader epoch on. The checksum does not cover the offset, length, epoch or
+//! magic.
 //! Source: Kafka's `DefaultRecordBatch`, KIP-98.
 
 mod builder;
@@ -33,14 +37,14 @@ use std::fmt;
 use zerocopy::big_endian::{I16, I32, I64, U16, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// Bytes of a batch before its first record.
+/// The size of the batch header in bytes.
 pub const BATCH_HEADER_BYTES: usize = size_of::<Header>();
-/// The only format in the house.
+/// The only message format version that Flumen supports.
 pub const BATCH_MAGIC: u8 = 2;
 
-/// Bytes in front of what the length field counts: base offset and the length itself.
+/// The bytes that the length field does not count: the base offset and the length field itself.
 const LENGTH_STARTS: usize = 12;
-/// Where the checksummed part begins: at the attributes.
+/// The start of the checksummed part, which is the attributes field.
 const CRC_STARTS: usize = 21;
 
 const ATTRIBUTE_CODEC: u16 = 0b111;
@@ -69,10 +73,10 @@ struct Header {
 
 const _: () = assert!(BATCH_HEADER_BYTES == 61, "Kafka's header is 61 bytes");
 
-/// How the records of a batch are compressed.
+/// The compression codec of a batch's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub enum Compression {
-    /// Not at all.
+    /// No compression.
     #[default]
     None,
     /// RFC 1952.
@@ -90,7 +94,7 @@ impl Compression {
     pub const ALL: [Compression; 5] =
         [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
 
-    /// Kafka's name of the codec, as in `compression.type`.
+    /// Kafka's name for the codec, as in `compression.type`.
     pub fn name(self) -> &'static str {
         match self {
             Compression::None => "none",
@@ -101,7 +105,7 @@ impl Compression {
         }
     }
 
-    /// The codec of a name.
+    /// Looks up a codec by its Kafka name.
     pub fn from_name(name: &str) -> Option<Compression> {
         Compression::ALL.into_iter().find(|codec| codec.name() == name)
     }
@@ -111,8 +115,8 @@ impl Compression {
     }
 }
 
-/// One whole batch, viewed in place. Its framing is sound (see [`BatchView::parse`]); whether its checksum and
-/// records are is [`validate_produced`]'s and [`BatchView::check_crc`]'s business.
+/// A zero-copy view of one complete batch. Its framing is valid (see [`BatchView::parse`]). The checksum and
+/// the records are checked separately, by [`BatchView::check_crc`] and [`validate_produced`].
 #[derive(Clone, Copy)]
 pub struct BatchView<'a> {
     header: &'a Header,
@@ -120,9 +124,9 @@ pub struct BatchView<'a> {
 }
 
 impl<'a> BatchView<'a> {
-    /// Views the batch at the start of `bytes`; more may follow behind it. `InvalidBatch` when the bytes end
-    /// before the batch does, or when its framing is not sound: magic, lengths, codec, and numbers that may not
-    /// be negative.
+    /// Views the batch at the start of `bytes`, which may hold more data after it. Fails with `InvalidBatch`
+    /// if the batch is truncated or its framing is invalid: magic, length, codec, or a negative offset or
+    /// count.
     pub fn parse(bytes: &'a [u8]) -> Result<BatchView<'a>> {
         BatchView::peek(bytes)?.ok_or_else(|| cut(bytes.len()))
     }
@@ -134,17 +138,17 @@ impl<'a> BatchView<'a> {
         Ok(bytes.get(..total).map(|bytes| BatchView { header, bytes }))
     }
 
-    /// The offset of the first record. What a producer sends is 0.
+    /// The offset of the first record. Producers send 0.
     pub fn base_offset(&self) -> Offset {
         Offset(self.header.base_offset.get() as u64)
     }
 
-    /// Bytes of the whole batch, header included.
+    /// The size of the batch in bytes, including the header.
     pub fn total_bytes(&self) -> usize {
         self.bytes.len()
     }
 
-    /// The epoch of the leader that took it; -1 as producers send it.
+    /// The epoch of the leader that appended the batch. Producers send -1.
     pub fn leader_epoch(&self) -> i32 {
         self.header.leader_epoch.get()
     }
@@ -161,7 +165,7 @@ impl<'a> BatchView<'a> {
 
     /// How the records are compressed.
     pub fn compression(&self) -> Compression {
-        Compression::of_attributes(self.attributes()).expect("parse refuses unknown codecs")
+        Compression::of_attributes(self.attributes()).expect("parse rejects unknown codecs")
     }
 
     /// Whether the batch belongs to a transaction.
@@ -169,12 +173,13 @@ impl<'a> BatchView<'a> {
         self.attributes() & ATTRIBUTE_TRANSACTIONAL != 0
     }
 
-    /// Whether it holds a control record (a transaction's marker) instead of users' records.
+    /// Whether the batch holds a control record (a transaction marker) instead of user records.
     pub fn is_control(&self) -> bool {
         self.attributes() & ATTRIBUTE_CONTROL != 0
     }
 
-    /// Whether every record's time is the batch's max timestamp, set by the leader.
+    /// Whether the batch uses `LogAppendTime`: every record's timestamp is the max timestamp, which the
+    /// leader set.
     pub fn is_append_time(&self) -> bool {
         self.attributes() & ATTRIBUTE_APPEND_TIME != 0
     }
@@ -189,25 +194,25 @@ impl<'a> BatchView<'a> {
         self.base_offset().plus(u64::from(self.last_offset_delta()))
     }
 
-    /// The offset behind the last record: where the next batch begins.
+    /// The offset after the last record, where the next batch starts.
     pub fn next_offset(&self) -> Offset {
         self.last_offset().plus(1)
     }
 
-    /// The time that the records' deltas count from.
+    /// The timestamp that the records' timestamp deltas are relative to.
     pub fn base_timestamp(&self) -> UnixMillis {
         UnixMillis(self.header.base_timestamp.get())
     }
 
-    /// The largest time of a record, as far as the header tells. Producers that leave its field at -1 (every sarama before
-    /// 1.45.1) still tell the first record's time.
+    /// The largest record timestamp according to the header. Some producers leave the max timestamp at -1
+    /// (sarama before 1.45.1), so the base timestamp is taken into account too.
     pub fn max_timestamp(&self) -> UnixMillis {
         let told = self.header.max_timestamp.get();
-        // The base of a stamped batch is still its producer's.
+        // With `LogAppendTime` the base timestamp is still the producer's, and is ignored.
         UnixMillis(if self.is_append_time() { told } else { told.max(self.header.base_timestamp.get()) })
     }
 
-    /// The idempotent producer's id; none for plain producers.
+    /// The id of the idempotent producer; `None` for a producer without idempotence.
     pub fn producer_id(&self) -> Option<ProducerId> {
         let id = self.header.producer_id.get();
         (id >= 0).then_some(ProducerId(id))
@@ -231,7 +236,7 @@ impl<'a> BatchView<'a> {
         }
     }
 
-    /// How many records it says it has. Zero in the empty batches that compaction leaves.
+    /// The record count in the header. It is zero in the empty batches that compaction leaves.
     pub fn record_count(&self) -> u32 {
         self.header.record_count.get() as u32
     }
@@ -246,7 +251,7 @@ impl<'a> BatchView<'a> {
         &self.bytes[BATCH_HEADER_BYTES..]
     }
 
-    /// Compares the producer's checksum with the bytes; `BatchChecksum` when they differ.
+    /// Verifies the producer's checksum. Fails with `BatchChecksum` on a mismatch.
     pub fn check_crc(&self) -> Result<()> {
         let computed = crc32c::crc32c(&self.bytes[CRC_STARTS..]);
         if computed == self.crc() {
@@ -255,7 +260,8 @@ impl<'a> BatchView<'a> {
         Err(Error::new(
             Code::BatchChecksum,
             format!(
-                "the batch's CRC-32C is {computed:08x} but its header says {:08x}; it was damaged on the way, send it again",
+                "the batch's CRC-32C is {computed:08x} but its header says {:08x}: it was corrupted in \
+                 transit; send it again",
                 self.crc()
             ),
         ))
@@ -263,25 +269,27 @@ impl<'a> BatchView<'a> {
 }
 
 impl fmt::Debug for BatchView<'_> {
-    /// The header without the records, which may be megabytes.
+    /// Prints only the header, since the records may be megabytes.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.header.fmt(f)
     }
 }
 
 impl Header {
-    /// Bytes of the whole batch, once the header's own numbers make sense.
+    /// Validates the header's fields and returns the size of the batch in bytes.
     fn total_bytes(&self) -> Result<usize> {
         if self.magic != BATCH_MAGIC {
             return Err(invalid(format!(
-                "the batch has magic {} but only format 2 is taken; use a client of Kafka 0.11 or later",
+                "the batch has magic {}, but only message format 2 is supported; use a client for \
+                 Kafka 0.11 or later",
                 self.magic
             )));
         }
         let total = usize::try_from(self.length.get()).ok().map_or(0, |length| length + LENGTH_STARTS);
         if !(BATCH_HEADER_BYTES..=BATCH_BYTES_HARD_MAX).contains(&total) {
             return Err(invalid(format!(
-                "the batch's length field says {}; a batch is {BATCH_HEADER_BYTES} to {BATCH_BYTES_HARD_MAX} bytes",
+                "the batch's length field is {}; a batch must be {BATCH_HEADER_BYTES} to \
+                 {BATCH_BYTES_HARD_MAX} bytes",
                 self.length
             )));
         }
@@ -290,7 +298,8 @@ impl Header {
         }
         if Compression::of_attributes(self.attributes.get()).is_none() {
             return Err(invalid(format!(
-                "the batch's codec number is {}; known are 0 to 4: none, gzip, snappy, lz4, zstd",
+                "the batch has unknown compression codec {}; supported codecs are 0 to 4: none, gzip, \
+                 snappy, lz4, zstd",
                 self.attributes.get() & ATTRIBUTE_CODEC
             )));
         }
@@ -298,22 +307,22 @@ impl Header {
     }
 }
 
-/// Gives a batch its place: patches base offset and leader epoch, which the checksum does not cover.
+/// Assigns a batch its base offset and leader epoch. The checksum does not cover them, and stays valid.
 ///
 /// # Panics
-/// When `batch` is shorter than a header, or a number does not fit Kafka's signed fields: a bug of the caller,
-/// who has parsed it.
+/// If `batch` is shorter than a header, or a number does not fit Kafka's signed fields. The caller must have
+/// parsed the batch.
 pub fn assign(batch: &mut [u8], base_offset: Offset, leader_epoch: u32) {
     let header = header_mut(batch);
     header.base_offset = I64::new(i64::try_from(base_offset.0).expect("offsets stay below 2^63"));
     header.leader_epoch = I32::new(i32::try_from(leader_epoch).expect("leader epochs stay below 2^31"));
 }
 
-/// Gives every record the time of the append, as a topic with `message.timestamp.type=LogAppendTime` wants it:
-/// sets the attribute bit and the max timestamp, and writes a new checksum.
+/// Stamps a batch for a topic with `message.timestamp.type=LogAppendTime`: sets the attribute bit and the max
+/// timestamp, and recomputes the checksum.
 ///
 /// # Panics
-/// When `batch` is not exactly one batch: a bug of the caller, who has parsed it.
+/// If `batch` is not exactly one batch. The caller must have parsed it.
 pub fn stamp_append_time(batch: &mut [u8], now: UnixMillis) {
     let header = header_mut(batch);
     header.attributes |= U16::new(ATTRIBUTE_APPEND_TIME);
@@ -322,11 +331,11 @@ pub fn stamp_append_time(batch: &mut [u8], now: UnixMillis) {
     write_crc(batch);
 }
 
-/// Writes the largest time of the records into the header, with a new checksum, where the producer told another one: as
-/// Kafka does, so that whoever reads the header alone may believe it.
+/// Sets the header's max timestamp to `newest` and recomputes the checksum, if the producer sent a different
+/// value. Kafka does the same, so that readers can rely on the header alone.
 ///
 /// # Panics
-/// When `batch` is not exactly one batch: a bug of the caller, who has parsed it.
+/// If `batch` is not exactly one batch. The caller must have parsed it.
 pub fn correct_max_timestamp(batch: &mut [u8], newest: UnixMillis) {
     let header = header_mut(batch);
     if header.max_timestamp.get() != newest.0 {
@@ -352,5 +361,5 @@ fn invalid(message: impl Into<String>) -> Error {
 
 #[cold]
 fn cut(have: usize) -> Error {
-    invalid(format!("the batch is cut off after {have} bytes; send exactly one whole batch"))
+    invalid(format!("the batch is truncated after {have} bytes; send exactly one complete batch"))
 }

@@ -1,111 +1,116 @@
-//! What a person may order of a cluster and hears back, and what its nodes tell each other to get it done. Plain values, that
-//! travel as they are.
+//! Cluster administration types: the operations that an administrator can request, their results, and the
+//! replica reports that nodes exchange to carry them out. They are plain values and are serialized with rkyv.
 
 use crate::{NodeId, Offset, PartitionNumber, RaftGroupId, ShardId};
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// A node, and one of its shards where that matters.
+/// A node, and optionally one of its shards.
 pub type Target = (NodeId, Option<ShardId>);
 
-/// What the cluster shall do. It keeps an order and works at it by itself; each may be repeated.
+/// An administrative operation. The controller stores it and carries it out in the background. Every
+/// operation is idempotent.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// Nothing: it only says how far it is.
+    /// Changes nothing, and only reports progress.
     Look,
-    /// Spread replicas and leaders evenly.
+    /// Distributes replicas and leaders evenly across the nodes.
     Balance,
-    /// Begin no further move of a balance.
+    /// Stops a balance: no further reassignment is started for it.
     StopBalance,
-    /// Empty a node.
+    /// Moves all replicas off a node.
     Drain(NodeId),
-    /// Take back that a node shall be emptied or removed.
+    /// Cancels the drain or removal of a node.
     Undrain(NodeId),
-    /// Empty a node and forget it; and whether that may leave fewer than three.
+    /// Drains a node and removes it from the cluster. The flag allows this to leave fewer than three nodes.
     Remove(NodeId, bool),
-    /// Have a partition's replicas there, its leader first; none takes its move back.
+    /// Reassigns a partition to these replicas, preferred leader first. An empty list cancels its
+    /// reassignment.
     Move(RaftGroupId, Vec<Target>),
-    /// Give a topic so many replicas; −1 follows the cluster.
+    /// Sets a topic's replication factor; -1 follows the cluster's default.
     Replicate(String, i16),
-    /// Turn on all that this release can do, for good.
+    /// Permanently enables all features of this release.
     Finalize,
 }
 
-/// How far a cluster is with all that it has to move.
+/// The progress of all reassignments in the cluster.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Partitions that are on their way.
+    /// The partitions that are being reassigned.
     pub moving: Vec<RaftGroupId>,
-    /// Those that wait for their turn.
+    /// The number of partitions whose reassignment is queued.
     pub waiting: u32,
-    /// What is still to be copied for both.
+    /// The bytes still to be copied, for running and queued reassignments.
     pub bytes_left: u64,
-    /// Partitions that are not led yet where they shall be.
+    /// The number of partitions that are not yet led by their preferred leader.
     pub leaders_astray: u32,
-    /// A balance is asked for and not over.
+    /// Whether a balance was requested and has not finished.
     pub is_balancing: bool,
-    /// Nodes that are to be removed.
+    /// The nodes that are being removed.
     pub leaving: Vec<NodeId>,
-    /// Nodes that hold something up, each with what a person can do.
+    /// The nodes that block progress, each with a remedy for the operator.
     pub obstacles: Vec<(NodeId, String)>,
 }
 
-/// A group that has lost most of its voters, and what it goes on with.
+/// A Raft group that has lost a majority of its voters, and the data that a forced recovery would continue
+/// with.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
-    /// The group.
+    /// The Raft group.
     pub group: RaftGroupId,
-    /// Its topic; empty for a state group.
+    /// The topic; empty for an internal Raft group.
     pub topic: String,
-    /// Its number there.
+    /// The partition number.
     pub partition: PartitionNumber,
-    /// The node with the best that is left of it; none when nothing is.
+    /// The node with the most up-to-date surviving replica; `None` if no replica survives.
     pub keeper: Option<NodeId>,
-    /// Records from here on may have been acked and be gone.
+    /// Records from this offset on may have been acknowledged and lost.
     pub end: Offset,
-    /// Older records that none of those who are left has.
+    /// The number of older records that no surviving replica has.
     pub records_missing: u64,
 }
 
-/// Asks a shard for some of its replicas.
+/// Selects the replicas that a shard reports on.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Survey {
-    /// Those of partitions that move, and of the state groups. What is answered is durable.
+    /// The replicas of partitions under reassignment, and of the internal Raft groups. The reported state is
+    /// durable.
     Moving,
-    /// Those that lead.
+    /// The replicas that are leaders.
     Led,
-    /// All.
+    /// All replicas.
     All,
 }
 
-/// What a replica has.
+/// The status of one replica, as its shard reports it.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Holding {
-    /// Its group.
+    /// The replica's Raft group.
     pub group: RaftGroupId,
-    /// Its id.
+    /// The replica id.
     pub replica: u64,
-    /// What it stores.
+    /// The bytes stored.
     pub bytes: u64,
-    /// What was written to it of late.
+    /// The recent write throughput.
     pub bytes_per_second: u64,
-    /// It leads, and has all from before.
+    /// Whether the replica is the leader and has applied all entries of earlier terms.
     pub serves: bool,
-    /// It has every record up to `applied`.
+    /// Whether the replica has every record up to `applied`.
     pub is_whole: bool,
-    /// Its log is damaged: it takes part in nothing.
+    /// Whether the replica's log is corrupt, in which case it takes no part in replication.
     pub is_damaged: bool,
-    /// How far its log is applied.
+    /// The Raft index of the last applied entry.
     pub applied: u64,
-    /// Term and index of its last entry.
+    /// The term and index of the last entry.
     pub last: (u32, u64),
-    /// The end of its committed records.
+    /// The high watermark.
     pub end: Offset,
-    /// Those that it has yet to fetch: the first offset of each range, and the one behind it.
+    /// The half-open offset ranges that the replica still has to backfill.
     pub missing: Vec<(Offset, Offset)>,
-    /// Its disk takes no more records.
+    /// Whether the replica's disk is full.
     pub is_full: bool,
-    /// Of a leader: the ticket of the aim that its group has reached, and a committed index behind that.
+    /// On a leader: the ticket of the target configuration that the Raft group has reached, and an index
+    /// committed after that.
     pub fence: Option<(u64, u64)>,
-    /// Each list of voters of which a leader needs most.
+    /// The voter sets of the configuration. A leader needs a majority of each.
     pub voters: Vec<Vec<u64>>,
 }

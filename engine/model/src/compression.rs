@@ -1,5 +1,6 @@
-//! Kafka's four codecs, as its clients write them, each bounded on the way back: no length field of a stranger
-//! decides how much is allocated. Compiled in with the feature `compression`.
+//! Kafka's four compression codecs, in the framings that its clients use. Decompression is bounded: an
+//! untrusted length field never determines the size of an allocation. The codecs are compiled in with the
+//! `compression` feature.
 
 use crate::batch::Compression;
 use crate::error::{Code, Error, Result};
@@ -16,7 +17,7 @@ mod codecs {
     use super::{BytesMut, Compression, Read, Result, check_available};
 
     pub(super) fn compress(_: Compression, _: &[u8], _: &mut BytesMut) {
-        unreachable!("a builder refuses codecs that this build does not have");
+        unreachable!("the builder rejects codecs that this build does not have");
     }
 
     pub(super) fn decompress(codec: Compression, _: &[u8], _: &mut Vec<u8>, _: usize) -> Result<()> {
@@ -29,7 +30,7 @@ mod codecs {
     }
 }
 
-/// `Unsupported` when this build cannot read and write the codec.
+/// Fails with `Unsupported` if this build does not include the codec.
 pub(crate) fn check_available(codec: Compression) -> Result<()> {
     if codec == Compression::None || cfg!(feature = "compression") {
         return Ok(());
@@ -40,12 +41,12 @@ pub(crate) fn check_available(codec: Compression) -> Result<()> {
     ))
 }
 
-/// Writes `plain` compressed behind `out`. The codec must be available and not none.
+/// Compresses `plain` and appends it to `out`. The codec must be available, and not `None`.
 pub(crate) fn compress(codec: Compression, plain: &[u8], out: &mut BytesMut) {
     codecs::compress(codec, plain, out);
 }
 
-/// Writes `packed` uncompressed behind `out`, at most `bytes_max` bytes. The codec must not be none.
+/// Decompresses at most `bytes_max` bytes and appends them to `out`. The codec must not be `None`.
 pub(crate) fn decompress(
     codec: Compression,
     compressed: &[u8],
@@ -55,7 +56,8 @@ pub(crate) fn decompress(
     codecs::decompress(codec, compressed, out, bytes_max)
 }
 
-/// Reads `packed` uncompressed, as it is asked for. Snappy's blocks come whole, and none may be over `block_bytes_max`.
+/// Returns a reader that decompresses on demand. Snappy blocks are decompressed whole, and each is limited to
+/// `block_bytes_max`.
 pub(crate) fn reader(
     codec: Compression,
     compressed: &[u8],
@@ -64,8 +66,8 @@ pub(crate) fn reader(
     codecs::reader(codec, compressed, block_bytes_max)
 }
 
-/// The error of data that a codec cannot read.
+/// The error for data that a codec cannot decompress.
 #[cold]
 pub(crate) fn decompression_failed(codec: Compression, why: impl std::fmt::Display) -> Error {
-    Error::new(Code::InvalidBatch, format!("the batch's {} data cannot be read: {why}", codec.name()))
+    Error::new(Code::InvalidBatch, format!("failed to decompress the batch's {} data: {why}", codec.name()))
 }

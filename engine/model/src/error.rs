@@ -1,5 +1,5 @@
-//! Errors that say what to do. Few kinds; each code has a kind, a stable number on the wire and Kafka's code.
-//! An error never carries a stranger's bytes unbounded.
+//! Error codes. Each code has a [`Kind`] that tells the caller what to do, a stable number on the wire, and a
+//! Kafka error code. Untrusted input is truncated before it is included in a message.
 
 mod kafka;
 
@@ -8,23 +8,23 @@ use std::fmt;
 /// What the caller should do about an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
-    /// Nothing is wrong with the request: send it again, after a moment.
+    /// The failure is transient: retry the same request after a backoff.
     Retry,
-    /// Somebody else leads or owns this: refresh the routing and send it there.
+    /// Another node or shard is the leader or owner: refresh the metadata and send the request there.
     NotLeader,
-    /// The request can never succeed as it is: change it.
+    /// The request cannot succeed unless it is changed.
     Invalid,
-    /// A limit or the disk is full: free or allow something first.
+    /// A limit was reached or the disk is full: free resources or raise the limit, then retry.
     Full,
-    /// Stored data is damaged: see `flumen check`.
+    /// Stored data is corrupt: run `flumen check`.
     Corrupt,
-    /// The connection, the log or the node is going away.
+    /// The connection, the log or the node is shutting down.
     Closed,
 }
 
 macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident = $number:literal, $kind:ident, kafka $kafka:literal;)*) => {
-        /// What went wrong, with a stable number. Numbers are never reused.
+        /// The cause of an error, with a stable number. Numbers are never reused.
         #[derive(
             rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
             Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash,
@@ -42,12 +42,13 @@ macro_rules! codes {
                 match self { $(Code::$name => Kind::$kind,)* }
             }
 
-            /// Kafka's usual number for it (`Errors.java`); an answer has that of its API, see [`Code::kafka_on`].
+            /// The usual Kafka error code (`Errors.java`). Responses use the code for their API, see
+            /// [`Code::kafka_on`].
             pub fn kafka(self) -> i16 {
                 match self { $(Code::$name => $kafka,)* }
             }
 
-            /// The code of a number read from the wire.
+            /// Looks up a code by its number on the wire.
             pub fn from_number(number: u16) -> Option<Code> {
                 match number { $($number => Some(Code::$name),)* _ => None }
             }
@@ -56,118 +57,120 @@ macro_rules! codes {
 }
 
 codes! {
-    /// The node is starting or the group has no leader yet.
+    /// The node is starting, or the partition or coordinator has no leader yet.
     NotReady = 1, Retry, kafka 5;
-    /// Too much is in flight: back off. Nothing was written.
+    /// Too many requests or bytes are in flight: back off and retry. Nothing was written.
     Busy = 2, Retry, kafka 89;
-    /// A wait ran out of time, or the leader changed meanwhile. The outcome of a write is unknown.
+    /// The request timed out, or the leader changed while it was waiting. The outcome of a write is unknown.
     Timeout = 3, Retry, kafka 7;
-    /// Stored records could not be read just now; they are not damaged.
+    /// Stored records could not be read because of a transient failure. They are not corrupt.
     ReadFailed = 4, Retry, kafka 56;
-    /// The partition has fewer replicas than its topic wants for such an append.
+    /// The partition has fewer in-sync replicas than `min.insync.replicas` requires for an `acks=all` append.
     NotEnoughReplicas = 5, Retry, kafka 19;
-    /// This replica does not lead the group. A batch that gets this error was not written.
+    /// This replica is not the leader. A batch that gets this error was not written.
     NotLeader = 10, NotLeader, kafka 6;
-    /// The partition is owned by another shard of this node: connect to that one.
+    /// Another shard of this node owns the partition: connect to that shard.
     WrongShard = 11, NotLeader, kafka 6;
-    /// The partition's leader has a newer epoch than the one that was named: refresh the metadata.
+    /// The leader epoch in the request is older than the partition's: refresh the metadata.
     FencedEpoch = 12, NotLeader, kafka 74;
-    /// The partition's leader that was named has an epoch that is not known here yet.
+    /// The leader epoch in the request is newer than this replica knows: retry.
     UnknownEpoch = 13, Retry, kafka 75;
-    /// The frame or argument is malformed.
+    /// The request or one of its arguments is malformed.
     InvalidRequest = 20, Invalid, kafka 42;
-    /// The record batch is malformed, or its counts or offsets lie.
+    /// The record batch is malformed, or its counts or offsets do not match its records.
     InvalidBatch = 21, Invalid, kafka 87;
-    /// The record batch's own checksum does not match.
+    /// The record batch does not match its checksum.
     BatchChecksum = 22, Invalid, kafka 2;
-    /// The batch is over the topic's or the node's limit.
+    /// The batch exceeds the topic's `max.message.bytes` or the node's limit.
     BatchTooLarge = 23, Invalid, kafka 10;
-    /// A timestamp out of the topic's bounds.
+    /// A record's timestamp is outside the range that the topic allows.
     InvalidTimestamp = 24, Invalid, kafka 32;
-    /// No such topic or partition.
+    /// The topic or partition does not exist.
     UnknownTopic = 25, Invalid, kafka 3;
-    /// A topic of that name exists.
+    /// A topic with that name already exists.
     TopicExists = 26, Invalid, kafka 36;
-    /// Not a legal topic or subscription name.
+    /// The topic or subscription name is not valid.
     InvalidName = 27, Invalid, kafka 17;
-    /// Unknown setting, or a value out of its range.
+    /// The setting is unknown, or its value is out of range.
     InvalidSetting = 28, Invalid, kafka 40;
-    /// Not a legal number of partitions.
+    /// The partition count is not valid.
     InvalidPartitions = 29, Invalid, kafka 37;
-    /// The offset is below the log start or above the high watermark.
+    /// The offset is below the log start offset or above the high watermark.
     OffsetOutOfRange = 30, Invalid, kafka 1;
-    /// An idempotent producer's sequence is not the next one.
+    /// An idempotent producer's sequence number is not the expected one.
     OutOfOrderSequence = 31, Invalid, kafka 45;
-    /// An idempotent producer's epoch is older than the newest seen.
+    /// An idempotent producer was fenced by a newer epoch.
     ProducerFenced = 32, Invalid, kafka 47;
-    /// No such subscription.
+    /// The consumer group or subscription does not exist. Also available as [`Code::UnknownGroup`].
     UnknownSubscription = 33, Invalid, kafka 69;
-    /// A version, feature or operation that this node does not speak.
+    /// This node does not support the version, feature or operation.
     Unsupported = 34, Invalid, kafka 35;
-    /// A repeat of a batch that is older than the ones remembered.
+    /// The batch is a duplicate, and older than the batches whose offsets the leader still remembers.
     DuplicateSequence = 35, Invalid, kafka 46;
-    /// Not a number of replicas that the cluster can give.
+    /// The replication factor is not one that the cluster can provide.
     InvalidReplication = 36, Invalid, kafka 38;
-    /// The disk or its quota is full for users' records.
+    /// The disk or its quota is full, and produce requests are rejected.
     DiskFull = 40, Full, kafka 56;
-    /// A limit of this node (partitions, connections, producers, memory).
+    /// A limit of this node was reached: partitions, connections, producers or memory.
     LimitReached = 41, Full, kafka 44;
-    /// Acked data is damaged; the partition is served read-only up to the damage.
+    /// Acknowledged data is corrupt. The partition is read-only, and serves the records before the
+    /// corruption.
     Corrupt = 50, Corrupt, kafka 56;
-    /// The log failed and takes no more appends.
+    /// The log had an I/O error and accepts no more appends.
     LogFailed = 51, Closed, kafka 56;
     /// The node or connection is closing.
     Closed = 60, Closed, kafka 7;
-    /// No such member in the group: it left, or was not heard of in time. Join again.
+    /// The member is not in the consumer group: it left, or its session timed out. Rejoin the group.
     UnknownMember = 70, Invalid, kafka 25;
-    /// The member speaks for a generation of the group that is over: join again.
+    /// The member's generation is not the consumer group's current one: rejoin the group.
     IllegalGeneration = 71, Invalid, kafka 22;
-    /// The group is between two generations: join again.
+    /// The consumer group is rebalancing: rejoin the group.
     RebalanceInProgress = 72, Retry, kafka 27;
-    /// The member's protocols have nothing in common with the group's.
+    /// The member supports none of the consumer group's protocols.
     InconsistentProtocol = 73, Invalid, kafka 23;
-    /// Another member took over the static name.
+    /// Another member has taken over this `group.instance.id`.
     FencedInstance = 74, Invalid, kafka 82;
-    /// Not a legal group id.
+    /// The group id is not valid.
     InvalidGroup = 75, Invalid, kafka 24;
-    /// The session timeout is out of the node's bounds.
+    /// The session timeout is outside the range that the node allows.
     InvalidSessionTimeout = 76, Invalid, kafka 26;
-    /// The group takes no more members, or no more bytes of what they say.
+    /// The consumer group has reached its limit on members or on member metadata.
     GroupFull = 77, Full, kafka 81;
-    /// The group still has members.
+    /// The consumer group still has members.
     GroupNotEmpty = 78, Invalid, kafka 68;
-    /// The group is subscribed to the topic whose offsets shall go.
+    /// The offsets cannot be deleted, because the consumer group is subscribed to the topic.
     GroupSubscribed = 79, Invalid, kafka 86;
-    /// A position's metadata are too long.
+    /// The metadata of a committed offset is too long.
     MetadataTooLarge = 80, Invalid, kafka 12;
-    /// A record is not lent to the worker that speaks of it: its time was over, and others may have it.
+    /// The worker has not acquired the record: its lock expired, and another worker may have it. Also
+    /// available as [`Code::NotAcquired`].
     NotLent = 81, Invalid, kafka 121;
-    /// The member's epoch is not the coordinator's: drop all partitions and join again.
+    /// The member epoch does not match the coordinator's: give up all partitions and rejoin the group.
     FencedMemberEpoch = 82, Invalid, kafka 110;
-    /// A commit in an epoch of the member that is over.
+    /// An offset commit carries an outdated member epoch.
     StaleMemberEpoch = 83, Invalid, kafka 113;
-    /// Another member still has the static name.
+    /// Another member still holds this `group.instance.id`.
     UnreleasedInstance = 84, Invalid, kafka 111;
-    /// The coordinator has no such way to share partitions.
+    /// The coordinator does not support the requested assignor.
     UnsupportedAssignor = 85, Invalid, kafka 112;
-    /// The regular expression for topics cannot be used.
+    /// The regular expression of a topic subscription is not valid.
     InvalidPattern = 86, Invalid, kafka 128;
 }
 
-/// An error with its code and a sentence that says what is wrong and what to do.
+/// An error code and a message that gives the cause and the remedy.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Error {
-    /// What went wrong.
+    /// The error code.
     pub code: Code,
-    /// One clear sentence for a person.
+    /// A human-readable message.
     pub message: String,
 }
 
-/// The house's result.
+/// The result type of all Flumen crates.
 pub type Result<T> = std::result::Result<T, Error>;
 
 impl Error {
-    /// An error of this code with a sentence.
+    /// Creates an error.
     pub fn new(code: Code, message: impl Into<String>) -> Error {
         Error { code, message: message.into() }
     }
@@ -191,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_code_comes_back_from_its_number() {
+    fn every_code_round_trips_through_its_number() {
         for &code in Code::ALL {
             assert_eq!(Code::from_number(code as u16), Some(code));
         }

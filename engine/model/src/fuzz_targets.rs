@@ -1,18 +1,18 @@
-//! One entry per kind of outside bytes, for a fuzz runner. Each takes any bytes, and panics only when a promise of
-//! this crate is broken.
+//! Fuzz targets, one for each kind of untrusted input. Each accepts arbitrary bytes, and panics only if an
+//! invariant of this crate is violated.
 
 use crate::batch::{BatchView, Batches, validate_produced};
 use crate::limits::BATCH_BYTES_HARD_MAX;
 use crate::node::topic::TopicSettings;
 use crate::records::{self, Records, TimeWalk, Timed};
 
-/// A run of batches, and a producer's batch.
+/// Fuzzes the batch iterator and the validation of a produced batch.
 pub fn batch(data: &[u8]) {
     let mut run = Batches::new(data);
     let bytes: usize = run.by_ref().map(|batch| batch.total_bytes()).sum();
-    assert_eq!(bytes, run.position(), "the run covers whole batches and nothing else");
+    assert_eq!(bytes, run.position(), "the iterator consumes complete batches only");
     if let Ok(valid) = validate_produced(data, BATCH_BYTES_HARD_MAX) {
-        assert_eq!(valid.bytes(), data, "a valid batch is all of what came");
+        assert_eq!(valid.bytes(), data, "a valid batch spans the whole input");
         assert_eq!(
             valid.next_offset().0,
             u64::from(valid.record_count()),
@@ -21,7 +21,7 @@ pub fn batch(data: &[u8]) {
     }
 }
 
-/// The records of a batch, its checksum not asked: what a consumer must stand.
+/// Fuzzes record parsing without the checksum check, since consumers must survive any payload.
 pub fn records(data: &[u8]) {
     const BYTES_MAX: usize = 1 << 20;
     let Ok(batch) = BatchView::parse(data) else { return };
@@ -39,7 +39,7 @@ pub fn records(data: &[u8]) {
     }
 }
 
-/// A compressed batch that passes validation is one that a consumer can read.
+/// Checks that a consumer can read every compressed batch that passes validation.
 #[cfg(feature = "compression")]
 fn validation_agrees_with_decompression(batch: &BatchView<'_>, bytes_max: usize) {
     use crate::batch::{CompressedValidator, Compression};
@@ -57,11 +57,11 @@ fn validation_agrees_with_decompression(batch: &BatchView<'_>, bytes_max: usize)
     }
 }
 
-/// Stored topic settings.
+/// Fuzzes the decoding of stored topic settings.
 pub fn settings(data: &[u8]) {
     if let Ok((settings, bytes)) = TopicSettings::decode(data) {
         let mut again = bytes::BytesMut::new();
         settings.encode(&mut again);
-        assert_eq!(again, &data[..bytes], "one meaning has one form");
+        assert_eq!(again, &data[..bytes], "the encoding is canonical");
     }
 }

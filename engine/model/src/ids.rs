@@ -1,5 +1,5 @@
-//! Distinct types for distinct ids. A Kafka offset is not a log index, a group is not a partition number:
-//! nothing here converts into anything else by itself.
+//! Newtypes for ids, offsets and timestamps. They keep a Kafka offset apart from a Raft index, and a Raft
+//! group id from a partition number. None converts implicitly into another.
 
 use std::fmt;
 
@@ -26,33 +26,35 @@ macro_rules! id {
 }
 
 id! {
-    /// A Raft group: one partition, or one of the internal state groups. Given once by group 0's counter,
-    /// never used again. Journal, wire and metrics name groups by it.
+    /// The id of a Raft group, which replicates one partition or one of the internal state machines. The
+    /// metadata Raft group allocates ids from a counter and never reuses them. The journal, the wire
+    /// protocols and the metrics identify Raft groups by this id.
     RaftGroupId(u64)
 }
 id! {
-    /// A partition's number within its topic, from 0.
+    /// A partition's number within its topic, starting at 0.
     PartitionNumber(u32)
 }
 id! {
-    /// A node of a cluster, from 1; Kafka's broker id. Given once, and bound to one data directory at a time.
+    /// The id of a node, starting at 1; Kafka's broker id. An id is assigned once, and is bound to one data
+    /// directory at a time.
     NodeId(u32)
 }
 id! {
-    /// A shard: owns a journal and the segments of its groups. Fixed when a directory is formatted;
-    /// not a CPU.
+    /// The id of a shard, which owns a journal and the segments of its partitions. The shards are fixed when
+    /// the data directory is formatted, and are independent of CPUs.
     ShardId(u16)
 }
 id! {
-    /// A record's place in its partition, Kafka's offset. Dense from 0, never negative.
+    /// A record's offset in its partition, as in Kafka. Offsets are consecutive from 0 and never negative.
     Offset(u64)
 }
 id! {
-    /// A position in a shard's journal, in bytes. Never reused.
+    /// A log sequence number: a byte position in a shard's journal. It is never reused.
     Lsn(u64)
 }
 id! {
-    /// An idempotent producer's id, handed out in blocks by group 0.
+    /// The id of an idempotent producer. The metadata Raft group allocates ids in blocks.
     ProducerId(i64)
 }
 id! {
@@ -66,49 +68,50 @@ pub use {
 };
 
 impl RaftGroupId {
-    /// The metadata group: topics, settings, placement. Always on shard 0.
+    /// The metadata Raft group, which holds topics, settings and replica placement. It is always on shard 0.
     pub const METADATA: RaftGroupId = RaftGroupId(0);
-    /// The positions group: subscriptions' durable positions. Always on shard 0.
+    /// The offsets Raft group, which holds the committed offsets of consumer groups and subscriptions. It is
+    /// always on shard 0.
     pub const POSITIONS: RaftGroupId = RaftGroupId(1);
-    /// The first id that group 0's counter gives to a partition; all below are internal state groups.
+    /// The first id that is allocated to a partition. Lower ids are reserved for internal Raft groups.
     pub const FIRST_DATA: RaftGroupId = RaftGroupId(16);
 
-    /// A state group keeps its whole state in snapshots and has no segments.
+    /// Whether this is an internal Raft group, which keeps its whole state in snapshots and has no segments.
     pub fn is_state(self) -> bool {
         self < Self::FIRST_DATA
     }
 }
 
 impl NodeId {
-    /// The first node; one that is alone has this number.
+    /// The id of the first node of a cluster, and of a standalone node.
     pub const FIRST: NodeId = NodeId(1);
 }
 
 impl Offset {
-    /// The offset `records` further on.
+    /// This offset plus `records`.
     pub fn plus(self, records: u64) -> Offset {
         Offset(self.0 + records)
     }
 }
 
 impl Lsn {
-    /// The position `bytes` further on.
+    /// This LSN plus `bytes`.
     pub fn plus(self, bytes: u64) -> Lsn {
         Lsn(self.0 + bytes)
     }
 }
 
-/// A topic's stable id. A new topic of an old name has a new one.
+/// A topic's unique id. A topic that is recreated under the same name gets a new id.
 #[derive(
     rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash,
 )]
 pub struct TopicId(pub uuid::Uuid);
 
 impl TopicId {
-    /// The id of the internal topic of the state groups.
+    /// The placeholder topic id of the internal Raft groups.
     pub const INTERNAL: TopicId = TopicId(uuid::Uuid::nil());
 
-    /// A version-4 id from 128 random bits, which the caller brings.
+    /// Creates a version 4 UUID from 128 random bits that the caller supplies.
     pub fn from_random(bits: u128) -> TopicId {
         TopicId(uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid())
     }

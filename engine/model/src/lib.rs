@@ -1,5 +1,5 @@
-//! The model: ids, errors, limits, topic settings and the record batch, as pure values.
-//! Bytes and values in, bytes and values out; never a clock, a file, a socket or chance.
+//! The data model shared by nodes and clients: ids, errors, limits, topic settings and the record batch
+//! format. This crate does no I/O, and uses no clock or RNG.
 #![forbid(unsafe_code)]
 
 pub mod batch;

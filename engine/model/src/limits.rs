@@ -1,6 +1,6 @@
-//! Limits that a client has to know: those of the native protocol, of names and of topic settings.
+//! The limits that a client needs to know: those of the native protocol, of names and of topic settings.
 //!
-//! The deprecated items describe the inside of a node. They remain so that programs written for 0.1.0 compile.
+//! The deprecated items describe node internals. They remain so that programs written for 0.1.0 compile.
 
 mod deprecated;
 

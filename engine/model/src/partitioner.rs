@@ -1,5 +1,5 @@
-//! Which partition a record goes to, as Kafka's clients choose, so that a key keeps its partition whichever client
-//! wrote it. Chance comes in as an argument.
+//! Partitioners that match those of Kafka's Java client, so that a key maps to the same partition whichever
+//! client produced it. The caller supplies the random numbers.
 
 use crate::ids::PartitionNumber;
 use std::num::NonZeroU32;
@@ -27,14 +27,14 @@ pub fn murmur2(key: &[u8]) -> u32 {
     hash ^ (hash >> 15)
 }
 
-/// The partition of a key: the same one for ever, as long as the topic keeps its number of partitions.
+/// The partition of a key. It stays the same as long as the topic's partition count does.
 pub fn of_key(key: &[u8], partitions: NonZeroU32) -> PartitionNumber {
     // Kafka clears the sign bit before the remainder.
     PartitionNumber((murmur2(key) & 0x7fff_ffff) % partitions)
 }
 
-/// For records without a key: stays with one partition until about a batch is full, then goes to another by
-/// chance, so that batches fill (KIP-480, KIP-794).
+/// The sticky partitioner for records without a key (KIP-480, KIP-794). It uses one partition until about a
+/// batch is full and then picks a random one, which gives larger batches.
 #[derive(Clone, Debug)]
 pub struct Sticky {
     batch_bytes: usize,
@@ -43,12 +43,13 @@ pub struct Sticky {
 }
 
 impl Sticky {
-    /// Changes partition after each `batch_bytes` bytes of records.
+    /// Creates a partitioner that switches partitions after every `batch_bytes` bytes of records.
     pub fn new(batch_bytes: usize) -> Sticky {
         Sticky { batch_bytes, bytes_left: 0, current: 0 }
     }
 
-    /// The partition of the next record, of `record_bytes` bytes; `chance` is used when it is time to change.
+    /// Picks the partition for a record of `record_bytes` bytes. The last argument is a random number, used
+    /// when it is time to switch.
     pub fn pick(&mut self, partitions: NonZeroU32, record_bytes: usize, chance: u64) -> PartitionNumber {
         if self.bytes_left == 0 || self.current >= partitions.get() {
             self.bytes_left = self.batch_bytes;
@@ -59,7 +60,7 @@ impl Sticky {
     }
 }
 
-/// For records without a key: one partition after the other.
+/// The round-robin partitioner for records without a key.
 #[derive(Clone, Debug, Default)]
 pub struct RoundRobin {
     next: u32,
@@ -83,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hash_is_that_of_kafkas_clients() {
+    fn murmur2_matches_kafka() {
         // The vectors of Kafka's UtilsTest.
         for (key, hash) in [
             ("21", -973_932_308_i32),
@@ -98,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_goes_where_kafkas_clients_send_it() {
+    fn a_key_maps_to_the_same_partition_as_in_kafka() {
         // foobar hashes to -790332482; without its sign bit that is 1357151166.
         assert_eq!(of_key(b"foobar", partitions(1_000_000)), PartitionNumber(151_166));
         assert_eq!(of_key(b"abc", partitions(12)), PartitionNumber(479_470_107 % 12));
@@ -106,14 +107,14 @@ mod tests {
     }
 
     #[test]
-    fn records_without_a_key_stay_until_a_batch_is_full() {
+    fn sticky_keeps_a_partition_until_a_batch_is_full() {
         let mut sticky = Sticky::new(100);
         let picked: Vec<u32> = (10..16).map(|chance| sticky.pick(partitions(7), 40, chance).0).collect();
         assert_eq!(picked, [3, 3, 3, 6, 6, 6]);
     }
 
     #[test]
-    fn records_without_a_key_leave_a_partition_that_is_not_there() {
+    fn sticky_leaves_a_partition_that_is_out_of_range() {
         let mut sticky = Sticky::new(100);
         assert_eq!(sticky.pick(partitions(8), 1, 7), PartitionNumber(7));
         assert_eq!(sticky.pick(partitions(3), 1, 7), PartitionNumber(1));

@@ -1,11 +1,11 @@
-//! A large state as bytes that are made one after the other, so that nobody holds all of them.
+//! A large snapshot that is serialized incrementally, so that it is never in memory as a whole.
 
 use bytes::Bytes;
 
-/// A state machine as of one moment, as bytes that are made when they are asked for.
+/// A point-in-time snapshot of a state machine, serialized on demand.
 pub struct Pieces {
-    /// All of them together.
+    /// The total size of all pieces.
     pub bytes: usize,
-    /// In order, small ones.
+    /// The pieces in order. Each is small.
     pub pieces: Box<dyn Iterator<Item = Bytes>>,
 }

@@ -1,6 +1,6 @@
-//! The records inside a batch: an iterator over uncompressed bytes, and the bounded way to get them. Null and empty
-//! stay apart, duplicate header keys stay, nothing is allocated per record. The numbers inside a compressed batch
-//! are a stranger's until they are read here.
+//! The records of a batch: an iterator over uncompressed bytes, and bounded decompression. Null and empty
+//! values are distinct, duplicate header keys are preserved, and nothing is allocated per record. Every
+//! number in a payload is untrusted and is checked here.
 //!
 //! ```text
 //! record: length varint · attributes i8 · timestamp delta varlong · offset delta varint · key · value ·
@@ -20,32 +20,32 @@ use crate::ids::{Offset, UnixMillis};
 use crate::varint::Reader;
 use std::borrow::Cow;
 
-/// One record, viewed in place.
+/// A zero-copy view of one record.
 #[derive(Clone, Copy, Debug)]
 pub struct Record<'a> {
-    /// Its place in the partition.
+    /// The offset in the partition.
     pub offset: Offset,
-    /// Its time: the producer's, or the append's when the topic wants that.
+    /// The producer's timestamp, or the append time if the topic uses `LogAppendTime`.
     pub timestamp: UnixMillis,
-    /// Its key; none is not the same as empty.
+    /// The key. `None` differs from an empty key.
     pub key: Option<&'a [u8]>,
-    /// Its value; none is a tombstone, not an empty value.
+    /// The value. `None` is a tombstone, which differs from an empty value.
     pub value: Option<&'a [u8]>,
-    /// Its headers, in order.
+    /// The headers, in order.
     pub headers: Headers<'a>,
 }
 
 /// One header of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordHeader<'a> {
-    /// Its key: UTF-8 by Kafka's rule, but that is the producer's word.
+    /// The key. Kafka requires UTF-8, but this is not checked.
     pub key: &'a [u8],
-    /// Its value; none is not the same as empty.
+    /// The value. `None` differs from an empty value.
     pub value: Option<&'a [u8]>,
 }
 
-/// The headers of a record, in order, with duplicates. Walked once when the record was read, so that iterating
-/// cannot fail.
+/// An iterator over a record's headers, in order and with duplicates. They are validated when the record is
+/// read, so iterating cannot fail.
 #[derive(Clone, Copy, Debug)]
 pub struct Headers<'a> {
     left: usize,
@@ -53,7 +53,7 @@ pub struct Headers<'a> {
 }
 
 impl<'a> Headers<'a> {
-    /// Reads all of a record's headers, which must end where it ends.
+    /// Validates a record's headers, which must end exactly where the record ends.
     fn read(mut reader: Reader<'a>) -> Result<Headers<'a>> {
         let left = reader.len()?;
         let headers = Headers { left, reader };
@@ -61,7 +61,7 @@ impl<'a> Headers<'a> {
             read_header(&mut reader)?;
         }
         if !reader.is_empty() {
-            return Err(invalid("a record is longer than what is in it"));
+            return Err(invalid("a record has trailing bytes after its headers"));
         }
         Ok(headers)
     }
@@ -72,7 +72,7 @@ impl<'a> Iterator for Headers<'a> {
 
     fn next(&mut self) -> Option<RecordHeader<'a>> {
         self.left = self.left.checked_sub(1)?;
-        Some(read_header(&mut self.reader).expect("the headers were walked when the record was read"))
+        Some(read_header(&mut self.reader).expect("the headers were validated when the record was read"))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
@@ -87,8 +87,8 @@ fn read_header<'a>(reader: &mut Reader<'a>) -> Result<RecordHeader<'a>> {
     Ok(RecordHeader { key: reader.take(key_bytes)?, value: reader.nullable()? })
 }
 
-/// Iterates over the records of a batch. Ends after the first error. Fails at the end when the batch promised
-/// another number of records, or has bytes behind the last.
+/// An iterator over the records of a batch. It ends after the first error. It is an error if the payload has
+/// fewer records than the header declares, or trailing bytes.
 #[derive(Clone, Debug)]
 pub struct Records<'a> {
     reader: Reader<'a>,
@@ -108,8 +108,8 @@ enum Times {
 }
 
 impl<'a> Records<'a> {
-    /// The records of `batch` in `payload`, which is the batch's own when it is not compressed, and what
-    /// [`decompress`] made of it when it is.
+    /// Iterates over the records of `batch`. `payload` is the batch's own payload if it is uncompressed, and
+    /// otherwise the output of [`decompress`].
     pub fn new(batch: &BatchView<'_>, payload: &'a [u8]) -> Records<'a> {
         let times = match batch.is_append_time() {
             true => Times::All(batch.max_timestamp()),
@@ -145,7 +145,7 @@ impl<'a> Records<'a> {
         let delta =
             u32::try_from(delta).ok().filter(|delta| (self.delta_min..=self.delta_max).contains(delta));
         let delta = delta
-            .ok_or_else(|| invalid("a record's offset delta does not rise or is over the batch's last"))?;
+            .ok_or_else(|| invalid("a record's offset delta is not ascending or exceeds the batch's last offset delta"))?;
         self.delta_min = delta + 1;
         Ok(delta)
     }
@@ -155,16 +155,16 @@ impl<'a> Records<'a> {
             Times::All(time) => Ok(time),
             Times::From(base) => {
                 let time = base.checked_add(delta);
-                time.map(UnixMillis).ok_or_else(|| invalid("a record's timestamp is out of all range"))
+                time.map(UnixMillis).ok_or_else(|| invalid("a record's timestamp is out of range"))
             }
         }
     }
 
-    /// What there is to say behind the last record.
+    /// Ends the iteration, with an error if there are trailing bytes.
     fn finish(&mut self) -> Option<Result<Record<'a>>> {
         self.ended = true;
         (!self.reader.is_empty())
-            .then(|| Err(invalid("the batch has bytes behind the records that it counts")))
+            .then(|| Err(invalid("the batch has trailing bytes after its declared records")))
     }
 }
 
@@ -187,9 +187,9 @@ impl<'a> Iterator for Records<'a> {
 
 impl std::iter::FusedIterator for Records<'_> {}
 
-/// The batch's records, uncompressed: borrowed when they already are, else at most `bytes_max` bytes of them.
-/// `BatchTooLarge` when there are more, `InvalidBatch` when the codec cannot read them, `Unsupported` when this
-/// build has no codecs.
+/// Returns the batch's uncompressed records: borrowed if the batch is not compressed, otherwise decompressed
+/// up to `bytes_max` bytes. Fails with `BatchTooLarge` above that limit, `InvalidBatch` if decompression
+/// fails, and `Unsupported` if this build has no codecs.
 pub fn decompress<'a>(batch: &BatchView<'a>, bytes_max: usize) -> Result<Cow<'a, [u8]>> {
     if batch.compression() == Compression::None {
         return Ok(Cow::Borrowed(batch.payload()));
@@ -199,8 +199,8 @@ pub fn decompress<'a>(batch: &BatchView<'a>, bytes_max: usize) -> Result<Cow<'a,
     Ok(Cow::Owned(out))
 }
 
-/// Like [`decompress`], into memory that the caller keeps: `scratch` is overwritten when the batch is compressed,
-/// and untouched when it is not.
+/// Like [`decompress`], but reuses the caller's buffer. `scratch` is overwritten only if the batch is
+/// compressed.
 pub fn open<'a>(batch: &BatchView<'a>, scratch: &'a mut Vec<u8>, bytes_max: usize) -> Result<Records<'a>> {
     if batch.compression() == Compression::None {
         return Ok(Records::new(batch, batch.payload()));

@@ -1,8 +1,9 @@
-//! A moment of a clock that only runs forward, as a value. Who reads that clock is the host's affair.
+//! The monotonic timestamp type. The I/O backend reads the clock.
 
 use std::time::Duration;
 
-/// Nanoseconds of a clock that only runs forward; comparable within one machine run.
+/// A reading of the monotonic clock in nanoseconds. Readings are comparable only within one run on one
+/// machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Mono(pub u64);
 
@@ -12,7 +13,7 @@ impl Mono {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 
-    /// The moment `wait` later.
+    /// This instant plus `wait`.
     pub fn plus(self, wait: Duration) -> Mono {
         Mono(self.0.saturating_add(wait.as_nanos() as u64))
     }

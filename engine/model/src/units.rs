@@ -1,9 +1,9 @@
-//! Sizes and spans of time as people write them: `64MiB`, `10GB`, `1.5 GiB`, `7d`, `1h30m`.
+//! Parsers for human-readable sizes and durations: `64MiB`, `10GB`, `1.5 GiB`, `7d`, `1h30m`.
 
 /// The units in which sizes are printed.
 pub const SIZES: [(&str, u64); 5] =
     [("B", 1), ("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30), ("TiB", 1 << 40)];
-/// Those of spans.
+/// The units of durations, with their lengths in milliseconds.
 pub const DURATIONS_MS: [(&str, u64); 6] =
     [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000), ("w", 604_800_000)];
 
@@ -11,14 +11,15 @@ fn is_numeric(one: char) -> bool {
     one.is_ascii_digit() || one == '_' || one == '.'
 }
 
-/// The first number, its unit, and the rest.
+/// Splits off the first number and its unit, and returns them with the rest.
 fn term(text: &str) -> (&str, &str, &str) {
     let (number, rest) = text.split_at(text.find(|one| !is_numeric(one)).unwrap_or(text.len()));
     let (unit, rest) = rest.split_at(rest.find(is_numeric).unwrap_or(rest.len()));
     (number, unit.trim(), rest)
 }
 
-/// Three digits behind a point are refused: to many, 1.000 is a thousand.
+/// Multiplies a decimal number by `factor`. Three decimal places are rejected, because in many locales 1.000
+/// means a thousand.
 fn times(number: &str, factor: u64) -> Option<u64> {
     let number = number.replace('_', "");
     let (whole, part) = number.split_once('.').unwrap_or((&number, ""));
@@ -29,7 +30,8 @@ fn times(number: &str, factor: u64) -> Option<u64> {
     (u128::from(digits) * u128::from(factor) / 10_u128.pow(part.len() as u32)).try_into().ok()
 }
 
-/// The bytes of a text. `GB` is a power of ten; `GiB`, `Gi` and `G` are powers of two. A bare number is bytes.
+/// Parses a size into bytes. `GB` is a power of ten; `GiB`, `Gi` and `G` are powers of two. A number without
+/// a unit is in bytes.
 pub fn bytes(text: &str) -> Option<u64> {
     let (number, unit, "") = term(text.trim()) else { return None };
     let unit = unit.to_ascii_lowercase();
@@ -45,12 +47,12 @@ pub fn bytes(text: &str) -> Option<u64> {
     )
 }
 
-/// The MiB of a text, rounded up. A bare number is MiB.
+/// Parses a size into MiB, rounded up. A number without a unit is in MiB.
 pub fn mib(text: &str) -> Option<u64> {
     text.parse().ok().or_else(|| Some(bytes(text)?.div_ceil(1 << 20)))
 }
 
-/// The milliseconds of a text. A bare number is milliseconds.
+/// Parses a duration into milliseconds. A number without a unit is in milliseconds.
 pub fn millis(text: &str) -> Option<u64> {
     let (mut rest, mut sum) = (text.trim(), 0_u64);
     if let (number, "", "") = term(rest) {
@@ -73,7 +75,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn sizes_and_spans_are_read_as_people_write_them() {
+    fn human_readable_sizes_and_durations_are_parsed() {
         for (text, wanted) in [
             ("10GB", 10_000_000_000),
             ("10 gb", 10_000_000_000),
@@ -96,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_mean_two_things_is_refused() {
+    fn ambiguous_input_is_rejected() {
         for text in ["", "1.5", "1.000MB", "1,5GB", "-1", "GB", "1GB2", "99999999TiB"] {
             assert_eq!(bytes(text), None, "{text}");
         }
@@ -107,7 +109,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn only_a_number_is_ever_taken(text in "[0-9._ a-zµ]{0,30}") {
+        fn input_without_a_digit_is_rejected(text in "[0-9._ a-zµ]{0,30}") {
             prop_assert!(bytes(&text).or(millis(&text)).is_none() || text.contains(char::is_numeric));
         }
     }

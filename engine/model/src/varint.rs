@@ -1,9 +1,8 @@
-//! Kafka's zig-zag variable-length integers, read with bounds and written back. Never allocates, never reads
-//! past what it was given.
+//! Kafka's zig-zag variable-length integers. Reads are bounds-checked, and allocate only to build an error.
 
 use crate::error::{Code, Error, Result};
 
-/// The bytes that are left of a record or payload.
+/// A cursor over the remaining bytes of a record or payload.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
@@ -18,7 +17,7 @@ impl<'a> Reader<'a> {
         self.rest.is_empty()
     }
 
-    /// Bytes that are left.
+    /// The number of remaining bytes.
     pub(crate) fn left(&self) -> usize {
         self.rest.len()
     }
@@ -38,7 +37,7 @@ impl<'a> Reader<'a> {
     /// A 32-bit varint.
     #[inline]
     pub(crate) fn int(&mut self) -> Result<i32> {
-        // Lengths and deltas below 64 are one byte; nearly all are.
+        // Fast path: nearly all lengths and deltas are below 64 and take one byte.
         if let Some((&first, rest)) = self.rest.split_first()
             && first < 0x80
         {
@@ -59,7 +58,7 @@ impl<'a> Reader<'a> {
         usize::try_from(self.int()?).map_err(|_| negative())
     }
 
-    /// Bytes behind their length; -1 is null, which is not the same as empty.
+    /// Length-prefixed bytes. A length of -1 is null, which differs from empty.
     pub(crate) fn nullable(&mut self) -> Result<Option<&'a [u8]>> {
         match self.int()? {
             -1 => Ok(None),
@@ -98,7 +97,7 @@ pub(crate) fn bytes_of(value: i64) -> usize {
     bits.div_ceil(7)
 }
 
-/// Writes a varint behind `out`; the 32-bit form has the same bytes.
+/// Appends a varint to `out`. The 32-bit and 64-bit encodings of a value are identical.
 pub(crate) fn put(out: &mut impl bytes::BufMut, value: i64) {
     let mut rest = zigzag(value);
     while rest >= 0x80 {
@@ -110,14 +109,14 @@ pub(crate) fn put(out: &mut impl bytes::BufMut, value: i64) {
 
 #[cold]
 fn short() -> Error {
-    Error::new(Code::InvalidBatch, "a record ends before its own length says; send whole records")
+    Error::new(Code::InvalidBatch, "a record is shorter than its declared length; send complete records")
 }
 
 #[cold]
 fn wide() -> Error {
     Error::new(
         Code::InvalidBatch,
-        "a variable-length integer in a record is too wide; encode it as Kafka does",
+        "a variable-length integer in a record is too long; use Kafka's varint encoding",
     )
 }
 
@@ -138,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_are_kafkas() {
+    fn the_encoding_matches_kafka() {
         for (value, bytes) in [
             (0, &[0u8][..]),
             (-1, &[1]),
@@ -155,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_varint_that_is_too_wide_or_cut_is_refused() {
+    fn an_overlong_or_truncated_varint_is_rejected() {
         assert!(Reader::new(&written(i64::from(i32::MAX) + 1)).int().is_err());
         assert!(Reader::new(&[0xff; 11]).long().is_err());
         assert!(Reader::new(&[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 2]).long().is_err());
@@ -165,7 +164,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_value_comes_back(value: i64) {
+        fn every_value_round_trips(value: i64) {
             let bytes = written(value);
             prop_assert_eq!(bytes.len(), bytes_of(value));
             prop_assert_eq!(Reader::new(&bytes).long(), Ok(value));

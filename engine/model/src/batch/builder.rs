@@ -1,5 +1,6 @@
-//! Builds batches as Kafka's producers do, for clients and tests. Reuses its buffers: a finished batch's memory
-//! comes back to the builder once nobody holds the batch any more. Never gives offsets; that is the leader's part.
+//! The batch builder, for clients and tests. It produces the same bytes as Kafka's producers, and reuses the
+//! memory of a finished batch once all references to that batch are dropped. It does not assign offsets; the
+//! leader does.
 
 use super::{BATCH_HEADER_BYTES, BATCH_MAGIC, Compression, Header, header_mut, invalid, write_crc};
 use crate::compression;
@@ -10,25 +11,26 @@ use crate::varint;
 use bytes::{BufMut, Bytes, BytesMut};
 use zerocopy::big_endian::{I16, I32, I64, U16, U32};
 
-/// An idempotent producer's mark on a batch (KIP-98): the leader drops repeats and refuses gaps by it.
+/// The idempotence fields of a batch (KIP-98). The leader uses them to drop duplicates and reject gaps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sequence {
-    /// The producer's id, from the cluster.
+    /// The producer id that the cluster assigned.
     pub producer_id: ProducerId,
-    /// The producer's epoch; an older one is fenced.
+    /// The producer's epoch. A producer with an older epoch is fenced.
     pub producer_epoch: i16,
     /// The first record's sequence in its partition; wraps from `i32::MAX` to 0.
     pub base_sequence: i32,
 }
 
-/// Gathers records into one batch.
+/// Accumulates records into one batch.
 #[derive(Debug)]
 pub struct BatchBuilder {
     compression: Compression,
     bytes_max: usize,
-    /// Header and records, not compressed. Empty when there is no record.
+    /// The header and the uncompressed records. Empty while there is no record.
     open: BytesMut,
-    /// Header and compressed records of the last finished batch, kept for its memory.
+    /// The header and compressed records of the last finished batch, kept so that the allocation can be
+    /// reused.
     packed: BytesMut,
     count: u32,
     base_timestamp: i64,
@@ -37,8 +39,9 @@ pub struct BatchBuilder {
 }
 
 impl BatchBuilder {
-    /// A builder of batches of at most `bytes_max` bytes before compression, and never over the house's hard
-    /// limit. `Unsupported` when this build has no codecs and one is asked for.
+    /// Creates a builder for batches of at most `bytes_max` bytes before compression, capped at
+    /// [`BATCH_BYTES_HARD_MAX`]. Fails with `Unsupported` if compression is requested and this build has no
+    /// codecs.
     pub fn new(bytes_max: usize, compression: Compression) -> Result<BatchBuilder> {
         compression::check_available(compression)?;
         Ok(BatchBuilder {
@@ -60,9 +63,12 @@ impl BatchBuilder {
         BatchBuilder { bytes_max, ..self }
     }
 
-    /// Adds a record and tells the batch's size so far. `BatchTooLarge` when it does not fit: then nothing was
-    /// added; finish the batch and try again, unless the batch [is empty](BatchBuilder::is_empty), when no batch
-    /// ever holds the record. A null value is a tombstone, not an empty one.
+    /// Appends a record and returns the size of the batch so far. A null value is a tombstone, which differs
+    /// from an empty value.
+    ///
+    /// Fails with `BatchTooLarge`, and appends nothing, if the record does not fit. Finish the batch and
+    /// retry, unless the batch [is empty](BatchBuilder::is_empty): then the record is too large for any
+    /// batch.
     pub fn append(
         &mut self,
         timestamp: UnixMillis,
@@ -82,34 +88,35 @@ impl BatchBuilder {
         varint::put(&mut self.open, body as i64);
         put_body(&mut self.open, timestamp_delta, self.count, key, value, headers);
         self.count += 1;
-        debug_assert_eq!(self.open.len(), size, "the size was told before it was written");
+        debug_assert_eq!(self.open.len(), size, "the predicted size matches the bytes written");
         Ok(size)
     }
 
-    /// Bytes of the batch so far, before compression; 0 without a record.
+    /// The size of the batch so far, before compression; 0 while it is empty.
     pub fn bytes(&self) -> usize {
         self.open.len()
     }
 
-    /// Records so far.
+    /// The number of records so far.
     pub fn count(&self) -> u32 {
         self.count
     }
 
-    /// Whether there is nothing to finish.
+    /// Whether the batch has no records.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// Marks the batch that is being built as an idempotent producer's.
+    /// Sets the idempotence fields of the batch that is being built.
     pub fn set_sequence(&mut self, sequence: Sequence) {
         self.sequence = Some(sequence);
     }
 
-    /// The finished batch; the builder is empty again. Records that do not get smaller stay uncompressed.
+    /// Returns the finished batch and resets the builder. Records that compression does not shrink stay
+    /// uncompressed.
     ///
     /// # Panics
-    /// When there is no record: a batch has at least one.
+    /// If the batch is empty.
     pub fn finish(&mut self) -> Bytes {
         assert!(!self.is_empty(), "a batch has at least one record");
         let codec = self.pack();
@@ -129,12 +136,12 @@ impl BatchBuilder {
         }
         self.base_timestamp = timestamp.0;
         self.max_timestamp = timestamp.0;
-        // Takes back the memory of finished batches that nobody holds.
+        // Reclaims the memory of finished batches that are no longer referenced.
         self.open.reserve(BATCH_HEADER_BYTES);
         self.open.put_bytes(0, BATCH_HEADER_BYTES);
     }
 
-    /// Compresses into `packed` and tells the codec of what is to be sent.
+    /// Compresses the records into `packed`, and returns the codec to send them with.
     fn pack(&mut self) -> Compression {
         if self.compression == Compression::None {
             return Compression::None;
@@ -170,7 +177,7 @@ impl BatchBuilder {
     }
 }
 
-/// Bytes of a record behind its own length.
+/// The size of a record, excluding its length prefix.
 fn body_bytes(
     timestamp_delta: i64,
     offset_delta: u32,
@@ -222,7 +229,7 @@ fn put_nullable(out: &mut BytesMut, bytes: Option<&[u8]>) {
 
 #[cold]
 fn far_apart() -> Error {
-    invalid("the record's timestamp is too far from the batch's first; start a new batch")
+    invalid("the record's timestamp is too far from the batch's base timestamp; start a new batch")
 }
 
 #[cold]

@@ -1,21 +1,22 @@
-//! A run of batches, one behind the other, as segments, pushes and fetch replies hold them. Stops at what is not a
-//! whole batch and says where and why; never skips anything.
+//! An iterator over consecutive batches, as they appear in segments, pushes and fetch responses. It stops at
+//! the first bytes that are not a complete batch and reports the position and the reason. It never skips
+//! bytes.
 
 use super::BatchView;
 use crate::error::Error;
 
-/// Why a run ended.
+/// The reason why the iteration stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Stop {
-    /// At the end of the bytes, after a whole batch.
+    /// The input ended after a complete batch.
     End,
-    /// Inside a batch whose rest is not here.
+    /// The input ended inside a batch.
     Partial,
-    /// Before bytes that are no batch.
+    /// The next bytes are not a valid batch.
     Malformed(Error),
 }
 
-/// Iterates over the whole batches at the start of some bytes.
+/// An iterator over the complete batches at the start of a byte slice.
 #[derive(Clone, Debug)]
 pub struct Batches<'a> {
     bytes: &'a [u8],
@@ -29,12 +30,13 @@ impl<'a> Batches<'a> {
         Batches { bytes, position: 0, stop: None }
     }
 
-    /// Bytes of the batches given so far: where the next one begins, or the run stopped.
+    /// The bytes consumed so far: the position of the next batch, or the position where the iteration
+    /// stopped.
     pub fn position(&self) -> usize {
         self.position
     }
 
-    /// Why the run stopped; none while it goes on.
+    /// The reason why the iteration stopped; `None` while it has not.
     pub fn stop(&self) -> Option<&Stop> {
         self.stop.as_ref()
     }

@@ -1,4 +1,4 @@
-//! What the batch promises: Kafka's bytes, honest framing, and that nothing a stranger sends gets past it.
+//! Tests of the batch format: compatibility with Kafka's bytes, framing, and rejection of invalid input.
 
 use super::*;
 use crate::records::Records;
@@ -7,8 +7,8 @@ use proptest::prelude::*;
 
 const ANY_SIZE: usize = BATCH_BYTES_HARD_MAX;
 
-/// Two records of producer 4711, epoch 3, sequence 42; made by another program after Kafka's format, with another
-/// CRC-32C.
+/// Two records of producer 4711, epoch 3, sequence 42. An independent program encoded them, with its own
+/// CRC-32C implementation.
 const GOLDEN: &str = "0000000000000000 00000048 ffffffff 02 9fd99c58 0000 00000001 0000018bcfe56800 0000018bcfe56805 \
     0000000000001267 0003 0000002a 00000002 1e000000026b0a68656c6c6f020268010c000a02010100";
 
@@ -31,7 +31,7 @@ fn batch_of(count: usize) -> Vec<u8> {
     builder.finish().to_vec()
 }
 
-/// The golden batch with a change, and a checksum that fits it.
+/// The golden batch with a change and a recomputed checksum.
 fn changed(change: impl FnOnce(&mut Header)) -> Vec<u8> {
     let mut batch = golden();
     change(header_mut(&mut batch));
@@ -83,7 +83,7 @@ fn sequences_wrap_to_zero_as_kafkas_do() {
 }
 
 #[test]
-fn assigning_a_place_changes_no_checksummed_byte() {
+fn assigning_an_offset_changes_no_checksummed_byte() {
     let mut batch = golden();
     assign(&mut batch, Offset(1 << 40), 9);
     let view = BatchView::parse(&batch).unwrap();
@@ -94,7 +94,7 @@ fn assigning_a_place_changes_no_checksummed_byte() {
 }
 
 #[test]
-fn an_append_time_is_every_records_time_and_the_checksum_fits() {
+fn the_append_time_applies_to_every_record_and_the_checksum_is_updated() {
     let mut batch = golden();
     stamp_append_time(&mut batch, UnixMillis(99));
     let view = BatchView::parse(&batch).unwrap();
@@ -106,7 +106,7 @@ fn an_append_time_is_every_records_time_and_the_checksum_fits() {
 }
 
 #[test]
-fn a_max_timestamp_that_a_producer_leaves_out_is_the_first_records() {
+fn a_missing_max_timestamp_defaults_to_the_base_timestamp() {
     let batch = changed(|header| header.max_timestamp = I64::new(-1));
     assert_eq!(BatchView::parse(&batch).unwrap().max_timestamp(), UnixMillis(1_700_000_000_000));
     let mut stamped = batch.clone();
@@ -114,7 +114,7 @@ fn a_max_timestamp_that_a_producer_leaves_out_is_the_first_records() {
     assert_eq!(
         BatchView::parse(&stamped).unwrap().max_timestamp(),
         UnixMillis(99),
-        "the leader's word counts"
+        "the leader's timestamp wins"
     );
     let timeless = changed(|header| {
         (header.max_timestamp, header.base_timestamp) = (I64::new(-1), I64::new(-1));
@@ -123,7 +123,7 @@ fn a_max_timestamp_that_a_producer_leaves_out_is_the_first_records() {
 }
 
 #[test]
-fn the_times_of_a_batch_are_those_of_its_records_whatever_its_header_says() {
+fn validation_takes_the_timestamps_from_the_records_not_the_header() {
     let (first, last) = (UnixMillis(1_700_000_000_000), UnixMillis(1_700_000_000_005));
     for told in [-1, 0, last.0, i64::MAX] {
         let mut batch = changed(|header| header.max_timestamp = I64::new(told));
@@ -138,14 +138,14 @@ fn the_times_of_a_batch_are_those_of_its_records_whatever_its_header_says() {
     }
     let batch = builder.finish();
     let (_, times) = check_produced(&batch, ANY_SIZE).unwrap();
-    assert_eq!(times, Times { oldest: UnixMillis(20), newest: UnixMillis(90) }, "no time is not the oldest");
+    assert_eq!(times, Times { oldest: UnixMillis(20), newest: UnixMillis(90) }, "a missing timestamp is not the oldest");
 }
 
 #[test]
-fn a_sound_batch_is_taken() {
+fn a_valid_batch_is_accepted() {
     validate_produced(&golden(), 84).unwrap();
     validate_produced(&batch_of(1), ANY_SIZE).unwrap();
-    // The leader epoch is the leader's to write; whatever a client has there is overwritten.
+    // The leader overwrites the leader epoch, so a client may send any value.
     validate_produced(&changed(|header| header.leader_epoch = I32::new(77)), ANY_SIZE).unwrap();
     validate_produced(&changed(|header| header.attributes = U16::new(ATTRIBUTE_TRANSACTIONAL)), ANY_SIZE)
         .unwrap();
@@ -159,7 +159,7 @@ fn a_batch_over_the_limit_is_refused_with_both_sizes() {
 }
 
 #[test]
-fn exactly_one_batch_is_taken() {
+fn exactly_one_batch_is_accepted() {
     assert_eq!(refused(&[golden(), golden()].concat()).code, Code::InvalidBatch);
     assert_eq!(refused(&[golden(), vec![0]].concat()).code, Code::InvalidBatch);
     assert_eq!(refused(&golden()[..83]).code, Code::InvalidBatch);
@@ -167,7 +167,7 @@ fn exactly_one_batch_is_taken() {
 }
 
 #[test]
-fn what_only_a_leader_may_write_is_refused_from_clients() {
+fn fields_that_only_a_leader_may_set_are_rejected() {
     assert!(refused(&changed(|h| h.attributes = U16::new(ATTRIBUTE_CONTROL))).message.contains("control"));
     assert!(
         refused(&changed(|h| h.attributes = U16::new(ATTRIBUTE_DELETE_HORIZON))).message.contains("horizon")
@@ -180,7 +180,7 @@ fn what_only_a_leader_may_write_is_refused_from_clients() {
 }
 
 #[test]
-fn lying_counts_are_refused() {
+fn wrong_counts_are_rejected() {
     for (delta, count) in
         [(0, 2), (1, 1), (1, 0), (2, 2), (i32::MAX, 2), (i32::MAX, i32::MIN), (-1, 0), (2, 3), (0, 1)]
     {
@@ -193,7 +193,7 @@ fn lying_counts_are_refused() {
 }
 
 #[test]
-fn lying_lengths_magic_and_codecs_are_refused() {
+fn wrong_lengths_magic_and_codecs_are_rejected() {
     for length in [i32::MIN, -1, 0, 48, 71, 73, i32::MAX] {
         assert_eq!(refused(&changed(|h| h.length = I32::new(length))).code, Code::InvalidBatch, "{length}");
     }
@@ -217,14 +217,14 @@ fn a_producer_id_needs_its_epoch_and_sequence() {
 }
 
 #[test]
-fn a_damaged_batch_is_refused_by_its_checksum() {
+fn a_corrupt_batch_fails_its_checksum() {
     let mut batch = golden();
     batch[70] ^= 1;
     assert_eq!(refused(&batch).code, Code::BatchChecksum);
 }
 
 #[test]
-fn records_that_contradict_the_batch_are_refused_even_with_a_true_checksum() {
+fn records_that_contradict_the_header_are_rejected_despite_a_valid_checksum() {
     // In the golden batch the second record's offset delta is the byte 80, the first record's length byte 61.
     for (at, value) in [(80, 4), (80, 0), (80, 1), (61, 0x1c), (61, 0x20), (61, 1), (83, 2), (65, 4), (65, 3)]
     {
@@ -237,18 +237,18 @@ fn records_that_contradict_the_batch_are_refused_even_with_a_true_checksum() {
     let mut trailing = [golden(), vec![0; 7]].concat();
     header_mut(&mut trailing).length = I32::new(72 + 7);
     write_crc(&mut trailing);
-    assert!(refused(&trailing).message.contains("behind"));
+    assert!(refused(&trailing).message.contains("trailing bytes"));
 }
 
 #[test]
-fn a_compressed_batch_is_taken_without_being_opened() {
-    // The records are no gzip at all; only a consumer finds out.
+fn this_validation_does_not_decompress() {
+    // The records are not gzip data, which only decompression reveals.
     validate_produced(&changed(|header| header.attributes = U16::new(Compression::Gzip as u16)), ANY_SIZE)
         .unwrap();
 }
 
 #[test]
-fn a_run_stops_at_a_partial_batch_and_says_where() {
+fn iteration_stops_at_a_partial_batch_and_reports_its_position() {
     let (first, second) = (batch_of(1), batch_of(3));
     let bytes = [first.clone(), second.clone(), golden()].concat();
     let whole = first.len() + second.len();
@@ -262,7 +262,7 @@ fn a_run_stops_at_a_partial_batch_and_says_where() {
 }
 
 #[test]
-fn a_run_stops_at_what_is_no_batch() {
+fn iteration_stops_at_malformed_bytes() {
     let bytes = [golden(), vec![0; 100]].concat();
     let mut run = Batches::new(&bytes);
     assert_eq!(run.by_ref().count(), 1);
@@ -297,7 +297,7 @@ fn timestamps_too_far_apart_for_a_batch_are_refused() {
 }
 
 #[test]
-fn a_builder_takes_its_memory_back() {
+fn a_builder_reuses_its_memory() {
     let mut builder = BatchBuilder::new(ANY_SIZE, Compression::None).unwrap();
     let mut place = None;
     for round in 0..20 {
@@ -305,7 +305,7 @@ fn a_builder_takes_its_memory_back() {
         let batch = builder.finish();
         let now = batch.as_ptr();
         drop(batch);
-        // The first rounds grow the memory; then it is the same.
+        // The buffer grows in the first rounds, and is then reused.
         if round > 5 {
             assert_eq!(*place.get_or_insert(now), now, "round {round}");
         }
@@ -333,7 +333,7 @@ pub(crate) fn build(inputs: &[Input], compression: Compression) -> Bytes {
 
 proptest! {
     #[test]
-    fn a_mutation_is_refused_or_only_in_what_the_checksum_leaves_to_the_leader(
+    fn a_mutation_is_rejected_unless_it_is_in_the_leader_epoch(
         inputs in inputs(), at: prop::sample::Index, flip in 1..=255u8,
     ) {
         let mut batch = build(&inputs, Compression::None).to_vec();
@@ -344,7 +344,7 @@ proptest! {
     }
 
     #[test]
-    fn a_mutation_with_a_true_checksum_never_panics_and_never_lies_about_its_records(
+    fn a_mutation_with_a_valid_checksum_never_panics_or_yields_wrong_offsets(
         inputs in inputs(), at: prop::sample::Index, flip in 1..=255u8,
     ) {
         let mut batch = build(&inputs, Compression::None).to_vec();
@@ -361,7 +361,7 @@ proptest! {
     }
 
     #[test]
-    fn a_cut_batch_is_never_taken(inputs in inputs(), at: prop::sample::Index) {
+    fn a_truncated_batch_is_never_accepted(inputs in inputs(), at: prop::sample::Index) {
         let batch = build(&inputs, Compression::None);
         prop_assert!(validate_produced(&batch[..at.index(batch.len())], ANY_SIZE).is_err());
     }
@@ -369,7 +369,7 @@ proptest! {
     #[test]
     fn random_bytes_never_panic(mut data in proptest::collection::vec(any::<u8>(), 0..300), sound: bool) {
         if sound && data.len() > 61 {
-            // Past the framing, into the rest.
+            // Make the framing valid, so that the later checks run too.
             let length = data.len() as i32 - 12;
             let header = header_mut(&mut data);
             (header.magic, header.length) = (2, I32::new(length));

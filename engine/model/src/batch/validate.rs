@@ -1,5 +1,5 @@
-//! What a producer's batch must be before the leader takes it: everything that Kafka checks without opening a
-//! compressed one. Allocates nothing unless it refuses.
+//! Validation of a produced batch before the leader appends it: every check that Kafka makes without
+//! decompressing. It allocates only to build an error.
 
 use super::{ATTRIBUTE_DELETE_HORIZON, BatchView, invalid};
 use crate::batch::Compression;
@@ -7,12 +7,14 @@ use crate::error::{Code, Error, Result};
 use crate::ids::UnixMillis;
 use crate::records::Records;
 
-/// The times of a producer's records: walked where they are not compressed, else what the header tells.
+/// The timestamp range of a produced batch. It comes from the records of an uncompressed batch, and from the
+/// header of a compressed one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Times {
-    /// The earliest. A record may have none (-1), and where all are so, this is the latest time of all.
+    /// The earliest timestamp, ignoring records without one (-1). It is `i64::MAX` if no record has a
+    /// timestamp.
     pub oldest: UnixMillis,
-    /// The latest, never below the batch's base timestamp; -1 when there is none.
+    /// The latest timestamp, never below the batch's base timestamp; -1 if there is none.
     pub newest: UnixMillis,
 }
 
@@ -30,26 +32,30 @@ impl Times {
     }
 }
 
-/// [`check_produced`] for whoever does not ask for the records' times.
+/// [`check_produced`] for callers that do not need the timestamps.
 pub fn validate_produced(bytes: &[u8], batch_bytes_max: usize) -> Result<BatchView<'_>> {
     check_produced(bytes, batch_bytes_max).map(|(batch, _)| batch)
 }
 
-/// Checks a batch as a producer sent it: exactly one, sound, within `batch_bytes_max`, with a true checksum, a
-/// count that fits its offsets, no bits that only a leader may set, and a sequence when it has a producer id. The
-/// records of an uncompressed batch are walked; compressed ones stay closed. The header's max timestamp is not asked: the
-/// times beside the batch are right, see [`correct_max_timestamp`](super::correct_max_timestamp).
+/// Validates a produced batch. The input must be exactly one well-formed batch of at most `batch_bytes_max`
+/// bytes, with a correct checksum, a record count that matches its offsets, no attribute that only a leader
+/// may set, and a sequence number if it has a producer id.
+///
+/// The records of an uncompressed batch are checked too; a compressed batch is not decompressed. The header's
+/// max timestamp is not validated: use the returned [`Times`], see
+/// [`correct_max_timestamp`](super::correct_max_timestamp).
 ///
 /// Source: Kafka's `LogValidator.validateBatch`, `UnifiedLog.analyzeAndValidateRecords`, `ProduceRequest`.
 pub fn check_produced(bytes: &[u8], batch_bytes_max: usize) -> Result<(BatchView<'_>, Times)> {
-    // Before anything else, so that a batch over the house's own limit gets the error that says so.
+    // Checked before parsing, so that a batch over the hard limit is reported as too large and not as
+    // malformed.
     if bytes.len() > batch_bytes_max {
         return Err(too_large(bytes.len(), batch_bytes_max));
     }
     let batch = BatchView::parse(bytes)?;
     if batch.total_bytes() != bytes.len() {
         return Err(invalid(format!(
-            "the batch has {} bytes but {} came; send exactly one batch for a partition",
+            "the batch has {} bytes but {} were sent; send exactly one batch per partition",
             batch.total_bytes(),
             bytes.len()
         )));
@@ -68,13 +74,14 @@ pub fn check_produced(bytes: &[u8], batch_bytes_max: usize) -> Result<(BatchView
 fn check_offsets(batch: &BatchView<'_>) -> Result<()> {
     if batch.base_offset().0 != 0 {
         return Err(invalid(format!(
-            "a producer's batch starts at offset 0, but this one says {}; the leader gives offsets",
+            "a produced batch must start at offset 0, but this one starts at {}; the leader assigns offsets",
             batch.base_offset()
         )));
     }
     if u64::from(batch.record_count()) != u64::from(batch.last_offset_delta()) + 1 {
         return Err(invalid(format!(
-            "the batch says {} records but its last offset delta is {}; the count must be one more",
+            "the batch declares {} records but its last offset delta is {}; the count must be the \
+             delta plus one",
             batch.record_count(),
             batch.last_offset_delta()
         )));
@@ -92,7 +99,8 @@ fn check_attributes(batch: &BatchView<'_>) -> Result<()> {
     if batch.is_append_time() {
         return Err(Error::new(
             Code::InvalidTimestamp,
-            "clients may not set the append-time bit; the topic's message.timestamp.type decides",
+            "clients may not set the LogAppendTime attribute; set the topic's message.timestamp.type \
+             instead",
         ));
     }
     Ok(())
@@ -107,7 +115,7 @@ fn check_producer(batch: &BatchView<'_>) -> Result<()> {
     }
     if batch.base_sequence() < 0 || batch.producer_epoch() < 0 {
         return Err(invalid(format!(
-            "a batch with a producer id has epoch {} and base sequence {}; both start at 0",
+            "the batch has a producer id, but epoch {} and base sequence {}; neither may be negative",
             batch.producer_epoch(),
             batch.base_sequence()
         )));
@@ -122,7 +130,7 @@ fn check_records(batch: &BatchView<'_>) -> Result<Times> {
         times = times.with(record.timestamp);
         if record.offset.0 != place as u64 {
             return Err(invalid(format!(
-                "record {place} of the batch has another offset delta than its place"
+                "the offset delta of record {place} is not its index in the batch"
             )));
         }
     }

@@ -1,5 +1,5 @@
-//! The codecs themselves. Every decoder stops at the caller's bound; every encoder writes what Kafka's own clients
-//! read.
+//! The codec implementations. Every decoder stops at the caller's size limit, and every encoder writes a
+//! framing that Kafka's own clients read.
 
 use super::decompression_failed;
 use crate::batch::Compression;
@@ -18,7 +18,7 @@ pub(super) const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 const ZSTD_READER_WINDOW_LOG_MAX: u32 = 23;
 /// The Java library's framing: magic, version and oldest compatible version.
 const SNAPPY_HEADER: [u8; 16] = *b"\x82SNAPPY\x00\x00\x00\x00\x01\x00\x00\x00\x01";
-/// The Java library's block: so much is compressed at a time.
+/// The Java library's block size.
 const SNAPPY_BLOCK_BYTES: usize = 32 * 1024;
 
 pub(super) fn compress(codec: Compression, plain: &[u8], out: &mut BytesMut) {
@@ -39,7 +39,7 @@ fn gzip(plain: &[u8], out: &mut BytesMut) -> io::Result<()> {
 }
 
 fn lz4(plain: &[u8], out: &mut BytesMut) -> io::Result<()> {
-    // Kafka's Java reader takes only independent blocks.
+    // Kafka's Java reader accepts only independent blocks.
     let frame = lz4_flex::frame::FrameInfo::new()
         .block_size(lz4_flex::frame::BlockSize::Max64KB)
         .block_mode(lz4_flex::frame::BlockMode::Independent);
@@ -94,7 +94,7 @@ fn zstd_reader(compressed: &[u8], window_log_max: u32) -> Result<impl Read + '_>
     Ok(decoder)
 }
 
-/// Reads to the end, or to one byte over the bound.
+/// Reads to the end, or until the output exceeds the limit by one byte.
 fn drain(codec: Compression, reader: impl Read, out: &mut Vec<u8>, bytes_max: usize) -> Result<()> {
     let before = out.len();
     reader.take(bytes_max as u64 + 1).read_to_end(out).map_err(|e| decompression_failed(codec, e))?;
@@ -110,7 +110,8 @@ fn unsnappy(compressed: &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<()
     Ok(())
 }
 
-/// The blocks of Java's framing, or one bare block as some other clients write it.
+/// An iterator over the blocks of the Java framing, or over the single raw block that some other clients
+/// write.
 pub(super) struct SnappyBlocks<'a> {
     rest: &'a [u8],
     is_framed: bool,
@@ -132,7 +133,7 @@ impl<'a> SnappyBlocks<'a> {
         if self.rest.is_empty() {
             return Ok(None);
         }
-        let cut = || decompression_failed(Compression::Snappy, "cut block");
+        let cut = || decompression_failed(Compression::Snappy, "a block is truncated");
         let (len, rest) = U32::read_from_prefix(self.rest).map_err(|_| cut())?;
         let (block, rest) = rest.split_at_checked(len.get() as usize).ok_or_else(cut)?;
         self.rest = rest;
@@ -140,17 +141,17 @@ impl<'a> SnappyBlocks<'a> {
     }
 }
 
-/// What follows the header of Java's framing, whatever versions it names.
+/// Strips the header of the Java framing, ignoring its version fields.
 fn strip_snappy_header(compressed: &[u8]) -> Option<&[u8]> {
     compressed.strip_prefix(&SNAPPY_HEADER[..8])?.get(8..)
 }
 
-/// Unpacks one block at a time.
+/// A reader that decompresses one block at a time.
 struct Unsnappy<'a> {
     blocks: SnappyBlocks<'a>,
     block_bytes_max: usize,
     block: Vec<u8>,
-    /// Bytes of the block that were read.
+    /// The bytes of the block that were already consumed.
     read: usize,
 }
 
@@ -175,12 +176,12 @@ impl Read for Unsnappy<'_> {
 }
 
 pub(super) fn unsnappy_block(block: &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<()> {
-    // The block says its size: believed only up to the bound, and up to what snappy can make of so few bytes
-    // (a copy of three bytes gives at most 64).
+    // The declared size is untrusted. It is checked against the limit, and against the most that Snappy can
+    // expand this many bytes to (a three-byte copy produces at most 64 bytes).
     let len = snap::raw::decompress_len(block).map_err(|e| decompression_failed(Compression::Snappy, e))?;
     check_size(len, bytes_max)?;
     if len > block.len().saturating_mul(64) {
-        return Err(decompression_failed(Compression::Snappy, "a block claims more than its bytes can hold"));
+        return Err(decompression_failed(Compression::Snappy, "a block declares more bytes than it can expand to"));
     }
     let start = out.len();
     out.resize(start + len, 0);

@@ -1,20 +1,23 @@
-//! Kafka's number for an error by the API that it answers. Clients act on the number alone, and have another idea of it
-//! with each API: what one repeats is the end for another, and 35 says to all that the node has no such API.
+//! The mapping from error codes to Kafka error codes, per API. Kafka clients act on the number alone, and
+//! treat the same number differently in each API: a code that is retried in one is fatal in another, and 35
+//! (UNSUPPORTED_VERSION) is generally taken to mean that the broker lacks the API.
 
 use super::Code::{self, *};
 
-/// Another moment or another node will do.
+/// Errors that go away on a retry, or on another node.
 const TRANSIENT: &[Code] = &[NotReady, Busy, Timeout, NotLeader, WrongShard, LogFailed, Closed];
 
-/// A partition's leader answers these keys: Produce, Fetch, ListOffsets, DeleteRecords, OffsetForLeaderEpoch,
+/// APIs that a partition leader serves: Produce, Fetch, ListOffsets, DeleteRecords, OffsetForLeaderEpoch,
 /// DescribeProducers, ShareFetch and ShareAcknowledge.
 const LEADER: &[i16] = &[PRODUCE, FETCH, LIST_OFFSETS, 21, 23, 61, SHARE_FETCH, SHARE_ACKNOWLEDGE];
-/// The controller: CreateTopics, DeleteTopics, AlterConfigs, CreatePartitions and IncrementalAlterConfigs.
+/// APIs that the controller serves: CreateTopics, DeleteTopics, AlterConfigs, CreatePartitions and
+/// IncrementalAlterConfigs.
 const CONTROLLER: &[i16] = &[19, 20, 33, 37, 44];
-/// A coordinator, to whoever is in a group already: Heartbeat, LeaveGroup, SyncGroup and the newer heartbeats.
+/// APIs that the group coordinator serves for existing members: Heartbeat, LeaveGroup, SyncGroup and the
+/// newer heartbeats.
 const MEMBER: &[i16] = &[12, 13, 14, CONSUMER_HEARTBEAT, SHARE_HEARTBEAT];
-/// A coordinator, to all others: OffsetCommit, OffsetFetch, FindCoordinator, JoinGroup, DescribeGroups, ListGroups,
-/// DeleteGroups, OffsetDelete, ConsumerGroupDescribe, and what admins ask of share groups.
+/// The group coordinator's other APIs: OffsetCommit, OffsetFetch, FindCoordinator, JoinGroup, DescribeGroups,
+/// ListGroups, DeleteGroups, OffsetDelete, ConsumerGroupDescribe, and the admin APIs of share groups.
 const COORDINATOR: &[i16] = &[OFFSET_COMMIT, 9, 10, JOIN_GROUP, 15, 16, 42, 47, 69, 77, 90, 91, 92];
 /// Metadata and DescribeTopicPartitions.
 const METADATA: &[i16] = &[3, 75];
@@ -30,50 +33,57 @@ const SHARE_FETCH: i16 = 78;
 const SHARE_ACKNOWLEDGE: i16 = 79;
 const ANY: &[i16] = &[];
 
-/// Where the usual number misleads: the errors, the APIs by key, and their number. The first row that fits holds.
+/// Overrides for cases where the usual code misleads clients. Each row has the errors, the API keys and the
+/// Kafka code. The first matching row applies.
 const BY_API: &[(&[Code], &[i16], i16)] = &[
-    // OFFSET_NOT_AVAILABLE: a new leader does not know yet where its log ends (KIP-207). All ask again.
+    // OFFSET_NOT_AVAILABLE: a new leader does not know its high watermark yet (KIP-207). All clients retry.
     (&[NotReady], &[LIST_OFFSETS], 78),
     // REQUEST_TIMED_OUT: the batch may be stored. Producers read 6 and 56 as "not written", and resend even with `retries=0`.
     (&[Timeout, Closed, LogFailed], &[PRODUCE], 7),
-    // NOT_ENOUGH_REPLICAS: not written, and the leader is the right one. librdkafka does not retry 89.
+    // NOT_ENOUGH_REPLICAS: the batch was not written, and the leader is unchanged. librdkafka does not retry
+    // 89.
     (&[Busy], &[PRODUCE], 19),
-    // NOT_LEADER_OR_FOLLOWER: all look for the leader and ask again. Java's consumer dies of 5, 7 and 8 in a fetch.
+    // NOT_LEADER_OR_FOLLOWER: all clients refresh their metadata and retry. For the Java consumer, 5, 7 and 8
+    // are fatal in a fetch.
     (TRANSIENT, LEADER, 6),
-    // NOT_CONTROLLER: the one word here that makes Java's and Go's admin clients ask again.
+    // NOT_CONTROLLER: the only code on which the Java and Go admin clients retry these APIs.
     (TRANSIENT, CONTROLLER, 41),
-    // NOT_COORDINATOR: all that Java's members understand of a coordinator that cannot answer. They look for it again.
+    // NOT_COORDINATOR: the only code that Java group members handle for an unavailable coordinator. They
+    // rediscover it.
     (TRANSIENT, MEMBER, 16),
-    // COORDINATOR_LOAD_IN_PROGRESS: all ask again. After 15 and 16 some give up, or look for the coordinator and never ask
-    // it what they wanted.
+    // COORDINATOR_LOAD_IN_PROGRESS: all clients retry. After 15 or 16, some clients give up, or rediscover
+    // the coordinator and never resend the request.
     (TRANSIENT, COORDINATOR, 14),
-    // GROUP_MAX_SIZE_REACHED and INVALID_COMMIT_OFFSET_SIZE: clients tell their users, and do not try again.
+    // GROUP_MAX_SIZE_REACHED and INVALID_COMMIT_OFFSET_SIZE: clients report these to the application and do
+    // not retry.
     (&[LimitReached], &[JOIN_GROUP, 12, 13, 14, CONSUMER_HEARTBEAT, SHARE_HEARTBEAT], 81),
-    // NOT_COORDINATOR: any word that is not made for this API is a consumer's end.
+    // NOT_COORDINATOR: any code that is not specified for this API is fatal for a consumer.
     (&[DiskFull, Corrupt, RebalanceInProgress], &[CONSUMER_HEARTBEAT, SHARE_HEARTBEAT], 16),
     (&[LimitReached], &[OFFSET_COMMIT], 28),
-    // COORDINATOR_LOAD_IN_PROGRESS: for 15 and 16 an idempotent producer would look for a coordinator of transactions.
+    // COORDINATOR_LOAD_IN_PROGRESS: after 15 or 16, an idempotent producer would look for a transaction
+    // coordinator.
     (TRANSIENT, &[INIT_PRODUCER_ID], 14),
     // LEADER_NOT_AVAILABLE.
     (TRANSIENT, METADATA, 5),
-    // CORRUPT_MESSAGE tells the application; with 56 a consumer asks again for ever without a word.
+    // CORRUPT_MESSAGE reaches the application, whereas a consumer silently retries 56 forever.
     (&[Corrupt], &[FETCH, SHARE_FETCH], 2),
     (&[ReadFailed, DiskFull], &[FETCH, SHARE_FETCH], 6),
-    // UNKNOWN_SERVER_ERROR is logged and asked again; any other word for it is Java's consumer's end.
+    // UNKNOWN_SERVER_ERROR is logged and retried. Any other code is fatal for the Java consumer.
     (&[InvalidRequest, Unsupported], &[FETCH, SHARE_FETCH], -1),
     (&[LimitReached, UnknownSubscription], &[SHARE_FETCH], -1),
-    // INVALID_RECORD_STATE: nothing is lent in the name of a group that has never taken anything.
+    // INVALID_RECORD_STATE: a share group that has never fetched has no acquired records.
     (&[UnknownSubscription], &[SHARE_ACKNOWLEDGE], 121),
-    // UNSUPPORTED_COMPRESSION_TYPE: a batch with a codec that nobody knows.
+    // UNSUPPORTED_COMPRESSION_TYPE: the batch has an unknown codec.
     (&[Unsupported], &[PRODUCE], 76),
-    // UNSUPPORTED_VERSION is right for a special time that is not known, and for a coordinator that does not share partitions
-    // yet; elsewhere it would be taken for a missing API.
+    // UNSUPPORTED_VERSION is correct for an unknown special timestamp, and for a coordinator that does not
+    // support server-side assignment yet. Elsewhere clients would conclude that the API is missing.
     (&[Unsupported], &[LIST_OFFSETS, CONSUMER_HEARTBEAT, 69, SHARE_HEARTBEAT, 77], 35),
     (&[Unsupported], ANY, 42),
 ];
 
 impl Code {
-    /// Kafka's number for it in an answer of the API with this key, so that its clients do what [`Code::kind`] says.
+    /// The Kafka error code for a response of the API with this key, chosen so that Kafka clients react as
+    /// [`Code::kind`] requires.
     pub fn kafka_on(self, api: i16) -> i16 {
         let fits =
             |codes: &[Code], apis: &[i16]| codes.contains(&self) && (apis.is_empty() || apis.contains(&api));
@@ -87,7 +97,7 @@ mod tests {
     use super::*;
     use std::collections::BTreeSet;
 
-    /// What any request can meet.
+    /// Errors that any request can get.
     const ALWAYS: &[Code] = &[
         NotReady,
         Busy,
@@ -155,7 +165,8 @@ mod tests {
     const OFFSETS: &[Code] =
         &[UnknownTopic, UnknownMember, IllegalGeneration, FencedInstance, InvalidGroup, MetadataTooLarge];
 
-    /// Each API by key, what its requests can meet beside [`ALWAYS`], and the numbers that may ever leave.
+    /// For each API: its key, the errors that its requests can get besides [`ALWAYS`], and the Kafka codes
+    /// that it may return.
     const EXPECTED_CODES: &[(i16, &str, &[Code], &[i16])] = &[
         (0, "Produce", WRITTEN, &[2, 3, 6, 7, 10, 19, 32, 42, 45, 46, 47, 56, 76, 87]),
         (1, "Fetch", READ, &[-1, 1, 2, 3, 6]),
@@ -195,7 +206,7 @@ mod tests {
     ];
 
     #[test]
-    fn each_api_says_only_what_its_clients_take_as_it_is_meant() {
+    fn each_api_returns_only_codes_that_its_clients_handle_correctly() {
         for (api, name, met, expected) in EXPECTED_CODES {
             let leaves: BTreeSet<i16> = ALWAYS.iter().chain(*met).map(|code| code.kafka_on(*api)).collect();
             assert_eq!(leaves.into_iter().collect::<Vec<_>>(), *expected, "{name}");
@@ -203,15 +214,15 @@ mod tests {
     }
 
     #[test]
-    fn produce_tells_an_unknown_outcome_from_backpressure_and_from_a_wrong_leader() {
+    fn produce_distinguishes_unknown_outcome_backpressure_and_wrong_leader() {
         assert_eq!([Timeout, Closed, LogFailed].map(|code| code.kafka_on(PRODUCE)), [7; 3]);
         assert_eq!([Busy, NotEnoughReplicas].map(|code| code.kafka_on(PRODUCE)), [19; 2]);
         assert_eq!([NotLeader, WrongShard, NotReady].map(|code| code.kafka_on(PRODUCE)), [6; 3]);
     }
 
     #[test]
-    fn what_passes_is_never_said_in_a_word_that_is_final() {
-        // Of these Java's clients make exceptions that are repeated (`RetriableException`).
+    fn transient_errors_map_to_retriable_codes() {
+        // The codes that the Java client maps to a `RetriableException`.
         const REPEATED: [i16; 11] = [5, 6, 7, 14, 15, 16, 19, 41, 56, 78, 89];
         for api in 0..=93 {
             for code in TRANSIENT {

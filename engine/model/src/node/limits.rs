@@ -1,6 +1,8 @@
-//! All limits of a node in one place, each with its reason. *Format* limits are burnt into directories and
-//! wires and never differ; *process* limits may differ per node, with values for production and for simulation
-//! (small, so that wrap-around and full queues happen all the time). Nothing else in the house holds a limit.
+//! All limits of a node, each with its rationale.
+//!
+//! *Format* limits are fixed by the disk and wire formats, and are the same on every node. *Process* limits
+//! ([`Limits`]) may differ between nodes. They have production values, and small simulation values that make
+//! wrap-around and full queues frequent. No other crate defines a limit.
 
 mod clients;
 mod formats;
@@ -16,127 +18,154 @@ pub use nodes::*;
 pub use peers::*;
 pub use retention::*;
 
-/// The largest journal of a shard: positions in each of its files take 32 bits.
+/// The largest journal of a shard. Positions within a journal file must fit in 32 bits.
 pub const JOURNAL_BYTES_MAX: u64 =
     JOURNAL_FILES as u64 * (u32::MAX as u64 / BLOCK_BYTES as u64 * BLOCK_BYTES as u64);
-/// Shards of a new directory when nobody says how many. They never change, and each writes a journal at the first start.
+/// The most shards that a new data directory gets by default. The count never changes, and each shard
+/// preallocates a journal at the first start.
 pub const DEFAULT_SHARDS_MAX: u16 = 8;
-/// All journals of a new directory when nobody says how many or how large: a few seconds of a person's disk.
+/// The default cap on the total journal size of a new data directory. A desktop disk writes this much in a
+/// few seconds.
 pub const DEFAULT_JOURNALS_BYTES_MAX: u64 = 4 << 30;
-/// All journals of a new directory take one part in so many of the free disk.
+/// By default the journals of a new data directory take at most 1/n of the free disk space.
 pub const JOURNALS_DISK_DIVISOR: u64 = 4;
-/// On a small disk a warning is logged with less than one part in so many free, of what the journals leave.
+/// On a small disk, the low-space warning threshold is 1/n of the space that the journals leave.
 pub const DISK_WARN_DIVISOR: u64 = 8;
-/// The same for refusing users' records.
+/// As [`DISK_WARN_DIVISOR`], for the threshold at which produce requests are rejected.
 pub const DISK_REFUSE_DIVISOR: u64 = 16;
-/// The same for the reserve.
+/// As [`DISK_WARN_DIVISOR`], for the size of the disk reserve.
 pub const DISK_RESERVE_DIVISOR: u64 = 32;
-/// What a disk must have for records beside all that.
+/// The minimum disk space that must remain for records after the journals and these thresholds.
 pub const RECORDS_SPACE_BYTES_MIN: u64 = 16 << 20;
-/// The caches of all shards take one part in so many of the memory.
+/// By default the caches of all shards take at most 1/n of the memory.
 pub const CACHES_MEMORY_DIVISOR: u64 = 4;
-/// Descriptors of a node beside those of shards and connections: listeners, logs, operators, whoever is turned away.
+/// The file descriptors that a node needs besides those of shards and connections: for listeners, logs,
+/// operator requests, and connections that are being rejected.
 pub const DESCRIPTORS_OF_NODE: u64 = 64;
-/// Descriptors of a shard beside its open segments: journal, rings, files that are looked at in passing.
+/// The file descriptors that a shard needs besides its open segments: for the journal, io_uring instances,
+/// and files that are opened briefly.
 pub const DESCRIPTORS_OF_SHARD: u64 = 32;
-/// However few there are, so many are for connections, and for each shard's segments.
+/// The minimum number of file descriptors for connections, and for each shard's segments, however low the
+/// process limit is.
 pub const DESCRIPTORS_SHARE_MIN: u64 = 16;
 
-/// What a shard has on its way to the device of runs that are written once: the journal's writes queue behind them.
+/// The most bytes of journal-bypass writes that a shard has in flight. Journal writes queue behind them in
+/// the device.
 pub const BYPASS_BYTES_IN_FLIGHT_MAX: usize = 4 << 20;
 
-/// The limits of one node's process; they may differ between nodes and between starts.
+/// The limits of one node's process. They may differ between nodes and between restarts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Journal bytes of a shard. Recovery reads at most this much; 1 GiB is about a second.
+    /// The size of each shard's journal (write-ahead log) in bytes. Recovery reads up to three times this
+    /// much, however much is stored: it scans the journal twice, and reads the batches that bypassed it
+    /// (capped at this size) once. A larger journal needs fewer checkpoints and takes longer to recover.
     pub journal_bytes: u64,
-    /// Tail cache bytes of a shard: what subscribers near the end are served from.
+    /// The size of each shard's tail cache in bytes. Consumers near the end of a partition are served from it
+    /// without disk reads.
     pub cache_bytes: usize,
-    /// A partition's batches go to its segment once they are so many bytes. Acks beside such a write are late: where
-    /// it was measured, 64 KiB raised the 99th percentile of one append at a time, and 256 KiB that of many.
+    /// A partition's batches are flushed to its segment once this many bytes have accumulated. A flush delays
+    /// concurrent acks: in measurements, 64 KiB raised the p99 latency with one append in flight, and 256 KiB
+    /// raised it with many.
     pub segment_flush_bytes: usize,
-    /// Batches of one partition that come together go straight to their segment from so many bytes on, at the price of a second
-    /// flush before their ack; 0 never. A full batch of our own client has a little less than 256 KiB.
+    /// Batches that arrive together for one partition and total at least this many bytes bypass the journal,
+    /// and are written directly to their segment. This halves the bytes written and costs a second fsync
+    /// before the ack. 0 disables the bypass. A full batch of the native client is slightly under 256 KiB.
     pub journal_bypass_bytes_min: usize,
-    /// Files of expired segments that a shard keeps for a moment, to write new ones into.
+    /// The most bytes of expired segment files that a shard keeps briefly, to reuse them for new segments.
     pub recycled_segments_bytes_max: u64,
-    /// A segment rolls at this size unless the topic says otherwise.
+    /// The default size in bytes at which a segment rolls; a topic's `segment.bytes` overrides it.
     pub segment_bytes: u64,
-    /// Largest record batch unless the topic says otherwise; Kafka's `message.max.bytes`.
+    /// The default maximum size of a record batch in bytes; Kafka's `message.max.bytes`. A topic's
+    /// `max.message.bytes` overrides it.
     pub batch_bytes_max: usize,
-    /// Partitions on one shard. Each may cost 16 KiB of memory.
+    /// The most partitions on one shard. Each can take 16 KiB of memory.
     pub partitions_per_shard_max: usize,
-    /// Bytes proposed and not yet committed, per group: bounds memory and recovery.
+    /// The most bytes per Raft group that are proposed and not yet committed. It bounds memory use and
+    /// recovery.
     pub uncommitted_bytes_per_group_max: usize,
-    /// Bytes proposed and not yet durable on a shard; beyond it connections are not read.
+    /// The most bytes per shard that are proposed and not yet durable. Above it, the node stops reading from
+    /// connections.
     pub in_flight_bytes_per_shard_max: usize,
-    /// Catch-up bytes in flight per device, all readers together: decides how much they hurt appends.
+    /// The most bytes of disk reads in flight for all lagging consumers together. It bounds their effect on
+    /// produce latency.
     pub read_bytes_in_flight_max: usize,
-    /// One catch-up read request.
+    /// The size in bytes of one disk read for a lagging consumer.
     pub read_request_bytes: usize,
-    /// What a shard may read ahead of Kafka's clients: a megabyte for each partition that one reads from disk.
+    /// The most bytes that a shard reads ahead for Kafka consumers. Each partition that is being read from
+    /// disk takes 1 MiB.
     pub read_ahead_bytes_max: usize,
-    /// Idempotent producers remembered per partition; the least recently used are dropped beyond it.
+    /// The most idempotent producers whose state a partition keeps. Above it, the least recently used is
+    /// evicted.
     pub producers_per_partition_max: usize,
-    /// Connections of one node.
+    /// The most client connections to a node.
     pub connections_max: usize,
-    /// Requests in flight on one connection; beyond it the connection is not read.
+    /// The most requests in flight on one connection. Above it, the node stops reading from the connection.
     pub requests_in_flight_per_connection_max: usize,
-    /// Reply bytes queued on one connection; beyond it the connection is not read.
+    /// The most response bytes queued on one connection. Above it, the node stops reading from the
+    /// connection.
     pub reply_bytes_per_connection_max: usize,
-    /// Credit one subscription may hold.
+    /// The most flow-control credit, in bytes, that one subscription may hold.
     pub credit_bytes_max: u32,
-    /// Subscriptions with push on one connection.
+    /// The most push subscriptions on one connection.
     pub pushes_per_connection_max: usize,
-    /// A connection must finish its handshake in this time.
+    /// The handshake timeout of a connection, in milliseconds.
     pub handshake_ms_max: u64,
-    /// A connection without a byte for this long is closed.
+    /// The idle timeout of a connection, in milliseconds.
     pub idle_ms_max: u64,
-    /// A connection that takes no reply bytes for this long is closed.
+    /// A connection whose client reads no response bytes for this many milliseconds is closed.
     pub write_stall_ms_max: u64,
-    /// A journal idle for this long writes one mark block, so that the last ack leaves evidence.
+    /// After this many idle milliseconds the journal writes a mark block. The mark proves to recovery that
+    /// the preceding write was durable.
     pub mark_idle_ms: u64,
-    /// Named subscriptions of a node.
+    /// The most consumer groups and named subscriptions.
     pub consumer_groups_max: usize,
-    /// Members of one consumer group.
+    /// The most members in one consumer group.
     pub group_members_max: usize,
-    /// The shortest session that a member may ask for; Kafka's `group.min.session.timeout.ms`.
+    /// The shortest session timeout that a member may request; Kafka's `group.min.session.timeout.ms`.
     pub group_session_ms_min: i32,
-    /// The longest session that a member may ask for; Kafka's `group.max.session.timeout.ms`.
+    /// The longest session timeout that a member may request; Kafka's `group.max.session.timeout.ms`.
     pub group_session_ms_max: i32,
-    /// How long an empty group waits for more members; Kafka's `group.initial.rebalance.delay.ms`.
+    /// How long the first rebalance of an empty consumer group waits for more members; Kafka's
+    /// `group.initial.rebalance.delay.ms`.
     pub group_initial_rebalance_delay_ms: u64,
-    /// A group without members is forgotten after this long; Kafka's `offsets.retention.minutes`.
+    /// How long a consumer group without members keeps its committed offsets; Kafka's
+    /// `offsets.retention.minutes`.
     pub group_retention_ms: u64,
-    /// Deletion by age spares a record for this long after its append, or for `retention.ms` if that is shorter.
+    /// Time-based retention keeps a record for at least this long after its append, or for `retention.ms` if
+    /// that is shorter, so that consumers see records with old timestamps.
     pub retention_grace_ms: u64,
-    /// So often a node of a cluster reads all that it has stored, to find rot; 0 never.
+    /// The interval in milliseconds at which a cluster node reads all its stored data to detect corruption. 0
+    /// disables scrubbing.
     pub scrub_interval_ms: u64,
-    /// A shard fetches no more than this in a second of the records that its replicas lack: what is written now goes first.
+    /// The per-shard rate limit for replica catch-up after a reassignment or an outage. Replication of new
+    /// records has priority. A higher limit shortens recovery and raises produce latency.
     pub catch_up_bytes_per_second: u64,
-    /// The controller begins no further move to a node while those under way have so much to copy there; one always may.
+    /// The controller starts no further reassignment to a node while the running ones have this many bytes
+    /// left to copy there. One reassignment is always allowed.
     pub reassignment_bytes_max: u64,
-    /// The replicas of a node that has been away for so long are made anew on others; 0 never.
+    /// The replicas of a node that has been offline for this many milliseconds are rebuilt on other nodes. 0
+    /// disables this.
     pub replace_after_ms: u64,
-    /// Replicas of topics that name no number, as far as there are nodes: 1 or 3.
+    /// The default replication factor, 1 or 3. It is capped at the number of nodes.
     pub default_replicas: usize,
-    /// Their partitions.
+    /// The default number of partitions of a topic.
     pub default_partitions: u32,
-    /// A node that joins, or comes back emptied, takes its share without an order.
+    /// Whether a node that joins, or returns with an empty disk, gets its share of replicas automatically.
     pub auto_balance: bool,
-    /// Free bytes below which a warning is logged.
+    /// A warning is logged when the free disk space falls below this many bytes.
     pub disk_warn_bytes: u64,
-    /// Free bytes below which users' records are refused.
+    /// Produce requests are rejected while the free disk space is below this many bytes.
     pub disk_refuse_bytes: u64,
-    /// Bytes of the reserve, in a file of each shard: given back when space is out, so that spreading and deletion
-    /// finish; users' records are refused until it is whole again.
+    /// The total size in bytes of the reserve files, one per shard. They are deleted when the disk fills up,
+    /// so that segment flushes and deletions can finish. Produce requests are rejected until the reserve is
+    /// restored.
     pub disk_reserve_bytes: u64,
-    /// Open segment files of a shard; the least recently used are closed beyond it.
+    /// The most open segment files per shard. Above it, the least recently used is closed.
     pub open_segments_max: usize,
 }
 
 impl Limits {
-    /// For a machine that does nothing else.
+    /// The defaults for a dedicated machine.
     pub fn production() -> Limits {
         Limits {
             journal_bytes: 1 << 30,
@@ -183,7 +212,7 @@ impl Limits {
         }
     }
 
-    /// For tests, quickstart and small disks: the same code with little of everything.
+    /// The defaults for tests, the quickstart and small disks.
     pub fn small() -> Limits {
         Limits {
             journal_bytes: JOURNAL_BYTES_MIN,
@@ -197,7 +226,7 @@ impl Limits {
         }
     }
 
-    /// For simulation: so small that every bound is met within seconds.
+    /// The defaults for the simulator, small enough that every limit is reached within seconds.
     pub fn simulation() -> Limits {
         Limits {
             cache_bytes: 256 * 1024,

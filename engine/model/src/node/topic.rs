@@ -1,5 +1,5 @@
-//! A topic's name and settings, with Kafka's rules and key names. Only what was set is kept; a node's defaults stay
-//! with the node. Never knows where a topic lies or who serves it.
+//! Topic names and topic settings, with Kafka's rules and keys. Only explicitly set values are stored;
+//! defaults come from the node's configuration. Replica placement is not part of this module.
 
 mod change;
 mod codec;
@@ -19,16 +19,16 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-/// Kafka's own topics. What lies in them there is kept beside the topics here, and whoever reads or writes them would
-/// take an ordinary topic of that name for it.
+/// The names of Kafka's internal topics. Flumen stores that state outside of topics, and clients would
+/// mistake an ordinary topic with such a name for the internal one.
 const RESERVED: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
 
-/// A legal topic name: 1 to 249 of `a-z A-Z 0-9 . _ -`, and neither `.` nor `..`.
+/// A valid topic name: 1 to 249 characters from `a-z A-Z 0-9 . _ -`, other than `.` and `..`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicName(Box<str>);
 
 impl TopicName {
-    /// The name, or `InvalidName` with the rule that it breaks.
+    /// Validates a name. Fails with `InvalidName`, stating the rule that it violates.
     pub fn new(name: &str) -> Result<TopicName> {
         check_name("topic", name)?;
         Ok(TopicName(name.into()))
@@ -52,21 +52,22 @@ impl std::borrow::Borrow<str> for TopicName {
     }
 }
 
-/// With this before its name, a queue's dead letters have a topic of their own.
+/// The name of a queue's dead-letter topic is this prefix followed by the queue's name.
 pub const DEAD_LETTERS_BEFORE: &str = "dlq.";
 
-/// Refuses the name of a new topic that would be taken for one of Kafka's own.
+/// Rejects a new topic's name if it is that of one of Kafka's internal topics.
 pub fn check_not_reserved(name: &str) -> Result<()> {
     if !RESERVED.contains(&name) {
         return Ok(());
     }
     let message = format!(
-        "the topic name {name} is reserved for Kafka's own state, which is kept beside the topics here: choose another"
+        "the topic name {name} is reserved for a Kafka internal topic; choose another name"
     );
     Err(Error::new(Code::InvalidName, message))
 }
 
-/// Checks the name of a `noun` (topic, subscription) by Kafka's rule for topics; `InvalidName` says what is wrong.
+/// Validates the name of a `noun` (topic, subscription) by Kafka's rule for topic names. Fails with
+/// `InvalidName`.
 pub fn check_name(noun: &str, name: &str) -> Result<()> {
     let wrong = if name.is_empty() {
         "is empty".to_string()
@@ -82,36 +83,37 @@ pub fn check_name(noun: &str, name: &str) -> Result<()> {
     Err(Error::new(
         Code::InvalidName,
         format!(
-            "the {noun} name {wrong}; it must be 1 to {NAME_BYTES_MAX} of a-z A-Z 0-9 . _ - and not . or .."
+            "the {noun} name {wrong}; it must be 1 to {NAME_BYTES_MAX} characters from a-z A-Z 0-9 . _ \
+             - and not . or .."
         ),
     ))
 }
 
-/// When an append of a topic is acked.
+/// When an append to a topic is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub enum Durability {
-    /// When a majority of the replicas has it on stable storage.
+    /// After a majority of the replicas has it on stable storage.
     #[default]
     QuorumDurable,
-    /// When a majority has it in memory; flushed within a bound.
+    /// After a majority of the replicas has it in memory. It is written to disk within a bounded time.
     QuorumMemory,
 }
 
-/// Whose clock a topic's records carry; Kafka's `message.timestamp.type`.
+/// The source of a topic's record timestamps; Kafka's `message.timestamp.type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub enum Timestamps {
-    /// The producer's.
+    /// The timestamp that the producer set.
     #[default]
     CreateTime,
-    /// The leader's, when it appends.
+    /// The leader's clock at the time of the append.
     AppendTime,
 }
 
-/// What was set for a topic, and what holds where nothing was.
+/// The settings of one topic. A getter returns the default for a setting that is not set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicSettings {
     set: [Option<i64>; SETTING_COUNT],
-    /// What is kept as text, by the setting's number.
+    /// The values that are stored as text, by setting number.
     texts: BTreeMap<u8, Box<str>>,
 }
 
@@ -122,12 +124,12 @@ impl Default for TopicSettings {
 }
 
 impl TopicSettings {
-    /// Records older than this may go; none keeps them for ever. `retention.ms`, 7 days unless set.
+    /// `retention.ms`: the age at which records may be deleted, 7 days by default. `None` is unlimited.
     pub fn retention_ms(&self) -> Option<u64> {
         u64::try_from(self.value(Key::RetentionMs, None)).ok()
     }
 
-    /// The oldest records go while a partition has more bytes than this; none has no bound. `retention.bytes`.
+    /// `retention.bytes`: the partition size above which the oldest records are deleted. `None` is unlimited.
     pub fn retention_bytes(&self) -> Option<u64> {
         u64::try_from(self.value(Key::RetentionBytes, None)).ok()
     }
@@ -142,22 +144,22 @@ impl TopicSettings {
         self.set[Key::RetentionBytes as usize].is_some()
     }
 
-    /// A segment rolls at this size; `segment.bytes`.
+    /// `segment.bytes`: the size at which a segment rolls.
     pub fn segment_bytes(&self, limits: &Limits) -> u64 {
         self.value(Key::SegmentBytes, Some(limits)) as u64
     }
 
-    /// A segment rolls at this age; `segment.ms`, 7 days unless set.
+    /// `segment.ms`: the age at which a segment rolls, 7 days by default.
     pub fn segment_ms(&self) -> u64 {
         self.value(Key::SegmentMs, None) as u64
     }
 
-    /// The largest record batch; `max.message.bytes`.
+    /// `max.message.bytes`: the largest record batch.
     pub fn batch_bytes_max(&self, limits: &Limits) -> usize {
         self.value(Key::MaxMessageBytes, Some(limits)) as usize
     }
 
-    /// When an append is acked; `durability`.
+    /// `durability`: when an append is acknowledged.
     pub fn durability(&self) -> Durability {
         match self.value(Key::Durability, None) {
             0 => Durability::QuorumDurable,
@@ -165,12 +167,12 @@ impl TopicSettings {
         }
     }
 
-    /// An append that wants all replicas needs so many; `min.insync.replicas`.
+    /// `min.insync.replicas`: the in-sync replicas that an `acks=all` append requires.
     pub fn replicas_min(&self) -> usize {
         self.value(Key::MinInsyncReplicas, None) as usize
     }
 
-    /// Whose clock the records carry; `message.timestamp.type`.
+    /// `message.timestamp.type`: the source of record timestamps.
     pub fn timestamps(&self) -> Timestamps {
         match self.value(Key::TimestampType, None) {
             0 => Timestamps::CreateTime,
@@ -178,47 +180,49 @@ impl TopicSettings {
         }
     }
 
-    /// How far ahead of the node's clock a producer's time may be; `message.timestamp.after.max.ms`, unlimited unless set.
+    /// `message.timestamp.after.max.ms`: how far a record's timestamp may be ahead of the node's clock.
+    /// Unlimited by default.
     pub fn timestamp_after_ms_max(&self) -> u64 {
         u64::try_from(self.value(Key::TimestampAfterMaxMs, None)).unwrap_or(u64::MAX)
     }
 
-    /// How far behind it may be; `message.timestamp.before.max.ms`, without a bound unless set.
+    /// `message.timestamp.before.max.ms`: how far a record's timestamp may be behind the node's clock.
+    /// Unlimited by default.
     pub fn timestamp_before_ms_max(&self) -> u64 {
         u64::try_from(self.value(Key::TimestampBeforeMaxMs, None)).unwrap_or(u64::MAX)
     }
 
-    /// What the group of the topic's name has committed is deleted; `queue`.
+    /// `queue`: whether records are deleted once the group with the topic's name has consumed them.
     pub fn is_queue(&self) -> bool {
         self.value(Key::Queue, None) == 1
     }
 
-    /// Whether something is set that only releases with queues can read.
+    /// Whether any queue setting is set. Releases without queues cannot read these.
     pub fn is_of_queues(&self) -> bool {
         self.set[Key::Queue as usize..=Key::DelayMs as usize].iter().any(Option::is_some)
     }
 
-    /// So often a queue's record is delivered before it is given up; `queue.deliveries.max`.
+    /// `queue.deliveries.max`: the delivery attempts after which a record goes to the dead-letter topic.
     pub fn deliveries_max(&self) -> u8 {
         u8::try_from(self.value(Key::DeliveriesMax, None)).unwrap_or(u8::MAX)
     }
 
-    /// The wait before a queue's record comes for the second time; `queue.retry.ms`.
+    /// `queue.retry.ms`: the backoff before a record's second delivery.
     pub fn retry_ms(&self) -> u64 {
         self.value(Key::RetryMs, None) as u64
     }
 
-    /// So long a worker has a queue's record; `queue.lock.ms`.
+    /// `queue.lock.ms`: how long a worker holds an acquired record.
     pub fn lock(&self) -> Duration {
         Duration::from_millis(self.value(Key::LockMs, None) as u64)
     }
 
-    /// So long after their time a queue's records are first lent; `queue.delay.ms`.
+    /// `queue.delay.ms`: how long after its timestamp a record can first be acquired.
     pub fn delay_ms(&self) -> u64 {
         self.value(Key::DelayMs, None) as u64
     }
 
-    /// Whether a delay is set, which the first release with queues cannot read.
+    /// Whether `queue.delay.ms` is set, which the first release with queues cannot read.
     pub fn names_delay(&self) -> bool {
         self.set[Key::DelayMs as usize].is_some()
     }
@@ -233,8 +237,8 @@ impl TopicSettings {
         self.set[Key::CompressionValidation as usize].is_some()
     }
 
-    /// A queue keeps what nobody has taken: where it says nothing else, no age ends that. Its segments are small, since one is the
-    /// least that it takes on disk.
+    /// Adds a queue's defaults for settings that are not set. Retention is unlimited, so that unconsumed
+    /// records never expire. Segments are small, since a partition takes at least one on disk.
     pub fn with_queue_presets(mut self) -> TopicSettings {
         if self.is_queue() {
             let presets = [(Key::RetentionMs, -1), (Key::SegmentBytes, QUEUE_SEGMENT_BYTES as i64)];
@@ -245,8 +249,8 @@ impl TopicSettings {
         self
     }
 
-    /// Sets one value from text. `InvalidSetting` names the range, the nearest key that exists, or what there is
-    /// instead of a value of Kafka's that this house does not have.
+    /// Parses and sets one value. Fails with `InvalidSetting`, whose message gives the valid range, the most
+    /// similar key, or the alternative to a Kafka value that Flumen does not support.
     pub fn set(&mut self, key: &str, value: &str) -> Result<()> {
         let (place, setting) = keys::find(key)?;
         if setting.is_text() {
@@ -257,7 +261,7 @@ impl TopicSettings {
         Ok(())
     }
 
-    /// Goes back to the default. `InvalidSetting` when there is no such key.
+    /// Restores the default. Fails with `InvalidSetting` for an unknown key.
     pub fn unset(&mut self, key: &str) -> Result<()> {
         let (place, setting) = keys::find(key)?;
         self.set[place] = None;
@@ -265,7 +269,8 @@ impl TopicSettings {
         Ok(())
     }
 
-    /// These settings with changes on top, all or none; an empty value goes back to the default.
+    /// Returns these settings with all changes applied, or the first error. An empty value restores the
+    /// default.
     pub fn altered<'a>(
         &self,
         changes: impl IntoIterator<Item = (&'a str, &'a str)>,
@@ -277,7 +282,7 @@ impl TopicSettings {
         Ok(altered)
     }
 
-    /// These settings, and those of `defaults` where they say nothing.
+    /// Returns these settings, with the values of `defaults` for those that are not set.
     pub fn over(&self, defaults: &TopicSettings) -> TopicSettings {
         let mut all = defaults.clone();
         all.set.iter_mut().zip(self.set).for_each(|(value, own)| *value = own.or(*value));
@@ -285,17 +290,17 @@ impl TopicSettings {
         all
     }
 
-    /// Whether something is set that only the second version of the stored bytes can say.
+    /// Whether a value is set that requires version 2 of the stored format.
     pub fn has_texts(&self) -> bool {
         !self.texts.is_empty()
     }
 
-    /// What was set, as text, in the order of [`SETTINGS`].
+    /// The keys and values that are set, in the order of [`SETTINGS`].
     pub fn pairs(&self) -> impl Iterator<Item = (&'static str, String)> + '_ {
         SETTINGS.iter().enumerate().filter_map(|(place, setting)| Some((setting.key, self.text(place)?)))
     }
 
-    /// What was set in a row, as text.
+    /// The value that is set for a row of [`SETTINGS`], as text.
     fn text(&self, place: usize) -> Option<String> {
         let setting = &SETTINGS[place];
         let text = self.texts.get(&setting.number).map(|text| text.to_string());

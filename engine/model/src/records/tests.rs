@@ -1,5 +1,5 @@
-//! What reading records promises: every record comes back as it was given, whatever the codec, and no stranger's
-//! length decides how much memory is used.
+//! Tests of record parsing: records round-trip with every codec, and an untrusted length never determines
+//! memory use.
 
 use super::*;
 use crate::batch::BatchBuilder;
@@ -20,7 +20,7 @@ fn one_record(headers: &[(&[u8], Option<&[u8]>)], key: Option<&[u8]>, value: Opt
 }
 
 #[test]
-fn null_and_empty_stay_apart() {
+fn null_and_empty_are_distinct() {
     for (key, value) in
         [(None, None), (Some(&b""[..]), None), (None, Some(&b""[..])), (Some(&b""[..]), Some(&b""[..]))]
     {
@@ -43,7 +43,7 @@ fn duplicate_header_keys_stay_in_order() {
 }
 
 #[test]
-fn offsets_count_from_the_batchs_place() {
+fn offsets_are_relative_to_the_base_offset() {
     let mut batch = build(&[(0, None, None, vec![]), (0, None, None, vec![])], Compression::None).to_vec();
     crate::batch::assign(&mut batch, Offset(1000), 1);
     let view = BatchView::parse(&batch).unwrap();
@@ -53,7 +53,7 @@ fn offsets_count_from_the_batchs_place() {
 }
 
 #[test]
-fn a_huge_promised_length_fails_without_memory() {
+fn a_huge_declared_length_fails_without_allocating() {
     // Record length i32::MAX, then header count i32::MAX.
     let batch = one_record(&[], None, None);
     let view = BatchView::parse(&batch).unwrap();
@@ -65,7 +65,7 @@ fn a_huge_promised_length_fails_without_memory() {
 }
 
 #[test]
-fn a_record_longer_than_its_content_and_an_offset_twice_are_refused() {
+fn trailing_record_bytes_and_duplicate_offsets_are_rejected() {
     let batch = build(&[(0, None, None, vec![]), (0, None, None, vec![])], Compression::None);
     let view = BatchView::parse(&batch).unwrap();
     assert_eq!(view.payload(), [12, 0, 0, 0, 1, 1, 0, 12, 0, 0, 2, 1, 1, 0], "two records of six bytes");
@@ -79,7 +79,7 @@ fn a_record_longer_than_its_content_and_an_offset_twice_are_refused() {
 }
 
 #[test]
-fn too_few_and_too_many_records_are_told() {
+fn too_few_and_too_many_records_are_errors() {
     let three = build(
         &[(0, None, None, vec![]), (0, None, None, vec![]), (0, None, None, vec![])],
         Compression::None,
@@ -132,7 +132,7 @@ mod compressed {
     }
 
     #[test]
-    fn a_snappy_length_that_lies_gets_no_memory() {
+    fn a_false_snappy_length_allocates_nothing() {
         let mut out = Vec::new();
         // One bare block that claims 2^32 - 1 bytes; and a framed one that claims 1 MiB in three bytes.
         for packed in [
@@ -171,7 +171,7 @@ mod compressed {
         }
     }
 
-    /// The places and times of a compressed batch's records, walked, and how many pieces that took.
+    /// The offsets and timestamps that a [`TimeWalk`] finds, and the number of pieces that it decompressed.
     fn walked(batch: &[u8], bytes_max: usize) -> Result<(Vec<(u64, i64)>, usize)> {
         let mut walk = TimeWalk::new(BatchView::parse(batch)?, bytes_max)?;
         let (mut times, mut pieces) = (Vec::new(), 0);
@@ -184,7 +184,7 @@ mod compressed {
         }
     }
 
-    /// Sixteen records of 1 MiB of zeros: some kilobytes.
+    /// A decompression bomb: fifteen records of 1 MiB of zeros each.
     fn bomb(codec: Compression) -> Vec<u8> {
         let value = vec![0; 1 << 20];
         let mut builder = BatchBuilder::new(ANY_SIZE, codec).unwrap();
@@ -195,7 +195,7 @@ mod compressed {
     }
 
     #[test]
-    fn the_times_of_a_bomb_are_found_piece_by_piece_and_not_beyond_the_bound() {
+    fn a_bomb_is_scanned_in_pieces_and_only_up_to_the_limit() {
         for &codec in &CODECS[1..] {
             let bomb = bomb(codec);
             assert!(bomb.len() < 1 << 20, "{codec:?}: {} bytes", bomb.len());
@@ -207,7 +207,7 @@ mod compressed {
     }
 
     #[test]
-    fn a_walk_over_times_ends_where_the_batch_lies() {
+    fn a_timestamp_scan_rejects_false_counts_and_truncation() {
         for &codec in &CODECS[1..] {
             let honest = build(&vec![(5, None, Some(vec![7; 100]), vec![]); 9], codec);
             assert_eq!(walked(&honest, 10_000).unwrap().0.len(), 9, "{codec:?}");
@@ -225,7 +225,7 @@ mod compressed {
     }
 
     #[test]
-    fn what_no_codec_can_read_is_an_invalid_batch() {
+    fn undecodable_data_is_an_invalid_batch() {
         for &codec in &CODECS[1..] {
             let mut out = Vec::new();
             let error =
@@ -236,7 +236,7 @@ mod compressed {
 
     proptest! {
         #[test]
-        fn a_walk_finds_every_records_place_and_time(
+        fn a_timestamp_scan_finds_every_offset_and_timestamp(
             inputs in inputs(), codec in prop::sample::select(&Compression::ALL[..]),
         ) {
             let times: Vec<_> = inputs.iter().enumerate().map(|(at, input)| (at as u64, input.0)).collect();
@@ -244,7 +244,7 @@ mod compressed {
         }
 
         #[test]
-        fn damaged_compressed_records_never_panic(
+        fn corrupt_compressed_records_never_panic(
             inputs in inputs(), codec in prop::sample::select(&Compression::ALL[1..]), at: prop::sample::Index, flip in 1..=255u8,
         ) {
             let mut batch = build(&inputs, codec).to_vec();
@@ -257,7 +257,7 @@ mod compressed {
 
 proptest! {
     #[test]
-    fn what_is_built_is_valid_and_comes_back_whatever_the_codec(
+    fn built_batches_are_valid_and_round_trip_with_every_codec(
         inputs in inputs(), codec in prop::sample::select(CODECS),
     ) {
         let batch = build(&inputs, codec);

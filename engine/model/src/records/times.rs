@@ -1,5 +1,5 @@
-//! The times of a compressed batch's records, without the records: memory is that of the codec and of one piece of what
-//! comes out, however much a small batch unpacks to.
+//! A streaming scan of the timestamps in a compressed batch. It needs memory only for the codec and one piece
+//! of output, however large the batch is once decompressed.
 
 use super::invalid;
 use crate::batch::BatchView;
@@ -10,40 +10,41 @@ use crate::limits::BATCH_BYTES_HARD_MAX;
 use crate::varint::Reader;
 use std::io::Read;
 
-/// So much is unpacked at once.
+/// The bytes decompressed in one step.
 const PIECE_BYTES: usize = 32 * 1024;
-/// The widest front of a record: length, attributes, timestamp delta, offset delta.
+/// The longest record prefix that is parsed: length, attributes, timestamp delta and offset delta.
 const FRONT_BYTES_MAX: usize = 5 + 1 + 10 + 5;
 
-/// What a walk comes to next.
+/// The result of one step of a [`TimeWalk`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Timed {
-    /// A record, by its place and its time.
+    /// A record's offset and timestamp.
     Record(Offset, UnixMillis),
-    /// Some more was unpacked: a moment to let others go first.
+    /// Another piece was decompressed. The caller should yield to other tasks.
     Piece,
     /// All records were seen.
     End,
 }
 
-/// A walk over the records of a compressed batch whose times are their producer's.
+/// A scan over the timestamps of a compressed batch that uses `CreateTime`.
 pub struct TimeWalk<'a> {
     batch: BatchView<'a>,
     reader: Box<dyn Read + 'a>,
-    /// The last piece, behind what was left of the one before.
+    /// The unconsumed rest of the previous piece, followed by the latest piece.
     piece: Vec<u8>,
-    /// Bytes of it that are done with.
+    /// The bytes of `piece` that are consumed.
     seen: usize,
-    /// Bytes of the record before that are still to come.
+    /// The bytes of the previous record that are still to be skipped.
     skip: usize,
-    /// Bytes that may still be unpacked.
+    /// The bytes that may still be decompressed.
     bytes_left: usize,
     records_left: u32,
     is_at_end: bool,
 }
 
 impl<'a> TimeWalk<'a> {
-    /// A walk that unpacks `bytes_max` at most. `Unsupported` when this build has no codecs.
+    /// Starts a scan that decompresses at most `bytes_max` bytes. Fails with `Unsupported` if this build has
+    /// no codecs.
     pub fn new(batch: BatchView<'a>, bytes_max: usize) -> Result<TimeWalk<'a>> {
         Ok(TimeWalk {
             batch,
@@ -57,7 +58,8 @@ impl<'a> TimeWalk<'a> {
         })
     }
 
-    /// Goes on. `InvalidBatch` when the records are not what the batch says, `BatchTooLarge` when they go on too long.
+    /// Does the next step. Fails with `InvalidBatch` if the records do not match the header, and with
+    /// `BatchTooLarge` if they exceed the limit.
     pub fn step(&mut self) -> Result<Timed> {
         let skipped = self.skip.min(self.piece.len() - self.seen);
         self.seen += skipped;
@@ -65,7 +67,7 @@ impl<'a> TimeWalk<'a> {
         let here = self.piece.len() - self.seen;
         let has_front = self.skip == 0 && (here >= FRONT_BYTES_MAX || self.is_at_end);
         match self.records_left {
-            0 if here > 0 => Err(invalid("the batch has bytes behind the records that it counts")),
+            0 if here > 0 => Err(invalid("the batch has trailing bytes after its declared records")),
             0 if self.skip == 0 && self.is_at_end => Ok(Timed::End),
             1.. if has_front => self.record(),
             _ if self.is_at_end => Err(invalid("the batch ends within a record")),
@@ -81,10 +83,10 @@ impl<'a> TimeWalk<'a> {
         self.records_left -= 1;
         let _attributes = reader.byte()?;
         let time = self.batch.base_timestamp().0.checked_add(reader.long()?);
-        let time = time.ok_or_else(|| invalid("a record's timestamp is out of all range"))?;
+        let time = time.ok_or_else(|| invalid("a record's timestamp is out of range"))?;
         let delta =
             u32::try_from(reader.int()?).ok().filter(|delta| *delta <= self.batch.last_offset_delta());
-        let delta = delta.ok_or_else(|| invalid("a record's offset delta is over the batch's last"))?;
+        let delta = delta.ok_or_else(|| invalid("a record's offset delta exceeds the batch's last offset delta"))?;
         Ok(Timed::Record(self.batch.base_offset().plus(u64::from(delta)), UnixMillis(time)))
     }
 
@@ -98,7 +100,7 @@ impl<'a> TimeWalk<'a> {
         self.piece.truncate(kept + read);
         self.is_at_end = read == 0;
         self.bytes_left = self.bytes_left.checked_sub(read).ok_or_else(|| {
-            Error::new(Code::BatchTooLarge, "the batch's records go on for longer than anybody looks")
+            Error::new(Code::BatchTooLarge, "the batch's decompressed records exceed the limit for a timestamp lookup")
         })?;
         Ok(())
     }

@@ -8,7 +8,7 @@ use crate::node::topic as node;
 use bytes::BytesMut;
 use std::time::Duration;
 
-/// Release 0.1.0 had the first so many rows of the node's table.
+/// Release 0.1.0 had this many rows, which are the first of the node's table.
 const SETTING_COUNT: usize = 39;
 
 /// One setting that a topic can have.

@@ -1,60 +1,63 @@
-//! Limits of what lies on disk and of what travels: burnt into directories and wires, the same on every node.
+//! Limits that are fixed by the disk and wire formats, and are the same on every node.
 
-/// A block of the disk formats: the unit of direct I/O and of padding. 4 KiB is every device's page.
+/// The block size of the disk formats: the unit of direct I/O and of padding. Every device supports 4 KiB.
 pub const BLOCK_BYTES: usize = 4096;
-/// A chunk of a segment: the unit of its checksummed index and of verified reads. 64 KiB costs 2.9 µs of
-/// CRC a read, and one 64-byte index entry per chunk is 0.1 % of the data.
+/// The chunk size of a segment: the unit of checksums, index entries and verified reads. The CRC of 64 KiB
+/// costs 2.9 µs per read, and one 64-byte index entry per chunk is 0.1 % of the data.
 pub const CHUNK_BYTES: usize = 64 * 1024;
-/// The longest topic or subscription name, Kafka's.
+/// The longest topic or subscription name, as in Kafka.
 pub const NAME_BYTES_MAX: usize = 249;
-/// No record batch may ever be larger than this, whatever a topic says: real topics ask for 15 MB. A small journal takes
-/// less, since a frame never spans its files.
+/// The hard limit on the size of a record batch, whatever a topic sets. Real deployments use up to 15 MB. A
+/// small journal lowers the limit, since a frame never spans journal files.
 pub const BATCH_BYTES_HARD_MAX: usize = 16 * 1024 * 1024;
-/// Every directory and every native frame takes batches up to this size. For larger ones a directory's format is raised
-/// when the first one comes, and only Kafka's clients read them.
+/// The largest batch that every data directory and the native protocol support. The first larger batch
+/// upgrades the directory's format, and only Kafka clients can read it.
 pub const ORDINARY_BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// So much of a compressed batch is unpacked, piece by piece, to find a record by its time; one that goes on answers as a
-/// whole.
+/// The most bytes that are decompressed, incrementally, to find a record by timestamp. For a larger batch the
+/// lookup returns the start of the batch.
 pub const DECOMPRESSED_BYTES_MAX: usize = 16 * BATCH_BYTES_HARD_MAX;
-/// Room beside the batch in a native frame: header, client id, names.
+/// The bytes that a native frame may have besides its batch: header, client id and names.
 pub const FRAME_OVERHEAD_BYTES_MAX: usize = 64 * 1024;
-/// The largest native frame, either way: clients have it burnt in.
+/// The largest native frame in either direction. Released clients depend on this value.
 pub const FRAME_BYTES_MAX: usize = ORDINARY_BATCH_BYTES_MAX + FRAME_OVERHEAD_BYTES_MAX;
-/// The largest native request that carries no batch: the positions of 10,000 partitions with room for metadata.
-/// Small, because what is decoded takes a few times the memory of its bytes.
+/// The largest native request without a batch: enough for the committed offsets of 10,000 partitions with
+/// metadata. It is small because a decoded request takes several times its size in memory.
 pub const COLD_REQUEST_BYTES_MAX: usize = 1024 * 1024;
-/// The largest native frame before the handshake is done: a Hello with a client id is far below it.
+/// The largest native frame before the handshake completes. A Hello with a client id is far smaller.
 pub const HELLO_BYTES_MAX: usize = 1024;
-/// The longest client id in a Hello; it stands in logs and metrics.
+/// The longest client id in a Hello. Client ids appear in logs and metrics.
 pub const CLIENT_ID_BYTES_MAX: usize = 255;
-/// The longest sentence in an error reply; longer ones are cut.
+/// The longest message in an error response. Longer messages are truncated.
 pub const ERROR_MESSAGE_BYTES_MAX: usize = 1024;
-/// A journal write gathers until this size (more only for one larger frame): beyond 1 MiB throughput gains
-/// nothing and latency grows by the transfer time.
+/// The size up to which a journal write groups appends; only a single larger frame exceeds it. Above 1 MiB,
+/// throughput does not improve and latency grows with the transfer time.
 pub const WRITE_GROUP_BYTES_MAX: usize = 1024 * 1024;
-/// The journal is a ring of this many files: enough that freeing one at a time is a small step.
+/// The number of files in the journal's ring: enough that freeing one file is a small step.
 pub const JOURNAL_FILES: usize = 8;
-/// The smallest journal: each of its files must take a header and a write group.
+/// The smallest journal. Each of its files must hold a header and a full write.
 pub const JOURNAL_BYTES_MIN: u64 = 64 * 1024 * 1024;
-/// A checkpoint carries up to this much of a partition's newest batches inline instead of spreading them first:
-/// a thousand quiet partitions then cost a few megabytes of journal a turn, not a thousand writes and flushes.
+/// A checkpoint stores up to this many bytes of a partition's newest batches inline, instead of flushing them
+/// to segments first. A thousand quiet partitions then cost a few megabytes of journal per cycle of the ring,
+/// and not a thousand writes and fsyncs.
 pub const CHECKPOINT_INLINE_BYTES_MAX: u64 = 32 * 1024;
-/// Batches remembered per idempotent producer, Kafka's: the most a client may have in flight.
+/// The batches whose metadata is kept per idempotent producer, as in Kafka. It is the most that a client may
+/// have in flight.
 pub const PRODUCER_BATCHES_KEPT: usize = 5;
-/// Partitions of one topic: one create command must fit a batch.
+/// The most partitions of one topic. The command that creates the topic must fit in one batch.
 pub const TOPIC_PARTITIONS_MAX: u32 = 10_000;
-/// Settings bytes of one topic.
+/// The most bytes of settings for one topic.
 pub const TOPIC_SETTINGS_BYTES_MAX: usize = 4096;
-/// No topic may ask for smaller segments: files of a few chunks cost more than they hold.
+/// The minimum of `segment.bytes`. Smaller files cost more in overhead than they hold.
 pub const SEGMENT_BYTES_MIN: u64 = 4 * CHUNK_BYTES as u64;
-/// Where a queue says nothing else: the segment that is being written stays on disk as long as it has an unread record.
+/// The default `segment.bytes` of a queue. It is small because the active segment stays on disk as long as it
+/// has one unconsumed record.
 pub const QUEUE_SEGMENT_BYTES: u64 = 16 << 20;
-/// No topic may ask for a smaller largest batch: it would hold hardly a record.
+/// The minimum of `max.message.bytes`. A smaller batch could hardly hold a record.
 pub const BATCH_BYTES_MAX_MIN: usize = 1024;
 
 const _: () = assert!(
     JOURNAL_BYTES_MIN as usize / JOURNAL_FILES
         >= 2 * BLOCK_BYTES + ORDINARY_BATCH_BYTES_MAX + WRITE_GROUP_BYTES_MAX,
-    "a frame never spans files, so the smallest file must hold an ordinary write group"
+    "a frame never spans files, so the smallest journal file must hold a full write with an ordinary batch"
 );
 const _: () = assert!(CHUNK_BYTES.is_multiple_of(BLOCK_BYTES), "chunks are whole blocks");

@@ -1,28 +1,31 @@
-//! Changes of single settings as Kafka's clients ask for them, which know lists that grow and shrink.
+//! Incremental changes to topic settings, as in Kafka's IncrementalAlterConfigs: set, delete, append and
+//! subtract.
 
 use super::keys::{self, items};
 use super::{SettingType, TopicSettings};
 use crate::error::{Code, Error, Result};
 
-/// What shall become of one setting.
+/// A change to one setting.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// It has this value.
+    /// Sets the value.
     Set(String),
-    /// It is the node's to say again. What nobody knows is unset already: clients take away what other brokers have.
+    /// Restores the default. An unknown key is ignored, since clients delete settings that only other brokers
+    /// have.
     Unset,
-    /// These items are added to its list, unless they stand there.
+    /// Appends these items to a list, except those that it already has.
     Append(String),
-    /// These items are taken from its list.
+    /// Removes these items from a list.
     Subtract(String),
 }
 
 impl TopicSettings {
-    /// These settings with changes on top, all or none. Lists grow and shrink from what holds on a node with these
-    /// defaults.
+    /// Returns these settings with all changes applied. A list that is not set starts from its value in
+    /// `defaults`.
     ///
     /// # Errors
-    /// [`Code::InvalidSetting`] for an unknown key, a value out of range, and a list that is none.
+    /// [`Code::InvalidSetting`] for an unknown key, a value out of range, or a list operation on a setting
+    /// that is not a list.
     pub fn changed(&self, defaults: &TopicSettings, changes: &[(String, Change)]) -> Result<TopicSettings> {
         let mut changed = self.clone();
         for (key, change) in changes {
@@ -48,12 +51,12 @@ impl TopicSettings {
         Ok(changed)
     }
 
-    /// The items of a list that `by` is to change.
+    /// The current items of the list that `by` is about to change.
     fn list(&self, key: &str, by: &str, defaults: &TopicSettings) -> Result<Vec<String>> {
         let (place, setting) = keys::find(key)?;
         if setting.setting_type() != SettingType::List {
             let message =
-                format!("{key} is no list: it can be set or deleted, not appended to or subtracted from");
+                format!("{key} is not a list; it can be set or deleted, but not appended to or subtracted from");
             return Err(Error::new(Code::InvalidSetting, message));
         }
         setting.check_list_bytes(by)?;
@@ -62,7 +65,7 @@ impl TopicSettings {
         Ok(items(&held).map(str::to_owned).collect())
     }
 
-    /// What must be set to come here from `old`, and which keys must be unset.
+    /// The values to set and the keys to unset in order to get from `old` to these settings.
     pub fn since(&self, old: &TopicSettings) -> (TopicSettings, Vec<String>) {
         let mut set = self.clone();
         set.set.iter_mut().zip(old.set).filter(|(new, old)| **new == *old).for_each(|(new, _)| *new = None);

@@ -1,10 +1,10 @@
-//! The bytes of what was set for a topic. They live in committed commands, so that every version reads them alike:
-//! ranges are not checked again, and what this version does not know is refused, never skipped.
+//! The stored format of topic settings. It is part of committed Raft commands, so every version must decode
+//! it identically: ranges are not checked again, and an unknown setting is an error and is never skipped.
 //!
 //! ```text
-//! u8 version · u8 count · count of { u8 number, i64 value little-endian }, numbers rising
-//! version 2, written when something is kept as text:
-//!     u8 count (not 0) · count of { u8 number, u16 bytes little-endian, UTF-8 }, numbers rising
+//! u8 version · u8 count · count of { u8 number, i64 value little-endian }, numbers ascending
+//! version 2, written when a value is stored as text:
+//!     u8 count (not 0) · count of { u8 number, u16 bytes little-endian, UTF-8 }, numbers ascending
 //! ```
 
 use super::{SETTINGS, TopicSettings};
@@ -24,7 +24,7 @@ struct Pair {
 }
 
 impl TopicSettings {
-    /// Writes what was set behind `out`.
+    /// Appends the stored form to `out`.
     pub fn encode(&self, out: &mut BytesMut) {
         out.put_u8(if self.texts.is_empty() { VERSION } else { VERSION_WITH_TEXTS });
         out.put_u8(self.set.iter().flatten().count() as u8);
@@ -44,8 +44,8 @@ impl TopicSettings {
         }
     }
 
-    /// Reads what [`TopicSettings::encode`] wrote at the start of `bytes`, and tells how many bytes that was.
-    /// `Unsupported` when a newer version wrote it, `InvalidRequest` when nobody did.
+    /// Decodes the output of [`TopicSettings::encode`] at the start of `bytes`, and also returns its length.
+    /// Fails with `Unsupported` if a newer version wrote it, and with `InvalidRequest` if it is malformed.
     pub fn decode(bytes: &[u8]) -> Result<(TopicSettings, usize)> {
         let [version, count, rest @ ..] = bytes else { return Err(malformed()) };
         if ![VERSION, VERSION_WITH_TEXTS].contains(version) {
@@ -76,7 +76,7 @@ impl TopicSettings {
         Ok(())
     }
 
-    /// Takes in the texts at the start of `bytes`, and returns what follows them.
+    /// Decodes the text values at the start of `bytes`, and returns the remaining bytes.
     fn restore_texts<'a>(&mut self, bytes: &'a [u8]) -> Result<&'a [u8]> {
         let (&count, mut rest) =
             bytes.split_first().filter(|(count, _)| **count > 0).ok_or_else(malformed)?;
@@ -106,5 +106,5 @@ fn newer(what: String) -> Error {
 }
 
 fn malformed() -> Error {
-    Error::new(Code::InvalidRequest, "stored topic settings are cut or out of order")
+    Error::new(Code::InvalidRequest, "stored topic settings are truncated or out of order")
 }

@@ -1,4 +1,5 @@
-//! What holds for a topic, and why: its own value, else the node's default, else the house's.
+//! The effective value of each topic setting and its source: the topic's own value, else the node's default,
+//! else the built-in default.
 
 use super::keys::SETTINGS;
 use super::{SettingType, TopicSettings};
@@ -9,38 +10,38 @@ use crate::node::limits::Limits;
 pub enum Source {
     /// It was set for this topic.
     Topic,
-    /// The node's configuration says it, for all topics without a value of their own.
+    /// The node's configuration sets it for all topics without their own value.
     Node,
-    /// It is the house's default.
+    /// It is the built-in default.
     Default,
 }
 
 /// One effective setting, for describing a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Effective {
-    /// Kafka's name of it.
+    /// The key, as in Kafka.
     pub key: &'static str,
-    /// Kafka's type of it.
+    /// The type, as in Kafka.
     pub setting_type: SettingType,
-    /// The value that holds.
+    /// The effective value.
     pub value: String,
-    /// Where it comes from.
+    /// The source of the value.
     pub source: Source,
-    /// What would hold without it, the next first; the house's default is the last.
+    /// The values that it overrides, in order of precedence. The built-in default is last.
     pub beneath: Vec<(Source, String)>,
-    /// One sentence on what it does.
+    /// The description.
     pub about: &'static str,
-    /// Whether it changes anything here; see [`super::Setting::has_effect`].
+    /// Whether the setting has an effect in Flumen; see [`super::Setting::has_effect`].
     pub has_effect: bool,
 }
 
 impl TopicSettings {
-    /// Every setting with the value that holds on a node with these limits, and no defaults of its own.
+    /// The effective value of every setting on a node with these limits and no topic defaults.
     pub fn effective(&self, limits: &Limits) -> Vec<Effective> {
         self.effective_over(&TopicSettings::default(), limits)
     }
 
-    /// Every setting with the value that holds on a node with these defaults and limits.
+    /// The effective value of every setting on a node with these defaults and limits.
     pub fn effective_over(&self, defaults: &TopicSettings, limits: &Limits) -> Vec<Effective> {
         let built_in = Limits::production();
         let describe = |place: usize| {
@@ -51,7 +52,7 @@ impl TopicSettings {
             let mut beneath = vec![(Source::Default, built_in_value)];
             beneath.extend(node_value.map(|value| (Source::Node, value)));
             beneath.extend(self.text(place).map(|value| (Source::Topic, value)));
-            let (source, value) = beneath.pop().expect("the house has a default");
+            let (source, value) = beneath.pop().expect("every setting has a built-in default");
             beneath.reverse();
             Effective {
                 key: setting.key,

@@ -1,5 +1,5 @@
-//! The table of topic settings: key, number in stored bytes, values, default. One row is all that a new setting
-//! needs. Numbers are never used again.
+//! The table of topic settings: key, number in the stored format, allowed values and default. A new setting
+//! needs only a new row. Numbers are never reused.
 
 use crate::error::{Code, Error, Result};
 use crate::node::limits::{
@@ -8,9 +8,9 @@ use crate::node::limits::{
 
 const DAY_MS: i64 = 24 * 3600 * 1000;
 const WEEK_MS: i64 = 7 * DAY_MS;
-/// The text of one list: few topics have more than one, and all that is set for a topic has its limit.
+/// The longest list value. Few topics set more than one list, and a topic's settings have a total size limit.
 const LIST_BYTES_MAX: usize = TOPIC_SETTINGS_BYTES_MAX / 4;
-/// No release took a lower number where numbers have a lower end.
+/// The lowest value that any release accepted for a numeric setting, other than compression levels.
 const NUMBER_MIN: i64 = -2;
 
 /// A setting's row in [`SETTINGS`].
@@ -22,10 +22,10 @@ pub(super) enum Key {
     SegmentMs,
     MaxMessageBytes,
     TimestampType,
-    // Behind `cleanup.policy`, which has one value: nobody asks for it.
+    // Row 6 is `cleanup.policy`, which has only one value and so needs no getter.
     Durability = 7,
     MinInsyncReplicas,
-    // Among the rows that are kept for Kafka's clients, since stored numbers rise with the rows.
+    // These are among the rows of ignored Kafka settings, because the table is sorted by stored number.
     TimestampAfterMaxMs = 21,
     TimestampBeforeMaxMs = 22,
     Queue = 34,
@@ -36,37 +36,37 @@ pub(super) enum Key {
     CompressionValidation,
 }
 
-/// The newest row is the last.
+/// The number of rows. New settings are added at the end.
 pub(super) const SETTING_COUNT: usize = Key::CompressionValidation as usize + 1;
 
-/// Kafka's type of a setting (`ConfigDef.Type`).
+/// The Kafka type of a setting (`ConfigDef.Type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SettingType {
     /// `true` or `false`.
     Boolean,
-    /// A number of 32 bits.
+    /// A 32-bit integer.
     Int,
-    /// A number of 64 bits.
+    /// A 64-bit integer.
     Long,
-    /// A fraction.
+    /// A floating-point number.
     Double,
-    /// One word.
+    /// A string.
     String,
-    /// Words with commas between; Kafka's clients may append to it and subtract from it.
+    /// A comma-separated list, which Kafka clients can append to and subtract from.
     List,
 }
 
 /// One setting that a topic can have.
 #[derive(Debug)]
 pub struct Setting {
-    /// Kafka's name of it.
+    /// The key, as in Kafka.
     pub key: &'static str,
-    /// One sentence on what it does.
+    /// The description, which users see in the sample configuration and the settings reference.
     pub about: &'static str,
-    /// Whether it changes anything here. Others are settings of Kafka whose job is done otherwise or not at all: they
-    /// are taken, kept and shown, so that its clients need not care.
+    /// Whether the setting has an effect in Flumen. The others are Kafka settings that do not apply here.
+    /// They are accepted, stored and shown, so that Kafka clients work unchanged.
     pub has_effect: bool,
-    /// Its number in stored bytes.
+    /// The number that identifies the setting in the stored format.
     pub(super) number: u8,
     values: Values,
     default_value: DefaultValue,
@@ -78,13 +78,13 @@ enum Values {
         min: i64,
         max: i64,
     },
-    /// Kept as the place in the list.
+    /// One of these names, stored as its index.
     OneOf(&'static [&'static str]),
-    /// A share of 1, kept in millionths.
+    /// A ratio from 0 to 1, stored in millionths.
     Ratio,
-    /// Kafka's ways of cleaning up, of which there is one here.
+    /// Kafka's cleanup policies, of which only `delete` is supported.
     Policies,
-    /// Replicas of partitions, or all of them. The only values that are kept as text.
+    /// A list of `partition:broker` pairs, or `*`. Only these values are stored as text.
     Replicas,
 }
 
@@ -96,9 +96,9 @@ const LEVEL: Values = Values::Number { min: i32::MIN as i64, max: i32::MAX as i6
 /// Kafka types these as `INT`. They take larger values here, because the first release did.
 const WIDE_INTS: [&str; 2] = ["index.interval.bytes", "segment.index.bytes"];
 
-/// A row of Kafka's that changes nothing here.
+/// The row of a Kafka setting that has no effect in Flumen.
 const fn ignored(number: u8, key: &'static str, values: Values, default_value: i64) -> Setting {
-    let about = "Kept and shown for Kafka's clients; it changes nothing here.";
+    let about = "Accepted and stored for compatibility with Kafka clients; it has no effect in Flumen.";
     Setting {
         key,
         about,
@@ -115,11 +115,12 @@ enum DefaultValue {
     Node(fn(&Limits) -> i64),
 }
 
-/// All settings of a topic.
+/// All topic settings.
 pub static SETTINGS: [Setting; SETTING_COUNT] = [
     Setting {
         key: "retention.ms",
-        about: "Records older than this many milliseconds may be deleted; -1 keeps them for ever.",
+        about: "How long records are kept, in milliseconds. Older records may be deleted whether or not \
+             they were consumed. -1 keeps them forever.",
         has_effect: true,
         number: 1,
         values: Values::Number { min: -1, max: i64::MAX },
@@ -127,7 +128,8 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
     },
     Setting {
         key: "retention.bytes",
-        about: "The oldest records are deleted while a partition holds more bytes than this; -1 has no bound.",
+        about: "Maximum size of each partition, in bytes. Above it the oldest segments are deleted, \
+             whether or not they were consumed. -1 means no limit.",
         has_effect: true,
         number: 2,
         values: Values::Number { min: -1, max: i64::MAX },
@@ -135,7 +137,8 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
     },
     Setting {
         key: "segment.bytes",
-        about: "A segment is closed at this many bytes; whole segments are what retention deletes.",
+        about: "Size in bytes at which a segment is closed and a new one begins. Disk space is freed in \
+             whole segments, so smaller segments free it sooner but need more files.",
         has_effect: true,
         number: 3,
         values: Values::Number { min: SEGMENT_BYTES_MIN as i64, max: i32::MAX as i64 },
@@ -143,7 +146,9 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
     },
     Setting {
         key: "segment.ms",
-        about: "A segment is closed at this age in milliseconds, even when it is not full.",
+        about: "Age in milliseconds at which a segment is closed even if it is not full, measured by \
+             record timestamps. A lower value lets retention free the disk space of a low-volume \
+             partition sooner.",
         has_effect: true,
         number: 4,
         values: Values::Number { min: 1, max: i64::MAX },
@@ -151,7 +156,8 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
     },
     Setting {
         key: "max.message.bytes",
-        about: "The largest record batch in bytes, as it comes, compressed or not.",
+        about: "Maximum size of a record batch in bytes, as the producer sends it (after compression). \
+             Larger batches are rejected.",
         has_effect: true,
         number: 5,
         values: Values::Number { min: BATCH_BYTES_MAX_MIN as i64, max: BATCH_BYTES_HARD_MAX as i64 },
@@ -159,7 +165,8 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
     },
     Setting {
         key: "message.timestamp.type",
-        about: "Whose clock the records carry: the producer's or the leader's at the append.",
+        about: "Source of record timestamps: CreateTime keeps the producer's, LogAppendTime uses the \
+             leader's clock at the append. Retention and lookups by time use these timestamps.",
         has_effect: true,
         number: 6,
         values: Values::OneOf(&["CreateTime", "LogAppendTime"]),
@@ -167,7 +174,8 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
     },
     Setting {
         key: "cleanup.policy",
-        about: "How old records go: only by age and size.",
+        about: "How old records are removed. Only delete (by retention.ms and retention.bytes) is \
+             supported; compaction is not.",
         has_effect: true,
         number: 7,
         values: Values::Policies,
@@ -175,7 +183,10 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
     },
     Setting {
         key: "durability",
-        about: "When an append is acked: on a majority's stable storage, or in memory. Only a partition with one replica acks from memory.",
+        about: "When a produce request is acknowledged: quorum-durable after a majority of the replicas \
+             has the records on stable storage, quorum-memory once they are in memory. quorum-memory \
+             has lower latency but can lose acknowledged records in a crash, and takes effect only for \
+             partitions with one replica.",
         has_effect: true,
         number: 8,
         values: Values::OneOf(&["quorum-durable", "quorum-memory"]),
@@ -183,7 +194,9 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
     },
     Setting {
         key: "min.insync.replicas",
-        about: "An append that wants all replicas is refused while there are fewer than this.",
+        about: "Minimum number of in-sync replicas for produce requests with acks=all; with fewer they \
+             are rejected. It is capped at the number of replicas, and a commit always needs a \
+             majority. A higher value adds durability and lowers availability.",
         has_effect: true,
         number: 9,
         values: Values::Number { min: 1, max: i32::MAX as i64 },
@@ -208,7 +221,8 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
     ignored(31, "max.compaction.lag.ms", ANY, i64::MAX),
     Setting {
         key: "message.timestamp.after.max.ms",
-        about: "A record whose producer's time is further than this ahead of the node's clock is refused; -1 has no bound.",
+        about: "How far a record's timestamp may be ahead of the node's clock, in milliseconds. A batch \
+             with a later timestamp is rejected. -1 means no limit.",
         has_effect: true,
         number: 32,
         values: ANY,
@@ -216,7 +230,8 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
     },
     Setting {
         key: "message.timestamp.before.max.ms",
-        about: "A record whose producer's time is further than this behind the node's clock is refused; -1 has no bound.",
+        about: "How far a record's timestamp may be behind the node's clock, in milliseconds. A batch \
+             with an earlier timestamp is rejected. -1 means no limit.",
         has_effect: true,
         number: 33,
         values: ANY,
@@ -235,7 +250,8 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
     ignored(44, "follower.replication.throttled.replicas", Values::Replicas, 0),
     Setting {
         key: "queue",
-        about: "Records are deleted once they are taken: by workers, or by the consumer group with the topic's name.",
+        about: "Makes the topic a queue: records are deleted once workers have acknowledged them, or once \
+             the consumer group with the topic's name has committed them.",
         has_effect: true,
         number: 45,
         values: SWITCH,
@@ -243,7 +259,8 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
     },
     Setting {
         key: "queue.deliveries.max",
-        about: "A queue's record that was delivered so often and not accepted goes to the topic dlq.NAME.",
+        about: "Maximum delivery attempts for a record of a queue. A record that is still not accepted \
+             then goes to the dead-letter topic dlq.NAME.",
         has_effect: true,
         number: 46,
         values: Values::Number { min: 1, max: 255 },
@@ -251,7 +268,8 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
     },
     Setting {
         key: "queue.retry.ms",
-        about: "A queue's record that was given back comes again after this many milliseconds, doubled each time up to a minute.",
+        about: "Backoff in milliseconds before a released record of a queue is redelivered. It doubles \
+             with each attempt, up to one minute.",
         has_effect: true,
         number: 47,
         values: Values::Number { min: 0, max: DAY_MS },
@@ -259,7 +277,9 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
     },
     Setting {
         key: "queue.lock.ms",
-        about: "A worker has a queue's record for this many milliseconds, unless it asks for more time.",
+        about: "How long a worker holds a record of a queue, in milliseconds, unless it renews the lock. \
+             After that the record is redelivered. A longer lock suits slow jobs but delays redelivery \
+             when a worker crashes.",
         has_effect: true,
         number: 48,
         values: Values::Number { min: 100, max: DAY_MS / 2 },
@@ -267,7 +287,8 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
     },
     Setting {
         key: "queue.delay.ms",
-        about: "No worker gets a queue's record until this many milliseconds after the time of its batch.",
+        about: "Delay in milliseconds before a record of a queue can be delivered, counted from the \
+             timestamp of its batch.",
         has_effect: true,
         number: 49,
         values: Values::Number { min: 0, max: 366 * DAY_MS },
@@ -275,8 +296,8 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
     },
     Setting {
         key: "compression.validation.enable",
-        about: "The leader decompresses each compressed batch and refuses it if it is corrupt or its record count is wrong. \
-                Turn this off only for trusted producers.",
+        about: "Whether the leader decompresses each compressed batch and rejects it if it is corrupt or \
+             its record count is wrong. This costs CPU; turn it off only for trusted producers.",
         has_effect: true,
         number: 50,
         values: SWITCH,
@@ -285,7 +306,7 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
 ];
 
 impl Setting {
-    /// The value of a text, in range.
+    /// Parses a value and checks its range.
     pub(super) fn parse(&self, text: &str) -> Result<i64> {
         match self.values {
             Values::Number { min, max } => {
@@ -296,7 +317,7 @@ impl Setting {
                 Err(advice("compaction is not available; use cleanup.policy=delete"))
             }
             Values::Policies if items(text).next().is_none() => {
-                Err(advice("cleanup.policy cannot be empty: retention.ms=-1 keeps records for ever"))
+                Err(advice("cleanup.policy cannot be empty; set retention.ms=-1 to keep records forever"))
             }
             Values::Policies if items(text).all(|policy| policy == "delete") => Ok(0),
             Values::Policies => Err(self.invalid_value(text, "delete".to_string())),
@@ -304,7 +325,7 @@ impl Setting {
             Values::Ratio => {
                 let ratio = text.trim().parse::<f64>().ok().filter(|ratio| (0.0..=1.0).contains(ratio));
                 let ratio = ratio.map(|ratio| (ratio * RATIO_SCALE).round() as i64);
-                ratio.ok_or_else(|| self.invalid_value(text, "a share from 0 to 1".to_string()))
+                ratio.ok_or_else(|| self.invalid_value(text, "a ratio from 0 to 1".to_string()))
             }
             Values::OneOf(names) => {
                 let index = names.iter().position(|&name| name == text.trim());
@@ -313,7 +334,7 @@ impl Setting {
         }
     }
 
-    /// The text to keep, of a setting that is kept as text.
+    /// Validates and normalizes a value that is stored as text.
     pub(super) fn parse_list(&self, text: &str) -> Result<Box<str>> {
         let is_replica = |item: &str| {
             let number = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
@@ -328,21 +349,21 @@ impl Setting {
         }
     }
 
-    /// Refuses a list that is too long, before anybody goes through it.
+    /// Rejects a list that is too long, before it is parsed.
     pub(super) fn check_list_bytes(&self, text: &str) -> Result<()> {
         if text.len() <= LIST_BYTES_MAX {
             return Ok(());
         }
-        let message = format!("{} takes at most {LIST_BYTES_MAX} bytes: name fewer, or all with *", self.key);
+        let message = format!("{} is limited to {LIST_BYTES_MAX} bytes; list fewer replicas, or use * for all", self.key);
         Err(Error::new(Code::InvalidSetting, message))
     }
 
-    /// Whether its values are kept as text.
+    /// Whether the values are stored as text.
     pub(super) fn is_text(&self) -> bool {
         matches!(self.values, Values::Replicas)
     }
 
-    /// Kafka's type of it.
+    /// The Kafka type of the setting.
     pub fn setting_type(&self) -> SettingType {
         match self.values {
             Values::Number { max, .. } if max <= i64::from(i32::MAX) || WIDE_INTS.contains(&self.key) => {
@@ -356,7 +377,7 @@ impl Setting {
         }
     }
 
-    /// The text of a value.
+    /// Formats a stored value.
     pub(super) fn format(&self, value: i64) -> String {
         match self.values {
             Values::Policies => "delete".to_string(),
@@ -367,7 +388,8 @@ impl Setting {
         }
     }
 
-    /// Whether a stored value has a meaning here. Ranges are not asked: what was accepted once stays.
+    /// Whether this version understands a stored value. Ranges are not checked, so that a value that was once
+    /// accepted stays valid.
     pub(super) fn is_known_value(&self, value: i64) -> bool {
         match self.values {
             Values::Number { min, .. } => value >= min.min(NUMBER_MIN),
@@ -378,12 +400,12 @@ impl Setting {
         }
     }
 
-    /// The value where nothing was set.
+    /// The default value.
     pub(super) fn default(&self, limits: Option<&Limits>) -> i64 {
         match self.default_value {
             DefaultValue::Fixed(value) => value,
             DefaultValue::Node(of) => {
-                of(limits.expect("a setting with a node's default is asked with its limits"))
+                of(limits.expect("callers pass limits for a setting whose default comes from the node"))
             }
         }
     }
@@ -398,18 +420,18 @@ fn advice(sentence: &str) -> Error {
     Error::new(Code::InvalidSetting, sentence)
 }
 
-/// What stands in a list.
+/// The items of a comma-separated list.
 pub(super) fn items(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
-/// The place and row of a key, or an error that names the nearest one.
+/// Returns the index and row of a key, or an error that suggests the most similar key.
 pub(super) fn find(key: &str) -> Result<(usize, &'static Setting)> {
     SETTINGS.iter().enumerate().find(|(_, setting)| setting.key == key).ok_or_else(|| unknown(key))
 }
 
 fn unknown(key: &str) -> Error {
-    // Bounded before it is compared or shown: it may be a stranger's.
+    // The key is untrusted, so it is truncated before it is compared or shown.
     let key: String = key.chars().take(64).collect();
     let similarity = |setting: &&Setting| strsim::jaro_winkler(setting.key, &key);
     let nearest =

@@ -1,4 +1,4 @@
-//! What names and settings promise: Kafka's rules, errors that help, bytes that every version reads alike.
+//! Tests of topic names and settings: Kafka's rules, helpful errors, and a stable stored format.
 
 use super::*;
 use bytes::BytesMut;
@@ -41,7 +41,7 @@ fn nothing_set_means_the_defaults() {
 }
 
 #[test]
-fn what_is_set_holds_and_an_empty_value_goes_back() {
+fn set_values_apply_and_an_empty_value_restores_the_default() {
     let limits = Limits::production();
     let set = settings(&[
         ("retention.ms", "-1"),
@@ -56,11 +56,11 @@ fn what_is_set_holds_and_an_empty_value_goes_back() {
     assert_eq!((set.timestamps(), set.durability()), (Timestamps::AppendTime, Durability::QuorumMemory));
     let back = set.altered([("durability", ""), ("retention.ms", "5")]).unwrap();
     assert_eq!((back.durability(), back.retention_ms()), (Durability::QuorumDurable, Some(5)));
-    assert_eq!(back.segment_bytes(&limits), 1 << 20, "what is not named stays");
+    assert_eq!(back.segment_bytes(&limits), 1 << 20, "other settings are unchanged");
 }
 
 #[test]
-fn a_wrong_change_changes_nothing_and_says_the_range() {
+fn an_invalid_value_is_rejected_with_the_valid_range() {
     for (key, value, says) in [
         ("retention.ms", "-2", "from -1"),
         ("retention.ms", "soon", "whole number"),
@@ -76,7 +76,7 @@ fn a_wrong_change_changes_nothing_and_says_the_range() {
 }
 
 #[test]
-fn an_unknown_key_is_answered_with_the_nearest_one() {
+fn an_unknown_key_suggests_the_most_similar_one() {
     for (key, nearest) in [
         ("retention.msec", "retention.ms"),
         ("durabilty", "durability"),
@@ -96,7 +96,7 @@ fn compaction_is_refused_as_a_value_and_not_as_an_unknown_request() {
         assert_eq!(
             error.code,
             Code::InvalidSetting,
-            "clients take 35 for a missing API, and go on without it"
+            "clients treat 35 as a missing API and continue without it"
         );
         assert!(error.message.contains("compaction is not available"), "{error}");
     }
@@ -121,7 +121,7 @@ fn the_names_of_kafkas_own_topics_are_reserved() {
 }
 
 #[test]
-fn a_topics_own_value_holds_before_the_nodes_and_that_before_the_houses() {
+fn a_topic_value_overrides_the_node_default_which_overrides_the_built_in_one() {
     let node = settings(&[("retention.ms", "2"), ("segment.ms", "3")]);
     let limits = Limits { batch_bytes_max: 5000, ..Limits::production() };
     let shown = settings(&[("retention.ms", "1")]).effective_over(&node, &limits);
@@ -131,7 +131,7 @@ fn a_topics_own_value_holds_before_the_nodes_and_that_before_the_houses() {
     let beneath = [(Source::Node, "2".to_string()), (Source::Default, "604800000".to_string())];
     assert_eq!(find("retention.ms").beneath, beneath);
     assert_eq!(of("segment.ms"), ("3", Source::Node));
-    assert_eq!(of("max.message.bytes"), ("5000", Source::Node), "a limit of the node is its word, too");
+    assert_eq!(of("max.message.bytes"), ("5000", Source::Node), "a node limit counts as a node default");
     assert_eq!(of("segment.bytes"), ("268435456", Source::Default));
     let held = settings(&[("retention.ms", "1")]).over(&node);
     assert_eq!((held.retention_ms(), held.segment_ms()), (Some(1), 3));
@@ -159,7 +159,7 @@ fn types_are_kafkas() {
     }
 }
 
-/// Changes one setting, and tells what it is then.
+/// Changes one setting and returns its new value.
 fn change(set: &TopicSettings, key: &str, change: Change) -> Result<Option<String>> {
     let changed = set.changed(&TopicSettings::default(), &[(key.to_string(), change)])?;
     Ok(changed.pairs().find(|(set, _)| *set == key).map(|(_, value)| value))
@@ -172,15 +172,15 @@ fn lists_grow_and_shrink_as_in_kafka() {
     let subtract = |text: &str| Change::Subtract(text.to_string());
     let some = |text: &str| Ok(Some(text.to_string()));
     let set = settings(&[(REPLICAS, "0:1, 1:1")]);
-    assert_eq!(change(&set, REPLICAS, append("1:1,2:1")), some("0:1,1:1,2:1"), "nothing stands there twice");
-    assert_eq!(change(&set, REPLICAS, subtract("0:1,7:1")), some("1:1"), "what is not there is gone already");
+    assert_eq!(change(&set, REPLICAS, append("1:1,2:1")), some("0:1,1:1,2:1"), "no item is added twice");
+    assert_eq!(change(&set, REPLICAS, subtract("0:1,7:1")), some("1:1"), "removing an absent item is not an error");
     assert_eq!(change(&set, REPLICAS, subtract("0:1,1:1")), some(""));
     assert_eq!(change(&TopicSettings::default(), REPLICAS, append("0:1")), some("0:1"));
     let none = TopicSettings::default();
     assert_eq!(
         change(&none, "cleanup.policy", append("delete")),
         some("delete"),
-        "the default is what grows"
+        "the append starts from the default"
     );
     for (key, change_of) in [
         ("cleanup.policy", append("compact")),
@@ -197,7 +197,7 @@ fn lists_grow_and_shrink_as_in_kafka() {
 }
 
 #[test]
-fn what_other_brokers_have_can_be_unset_but_not_set() {
+fn settings_of_other_brokers_can_be_unset_but_not_set() {
     let none = TopicSettings::default();
     assert_eq!(change(&none, "message.downconversion.enable", Change::Unset), Ok(None));
     assert!(change(&none, "message.downconversion.enable", Change::Set("true".into())).is_err());
@@ -205,7 +205,7 @@ fn what_other_brokers_have_can_be_unset_but_not_set() {
 }
 
 #[test]
-fn from_old_settings_to_new_ones_leads_what_is_set_and_unset() {
+fn since_returns_the_settings_to_set_and_unset() {
     let old = settings(&[
         ("retention.ms", "1"),
         ("segment.ms", "2"),
@@ -219,7 +219,7 @@ fn from_old_settings_to_new_ones_leads_what_is_set_and_unset() {
 }
 
 #[test]
-fn what_an_older_release_took_stays_and_bounds_nothing() {
+fn negative_timestamp_limits_of_an_older_release_mean_unlimited() {
     let below = [&[1, 2][..], &[&[32][..], &(-1_i64).to_le_bytes(), &[33], &(-2_i64).to_le_bytes()].concat()]
         .concat();
     let (settings, _) = TopicSettings::decode(&below).expect("it opens");
@@ -239,11 +239,11 @@ fn describing_shows_every_setting_with_its_source() {
         ("segment.bytes", "268435456", Source::Default)
     );
     assert_eq!((shown[7].key, shown[7].value.as_str()), ("durability", "quorum-durable"));
-    assert!(shown[8].has_effect && !shown[9].has_effect, "what Kafka alone knows comes last");
+    assert!(shown[8].has_effect && !shown[9].has_effect, "ignored Kafka settings come after the effective ones");
 }
 
 #[test]
-fn what_changes_nothing_is_kept_and_shown_as_it_was_set() {
+fn ignored_settings_are_stored_and_shown_as_set() {
     let pairs =
         [("compression.type", "gzip"), ("min.cleanable.dirty.ratio", "0.25"), ("preallocate", "true")];
     let kept = settings(&pairs);
@@ -261,7 +261,7 @@ fn what_changes_nothing_is_kept_and_shown_as_it_was_set() {
 }
 
 #[test]
-fn rows_stand_where_their_keys_say() {
+fn key_indexes_match_the_table() {
     for (place, name) in [
         (Key::RetentionMs, "retention.ms"),
         (Key::RetentionBytes, "retention.bytes"),
@@ -276,7 +276,7 @@ fn rows_stand_where_their_keys_say() {
     ] {
         assert_eq!(SETTINGS[place as usize].key, name);
     }
-    assert!(SETTINGS.is_sorted_by(|a, b| a.number < b.number), "stored numbers rise with the rows");
+    assert!(SETTINGS.is_sorted_by(|a, b| a.number < b.number), "the table is sorted by stored number");
 }
 
 #[test]
@@ -296,7 +296,7 @@ fn the_stored_bytes_are_golden() {
         ("leader.replication.throttled.replicas", ""),
         ("follower.replication.throttled.replicas", ""),
     ]);
-    assert_eq!(encoded(&back.unwrap())[0], 1, "an older release reads what needs nothing newer");
+    assert_eq!(encoded(&back.unwrap())[0], 1, "version 1 is written when it suffices");
 }
 
 #[test]
@@ -310,7 +310,7 @@ fn stored_settings_out_of_order_or_twice_are_refused() {
 }
 
 #[test]
-fn what_a_newer_version_stored_is_refused_not_skipped() {
+fn settings_of_a_newer_version_are_rejected_not_skipped() {
     for bytes in [&[3u8, 0][..], &[1, 1, 200, 0, 0, 0, 0, 0, 0, 0, 0], &[1, 1, 8, 7, 0, 0, 0, 0, 0, 0, 0]] {
         assert_eq!(TopicSettings::decode(bytes).unwrap_err().code, Code::Unsupported, "{bytes:?}");
     }
@@ -329,7 +329,7 @@ fn what_a_newer_version_stored_is_refused_not_skipped() {
 
 proptest! {
     #[test]
-    fn what_is_stored_comes_back(numbers: [Option<u32>; 2], memory: bool, tail in proptest::collection::vec(any::<u8>(), 0..9)) {
+    fn stored_settings_round_trip(numbers: [Option<u32>; 2], memory: bool, tail in proptest::collection::vec(any::<u8>(), 0..9)) {
         let mut set = TopicSettings::default();
         for (key, number) in ["retention.ms", "retention.bytes"].iter().zip(numbers) {
             if let Some(number) = number {
