@@ -1,4 +1,5 @@
-//! Raft's words into journal frames and back: what one Ready writes becomes one atomic append. Pure.
+//! Conversion between Raft entries or hard state and journal frames. The frames of one Raft `Ready` form one
+//! atomic append.
 
 use crate::journal::{Frame, FrameKind};
 use bytes::Bytes;
@@ -6,7 +7,7 @@ use flumen_model::batch::BatchView;
 use flumen_model::{Code, Error, RaftGroupId, Result};
 use flumen_replication::{Conf, Entry, EntryKind, HardState, Index, ReplicaId, SnapshotPoint, Term, Write};
 
-/// The frames of one Ready, but for its point.
+/// The frames of one `Ready`, excluding its snapshot point.
 pub(crate) fn of_write(raft_group: RaftGroupId, write: &Write) -> Vec<Frame> {
     let mut frames = Vec::with_capacity(write.entries.len() + 1);
     frames.extend(write.entries.iter().map(|entry| of_entry(raft_group, entry)));
@@ -28,7 +29,8 @@ fn bare(kind: FrameKind, raft_group: RaftGroupId, index: u64, term: Term) -> Fra
     }
 }
 
-/// The frame that voids what the journal has of a group, but for the parts of one checkpoint.
+/// A `Reset` frame, which invalidates all earlier frames of a Raft group except the parts of the given
+/// checkpoint.
 pub(crate) fn of_reset(raft_group: RaftGroupId, checkpoint: u64) -> Frame {
     Frame { base_offset: checkpoint, ..bare(FrameKind::Reset, raft_group, 0, Term(0)) }
 }
@@ -56,7 +58,7 @@ fn of_hard_state(raft_group: RaftGroupId, hard_state: &HardState) -> Frame {
     frame
 }
 
-/// The entry of a frame, or `None` when it is not an entry's. The payload is shared with the frame.
+/// Converts a frame to a Raft entry without copying the payload. `None` if the frame is not an entry.
 pub(crate) fn to_entry(frame: &Frame) -> Option<Entry> {
     let kind = match frame.kind {
         FrameKind::Batch => EntryKind::Batch,
@@ -68,17 +70,17 @@ pub(crate) fn to_entry(frame: &Frame) -> Option<Entry> {
     Some(Entry { index: Index(frame.index), term: Term(frame.term), kind, data: frame.payload.clone() })
 }
 
-/// The hard state of its frame.
+/// Decodes a `HardState` frame.
 pub(crate) fn to_hard_state(frame: &Frame) -> HardState {
     HardState { term: Term(frame.term), vote: ReplicaId(frame.base_offset), commit: Index(frame.index) }
 }
 
-/// The point of its frame.
+/// Decodes a `Point` frame.
 pub(crate) fn to_point(frame: &Frame) -> Result<SnapshotPoint> {
     let conf = Conf::decode(&frame.payload).map_err(|why| {
         Error::new(
             Code::Corrupt,
-            format!("the configuration at the start of group {}: {why}", frame.raft_group),
+            format!("failed to decode the initial configuration of Raft group {}: {why}", frame.raft_group),
         )
     })?;
     Ok(SnapshotPoint { index: Index(frame.index), term: Term(frame.term), conf })

@@ -1,6 +1,8 @@
-//! The log of one shard: a journal that makes every append durable, segments that hold the batches, checkpoints
-//! that free the journal, and recovery that puts it all together again. It knows groups, frames and files;
-//! never a topic's rules, a client or a protocol. Bytes on disk are described in FORMAT.md.
+//! The storage engine of one shard. The journal (write-ahead log) makes every append durable, segments store
+//! the record batches, checkpoints free journal space, and recovery rebuilds the state from all three.
+//!
+//! This crate deals with Raft groups, frames and files. It knows nothing of topic policies, clients or
+//! protocols. FORMAT.md specifies the disk format.
 #![forbid(unsafe_code)]
 
 pub mod codec;

@@ -1,5 +1,5 @@
-//! One group on its shard: its live state, its segments and which journal files still hold what only the journal
-//! has. Lives on one core; a borrow never crosses a wait. It writes nothing by itself.
+//! The log of one Raft group on its shard: its live state, its segments, and the journal files that it still
+//! needs. It is confined to one core, and no `RefCell` borrow is held across an await. It does no I/O itself.
 
 use crate::raft_group_state::{CorruptRange, RaftGroupState};
 use crate::segment::{BatchRef, Segments};
@@ -9,30 +9,30 @@ use flumen_model::{Offset, RaftGroupId};
 use flumen_replication::{Conf, Entry, EntryKind, HardState, SnapshotPoint, Term};
 use std::cell::{Cell, Ref, RefCell};
 
-/// The largest Raft index that a group has in one journal file.
+/// The highest Raft index that a Raft group has in one journal file.
 #[derive(Clone, Copy, Debug)]
 struct Span {
     file_seq: u64,
     index_max: u64,
 }
 
-/// One group's log.
+/// The log of one Raft group.
 pub struct RaftGroupLog<B: IoBackend> {
     raft_group: RaftGroupId,
     state: RefCell<RaftGroupState>,
     segments: Option<Segments<B>>,
-    /// Journal files with frames of this group that no checkpoint covers yet, oldest first.
+    /// The journal files with frames of this Raft group that no checkpoint covers yet, oldest first.
     spans: RefCell<Vec<Span>>,
-    /// The file where the newest durable checkpoint begins, and the index it covers.
+    /// The journal file in which the newest durable checkpoint starts, and the index that it covers.
     checkpoint: Cell<Option<(u64, u64)>>,
-    /// The file of the first part of a checkpoint whose last is not durable yet.
+    /// The journal file with the first part of a checkpoint whose last part is not durable yet.
     parts_from: Cell<Option<u64>>,
     pub(crate) flush_queued: Cell<bool>,
-    /// About what its last checkpoint since the start took of the journal.
+    /// The approximate journal bytes of the last checkpoint written since startup.
     pub(crate) checkpoint_bytes: Cell<usize>,
     removed: Cell<bool>,
     incarnation: Cell<u32>,
-    /// Entries without records that recovery has applied.
+    /// The entries other than batches that recovery has applied.
     replayed: RefCell<Vec<Entry>>,
 }
 
@@ -60,48 +60,49 @@ impl<B: IoBackend> RaftGroupLog<B> {
         }
     }
 
-    /// The group's id.
+    /// The id of the Raft group.
     pub fn raft_group(&self) -> RaftGroupId {
         self.raft_group
     }
 
-    /// The live state; its `start` is the applied point, and `segments` and `machine` are as of the last restart.
+    /// The live state. Its `start` is the last applied entry; `segments` and `machine` are as of the last
+    /// restart.
     pub fn state(&self) -> Ref<'_, RaftGroupState> {
         self.state.borrow()
     }
 
-    /// The stored batches; `None` for state groups.
+    /// The stored batches; `None` for an internal Raft group.
     pub fn segments(&self) -> Option<&Segments<B>> {
         self.segments.as_ref()
     }
 
-    /// Records from here on are not committed yet.
+    /// The high watermark: the offset after the last committed record.
     pub fn high_watermark(&self) -> Offset {
         self.state.borrow().next_offset
     }
 
-    /// Records below are deleted.
+    /// The log start offset.
     pub fn log_start(&self) -> Offset {
         self.state.borrow().log_start
     }
 
-    /// The damage that keeps this group read-only.
+    /// The corruption that makes this replica read-only, if any.
     pub fn corrupt_range(&self) -> Option<CorruptRange> {
         self.state.borrow().corrupt_range
     }
 
-    /// Notes damage, or that its loss was accepted. Durable with the next checkpoint.
+    /// Records corruption, or clears it after the loss was accepted. Durable with the next checkpoint.
     pub fn set_corrupt_range(&self, corrupt: Option<CorruptRange>) {
         self.state.borrow_mut().corrupt_range = corrupt;
     }
 
-    /// Notes that stored records from an offset on cannot be served; true when that is news. Durable with the next
-    /// checkpoint.
+    /// Records that stored records from `from` on cannot be served. Returns false if that was already known.
+    /// Durable with the next checkpoint.
     pub fn note_corruption(&self, from: Offset) -> bool {
         let mut state = self.state.borrow_mut();
         let corrupt = match state.corrupt_range {
             Some(known) if known.from <= from => return false,
-            // Where nothing is known behind the damage, that stays so.
+            // If no intact records were known after the corruption, the range stays empty.
             Some(known) if known.to > known.from => CorruptRange { from, to: known.to },
             _ => CorruptRange { from, to: from },
         };
@@ -109,14 +110,16 @@ impl<B: IoBackend> RaftGroupLog<B> {
         true
     }
 
-    /// Notes that the log of a sole replica may have been longer. The term step keeps its lost offsets from being assigned again.
+    /// Records that a sole replica may have lost the tail of its log. The term step keeps the lost offsets
+    /// from being assigned again.
     pub(crate) fn note_lost_tail(&self) {
         let mut state = self.state.borrow_mut();
         state.hard_state.term =
             Term(state.hard_state.term.max(state.start.term).0.saturating_add(Term::LOSS_STEP));
     }
 
-    /// Accepts that damaged records are lost: the log goes on behind them. Durable with the next checkpoint.
+    /// Accepts the loss of the corrupt records, so that the log continues after them. Durable with the next
+    /// checkpoint.
     pub fn accept_loss(&self) {
         let mut state = self.state.borrow_mut();
         if let Some(corrupt) = state.corrupt_range.take() {
@@ -126,7 +129,8 @@ impl<B: IoBackend> RaftGroupLog<B> {
         }
     }
 
-    /// Moves the log start, as a committed entry said: in order with [`GroupLog::apply`].
+    /// Advances the log start offset for a committed entry. Must be called in log order with
+    /// [`RaftGroupLog::apply`].
     pub fn move_log_start(&self, to: Offset) {
         let mut state = self.state.borrow_mut();
         let holes = state.holes.len();
@@ -136,29 +140,31 @@ impl<B: IoBackend> RaftGroupLog<B> {
         }
     }
 
-    /// What is missing of its records, in order: committed ones that others have.
+    /// The ranges of committed records that this replica still has to backfill, in order.
     pub fn missing(&self) -> Vec<(Offset, Offset)> {
         self.state.borrow().holes.clone()
     }
 
-    /// Whether it has all records that it would have to serve, and none of them is damaged where others have it.
+    /// Whether this replica has all records that a leader must serve: none is waiting for a backfill or a
+    /// rewrite.
     pub fn is_complete(&self) -> bool {
         !self.has_holes() && !self.segments.as_ref().is_some_and(Segments::needs_rewrite)
     }
 
-    /// Whether some of its records were never here.
+    /// Whether some records still have to be backfilled.
     pub fn has_holes(&self) -> bool {
         !self.state.borrow().holes.is_empty()
     }
 
-    /// Notes that the first missing records have come to the segments, up to an offset.
+    /// Records that the first missing range was backfilled into the segments up to `to`.
     pub(crate) fn note_backfilled(&self, to: Offset) {
         let mut state = self.state.borrow_mut();
         state.note_backfilled(to);
         self.segments.iter().for_each(|segments| segments.set_missing(&state.holes));
     }
 
-    /// The entries without records that a start has applied again, once: for replicas that lag.
+    /// Takes the entries other than batches that recovery replayed, so that they can be sent to lagging
+    /// followers.
     pub fn take_replayed(&self) -> Vec<Entry> {
         self.replayed.take()
     }
@@ -167,8 +173,8 @@ impl<B: IoBackend> RaftGroupLog<B> {
         *self.replayed.borrow_mut() = entries;
     }
 
-    /// Takes a committed entry, in order: a batch goes to the segments' memory, every entry moves the applied
-    /// point. Returns the bytes that the cache gained.
+    /// Applies the next committed entry: advances the applied index, and pushes a batch into the segments'
+    /// cache. Returns the bytes added to the cache.
     pub fn apply(&self, entry: &Entry) -> usize {
         let mut state = self.state.borrow_mut();
         assert!(entry.index > state.start.index, "entries are applied once and in order");
@@ -177,27 +183,27 @@ impl<B: IoBackend> RaftGroupLog<B> {
         if entry.kind != EntryKind::Batch {
             return 0;
         }
-        let segments = self.segments.as_ref().expect("only data groups take batches");
+        let segments = self.segments.as_ref().expect("only partitions have batches");
         let batch = BatchRef::of(entry);
         let first = Offset(batch.base_offset);
-        debug_assert!(first >= state.next_offset, "offsets never run back");
+        debug_assert!(first >= state.next_offset, "offsets never decrease");
         state.note_epoch(entry.term, first);
         state.next_offset = Offset(batch.last_offset + 1);
         segments.push(batch);
         entry.data.len()
     }
 
-    /// Notes the configuration that the last applied entry put in force.
+    /// Sets the Raft configuration that the last applied entry established.
     pub fn set_conf(&self, conf: Conf) {
         self.state.borrow_mut().start.conf = conf;
     }
 
-    /// Restarts from a snapshot point.
+    /// Sets the applied point.
     pub(crate) fn set_point(&self, point: &SnapshotPoint) {
         self.state.borrow_mut().start = point.clone();
     }
 
-    /// The log begins anew with this state. Stored records stay as they are.
+    /// Replaces the state with that of an installed snapshot. Stored records are kept.
     pub(crate) fn reset_to(&self, state: RaftGroupState) {
         if let Some(segments) = &self.segments {
             segments.set_missing(&state.holes);
@@ -208,12 +214,14 @@ impl<B: IoBackend> RaftGroupLog<B> {
         self.next_incarnation();
     }
 
-    /// What the journal has of the group is void: a checkpoint that was begun before must not be ended.
+    /// Starts a new incarnation after the Raft group's earlier frames were invalidated. A checkpoint that
+    /// started before this must not be completed.
     pub(crate) fn next_incarnation(&self) {
         self.incarnation.set(self.incarnation.get() + 1);
     }
 
-    /// How often the log began anew: a checkpoint of an earlier life must not be written any more.
+    /// The number of times that the log was reset. A checkpoint from an earlier incarnation must not be
+    /// written.
     pub(crate) fn incarnation(&self) -> u32 {
         self.incarnation.get()
     }
@@ -232,12 +240,13 @@ impl<B: IoBackend> RaftGroupLog<B> {
         state.corrupt_range = Some(CorruptRange { from, to: corrupt.to });
     }
 
-    /// Lets go of the state machine's bytes as of the last restart.
+    /// Frees the state machine snapshot that was loaded at the last restart.
     pub(crate) fn forget_machine(&self) {
         self.state.borrow_mut().machine = Bytes::new();
     }
 
-    /// Notes that a journal file took frames of this group; true when it is the first time for that file.
+    /// Records that a journal file holds frames of this Raft group. Returns true the first time for each
+    /// file.
     pub(crate) fn touched(&self, file_seq: u64, index_max: u64) -> bool {
         let mut spans = self.spans.borrow_mut();
         match spans.last_mut() {
@@ -252,19 +261,19 @@ impl<B: IoBackend> RaftGroupLog<B> {
         }
     }
 
-    /// Entries from this index on are replaced: no journal file is needed for them any more.
+    /// Records that the entries from `index` on were replaced, so that no journal file is kept for them.
     pub(crate) fn replaced_from(&self, index: u64) {
         let below = index.saturating_sub(1);
         self.spans.borrow_mut().iter_mut().for_each(|span| span.index_max = span.index_max.min(below));
     }
 
-    /// Notes that a part of a checkpoint, not its last, is durable in a journal file.
+    /// Records that a checkpoint part other than the last is durable in a journal file.
     pub(crate) fn part_durable(&self, file_seq: u64) {
         self.parts_from.set(self.parts_from.get().or(Some(file_seq)));
     }
 
-    /// Notes that a checkpoint covering `index` is durable: its last part, in a journal file. It lives as long as the
-    /// file of its first part.
+    /// Records that the last part of a checkpoint covering `index` is durable in a journal file. The
+    /// checkpoint depends on the file of its first part.
     pub(crate) fn checkpointed(&self, file_seq: u64, index: u64) {
         let file_seq = self.parts_from.take().unwrap_or(file_seq);
         self.checkpoint.set(Some((file_seq, index)));
@@ -277,7 +286,7 @@ impl<B: IoBackend> RaftGroupLog<B> {
         self.checkpoint.get().map_or(0, |(_, index)| index)
     }
 
-    /// Whether a journal file, the oldest, still holds what only the journal has.
+    /// Whether the oldest journal file still holds data of this Raft group that no later checkpoint covers.
     pub(crate) fn needs(&self, file_seq: u64) -> bool {
         if self.removed.get() {
             return false;
@@ -287,8 +296,8 @@ impl<B: IoBackend> RaftGroupLog<B> {
             || self.spans.borrow().iter().any(|span| span.file_seq <= file_seq && span.index_max > index)
     }
 
-    /// Whether all that the journal has of this group, up to and including a file, is applied: a checkpoint of now then
-    /// frees the file.
+    /// Whether all entries of this Raft group in journal files up to `file_seq` are applied, so that a
+    /// checkpoint taken now would free that file.
     pub(crate) fn has_applied(&self, file_seq: u64) -> bool {
         let applied = self.state.borrow().start.index.0;
         self.spans.borrow().iter().all(|span| span.file_seq > file_seq || span.index_max <= applied)

@@ -1,4 +1,4 @@
-//! What a group notes of itself: which journal files it needs, and what is damaged.
+//! Tests of a Raft group's bookkeeping: the journal files that it needs, and its corrupt range.
 
 use super::*;
 use flumen_io::mem::MemBackend;
@@ -16,15 +16,15 @@ fn corrupt(from: u64, to: u64) -> Option<CorruptRange> {
 }
 
 #[test]
-fn a_journal_file_is_needed_while_it_has_entries_or_a_checkpoint_that_nothing_covers() {
+fn a_journal_file_is_needed_until_a_later_checkpoint_covers_its_entries() {
     let log = log();
     assert!(log.needs(3), "without a checkpoint everything is needed");
-    assert!(log.touched(3, 12) && !log.touched(3, 11), "a file is new once");
+    assert!(log.touched(3, 12) && !log.touched(3, 11), "only the first call for a file returns true");
     log.checkpointed(4, 11);
-    assert!(log.needs(3) && log.needs(4), "an entry behind the checkpoint lies in it");
+    assert!(log.needs(3) && log.needs(4), "the file has an entry after the checkpoint");
     log.checkpointed(4, 12);
-    assert!(!log.needs(3) && log.needs(4), "the checkpoint itself lies in file 4");
-    assert!(log.spans.borrow().is_empty(), "what is covered takes no memory");
+    assert!(!log.needs(3) && log.needs(4), "the checkpoint itself is in file 4");
+    assert!(log.spans.borrow().is_empty(), "covered spans are dropped");
     assert!(log.touched(4, 20));
     log.checkpointed(4, 20);
     assert!(!log.touched(4, 21), "the newest file stays known");
@@ -32,7 +32,7 @@ fn a_journal_file_is_needed_while_it_has_entries_or_a_checkpoint_that_nothing_co
     assert!(log.needs(4) && !log.needs(3));
     assert!(!log.is_removed());
     log.remove();
-    assert!(log.is_removed() && !log.needs(4), "nobody asks for what is removed");
+    assert!(log.is_removed() && !log.needs(4), "a removed Raft group needs no file");
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn a_checkpoint_in_parts_needs_the_file_of_its_first_part_until_the_next_one() {
 }
 
 #[test]
-fn damage_grows_to_lower_offsets_and_keeps_its_end_where_one_is_known() {
+fn a_corrupt_range_extends_downward_and_keeps_a_known_end() {
     let log = log();
     assert!(
         log.note_corruption(Offset(20))
@@ -56,7 +56,7 @@ fn damage_grows_to_lower_offsets_and_keeps_its_end_where_one_is_known() {
     );
     assert_eq!(log.corrupt_range(), corrupt(20, 20));
     assert!(log.note_corruption(Offset(10)));
-    assert_eq!(log.corrupt_range(), corrupt(10, 10), "nothing is known behind it");
+    assert_eq!(log.corrupt_range(), corrupt(10, 10), "no intact records are known after it");
     log.note_gap(CorruptRange { from: Offset(15), to: Offset(30) });
     assert_eq!(log.corrupt_range(), corrupt(10, 30));
     assert!(log.note_corruption(Offset(5)));
@@ -64,7 +64,7 @@ fn damage_grows_to_lower_offsets_and_keeps_its_end_where_one_is_known() {
 }
 
 #[test]
-fn an_accepted_loss_lets_the_log_go_on_behind_it_with_nothing_committed_that_is_not_there() {
+fn accepting_a_loss_resumes_after_it_and_resets_the_commit_index() {
     let log = log();
     let start = log.state().start.clone();
     log.set_point(&SnapshotPoint { index: Index(8), term: Term(3), ..start });

@@ -1,54 +1,59 @@
-//! What a checkpoint keeps of one group: enough that every journal frame up to its applied index may be
-//! recycled. Pure bytes; never reads or writes a file.
+//! The checkpoint of one Raft group and its encoding. A checkpoint holds enough state that all journal frames
+//! up to its applied index can be recycled. This module does no I/O.
 
 use crate::codec::{Reader, put_bytes};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result, TopicId};
 use flumen_replication::{Conf, HardState, Index, ReplicaId, SnapshotPoint, Term};
 
-/// The newest version that this code reads. It writes 1 where that says all.
+/// The newest version that this build reads. Version 1 is written whenever it suffices.
 const VERSION: u8 = 2;
 
-/// Acked data that is lost on this node: `from` is the first offset that is not served.
+/// A range of acknowledged records that are corrupt or lost on this node. Records from `from` on are not
+/// served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CorruptRange {
     /// The first offset that may be lost.
     pub from: Offset,
-    /// Where intact records go on; equal to `from` when nothing is known behind it.
+    /// The offset at which intact records resume; equal to `from` if none are known.
     pub to: Offset,
 }
 
-/// A group's whole durable state at its applied index, but for what its segments hold.
+/// The durable state of a Raft group at its applied index, except for the contents of its segment files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftGroupState {
-    /// The topic's id; [`TopicId::INTERNAL`] for state groups.
+    /// The topic id; [`TopicId::INTERNAL`] for an internal Raft group.
     pub topic: TopicId,
     /// The partition's number within the topic.
     pub partition: PartitionNumber,
-    /// This replica's own id. A wiped disk has a new one.
+    /// This replica's id. A replica on a wiped disk gets a new id.
     pub replica: ReplicaId,
-    /// Where the Raft log of this replica starts: applied index, its term and the configuration in force.
+    /// The start of this replica's Raft log: the applied index, its term, and the configuration at that
+    /// index.
     pub start: SnapshotPoint,
-    /// The newest hard state when this was written.
+    /// The hard state at the time of the checkpoint.
     pub hard_state: HardState,
-    /// Records below this offset are deleted.
+    /// The log start offset.
     pub log_start: Offset,
-    /// The offset that the next record takes.
+    /// The offset of the next record.
     pub next_offset: Offset,
-    /// The first offset of each leader epoch, ascending, from the one that holds `log_start`.
+    /// The first offset of each leader epoch in ascending order, starting with the epoch that contains
+    /// `log_start`.
     pub epochs: Vec<(Term, Offset)>,
-    /// Set while acked data is missing: the partition is served read-only up to it.
+    /// Set while acknowledged data is corrupt or lost. The partition is then read-only, and is served up to
+    /// this range.
     pub corrupt_range: Option<CorruptRange>,
-    /// Committed records that were never here, as half-open ranges, ascending: an install passed them.
+    /// The committed records that a snapshot install skipped and that still have to be backfilled, as
+    /// ascending half-open ranges.
     pub holes: Vec<(Offset, Offset)>,
-    /// The segments' state, empty for state groups and for partitions without data.
+    /// The encoded state of the segments. Empty for an internal Raft group and for a partition without data.
     pub segments: Bytes,
-    /// The state machine's own snapshot (producers, metadata, positions).
+    /// The state machine's snapshot: producer state, metadata or committed offsets.
     pub machine: Bytes,
 }
 
 impl RaftGroupState {
-    /// A group at its birth point, before any entry.
+    /// The state of a new Raft group, before its first entry.
     pub fn initial(
         topic: TopicId,
         partition: PartitionNumber,
@@ -72,7 +77,7 @@ impl RaftGroupState {
         }
     }
 
-    /// The bytes of FORMAT.md, "Group state".
+    /// Encodes the state as specified in FORMAT.md, "Group state".
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(160 + self.segments.len() + self.machine.len());
         out.put_u8(if self.holes.is_empty() { 1 } else { VERSION });
@@ -109,15 +114,16 @@ impl RaftGroupState {
         out.freeze()
     }
 
-    /// Reads what [`GroupState::encode`] wrote; `group` only for the error.
+    /// Decodes the output of [`RaftGroupState::encode`]. The Raft group id is used only in errors.
     pub fn decode(bytes: Bytes, raft_group: RaftGroupId) -> Result<RaftGroupState> {
-        let mut reader = Reader::new(bytes, "a group's checkpoint");
+        let mut reader = Reader::new(bytes, "a Raft group's checkpoint");
         let version = reader.u8()?;
         if !(1..=VERSION).contains(&version) {
             return Err(Error::new(
                 Code::Unsupported,
                 format!(
-                    "the checkpoint of group {raft_group} has version {version}; this build reads up to {VERSION}: use a newer one"
+                    "the checkpoint of Raft group {raft_group} has version {version}, but this build \
+                     reads up to {VERSION}; run a newer version of Flumen"
                 ),
             ));
         }
@@ -129,7 +135,7 @@ impl RaftGroupState {
         let term = Term(reader.u32()?);
         let conf_bytes = reader.bytes()?;
         let conf = Conf::decode(&conf_bytes).map_err(|why| {
-            Error::new(Code::Corrupt, format!("the configuration of group {raft_group}: {why}"))
+            Error::new(Code::Corrupt, format!("failed to decode the configuration of Raft group {raft_group}: {why}"))
         })?;
         let hard_state = HardState {
             term: Term(reader.u32()?),
@@ -171,15 +177,15 @@ impl RaftGroupState {
         })
     }
 
-    /// Notes that `term` begins at `offset`, when it is newer than the last one noted.
+    /// Records that `term` starts at `offset`, unless that term or a newer one is already recorded.
     pub fn note_epoch(&mut self, term: Term, offset: Offset) {
         if self.epochs.last().is_none_or(|&(last, _)| last < term) {
             self.epochs.push((term, offset));
         }
     }
 
-    /// Moves the log start and forgets epochs that end below it. Never back: of two moves that were proposed at
-    /// once the smaller may commit last.
+    /// Advances the log start offset, and drops the epochs that end below it. It never moves back: of two
+    /// concurrent proposals, the lower may commit last.
     pub fn move_log_start(&mut self, to: Offset) {
         if to <= self.log_start {
             return;
@@ -190,13 +196,13 @@ impl RaftGroupState {
         self.clip_holes();
     }
 
-    /// Notes that records in front of `to` are not here.
+    /// Records that the records in `from..to` are missing.
     pub fn note_hole(&mut self, from: Offset, to: Offset) {
         self.holes.push((from, to));
         self.clip_holes();
     }
 
-    /// Notes that what the first hole lacked is here up to `to`.
+    /// Records that the first hole was backfilled up to `to`.
     pub fn note_backfilled(&mut self, to: Offset) {
         if let Some(hole) = self.holes.first_mut() {
             hole.0 = hole.0.max(to);
@@ -204,7 +210,7 @@ impl RaftGroupState {
         self.clip_holes();
     }
 
-    /// What is deleted need not be fetched.
+    /// Trims the holes to the log start offset, since deleted records need no backfill.
     fn clip_holes(&mut self) {
         let log_start = self.log_start;
         self.holes.iter_mut().for_each(|hole| hole.0 = hole.0.max(log_start));

@@ -1,4 +1,4 @@
-//! Golden bytes and hostile bytes of a group's state.
+//! Tests of the checkpoint encoding, with golden bytes and malformed input.
 
 use super::*;
 use proptest::prelude::*;
@@ -22,14 +22,14 @@ fn state() -> RaftGroupState {
 }
 
 #[test]
-fn the_layout_of_version_1_stays_as_it_is() {
+fn the_layout_of_version_1_is_stable() {
     let hex: String = state().encode().iter().map(|byte| format!("{byte:02x}")).collect();
     let expected = concat!(
         "01",
         "01",
         "02010000000000000000000000000000",
         "05000000",
-        "1100000000000000", // who
+        "1100000000000000", // version, flag, topic, partition, replica
         "0700000000000000",
         "03000000", // start
         "12000000",
@@ -45,7 +45,7 @@ fn the_layout_of_version_1_stays_as_it_is() {
         "03000000",
         "9600000000000000", // epochs
         "a000000000000000",
-        "aa00000000000000", // damage
+        "aa00000000000000", // corrupt range
         "03000000",
         "736567",
         "07000000",
@@ -56,7 +56,7 @@ fn the_layout_of_version_1_stays_as_it_is() {
 }
 
 #[test]
-fn only_a_state_with_holes_has_version_2_and_they_stand_behind_the_damage() {
+fn only_a_state_with_holes_uses_version_2() {
     let mut holed = state();
     holed.note_hole(Offset(120), Offset(130));
     let (one, two) = (state().encode().to_vec(), holed.encode());
@@ -70,7 +70,7 @@ fn only_a_state_with_holes_has_version_2_and_they_stand_behind_the_damage() {
 }
 
 #[test]
-fn a_hole_goes_as_far_as_the_log_start_has_passed_it() {
+fn holes_are_trimmed_to_the_log_start_offset() {
     let mut state = state();
     state.note_hole(Offset(90), Offset(110));
     state.note_hole(Offset(120), Offset(120));
@@ -83,7 +83,7 @@ fn a_hole_goes_as_far_as_the_log_start_has_passed_it() {
 }
 
 #[test]
-fn a_newer_version_is_refused_with_both_numbers() {
+fn a_newer_version_is_rejected_with_both_version_numbers() {
     let mut bytes = state().encode().to_vec();
     bytes[0] = 3;
     let error = RaftGroupState::decode(bytes.into(), RaftGroupId(20)).unwrap_err();
@@ -92,7 +92,7 @@ fn a_newer_version_is_refused_with_both_numbers() {
 }
 
 #[test]
-fn bytes_behind_a_state_are_refused() {
+fn trailing_bytes_are_rejected() {
     let bytes = [&state().encode()[..], &[0]].concat();
     assert_eq!(
         RaftGroupState::decode(bytes.into(), RaftGroupId(20)).map_err(|error| error.code),
@@ -101,7 +101,7 @@ fn bytes_behind_a_state_are_refused() {
 }
 
 #[test]
-fn epochs_are_noted_once_and_forgotten_below_the_log_start() {
+fn epochs_are_recorded_once_and_dropped_below_the_log_start_offset() {
     let mut state = state();
     state.note_epoch(Term(3), Offset(180));
     state.note_epoch(Term(4), Offset(200));
@@ -122,7 +122,7 @@ fn a_log_start_never_moves_back() {
 
 proptest! {
     #[test]
-    fn cut_or_changed_bytes_never_panic(cut in 0_usize..200, at in 0_usize..200, mask: u8) {
+    fn truncated_or_corrupt_bytes_never_panic(cut in 0_usize..200, at in 0_usize..200, mask: u8) {
         let mut bytes = state().encode().to_vec();
         let at = at % bytes.len();
         bytes[at] ^= mask;

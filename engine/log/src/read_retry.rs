@@ -1,14 +1,14 @@
-//! Reads whose failure counts as damage: tried again before anybody believes them. A device's passing error must not
-//! make acked data unreadable; one that lasts is damage like any other. It never judges bytes.
+//! Retries for reads whose failure would count as corruption. A transient device error must not make
+//! acknowledged data unreadable, whereas a persistent one is corruption. The bytes are not verified here.
 
 use bytes::Bytes;
 use flumen_io::File;
 use std::io;
 
-/// Tries before a place counts as unreadable.
+/// The attempts after which a range counts as unreadable.
 const ATTEMPTS_MAX: usize = 4;
 
-/// [`File::read_at`], a few times when it fails.
+/// [`File::read_at`] with retries.
 pub(crate) async fn read_at<F: File>(file: &F, position: u64, len: usize) -> io::Result<Bytes> {
     for _ in 1..ATTEMPTS_MAX {
         if let Ok(bytes) = file.read_at(position, len).await {

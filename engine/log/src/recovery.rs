@@ -1,6 +1,12 @@
-//! From journal and segments back to groups after a stop of any kind. Two passes over the journal: the survey
-//! finds each group's newest checkpoint, the replay puts the frames behind it back, in journal order. Bounded by
-//! the journal, never by what is stored. It drops only a torn tail; acked data that is missing is reported.
+//! Recovery: rebuilds a shard's Raft groups from the journal and the segments, after a clean shutdown or a
+//! crash.
+//!
+//! It makes two passes over the journal. The first finds each Raft group's newest checkpoint, and the second
+//! replays the later frames in journal order. The second pass also reads the batches that bypassed the
+//! journal, which are capped at the journal's size. So recovery reads up to three times the journal's size,
+//! however much is stored.
+//!
+//! Only a torn tail is discarded. Missing acknowledged data is reported.
 
 mod checkpoints;
 mod corruption;
@@ -29,52 +35,56 @@ use std::time::Duration;
 
 pub use orphans::{LostState, OrphanFrames};
 
-/// The engine's ear during recovery: the state machines are rebuilt while the frames go by.
+/// The engine's callbacks during recovery, which rebuild the state machines as frames are replayed.
 pub trait Replay {
-    /// A group's checkpoint: everything before its applied point is in here.
+    /// Restores a Raft group from its checkpoint, which covers all entries up to its applied index.
     fn restore(&mut self, raft_group: RaftGroupId, state: &RaftGroupState) -> Result<()>;
-    /// A committed entry behind the checkpoint, in order. Returns the log start that it moves to, if it does.
+    /// Applies the next committed entry after the checkpoint. Returns the new log start offset if the entry
+    /// advances it.
     fn apply(&mut self, raft_group: RaftGroupId, entry: &Entry) -> Result<Option<Offset>>;
-    /// The log start that an entry asks for, if it does, committed or not. Changes nothing.
+    /// The log start offset that an entry requests, if any, whether or not it is committed. Has no side
+    /// effects.
     fn log_start(&self, raft_group: RaftGroupId, entry: &Entry) -> Option<Offset>;
 }
 
-/// One group as it was found.
+/// One recovered Raft group.
 pub struct RecoveredRaftGroup<B: IoBackend> {
-    /// Its log, spread as far as memory asked for.
+    /// Its log. Replayed batches were flushed to segments only as needed to stay within the cache size.
     pub log: Rc<RaftGroupLog<B>>,
-    /// What the Raft driver starts from; `None` while the group is damaged, for it may not lead nor vote.
+    /// The initial state of the Raft driver; `None` if the replica is corrupt, since it must then neither
+    /// lead nor vote.
     pub restored: Option<Restored>,
 }
 
-/// What was found in a shard's directory.
+/// The result of [`recover`].
 pub struct Recovered<B: IoBackend> {
     /// The log, ready to run.
     pub log: Rc<ShardLog<B>>,
-    /// All groups, ascending.
+    /// All Raft groups, by ascending id.
     pub raft_groups: Vec<RecoveredRaftGroup<B>>,
     /// As [`Inspected::unread`].
     pub unread: BTreeMap<RaftGroupId, SegmentCorruption>,
-    /// What the journal shows of other groups.
+    /// The journal's evidence of Raft groups without a checkpoint.
     pub orphans: OrphanFrames,
-    /// What the scan of the journal said.
+    /// The report of the journal scan.
     pub report: ScanReport,
 }
 
-/// What [`inspect`] found.
+/// The result of [`inspect`].
 pub struct Inspected<B: IoBackend> {
-    /// All groups, ascending.
+    /// All Raft groups, by ascending id.
     pub raft_groups: Vec<Rc<RaftGroupLog<B>>>,
-    /// The first batch of a group that the journal refers to, and that is not there.
+    /// For each affected Raft group, the first batch that bypassed the journal and cannot be read from its
+    /// segment.
     pub unread: BTreeMap<RaftGroupId, SegmentCorruption>,
-    /// What the journal shows of other groups.
+    /// The journal's evidence of Raft groups without a checkpoint.
     pub orphans: OrphanFrames,
-    /// What the scan of the journal said.
+    /// The report of the journal scan.
     pub report: ScanReport,
 }
 
 impl ShardLogSpec {
-    /// The journal's part of this.
+    /// The configuration of the shard's journal.
     pub fn journal_spec(&self) -> JournalSpec {
         JournalSpec {
             dir: self.dir.join("journal"),
@@ -89,16 +99,16 @@ impl ShardLogSpec {
     }
 }
 
-/// The largest append that a journal of such files takes: a file holds two of them.
+/// The largest append for journal files of this size. A file must hold two of them.
 pub fn append_bytes_max(journal_file_bytes: u64) -> usize {
     let of_file = journal_file_bytes as usize / 2 - 64 * BLOCK_BYTES;
     of_file.min(BATCH_BYTES_HARD_MAX + WRITE_GROUP_BYTES_MAX / 2)
 }
 
-/// Recovers a shard. Damage is no error: the groups it hits come back read-only.
+/// Recovers a shard. Corruption is not an error: the affected Raft groups come back read-only.
 ///
 /// # Errors
-/// What makes the whole shard unreadable: the journal's directory is missing, a format is newer, a read fails.
+/// The whole shard is unreadable: the journal directory is missing, a format is too new, or a read fails.
 pub async fn recover<B: IoBackend>(
     backend: &B,
     spec: ShardLogSpec,
@@ -109,8 +119,9 @@ pub async fn recover<B: IoBackend>(
         Rc::new(ReadBudget::new(spec.limits.read_bytes_in_flight_max, spec.limits.read_request_bytes));
     let ReplayResult { raft_groups: mut replaying, by_file, unread, orphans, report } =
         replay_journal(backend, &spec, &open_files, replay).await?;
-    // A damaged group has no driver that would commit what only its journal has: else nothing ever checkpoints it,
-    // and the journal could free no file behind it.
+    // A corrupt replica has no Raft driver to commit the entries that are only in the journal. Unless they
+    // are applied or discarded here, no checkpoint would cover them, and the journal could not free their
+    // file or any later one.
     for (&id, raft_group) in
         replaying.iter_mut().filter(|(_, raft_group)| raft_group.log.corrupt_range().is_some())
     {
@@ -119,7 +130,7 @@ pub async fn recover<B: IoBackend>(
     }
     let journal = Rc::new(Journal::open(backend, spec.journal_spec(), &report).await?);
     let logs = replaying.iter().map(|(&id, raft_group)| (id, raft_group.log.clone())).collect();
-    let node_dir = spec.dir.parent().expect("a shard lies in a node's directory");
+    let node_dir = spec.dir.parent().expect("a shard directory has a parent");
     let superblock = Superblock::read(backend, node_dir).await?;
     let has = |feature| superblock.as_ref().is_some_and(|(block, _)| block.has(feature));
     let log = ShardLog::assemble(backend.clone(), spec, journal, logs, by_file, budget, open_files);
@@ -135,8 +146,8 @@ pub async fn recover<B: IoBackend>(
     Ok(Recovered { log, raft_groups, unread, orphans, report })
 }
 
-/// What [`recover`] would find, without writing anything: for `check`. Holds in memory what the journal has and
-/// the segments have not, and what it refers to: at most twice the journal's size.
+/// Like [`recover`], but writes nothing; for `flumen check`. It keeps in memory the batches that are only in
+/// the journal and those that bypassed it: at most twice the journal's size.
 ///
 /// # Errors
 /// As [`recover`].

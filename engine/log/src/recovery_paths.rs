@@ -1,10 +1,11 @@
-//! The ways that recovery can take, by name, for whoever measures which of them were ever taken. They are told at the
-//! level of traces under a target of their own, and cost nothing when nobody listens. They never decide anything.
+//! Coverage markers for the code paths of recovery. The simulator counts them to show which paths its runs
+//! exercise. They are logged at trace level under their own target, cost nothing unless that is enabled, and
+//! never affect behavior.
 
-/// The target under which ways are told.
+/// The log target of the markers.
 pub const TARGET: &str = "flumen_log::ways";
 
-/// All ways.
+/// All markers.
 pub const ALL: &[&str] = &[
     REPLACED_SUFFIX,
     GAP,
@@ -27,46 +28,46 @@ pub const ALL: &[&str] = &[
     NOT_READ_BACK,
 ];
 
-/// A later leader's entry took the place of a suffix.
-pub(crate) const REPLACED_SUFFIX: &str = "a later entry takes the place of a suffix";
-/// Entries are missing in front of one that is there.
-pub(crate) const GAP: &str = "entries are missing in front of one that is there";
-/// A frame of a group that has no checkpoint any more.
-pub(crate) const NO_CHECKPOINT: &str = "a frame of a group without a checkpoint is passed over";
-/// A frame from before its group began anew.
-pub(crate) const VOID: &str = "a frame from before its group began anew is passed over";
-/// What is replayed is more than memory holds.
-pub(crate) const FLUSHED_DURING_REPLAY: &str = "what is replayed is spread meanwhile";
-/// Entries of a sole voter, durable and not known to be committed.
+/// A later leader's entry replaced a suffix of the log.
+pub(crate) const REPLACED_SUFFIX: &str = "a later entry replaces a log suffix";
+/// Entries are missing before an intact one.
+pub(crate) const GAP: &str = "entries are missing before an intact entry";
+/// A frame belongs to a Raft group without a checkpoint.
+pub(crate) const NO_CHECKPOINT: &str = "a frame of a Raft group without a checkpoint is skipped";
+/// A frame precedes a reset of its Raft group.
+pub(crate) const VOID: &str = "a frame from before a reset is skipped";
+/// The replayed batches exceed the cache size.
+pub(crate) const FLUSHED_DURING_REPLAY: &str = "replayed batches are flushed during recovery";
+/// A sole voter has durable entries that are not known to be committed.
 pub(crate) const DURABLE_APPLIED: &str = "a sole voter's durable entry is applied without a commit";
-/// Damage whose owners its directory names.
-pub(crate) const OWNERS_KNOWN: &str = "damage names its groups";
-/// Damage whose owners nobody knows.
-pub(crate) const OWNERS_UNKNOWN: &str = "damage does not name its groups";
-/// A group's birth or only checkpoint is damaged.
-pub(crate) const STATE_LOST: &str = "the whole state of a group is lost";
-/// A damaged vote or term that nothing later replaces.
+/// The directory of a corrupt write identifies the affected Raft groups.
+pub(crate) const OWNERS_KNOWN: &str = "corruption affects known Raft groups";
+/// The Raft groups that corruption affects are unknown.
+pub(crate) const OWNERS_UNKNOWN: &str = "corruption affects unknown Raft groups";
+/// A Raft group's only checkpoint is corrupt.
+pub(crate) const STATE_LOST: &str = "the whole state of a Raft group is lost";
+/// A vote or term is corrupt, and no later frame replaces it.
 pub(crate) const VOTE_LOST: &str = "a vote or term is lost";
-/// Damage that a later checkpoint or entry makes good.
-pub(crate) const CORRUPTION_SUPERSEDED: &str = "damage is made good by what lies behind it";
-/// A checkpoint of several parts.
+/// A later checkpoint or entry supersedes the corrupt data.
+pub(crate) const CORRUPTION_SUPERSEDED: &str = "corrupt data is superseded by later frames";
+/// A checkpoint has several parts.
 pub(crate) const PARTS_JOINED: &str = "a checkpoint is joined from parts";
-/// A checkpoint whose parts are not all there.
-pub(crate) const PARTS_MISSING: &str = "a checkpoint whose parts are missing is passed over";
-/// A write that a crash cut off.
-pub(crate) const TORN_TAIL: &str = "a torn tail is cut off";
-/// A whole file of the journal is missing, or its header.
-pub(crate) const FILE_LOST: &str = "a whole file of the journal is lost";
-/// A write's directory is damaged, and nothing else of it.
-pub(crate) const DIRECTORY_CORRUPT: &str = "only the directory of a write is damaged";
-/// A block that the device does not give.
-pub(crate) const BLOCK_UNREADABLE: &str = "a block of the journal cannot be read";
-/// A reference whose batch is where it says.
-pub(crate) const READ_BACK: &str = "a batch that was written once is read back";
-/// One whose batch is not.
-pub(crate) const NOT_READ_BACK: &str = "a batch that was written once is not there";
+/// A checkpoint is missing some of its parts.
+pub(crate) const PARTS_MISSING: &str = "a checkpoint with missing parts is skipped";
+/// A crash interrupted a write.
+pub(crate) const TORN_TAIL: &str = "a torn tail is discarded";
+/// A journal file or its header is lost.
+pub(crate) const FILE_LOST: &str = "a journal file is lost";
+/// A write's directory is corrupt, but its other frames are intact.
+pub(crate) const DIRECTORY_CORRUPT: &str = "only the directory of a write is corrupt";
+/// The device fails to read a block.
+pub(crate) const BLOCK_UNREADABLE: &str = "a journal block is unreadable";
+/// A batch that bypassed the journal is intact.
+pub(crate) const READ_BACK: &str = "a batch that bypassed the journal is read back";
+/// A batch that bypassed the journal is missing or corrupt.
+pub(crate) const NOT_READ_BACK: &str = "a batch that bypassed the journal is unreadable";
 
-/// Recovery takes a way.
+/// Records that recovery took a path.
 pub(crate) fn record(path: &'static str) {
     tracing::trace!(target: TARGET, "{path}");
 }

@@ -1,5 +1,6 @@
-//! A batch that lies in a segment file before it is committed, and the frame that stands for it in the journal. Only the blocks
-//! that are wholly the batch's own are referred to; its two ends, which share blocks with others, are in the frame. Pure.
+//! The journal's reference to a batch that bypassed it, and was written to its segment file before being
+//! committed. The reference covers only the blocks that the batch occupies exclusively. Its head and tail
+//! share blocks with other batches, and are stored in the frame.
 
 use crate::codec::Reader;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -9,17 +10,17 @@ use flumen_model::node::limits::{BATCH_BYTES_HARD_MAX, BLOCK_BYTES};
 use std::ops::Range;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
-/// Segment, position and length, in front of the batch's two ends.
+/// The size of the segment, position and length fields, which precede the head and tail.
 const LOCATION_BYTES: usize = 16;
 
-/// Where a batch lies.
+/// The location of a batch in a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchLocation {
-    /// The base offset that names the file.
+    /// The segment's base offset, which is also its file name.
     pub(crate) segment: u64,
-    /// Of the batch's first byte.
+    /// The position of the batch's first byte.
     pub(crate) position: u64,
-    /// Of the whole batch.
+    /// The size of the batch.
     pub(crate) bytes: u64,
 }
 
@@ -28,7 +29,8 @@ impl BatchLocation {
         self.position + self.bytes
     }
 
-    /// The blocks that a frame refers to; empty for a small batch. The header is never in them: its checksum proves them.
+    /// The blocks that a frame references; empty for a small batch. They never include the batch header,
+    /// whose checksum verifies them.
     pub(crate) fn referenced(&self) -> Range<u64> {
         let start = (self.position + BATCH_HEADER_BYTES as u64).next_multiple_of(BLOCK);
         start..(self.end() - self.end() % BLOCK).max(start)
@@ -47,25 +49,25 @@ impl BatchLocation {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Reference {
     pub(crate) location: BatchLocation,
-    /// What is in front of the blocks, then what is behind them.
+    /// The head before the referenced blocks, followed by the tail after them.
     ends: Bytes,
 }
 
 impl Reference {
-    /// The payload for a batch whose spot has blocks of its own.
+    /// Encodes the payload for a batch that has at least one referenced block.
     pub(crate) fn encode(location: BatchLocation, batch: &[u8]) -> Bytes {
         let (head, rest) = batch.split_at(location.head_bytes());
         let tail = &rest[location.referenced_bytes() as usize..];
         let mut out = BytesMut::with_capacity(LOCATION_BYTES + head.len() + tail.len());
         out.put_u64_le(location.segment);
-        out.put_u32_le(u32::try_from(location.position).expect("positions in a segment fit 32 bits"));
-        out.put_u32_le(u32::try_from(location.bytes).expect("a batch is far smaller"));
+        out.put_u32_le(u32::try_from(location.position).expect("positions in a segment fit in 32 bits"));
+        out.put_u32_le(u32::try_from(location.bytes).expect("a batch is smaller than 4 GiB"));
         out.put_slice(head);
         out.put_slice(tail);
         out.freeze()
     }
 
-    /// None when its numbers do not add up.
+    /// Decodes a payload; `None` if its sizes are inconsistent.
     pub(crate) fn decode(payload: &Bytes) -> Option<Reference> {
         let mut reader = Reader::new(payload.clone(), "a reference");
         let (segment, position, bytes) = (reader.u64().ok()?, reader.u32().ok()?, reader.u32().ok()?);
@@ -76,7 +78,7 @@ impl Reference {
         (adds_up && bytes as usize <= BATCH_BYTES_HARD_MAX).then_some(Reference { location, ends })
     }
 
-    /// The batch, with what was read of its blocks; none when that is not what was written there.
+    /// Reassembles the batch with the blocks read from the segment; `None` if it fails its checksum.
     pub(crate) fn batch(&self, blocks: &[u8]) -> Option<Bytes> {
         let (head, tail) = self.ends.split_at(self.location.head_bytes());
         let mut whole = BytesMut::with_capacity(self.location.bytes as usize);
@@ -111,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_that_reaches_into_a_block_keeps_all_of_it_in_the_frame() {
+    fn a_block_that_holds_part_of_the_header_is_stored_in_the_frame() {
         let referenced = |position| BatchLocation { segment: 0, position, bytes: 3 * BLOCK }.referenced();
         assert_eq!(referenced(0), BLOCK..3 * BLOCK);
         assert_eq!(referenced(BLOCK - 61), BLOCK..3 * BLOCK);
@@ -120,23 +122,23 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_batch_comes_back_from_its_own_blocks_and_from_no_others(
+        fn a_batch_is_reassembled_only_from_its_own_intact_blocks(
             position in 0..3 * BLOCK, value_bytes in 8_300..30_000usize, hit in any::<prop::sample::Index>(),
         ) {
             let batch = batch(value_bytes);
             let location = BatchLocation { segment: 7, position, bytes: batch.len() as u64 };
             let payload = Reference::encode(location, &batch);
-            let reference = Reference::decode(&payload).expect("it adds up");
+            let reference = Reference::decode(&payload).expect("the sizes are consistent");
             let mut blocks = batch[location.head_bytes()..][..location.referenced_bytes() as usize].to_vec();
             prop_assert_eq!(reference.batch(&blocks), Some(batch));
-            prop_assert_eq!(reference.batch(&blocks[BLOCK_BYTES..]), None, "the file ends too early");
+            prop_assert_eq!(reference.batch(&blocks[BLOCK_BYTES..]), None, "the file is truncated");
             *hit.get_mut(&mut blocks) ^= 1;
             prop_assert_eq!(reference.batch(&blocks), None);
             prop_assert_eq!(Reference::decode(&payload.slice(..hit.index(payload.len()))), None);
         }
 
         #[test]
-        fn any_numbers_are_refused_or_harmless(position in any::<u32>(), bytes in 0..20_000u32, ends in 0..9_000usize) {
+        fn arbitrary_sizes_never_panic_or_yield_a_batch(position in any::<u32>(), bytes in 0..20_000u32, ends in 0..9_000usize) {
             let payload = [&[0; 8][..], &position.to_le_bytes(), &bytes.to_le_bytes(), &vec![0; ends]].concat();
             let reference = Reference::decode(&payload.into());
             prop_assert_eq!(reference.and_then(|reference| reference.batch(&[])), None);

@@ -1,7 +1,10 @@
-//! One shard's log at work: what Raft wants written goes to the journal in one append per Ready; what is
-//! committed is spread to segments off the ack path, but for long runs, which go there first; checkpoints free the
-//! oldest journal file when few are free.
-//! It decides no offsets and no acks: durable Readys go up through [`LogEvents`].
+//! `ShardLog`: the running log of one shard.
+//!
+//! Each Raft `Ready` becomes one journal append. Committed batches are flushed to segments off the ack path,
+//! except large ones, which bypass the journal and go to their segment first. When few journal files are
+//! free, checkpoints free the oldest.
+//!
+//! The log assigns no offsets and sends no acks. It reports durable `Ready`s through [`LogEvents`].
 
 mod appends;
 mod backfill;
@@ -40,27 +43,27 @@ pub use flumen_model::Pieces;
 pub use install::SnapshotState;
 use space::DiskSpace;
 
-/// Where a shard lies and how large it may grow.
+/// The location and size limits of a shard's log.
 #[derive(Clone, Debug)]
 pub struct ShardLogSpec {
-    /// The shard's own directory.
+    /// The shard's directory.
     pub dir: PathBuf,
     /// The random id of the data directory, which seeds every checksum.
     pub directory_id: Uuid,
     /// The shard.
     pub shard: ShardId,
-    /// Journal file bytes, as the superblock says.
+    /// The size of each journal file, from the superblock.
     pub journal_file_bytes: u64,
-    /// Journal files, as the superblock says.
+    /// The number of journal files, from the superblock.
     pub journal_files: usize,
-    /// Bytes of the file that is given back when the disk is full: this shard's part of the node's.
+    /// The size of this shard's reserve file, which is deleted when the disk is full.
     pub reserve_bytes: u64,
     /// The node's limits.
     pub limits: Limits,
 }
 
 impl ShardLogSpec {
-    /// Where a partition's segments lie.
+    /// The directory of a partition's segments.
     pub fn partition_dir(&self, topic: TopicId, partition: PartitionNumber) -> PathBuf {
         self.topic_dir(topic).join(partition.to_string())
     }
@@ -73,48 +76,51 @@ impl ShardLogSpec {
         self.dir.join("trash")
     }
 
-    /// The seed of a group's segment checksums: the directory's id and the group, never cluster or node.
+    /// The seed of a Raft group's segment checksums. It depends on the data directory's id and the Raft group
+    /// id, and not on the cluster or node.
     pub(crate) fn segment_seed(&self, raft_group: RaftGroupId) -> u32 {
         crc32c::crc32c_append(crc32c::crc32c(self.directory_id.as_bytes()), &raft_group.0.to_le_bytes())
     }
 }
 
-/// What the log tells the engine. Called on the shard's core, never re-entrantly.
+/// The log's callbacks into the engine. They run on the shard's core and are never re-entered.
 pub trait LogEvents {
-    /// These Readys are durable, in the order they were written.
+    /// Reports that these `Ready`s are durable, in the order in which they were written.
     fn durable(&self, readys: &[(RaftGroupId, u64)]);
-    /// The state machine's own snapshot of a group as of its applied entry; `None` when the group is gone.
+    /// The snapshot of a Raft group's state machine at its applied index; `None` if the Raft group was
+    /// removed.
     fn machine_snapshot(&self, raft_group: RaftGroupId) -> Option<Bytes>;
-    /// The same of a machine that is too large for one piece of memory or work; only groups without segments have such.
+    /// The incremental snapshot of a state machine that is too large to serialize at once. Only Raft groups
+    /// without segments have one.
     fn large_machine(&self, _: RaftGroupId) -> Option<Pieces> {
         None
     }
-    /// All entries of a group behind its applied one that were given to [`ShardLog::write`], in order; `None` when that cannot
-    /// be said now.
+    /// All entries after the applied index that were passed to [`ShardLog::write`], in order; `None` if they
+    /// are not available now.
     fn unapplied_entries(&self, _: RaftGroupId) -> Option<Vec<Entry>> {
         None
     }
-    /// A checkpoint is durable: Raft's own log may forget what it covers.
+    /// Reports that a checkpoint is durable, so that Raft may compact its log up to `point`.
     fn checkpointed(&self, raft_group: RaftGroupId, point: SnapshotPoint);
-    /// How large a group's segments may grow and how old, in bytes and milliseconds.
+    /// The size and age at which a partition's segments roll.
     fn roll_limits(&self, raft_group: RaftGroupId) -> RollLimits;
 }
 
-/// When a group's active segment is sealed.
+/// The limits at which a partition's active segment is sealed.
 #[derive(Clone, Copy, Debug)]
 pub struct RollLimits {
-    /// At this size.
+    /// The size limit in bytes.
     pub segment_bytes: u64,
-    /// When its first batch is this old.
+    /// The age limit in milliseconds, measured from the first batch.
     pub segment_ms: u64,
 }
 
-/// Counters of what the log did since it was opened.
+/// The log's counters since it was opened.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LogStats {
     /// Bytes written to segments.
     pub segment_flush_bytes: u64,
-    /// Those of them that the journal only refers to.
+    /// The part of those bytes that bypassed the journal.
     pub bypass_bytes: u64,
     /// Checkpoints written.
     pub checkpoints: u64,
@@ -122,9 +128,9 @@ pub struct LogStats {
     pub files_freed: u64,
     /// Segments sealed.
     pub segments_rolled: u64,
-    /// Segments deleted because the log start passed them.
+    /// Segments deleted because the log start offset passed them.
     pub segments_deleted: u64,
-    /// Bytes of batches in memory.
+    /// The total size of the cached batches.
     pub cached_bytes: usize,
 }
 
@@ -136,12 +142,12 @@ pub struct ShardLog<B: IoBackend> {
     journal: Rc<Journal<B>>,
     raft_groups: RefCell<BTreeMap<RaftGroupId, Rc<RaftGroupLog<B>>>>,
     in_flight: RefCell<VecDeque<(Ticket, AppendPurpose)>>,
-    /// Groups by the journal file that their frames are in.
+    /// The Raft groups that have frames in each journal file.
     by_file: RefCell<BTreeMap<u64, Vec<RaftGroupId>>>,
     flush_queue: RefCell<VecDeque<Rc<RaftGroupLog<B>>>>,
     cache_order: RefCell<VecDeque<(Rc<RaftGroupLog<B>>, usize)>>,
     cached_bytes: Cell<usize>,
-    /// Wakes the spreader, the checkpointer and whoever waits for room.
+    /// These wake the segment flusher, the checkpointer, and tasks that wait for journal capacity.
     flush_wake: Notify,
     checkpoint_wake: Notify,
     capacity_freed: Notify,
@@ -150,13 +156,13 @@ pub struct ShardLog<B: IoBackend> {
     space: DiskSpace<B>,
     bypass: Bypass,
     closing: Cell<bool>,
-    /// A journal file is not free for entries that are neither applied nor replaced yet.
+    /// The oldest journal file cannot be freed until some entries are applied or replaced.
     awaits_commits: Cell<bool>,
-    /// Groups that get a checkpoint at once, however much room the journal has.
+    /// The Raft groups to checkpoint immediately, however much of the journal is free.
     due: RefCell<BTreeSet<RaftGroupId>>,
-    /// The directory is known to be a cluster member's.
+    /// The data directory is known to belong to a cluster member.
     pub(crate) is_member: Cell<bool>,
-    /// The newest removal of a group, until it is durable.
+    /// The ticket of the latest Raft group removal, until it is durable.
     removal: Cell<Option<Ticket>>,
     stats: Cell<LogStats>,
     checkpoint_sequence: Cell<u64>,
@@ -204,52 +210,52 @@ impl<B: IoBackend> ShardLog<B> {
         })
     }
 
-    /// The group's log.
+    /// The log of a Raft group.
     pub fn raft_group(&self, raft_group: RaftGroupId) -> Option<Rc<RaftGroupLog<B>>> {
         self.raft_groups.borrow().get(&raft_group).cloned()
     }
 
-    /// All groups, ascending.
+    /// The logs of all Raft groups, by ascending id.
     pub fn raft_groups(&self) -> Vec<Rc<RaftGroupLog<B>>> {
         self.raft_groups.borrow().values().cloned().collect()
     }
 
-    /// Catch-up reads share this budget.
+    /// The read budget that all lagging consumers share.
     pub fn budget(&self) -> &ReadBudget {
         &self.budget
     }
 
-    /// The journal, for its figures.
+    /// The journal, for its metrics.
     pub fn journal(&self) -> &Journal<B> {
         &self.journal
     }
 
-    /// What was done so far.
+    /// The current counters.
     pub fn stats(&self) -> LogStats {
         LogStats { cached_bytes: self.cached_bytes.get(), ..self.stats.get() }
     }
 
-    /// Bytes of the journal's ring.
+    /// The configured size of the journal in bytes.
     pub fn journal_bytes(&self) -> u64 {
         self.spec.journal_file_bytes * self.spec.journal_files as u64
     }
 
-    /// Whether the journal has room for another append of this size.
+    /// Whether the journal has capacity for another append of this size.
     pub fn admits(&self, bytes: usize) -> bool {
         self.journal.admits(bytes + self.bypass.held_bytes.get())
     }
 
-    /// Waits for the journal to free room; may wake early.
+    /// Waits until the journal frees capacity. It may wake spuriously.
     pub async fn wait_for_capacity(&self) {
         self.capacity_freed.notified().await;
     }
 
-    /// Whether the directory belongs to a cluster.
+    /// Whether the data directory belongs to a cluster.
     pub fn is_member(&self) -> bool {
         self.is_member.get()
     }
 
-    /// Starts a group at its birth point. Durable before any Ready that is written after this.
+    /// Creates a Raft group. Its creation is durable before any `Ready` that is written afterwards.
     pub fn create_raft_group(
         &self,
         raft_group: RaftGroupId,
@@ -268,8 +274,9 @@ impl<B: IoBackend> ShardLog<B> {
         log
     }
 
-    /// A birth is a checkpoint of an empty group: it names the topic, so that `check` needs no metadata. To a cluster's
-    /// member the group may come back as another replica.
+    /// Writes the checkpoint of an empty Raft group. It includes the topic id, so that `flumen check` needs
+    /// no metadata. On a cluster member it also invalidates earlier frames, since the Raft group may have had
+    /// another replica here.
     fn append_initial_checkpoint(&self, log: &RaftGroupLog<B>) {
         if self.is_member.get() {
             self.append_reset(log.raft_group(), &log.state(), Vec::new(), None);
@@ -278,8 +285,8 @@ impl<B: IoBackend> ShardLog<B> {
         }
     }
 
-    /// Takes the place of a group whose state is lost: damaged from the first record on, until its loss is accepted.
-    /// Its log then goes on behind what was seen of it.
+    /// Creates a placeholder for a Raft group whose state is lost. It is corrupt from the first record until
+    /// an operator accepts the loss. Its log then continues after the last entry that recovery saw.
     pub fn create_lost_raft_group(
         &self,
         raft_group: RaftGroupId,
@@ -312,7 +319,7 @@ impl<B: IoBackend> ShardLog<B> {
             .then(|| Segments::empty(self.segments_spec(raft_group, topic, partition)));
         let log = Rc::new(RaftGroupLog::new(raft_group, state, segments));
         let previous = self.raft_groups.borrow_mut().insert(raft_group, log.clone());
-        assert!(previous.is_none(), "group ids are never reused");
+        assert!(previous.is_none(), "Raft group ids are never reused");
         log
     }
 
@@ -329,16 +336,17 @@ impl<B: IoBackend> ShardLog<B> {
         }
     }
 
-    /// Somebody waits for what was written so far.
+    /// Signals that a client is waiting for the writes so far; see [`Journal::expedite`].
     pub fn expedite(&self) {
         self.journal.expedite();
     }
 
-    /// Takes a committed entry into the group's log and the cache.
+    /// Applies a committed entry to the Raft group's log and the cache.
     pub fn apply(&self, log: &Rc<RaftGroupLog<B>>, entry: &Entry) {
         let bytes = log.apply(entry);
         if entry.kind == EntryKind::Conf {
-            // A start leaves all that follows it to Raft, and no tool can read that before.
+            // Recovery leaves all entries after a configuration change to Raft, so offline tools cannot read
+            // them until a checkpoint covers the change.
             self.checkpoint_soon(log.raft_group());
         }
         if self.awaits_commits.get() {
@@ -349,7 +357,7 @@ impl<B: IoBackend> ShardLog<B> {
         }
     }
 
-    /// Counts what recovery left in a group's memory.
+    /// Adds the batches that recovery left in a partition's cache to the shard's accounting.
     pub(crate) fn adopt(&self, log: &Rc<RaftGroupLog<B>>) {
         log.flush_queued.set(false);
         let bytes = log.segments().map_or(0, Segments::cached_bytes);
@@ -389,7 +397,8 @@ impl<B: IoBackend> ShardLog<B> {
         self.stats.set(stats);
     }
 
-    /// Ends writer, spreader and checkpointer once the journal has written what it has.
+    /// Stops the journal writer, the segment flusher and the checkpointer, once all queued appends are
+    /// written.
     pub fn close(&self) {
         self.closing.set(true);
         self.close_journal_when_free();
@@ -398,7 +407,7 @@ impl<B: IoBackend> ShardLog<B> {
         self.capacity_freed.notify_all();
     }
 
-    /// What is held for runs is written first.
+    /// Closes the journal, unless appends are still held for bypass writes.
     fn close_journal_when_free(&self) {
         if self.closing.get() && !self.bypass.holds_any() {
             self.journal.close();

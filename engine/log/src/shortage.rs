@@ -1,5 +1,5 @@
-//! Errors which only say that the machine has no descriptor or no memory for an open at the moment. Nothing is lost with
-//! them: whoever must have the file waits. Never for a write or a flush: these are not tried again.
+//! Transient errors of an open: the process or system is out of file descriptors or memory. They lose no
+//! data, so a caller that needs the file retries with backoff. Writes and fsyncs are never retried.
 
 use flumen_io::IoBackend;
 use std::fmt;
@@ -7,43 +7,43 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-/// Between two tries, at first and at most.
+/// The initial and the maximum backoff between attempts.
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// Linux' numbers, the same on every architecture that we run on.
+/// Linux errno values, which are the same on every supported architecture.
 const ENOMEM: i32 = 12;
 const ENFILE: i32 = 23;
 const EMFILE: i32 = 24;
 
-/// What the machine has none of.
+/// The resource that is exhausted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shortage {
-    /// Of this process.
+    /// The process's file descriptor limit.
     Descriptors,
-    /// Of the whole machine.
+    /// The system-wide limit on open files.
     SystemFiles,
     Memory,
-    /// Somebody else owns the file. Waiting does not help, and yet nothing is damaged.
+    /// The file belongs to another user. Retrying does not help, but the data is not corrupt.
     Permission,
 }
 
 impl fmt::Display for Shortage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Shortage::Descriptors => "file descriptors: raise LimitNOFILE",
-            Shortage::SystemFiles => "open files of the whole machine: raise the sysctl fs.file-max",
-            Shortage::Memory => "memory of the kernel",
+            Shortage::Descriptors => "file descriptors (raise LimitNOFILE)",
+            Shortage::SystemFiles => "system-wide file handles (raise the sysctl fs.file-max)",
+            Shortage::Memory => "kernel memory",
             Shortage::Permission => {
-                "the right to read it: give the data directory to the node's user (chown -R)"
+                "read permission (chown -R the data directory to the node's user)"
             }
         })
     }
 }
 
-/// An error that may say so.
+/// An error that may be caused by a resource shortage.
 pub(crate) trait ShortageError {
-    /// What lacks, when that is all that is wrong.
+    /// The shortage, if that is the only cause of the error.
     fn shortage(&self) -> Option<Shortage>;
 }
 
@@ -58,7 +58,7 @@ impl ShortageError for io::Error {
     }
 }
 
-/// Tries until the machine gives what it takes; any other end is the caller's.
+/// Retries an operation with backoff while it fails because of a shortage. Returns any other result.
 pub(crate) async fn retry_while_short<B: IoBackend, T, E: ShortageError, F: Future<Output = Result<T, E>>>(
     backend: &B,
     attempt: impl Fn() -> F,
@@ -73,7 +73,8 @@ pub(crate) async fn retry_while_short<B: IoBackend, T, E: ShortageError, F: Futu
     }
 }
 
-/// [`Host::sync_dir`], whose refusals are those of its open: out of memory may be the flush's own word.
+/// [`IoBackend::sync_dir`] with only the errors of its open classified as shortages. ENOMEM may come from the
+/// fsync itself, which must not be retried.
 pub(crate) async fn sync_dir<B: IoBackend>(backend: &B, dir: &Path) -> io::Result<()> {
     backend.sync_dir(dir).await.map_err(|error| match error.shortage() {
         Some(Shortage::Memory) => io::Error::other(error),
@@ -86,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_lack_of_descriptors_or_memory_is_for_the_moment() {
+    fn only_descriptor_and_memory_errors_are_shortages() {
         let shortage = |number| io::Error::from_raw_os_error(number).shortage();
         assert_eq!(
             [24, 23, 12].map(shortage),
@@ -94,6 +95,6 @@ mod tests {
         );
         // EIO, EACCES, ENOSPC, EROFS.
         assert_eq!([5, 13, 28, 30].map(shortage), [None; 4]);
-        assert_eq!(io::Error::from(io::ErrorKind::OutOfMemory).shortage(), None, "not the system's word");
+        assert_eq!(io::Error::from(io::ErrorKind::OutOfMemory).shortage(), None, "not an OS error");
     }
 }

@@ -1,6 +1,6 @@
-//! The superblock of a data directory: whose it is, in which format, and what was fixed when it was made. Two
-//! copies, `super.A` and `super.B`, one block each, written in turn; a damaged one is written again from the
-//! other. It never guesses: a directory of a newer format is refused.
+//! The superblock of a data directory: its identity, its format, and the parameters that were fixed when it
+//! was formatted. There are two one-block copies, `super.A` and `super.B`, which are written alternately. A
+//! corrupt copy is restored from the other. A directory with a newer format is rejected.
 
 mod features;
 mod member;
@@ -22,39 +22,40 @@ pub const FORMAT_VERSION: u32 = 1;
 const MAGIC: [u8; 8] = *b"FLUMEN\0S";
 const COPIES: [&str; 2] = ["super.A", "super.B"];
 
-/// What a data directory says about itself.
+/// The contents of a data directory's superblock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Superblock {
-    /// Counts the writes of the superblock; the copy with the higher number is the newer.
+    /// Incremented with every write. The copy with the higher number is newer.
     pub sequence: u64,
-    /// The directory format of whoever wrote this.
+    /// The directory format of the build that wrote this.
     pub format_version: u32,
     /// The oldest format version whose readers may open the directory.
     pub reader_version_min: u32,
-    /// The format that may be written: 1 in every release so far, which have features instead.
+    /// The format that may be written. It is 1 in every release so far, since they use feature bits instead.
     pub finalized_version: u32,
-    /// Features in use that a reader must know.
+    /// The enabled features, all of which a reader must support.
     pub features: u64,
     /// The random id that seeds every checksum in the directory.
     pub directory_id: Uuid,
-    /// The cluster; nil for a node of its own.
+    /// The cluster id; nil for a standalone node.
     pub cluster_id: Uuid,
-    /// Empty, or which node this began as a backup of.
+    /// For a directory that began as a backup, the node that it was taken from; otherwise empty.
     pub node_name: String,
-    /// Shards of the node, fixed when it was formatted.
+    /// The number of shards, fixed when the directory was formatted.
     pub shards: u16,
-    /// Files of each shard's journal when it was formatted.
+    /// The number of files that each shard's journal was formatted with.
     pub journal_files: u32,
-    /// Bytes of each journal file.
+    /// The size of each journal file.
     pub journal_file_bytes: u64,
-    /// Wall clock when the directory was formatted.
+    /// The wall-clock time at which the directory was formatted.
     pub created_ms: i64,
-    /// Who the node is in its cluster. On disk only with the bit of [`Feature::Cluster`].
+    /// The node's identity in its cluster. It is stored only if [`Feature::Cluster`] is enabled.
     pub member: Option<Member>,
 }
 
-/// The superblock as it lies on disk. Field order is the format; `crc`, `magic`, `format_version` and
-/// `reader_version_min` stay where they are in every version to come, and the CRC covers the rest of the block.
+/// The on-disk layout of the superblock. The field order is part of the format. In all future versions `crc`,
+/// `magic`, `format_version` and `reader_version_min` keep their positions, and the CRC covers the rest of
+/// the block.
 #[derive(rkyv::Archive, rkyv::Serialize)]
 struct Layout {
     /// CRC-32C of bytes 4..4096.
@@ -84,7 +85,7 @@ impl Superblock {
     /// Encodes into a block.
     ///
     /// # Panics
-    /// When the node's name is over [`NAME_BYTES_MAX`]: configuration checks that.
+    /// If the node name exceeds [`NAME_BYTES_MAX`], which the configuration check prevents.
     fn encode(&self, block: &mut [u8]) {
         let name = self.node_name.as_bytes();
         assert!(name.len() <= NAME_BYTES_MAX, "a node name of {} bytes", name.len());
@@ -117,8 +118,8 @@ impl Superblock {
         block[..4].copy_from_slice(&crc.to_le_bytes());
     }
 
-    /// Decodes a copy, or `None` when the block holds none. Of a format that this build cannot read, the
-    /// versions are right and nothing else need be.
+    /// Decodes a copy; `None` if the block holds no valid superblock. For a format that this build cannot
+    /// read, only the version fields are reliable.
     fn decode(block: &[u8]) -> Option<Superblock> {
         let block = block.get(..BLOCK_BYTES)?;
         let layout = rkyv::access::<ArchivedLayout, Failure>(&block[..LAYOUT_BYTES]).ok()?;
@@ -129,7 +130,7 @@ impl Superblock {
         let name = layout.node_name.get(..name_len).filter(|name| name.len() <= NAME_BYTES_MAX);
         let node_name = match name.and_then(|name| std::str::from_utf8(name).ok()) {
             Some(name) => name.to_owned(),
-            // A newer format may keep something else there; it is refused by its versions.
+            // A newer format may use this field differently, and is rejected by the version check.
             None if u32::from(layout.reader_version_min) > FORMAT_VERSION => String::new(),
             None => return None,
         };
@@ -154,17 +155,17 @@ impl Superblock {
         Some(Superblock { member: Member::decode(block)?, ..superblock })
     }
 
-    /// Whether the directory has taken on a feature.
+    /// Whether a feature is enabled.
     pub fn has(&self, feature: Feature) -> bool {
         self.features & feature as u64 != 0
     }
 
-    /// Refuses what this build cannot read.
+    /// Rejects a format that this build cannot read.
     fn check(&self, dir: &Path) -> Result<()> {
         if self.reader_version_min > FORMAT_VERSION {
             let message = format!(
-                "{} was written in format {} and needs a reader of format {} or newer, but this build reads up to {}: \
-                 start a newer version",
+                "{} was written in format {} and needs a reader of format {} or newer, but this build \
+                 reads up to {}; run a newer version of Flumen",
                 dir.display(),
                 self.format_version,
                 self.reader_version_min,
@@ -175,8 +176,8 @@ impl Superblock {
         let unknown = self.features & !FEATURES_KNOWN;
         if unknown != 0 {
             let message = format!(
-                "{} was written in format {} with features {unknown:#x} that this build (format {}) does not know: \
-                 start a newer version",
+                "{} was written in format {} with features {unknown:#x} that this build (format {}) \
+                 does not support; run a newer version of Flumen",
                 dir.display(),
                 self.format_version,
                 FORMAT_VERSION
@@ -186,16 +187,15 @@ impl Superblock {
         Ok(())
     }
 
-    /// Reads the superblock of a data directory: the newest intact copy. A damaged or missing copy is written
-    /// again from the other. Both are durable when this returns. `None` when the directory was never formatted to the
-    /// end.
+    /// Loads the newest intact copy of a data directory's superblock, and restores a corrupt or missing copy
+    /// from it. Both copies are durable when this returns. Returns `None` if formatting never completed.
     ///
     /// # Errors
-    /// A newer format, both copies damaged, or the disk.
+    /// The format is too new, both copies are corrupt, or an I/O error occurs.
     pub async fn load<B: IoBackend>(backend: &B, dir: &Path) -> Result<Option<Superblock>> {
         let Some((newest, corrupt)) = Superblock::read(backend, dir).await? else { return Ok(None) };
-        // Whoever wrote them may have been killed before their flush: a power loss would then take a node's directory
-        // for one that was never formatted.
+        // The process that wrote the copies may have been killed before its fsync. After a power loss the
+        // directory would then look unformatted.
         for name in COPIES.into_iter().filter(|name| !corrupt.contains(name)) {
             let path = dir.join(name);
             let file =
@@ -204,16 +204,16 @@ impl Superblock {
         }
         backend.sync_dir(dir).await.map_err(|error| failed(dir, "flushed", &error))?;
         for name in corrupt {
-            tracing::warn!(copy = name, dir = %dir.display(), "a copy of the superblock is damaged: writing it again");
+            tracing::warn!(copy = name, dir = %dir.display(), "a superblock copy is corrupt; restoring it from the other copy");
             newest.write(backend, dir, name).await?;
         }
         Ok(Some(newest))
     }
 
-    /// As [`Superblock::load`], but writes nothing: beside the superblock come the names of copies that are damaged.
+    /// Like [`Superblock::load`], but writes nothing. It also returns the names of the corrupt copies.
     ///
     /// # Errors
-    /// As [`Superblock::load`], without those of writing.
+    /// As [`Superblock::load`], except for write errors.
     pub async fn read<B: IoBackend>(
         backend: &B,
         dir: &Path,
@@ -225,12 +225,14 @@ impl Superblock {
         let decoded: Vec<_> =
             copies.iter().map(|copy| copy.as_deref().and_then(Superblock::decode)).collect();
         let Some(newest) = decoded.iter().flatten().max_by_key(|copy| copy.sequence).cloned() else {
-            // The second copy is made after the first is durable: without it, formatting was cut off.
+            // The second copy is created after the first is durable, so its absence means that formatting was
+            // interrupted.
             if copies[1].is_none() {
                 return Ok(None);
             }
             let message = format!(
-                "both copies of the superblock in {} are damaged: restore the directory from a backup (docs/operate.md)",
+                "both copies of the superblock in {} are corrupt; restore the directory from a backup \
+                 (docs/operate.md)",
                 dir.display()
             );
             return Err(Error::new(Code::Corrupt, message));
@@ -240,10 +242,10 @@ impl Superblock {
         Ok(Some((newest, corrupt.map(|(name, _)| name).collect())))
     }
 
-    /// Writes both copies of a new directory's superblock, durably, one after the other.
+    /// Durably writes both copies of a new directory's superblock, one after the other.
     ///
     /// # Errors
-    /// The disk.
+    /// An I/O error.
     pub async fn create<B: IoBackend>(&self, backend: &B, dir: &Path) -> Result<()> {
         for name in COPIES {
             self.write(backend, dir, name).await?;
@@ -251,10 +253,10 @@ impl Superblock {
         Ok(())
     }
 
-    /// Writes the next copy in turn, durably, under the next sequence number.
+    /// Increments the sequence number and durably writes the next of the two copies.
     ///
     /// # Errors
-    /// The disk. The copy before is intact all the same.
+    /// An I/O error. The other copy stays intact.
     pub async fn store<B: IoBackend>(&mut self, backend: &B, dir: &Path) -> Result<()> {
         self.sequence += 1;
         self.write(backend, dir, COPIES[(self.sequence % 2) as usize]).await
@@ -273,20 +275,21 @@ impl Superblock {
     }
 }
 
-/// The bytes of a copy, or `None` when it is missing or empty. What cannot be read is as good as damaged.
+/// Reads one copy; `None` if the file is missing or empty. An unreadable copy is treated as corrupt.
 async fn read<B: IoBackend>(backend: &B, path: &Path) -> Result<Option<Vec<u8>>> {
     let file = match backend.open(path, Access::READ).await {
         Ok(file) => file,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(failed(path, "opened", &error)),
     };
-    // A copy whose flush failed must not be read from the page cache. The journal scan warns if this cannot be done.
+    // A copy whose fsync failed must not be read from the page cache. The journal scan warns if the cache
+    // cannot be dropped.
     let _ = file.drop_cache().await;
     match file.read_at(0, BLOCK_BYTES).await {
         Ok(bytes) if bytes.is_empty() => Ok(None),
         Ok(bytes) => Ok(Some(bytes.to_vec())),
         Err(error) => {
-            tracing::warn!(path = %path.display(), %error, "a copy of the superblock cannot be read");
+            tracing::warn!(path = %path.display(), %error, "failed to read a superblock copy");
             Ok(Some(Vec::new()))
         }
     }

@@ -1,9 +1,9 @@
-//! Draws the conclusions of a scan: which writes count, what is a torn tail and what is damage to acked data.
-//! Pure: it is told what was found where, in the order of positions.
+//! The classifier of a journal scan: it decides which writes are intact, which is a torn tail, and which are
+//! corrupt acknowledged data. The scan feeds it in LSN order, and it does no I/O.
 //!
-//! The rule: every write says what was durable when it was built, and every file header says where the file
-//! before ended. What is not intact below the highest such position was acked, and is damage. What is not intact
-//! at or past it was never acked: the write that a crash cut off.
+//! Every write proves that everything before it was durable, and every file header records where the
+//! preceding file ended. Invalid data below the highest such LSN was acknowledged, and is corruption. Invalid
+//! data at or above it was never acknowledged: it is the write that a crash interrupted.
 
 use bytes::Bytes;
 use flumen_model::{Lsn, Result};
@@ -15,7 +15,7 @@ use super::region::SuspectRegion;
 use super::report::{FileSpan, JournalCorruption, ScanVisitor, ScannedFrame, TornWrite};
 use crate::recovery_paths;
 
-/// The conclusions so far.
+/// The state of the classification so far.
 pub(crate) struct ScanClassifier<'v, V> {
     visitor: &'v mut V,
     /// The file being scanned.
@@ -25,12 +25,12 @@ pub(crate) struct ScanClassifier<'v, V> {
     frames_scratch: Vec<ScannedFrame>,
     /// The end of the last intact write of the file being scanned.
     file_end: Lsn,
-    /// Whether the file being scanned has had nothing but marks.
+    /// Whether the file being scanned has had only marks so far.
     only_marks: bool,
     pub(crate) totals: ScanTotals,
 }
 
-/// What a survey comes to.
+/// The result of the classification.
 #[derive(Default)]
 pub(crate) struct ScanTotals {
     pub(crate) end: Lsn,
@@ -44,7 +44,7 @@ pub(crate) struct ScanTotals {
 }
 
 impl<'v, V: ScanVisitor> ScanClassifier<'v, V> {
-    /// Nothing seen so far.
+    /// Creates a classifier that reports to `visitor`.
     pub(crate) fn new(visitor: &'v mut V) -> ScanClassifier<'v, V> {
         ScanClassifier {
             visitor,
@@ -58,14 +58,14 @@ impl<'v, V: ScanVisitor> ScanClassifier<'v, V> {
         }
     }
 
-    /// A live file begins; its writes begin at `data`.
+    /// Starts a live file whose writes begin at `data`.
     pub(crate) fn begin(&mut self, file: PathBuf, span: FileSpan, data: Lsn) {
         self.visitor.on_file(span);
         (self.file, self.first, self.file_end, self.only_marks) = (file, span.first, data, true);
         self.totals.end = self.totals.end.max(data);
     }
 
-    /// An intact write; `write` are its bytes.
+    /// Handles an intact write with the contents `write`.
     pub(crate) fn write(&mut self, start: Lsn, write: &Bytes, found: &mut ParseOutput) {
         self.note_durable(start);
         self.close_region(start);
@@ -92,12 +92,12 @@ impl<'v, V: ScanVisitor> ScanClassifier<'v, V> {
         self.frames_scratch.clear();
     }
 
-    /// Lets the visitor wait after a write.
+    /// Lets the visitor do its asynchronous work for a write.
     pub(crate) async fn after_write(&mut self) -> Result<()> {
         self.visitor.after_write().await
     }
 
-    /// A block at `lsn` that begins no intact write.
+    /// Handles a block at `lsn` that does not start an intact write.
     pub(crate) fn broken(&mut self, lsn: Lsn, found: &mut ParseOutput) {
         let region = self
             .region
@@ -110,24 +110,25 @@ impl<'v, V: ScanVisitor> ScanClassifier<'v, V> {
         }
     }
 
-    /// A file of the ring is lost whose positions would follow here.
+    /// Handles a lost file whose LSN range follows here.
     pub(crate) fn lost_file(&mut self, file: PathBuf, span: FileSpan) {
         recovery_paths::record(recovery_paths::FILE_LOST);
         self.region.get_or_insert_with(|| SuspectRegion::new(file, 0, span.first)).lose_file(span.seq);
     }
 
-    /// Everything below `end` was or may have been durable: a later file says so, or the file is cut short.
+    /// Records that everything below `end` was, or may have been, durable: a later file says so, or the file
+    /// is truncated.
     pub(crate) fn seal(&mut self, end: Lsn) {
         self.note_durable(end);
         self.close_region(end);
     }
 
-    /// The end of the writes in the file being scanned, and whether all it had were marks.
+    /// The end of the writes in the file being scanned, and whether they were all marks.
     pub(crate) fn file_end(&self) -> (Lsn, bool) {
         (self.file_end, self.only_marks)
     }
 
-    /// Nothing follows.
+    /// Ends the scan.
     pub(crate) fn finish(mut self) -> ScanTotals {
         let durable = self.totals.durable;
         if let Some(region) = self.region.take() {

@@ -1,44 +1,44 @@
-//! The directory that ends every write: whose frames the write holds. It is read only when the write is
-//! damaged, to say who lost what. Pure: frames in, bytes out and back.
+//! The write directory: the last frame of every journal write, which lists the Raft groups that have frames
+//! in that write. Recovery reads it only if the write is corrupt, to find out which Raft groups lost data.
 
 use bytes::BufMut;
 use flumen_model::RaftGroupId;
 
 use super::frame::{self, Frame, FrameKind};
 
-/// Bytes before the rows: row count and frame count.
+/// The bytes before the rows: the row count and the frame count.
 const HEAD_BYTES: usize = 8;
-/// Bytes of one row.
+/// The size of one row.
 const ROW_BYTES: usize = 40;
 
-/// What one group has in one write: a row of the write's directory.
+/// One row of a write directory: the frames that one Raft group has in that write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DirectoryEntry {
-    /// The group.
+    /// The Raft group.
     pub raft_group: RaftGroupId,
     /// The lowest Raft index among its entries; 0 when it has no entries in the write.
     pub first_index: u64,
     /// The highest Raft index among its entries; 0 when it has no entries in the write.
     pub last_index: u64,
-    /// A bitmap of the kinds of its frames, by [`FrameKind::bit`].
+    /// A bitmap of its frame kinds; see [`FrameKind::bit`].
     pub kinds: u32,
-    /// Where its first frame is, in bytes from the start of the write.
+    /// The position of its first frame, in bytes from the start of the write.
     pub position: u32,
-    /// How many frames it has.
+    /// The number of its frames.
     pub frames: u32,
 }
 
-/// The bytes of a directory's frame with this many rows.
+/// The size of a directory frame with this many rows.
 pub(crate) const fn frame_bytes(rows: usize) -> usize {
     frame::frame_bytes(HEAD_BYTES + rows * ROW_BYTES)
 }
 
-/// The payload's length with this many rows.
+/// The size of a directory payload with this many rows.
 pub(crate) const fn payload_bytes(rows: usize) -> usize {
     HEAD_BYTES + rows * ROW_BYTES
 }
 
-/// Fills `rows` with one row per group, by group. Marks have no owner.
+/// Fills `rows` with one row per Raft group, sorted by id. Marks belong to no Raft group.
 pub(crate) fn of_frames(frames: &[Frame], rows: &mut Vec<DirectoryEntry>) {
     rows.clear();
     let mut position = 0;
@@ -83,7 +83,7 @@ fn join(row: &mut DirectoryEntry, later: &DirectoryEntry) {
     }
 }
 
-/// Encodes the payload into its place.
+/// Encodes the payload into `out`.
 pub(crate) fn encode(mut out: &mut [u8], rows: &[DirectoryEntry], frames: usize) {
     out.put_u32_le(rows.len() as u32);
     out.put_u32_le(frames as u32);
@@ -98,7 +98,8 @@ pub(crate) fn encode(mut out: &mut [u8], rows: &[DirectoryEntry], frames: usize)
     }
 }
 
-/// Decodes a payload whose checksum was right: the rows and the number of frames before the directory.
+/// Decodes a payload whose checksum was verified. Returns the rows and the number of frames before the
+/// directory.
 pub(crate) fn decode(payload: &[u8]) -> Option<(Vec<DirectoryEntry>, u32)> {
     let (head, rows) = payload.split_at_checked(HEAD_BYTES)?;
     if rows.len() != (u32_at(head, 0) as usize).checked_mul(ROW_BYTES)? {
@@ -141,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_names_each_group_once_with_its_range_and_first_place() {
+    fn a_directory_lists_each_raft_group_once_with_its_index_range_and_position() {
         let frames = [
             frame(FrameKind::Batch, 20, 5, 9),
             frame(FrameKind::HardState, 17, 900, 0),
@@ -176,6 +177,6 @@ mod tests {
         encode(&mut payload, &rows, frames.len());
         assert_eq!(decode(&payload), Some((rows, 6)));
         assert_eq!(decode(&payload[..payload.len() - 1]), None);
-        assert_eq!(decode(&[0xff; 8]), None, "a row count is believed only when the rows are there");
+        assert_eq!(decode(&[0xff; 8]), None, "the row count is checked against the payload length");
     }
 }

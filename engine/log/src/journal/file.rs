@@ -1,5 +1,5 @@
-//! The header of a journal file: which use of the file this is, and what seeds its checksums. Two identical
-//! blocks; either suffices. Pure: bytes in, bytes out.
+//! The header of a journal file. Files are recycled, so the header identifies the current use of the file and
+//! seeds its checksums. It is stored in two identical blocks, and either copy suffices.
 
 use flumen_model::node::limits::BLOCK_BYTES;
 use flumen_model::{Lsn, ShardId};
@@ -7,11 +7,11 @@ use rkyv::rancor::Failure;
 use rkyv::ser::writer::Buffer;
 use uuid::Uuid;
 
-/// Copies of the header, one block each, at the front of the file.
+/// The number of header copies at the start of a file, one block each.
 pub(crate) const COPIES: usize = 2;
-/// Where the first write of a file begins.
+/// The position of the first write in a file.
 pub(crate) const DATA_START: u64 = (COPIES * BLOCK_BYTES) as u64;
-/// Bytes of the header; the rest of its block is zero.
+/// The size of the header. The rest of its block is zero.
 const HEADER_BYTES: usize = 128;
 const MAGIC: [u8; 4] = *b"FLMJ";
 /// The only file layout so far.
@@ -20,29 +20,29 @@ const VERSION: u16 = 1;
 /// The header of one use of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FileHeader {
-    /// The shard whose journal this is.
+    /// The shard that owns the journal.
     pub(crate) shard: ShardId,
     /// The data directory's random id.
     pub(crate) directory_id: Uuid,
-    /// The number of this use: the ring's files in the order in which they were filled. From 1.
+    /// The sequence number of this use, starting at 1. It orders the files of the ring.
     pub(crate) seq: u64,
-    /// Chance, new for every use.
+    /// A random value, new for every use.
     pub(crate) nonce: [u8; 16],
-    /// The position of the file's byte 0 in this use.
+    /// The LSN of byte 0 of the file in this use.
     pub(crate) first: Lsn,
-    /// The oldest use that was still needed when this header was written.
+    /// The sequence number of the oldest file that was still needed when this header was written.
     pub(crate) oldest_live_seq: u64,
-    /// The nonce of the use before.
+    /// The nonce of the preceding file in the sequence.
     pub(crate) previous_nonce: [u8; 16],
-    /// Where the use before ended; whatever it holds from there on does not count.
+    /// The LSN at which the preceding file ended. Its contents from there on are ignored.
     pub(crate) previous_end: Lsn,
-    /// Wall clock when it was written.
+    /// The wall-clock time at which this header was written.
     pub(crate) created_ms: i64,
-    /// Size of the file.
+    /// The size of the file.
     pub(crate) file_bytes: u64,
 }
 
-/// The header as it lies on disk. Field order is the format.
+/// The on-disk layout of the header. The field order is part of the format.
 #[derive(rkyv::Archive, rkyv::Serialize)]
 struct Layout {
     /// CRC-32C of bytes 4..128.
@@ -93,7 +93,7 @@ impl FileHeader {
         rest.fill(0);
     }
 
-    /// Decodes one copy, or `None` when the block holds none.
+    /// Decodes one copy; `None` if the block holds no valid header.
     pub(crate) fn decode(block: &[u8]) -> Option<FileHeader> {
         let bytes = block.get(..HEADER_BYTES)?;
         let layout = rkyv::access::<ArchivedLayout, Failure>(bytes).ok()?;
@@ -113,8 +113,8 @@ impl FileHeader {
         })
     }
 
-    /// The newest header among the copies at the front of a file. They differ only after a crash between the
-    /// writes of the two.
+    /// The newest valid header at the start of a file. The copies differ only after a crash between their two
+    /// writes.
     pub(crate) fn newest(front: &[u8]) -> Option<FileHeader> {
         front
             .chunks(BLOCK_BYTES)
@@ -131,7 +131,7 @@ impl FileHeader {
         crc32c::crc32c_append(crc, &self.nonce)
     }
 
-    /// The end of the positions that this use may give.
+    /// The LSN at the end of the file in this use.
     pub(crate) fn end_max(&self) -> Lsn {
         self.first.plus(self.file_bytes)
     }
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn either_copy_suffices_and_the_newer_one_counts() {
+    fn either_header_copy_suffices_and_the_newer_one_wins() {
         let (mut old, mut new) = (sample(), sample());
         new.seq += 8;
         old.nonce = [1; 16];
@@ -196,7 +196,7 @@ mod tests {
         assert_eq!(FileHeader::newest(&[]), None);
     }
     #[test]
-    fn a_header_of_another_layout_is_none_whatever_its_checksum_says() {
+    fn a_header_with_another_magic_or_version_is_rejected_despite_a_valid_checksum() {
         for at in [4, 8] {
             let mut block = [0; BLOCK_BYTES];
             sample().encode(&mut block);

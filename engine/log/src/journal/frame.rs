@@ -1,50 +1,52 @@
-//! A frame: 64 bytes of header and a payload, the unit that the journal stores and gives back. Pure: bytes in,
-//! bytes out. A header is believed only when its checksum, its place and its kind are right.
+//! The journal frame: a 64-byte header and a payload. It is the unit that the journal stores and recovers. A
+//! header is accepted only if its checksum, LSN and kind are valid.
 
 use bytes::Bytes;
 use flumen_model::{Lsn, RaftGroupId};
 use rkyv::rancor::Failure;
 use rkyv::ser::writer::Buffer;
 
-/// Bytes of a frame's header.
+/// The size of a frame header.
 pub(crate) const HEADER_BYTES: usize = 64;
-/// Frames begin at multiples of this.
+/// The alignment of frames.
 pub(crate) const FRAME_ALIGN: usize = 8;
 /// "LF" in the file.
 const MAGIC: u16 = u16::from_le_bytes(*b"LF");
 /// The only frame layout so far.
 const VERSION: u8 = 1;
-/// Where the position stands in a header.
+/// The position of the LSN field in a header.
 const LSN_AT: usize = 8;
 
-/// What a frame is. The numbers are on disk.
+/// The type of a frame. The numbers are part of the disk format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum FrameKind {
-    /// A Raft entry with a record batch; base offset and last offset delta are the client's.
+    /// A Raft entry with a record batch. `base_offset` and `last_offset_delta` are those of the batch.
     Batch = 1,
-    /// A Raft entry with a command of a state machine.
+    /// A Raft entry with a state machine command.
     Command = 2,
     /// A Raft entry that changes the configuration.
     Conf = 3,
     /// An empty Raft entry.
     Noop = 4,
-    /// A group's term, vote (in `base_offset`) and commit (in `index`).
+    /// A Raft group's term, vote (in `base_offset`) and commit index (in `index`).
     HardState = 5,
-    /// Where a group's log begins; the payload is the configuration. Read, and not written any more.
+    /// The start of a Raft group's log; the payload is the configuration. It is still read, but no longer
+    /// written.
     Point = 6,
-    /// The last or only part of a group's checkpoint.
+    /// The last or only part of a Raft group's checkpoint.
     Checkpoint = 7,
-    /// A part of a group's checkpoint before the last.
+    /// A part of a Raft group's checkpoint other than the last.
     CheckpointPart = 8,
-    /// The directory at the end of every write. The journal's own.
+    /// The directory at the end of every write. Internal to the journal.
     Directory = 9,
-    /// Evidence that what was written before is durable. The journal's own.
+    /// A marker that proves that all earlier writes are durable. Internal to the journal.
     Mark = 10,
-    /// All frames of its group before this one are void: the log begins anew behind it, or is gone. Parts of the checkpoint
-    /// that it names (in `base_offset`) outlive it.
+    /// Invalidates all earlier frames of its Raft group, whose log was reset or removed. The parts of the
+    /// checkpoint that it names (in `base_offset`) stay valid.
     Reset = 11,
-    /// Like a batch, of which the payload has both ends, and where the rest lies in a segment file.
+    /// A batch that bypassed the journal. The payload has the batch's unaligned head and tail, and the
+    /// location of the rest in a segment file.
     Reference = 12,
 }
 
@@ -68,12 +70,13 @@ impl FrameKind {
         FrameKind::ALL.get(usize::from(number).checked_sub(1)?).copied()
     }
 
-    /// A Raft entry, whose index counts in a directory's index range.
+    /// Whether this is a Raft entry, whose index counts toward the index range in the write directory.
     pub fn is_entry(self) -> bool {
         self <= FrameKind::Noop || self == FrameKind::Reference
     }
 
-    /// An entry with records, whose base offset and last offset delta are the client's.
+    /// Whether this is an entry with records, for which `base_offset` and `last_offset_delta` are those of
+    /// the batch.
     pub fn has_offsets(self) -> bool {
         matches!(self, FrameKind::Batch | FrameKind::Reference)
     }
@@ -83,37 +86,37 @@ impl FrameKind {
         1 << (self as u8)
     }
 
-    /// Whether callers may append it.
+    /// Whether callers may append this kind, which is any kind that is not internal to the journal.
     pub(crate) fn is_appendable(self) -> bool {
         !matches!(self, FrameKind::Directory | FrameKind::Mark)
     }
 }
 
-/// A frame as it is appended and as it is given back.
+/// A frame, as it is appended and as a scan returns it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// What it is.
+    /// The type of the frame.
     pub kind: FrameKind,
-    /// Whose it is.
+    /// The Raft group that it belongs to.
     pub raft_group: RaftGroupId,
-    /// Raft index, or what the kind says.
+    /// The Raft index, unless the kind specifies another meaning.
     pub index: u64,
-    /// Raft term.
+    /// The Raft term.
     pub term: u32,
-    /// The client's base offset, or what the kind says.
+    /// The batch's base offset, unless the kind specifies another meaning.
     pub base_offset: u64,
-    /// The client's last offset delta, or what the kind says.
+    /// The batch's last offset delta, unless the kind specifies another meaning.
     pub last_offset_delta: u32,
-    /// The payload; copied once, into the write.
+    /// The payload. It is copied once, into the write buffer.
     pub payload: Bytes,
 }
 
-/// The bytes that a frame with a payload of `payload_len` takes in a write.
+/// The size in a write of a frame with `payload_len` bytes of payload.
 pub const fn frame_bytes(payload_len: usize) -> usize {
     HEADER_BYTES + payload_len.next_multiple_of(FRAME_ALIGN)
 }
 
-/// The header as it lies on disk: flat, little-endian, no padding. Field order is the format.
+/// The on-disk layout of the header: little-endian, without padding. The field order is part of the format.
 #[derive(rkyv::Archive, rkyv::Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
     /// CRC-32C of bytes 4..64, seeded.
@@ -121,11 +124,12 @@ pub(crate) struct Header {
     magic: u16,
     version: u8,
     kind: u8,
-    /// Position of this header; must equal the file's first position plus the place in the file.
+    /// The LSN of this header. It must equal the file's first LSN plus the header's position in the file.
     pub(crate) lsn: u64,
-    /// Distance back to the start of the write, which is also what was durable when the write was built.
+    /// The distance back to the start of the write. Everything before that point was durable when this write
+    /// was issued.
     pub(crate) durable_back: u32,
-    /// Distance ahead to the end of the write.
+    /// The distance to the end of the write.
     pub(crate) group_end_ahead: u32,
     pub(crate) payload_len: u32,
     /// CRC-32C of the whole payload, seeded.
@@ -139,18 +143,18 @@ pub(crate) struct Header {
 
 const _: () = assert!(size_of::<ArchivedHeader>() == HEADER_BYTES, "the header is flat and has no padding");
 
-/// Where a frame stands in its write.
+/// The position of a frame in its write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Placement {
-    /// Position of the write.
+    /// The LSN of the write.
     pub(crate) write_start: Lsn,
-    /// Length of the whole write, padding included.
+    /// The length of the write, including padding.
     pub(crate) write_bytes: u32,
     /// The frame's distance from the start of the write.
     pub(crate) at: u32,
 }
 
-/// Encodes a frame's header; `payload` is already in its place behind it.
+/// Encodes a frame's header. `payload` is the copy that already follows it in the write buffer.
 pub(crate) fn encode_header(
     out: &mut [u8; HEADER_BYTES],
     frame: &Frame,
@@ -180,13 +184,14 @@ pub(crate) fn encode_header(
     out[..4].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// Whether a frame's header could begin here: the position alone, which old and foreign bytes do not have.
+/// A cheap test whether a frame header could start here. It compares only the LSN, which stale and foreign
+/// bytes do not match.
 #[inline]
 pub(crate) fn may_begin(bytes: &[u8], lsn: Lsn) -> bool {
     bytes.get(LSN_AT..LSN_AT + 8).is_some_and(|field| field == lsn.0.to_le_bytes())
 }
 
-/// Decodes the header at `lsn`, or `None` when none is there that this file's use wrote.
+/// Decodes the header at `lsn`; `None` unless it was written there during this use of the file.
 pub(crate) fn decode_header(bytes: &[u8], lsn: Lsn, seed: u32) -> Option<Header> {
     if !may_begin(bytes, lsn) {
         return None;
@@ -197,8 +202,8 @@ pub(crate) fn decode_header(bytes: &[u8], lsn: Lsn, seed: u32) -> Option<Header>
     (crc == header.crc_header && within).then_some(header)
 }
 
-/// Where a write claims to begin, going by the plain fields: all that is left to see when the file's header, and
-/// with it the seed, is lost.
+/// The LSN at which a write claims to start, without verifying its checksum. This is the only evidence left
+/// when the file header, and with it the checksum seed, is lost.
 pub(crate) fn claimed_write_start(bytes: &[u8]) -> Option<Lsn> {
     plain_header(bytes).filter(|header| header.durable_back == 0).map(|header| Lsn(header.lsn))
 }
@@ -227,32 +232,32 @@ fn plain_header(bytes: &[u8]) -> Option<Header> {
 }
 
 impl Header {
-    /// What the frame is.
+    /// The type of the frame.
     pub(crate) fn kind(&self) -> FrameKind {
-        FrameKind::from_number(self.kind).expect("decoding refuses unknown kinds")
+        FrameKind::from_number(self.kind).expect("decoding rejects unknown kinds")
     }
 
-    /// Where the write begins that the frame is part of.
+    /// The start of the write that contains the frame.
     pub(crate) fn write_start(&self) -> Lsn {
         Lsn(self.lsn - u64::from(self.durable_back))
     }
 
-    /// Where the write ends that the frame is part of.
+    /// The end of the write that contains the frame.
     pub(crate) fn write_end(&self) -> Lsn {
         Lsn(self.lsn + u64::from(self.group_end_ahead))
     }
 
-    /// Header, payload and padding to the next frame.
+    /// The size of the header, the payload and the padding.
     pub(crate) fn total_bytes(&self) -> usize {
         frame_bytes(self.payload_len as usize)
     }
 
-    /// Whether this payload is the frame's.
+    /// Whether the payload matches this header's length and checksum.
     pub(crate) fn matches_payload(&self, payload: &[u8], seed: u32) -> bool {
         payload.len() == self.payload_len as usize && crc32c::crc32c_append(seed, payload) == self.crc_payload
     }
 
-    /// The frame, with its payload.
+    /// Combines the header and its payload into a frame.
     pub(crate) fn into_frame(self, payload: Bytes) -> Frame {
         Frame {
             kind: self.kind(),
@@ -292,12 +297,12 @@ mod tests {
         let golden: [u8; HEADER_BYTES] = [
             0, 0, 0, 0, // CRC of the header, checked below
             b'L', b'F', 1, 1, // magic, version, kind
-            0x80, 0x00, 6, 5, 4, 3, 2, 1, // position
+            0x80, 0x00, 6, 5, 4, 3, 2, 1, // LSN
             0x80, 0, 0, 0, // distance back to the start of the write
             0x80, 0x1f, 0, 0, // distance ahead to its end
             7, 0, 0, 0, // payload length
             0, 0, 0, 0, // CRC of the payload, checked below
-            0x18, 0x17, 0x16, 0x15, 0x14, 0x13, 0x12, 0x11, // group
+            0x18, 0x17, 0x16, 0x15, 0x14, 0x13, 0x12, 0x11, // Raft group
             0x28, 0x27, 0x26, 0x25, 0x24, 0x23, 0x22, 0x21, // index
             0x34, 0x33, 0x32, 0x31, // term
             0x54, 0x53, 0x52, 0x51, // last offset delta
@@ -315,11 +320,11 @@ mod tests {
     const GOLDEN_HEADER_CRC: u32 = 2_044_555_514;
 
     #[test]
-    fn a_header_is_believed_only_at_its_place_with_its_seed_and_unharmed() {
+    fn a_header_decodes_only_intact_at_its_lsn_and_with_its_seed() {
         let mut out = [0; HEADER_BYTES];
         encode_header(&mut out, &sample(), b"payload", PLACE, 7);
         let lsn = PLACE.write_start.plus(128);
-        let header = decode_header(&out, lsn, 7).expect("what was encoded is decoded");
+        let header = decode_header(&out, lsn, 7).expect("the header round-trips");
         assert!(
             header.matches_payload(b"payload", 7)
                 && !header.matches_payload(b"paYload", 7)
@@ -331,7 +336,7 @@ mod tests {
             (PLACE.write_start, PLACE.write_start.plus(8192))
         );
         assert_eq!(decode_header(&out, lsn, 8), None, "another use of the file");
-        assert_eq!(decode_header(&out, lsn.plus(8), 7), None, "another place");
+        assert_eq!(decode_header(&out, lsn.plus(8), 7), None, "another LSN");
         assert_eq!(decode_header(&out[..63], lsn, 7), None, "too short");
         for bit in 0..HEADER_BYTES * 8 {
             out[bit / 8] ^= 1 << (bit % 8);
@@ -341,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_of_another_layout_or_kind_is_not_believed_whatever_its_checksum_says() {
+    fn a_header_with_another_magic_version_or_kind_is_rejected_despite_a_valid_checksum() {
         let mut out = [0; HEADER_BYTES];
         encode_header(&mut out, &sample(), b"payload", PLACE, 7);
         for (at, byte) in [(4, b'M'), (6, 2), (7, 13)] {
@@ -354,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_comes_back_from_its_number() {
+    fn every_kind_round_trips_through_its_number() {
         for kind in FrameKind::ALL {
             assert_eq!(FrameKind::from_number(kind as u8), Some(kind));
         }

@@ -1,5 +1,5 @@
-//! Scans the bytes of whole journal files in memory: the pure face of the scan, for fuzzing and for tests that
-//! damage every byte. The same parser and the same conclusions as [`scan`](super::scan()).
+//! A scan of journal files held in memory, for fuzzing and for tests that corrupt every byte. It uses the
+//! same parser and classifier as [`scan`](super::scan()).
 
 use bytes::Bytes;
 use flumen_model::node::limits::BLOCK_BYTES;
@@ -13,7 +13,7 @@ use super::plan::{FileFront, PlannedFile};
 use super::report::{FileInfo, FileSpan, JournalCorruption, ScanReport, ScanVisitor, ScannedFrame};
 use super::scan;
 
-/// Shows a live or lost file's bytes to the survey.
+/// Feeds the contents of a live or lost file to the classifier.
 pub(crate) fn scan_image<V: ScanVisitor>(
     path: PathBuf,
     image: &Bytes,
@@ -47,13 +47,13 @@ fn writes<V: ScanVisitor>(
         let place = WindowPosition { lsn, left: (limit - at) as u64, seed: header.seed() };
         let window = image.slice(at..limit);
         let step = parse::step(&window, place, &mut found);
-        assert!(!matches!(step, Step::More(_)), "the whole file is there");
+        assert!(!matches!(step, Step::More(_)), "the whole file is in memory");
         at += scan::record_step(classifier, step, place, &window, &mut found);
     }
 }
 
-/// Scans any bytes as if they were a journal file, and returns the report. Never panics, whatever they are.
-/// Without an intact header, one is made up, so that the frames are looked at all the same.
+/// Scans arbitrary bytes as a journal file and returns the report. It must never panic. If there is no valid
+/// header, it substitutes one so that the frame parser still runs.
 #[doc(hidden)]
 pub fn fuzz_scan_file(data: &[u8]) -> ScanReport {
     let whole = data.len() - data.len() % BLOCK_BYTES;

@@ -1,8 +1,10 @@
-//! The journal of one shard: fixed files, prewritten once and recycled for ever, in which every append of every
-//! group on the shard becomes durable with at most one write in flight. It knows frames, files and positions;
-//! it must never look into a payload, decide what may be acked to whom, or retry a failed write.
+//! The journal: the write-ahead log of one shard. It is a ring of preallocated, recycled files that all Raft
+//! groups on the shard share. Appends are group-committed, with at most one write in flight.
 //!
-//! Writing: [`format()`], [`Journal`]. Reading after a start: [`scan()`]. The bytes are described in FORMAT.md.
+//! The journal deals with frames, files and LSNs. It never inspects a payload, decides what is acknowledged
+//! to a client, or retries a failed write.
+//!
+//! For writing see [`format()`] and [`Journal`]; for recovery see [`scan()`]. FORMAT.md specifies the format.
 
 mod classifier;
 mod directory;

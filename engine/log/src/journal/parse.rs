@@ -1,5 +1,6 @@
-//! Parses the bytes of a journal file, block by block: an intact write, or what is left of a damaged one. Pure,
-//! and safe on any bytes: nothing is believed before its checksum, and no length reaches past the file.
+//! The parser of journal files. At each block it finds either an intact write or the surviving headers of a
+//! corrupt one. It is safe on arbitrary input: no field is used before its checksum is verified, and no
+//! length reaches past the file.
 
 use flumen_model::Lsn;
 use flumen_model::node::limits::BLOCK_BYTES;
@@ -8,54 +9,54 @@ use std::ops::Range;
 use super::directory::{self, DirectoryEntry};
 use super::frame::{self, FRAME_ALIGN, FrameKind, HEADER_BYTES, Header};
 
-/// Where a window of bytes stands. Windows begin at blocks.
+/// The position of a window of bytes in its file. Windows start at block boundaries.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WindowPosition {
-    /// The position of the window's first byte.
+    /// The LSN of the window's first byte.
     pub(crate) lsn: Lsn,
-    /// Bytes from there to the end of what counts in the file.
+    /// The bytes from there to the end of the file's valid range.
     pub(crate) left: u64,
-    /// The seed of this use of the file.
+    /// The checksum seed of this use of the file.
     pub(crate) seed: u32,
 }
 
-/// What one step came to.
+/// The result of one parsing step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// An intact write of this many bytes; its frames are in [`Found::frames`].
+    /// An intact write of this many bytes. Its frames are in [`ParseOutput::frames`].
     Write(usize),
-    /// A block that begins no intact write; what is left of damaged ones is in [`Found::remains`].
+    /// A block that does not start an intact write. Any surviving headers are in [`ParseOutput::remains`].
     Broken,
-    /// The window must be at least this long to tell.
+    /// The parser needs a window of at least this many bytes.
     More(usize),
 }
 
-/// A frame in a window: its header and where its payload is.
+/// A frame's header, and the range of its payload in the window.
 pub(crate) type ParsedFrame = (Header, Range<usize>);
 
-/// What a step found. Used again for every step.
+/// The output of a step, reused across steps.
 #[derive(Default)]
 pub(crate) struct ParseOutput {
     /// The frames of an intact write, without its directory.
     pub(crate) frames: Vec<ParsedFrame>,
-    /// The write's directory was damaged, though nothing else was.
+    /// The payload of the write's directory is corrupt, but all its frames are intact.
     pub(crate) is_directory_corrupt: bool,
-    /// Headers that survived in a broken block.
+    /// The headers that survived in a corrupt block.
     pub(crate) remains: Vec<SurvivingHeader>,
 }
 
-/// A surviving header of a damaged write.
+/// A surviving frame header of a corrupt write.
 #[derive(Debug)]
 pub(crate) struct SurvivingHeader {
-    /// Where the damaged write begins; everything below was durable when it was built.
+    /// The start of the corrupt write. Everything before it was durable when the write was issued.
     pub(crate) write_start: Lsn,
-    /// Where it ends.
+    /// The end of the corrupt write.
     pub(crate) write_end: Lsn,
-    /// Its directory, when this is it.
+    /// The write's directory, if this header belongs to it and its payload is intact.
     pub(crate) directory: Option<Vec<DirectoryEntry>>,
 }
 
-/// Looks at the front of a window.
+/// Parses the start of a window.
 pub(crate) fn step(window: &[u8], place: WindowPosition, found: &mut ParseOutput) -> Step {
     found.frames.clear();
     found.remains.clear();
@@ -72,7 +73,7 @@ enum Attempt {
     No,
 }
 
-/// The write that begins with the window, if it is whole: every frame, up to its directory.
+/// Parses the write at the start of the window, if all its frames up to the directory are intact.
 fn write(window: &[u8], place: WindowPosition, found: &mut ParseOutput) -> Attempt {
     if window.len() < HEADER_BYTES && (window.len() as u64) < place.left {
         return Attempt::More(HEADER_BYTES);
@@ -91,7 +92,7 @@ fn write(window: &[u8], place: WindowPosition, found: &mut ParseOutput) -> Attem
     }
 }
 
-/// Walks the frames of a write up to its directory; `None` when one of them is damaged.
+/// Parses the frames of a write up to its directory; `None` if one of them is corrupt.
 fn frames(write: &[u8], place: WindowPosition, found: &mut ParseOutput) -> Option<()> {
     let end = place.lsn.plus(write.len() as u64);
     let mut at = 0;
@@ -104,8 +105,8 @@ fn frames(write: &[u8], place: WindowPosition, found: &mut ParseOutput) -> Optio
         let payload = write.get(range.clone())?;
         let owned = header.matches_payload(payload, place.seed);
         if header.kind() == FrameKind::Directory {
-            // The walk came to the directory, so every frame before it is there and whole. A directory whose
-            // own payload is damaged takes nothing from that.
+            // Reaching the directory means that every frame before it is intact, even if the directory's own
+            // payload is corrupt.
             found.is_directory_corrupt = !owned;
             let counted =
                 directory::decode(payload).is_some_and(|(_, count)| count as usize == found.frames.len());
@@ -119,10 +120,10 @@ fn frames(write: &[u8], place: WindowPosition, found: &mut ParseOutput) -> Optio
     }
 }
 
-/// What survives in the block at the front of the window: headers at any frame boundary.
+/// Searches the first block of the window for surviving headers, at every aligned position.
 fn block(window: &[u8], place: WindowPosition, found: &mut ParseOutput) -> Step {
     found.frames.clear();
-    // A header that begins in the block may end behind it.
+    // A header that starts in this block may end in the next.
     let wanted = place.left.min((BLOCK_BYTES + HEADER_BYTES) as u64) as usize;
     if window.len() < wanted {
         return Step::More(wanted);
@@ -141,7 +142,8 @@ fn block(window: &[u8], place: WindowPosition, found: &mut ParseOutput) -> Step 
     Step::Broken
 }
 
-/// What a surviving header tells, or how many bytes from it are needed to read its directory.
+/// Extracts the information in a surviving header. The error is the number of bytes needed to read its
+/// directory payload.
 fn remains(bytes: &[u8], header: &Header, left: u64, seed: u32) -> Result<SurvivingHeader, usize> {
     let mut directory = None;
     if header.kind() == FrameKind::Directory {

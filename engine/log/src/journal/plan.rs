@@ -1,5 +1,5 @@
-//! Which files of the ring still count, in which order, and which are lost: decided from the files' headers
-//! alone. Pure.
+//! The scan plan: which files of the ring are live, in which order, and which are lost. It is derived from
+//! the file headers alone, without I/O.
 
 use flumen_model::{Code, Error, Lsn, Result};
 use std::collections::BTreeMap;
@@ -9,20 +9,20 @@ use super::frame;
 use super::report::FileSpan;
 use super::spec::JournalSpec;
 
-/// What the front of a file says.
+/// The information at the start of a journal file.
 pub(crate) struct FileFront {
-    /// The file's place in the ring.
+    /// The file's slot in the ring.
     pub(crate) slot: usize,
     /// The newest intact copy of its header.
     pub(crate) header: Option<FileHeader>,
-    /// Where the first write claims to begin. Read only when there is no header.
+    /// The LSN that the first write claims. Used only if there is no valid header.
     pub(crate) claimed_start: Option<Lsn>,
-    /// The file is shorter than it was made.
+    /// The file is shorter than its header says.
     pub(crate) is_truncated: bool,
 }
 
 impl FileFront {
-    /// Reads the front of a file: the copies of the header and the first block of data.
+    /// Parses the start of a file: the header copies and the first data block.
     pub(crate) fn read(slot: usize, front: &[u8], bytes: u64) -> FileFront {
         let header = FileHeader::newest(front);
         let claimed_start = front.get(DATA_START as usize..).and_then(frame::claimed_write_start);
@@ -31,34 +31,35 @@ impl FileFront {
     }
 }
 
-/// What to scan.
+/// The files to scan.
 pub(crate) struct Plan {
-    /// Live and lost files, by number.
+    /// The live and lost files, by sequence number.
     pub(crate) planned_files: Vec<PlannedFile>,
-    /// Files that hold nothing that is needed.
+    /// The slots of files that hold no needed data.
     pub(crate) free: Vec<usize>,
-    /// Places of the ring that have no file, and that no stretch is known to have had.
+    /// The slots that have no file, and that no lost file was attributed to.
     pub(crate) missing: Vec<usize>,
 }
 
 /// A live or lost file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PlannedFile {
-    /// Its number and positions: the end is the end of its last write when the next file tells it, else the end
-    /// of the file.
+    /// Its sequence number and LSN range. The range ends at its last write if the next file's header records
+    /// that, and otherwise at the end of the file.
     pub(crate) span: FileSpan,
-    /// Its place in the ring; when it is lost, the place of a file that stands in for it, if there is one.
+    /// Its slot in the ring. For a lost file, the slot of a headerless file that stands in for it, if there
+    /// is one.
     pub(crate) slot: Option<usize>,
-    /// The place to name to a person; a guess when it is lost.
+    /// The slot to name in messages. For a lost file it is a guess.
     pub(crate) name: usize,
     /// Its header; `None` when it is lost.
     pub(crate) header: Option<FileHeader>,
-    /// Everything up to its end was or may have been durable: the next file's header says so, or the file is
-    /// cut short.
+    /// Everything up to its end was, or may have been, durable: the next file's header says so, or the file
+    /// is truncated.
     pub(crate) sealed: bool,
 }
 
-/// Decides what to scan.
+/// Builds the scan plan.
 pub(crate) fn plan(heads: Vec<FileFront>, spec: &JournalSpec) -> Result<Plan> {
     let mut missing: Vec<usize> =
         (0..spec.files).filter(|slot| heads.iter().all(|head| head.slot != *slot)).collect();
@@ -92,7 +93,8 @@ fn check(header: &FileHeader, slot: usize, spec: &JournalSpec) -> Result<()> {
     let path = spec.file_path(slot);
     let foreign = |is: String, wanted: String| {
         let message = format!(
-            "{} belongs to {is}, but this is {wanted}: put the right file back or restore the directory (docs/operate.md)",
+            "journal file {} belongs to {is}, but this is {wanted}; put the right file back or restore \
+             the directory (docs/operate.md)",
             path.display()
         );
         Err(Error::new(Code::Corrupt, message))
@@ -113,7 +115,7 @@ fn check(header: &FileHeader, slot: usize, spec: &JournalSpec) -> Result<()> {
 fn duplicate_error(header: &FileHeader, slots: [usize; 2], spec: &JournalSpec) -> Error {
     let [one, two] = slots.map(|slot| spec.file_path(slot));
     let message = format!(
-        "{} and {} both say that they are journal file number {}: remove the copy",
+        "{} and {} both claim to be journal file number {}; remove the copy",
         one.display(),
         two.display(),
         header.seq
@@ -121,7 +123,8 @@ fn duplicate_error(header: &FileHeader, slots: [usize; 2], spec: &JournalSpec) -
     Error::new(Code::Corrupt, message)
 }
 
-/// The files from the oldest live one to the newest, with a lost one wherever a number is missing.
+/// Lists the files from the oldest live one to the newest, inserting a lost file for each missing sequence
+/// number.
 fn plan_live_files(
     live: BTreeMap<u64, (FileFront, FileHeader)>,
     oldest_live: u64,
@@ -132,7 +135,8 @@ fn plan_live_files(
     for (_, (head, header)) in live {
         if header.seq - seq > spec.files as u64 * 2 {
             let message = format!(
-                "journal files number {seq} to {} are missing in {}: put them back or restore the directory (docs/operate.md)",
+                "journal files number {seq} to {} are missing in {}; put them back or restore the \
+                 directory (docs/operate.md)",
                 header.seq - 1,
                 spec.dir.display()
             );
@@ -162,10 +166,11 @@ fn lost(seq: u64, first: Lsn, spec: &JournalSpec) -> PlannedFile {
     PlannedFile { span, slot: None, name: 0, header: None, sealed: false }
 }
 
-/// What the next file's header says about the file before it.
+/// Applies what the next file's header records about the file before it.
 fn seal(before: &mut PlannedFile, next: &FileHeader, spec: &JournalSpec) {
     if before.header.is_some_and(|header| header.nonce != next.previous_nonce) {
-        // Not the use that the next file followed: an old copy of the file, put back.
+        // The nonce differs from the one that the next file recorded, so this is a stale copy that was
+        // restored.
         let (slot, name) = (before.slot, before.name);
         *before = PlannedFile { slot, name, ..lost(before.span.seq, before.span.first, spec) };
     }
@@ -173,8 +178,8 @@ fn seal(before: &mut PlannedFile, next: &FileHeader, spec: &JournalSpec) {
     before.sealed = true;
 }
 
-/// Files that are not there are the lost ones. Where there are fewer, files without a header stand in for the others, so
-/// that nothing writes over what may be left of them.
+/// Attributes lost files to slots without a file. If there are too few of those, headerless files stand in
+/// for the rest, so that any data left in them is not overwritten.
 fn assign_slots(
     planned_files: &mut [PlannedFile],
     missing: &mut Vec<usize>,
@@ -190,8 +195,9 @@ fn assign_slots(
     }
 }
 
-/// A place of the ring has no file, and no number below the newest is missing: when no append was sure to fit into the
-/// newest file that is there any more, the one that is gone may have been newer. `newest` is as the scan left it.
+/// Detects that a deleted file may have been the newest: a slot has no file, no sequence number below the
+/// newest is missing, and the newest remaining file is so full that the writer may have rolled over. `newest`
+/// is that file's range after the scan.
 pub(crate) fn missing_newest(
     missing: &[usize],
     newest: Option<FileSpan>,
@@ -211,7 +217,8 @@ pub(crate) fn missing_newest(
     Some(PlannedFile { name, sealed: true, ..lost(seq, first, spec) })
 }
 
-/// A file without a header whose first write claims positions past the newest file's: it was the newest.
+/// Detects a newest file that lost its header: its first write claims an LSN past the newest file that has a
+/// header.
 fn lost_newest(
     newest: Option<&FileHeader>,
     headerless: &mut Vec<FileFront>,
@@ -225,7 +232,7 @@ fn lost_newest(
     };
     let at = headerless.iter().position(follows)?;
     let head = headerless.remove(at);
-    let first = Lsn(head.claimed_start.expect("it follows").0 - DATA_START);
+    let first = Lsn(head.claimed_start.expect("the filter checked the claim").0 - DATA_START);
     let seq = newest.map_or(1, |newest| newest.seq + 1);
     Some(PlannedFile { slot: Some(head.slot), name: head.slot, sealed: true, ..lost(seq, first, spec) })
 }

@@ -1,5 +1,6 @@
-//! Makes journal files: every byte written once, with noise, so that no later write finds a block that the
-//! filesystem or the device has yet to allocate. Never touches a file that holds a journal.
+//! Preallocation of journal files. Every byte is written once with random data, so that no later write has to
+//! wait for the filesystem or the device to allocate a block. A file that holds a journal is never
+//! overwritten.
 
 use flumen_io::local::join2;
 use flumen_io::{Access, Buf, Durability, File, IoBackend, PathKind};
@@ -13,13 +14,13 @@ use super::file::{COPIES, FileHeader};
 use super::scan::failed;
 use super::spec::JournalSpec;
 
-/// Bytes of one write.
+/// The size of one preallocation write.
 pub(super) const WRITE_BYTES: u64 = 1024 * 1024;
 
-/// Makes the files of a journal. See [`format_all`].
+/// Creates the files of one journal.
 ///
 /// # Errors
-/// Its errors.
+/// As [`format_all`].
 pub async fn format<B: IoBackend>(
     backend: &B,
     spec: &JournalSpec,
@@ -28,12 +29,14 @@ pub async fn format<B: IoBackend>(
     format_all(backend, std::slice::from_ref(spec), progress).await
 }
 
-/// Makes the files of new journals, durably and several at once, and reports the bytes done and in all as it goes.
+/// Creates the files of new journals durably, several at a time. Calls `progress` with the bytes done and the
+/// total.
 ///
-/// A crash leaves files that the next call completes: what was written before is not written again.
+/// After a crash, the next call completes the files without rewriting the parts that are done.
 ///
 /// # Errors
-/// A file already holds a journal, there is no room for all, or the disk fails. The first two change nothing.
+/// A file already holds a journal, the disk has too little free space, or an I/O error occurs. The first two
+/// change nothing.
 pub async fn format_all<B: IoBackend>(
     backend: &B,
     specs: &[JournalSpec],
@@ -67,7 +70,7 @@ pub async fn format_all<B: IoBackend>(
         }
         Ok::<(), Error>(())
     };
-    // One write at a time leaves a device idle in between.
+    // Four concurrent writers keep the device busy.
     let ((one, two), (three, four)) = join2(join2(writer(), writer()), join2(writer(), writer())).await;
     one.and(two).and(three).and(four)?;
     for spec in specs {
@@ -78,10 +81,10 @@ pub async fn format_all<B: IoBackend>(
     Ok(())
 }
 
-/// Removes what [`format_all`] left of a journal when it was cut off.
+/// Deletes the files that an interrupted [`format_all`] left.
 ///
 /// # Errors
-/// A file holds a journal, which changes nothing, or the disk fails.
+/// A file holds a journal, in which case nothing is deleted, or an I/O error occurs.
 pub async fn discard<B: IoBackend>(backend: &B, spec: &JournalSpec) -> Result<()> {
     for slot in 0..spec.files {
         unused_bytes(backend, spec, slot).await?;
@@ -98,18 +101,19 @@ pub async fn discard<B: IoBackend>(backend: &B, spec: &JournalSpec) -> Result<()
 }
 
 pub(super) fn dir_failed(dir: &Path, error: &std::io::Error) -> Error {
-    let message = format!("the journal directory {} cannot be made: {error}", dir.display());
+    let message = format!("failed to create the journal directory {}: {error}", dir.display());
     Error::new(Code::LogFailed, message)
 }
 
-/// A disk that is too small says so before it is full.
+/// Checks the free space up front, so that a disk that is too small is not filled first.
 pub(super) async fn ensure_free_space<B: IoBackend>(backend: &B, dir: &Path, bytes: u64) -> Result<()> {
     let space = backend.space(dir).await.map_err(|error| dir_failed(dir, &error))?;
     if space.free >= bytes {
         return Ok(());
     }
     let message = format!(
-        "{} has {} MiB free and the new journals need {} MiB: free some, or take fewer shards or a smaller journal_bytes",
+        "{} has {} MiB free but the new journals need {} MiB; free disk space, or configure fewer \
+         shards or a smaller journal_bytes",
         dir.display(),
         space.free >> 20,
         bytes.div_ceil(1 << 20)
@@ -117,7 +121,8 @@ pub(super) async fn ensure_free_space<B: IoBackend>(backend: &B, dir: &Path, byt
     Err(Error::new(Code::DiskFull, message))
 }
 
-/// The bytes of a file that is there and holds no journal; one that does is refused.
+/// The size of an existing file that holds no journal, or 0 if it is missing. Fails if the file holds a
+/// journal.
 pub(super) async fn unused_bytes<B: IoBackend>(backend: &B, spec: &JournalSpec, slot: usize) -> Result<u64> {
     let path = spec.file_path(slot);
     let bytes = match backend.path_kind(&path).await {
@@ -133,11 +138,11 @@ pub(super) async fn unused_bytes<B: IoBackend>(backend: &B, spec: &JournalSpec, 
         return Ok(bytes);
     }
     let message =
-        format!("{} already holds a journal: move the directory away before formatting it", path.display());
+        format!("{} already holds a journal; move the directory away before formatting", path.display());
     Err(Error::new(Code::InvalidRequest, message))
 }
 
-/// Makes one file of a new journal.
+/// Creates one file of a new journal.
 async fn make<B: IoBackend>(
     backend: &B,
     spec: &JournalSpec,
@@ -149,7 +154,7 @@ async fn make<B: IoBackend>(
     fill(backend, spec, slot, &file, there, progress).await
 }
 
-/// Opens one file, made when it is missing, and reserves its space. That may be tried again: nothing is written yet.
+/// Opens or creates one file and allocates its space. This writes no data, so it can be retried.
 pub(super) async fn open<B: IoBackend>(backend: &B, spec: &JournalSpec, slot: usize) -> io::Result<B::File> {
     let file = backend.open(&spec.file_path(slot), Access::DURABLE).await?;
     file.truncate(spec.file_bytes).await?;
@@ -157,8 +162,8 @@ pub(super) async fn open<B: IoBackend>(backend: &B, spec: &JournalSpec, slot: us
     Ok(file)
 }
 
-/// Writes an open file full of noise and flushes it; of the first `there` bytes only what was never written. Its
-/// directory is not flushed.
+/// Fills an open file with random data and fsyncs it. Within the first `there` bytes, it skips the parts that
+/// are already written. It does not fsync the directory.
 pub(super) async fn fill<B: IoBackend>(
     backend: &B,
     spec: &JournalSpec,
@@ -189,13 +194,13 @@ pub(super) async fn fill<B: IoBackend>(
     Ok(())
 }
 
-/// Whether the write that ends here was done: a block that nobody has written reads as zeros.
+/// Whether the write that ends at `end` was done before. A block that was never written reads as zeros.
 async fn is_written_before(file: &impl File, end: u64) -> bool {
     let last = file.read_at(end - BLOCK_BYTES as u64, BLOCK_BYTES).await;
     last.is_ok_and(|last| last.iter().any(|byte| *byte != 0))
 }
 
-/// SplitMix64: noise that no device compresses or finds twice.
+/// Generates SplitMix64 output, which a device can neither compress nor deduplicate.
 fn fill_with_noise(bytes: &mut [u8], chance: &mut u64) {
     for word in bytes.chunks_exact_mut(8) {
         *chance = chance.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -234,7 +239,8 @@ mod tests {
         (0..2).map(spec).collect()
     }
 
-    /// Formats both journals; the result and what was told last, or nothing when the process was killed before.
+    /// Formats both journals. Returns the result and the last progress report, or `None` if the process was
+    /// killed first.
     fn format(world: &MemWorld, machine: MemMachine) -> Option<(Result<()>, (u64, u64))> {
         let (tx, rx) = mpsc::channel();
         let main = move |backend: MemBackend| async move {
@@ -263,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_formatting_that_was_killed_goes_on_where_it_was_cut_off() {
+    fn formatting_resumes_after_a_kill() {
         let mut kept = 0;
         for polls in (10..).step_by(25) {
             let world = MemWorld::new();
@@ -279,11 +285,11 @@ mod tests {
             }
             kept += before.len();
         }
-        assert!(kept > 0, "some were killed in the middle");
+        assert!(kept > 0, "some runs were killed midway");
     }
 
     #[test]
-    fn a_formatting_goes_on_after_a_power_loss() {
+    fn formatting_resumes_after_a_power_loss() {
         for seed in 1..6 {
             let world = MemWorld::new();
             format(&world, MemMachine::new(world.clone(), seed).stop_after_polls(60 * seed));
@@ -298,12 +304,12 @@ mod tests {
         let world = MemWorld::new();
         world.set_space_limit(Some(2 * 4 * FILE_BYTES - 1));
         let (result, _) = format(&world, MemMachine::new(world.clone(), 1)).expect("it ends");
-        assert_eq!(result.expect_err("no room").code, Code::DiskFull);
+        assert_eq!(result.expect_err("the disk is too small").code, Code::DiskFull);
         assert_eq!(world.files(), []);
     }
 
     #[test]
-    fn a_journal_is_refused_before_anything_is_written() {
+    fn formatting_rejects_an_existing_journal_before_writing_anything() {
         let world = MemWorld::new();
         let used = journals()[1].file_path(3);
         let main = move |backend: MemBackend| async move {
@@ -332,6 +338,6 @@ mod tests {
         MemMachine::new(world.clone(), 1).run(vec![main]).expect("the run ends");
         let (result, _) = format(&world, MemMachine::new(world.clone(), 2)).expect("it ends");
         assert_eq!(result.expect_err("a journal").code, Code::InvalidRequest);
-        assert_eq!(world.files().len(), 1, "the journal alone");
+        assert_eq!(world.files().len(), 1, "only the existing journal file");
     }
 }

@@ -1,11 +1,12 @@
-//! Appends that wait for a write, in order. An append is atomic: a write takes it whole or not at all.
+//! The queue of appends that are waiting for a journal write. An append is atomic: it is never split across
+//! writes.
 
 use std::collections::VecDeque;
 
 use super::frame::{self, Frame};
 use super::{directory, spec};
 
-/// Putting a write of this size together takes long.
+/// Building a write of this size takes long enough that the writer yields first.
 pub(crate) const LARGE_WRITE_BYTES: usize = 256 * 1024;
 
 /// The queue of appends.
@@ -13,38 +14,39 @@ pub(crate) const LARGE_WRITE_BYTES: usize = 256 * 1024;
 pub(crate) struct Queue {
     frames: VecDeque<Frame>,
     appends: VecDeque<Append>,
-    /// Appends that want a write of their own accord.
+    /// The number of appends that are not lazy, and so trigger a write.
     urgent: usize,
-    /// What the appends would cost, were each written alone.
+    /// The journal bytes that the appends would take if each were written alone.
     cost: u64,
-    /// Bytes of the appends' frames.
+    /// The total size of the appends' frames.
     bytes: usize,
-    /// The number of the newest append.
+    /// The sequence number of the newest append.
     newest: u64,
 }
 
 struct Append {
     frames: usize,
     bytes: usize,
-    /// Rows in the write's directory, at most.
+    /// An upper bound on the rows that it adds to the write directory.
     rows: usize,
     lazy: bool,
 }
 
-/// What a write took.
+/// The appends that were dequeued for one write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Dequeued {
-    /// The number of the last append taken.
+    /// The sequence number of the last one.
     pub(crate) up_to: u64,
-    /// Appends taken.
+    /// Their count.
     pub(crate) appends: u64,
 }
 
 impl Queue {
-    /// Adds an append and returns its number, from 1.
+    /// Enqueues an append and returns its sequence number, starting at 1.
     ///
     /// # Panics
-    /// When a frame is of the journal's own kinds, or the frames are none or over `bytes_max`: the caller's bug.
+    /// If there are no frames, if they exceed `bytes_max`, or if one has a kind that is internal to the
+    /// journal.
     pub(crate) fn push(
         &mut self,
         frames: impl IntoIterator<Item = Frame>,
@@ -54,7 +56,7 @@ impl Queue {
         let mut append = Append { frames: 0, bytes: 0, rows: 0, lazy };
         let mut raft_group = None;
         for frame in frames {
-            assert!(frame.kind.is_appendable(), "{:?} frames are not the caller's to append", frame.kind);
+            assert!(frame.kind.is_appendable(), "{:?} frames are internal to the journal", frame.kind);
             append.frames += 1;
             append.bytes += frame::frame_bytes(frame.payload.len());
             append.rows += usize::from(raft_group != Some(frame.raft_group));
@@ -72,20 +74,20 @@ impl Queue {
         self.newest
     }
 
-    /// The number of an append that is dropped at once.
+    /// Consumes a sequence number for an append that is dropped.
     pub(crate) fn skip(&mut self) -> u64 {
         self.newest += 1;
         self.newest
     }
 
-    /// Drops everything that waits.
+    /// Drops all queued appends.
     pub(crate) fn clear(&mut self) {
         *self = Queue { newest: self.newest, ..Queue::default() };
     }
 
-    /// Moves the appends at the front that a write of at most `bytes_max` and `room` can take to `out`; the
-    /// first may be larger than `bytes_max`. `own` are bytes of the journal's own frames in the write. `None`
-    /// when even the first does not fit into `room`.
+    /// Moves to `out` the oldest appends that fit in a write of at most `bytes_max` bytes and in the
+    /// `free_bytes` of the current file. The first append may exceed `bytes_max`. `own` is the size of the
+    /// journal's internal frames in the write. Returns `None` if not even the first append fits in the file.
     pub(crate) fn take(
         &mut self,
         own: usize,
@@ -116,24 +118,23 @@ impl Queue {
         Some(Dequeued { up_to: self.newest - self.appends.len() as u64, appends: appends as u64 })
     }
 
-    /// Whether an append waits that wants a write.
+    /// Whether a queued append triggers a write.
     pub(crate) fn is_urgent(&self) -> bool {
         self.urgent > 0
     }
 
-    /// Whether what waits fills a write of so many bytes, or nearly: another append of the size of those that wait
-    /// would not fit.
+    /// Whether the queue nearly fills a write of `bytes`: another append of the average size would not fit.
     pub(crate) fn fills(&self, bytes: usize) -> bool {
         let mean = self.bytes / self.appends.len().max(1);
         self.urgent > 0 && self.bytes + mean > bytes
     }
 
-    /// Whether nothing waits.
+    /// Whether the queue is empty.
     pub(crate) fn is_empty(&self) -> bool {
         self.appends.is_empty()
     }
 
-    /// What the waiting appends would cost, were each written alone.
+    /// The journal bytes that the queued appends would take if each were written alone.
     pub(crate) fn cost(&self) -> u64 {
         self.cost
     }
@@ -172,7 +173,7 @@ mod tests {
         assert_eq!(
             queue.take(0, 4096, 8192, &mut out),
             Some(Dequeued { up_to: 3, appends: 1 }),
-            "one may be larger"
+            "a single append may exceed the write size"
         );
         assert_eq!((queue.is_empty(), queue.is_urgent(), queue.cost()), (true, false, 0));
         assert_eq!(
@@ -184,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn lazy_appends_ride_in_order_but_want_no_write() {
+    fn lazy_appends_keep_their_order_and_trigger_no_write() {
         let mut queue = Queue::default();
         queue.push(append(1, &[1]), true, 4096);
         assert!(!queue.is_urgent() && !queue.is_empty());
@@ -194,33 +195,33 @@ mod tests {
         assert_eq!((out[0].raft_group, out[1].raft_group), (RaftGroupId(1), RaftGroupId(2)));
     }
     #[test]
-    fn a_full_write_has_gathered_when_one_more_like_those_that_wait_would_not_fit() {
+    fn a_write_is_full_when_another_average_append_would_not_fit() {
         let mut queue = Queue::default();
         queue.push(append(1, &[936]), true, 1 << 20);
-        assert!(!queue.fills(0), "nothing wants a write");
+        assert!(!queue.fills(0), "only a lazy append is queued");
         queue.push(append(1, &[936]), false, 1 << 20);
-        assert!(!queue.fills(3000) && queue.fills(2999), "two of 1000 bytes wait");
+        assert!(!queue.fills(3000) && queue.fills(2999), "two appends of 1000 bytes are queued");
         queue.take(0, 4096, 4096, &mut Vec::new());
-        assert!(!queue.fills(0), "they are gone");
+        assert!(!queue.fills(0), "the queue is empty");
         queue.push(append(1, &[936]), false, 1 << 20);
-        assert!(!queue.fills(2000) && queue.fills(1999), "and count no more");
+        assert!(!queue.fills(2000) && queue.fills(1999), "dequeued appends are not counted");
     }
 
     #[test]
-    fn a_write_has_room_for_a_row_of_its_directory_for_each_append() {
+    fn a_write_reserves_a_directory_row_for_each_append() {
         let mut queue = Queue::default();
         for raft_group in 1..=50 {
             queue.push(append(raft_group, &[0]), false, 4096);
         }
-        // 64 bytes of frame and 40 of row each, and 72 of the directory itself.
+        // Each append takes 64 bytes for its frame and 40 for its row; the directory itself takes 72.
         assert_eq!(queue.take(0, 4096, 1 << 20, &mut Vec::new()), Some(Dequeued { up_to: 38, appends: 38 }));
         queue.take(0, 4096, 4096, &mut Vec::new());
         assert_eq!(queue.take(64, 4096, 4096, &mut Vec::new()), Some(Dequeued { up_to: 50, appends: 0 }));
     }
 
     #[test]
-    fn an_append_costs_a_row_of_the_directory_for_each_group_and_not_for_each_frame() {
-        // Three frames that leave room for one row, and not for two.
+    fn an_append_costs_one_directory_row_per_raft_group() {
+        // Three frames that leave space for one row but not for two.
         let frames = append(1, &[1000, 1000, 1736]);
         let mut one = Queue::default();
         one.push(frames.clone(), false, 4096);
@@ -238,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn callers_append_their_own_kinds_only() {
+    fn internal_frame_kinds_cannot_be_appended() {
         let of = |kind| append(1, &[1]).into_iter().map(move |frame| Frame { kind, ..frame });
         let mut queue = Queue::default();
         assert_eq!(queue.push(of(FrameKind::CheckpointPart), false, 4096), 1);

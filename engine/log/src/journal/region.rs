@@ -1,5 +1,5 @@
-//! A stretch of a journal that is not intact, while it is being scanned: the traces of the writes that were
-//! there, and who owned them. Pure. It names owners only from a write's own directory.
+//! A range of the journal in which the scan finds no intact write. It collects the surviving headers of the
+//! writes that were there. Affected Raft groups are identified only from a write's own directory.
 
 use flumen_model::Lsn;
 use std::collections::BTreeMap;
@@ -9,15 +9,15 @@ use super::directory::DirectoryEntry;
 use super::parse::SurvivingHeader;
 use super::report::{AffectedRaftGroups, JournalCorruption, TornWrite};
 
-/// A stretch that is not intact. Where it ends is known later.
+/// A range without intact writes. Its end is determined later in the scan.
 pub(crate) struct SuspectRegion {
     file: PathBuf,
-    /// Where in the file it begins.
+    /// Its start as a byte position in the file.
     position: u64,
     from: Lsn,
-    /// Traces of writes, by where they begin.
+    /// The remnants of writes, by start LSN.
     writes: BTreeMap<Lsn, WriteRemnant>,
-    /// The number of a whole file that is lost in it.
+    /// The sequence number of a lost file within the range.
     lost_file: Option<u64>,
 }
 
@@ -27,22 +27,22 @@ struct WriteRemnant {
 }
 
 impl SuspectRegion {
-    /// A region that begins here.
+    /// Starts a range at `from`.
     pub(crate) fn new(file: PathBuf, position: u64, from: Lsn) -> SuspectRegion {
         SuspectRegion { file, position, from, writes: BTreeMap::new(), lost_file: None }
     }
 
-    /// Where it begins.
+    /// Its start LSN.
     pub(crate) fn from(&self) -> Lsn {
         self.from
     }
 
-    /// A whole file is lost in it.
+    /// Records that the range contains a lost file.
     pub(crate) fn lose_file(&mut self, seq: u64) {
         self.lost_file.get_or_insert(seq);
     }
 
-    /// Takes a surviving header. One that reaches outside the region is not believed.
+    /// Adds a surviving header. It is ignored if its write is empty or starts before the range.
     pub(crate) fn add(&mut self, remains: SurvivingHeader) {
         if remains.write_start < self.from || remains.write_end <= remains.write_start {
             return;
@@ -56,7 +56,7 @@ impl SuspectRegion {
         }
     }
 
-    /// The first write with traces that begins at or after `from`: was cut off when nothing says otherwise.
+    /// The first write remnant at or after `from`. With no evidence that it was durable, it is a torn write.
     pub(crate) fn torn(&self, from: Lsn) -> Option<TornWrite> {
         let (&start, traces) = self.writes.range(from..).next()?;
         Some(TornWrite {
@@ -67,8 +67,8 @@ impl SuspectRegion {
         })
     }
 
-    /// The region up to `to` as damage: one piece for each write whose directory survived, and pieces of
-    /// unknown owners between.
+    /// Reports the range up to `to` as corrupt: one item for each write whose directory survived, and items
+    /// with unknown Raft groups for the gaps between them.
     pub(crate) fn corruption(&self, to: Lsn) -> Vec<JournalCorruption> {
         let mut pieces = Vec::new();
         let mut cursor = self.from;
@@ -93,14 +93,14 @@ impl SuspectRegion {
     fn piece(&self, from: Lsn, to: Lsn, groups: AffectedRaftGroups) -> JournalCorruption {
         let position = self.position_of(from);
         let affected = match &groups {
-            AffectedRaftGroups::Known(owners) => format!("{} groups lost frames in it", owners.len()),
-            AffectedRaftGroups::Unknown => "whose frames it held cannot be told".to_string(),
+            AffectedRaftGroups::Known(owners) => format!("{} Raft groups lost frames in it", owners.len()),
+            AffectedRaftGroups::Unknown => "the affected partitions cannot be determined".to_string(),
         };
         let location = match self.lost_file {
             Some(seq) => format!(
-                "the journal file with number {seq} is missing or both copies of its header are damaged"
+                "journal file number {seq} is missing or both copies of its header are corrupt"
             ),
-            None => format!("acked data in {} is damaged from byte {position}", self.file.display()),
+            None => format!("acknowledged data in {} is corrupt from byte {position}", self.file.display()),
         };
         let what =
             format!("{location}: {} bytes, journal positions {from} to {to}; {affected}", to.0 - from.0);
@@ -129,13 +129,13 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_told_write_by_write_with_the_owners_that_its_own_directory_names() {
+    fn corruption_is_reported_per_write_with_the_raft_groups_in_its_directory() {
         let mut region = SuspectRegion::new("J0001".into(), 100, Lsn(1000));
         let mut add = |start, end, raft_group: Option<u64>| {
             let directory = raft_group.map(|raft_group| vec![owner(raft_group)]);
             region.add(SurvivingHeader { write_start: Lsn(start), write_end: Lsn(end), directory });
         };
-        // Neither a write that begins before the damage nor one without bytes is believed.
+        // A write that starts before the range is ignored, and so is an empty one.
         add(900, 1100, Some(20));
         add(1200, 1200, Some(21));
         add(1300, 1400, Some(22));
@@ -159,7 +159,7 @@ mod tests {
             (1500, 1600, 600, Some(25)),
         ];
         assert_eq!(told.collect::<Vec<_>>(), expected);
-        let torn = region.torn(Lsn(1450)).expect("a write left traces there");
+        let torn = region.torn(Lsn(1450)).expect("a write left a remnant there");
         assert_eq!((torn.from, torn.to, torn.position), (Lsn(1470), Lsn(1480), 570));
     }
 }

@@ -1,5 +1,5 @@
-//! What a scan of the journal reports: the intact writes as it meets them, and in the end what is torn, what is
-//! damaged and who owned it. Values only.
+//! The output types of a journal scan: the visitor that receives intact writes, and the final report of torn
+//! and corrupt writes with the Raft groups that they affect.
 
 use flumen_model::{Lsn, Result};
 use std::future::Future;
@@ -8,133 +8,133 @@ use std::path::PathBuf;
 use super::directory::DirectoryEntry;
 use super::frame::Frame;
 
-/// Is shown what a scan meets, in the order of positions.
+/// Receives the results of a scan in LSN order.
 pub trait ScanVisitor {
-    /// The groups that follow are in this live file. Where the newest ends is not known yet: its span has the
-    /// end of the file.
+    /// Called at the start of each live file. For the newest file the end of the data is not known yet, so
+    /// its span ends at the end of the file.
     fn on_file(&mut self, span: FileSpan) {
         let _ = span;
     }
 
-    /// An intact write at `start`, without the journal's own frames; nothing is left of one that held only
-    /// those. Each write was one atomic unit; what one append brought lies in one write.
+    /// Called for each intact write, with its frames except the journal's internal ones. It is not called for
+    /// a write that has only internal frames. Each write is atomic, and an append never spans writes.
     fn on_write(&mut self, start: Lsn, frames: &[ScannedFrame]);
 
-    /// Damage between the writes before and those to come.
+    /// Called for each corrupt range, in order with the writes.
     fn on_corruption(&mut self, corruption: &JournalCorruption);
 
-    /// Called after every write that was shown, for what must wait. An error ends the scan.
+    /// Called after every write, for asynchronous work. An error ends the scan.
     fn after_write(&mut self) -> impl Future<Output = Result<()>> {
         std::future::ready(Ok(()))
     }
 }
 
-/// A frame and where it was.
+/// A frame and its LSN.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScannedFrame {
-    /// Position of the frame.
+    /// The LSN of the frame.
     pub lsn: Lsn,
     /// The frame; its payload shares the read buffer.
     pub frame: Frame,
 }
 
-/// A live file's number and positions.
+/// The sequence number and LSN range of a live file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileSpan {
-    /// The number of this use of a file.
+    /// The sequence number of this use of the file.
     pub seq: u64,
-    /// Its first position.
+    /// Its first LSN.
     pub first: Lsn,
-    /// The end of what was written to it.
+    /// The end of its data.
     pub end: Lsn,
 }
 
-/// What stands in a file of the ring.
+/// The state of a file in the ring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileState {
-    /// Writes that may still be needed.
+    /// It holds writes that may still be needed.
     Live,
-    /// Writes that may still be needed were here, but the file or both copies of its header are lost.
+    /// It held writes that may still be needed, but the file or both copies of its header are lost.
     Lost,
-    /// Nothing that is needed.
+    /// It holds no needed data.
     Free,
 }
 
 /// A file of the ring.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileInfo {
-    /// Its place in the ring; `None` for a lost file that no file can be told to be.
+    /// Its slot in the ring; `None` for a lost file that cannot be attributed to an existing file.
     pub slot: Option<usize>,
-    /// What stands in it.
+    /// Its state.
     pub state: FileState,
-    /// Number and positions of a live or lost file.
+    /// The sequence number and LSN range of a live or lost file.
     pub span: FileSpan,
     /// The nonce of a live file.
     pub(crate) nonce: [u8; 16],
-    /// Where the file before ended.
+    /// The nonce and end LSN of the preceding file.
     pub(crate) previous: ([u8; 16], Lsn),
-    /// It holds nothing but marks, so that it may be begun again.
+    /// It holds only marks, so it can be restarted under the same sequence number.
     pub(crate) only_marks: bool,
 }
 
-/// What a scan found.
+/// The result of a scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScanReport {
-    /// The end of everything that counts: of the last intact write or of damage behind it.
+    /// The end of the last intact write, or of the corruption after it.
     pub end: Lsn,
-    /// The highest position known to have been durable: from valid frames and from file headers.
+    /// The highest LSN that valid frames and file headers prove to have been durable.
     pub durable: Lsn,
-    /// The files: live and lost ones in the order of their numbers, then free ones.
+    /// The live and lost files by sequence number, followed by the free files.
     pub files: Vec<FileInfo>,
-    /// The write that a crash cut off, if one left traces. It was never acked and is dropped.
+    /// The write that a crash interrupted, if it left a remnant. It was never acknowledged, and is discarded.
     pub torn: Option<TornWrite>,
-    /// Acked data that is damaged, by position.
+    /// The corrupt ranges of acknowledged data, in LSN order.
     pub corruption: Vec<JournalCorruption>,
-    /// Intact writes.
+    /// The number of intact writes.
     pub writes: u64,
-    /// Frames in them, marks and directories left out.
+    /// The number of their frames, excluding marks and directories.
     pub frames: u64,
-    /// Bytes of them, padding included.
+    /// Their total size, including padding.
     pub bytes: u64,
-    /// Intact writes whose directory was damaged: nothing is lost.
+    /// The number of intact writes with a corrupt directory. These lose no data.
     pub corrupt_directories: u64,
 }
 
-/// The write that a crash cut off.
+/// A write that a crash interrupted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornWrite {
     /// The file.
     pub file: PathBuf,
-    /// Where in the file it begins.
+    /// Its start as a byte position in the file.
     pub position: u64,
-    /// Where it begins.
+    /// Its start LSN.
     pub from: Lsn,
-    /// Where it would have ended.
+    /// The LSN at which it would have ended.
     pub to: Lsn,
 }
 
-/// A stretch of acked writes that cannot be read any more.
+/// A range of acknowledged writes that can no longer be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JournalCorruption {
     /// The file.
     pub file: PathBuf,
-    /// Where in the file it begins.
+    /// Its start as a byte position in the file.
     pub position: u64,
-    /// Where it begins.
+    /// Its start LSN.
     pub from: Lsn,
-    /// Where it ends.
+    /// Its end LSN.
     pub to: Lsn,
-    /// One sentence for a person.
+    /// A human-readable description.
     pub what: String,
-    /// Who lost something.
+    /// The Raft groups that lost frames.
     pub owners: AffectedRaftGroups,
 }
 
-/// Whose frames were in a damaged stretch.
+/// The Raft groups that had frames in a corrupt range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AffectedRaftGroups {
-    /// The write's directory survived: these groups, and nobody else.
+    /// The write's directory survived, so exactly these Raft groups are affected.
     Known(Vec<DirectoryEntry>),
-    /// Every group of the shard that is not proven whole by what follows.
+    /// Any Raft group of the shard may be affected, unless later frames prove it complete.
     Unknown,
 }

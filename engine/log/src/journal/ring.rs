@@ -1,4 +1,5 @@
-//! The ring of files: which are live, which are free, where the next write goes. Bookkeeping only, no I/O.
+//! The bookkeeping of the journal's ring of files: which are live, which are free, and where the next write
+//! goes. It does no I/O.
 
 use flumen_model::Lsn;
 use std::collections::VecDeque;
@@ -9,18 +10,18 @@ use super::spec::{JournalSpec, RESERVE_FILES};
 
 /// The state of the ring.
 pub(crate) struct Ring {
-    /// Live and lost files before the current one, oldest first, with their places.
+    /// The live and lost files before the current one, oldest first, with their slots.
     live: VecDeque<(FileSpan, Option<usize>)>,
     free: VecDeque<usize>,
-    /// Places in the ring.
+    /// The number of slots in the ring.
     slots: usize,
-    /// Places that it is meant to have.
+    /// The configured number of slots.
     slots_wanted: usize,
-    /// So many more it may have for now. Those that have no file yet count as free.
+    /// The additional slots that are currently allowed. Those without a file count as free.
     slots_extra: usize,
     /// The file being written; `None` only while a journal is being opened.
     current: Option<Current>,
-    /// What the first file's header says about the file before it.
+    /// The nonce and end LSN of the preceding file, for the header of the first file after opening.
     previous: ([u8; 16], Lsn),
     next_seq: u64,
     next_first: Lsn,
@@ -30,11 +31,11 @@ struct Current {
     slot: usize,
     header: FileHeader,
     seed: u32,
-    /// Where the next write goes.
+    /// The byte position of the next write.
     position: u64,
 }
 
-/// Where a write goes.
+/// The destination of a write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WriteTarget {
     pub(crate) slot: usize,
@@ -44,27 +45,28 @@ pub(crate) struct WriteTarget {
     pub(crate) seed: u32,
 }
 
-/// A file about to be begun.
+/// The next file to write to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NextFile {
-    /// Its place in the ring.
+    /// Its slot in the ring.
     pub(crate) slot: usize,
-    /// Whether the place has no file yet.
+    /// Whether the slot has no file yet.
     pub(crate) added: bool,
-    /// Its number.
+    /// Its sequence number.
     pub(crate) seq: u64,
-    /// Its first position.
+    /// Its first LSN.
     pub(crate) first: Lsn,
-    /// The oldest file that is still needed.
+    /// The sequence number of the oldest file that is still needed.
     pub(crate) oldest_live_seq: u64,
-    /// Nonce and end of the file before.
+    /// The nonce and end LSN of the preceding file.
     pub(crate) previous: ([u8; 16], Lsn),
-    /// A free file to delete once this one has its header: the ring once grew by it.
+    /// The slot of a free file that was added when the ring grew, to be deleted once the new header is
+    /// durable.
     pub(crate) surplus: Option<usize>,
 }
 
 impl Ring {
-    /// The ring as a scan left it, with no current file yet.
+    /// Builds the ring from a scan report. It has no current file yet.
     pub(crate) fn of_report(report: &ScanReport, spec: &JournalSpec) -> Ring {
         let slots = report.files.iter().filter_map(|info| info.slot).max().map_or(0, |slot| slot + 1);
         let (unneeded, needed): (Vec<_>, Vec<_>) =
@@ -86,14 +88,14 @@ impl Ring {
         ring
     }
 
-    /// Makes ready to go on behind the newest file, or in it when all it has are marks.
+    /// Prepares to continue after the newest file, or to reuse that file if it holds only marks.
     fn follow(&mut self, newest: &FileInfo, spec: &JournalSpec) {
         self.next_seq = newest.span.seq + 1;
         self.next_first = newest.span.first.plus(spec.file_bytes);
         self.previous = (newest.nonce, newest.span.end);
         if newest.only_marks {
-            // It is begun again under its own number, so that no number is missing; its marks said no more
-            // than its header says again.
+            // The file keeps its sequence number, so that the sequence has no gap. Its new header proves
+            // everything that its marks did.
             self.live.pop_back();
             self.free.extend(newest.slot);
             self.free.rotate_right(1);
@@ -101,7 +103,7 @@ impl Ring {
         }
     }
 
-    /// The next file to begin, when no more fits into the current one.
+    /// Picks the next file, when the current one is full.
     pub(crate) fn start(&mut self) -> NextFile {
         let previous = match &self.current {
             Some(current) => (current.header.nonce, self.end()),
@@ -125,8 +127,9 @@ impl Ring {
         }
     }
 
-    /// Takes the last place out of a ring that has grown, when that is free and others are too. Only what is free
-    /// before a file is begun may go: its header says that nothing older is needed.
+    /// Removes the last slot from a ring that has grown, if it is free and enough other files are. This must
+    /// happen before a file is started, since only that file's header records that the removed file is no
+    /// longer needed.
     fn take_surplus(&mut self) -> Option<usize> {
         let last = self.slots - 1;
         let at = self.free.iter().position(|&slot| slot == last)?;
@@ -137,7 +140,7 @@ impl Ring {
         self.free.remove(at)
     }
 
-    /// The file that was started has its header.
+    /// Makes a file the current one, after its header is durable.
     pub(crate) fn started(&mut self, start: NextFile, header: FileHeader) {
         if let Some(full) = &self.current {
             self.live.push_back((self.current_span(), Some(full.slot)));
@@ -151,12 +154,12 @@ impl Ring {
         self.current.as_ref().expect("an open journal has a current file")
     }
 
-    /// Bytes left in the current file.
+    /// The free bytes in the current file.
     pub(crate) fn free_bytes(&self) -> u64 {
         self.current().header.file_bytes - self.current().position
     }
 
-    /// Takes `bytes` of the current file for a write.
+    /// Allocates `bytes` of the current file for a write.
     pub(crate) fn allocate(&mut self, bytes: u64) -> WriteTarget {
         assert!(bytes <= self.free_bytes(), "a write never spans files");
         let current = self.current.as_mut().expect("an open journal has a current file");
@@ -171,14 +174,14 @@ impl Ring {
         target
     }
 
-    /// Bytes that appends may still take, whatever their sizes, with the reserve untouched.
+    /// The bytes that appends of any size can still take without using the reserved files.
     pub(crate) fn admissible(&self, spec: &JournalSpec) -> u64 {
         let current = self.free_bytes().saturating_sub(spec.append_cost_max());
         let whole = spec.usable_bytes();
         (current + self.free_files() as u64 * whole).saturating_sub(RESERVE_FILES as u64 * whole)
     }
 
-    /// The oldest live file; the current one when no other is.
+    /// The oldest live file, which may be the current one.
     pub(crate) fn oldest(&self) -> FileSpan {
         self.live.front().map_or_else(|| self.current_span(), |&(span, _)| span)
     }
@@ -195,32 +198,32 @@ impl Ring {
         self.free.extend(oldest.1);
     }
 
-    /// Number of the current file.
+    /// The sequence number of the current file.
     pub(crate) fn current_seq(&self) -> u64 {
         self.current().header.seq
     }
 
-    /// Where the next write begins, were it written now.
+    /// The LSN at which the next write would start.
     pub(crate) fn end(&self) -> Lsn {
         self.current_span().end
     }
 
-    /// Live files, the current one included.
+    /// The number of live files, including the current one.
     pub(crate) fn live_files(&self) -> usize {
         self.live.len() + 1
     }
 
-    /// Free files.
+    /// The number of free files.
     pub(crate) fn free_files(&self) -> usize {
         self.free.len() + self.slots_extra.saturating_sub(self.slots.saturating_sub(self.slots_wanted))
     }
 
-    /// Lets it have so many files, where that is more than it is meant to have.
+    /// Allows the ring to grow to `slots` files, if that exceeds the configured number.
     pub(crate) fn allow(&mut self, slots: usize) {
         self.slots_extra = slots.saturating_sub(self.slots_wanted);
     }
 
-    /// Files of the ring.
+    /// The number of files in the ring.
     pub(crate) fn slots(&self) -> usize {
         self.slots
     }

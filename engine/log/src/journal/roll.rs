@@ -1,4 +1,5 @@
-//! Going on to the next file of the ring: it is whole and its header durable before anything is written there.
+//! Rollover to the next journal file. The file is fully preallocated, and its header is durable, before any
+//! data is written to it.
 
 use crate::shortage::{retry_while_short, sync_dir};
 use flumen_io::{Buf, Durability, File, IoBackend};
@@ -14,12 +15,12 @@ use super::ring::NextFile;
 use super::scan;
 use super::writer::Journal;
 
-/// How long a journal that closes still waits for a descriptor.
+/// How long a journal that is closing keeps waiting for a file descriptor.
 const SHUTDOWN_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl<B: IoBackend> Journal<B> {
-    /// Begins the next file: its header is durable in both copies, one after the other, before any write goes
-    /// there, so that a crash never damages both.
+    /// Starts the next file. The two header copies are made durable one after the other, so that a crash
+    /// cannot tear both, and before any data is written.
     pub(super) async fn begin_file(&self) -> Result<()> {
         let start = self.state.borrow_mut().ring.start();
         self.ensure_preallocated(&start).await?;
@@ -42,20 +43,21 @@ impl<B: IoBackend> Journal<B> {
         Ok(())
     }
 
-    /// Lets the ring grow to so many files when it needs them, and shrink again to no fewer than it was formatted with.
+    /// Allows the ring to grow to `files` files on demand. It shrinks again later, but not below its
+    /// formatted size.
     pub fn allow_files(&self, files: usize) {
         self.state.borrow_mut().ring.allow(files);
     }
 
-    /// Deletes a file by which the ring once grew. No recovery asks for it any more: the header that was just
-    /// written says so.
+    /// Deletes a file that was added when the ring grew. The header that was just written tells recovery that
+    /// it is not needed.
     async fn delete_surplus_file(&self, slot: usize) {
         self.files.borrow_mut()[slot] = None;
         let path = self.spec.file_path(slot);
         match self.backend.remove_file(&path).await {
-            Ok(()) => tracing::info!(path = %path.display(), "a journal file is no longer needed"),
-            // It is a free file again at the next start.
-            Err(error) => tracing::warn!(path = %path.display(), %error, "a journal file stays"),
+            Ok(()) => tracing::info!(path = %path.display(), "deleted a surplus journal file"),
+            // After the next restart it is a free file again.
+            Err(error) => tracing::warn!(path = %path.display(), %error, "failed to delete a surplus journal file"),
         }
     }
 
@@ -77,17 +79,17 @@ impl<B: IoBackend> Journal<B> {
         }
     }
 
-    /// Makes the file that is about to be begun when no file was free: the ring grows rather than stop. Makes
-    /// it again when something cut it short.
+    /// Preallocates the next file if it is new or was truncated. When no file is free, the ring grows instead
+    /// of blocking.
     async fn ensure_preallocated(&self, start: &NextFile) -> Result<()> {
         let slot = start.slot;
         let size = if start.added { Ok(0) } else { self.file(slot).size() };
         if size.map_err(|error| scan::failed(&self.spec, slot, "measured", &error))? >= self.spec.file_bytes {
             return Ok(());
         }
-        tracing::warn!(path = %self.spec.file_path(slot).display(), "no journal file is free: making one");
+        tracing::warn!(path = %self.spec.file_path(slot).display(), "no journal file is free; creating an additional one");
         let failed = |error| scan::failed(&self.spec, slot, "made", &error);
-        // Without a descriptor for it nothing is lost: all appends wait.
+        // If no file descriptor is available, all appends wait and none is lost.
         let file =
             self.with_descriptor(|| prewrite::open(&self.backend, &self.spec, slot)).await.map_err(failed)?;
         prewrite::fill(&self.backend, &self.spec, slot, &file, 0, |_| {}).await?;
@@ -99,8 +101,8 @@ impl<B: IoBackend> Journal<B> {
         Ok(())
     }
 
-    /// Does what takes a descriptor, and waits until there is one. A journal that closes does not wait for ever: what
-    /// is queued was never acked.
+    /// Retries an operation until a file descriptor is available. A journal that is closing gives up after a
+    /// timeout, which is safe because queued appends were never acknowledged.
     async fn with_descriptor<T, F: Future<Output = io::Result<T>>>(
         &self,
         attempt: impl Fn() -> F,
@@ -114,7 +116,7 @@ impl<B: IoBackend> Journal<B> {
             let now = self.backend.now();
             let since = closing_since.get().unwrap_or(now);
             closing_since.set(Some(since));
-            // An error of another kind is not waited out.
+            // Changing the error's kind stops the retries.
             if now.since(since) < SHUTDOWN_RETRY_TIMEOUT { result } else { result.map_err(io::Error::other) }
         })
         .await

@@ -1,5 +1,5 @@
-//! Reads the whole journal after a start: makes it durable first, orders the files, verifies every byte that
-//! counts, and reports. It changes nothing on disk and decides nothing about groups.
+//! The journal scan at startup. It fsyncs the files, orders them, verifies all live data and returns a
+//! report. It does not modify the files, and leaves decisions about Raft groups to recovery.
 
 use bytes::Bytes;
 use flumen_io::{Access, File, IoBackend};
@@ -14,11 +14,11 @@ use super::report::{FileInfo, FileSpan, FileState, ScanReport, ScanVisitor};
 use super::spec::JournalSpec;
 use super::window::{Window, read_or_zeros};
 
-/// Scans the journal: shows every intact write to the visitor and reports what is torn or damaged.
+/// Scans the journal: passes every intact write to the visitor, and reports torn and corrupt writes.
 ///
 /// # Errors
-/// The directory or a file cannot be opened or flushed, or holds files of another directory or shard; what the
-/// visitor's [`ScanVisitor::after_group`] returns.
+/// The directory or a file cannot be opened or fsynced, a file belongs to another data directory or shard, or
+/// [`ScanVisitor::after_write`] fails.
 pub async fn scan<B: IoBackend>(
     backend: &B,
     spec: &JournalSpec,
@@ -26,21 +26,23 @@ pub async fn scan<B: IoBackend>(
 ) -> Result<ScanReport> {
     spec.check();
     let files = open_files(backend, spec, Access { create: false, ..Access::WRITE }).await?;
-    // After a failed flush the page cache may hold writes that the device never got, and that no flush writes again.
+    // After a failed fsync, the page cache may hold writes that never reached the device and that no later
+    // fsync will write.
     for (slot, file) in &files {
         if let Err(error) = file.drop_cache().await {
             tracing::warn!(path = %spec.file_path(*slot).display(), %error,
                 "failed to drop the page cache of a journal file; after a disk error, reboot before starting the node");
         }
     }
-    // A process that was killed may have made a file and not its name durable; the next one writes there.
+    // A killed process may have created a file without making its directory entry durable, and this process
+    // will write to it.
     backend.sync_dir(&spec.dir).await.map_err(|error| {
-        let message = format!("the journal directory {} cannot be flushed: {error}", spec.dir.display());
+        let message = format!("failed to fsync the journal directory {}: {error}", spec.dir.display());
         Error::new(Code::LogFailed, message)
     })?;
     let mut heads = Vec::with_capacity(files.len());
     for (slot, file) in &files {
-        // What is read but not durable could be gone after the next power cut.
+        // Data that is readable but not durable could vanish at the next power loss.
         file.sync_data().await.map_err(|error| failed(spec, *slot, "flushed", &error))?;
         let front = read_or_zeros::<B>(file.clone(), 0, DATA_START as usize + BLOCK_BYTES).await;
         let bytes = file.size().map_err(|error| failed(spec, *slot, "measured", &error))?;
@@ -60,14 +62,14 @@ pub async fn scan<B: IoBackend>(
     Ok(report(classifier.finish(), infos))
 }
 
-/// Opens the files of the ring, by their places.
+/// Opens the files of the ring, and returns them with their slots.
 pub(crate) async fn open_files<B: IoBackend>(
     backend: &B,
     spec: &JournalSpec,
     access: Access,
 ) -> Result<Vec<(usize, B::File)>> {
     let paths = backend.list_dir(&spec.dir).await.map_err(|error| {
-        let message = format!("the journal directory {} cannot be read: {error}", spec.dir.display());
+        let message = format!("failed to list the journal directory {}: {error}", spec.dir.display());
         Error::new(Code::LogFailed, message)
     })?;
     let mut files = Vec::with_capacity(paths.len());
@@ -82,13 +84,13 @@ pub(crate) async fn open_files<B: IoBackend>(
     }
     if files.is_empty() {
         let message =
-            format!("{} holds no journal files: restore (docs/operate.md) or format it", spec.dir.display());
+            format!("{} holds no journal files; restore it (docs/operate.md) or format it", spec.dir.display());
         return Err(Error::new(Code::Corrupt, message));
     }
     Ok(files)
 }
 
-/// The error of a file that cannot be opened, flushed or written.
+/// The error for a failed operation on a journal file.
 pub(crate) fn failed(spec: &JournalSpec, slot: usize, what: &str, error: &std::io::Error) -> Error {
     let path = spec.file_path(slot);
     Error::new(Code::LogFailed, format!("{} cannot be {what}: {error}; check the disk", path.display()))
@@ -133,7 +135,7 @@ async fn scan_file<B: IoBackend, V: ScanVisitor>(
     Ok(info)
 }
 
-/// The stretch is over.
+/// Finishes the scan of a file.
 pub(crate) fn close<V: ScanVisitor>(
     classifier: &mut ScanClassifier<'_, V>,
     planned: &PlannedFile,
@@ -145,7 +147,7 @@ pub(crate) fn close<V: ScanVisitor>(
     }
 }
 
-/// Tells the survey about a step that came to something, and how many bytes it took.
+/// Passes the result of a step to the classifier, and returns the bytes consumed.
 pub(crate) fn record_step<V: ScanVisitor>(
     classifier: &mut ScanClassifier<'_, V>,
     step: Step,
@@ -166,7 +168,7 @@ pub(crate) fn record_step<V: ScanVisitor>(
     }
 }
 
-/// What is known of a stretch before it is read.
+/// The information about a file that is known before it is read.
 pub(crate) fn info(planned: &PlannedFile) -> FileInfo {
     FileInfo {
         slot: planned.slot,
@@ -191,11 +193,11 @@ fn free_info(slot: usize) -> FileInfo {
     }
 }
 
-/// The report of a finished survey.
+/// Builds the report of a finished scan.
 pub(crate) fn report(totals: ScanTotals, mut files: Vec<FileInfo>) -> ScanReport {
     if let Some(newest) = files.iter_mut().rev().find(|info| info.state != FileState::Free) {
         newest.only_marks &= totals.corruption.iter().all(|corruption| corruption.to <= newest.span.first);
-        // Damage at the end of the newest file counts as written: what follows begins behind it.
+        // Corruption at the end of the newest file counts as written data, so new writes start after it.
         newest.span.end = newest.span.end.max(totals.end);
     }
     ScanReport {

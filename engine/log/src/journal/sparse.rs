@@ -1,5 +1,6 @@
-//! The journals of a backup. They have the size of the original's, but hold only a few checkpoints and serve no acks. So
-//! their files are not preallocated: a used one is sparse and an unused one is empty, until a node starts on the backup.
+//! Sparse journals for backups. They have the same size as the original's, but hold only a few checkpoints
+//! and serve no produce requests. So their files are not preallocated until a node starts on the backup: a
+//! used file is sparse, and an unused one is empty.
 
 use super::file::DATA_START;
 use super::prewrite::{self, WRITE_BYTES, dir_failed, ensure_free_space, unused_bytes};
@@ -42,7 +43,7 @@ pub async fn extend<B: IoBackend>(backend: &B, spec: &JournalSpec) -> Result<()>
     .await
 }
 
-/// Empties the files of a closed journal that were never written, for the sake of tools that copy holes as zeros.
+/// Truncates the unused files of a closed journal to zero length, for tools that copy holes as zeros.
 ///
 /// # Errors
 /// The disk fails.
@@ -56,8 +57,8 @@ pub async fn shrink<B: IoBackend>(backend: &B, spec: &JournalSpec) -> Result<()>
     .await
 }
 
-/// Writes what is unwritten in these journals, so that they work like formatted ones. Reports the bytes done and in all.
-/// It may be interrupted and repeated.
+/// Preallocates the unwritten parts of these journals, so that they perform like formatted ones. Calls
+/// `progress` with the bytes done and the total. It may be interrupted and repeated.
 ///
 /// # Errors
 /// The disk is too small, or fails.
@@ -96,7 +97,8 @@ pub async fn preallocate<B: IoBackend>(
     Ok(())
 }
 
-/// Writes zeros, not noise, over the stretches that read as zeros: they may lie within a checkpoint.
+/// Overwrites the ranges that read as zeros with zeros. It cannot use random data, since such a range may be
+/// part of a checkpoint.
 async fn fill_holes<B: IoBackend>(
     backend: &B,
     file: &B::File,
@@ -106,7 +108,7 @@ async fn fill_holes<B: IoBackend>(
     file.allocate(0, end.max(1)).await?;
     for position in (0..end).step_by(WRITE_BYTES as usize) {
         let bytes = WRITE_BYTES.min(end - position);
-        // What cannot be read is left for recovery to report.
+        // An unreadable range is left for recovery to report.
         if is_zero(file, position, bytes).await.unwrap_or(false) {
             file.write_at(backend.buf(bytes as usize), position, Durability::Volatile).await.0?;
         }

@@ -1,34 +1,35 @@
-//! What a journal's writer has done, in counters. Read by metrics; decides nothing.
+//! The journal writer's counters, which are used only for metrics.
 
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::time::Duration;
 
-/// Buckets of the histogram of write sizes: bucket n counts writes of up to 4 KiB · 2ⁿ, the last all larger.
+/// The number of buckets in the histogram of write sizes. Bucket n counts writes of up to 4 KiB · 2ⁿ, and the
+/// last one counts all larger writes too.
 pub const WRITE_SIZE_BUCKETS: usize = 12;
 
-/// A write that takes longer held appends up.
+/// A write that takes longer than this counts as slow.
 const SLOW: Duration = Duration::from_millis(5);
 
 /// Counters of one journal since it was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Writes that completed, marks included.
+    /// Completed writes, including marks.
     pub writes: u64,
     /// Marks written.
     pub marks: u64,
     /// Appends made durable.
     pub appends: u64,
-    /// Frames made durable, without the journal's own.
+    /// Frames made durable, excluding the journal's internal ones.
     pub frames: u64,
-    /// Bytes written, file headers left out.
+    /// Bytes written, excluding file headers.
     pub bytes: u64,
-    /// Bytes of those that were padding.
+    /// The part of `bytes` that was padding.
     pub padding: u64,
-    /// Files begun.
+    /// Files started.
     pub files: u64,
-    /// Writes by size; see [`GROUP_SIZES`].
+    /// Writes by size; see [`WRITE_SIZE_BUCKETS`].
     pub sizes: [u64; WRITE_SIZE_BUCKETS],
-    /// Time that the device took for writes of more than 5 ms each, in microseconds, all of them together.
+    /// The total latency of the writes that took more than 5 ms, in microseconds.
     pub slow_us: u64,
 }
 
@@ -43,7 +44,7 @@ impl Stats {
         self.sizes[bucket.min(WRITE_SIZE_BUCKETS - 1)] += 1;
     }
 
-    /// Counts what the device took for a write.
+    /// Records the latency of a write.
     pub(crate) fn count_time(&mut self, took: Duration) {
         if took > SLOW {
             self.slow_us += took.as_micros() as u64;

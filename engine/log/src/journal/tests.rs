@@ -1,4 +1,4 @@
-//! Tests of the journal as a whole, on a simulated machine with a small ring: everything wraps around soon.
+//! Tests of the whole journal on a simulated machine, with a small ring that wraps around quickly.
 
 mod corruption;
 mod crash;
@@ -38,7 +38,7 @@ fn small() -> JournalSpec {
     }
 }
 
-/// Runs one core and returns what its main returned; `None` when it was stopped before.
+/// Runs `main` on one core and returns its result; `None` if the machine was stopped first.
 fn run<T: Send + 'static, F: Future<Output = T> + 'static>(
     machine: MemMachine,
     main: impl FnOnce(MemBackend) -> F + Send + 'static,
@@ -63,10 +63,10 @@ fn formatted(world: &MemWorld, spec: &JournalSpec) {
     run(MemMachine::new(world.clone(), 1), main).expect("it ends").expect("a new directory is formatted");
 }
 
-/// The end of a running writer.
+/// The future of a running writer.
 type Writer = Pin<Box<dyn Future<Output = flumen_model::Result<()>>>>;
 
-/// Scans and opens, and starts the writer; acks go to `acked`.
+/// Scans and opens the journal, and starts the writer. Durable writes are sent to `acked`.
 async fn opened(
     backend: &MemBackend,
     spec: &JournalSpec,
@@ -76,16 +76,16 @@ async fn opened(
     let journal =
         Rc::new(Journal::open(backend, spec.clone(), &report).await.expect("a fresh file is begun"));
     let writing = Rc::clone(&journal);
-    // A test that does not care has dropped the other end.
+    // A test that ignores acks has dropped the receiver.
     let on_durable = move |durable| acked.send(durable).unwrap_or_default();
     let writer = backend.spawn(async move { writing.run_writer(on_durable).await });
     (journal, Box::pin(writer))
 }
 
-/// What a scan showed.
+/// A visitor that records the results of a scan.
 #[derive(Default)]
 struct ScanLog {
-    /// Numbers of the live files.
+    /// The sequence numbers of the live files.
     files: Vec<u64>,
     writes: Vec<(Lsn, Vec<ScannedFrame>)>,
     lost: Vec<JournalCorruption>,
@@ -97,8 +97,8 @@ impl ScanVisitor for ScanLog {
     }
 
     fn on_write(&mut self, start: Lsn, frames: &[ScannedFrame]) {
-        assert!(self.writes.last().is_none_or(|(before, _)| *before < start), "in the order of positions");
-        assert!(self.lost.last().is_none_or(|lost| lost.to <= start), "damage in its place among the writes");
+        assert!(self.writes.last().is_none_or(|(before, _)| *before < start), "writes come in LSN order");
+        assert!(self.lost.last().is_none_or(|lost| lost.to <= start), "corruption is reported in order with the writes");
         self.writes.push((start, frames.to_vec()));
     }
 
@@ -123,23 +123,23 @@ fn scanned(spec: &JournalSpec, images: &[Bytes]) -> (ScanLog, ScanReport) {
     let mut infos = Vec::new();
     for planned in &plan.planned_files {
         let slot = planned.slot.unwrap_or_default();
-        // What is cut off reads as zeros.
+        // The truncated part reads as zeros.
         let mut image = images[slot].to_vec();
         image.resize(spec.file_bytes as usize, 0);
         infos.push(scan_image(spec.file_path(slot), &image.into(), planned, &mut classifier));
     }
     let report = scan::report(classifier.finish(), infos);
-    assert_eq!(report.corruption, seen.lost, "the visitor saw all the damage");
+    assert_eq!(report.corruption, seen.lost, "the visitor saw all corruption");
     (seen, report)
 }
 
-/// The files of a journal as they lie on the device.
+/// The contents of a journal's files on the device.
 fn images(world: &MemWorld, spec: &JournalSpec) -> Vec<Bytes> {
     let image = |slot| Bytes::from(world.read_file(spec.file_path(slot)).expect("the file is there"));
     (0..spec.files).map(image).collect()
 }
 
-/// A frame that can be told from every other by its index.
+/// A frame whose contents are unique to its index.
 fn frame(index: u64) -> Frame {
     let len = (index * 7919 % 1500) as usize;
     let payload: Vec<u8> = (0..len).map(|at| (index as usize * 31 + at * 7) as u8).collect();
@@ -154,7 +154,7 @@ fn frame(index: u64) -> Frame {
     }
 }
 
-/// A small deterministic source of chance.
+/// A small deterministic RNG.
 struct TestRng(u64);
 
 impl TestRng {

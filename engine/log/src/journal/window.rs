@@ -1,5 +1,5 @@
-//! A file's bytes, front to back: large direct reads with a few ahead. What cannot be read reads as zeros, so
-//! that checksums, not errors, decide what is lost.
+//! A sequential reader of a journal file, with large direct reads and read-ahead. Unreadable blocks are
+//! returned as zeros, so that the checksums determine what is lost.
 
 use bytes::{Bytes, BytesMut};
 use flumen_io::{File, IoBackend};
@@ -10,12 +10,12 @@ use std::pin::Pin;
 
 use crate::{read_retry, recovery_paths};
 
-/// One read. Direct reads of 1 MiB reach nearly the device's bandwidth with two in flight.
+/// The size of one read. Two direct reads of 1 MiB in flight nearly reach the device's bandwidth.
 const READ_BYTES: u64 = 1024 * 1024;
-/// Reads in flight ahead of the one being looked at.
+/// The number of reads in flight ahead of the parser.
 const READS_AHEAD: usize = 2;
 
-/// A window that moves over a file.
+/// A sliding window over a file.
 pub(crate) struct Window<B: IoBackend> {
     backend: B,
     file: B::File,
@@ -26,7 +26,7 @@ pub(crate) struct Window<B: IoBackend> {
 }
 
 impl<B: IoBackend> Window<B> {
-    /// A window over `[from, end)`, both whole blocks.
+    /// Creates a window over `[from, end)`. Both must be block-aligned.
     pub(crate) fn new(backend: &B, file: B::File, from: u64, end: u64) -> Window<B> {
         let mut window = Window {
             backend: backend.clone(),
@@ -45,12 +45,12 @@ impl<B: IoBackend> Window<B> {
         &self.bytes
     }
 
-    /// Takes bytes off the front.
+    /// Drops bytes from the front of the window.
     pub(crate) fn advance(&mut self, bytes: usize) {
         drop(self.bytes.split_to(bytes));
     }
 
-    /// Makes the window at least this long, or as long as the file goes.
+    /// Extends the window to at least `bytes`, or to the end of the file.
     pub(crate) async fn fill(&mut self, bytes: usize) {
         if self.bytes.len() >= bytes || self.reads.is_empty() {
             return;
@@ -61,7 +61,7 @@ impl<B: IoBackend> Window<B> {
             let read = read.await;
             self.read_ahead();
             if self.bytes.is_empty() && joined.is_empty() {
-                // The common case: nothing is left over, nothing is copied.
+                // In the common case the window is empty, and no copy is needed.
                 self.bytes = read;
                 continue;
             }
@@ -97,7 +97,7 @@ pub(crate) async fn read_or_zeros<B: IoBackend>(file: B::File, position: u64, le
                     Ok(bytes) => joined.extend_from_slice(&bytes),
                     Err(error) => {
                         recovery_paths::record(recovery_paths::BLOCK_UNREADABLE);
-                        tracing::warn!(position = position + at as u64, %error, "a block of the journal cannot be read")
+                        tracing::warn!(position = position + at as u64, %error, "failed to read a journal block; treating it as corrupt")
                     }
                 }
                 joined.resize(at + block, 0);

@@ -1,5 +1,5 @@
-//! Builds one write: frames packed at 8 bytes, the directory, zeros to the end of the block. One buffer, each
-//! payload copied once. Pure.
+//! The builder of one journal write (a group commit): frames aligned to 8 bytes, the write directory, and
+//! zeros up to the end of the block. It fills one buffer and copies each payload once.
 
 use bytes::Bytes;
 use flumen_model::copy::copy;
@@ -9,7 +9,7 @@ use flumen_model::{Lsn, RaftGroupId};
 use super::directory::{self, DirectoryEntry};
 use super::frame::{self, Frame, FrameKind, HEADER_BYTES, Placement};
 
-/// Builds writes, one after the other, with the same scratch memory.
+/// Builds journal writes, reusing its scratch memory.
 #[derive(Default)]
 pub(crate) struct WriteBuilder {
     rows: Vec<DirectoryEntry>,
@@ -17,19 +17,20 @@ pub(crate) struct WriteBuilder {
 }
 
 impl WriteBuilder {
-    /// Takes the measure of a write of these frames: its bytes before padding. [`GroupBuilder::fill`] must be
-    /// given the same frames.
+    /// Returns the size of a write of these frames before padding. [`WriteBuilder::fill`] must then be called
+    /// with the same frames.
     pub(crate) fn measure(&mut self, frames: &[Frame]) -> usize {
         directory::of_frames(frames, &mut self.rows);
         self.frames_bytes = frames.iter().map(|frame| frame::frame_bytes(frame.payload.len())).sum();
         self.frames_bytes + directory::frame_bytes(self.rows.len())
     }
 
-    /// Fills a buffer of the measured bytes, padded to whole blocks: every byte of it, whatever was in there.
+    /// Fills a buffer of the measured size, rounded up to whole blocks. Every byte is overwritten, so the
+    /// buffer may hold stale data.
     pub(crate) fn fill(&self, buf: &mut [u8], frames: &[Frame], start: Lsn, seed: u32) {
         assert!(buf.len().is_multiple_of(BLOCK_BYTES), "writes are whole blocks");
         let write_bytes =
-            u32::try_from(buf.len()).expect("a write is smaller than a file, which fits 32 bits");
+            u32::try_from(buf.len()).expect("a write is smaller than a file, whose size fits in 32 bits");
         let mut place = Placement { write_start: start, write_bytes, at: 0 };
         for frame in frames {
             let payload = HEADER_BYTES..HEADER_BYTES + frame.payload.len();
@@ -40,7 +41,7 @@ impl WriteBuilder {
             out[payload.end..frame_bytes].fill(0);
             place.at += frame_bytes as u32;
         }
-        debug_assert_eq!(place.at as usize, self.frames_bytes, "the measured frames");
+        debug_assert_eq!(place.at as usize, self.frames_bytes, "the frames are those that were measured");
         let out = &mut buf[place.at as usize..];
         let end = HEADER_BYTES + directory::payload_bytes(self.rows.len());
         directory::encode(&mut out[HEADER_BYTES..end], &self.rows, frames.len());
@@ -54,7 +55,7 @@ fn put_header(out: &mut [u8], frame: &Frame, end: usize, place: Placement, seed:
     frame::encode_header(header, frame, &rest[..end - HEADER_BYTES], place, seed);
 }
 
-/// A frame of the journal's own, of no group.
+/// A frame that is internal to the journal and belongs to no Raft group.
 pub(crate) fn internal_frame(kind: FrameKind) -> Frame {
     Frame {
         kind,
@@ -72,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_of_what_was_in_the_buffer_before_gets_into_a_write() {
+    fn stale_buffer_contents_never_reach_a_write() {
         let frames: Vec<Frame> = (0..12)
             .map(|bytes| Frame { payload: vec![7; bytes].into(), ..internal_frame(FrameKind::Batch) })
             .collect();

@@ -1,6 +1,8 @@
-//! The journal at work: appends gather while a write is in flight; when it completes, the next write takes what
-//! gathered. A full write is built while the one before it is in flight. One write at a time, no timer on the way
-//! of an append, no retry: after a failed write nothing is ever acked again.
+//! The journal writer, which implements group commit. Appends queue up while a write is in flight, and the
+//! next write takes them when it completes. If they fill a write earlier, that write is built in advance.
+//!
+//! There is one write in flight at a time, and no timer on the append path. A failed write is never retried,
+//! and nothing is acknowledged after it.
 
 use flumen_io::{Access, Buf, Durability, File, IoBackend, Mono};
 use flumen_model::node::limits::{BLOCK_BYTES, ORDINARY_BATCH_BYTES_MAX, WRITE_GROUP_BYTES_MAX};
@@ -20,27 +22,27 @@ use super::spec::{self, JournalSpec};
 use super::stats::Stats;
 use super::write_builder::{self, WriteBuilder};
 
-/// An append's number. Appends become durable in the order of their tickets.
+/// The sequence number of an append. Appends become durable in ticket order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket {
-    /// From 1, without gaps.
+    /// Consecutive, starting at 1.
     pub seq: u64,
 }
 
-/// A write is durable.
+/// The notification that a write is durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Durable {
     /// This append and all before it are durable.
     pub up_to: Ticket,
-    /// Number of the file that the write went to.
+    /// The sequence number of the file that holds the write.
     pub file_seq: u64,
-    /// Where the write begins: the position of every append that this write was the first to cover.
+    /// The start of the write, which serves as the LSN of all appends in it.
     pub lsn_start: Lsn,
-    /// Where the write ends.
+    /// The end of the write.
     pub lsn_end: Lsn,
 }
 
-/// The journal of one shard. Cheap calls on `&self`; share it with `Rc`.
+/// The journal of one shard. Its methods take `&self` and are cheap; share it with an `Rc`.
 pub struct Journal<H: IoBackend> {
     pub(super) backend: H,
     pub(super) spec: JournalSpec,
@@ -50,24 +52,25 @@ pub struct Journal<H: IoBackend> {
 
 pub(super) struct State {
     pub(super) queue: Queue,
-    /// The journal's shape with the largest append of now: what a file must keep room for at its end.
+    /// The configuration with the current limit on append size, which determines the space that may go unused
+    /// at the end of a file.
     shape: JournalSpec,
     allows_large_appends: bool,
     pub(super) ring: Ring,
     pub(super) stats: Stats,
     /// Wakes the writer.
     waker: Option<Waker>,
-    /// A write is in flight: the writer is woken once a full one has gathered behind it.
+    /// A write is in flight, so the writer is woken only once a full write has queued up.
     writing: bool,
-    /// When the device got the write that it has not done yet.
+    /// When the write in flight was submitted.
     writing_since: Option<Mono>,
-    /// Somebody waits for what is queued to be durable.
+    /// A client is waiting for the queued appends to become durable.
     expedited: bool,
-    /// Something was written since the last mark.
+    /// Data was written since the last mark.
     unmarked: bool,
     running: bool,
     pub(super) closing: bool,
-    /// Why nothing is taken any more.
+    /// The error that stopped the journal.
     failed: Option<Error>,
 }
 
@@ -79,14 +82,14 @@ enum WriterAction {
     Stop,
 }
 
-/// The writer's scratch memory, used again for every write.
+/// The writer's scratch memory, reused for every write.
 #[derive(Default)]
 struct Scratch {
     builder: WriteBuilder,
     frames: Vec<Frame>,
 }
 
-/// A write that is built and has its place.
+/// A write that is built and has its position in a file.
 struct PreparedWrite<B> {
     buf: B,
     target: WriteTarget,
@@ -99,7 +102,8 @@ struct PreparedWrite<B> {
 }
 
 impl<H: IoBackend> Journal<H> {
-    /// Opens a scanned journal and begins a fresh file: nothing is ever written behind what a crash left.
+    /// Opens a scanned journal and starts a fresh file, so that new data never follows the remnants of a
+    /// crash.
     ///
     /// # Errors
     /// A file cannot be opened, or the fresh file's header cannot be written.
@@ -139,18 +143,18 @@ impl<H: IoBackend> Journal<H> {
         Ok(journal)
     }
 
-    /// Queues one atomic append and wakes the writer. No I/O. On a closed or failed journal the frames are
-    /// dropped, and the ticket never becomes durable.
+    /// Queues one atomic append and wakes the writer, without doing I/O. If the journal is closed or has
+    /// failed, the frames are dropped and the ticket never becomes durable.
     ///
     /// # Panics
-    /// When there are no frames, more than [`JournalSpec::append_bytes_max`] or than is taken of it yet (see
-    /// [`Journal::take_large`]), or kinds that are the journal's.
+    /// If there are no frames, if they exceed [`Journal::append_bytes_max`], or if one has a kind that is
+    /// internal to the journal.
     pub fn append(&self, frames: impl IntoIterator<Item = Frame>) -> Ticket {
         self.push(frames, false)
     }
 
-    /// Like [`Journal::append`], but asks for no write of its own: it goes with the next append's or with the
-    /// mark of an idle journal.
+    /// Like [`Journal::append`], but does not trigger a write. The frames are written with the next append,
+    /// or with the idle mark.
     pub fn append_lazy(&self, frames: impl IntoIterator<Item = Frame>) -> Ticket {
         self.push(frames, true)
     }
@@ -168,44 +172,45 @@ impl<H: IoBackend> Journal<H> {
         Ticket { seq }
     }
 
-    /// Somebody waits for what was appended so far. Without that a write is durable too, and may take its time.
+    /// Signals that a client is waiting for the appends so far. Without this they still become durable, but
+    /// the I/O backend does not hold back the core's other work for them.
     pub fn expedite(&self) {
         self.state.borrow_mut().expedited = true;
     }
 
-    /// Whether there is room for an append of this many bytes ([`frame_bytes`](frame::frame_bytes) of its
-    /// frames) behind everything queued, with two files left for checkpoints. Checkpoints need not ask.
+    /// Whether the journal has capacity for an append of `bytes` (the [`frame_bytes`](frame::frame_bytes) of
+    /// its frames) after all queued ones, leaving two files for checkpoints. Checkpoints skip this check.
     pub fn admits(&self, bytes: usize) -> bool {
         let state = self.state.borrow();
         state.queue.cost() + spec::cost(bytes, 1) <= state.ring.admissible(&state.shape)
     }
 
-    /// From now on appends may be as large as [`JournalSpec::append_bytes_max`]. Before, only those with an ordinary batch
-    /// are taken, and files are filled further.
+    /// Allows appends up to [`JournalSpec::append_bytes_max`]. Until then only appends with an ordinary batch
+    /// are allowed, so that files can be filled further.
     pub fn allow_large_appends(&self) {
         let state = &mut *self.state.borrow_mut();
         state.shape = self.spec.clone();
         state.allows_large_appends = true;
     }
 
-    /// Whether that was said.
+    /// Whether [`Journal::allow_large_appends`] was called.
     pub fn allows_large_appends(&self) -> bool {
         self.state.borrow().allows_large_appends
     }
 
-    /// The largest append that it takes now, in bytes of frames.
+    /// The current limit on an append, in bytes of frames.
     pub fn append_bytes_max(&self) -> usize {
         self.state.borrow().shape.append_bytes_max
     }
 
-    /// Writes what is appended until [`Journal::close`], and reports every write that took appends once it is
-    /// durable.
+    /// Runs the writer until [`Journal::close`]. Calls `on_durable` for every completed write that contains
+    /// appends.
     ///
     /// # Errors
-    /// A write failed. It is never retried; the journal takes and acks nothing any more.
+    /// A write failed. It is never retried, and the journal accepts and acknowledges nothing afterwards.
     ///
     /// # Panics
-    /// When it is already running.
+    /// If the writer is already running.
     pub async fn run_writer(&self, mut on_durable: impl FnMut(Durable)) -> Result<()> {
         let _running = Running::new(&self.state);
         let mut scratch = Scratch::default();
@@ -219,7 +224,8 @@ impl<H: IoBackend> Journal<H> {
                 None => match self.next_work().await {
                     WriterAction::Write => {
                         if self.state.borrow().queue.fills(LARGE_WRITE_BYTES) {
-                            // Whoever was just told of an ack goes first.
+                            // Building a large write takes time, so tasks that were just woken to send acks
+                            // run first.
                             self.backend.yield_now().await;
                         }
                         self.write_next(&mut scratch, false, &mut on_durable).await
@@ -239,14 +245,14 @@ impl<H: IoBackend> Journal<H> {
         }
     }
 
-    /// Asks the writer to write what is queued, with a mark behind it, and to stop.
+    /// Tells the writer to write the queued appends, followed by a mark, and then stop.
     pub fn close(&self) {
         let mut state = self.state.borrow_mut();
         state.closing = true;
         state.wake();
     }
 
-    /// What to do, waiting for it when there is nothing.
+    /// Waits for the writer's next action.
     async fn next_work(&self) -> WriterAction {
         let wants_mark = self.state.borrow().wants_mark();
         let mut idle = pin!(async {
@@ -267,7 +273,7 @@ impl<H: IoBackend> Journal<H> {
         .await
     }
 
-    /// One write of what is queued, with a mark when asked.
+    /// Writes the next queued appends, followed by a mark if `mark` is set.
     async fn write_next(
         &self,
         scratch: &mut Scratch,
@@ -284,7 +290,7 @@ impl<H: IoBackend> Journal<H> {
         self.write(built, scratch, on_durable).await
     }
 
-    /// Builds the next write of what is queued; none when the file has no room for it.
+    /// Builds the next write from the queue; `None` if it does not fit in the current file.
     fn build(&self, scratch: &mut Scratch, mark: bool) -> Option<PreparedWrite<H::Buf>> {
         scratch.frames.clear();
         let taken = self.take(scratch, mark)?;
@@ -298,12 +304,13 @@ impl<H: IoBackend> Journal<H> {
         let mut buf = self.backend.buf_unzeroed(bytes);
         scratch.builder.fill(buf.bytes_mut(), &scratch.frames, target.lsn, target.seed);
         let frames = scratch.frames.len() as u64 - u64::from(mark);
-        // The payloads are in the buffer: let go of them before the wait.
+        // The payloads are copied into the buffer, so release them before waiting for the write.
         scratch.frames.clear();
         Some(PreparedWrite { buf, target, measured, frames, taken, durability, mark })
     }
 
-    /// Writes, and reports what is durable. Returns the next write when a full one has gathered meanwhile.
+    /// Submits a write and reports it once it is durable. Returns the next write if a full one was built
+    /// meanwhile.
     async fn write(
         &self,
         built: PreparedWrite<H::Buf>,
@@ -337,13 +344,13 @@ impl<H: IoBackend> Journal<H> {
         Ok(next)
     }
 
-    /// How long the device has been busy with one write.
+    /// How long the current write has been in flight.
     pub fn writing_for(&self) -> Duration {
         let since = self.state.borrow().writing_since;
         since.map_or(Duration::ZERO, |since| self.backend.now().since(since))
     }
 
-    /// Builds the next write when a full one has gathered; else asks to be woken then.
+    /// Builds the next write if a full one has queued up. Otherwise registers to be woken when it has.
     fn build_full(&self, scratch: &mut Scratch, cx: &mut Context<'_>) -> Option<PreparedWrite<H::Buf>> {
         let fills = self.state.borrow().queue.fills(self.spec.write_bytes_max);
         if fills && let Some(built) = self.build(scratch, false) {
@@ -389,10 +396,10 @@ impl<H: IoBackend> Journal<H> {
     }
 
     pub(super) fn file(&self, slot: usize) -> H::File {
-        self.files.borrow()[slot].clone().expect("every place of the ring that has a file is open")
+        self.files.borrow()[slot].clone().expect("every file of the ring is open")
     }
 
-    /// Nothing is taken or acked any more; the writer ends with the error.
+    /// Fails the journal: nothing is accepted or acknowledged any more, and the writer returns the error.
     pub(crate) fn fail(&self, error: Error) {
         let mut state = self.state.borrow_mut();
         state.queue.clear();
@@ -400,51 +407,51 @@ impl<H: IoBackend> Journal<H> {
         state.wake();
     }
 
-    /// Why the journal takes nothing any more, if a write failed.
+    /// The error that stopped the journal, if any.
     pub fn failed(&self) -> Option<Error> {
         self.state.borrow().failed.clone()
     }
 
-    /// The oldest live file; the one being written when no other is live.
+    /// The oldest live file, which may be the one being written.
     pub fn oldest(&self) -> Option<FileSpan> {
         Some(self.state.borrow().ring.oldest())
     }
 
-    /// The oldest live file is no longer needed and may be written over.
+    /// Frees the oldest live file for reuse.
     ///
     /// # Panics
-    /// When it is not the oldest, or is the one being written.
+    /// If `seq` is not the oldest file, or is the one being written.
     pub fn release(&self, seq: u64) {
         self.state.borrow_mut().ring.release(seq);
     }
 
-    /// The number of the file being written.
+    /// The sequence number of the file being written.
     pub fn current_seq(&self) -> u64 {
         self.state.borrow().ring.current_seq()
     }
 
-    /// The position behind everything written or being written.
+    /// The LSN after all completed and in-flight writes.
     pub fn end(&self) -> Lsn {
         self.state.borrow().ring.end()
     }
 
-    /// Live files, the one being written included.
+    /// The number of live files, including the one being written.
     pub fn live_files(&self) -> usize {
         self.state.borrow().ring.live_files()
     }
 
-    /// Files that may be written over.
+    /// The number of files that are free for reuse.
     pub fn free_files(&self) -> usize {
         self.state.borrow().ring.free_files()
     }
 
-    /// How many times the ring has gone round since it was formatted.
+    /// How many times the ring has wrapped around since it was formatted.
     pub fn turns(&self) -> u64 {
         let state = self.state.borrow();
         (state.ring.current_seq() - 1) / state.ring.slots() as u64
     }
 
-    /// What the writer has done since the journal was opened.
+    /// The writer's counters since the journal was opened.
     pub fn stats(&self) -> Stats {
         self.state.borrow().stats
     }
@@ -457,19 +464,22 @@ impl State {
         }
     }
 
-    /// How the write must go that has just taken from the queue. Who waits may wait for what is left there.
+    /// The durability mode for the write that was just dequeued. The flag stays set while appends remain
+    /// queued, since the client may be waiting for those.
     pub(super) fn take_durability(&mut self) -> Durability {
         let durability = if self.expedited { Durability::Durable } else { Durability::Background };
         self.expedited &= !self.queue.is_empty();
         durability
     }
 
-    /// Whether an idle journal must write a mark: something was written since the last, or lazy appends wait.
+    /// Whether an idle journal must write a mark: data was written since the last mark, or lazy appends are
+    /// queued.
     fn wants_mark(&self) -> bool {
         self.unmarked || !self.queue.is_empty()
     }
 
-    /// What there is to do at once. `timed` says whether the caller's wait ends with a mark.
+    /// The action to take immediately, if any. `timed` tells whether the caller has already armed the idle
+    /// timer for a mark.
     fn work(&self, timed: bool) -> Option<WriterAction> {
         if self.queue.is_urgent() {
             Some(WriterAction::Write)
@@ -483,8 +493,8 @@ impl State {
     }
 }
 
-/// The one running writer. A writer that is dropped in the middle leaves a write of unknown fate behind, so it
-/// fails the journal like a failed write.
+/// The guard of the running writer. If the writer is dropped, the outcome of its in-flight write is unknown,
+/// so the guard fails the journal.
 struct Running<'j>(&'j RefCell<State>);
 
 impl Running<'_> {
@@ -501,7 +511,7 @@ impl Drop for Running<'_> {
         if !state.closing && state.failed.is_none() {
             state.queue.clear();
             state.failed =
-                Some(Error::new(Code::LogFailed, "the journal's writer was dropped; restart the node"));
+                Some(Error::new(Code::LogFailed, "the journal writer was dropped; restart the node"));
         }
     }
 }

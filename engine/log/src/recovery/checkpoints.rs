@@ -1,5 +1,5 @@
-//! The first pass over the journal: which checkpoint each group starts from, and what of it may be gone since. It reads
-//! frames and decides nothing else.
+//! The first recovery pass. It finds the checkpoint that each Raft group starts from, and the log start
+//! offset, which tells what segments may have been deleted since that checkpoint.
 
 use super::Replay;
 use super::references::{FoundReference, References};
@@ -15,7 +15,8 @@ use flumen_model::{Code, Error, Lsn, Offset, RaftGroupId, Result};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// The first pass: each group's newest whole checkpoint, and how far its log start has come.
+/// The visitor of the first pass. It collects each Raft group's newest complete checkpoint and highest log
+/// start offset.
 pub(super) struct CheckpointScan<'a, R> {
     bases: BTreeMap<RaftGroupId, BaseCheckpoint>,
     resets: BTreeMap<RaftGroupId, Reset>,
@@ -23,43 +24,45 @@ pub(super) struct CheckpointScan<'a, R> {
     parts: BTreeMap<RaftGroupId, Parts>,
     references: References,
     file_seq: u64,
-    /// What this build cannot read.
+    /// The error for a frame that this build cannot read.
     unsupported: Option<Error>,
     replay: &'a R,
 }
 
-/// Where a group began anew for the last time: what the journal has of it from before is void.
+/// The last reset of a Raft group, which invalidates its earlier frames.
 pub(super) struct Reset {
     lsn: Lsn,
-    /// The number of the checkpoint whose parts outlive it.
+    /// The sequence number of the checkpoint whose parts stay valid.
     checkpoint: u64,
 }
 
 impl Reset {
-    /// Whether a frame of the group counts no more. The frame that says so has no other meaning.
+    /// Whether this reset invalidates a frame of its Raft group. That includes the `Reset` frame itself,
+    /// which needs no further handling.
     pub(super) fn voids(&self, lsn: Lsn, frame: &Frame) -> bool {
         let outlives = frame.kind == FrameKind::CheckpointPart && frame.base_offset == self.checkpoint;
         lsn <= self.lsn && !outlives
     }
 }
 
-/// The parts of a checkpoint whose last one is still to come.
+/// The parts of a checkpoint whose last part was not seen yet.
 struct Parts {
     sequence: u64,
-    /// The file of the first.
+    /// The journal file of the first part.
     file_seq: u64,
     pieces: Vec<Bytes>,
 }
 
-/// A checkpoint and where it lies.
+/// The checkpoint that a Raft group is recovered from, and its location.
 pub(super) struct BaseCheckpoint {
     pub(super) lsn: Lsn,
-    /// The journal file of its first part: with that file the checkpoint is gone.
+    /// The journal file of its first part. Freeing that file destroys the checkpoint.
     pub(super) file_seq: u64,
     pub(super) state: Bytes,
-    /// The highest log start that the journal asks for.
+    /// The highest log start offset that any entry in the journal requests.
     pub(super) log_start: Offset,
-    /// What the journal refers to, before the checkpoint too.
+    /// The Raft group's references to batches that bypassed the journal, including those before the
+    /// checkpoint.
     pub(super) references: Vec<FoundReference>,
 }
 
@@ -107,7 +110,7 @@ impl<'a, R: Replay> CheckpointScan<'a, R> {
         }
     }
 
-    /// Each group's newest whole checkpoint, and where groups began anew.
+    /// Returns each Raft group's newest complete checkpoint and last reset.
     pub(super) fn finish(mut self) -> (BTreeMap<RaftGroupId, BaseCheckpoint>, BTreeMap<RaftGroupId, Reset>) {
         for (raft_group, log_start) in self.log_starts {
             self.bases.entry(raft_group).and_modify(|base| base.log_start = log_start);
@@ -152,7 +155,7 @@ impl<'a, R: Replay> CheckpointScan<'a, R> {
         let parts = self.parts.remove(&frame.raft_group).filter(|parts| parts.sequence == frame.base_offset);
         let (file_seq, pieces) =
             parts.map_or((self.file_seq, Vec::new()), |parts| (parts.file_seq, parts.pieces));
-        // A checkpoint whose parts are not all here is none: the one before it counts.
+        // A checkpoint with missing parts is ignored, and the previous one stays in effect.
         if pieces.len() == frame.last_offset_delta as usize {
             if !pieces.is_empty() {
                 recovery_paths::record(recovery_paths::PARTS_JOINED);
@@ -168,8 +171,8 @@ impl<'a, R: Replay> CheckpointScan<'a, R> {
     }
 }
 
-/// A partition's segments as of its checkpoint. `log_start` is the highest that was asked for since: what lay below it then
-/// may be deleted.
+/// Restores a partition's segments from its checkpoint. `log_start` is the highest log start offset requested
+/// since then: segments below it may have been deleted.
 pub(super) fn restore_segments<B: IoBackend>(
     spec: &ShardLogSpec,
     open_files: &Rc<OpenFiles<B>>,

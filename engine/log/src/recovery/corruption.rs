@@ -1,4 +1,4 @@
-//! Holds damage in the journal against what was put back: which groups may have lost something that was acked.
+//! The assessment of journal corruption after replay: which Raft groups may have lost acknowledged data.
 
 use super::Replay;
 use super::raft_group_replay::RaftGroupReplay;
@@ -11,9 +11,10 @@ use flumen_model::RaftGroupId;
 use std::collections::BTreeSet;
 
 impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
-    /// Holds the scan's damage against what was put back: a group is whole when its checkpoint lies behind the
-    /// damage, or entries and hard state behind it follow on without a gap. Where others vote, entries prove nothing of what
-    /// was before them: the damage may have replaced what is there.
+    /// Marks the Raft groups that the corrupt ranges may affect. A Raft group is unaffected if its checkpoint
+    /// is after the corruption, or if its later entries and hard state continue without a gap. With other
+    /// voters, later entries prove nothing about earlier ones, since the corrupt frames may have replaced
+    /// them.
     pub(super) fn assess_corruption(&mut self, corruption: &[JournalCorruption]) {
         let mut lost_tails = BTreeSet::new();
         for one in corruption {

@@ -1,23 +1,25 @@
-//! What the journal shows of groups that have no checkpoint left. Most were removed long ago; one that should be here has
-//! lost its state, and must never be taken for new. It decides neither: only the metadata know which groups there are.
+//! The journal's evidence of Raft groups without a checkpoint. Most of them were removed long ago. One that
+//! should still be here has lost its state, and must never be mistaken for a new replica. Only the metadata
+//! knows which Raft groups exist, so the caller decides.
 
 use crate::journal::Frame;
 use flumen_model::{Offset, RaftGroupId};
 use flumen_replication::{Index, ReplicaId, Term};
 use std::collections::BTreeMap;
 
-/// What is known of a group whose state is lost.
+/// What is known about a Raft group whose state is lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LostState {
-    /// Behind the last record that was seen of it; records beyond may have been there too.
+    /// The offset after the last record seen. Later records may have existed too.
     pub end: Offset,
-    /// The largest index that was seen of it: a new log must begin behind it.
+    /// The highest index seen. A new log must start after it.
     pub index_max: Index,
-    /// The largest term that was seen of it.
+    /// The highest term seen.
     pub term_max: Term,
 }
 
-/// When a replica was born, by its group and id: state groups come first, in their own order; all others in that of the ids.
+/// The order in which a shard creates replicas: first the internal Raft groups by Raft group id, then the
+/// partitions by replica id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum CreationOrder {
     State(RaftGroupId),
@@ -30,46 +32,50 @@ impl CreationOrder {
     }
 }
 
-/// Groups without a checkpoint, and how far births had come.
+/// The Raft groups without a checkpoint, and the most recently created replica.
 #[derive(Clone, Debug, Default)]
 pub struct OrphanFrames {
     without_checkpoint: BTreeMap<RaftGroupId, LostState>,
-    /// The newest replica that is here.
+    /// The most recently created replica that was recovered.
     newest: Option<CreationOrder>,
-    /// Something is lost, and whose it was cannot be told.
+    /// There is corruption whose Raft groups are unknown.
     unknown: bool,
 }
 
 impl OrphanFrames {
-    /// A replica that is asked for and was not recovered: what is known of it when it was here once, nothing when it is
-    /// new. Every placement gives a higher replica id, and **a shard gives birth in the order of replica ids**: one below
-    /// the newest was born. A group's own id tells nothing, for an old group may move here. `at_start`: the metadata name
-    /// the replica as of the start; then it may have been in what is lost of nobody knows whom.
+    /// Classifies a replica that the metadata assigns to this shard but that was not recovered. Returns what
+    /// is known about it if it existed here before, and `None` if it is new.
     ///
-    /// Where a group has frames and no state, the replica that is asked for first after a start is taken for theirs.
-    /// A member of a cluster voids the frames of what it removes, so that none are left when the group comes back.
+    /// Every placement gets a higher replica id, and **a shard creates replicas in the order of their ids**,
+    /// so a replica below the newest must have existed. The Raft group id proves nothing, since an old
+    /// partition may be reassigned here. `at_start` means that the metadata already listed the replica at
+    /// startup, in which case it may have been in a corrupt range with unknown Raft groups.
+    ///
+    /// If a Raft group has frames but no checkpoint, they are attributed to the first of its replicas that is
+    /// looked up after startup. A cluster member invalidates the frames of the replicas that it removes, so
+    /// none are left if the Raft group returns.
     pub fn lost(&self, raft_group: RaftGroupId, replica: ReplicaId, at_start: bool) -> Option<LostState> {
         let created = CreationOrder::new(raft_group, replica);
         let created = || (Some(created) < self.newest || at_start && self.unknown).then(LostState::default);
         self.without_checkpoint.get(&raft_group).copied().or_else(created)
     }
 
-    /// A group with a checkpoint.
+    /// Records a Raft group that has a checkpoint.
     pub(super) fn found(&mut self, raft_group: RaftGroupId, replica: ReplicaId) {
         self.newest = self.newest.max(Some(CreationOrder::new(raft_group, replica)));
     }
 
-    /// A group of which only damage tells.
+    /// Records a Raft group that is known only from the directory of a corrupt write.
     pub(super) fn note_corruption(&mut self, raft_group: RaftGroupId) {
         self.without_checkpoint.entry(raft_group).or_default();
     }
 
-    /// Damage that does not tell whose frames it had.
+    /// Records corruption whose Raft groups are unknown.
     pub(super) fn lost_unknown(&mut self) {
         self.unknown = true;
     }
 
-    /// A frame of a group without a checkpoint.
+    /// Records a frame of a Raft group without a checkpoint.
     pub(super) fn frame(&mut self, frame: &Frame) {
         let lost = self.without_checkpoint.entry(frame.raft_group).or_default();
         lost.term_max = lost.term_max.max(Term(frame.term));
@@ -102,26 +108,26 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_below_the_newest_was_born_and_one_above_is_new_whatever_its_group() {
+    fn a_replica_id_below_the_newest_is_lost_and_one_above_is_new() {
         let mut orphans = OrphanFrames::default();
         assert_eq!(orphans.lost(RaftGroupId(16), ReplicaId(16), true), None);
         orphans.found(RaftGroupId(18), ReplicaId(30));
         assert_eq!(orphans.lost(RaftGroupId(19), ReplicaId(29), false), Some(LostState::default()));
-        assert_eq!(orphans.lost(RaftGroupId(17), ReplicaId(31), true), None, "an old group moves in");
+        assert_eq!(orphans.lost(RaftGroupId(17), ReplicaId(31), true), None, "an old partition is reassigned here");
         orphans.lost_unknown();
         let lost = orphans.lost(RaftGroupId(17), ReplicaId(31), true);
-        assert_eq!(lost, Some(LostState::default()), "it may have been in what is lost");
-        assert_eq!(orphans.lost(RaftGroupId(17), ReplicaId(31), false), None, "it was made since");
+        assert_eq!(lost, Some(LostState::default()), "it may have been in the corrupt range");
+        assert_eq!(orphans.lost(RaftGroupId(17), ReplicaId(31), false), None, "it was created after startup");
     }
 
     #[test]
-    fn state_groups_are_born_first_in_their_own_order_whatever_their_replicas_ids() {
+    fn internal_raft_groups_are_created_first_regardless_of_replica_ids() {
         let mut orphans = OrphanFrames::default();
         orphans.found(RaftGroupId::METADATA, ReplicaId(1));
         assert_eq!(
             orphans.lost(RaftGroupId::POSITIONS, ReplicaId(1), true),
             None,
-            "a crash came between the births"
+            "a crash came between the two creations"
         );
         orphans.found(RaftGroupId::POSITIONS, ReplicaId(1));
         assert_eq!(orphans.lost(RaftGroupId::METADATA, ReplicaId(1), true), Some(LostState::default()));
@@ -129,12 +135,12 @@ mod tests {
         assert_eq!(
             orphans.lost(RaftGroupId(16), ReplicaId(16), true),
             None,
-            "a directory that took a number over"
+            "a directory that took over a node id"
         );
     }
 
     #[test]
-    fn frames_without_a_checkpoint_tell_how_far_the_group_had_come() {
+    fn frames_without_a_checkpoint_give_the_last_index_term_and_offset() {
         let mut orphans = OrphanFrames::default();
         orphans.frame(&batch(20, 7, 100));
         orphans.frame(&batch(20, 6, 90));
@@ -142,6 +148,6 @@ mod tests {
         assert_eq!(orphans.lost(RaftGroupId(20), ReplicaId(40), false), Some(lost));
         orphans.note_corruption(RaftGroupId(30));
         assert_eq!(orphans.lost(RaftGroupId(30), ReplicaId(40), false), Some(LostState::default()));
-        assert_eq!(orphans.lost(RaftGroupId(29), ReplicaId(40), false), None, "nothing tells of it");
+        assert_eq!(orphans.lost(RaftGroupId(29), ReplicaId(40), false), None, "there is no evidence of it");
     }
 }

@@ -1,4 +1,5 @@
-//! One group while its frames go by: its log so far, what is not known to be committed, and how far it is proven.
+//! The replay state of one Raft group: its log so far, the entries that are not known to be committed, and
+//! the LSN up to which it is proven complete.
 
 use super::references::UnreadableBatch;
 use super::replayed_tail::ReplayedTail;
@@ -13,28 +14,28 @@ use flumen_replication::{Entry, EntryKind, HardState, Restored, SnapshotPoint};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-/// One group in the second pass.
+/// One Raft group during the second pass.
 pub(super) struct RaftGroupReplay<B: IoBackend> {
     pub(super) log: Rc<RaftGroupLog<B>>,
     pub(super) base: Lsn,
-    /// The journal file where its checkpoint begins.
+    /// The journal file in which its checkpoint starts.
     pub(super) base_file_seq: u64,
-    /// Entries behind the applied point, not known to be committed.
+    /// The entries after the applied index that are not known to be committed.
     pub(super) pending: VecDeque<Entry>,
-    /// The highest commit index met so far, in journal order.
+    /// The highest commit index seen so far.
     pub(super) commit: u64,
-    /// The last frame of this group that proves what came before it.
+    /// The LSN of the last frame that proves this Raft group's earlier entries complete.
     pub(super) proven: Lsn,
     pub(super) hard_state_proven: Lsn,
-    /// Nobody else votes, so that entries are never replaced and what is durable here is committed.
+    /// This replica is the only voter, so entries are never replaced and every durable entry is committed.
     pub(super) is_sole_voter: bool,
-    /// The first reference whose batch is not there, and that nothing has replaced.
+    /// The first unreadable batch whose entry was not replaced.
     pub(super) unread: Option<UnreadableBatch>,
     replayed_tail: ReplayedTail,
 }
 
 impl<B: IoBackend> RaftGroupReplay<B> {
-    /// A group as its checkpoint at `base` left it.
+    /// Starts from the checkpoint at `base`.
     pub(super) fn new(log: Rc<RaftGroupLog<B>>, base: Lsn, base_file_seq: u64) -> RaftGroupReplay<B> {
         let commit = log.state().start.index.0;
         let is_sole_voter = log.state().start.conf.is_sole_voter(log.state().replica);
@@ -53,7 +54,7 @@ impl<B: IoBackend> RaftGroupReplay<B> {
         }
     }
 
-    /// The log begins anew behind a point: nothing that came before it is in the log any more.
+    /// Restarts the log after a snapshot point, dropping the earlier entries.
     pub(super) fn restart_after(&mut self, lsn: Lsn, point: &SnapshotPoint) {
         self.pending.clear();
         if lsn > self.base {
@@ -63,7 +64,7 @@ impl<B: IoBackend> RaftGroupReplay<B> {
         }
     }
 
-    /// Applies a committed entry. Returns the bytes that the cache gained.
+    /// Applies a committed entry. Returns the bytes added to the cache.
     pub(super) fn apply(&mut self, entry: &Entry) -> usize {
         self.replayed_tail.add(entry, self.is_sole_voter);
         self.log.apply(entry)
@@ -73,14 +74,16 @@ impl<B: IoBackend> RaftGroupReplay<B> {
         self.pending.back().map_or(self.log.state().start.index.0, |entry| entry.index.0)
     }
 
-    /// Behind the last batch, committed or not.
+    /// The offset after the last batch, committed or not.
     pub(super) fn end_offset(&self) -> Offset {
         self.pending.iter().rev().find_map(offsets).map_or(self.log.high_watermark(), |(_, next)| next)
     }
 
-    /// Whether a committed entry follows on what is applied; else that is noted as damage, and the log goes on behind it. Where
-    /// others vote, entries may be missing in front of one that is not committed: both were replaced, and the older went
-    /// with its file.
+    /// Whether a committed entry can be applied next. If it does not directly follow the applied entries, the
+    /// gap is recorded as corruption and the log continues after it.
+    ///
+    /// Only committed entries are checked. With other voters, a gap before an uncommitted entry is normal:
+    /// both entries were replaced, and the older one was freed with its journal file.
     pub(super) fn follows_on(&self, entry: &Entry) -> bool {
         if self.is_sole_voter {
             return true;
@@ -98,8 +101,8 @@ impl<B: IoBackend> RaftGroupReplay<B> {
         fits
     }
 
-    /// What a sole voter has durably is committed, whether or not it had the time to note that. A change of
-    /// configuration, and all behind it, is left to the driver.
+    /// Applies a sole voter's durable entries, which are committed even if the commit index was not written
+    /// yet. A configuration change and all later entries are left to the Raft driver.
     pub(super) fn apply_durable(&mut self, id: RaftGroupId, replay: &mut impl Replay) -> Result<()> {
         let is_sole = self.log.state().start.conf.is_sole_voter(self.log.state().replica);
         while let Some(entry) = self.pending.pop_front_if(|entry| is_sole && entry.kind != EntryKind::Conf) {
@@ -112,8 +115,8 @@ impl<B: IoBackend> RaftGroupReplay<B> {
         Ok(())
     }
 
-    /// A damaged replica beside others is replaced: nobody asks any more for what it has and nobody committed, and no journal
-    /// file is kept for it.
+    /// Discards the uncommitted entries of a corrupt replica that has peers. The replica will be replaced, so
+    /// no journal file has to be kept for them.
     pub(super) fn discard_uncommitted(&mut self) {
         let is_left_to_driver = self.pending.iter().any(|entry| entry.kind == EntryKind::Conf);
         if !self.is_sole_voter && !is_left_to_driver {
@@ -122,20 +125,21 @@ impl<B: IoBackend> RaftGroupReplay<B> {
         }
     }
 
-    /// Entries that are not committed must follow on each other, and on what is.
+    /// Checks that the uncommitted entries are consecutive and follow the committed ones.
     fn check(&self) -> std::result::Result<(), String> {
         self.restored().check().map_err(|what| what.to_string())?;
         let mut end = self.log.high_watermark();
         for (first, next) in self.pending.iter().filter_map(offsets) {
             if first < end {
-                return Err(format!("offset {first} comes twice"));
+                return Err(format!("offset {first} appears twice"));
             }
             end = next;
         }
         Ok(())
     }
 
-    /// A disk that loses writes and says nothing leaves a log that contradicts itself: it is damaged, and never guessed.
+    /// Marks the log as corrupt if it is inconsistent, which a disk that silently loses writes can cause.
+    /// Recovery never guesses which part is right.
     pub(super) fn check_consistency(&self, id: RaftGroupId) {
         if self.log.corrupt_range().is_none()
             && let Err(what) = self.check()
@@ -146,7 +150,7 @@ impl<B: IoBackend> RaftGroupReplay<B> {
         }
     }
 
-    /// A Raft log that starts at the applied point.
+    /// The Raft driver's initial state, for a log that starts at the applied point.
     pub(super) fn restored(&self) -> Restored {
         let RaftGroupState { hard_state, start: applied, .. } = self.log.state().clone();
         let hard_state = HardState { commit: hard_state.commit.max(applied.index), ..hard_state };
@@ -169,7 +173,7 @@ impl<B: IoBackend> RaftGroupReplay<B> {
     }
 }
 
-/// A batch's first offset and the one behind its last; other entries have none.
+/// The half-open offset range of a batch; `None` for other entries.
 fn offsets(entry: &Entry) -> Option<(Offset, Offset)> {
     let batch = (entry.kind == EntryKind::Batch).then(|| BatchView::parse(&entry.data));
     let batch = batch?.expect("a stored batch was validated");

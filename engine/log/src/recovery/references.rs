@@ -1,6 +1,7 @@
-//! Batches that lie in segment files, and of which the journal has references. The first pass finds those that count, so that
-//! nothing is spread over them; the second reads them back, and from then on they are entries like all others. One that is not
-//! there is damage, unless a later leader has replaced it.
+//! Recovery of batches that bypassed the journal, which holds only references to them. The first pass
+//! collects the valid references, so that no flush overwrites their blocks. The second pass reads the batches
+//! from their segments and then treats them like other entries. An unreadable batch is corruption, unless a
+//! later leader replaced its entry.
 
 use super::Replay;
 use super::replayer::Replayer;
@@ -13,18 +14,18 @@ use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
 use std::collections::BTreeMap;
 
-/// Raft index, term and spot of a reference.
+/// The Raft index, term and location of a reference.
 pub(super) type FoundReference = (u64, u32, BatchLocation);
 
-/// The references that no later frame has replaced, by group and in order.
+/// The references that no later frame has replaced, per Raft group and in log order.
 #[derive(Default)]
 pub(super) struct References(BTreeMap<RaftGroupId, Vec<FoundReference>>);
 
 impl References {
-    /// Takes the next entry of the journal, of any kind.
+    /// Handles the next entry in the journal, of any kind.
     ///
     /// # Errors
-    /// A reference that this build cannot read.
+    /// The entry is a reference that this build cannot read.
     pub(super) fn entry(&mut self, frame: &Frame) -> Result<()> {
         if let Some(found) = self.0.get_mut(&frame.raft_group) {
             found.truncate(found.partition_point(|(index, ..)| *index < frame.index));
@@ -47,21 +48,22 @@ impl References {
 fn decode(frame: &Frame) -> Result<Reference> {
     Reference::decode(&frame.payload).filter(|_| !frame.raft_group.is_state()).ok_or_else(|| {
         let message = format!(
-            "the journal keeps batches of group {} outside of itself in a way that this build cannot read: start a newer version",
+            "the journal has a batch reference for Raft group {} in a format that this build cannot \
+             read; run a newer version of Flumen",
             frame.raft_group
         );
         Error::new(Code::Unsupported, message)
     })
 }
 
-/// A reference whose batch is not there.
+/// A reference whose batch is missing or corrupt.
 pub(super) struct UnreadableBatch {
     pub(super) index: u64,
     pub(super) corruption: SegmentCorruption,
 }
 
 impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
-    /// Puts a frame back that may be a reference.
+    /// Replays a frame. For a reference, it first reads the batch from its segment.
     pub(super) async fn read_back(&mut self, ScannedFrame { lsn, mut frame }: ScannedFrame) -> Result<()> {
         let is_void = self.resets.get(&frame.raft_group).is_some_and(|reset| reset.voids(lsn, &frame));
         let log = self.raft_groups.get(&frame.raft_group).map(|raft_group| raft_group.log.clone());
@@ -80,11 +82,11 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
         self.frame(lsn, &frame)
     }
 
-    /// An entry whose batch is not there. A sole voter's was committed, and its log goes on behind it; another's may still be
-    /// replaced.
+    /// Handles an entry whose batch is unreadable. A sole voter had committed it, so its log continues after
+    /// a gap. With other voters, a later frame may still replace the entry.
     pub(super) fn skip_unreadable(&mut self, frame: &Frame) -> Result<()> {
         recovery_paths::record(recovery_paths::NOT_READ_BACK);
-        let unread = self.unread.take().expect("it was tried");
+        let unread = self.unread.take().expect("the read was attempted");
         if self.raft_groups[&frame.raft_group].is_sole_voter {
             self.skip_gap(frame)?;
             let log = &self.raft_groups[&frame.raft_group].log;
@@ -96,13 +98,14 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
         }
         self.raft_groups
             .get_mut(&frame.raft_group)
-            .expect("the caller has found it")
+            .expect("the caller looked it up")
             .unread
             .get_or_insert(unread);
         Ok(())
     }
 
-    /// Groups that lack a batch in the end are damaged. Nothing is logged: those of deleted topics do.
+    /// Marks the Raft groups that still lack a batch after replay as corrupt. It logs nothing, since this is
+    /// normal for deleted topics.
     pub(super) fn assess_unreadable(&mut self) -> BTreeMap<RaftGroupId, SegmentCorruption> {
         let mut corruptions = BTreeMap::new();
         for (&id, raft_group) in &mut self.raft_groups {

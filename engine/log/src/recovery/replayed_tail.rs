@@ -1,19 +1,19 @@
-//! The piece of a Raft log that a start has applied again. Its batches are in the segments' memory, and the rest is here: so a
-//! follower that is a little behind gets entries, and no snapshot.
+//! The part of a Raft log that recovery replayed. Its batches are in the segment cache, and its other entries
+//! are kept here. So a follower that is slightly behind gets entries instead of a snapshot.
 
 use flumen_replication::{Entry, EntryKind, Index, SnapshotPoint, Term};
 use std::collections::VecDeque;
 
-/// What is kept of entries without records, at most.
+/// The most bytes that are kept of entries other than batches.
 const BYTES_MAX: usize = 1 << 20;
 
-/// Applied entries behind a checkpoint.
+/// The applied entries after a checkpoint.
 pub(super) struct ReplayedTail {
-    /// Where they begin.
+    /// The point after which they start.
     start: SnapshotPoint,
-    /// The first index of each term behind it.
+    /// The first index of each later term.
     terms: Vec<(Index, Term)>,
-    /// Those without records, without a gap up to the last.
+    /// All entries other than batches after `start`.
     entries: VecDeque<Entry>,
     bytes: usize,
 }
@@ -23,7 +23,8 @@ impl ReplayedTail {
         ReplayedTail { start, terms: Vec::new(), entries: VecDeque::new(), bytes: 0 }
     }
 
-    /// An entry is applied. None of them changes the configuration. Where nobody follows nothing is kept.
+    /// Adds an applied entry, which is never a configuration change. A sole voter has no followers and keeps
+    /// nothing.
     pub(super) fn add(&mut self, entry: &Entry, is_sole_voter: bool) {
         if is_sole_voter {
             (self.start.index, self.start.term) = (entry.index, entry.term);
@@ -39,7 +40,7 @@ impl ReplayedTail {
         self.bytes += entry.data.len();
         self.entries.push_back(entry.clone());
         while self.bytes > BYTES_MAX {
-            let gone = self.entries.pop_front().expect("what has bytes has entries");
+            let gone = self.entries.pop_front().expect("a positive byte count implies an entry");
             self.bytes -= gone.data.len();
             self.restart_after(&gone);
         }
@@ -51,7 +52,7 @@ impl ReplayedTail {
         self.terms.retain(|(first, _)| *first > gone.index);
     }
 
-    /// Where the log begins, and its terms from there on.
+    /// The start of the log, and the first index of each term from there on.
     pub(super) fn start(&self) -> (SnapshotPoint, Vec<(Index, Term)>) {
         let first = (self.start.index, self.start.term);
         (self.start.clone(), std::iter::once(first).chain(self.terms.iter().copied()).collect())

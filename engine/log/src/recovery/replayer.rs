@@ -1,5 +1,5 @@
-//! The second pass over the journal: frames behind each group's checkpoint, in journal order. What is committed goes to
-//! the segments and the state machines, the rest waits for Raft.
+//! The second recovery pass. It replays the frames after each Raft group's checkpoint, in journal order.
+//! Committed entries go to the segments and the state machines, and the others are handed to Raft.
 
 use super::checkpoints::{BaseCheckpoint, Reset, restore_segments};
 use super::raft_group_replay::RaftGroupReplay;
@@ -19,7 +19,7 @@ use flumen_replication::{Entry, EntryKind, SnapshotPoint};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// The second pass: frames behind each group's checkpoint, in journal order.
+/// The visitor of the second pass.
 pub(super) struct Replayer<'a, B: IoBackend, R: Replay> {
     pub(super) backend: B,
     spec: ShardLogSpec,
@@ -28,9 +28,9 @@ pub(super) struct Replayer<'a, B: IoBackend, R: Replay> {
     pub(super) by_file: BTreeMap<u64, Vec<RaftGroupId>>,
     pub(super) orphans: OrphanFrames,
     unflushed: Vec<Rc<RaftGroupLog<B>>>,
-    /// The frames of a write with references, until they can be read back.
+    /// The frames of a write that contains references, held until their batches can be read asynchronously.
     waiting: Vec<ScannedFrame>,
-    /// Why the reference that is being put back has no batch.
+    /// The reason why the batch of the current reference is unreadable.
     pub(super) unread: Option<UnreadableBatch>,
     cached_bytes: usize,
     file_seq: u64,
@@ -121,13 +121,15 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
             return Ok(());
         }
         let Some(raft_group) = self.raft_groups.get_mut(&frame.raft_group) else {
-            // No checkpoint of it is left, not even its birth: it was removed long ago, or its state is lost.
+            // The Raft group has no checkpoint, not even its initial one: it was removed long ago, or its
+            // state is lost.
             recovery_paths::record(recovery_paths::NO_CHECKPOINT);
             self.orphans.frame(frame);
             return Ok(());
         };
         let is_entry = frame.kind.is_entry();
-        // Who is alone now may have had company: this was cut off before its checkpoint.
+        // A sole voter may have had peers earlier. An entry from an older term that precedes the checkpoint
+        // was truncated back then.
         let is_overruled = |start: &SnapshotPoint| frame.index > start.index.0 && frame.term < start.term.0;
         if is_entry
             && raft_group.is_sole_voter
@@ -164,13 +166,13 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
     }
 
     fn entry(&mut self, lsn: Lsn, frame: &Frame) -> Result<()> {
-        let raft_group = self.raft_groups.get_mut(&frame.raft_group).expect("the caller has found it");
+        let raft_group = self.raft_groups.get_mut(&frame.raft_group).expect("the caller looked it up");
         if frame.index <= raft_group.log.state().start.index.0 {
             if lsn > raft_group.base {
                 raft_group.proven = lsn;
             }
             if !raft_group.is_sole_voter {
-                // It took the place of all that follows it, and is in the checkpoint.
+                // This entry replaced all later ones, and the checkpoint covers it.
                 raft_group.pending.clear();
             }
             return Ok(());
@@ -180,16 +182,16 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
             recovery_paths::record(recovery_paths::REPLACED_SUFFIX);
             raft_group.pending.pop_back();
         }
-        // A disk that lost writes and said nothing leaves two histories; what came first counts.
+        // A disk that silently lost writes can leave two conflicting histories. The earlier one wins.
         let is_conflicting = raft_group.is_sole_voter
             && frame.kind.has_offsets()
             && Offset(frame.base_offset) < raft_group.end_offset();
         if is_conflicting || (raft_group.is_sole_voter && frame.index > raft_group.last_index() + 1) {
             self.skip_gap(frame)?;
         }
-        let raft_group = self.raft_groups.get_mut(&frame.raft_group).expect("the caller has found it");
+        let raft_group = self.raft_groups.get_mut(&frame.raft_group).expect("the caller looked it up");
         if is_conflicting {
-            // Nothing will ever be applied of it.
+            // This entry will never be applied.
             raft_group.log.replaced_from(frame.index);
             return Ok(());
         }
@@ -197,22 +199,22 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
             return self.skip_unreadable(frame);
         }
         raft_group.proven = raft_group.proven.max(lsn);
-        let mut entry = frames::to_entry(frame).expect("the caller has asked");
-        // The scan's large read buffer must not be held by a small batch.
+        let mut entry = frames::to_entry(frame).expect("the caller checked the kind");
+        // Copied, so that a small batch does not pin the scan's large read buffer.
         entry.data = Bytes::copy_from_slice(&entry.data);
         raft_group.is_sole_voter &= entry.kind != EntryKind::Conf;
         raft_group.pending.push_back(entry);
         Ok(())
     }
 
-    /// Of a sole voter's log entries are missing in front of `frame`, or it does not fit to them: what is intact before the
-    /// gap is served, what comes behind it is kept for the day when the loss is accepted.
+    /// Handles a sole voter's entry that follows a gap or conflicts with earlier entries. The intact records
+    /// before the gap are served. Those after it are kept until an operator accepts the loss.
     pub(super) fn skip_gap(&mut self, frame: &Frame) -> Result<()> {
         recovery_paths::record(recovery_paths::GAP);
-        let raft_group = self.raft_groups.get_mut(&frame.raft_group).expect("the caller has found it");
+        let raft_group = self.raft_groups.get_mut(&frame.raft_group).expect("the caller looked it up");
         raft_group.commit = raft_group.commit.max(raft_group.last_index());
         self.apply_committed(frame.raft_group)?;
-        let raft_group = self.raft_groups.get_mut(&frame.raft_group).expect("the caller has found it");
+        let raft_group = self.raft_groups.get_mut(&frame.raft_group).expect("the caller looked it up");
         let from = raft_group.log.high_watermark();
         let to = if frame.kind.has_offsets() { Offset(frame.base_offset) } else { from };
         raft_group.log.note_gap(CorruptRange { from, to: to.max(from) });
@@ -223,11 +225,11 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
     }
 
     fn apply_committed(&mut self, id: RaftGroupId) -> Result<()> {
-        let raft_group = self.raft_groups.get_mut(&id).expect("the caller has found it");
-        // A change of configuration, and all behind it, is left to the driver: only it knows what it does.
+        let raft_group = self.raft_groups.get_mut(&id).expect("the caller looked it up");
+        // A configuration change and all later entries are left to the Raft driver, which alone can apply it.
         let ours = |entry: &Entry, commit: u64| entry.index.0 <= commit && entry.kind != EntryKind::Conf;
         while raft_group.pending.front().is_some_and(|entry| ours(entry, raft_group.commit)) {
-            let entry = raft_group.pending.pop_front().expect("a front was there");
+            let entry = raft_group.pending.pop_front().expect("the front was just checked");
             if !raft_group.follows_on(&entry) {
                 continue;
             }
@@ -243,7 +245,8 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
         Ok(())
     }
 
-    /// Spreads what was replayed and drops it from memory, so that recovery needs no more of it than service.
+    /// Flushes replayed batches to segments and evicts them once they exceed the cache size, so that recovery
+    /// needs no more memory than normal operation.
     async fn flush_if_over_budget(&mut self) -> Result<()> {
         if self.cached_bytes <= self.spec.limits.cache_bytes {
             return Ok(());
@@ -253,12 +256,14 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
         self.cached_bytes = 0;
         for log in self.unflushed.drain(..) {
             log.flush_queued.set(false);
-            let segments = log.segments().expect("only data groups are queued");
+            let segments = log.segments().expect("only partitions are queued");
             match segments.flush(&self.backend, true, roll).await {
                 Ok(_) => {}
-                // A full disk is no reason not to come back: reads and deletes go on, and the journal still has it.
+                // A full disk must not prevent startup: fetches and deletions still work, and the journal
+                // still has the batches.
                 Err(error) if error.code == Code::DiskFull => {
-                    tracing::error!(%error, "no space to spread records")
+                    tracing::error!(%error, "failed to flush recovered records to segments: the disk is full; they stay in \
+                         the journal")
                 }
                 Err(error) => return Err(error),
             }

@@ -1,4 +1,5 @@
-//! Recovery of damaged groups: nothing acked goes, and the journal moves on without them.
+//! Recovery tests with corrupt Raft groups, and the shared test helpers. No acknowledged data is discarded,
+//! and a corrupt Raft group does not block the journal.
 
 mod bypass;
 mod freeing;
@@ -43,7 +44,7 @@ fn one_of_three() -> SnapshotPoint {
     SnapshotPoint { conf: Conf::of_voters([REPLICA, ReplicaId(8), ReplicaId(9)]), ..birth() }
 }
 
-/// An engine without machines of its own.
+/// An engine without state machines.
 struct Quiet;
 
 impl LogEvents for Quiet {
@@ -69,7 +70,7 @@ impl Replay for Quiet {
         Ok(self.log_start(raft_group, entry))
     }
 
-    /// A command is a log start.
+    /// Every command is a new log start offset.
     fn log_start(&self, _: RaftGroupId, entry: &Entry) -> Option<Offset> {
         let to = (entry.kind == EntryKind::Command).then(|| entry.data[..].try_into().expect("eight bytes"));
         to.map(|to| Offset(u64::from_le_bytes(to)))
@@ -90,7 +91,7 @@ fn run<F: Future<Output = ()> + 'static>(
     ended.recv().expect("the main ran to its end");
 }
 
-/// The batch of one record with this offset, which is also its place behind the birth.
+/// A batch with one record at this offset. Its Raft index follows from the offset.
 fn entry(offset: u64) -> Entry {
     entry_of(offset, b"value")
 }
@@ -119,7 +120,7 @@ async fn formatted(backend: &MemBackend) {
 
 async fn formatted_as(backend: &MemBackend, spec: &ShardLogSpec) {
     backend.create_dir_all(&spec.dir).await.expect("made");
-    // The directory is there after a power loss too.
+    // The directory must survive a power loss.
     for dir in spec.dir.ancestors() {
         backend.sync_dir(dir).await.expect("flushed");
     }
@@ -143,24 +144,25 @@ async fn formatted_as(backend: &MemBackend, spec: &ShardLogSpec) {
 }
 
 async fn opened(backend: &MemBackend) -> (Recovered<MemBackend>, impl Future<Output = Result<()>> + use<'_>) {
-    let recovered = recover(backend, spec(), &mut Quiet).await.expect("a sound directory");
+    let recovered = recover(backend, spec(), &mut Quiet).await.expect("the directory is intact");
     let log = recovered.log.clone();
     let writer = backend.spawn(async move { log.run_writer(Rc::new(Quiet)).await });
     (recovered, writer)
 }
 
 #[test]
-fn a_damaged_group_keeps_what_only_its_journal_has_and_no_journal_file_with_it() {
+fn a_corrupt_raft_group_keeps_its_journal_entries_and_pins_no_journal_file() {
     let world = MemWorld::new();
     run(&world, 1, |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
         let start = SnapshotPoint { index: Index(1), term: Term(1), conf: Conf::of_voters([REPLICA]) };
         let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
-        // Ten are applied when the rot is noted, five more are acked, and nothing says that these are committed.
+        // Ten entries are applied when the corruption is recorded. Five more are then acknowledged, without a
+        // commit index that covers them.
         recovered.log.write(&log, 1, &write(0..10, 11));
         (0..10).for_each(|offset| recovered.log.apply(&log, &entry(offset)));
-        assert!(log.note_corruption(Offset(4)) && !log.note_corruption(Offset(6)), "only the lowest is news");
+        assert!(log.note_corruption(Offset(4)) && !log.note_corruption(Offset(6)), "only a lower offset is new");
         recovered.log.checkpoint(&log, &Quiet).await.expect("space");
         recovered.log.write(&log, 2, &write(10..15, 11));
         recovered.log.close();
@@ -181,7 +183,7 @@ fn a_damaged_group_keeps_what_only_its_journal_has_and_no_journal_file_with_it()
             let bytes: Vec<u8> = read.concat();
             let expected: Vec<u8> = (0..15).flat_map(|offset| entry(offset).data.to_vec()).collect();
             assert!(bytes == expected);
-            // A new file was begun: the old one can be freed, for all that the damaged group has to say.
+            // A new file was started, and the corrupt Raft group does not prevent freeing the old one.
             let events: Rc<dyn LogEvents> = Rc::new(Quiet);
             assert!(recovered.log.free_oldest(&events).await.expect("space"));
             recovered.log.close();
@@ -190,7 +192,7 @@ fn a_damaged_group_keeps_what_only_its_journal_has_and_no_journal_file_with_it()
     }
 }
 
-/// An engine whose groups have large machines: their checkpoints come in parts.
+/// An engine with state machines so large that their checkpoints have several parts.
 struct Large(usize);
 
 impl LogEvents for Large {
@@ -213,7 +215,8 @@ fn birth() -> SnapshotPoint {
 
 #[test]
 fn a_checkpoint_in_parts_lives_as_long_as_the_file_of_its_first_part() {
-    // A small one first; the large one's first parts then fit into the file, and its last do not.
+    // A small checkpoint comes first, so that the large one's first parts fit in the file and its last parts
+    // do not.
     for small in [1 << 10, 1 << 20, 3 << 20] {
         let world = MemWorld::new();
         run(&world, 1, move |backend| async move {
@@ -230,7 +233,7 @@ fn a_checkpoint_in_parts_lives_as_long_as_the_file_of_its_first_part() {
             }
             assert_eq!(recovered.log.journal().current_seq(), 2);
             assert!(recovered.log.free_oldest(&events).await.expect("space"));
-            // The next file that is begun says which are live.
+            // The next file's header records which files are live.
             let other = RaftGroupId(RAFT_GROUP.0 + 1);
             let log = recovered.log.create_raft_group(other, TOPIC, PartitionNumber(1), REPLICA, birth());
             recovered.log.checkpoint(&log, &*events).await.expect("space");
@@ -240,9 +243,9 @@ fn a_checkpoint_in_parts_lives_as_long_as_the_file_of_its_first_part() {
         for seed in [2, 3] {
             run(&world, seed, move |backend| async move {
                 let (recovered, writer) = opened(&backend).await;
-                assert_eq!(recovered.raft_groups.len(), 2, "behind one of {small} bytes");
+                assert_eq!(recovered.raft_groups.len(), 2, "after a checkpoint of {small} bytes");
                 let events: Rc<dyn LogEvents> = Rc::new(Quiet);
-                // Recovery knows as well where the checkpoint began.
+                // Recovery also knows in which file the checkpoint started.
                 assert!(recovered.log.free_oldest(&events).await.expect("space"));
                 let log = recovered.log.raft_group(RaftGroupId(RAFT_GROUP.0 + 1)).expect("it is there");
                 recovered.log.checkpoint(&log, &Large(10 << 20)).await.expect("space");
@@ -254,14 +257,14 @@ fn a_checkpoint_in_parts_lives_as_long_as_the_file_of_its_first_part() {
 }
 
 #[test]
-fn a_group_whose_state_is_lost_leaves_traces_and_takes_its_place_as_damaged() {
+fn a_raft_group_with_lost_state_is_detected_and_recreated_as_corrupt() {
     let world = MemWorld::new();
     let other = RaftGroupId(RAFT_GROUP.0 + 1);
     run(&world, 1, move |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        assert_eq!(recovered.orphans.lost(RAFT_GROUP, REPLICA, true), None, "nothing was ever born here");
-        // As if the file with the birth had been freed too early.
+        assert_eq!(recovered.orphans.lost(RAFT_GROUP, REPLICA, true), None, "no Raft group was ever created here");
+        // Simulate that the file with the initial checkpoint was freed too early.
         recovered.log.write(
             &RaftGroupLog::new(
                 RAFT_GROUP,
@@ -282,7 +285,7 @@ fn a_group_whose_state_is_lost_leaves_traces_and_takes_its_place_as_damaged() {
         assert_eq!(
             recovered.orphans.lost(RaftGroupId(other.0 + 1), ReplicaId(REPLICA.0 + 1), true),
             None,
-            "a newer group is new"
+            "a higher replica id is new"
         );
         recovered.log.create_lost_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth(), lost);
         recovered.log.close();
@@ -311,14 +314,14 @@ fn a_group_whose_state_is_lost_leaves_traces_and_takes_its_place_as_damaged() {
             .find(|raft_group| raft_group.log.raft_group() == RAFT_GROUP)
             .expect("it is there");
         assert!(raft_group.restored.is_some() && raft_group.log.corrupt_range().is_none());
-        assert_eq!(raft_group.log.high_watermark(), Offset(10), "it goes on behind what was lost");
+        assert_eq!(raft_group.log.high_watermark(), Offset(10), "the log continues after the lost records");
         recovered.log.close();
         writer.await.expect("sound");
     });
 }
 
 #[test]
-fn a_log_that_contradicts_itself_is_damaged_and_goes_on_when_its_loss_is_accepted() {
+fn an_inconsistent_log_is_corrupt_until_its_loss_is_accepted() {
     let world = MemWorld::new();
     let later = || Entry { term: Term(2), ..entry(2) };
     run(&world, 1, move |backend| async move {
@@ -326,7 +329,7 @@ fn a_log_that_contradicts_itself_is_damaged_and_goes_on_when_its_loss_is_accepte
         let (recovered, writer) = opened(&backend).await;
         let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
         recovered.log.write(&log, 1, &write(0..2, 3));
-        // As if the disk had swallowed the write of the new term.
+        // Simulate that the disk lost the write of the new term.
         let write = Write { hard_state: None, entries: vec![later()], ..write(0..0, 3) };
         recovered.log.write(&log, 2, &write);
         recovered.log.close();
@@ -346,15 +349,16 @@ fn a_log_that_contradicts_itself_is_damaged_and_goes_on_when_its_loss_is_accepte
         let (recovered, writer) = opened(&backend).await;
         let restored = recovered.raft_groups[0].restored.clone().expect("it leads again");
         assert_eq!((restored.check(), restored.hard_state.term), (Ok(()), Term(2)));
-        assert_eq!(recovered.raft_groups[0].log.high_watermark(), Offset(3), "what is there stays");
+        assert_eq!(recovered.raft_groups[0].log.high_watermark(), Offset(3), "the intact records are kept");
         recovered.log.close();
         writer.await.expect("sound");
     });
 }
 
 #[test]
-fn what_is_replayed_does_not_count_on_a_segment_that_went_since_the_checkpoint() {
-    // Recovery's segments have room for 74 large batches and a small one, and not for another large one.
+fn replay_does_not_append_to_a_segment_deleted_since_the_checkpoint() {
+    // With recovery's roll limits a segment holds 74 large batches and a small one, but not another large
+    // one.
     const SMALL: u64 = 74;
     let entries = |offsets: std::ops::Range<u64>| -> Vec<Entry> {
         let value = |offset| vec![7; if offset == SMALL { 10 } else { 7_000 }];
@@ -374,7 +378,7 @@ fn what_is_replayed_does_not_count_on_a_segment_that_went_since_the_checkpoint()
         take(1, entries(0..SMALL));
         recovered.log.checkpoint(&log, &Quiet).await.expect("space");
         take(2, entries(SMALL..130));
-        // By the topic's own limits the checkpoint's active segment takes nothing more.
+        // With the topic's own roll limits, the checkpoint's active segment is full.
         let roll = RollLimits { segment_bytes: 1, segment_ms: u64::MAX };
         segments.flush(&backend, true, roll).await.expect("space");
         let data = Bytes::copy_from_slice(&SMALL.to_le_bytes());
@@ -393,7 +397,7 @@ fn what_is_replayed_does_not_count_on_a_segment_that_went_since_the_checkpoint()
         segments.evict(usize::MAX);
         let budget = ReadBudget::new(1 << 20, 1 << 17);
         let (small, end) = (Offset(SMALL), Offset(SMALL + 1));
-        let read = segments.read(&backend, &budget, small, end, 1).await.expect("it is not damaged");
+        let read = segments.read(&backend, &budget, small, end, 1).await.expect("it is not corrupt");
         assert_eq!(read.concat(), entries(SMALL..SMALL + 1)[0].data);
         recovered.log.close();
         writer.await.expect("sound");
@@ -401,14 +405,14 @@ fn what_is_replayed_does_not_count_on_a_segment_that_went_since_the_checkpoint()
 }
 
 #[test]
-fn a_second_history_of_the_same_offsets_is_damage_and_the_first_one_counts() {
+fn a_conflicting_history_of_the_same_offsets_is_corruption_and_the_first_wins() {
     let world = MemWorld::new();
     run(&world, 1, move |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
         let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
         recovered.log.write(&log, 1, &write(0..5, 6));
-        // As if the disk had lost the last two for one start, and shown them again at the next.
+        // Simulate a disk that lost the last two entries for one restart, and returned them at the next.
         let again = |offset: u64| Entry { index: Index(offset + 4), ..entry(offset) };
         recovered.log.write(&log, 2, &Write { entries: (3..8).map(again).collect(), ..write(0..0, 11) });
         recovered.log.close();

@@ -1,6 +1,6 @@
-//! The segment that is being written, as a value: where each batch lies, which blocks are on disk, what each chunk
-//! holds. Batches are placed, then whole blocks are taken; what is left over is the tail. Never does I/O and never
-//! hands out a block twice.
+//! The in-memory state of the active segment: batch positions, the blocks on disk, and chunk metadata.
+//! Batches are first placed, and then their whole blocks are taken for writing; the remaining bytes are the
+//! tail. It does no I/O, and never yields a block twice.
 
 use super::BatchRef;
 use super::entry::{BatchPosition, ChunkMeta, ENTRY_BYTES, IndexEntry};
@@ -16,60 +16,61 @@ use zerocopy::IntoBytes;
 const BLOCK: u64 = BLOCK_BYTES as u64;
 const CHUNK: u64 = CHUNK_BYTES as u64;
 
-/// No segment grows beyond this, whatever a topic says: positions in the index are 32 bits wide, and Kafka's
-/// `segment.bytes` ends here too.
+/// The hard limit on a segment's size. Index positions are 32 bits wide, and Kafka's `segment.bytes` has the
+/// same limit.
 pub(crate) const SEGMENT_BYTES_FORMAT_MAX: u64 = i32::MAX as u64;
 
-/// A segment that still takes batches.
+/// A segment that still accepts batches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ActiveSegment {
-    /// The first batch's first offset; the file's name.
+    /// The first offset of the first batch, which is also the file name.
     pub(crate) base_offset: u64,
-    /// Bytes of all batches placed.
+    /// The total size of the placed batches.
     pub(crate) bytes: u64,
-    /// Bytes on disk, whole blocks.
+    /// The bytes on disk, always whole blocks.
     pub(crate) flushed_bytes: u64,
-    /// The bytes behind `spread`, less than a block when nothing is being spread.
+    /// The bytes after `flushed_bytes`. Between flushes this is less than a block.
     pub(crate) tail: Bytes,
-    /// The first batch's max timestamp: the segment's age counts from here.
+    /// The first batch's max timestamp, from which the segment's age is measured.
     pub(crate) first_timestamp: i64,
-    /// Of all batches placed.
+    /// The largest timestamp of the placed batches.
     pub(crate) max_timestamp: i64,
     /// The first batch's Raft index.
     pub(crate) first_index: u64,
-    /// Batches placed.
+    /// The number of placed batches.
     pub(crate) batches: u64,
-    /// Whole blocks of entries in the index file.
+    /// The number of complete entry blocks in the index file.
     pub(crate) index_blocks: u32,
     /// The running checksum of all entries so far, for the footer.
     pub(crate) entries_crc: u32,
-    /// Entries of complete chunks that are in no whole block of the index file yet.
+    /// The entries of complete chunks that are not in the index file yet, because they do not fill a block.
     pub(crate) entries: Vec<IndexEntry>,
-    /// The chunk that `spread` is in, then those that batches being placed have reached. One at rest.
+    /// The metadata of the chunk that contains `flushed_bytes`, then of the later chunks that placed batches
+    /// reach. Between flushes there is exactly one.
     pub(crate) metas: Vec<ChunkMeta>,
-    /// The running checksum of the blocks of the chunk that `spread` is in.
+    /// The running checksum of the flushed blocks in the current chunk.
     pub(crate) chunk_crc: u32,
-    /// The newest batch.
+    /// The position of the newest batch.
     pub(crate) last: BatchPosition,
 }
 
-/// Blocks for the index file.
+/// Blocks to write to the index file.
 pub(crate) struct IndexWrite {
     pub(crate) position: u64,
     pub(crate) blocks: Vec<u8>,
 }
 
-/// What sealing writes: the padded last block, the rest of the index.
+/// The writes that seal a segment: the padded last block, and the rest of the index.
 pub(crate) struct Seal {
     pub(crate) segment: SealedSegment,
-    /// Where `block` goes; none when the data ends with a whole block.
+    /// The position of `block`, which is `None` if the data ends on a block boundary.
     pub(crate) position: u64,
     pub(crate) block: Option<Vec<u8>>,
     pub(crate) index: IndexWrite,
 }
 
 impl ActiveSegment {
-    /// A segment that is about to take `first`.
+    /// Starts a segment whose first batch will be `first`.
     pub(crate) fn begin(partition_seed: u32, first: &BatchRef) -> ActiveSegment {
         let seed = SegmentSeed::new(partition_seed, first.base_offset);
         ActiveSegment {
@@ -90,13 +91,13 @@ impl ActiveSegment {
         }
     }
 
-    /// The offset behind the last batch.
+    /// The offset after the last batch.
     pub(crate) fn end_offset(&self) -> u64 {
         self.base_offset + u64::from(self.last.last_offset) + 1
     }
 
-    /// Whether a batch goes into this segment; else it begins the next one. A pure function of the batches and
-    /// the limits, so that spreading again after a crash cuts the same segments.
+    /// Whether a batch goes into this segment, or starts the next one. This depends only on the batches and
+    /// the limits, so that flushing again after a crash rolls at the same points.
     pub(crate) fn takes(&self, batch: &BatchRef, segment_bytes: u64, segment_ms: u64) -> bool {
         let bytes_max = segment_bytes.min(SEGMENT_BYTES_FORMAT_MAX);
         let age_ms = u64::try_from(batch.max_timestamp.saturating_sub(self.first_timestamp)).unwrap_or(0);
@@ -106,20 +107,20 @@ impl ActiveSegment {
                 && (self.first_timestamp < 0 || age_ms <= segment_ms))
     }
 
-    /// Where a batch would lie that came now.
+    /// The location that a batch would get if it were placed now.
     pub(crate) fn next_location(&self, batch: &BatchRef) -> BatchLocation {
         BatchLocation { segment: self.base_offset, position: self.bytes, bytes: batch.bytes.len() as u64 }
     }
 
-    /// Gives a batch its place behind the last one. Its bytes are taken with [`ActiveSegment::take`].
+    /// Places a batch after the last one. Its bytes are consumed later by [`ActiveSegment::take`].
     pub(crate) fn place(&mut self, batch: &BatchRef) {
         let relative = |offset: u64| {
-            u32::try_from(offset - self.base_offset).expect("a segment rolls before its offsets pass 32 bits")
+            u32::try_from(offset - self.base_offset).expect("a segment rolls before its relative offsets exceed 32 bits")
         };
         let place = BatchPosition {
             first_offset: relative(batch.base_offset),
             last_offset: relative(batch.last_offset),
-            position: u32::try_from(self.bytes).expect("a segment rolls before its positions pass 32 bits"),
+            position: u32::try_from(self.bytes).expect("a segment rolls before its positions exceed 32 bits"),
             index: batch.index,
             term: batch.term,
         };
@@ -134,18 +135,18 @@ impl ActiveSegment {
         self.bytes += batch.bytes.len() as u64;
     }
 
-    /// Bytes placed and not on disk, in whole blocks.
+    /// The bytes that are placed but not flushed, rounded down to whole blocks.
     pub(crate) fn whole_blocks(&self) -> usize {
         let pending = self.bytes - self.flushed_bytes;
         (pending - pending % BLOCK) as usize
     }
 
-    /// Takes the next bytes of whole blocks, which are on disk or on their way there.
+    /// Consumes and checksums the next bytes of whole blocks, which are on disk or being written.
     pub(crate) fn take(&mut self, partition_seed: u32, bytes: &[u8]) {
         self.advance(SegmentSeed::new(partition_seed, self.base_offset), bytes);
     }
 
-    /// Takes what is behind all whole blocks.
+    /// Stores the bytes after the last whole block.
     pub(crate) fn take_tail(&mut self, tail: Bytes) {
         assert!(
             self.flushed_bytes.is_multiple_of(BLOCK) && tail.len() < BLOCK_BYTES,
@@ -154,9 +155,9 @@ impl ActiveSegment {
         assert_eq!(
             self.flushed_bytes + tail.len() as u64,
             self.bytes,
-            "the tail is what the blocks leave over"
+            "the tail holds all bytes after the whole blocks"
         );
-        assert_eq!(self.metas.len(), 1, "a tail reaches into no further chunk");
+        assert_eq!(self.metas.len(), 1, "the tail does not reach into another chunk");
         self.tail = tail;
     }
 
@@ -173,7 +174,7 @@ impl ActiveSegment {
         }
     }
 
-    /// Ends the chunk that begins at `start`.
+    /// Completes the chunk at `start`.
     fn close_chunk(&mut self, seed: SegmentSeed, start: u64) {
         let chunk = (start / CHUNK) as u32;
         let bytes = (self.bytes - start).min(CHUNK) as u32;
@@ -187,8 +188,8 @@ impl ActiveSegment {
         }
     }
 
-    /// The entry of the chunk that `spread` is in: the checksum of what of it is on disk, and the batches that
-    /// start in it, on disk or in the tail.
+    /// The index entry of the incomplete chunk. It has the checksum of the flushed part, and counts the
+    /// batches that start in the chunk, on disk or in the tail.
     pub(crate) fn open_entry(&self, partition_seed: u32) -> IndexEntry {
         let start = self.flushed_bytes - self.flushed_bytes % CHUNK;
         let seed = SegmentSeed::new(partition_seed, self.base_offset);
@@ -201,13 +202,14 @@ impl ActiveSegment {
         )
     }
 
-    /// Entries so far, the open one included when a batch starts in it or a part of it is on disk.
+    /// The number of index entries. The incomplete chunk counts if a batch starts in it or part of it is on
+    /// disk.
     pub(crate) fn entry_count(&self) -> u32 {
         let is_open = !self.flushed_bytes.is_multiple_of(CHUNK) || self.metas[0].batches > 0;
         (self.flushed_bytes / CHUNK) as u32 + u32::from(is_open)
     }
 
-    /// Takes the entries that fill whole blocks of the index file, with the header in front of the first.
+    /// Takes the entries that fill whole blocks of the index file. The first write also includes the header.
     pub(crate) fn take_index_blocks(&mut self, partition_seed: u32) -> Option<IndexWrite> {
         let whole = self.entries.len() / INDEX_BLOCK_ENTRIES;
         if whole == 0 {
@@ -221,7 +223,7 @@ impl ActiveSegment {
         Some(write)
     }
 
-    /// Where index blocks go on: behind those written, or at the start with the header.
+    /// Starts the next index write: after the blocks already written, or at position 0 with the header.
     fn index_write(&self, partition_seed: u32) -> IndexWrite {
         if self.index_blocks > 0 {
             return IndexWrite {
@@ -233,7 +235,8 @@ impl ActiveSegment {
         IndexWrite { position: 0, blocks: index_file::header(seed, self.base_offset) }
     }
 
-    /// Ends the segment: its last block is padded with zeros, its index gets what is missing and the footer.
+    /// Seals the segment: pads its last block with zeros, and completes its index with the remaining entries
+    /// and the footer.
     pub(crate) fn seal(mut self, partition_seed: u32) -> Seal {
         let seed = SegmentSeed::new(partition_seed, self.base_offset);
         let position = self.flushed_bytes;
@@ -254,8 +257,8 @@ impl ActiveSegment {
         Seal { segment: SealedSegment::of(&self), position, block, index }
     }
 
-    /// Whether the fields could have come about by placing and taking: what was read from a checkpoint is
-    /// believed only then.
+    /// Whether the fields are consistent. A segment that is decoded from a checkpoint is accepted only if
+    /// they are.
     pub(crate) fn is_valid(&self) -> bool {
         let indexed = u64::from(self.index_blocks) * INDEX_BLOCK_ENTRIES as u64;
         self.batches > 0

@@ -1,5 +1,6 @@
-//! What of a partition lies in its files ahead of the spreader, as a value: the batches that the journal refers to. While it
-//! does, their blocks are neither written again, nor cut off, nor deleted. Never does I/O.
+//! The journal-bypass state of a partition: the batches that were written to its segment files ahead of the
+//! segment flusher. While the journal references a batch, its blocks must not be overwritten, truncated or
+//! deleted. This module does no I/O.
 
 use super::BatchRef;
 use super::trim::Trimmed;
@@ -7,38 +8,38 @@ use crate::reference::BatchLocation;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-/// A batch that the journal refers to.
+/// A batch that the journal references.
 #[derive(Clone, Debug)]
 pub(super) struct ReferencedBatch {
-    /// A durable checkpoint of this index ends the reference.
+    /// The reference ends when a checkpoint that covers this index is durable.
     pub(crate) index: u64,
-    /// None once another entry has taken its place.
+    /// `None` once another entry has replaced it.
     pub(crate) term: Option<u32>,
     pub(crate) location: BatchLocation,
-    /// The blocks that the spreader need not write for it.
+    /// The blocks that the segment flusher can skip for this batch.
     pub(crate) written: Range<u64>,
 }
 
-/// See the head of this file. Empty for a partition without long runs.
+/// The journal-bypass state of one partition. It is empty unless the partition receives large batches.
 #[derive(Default)]
 pub(super) struct BypassState {
-    /// By segment and first block; they never overlap.
+    /// Keyed by segment and first block. The ranges never overlap.
     referenced: BTreeMap<(u64, u64), ReferencedBatch>,
     bytes: u64,
-    /// Batches that are not committed yet, since a long run came: they say where the next one will lie.
+    /// The uncommitted batches since a large write arrived. They determine the location of the next batch.
     pub(super) uncommitted: VecDeque<BatchRef>,
-    /// No entry in here is newer.
+    /// An upper bound on the Raft indexes in this structure.
     last_index: u64,
-    /// Runs on their way to the disk.
+    /// The number of bypass writes in flight.
     pub(super) writing: usize,
-    /// A long run came since the spreader last looked.
+    /// A write large enough for the bypass arrived since the segment flusher last checked.
     pub(super) is_wanted: bool,
-    /// Segments that were trimmed while they were referred to.
+    /// The trimmed segments whose deletion is deferred, because they are still referenced.
     pub(super) deferred_deletes: Vec<Trimmed>,
 }
 
 impl BypassState {
-    /// Bytes that a start would read back.
+    /// The bytes that recovery would have to read back.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -49,7 +50,7 @@ impl BypassState {
         self.referenced.insert((one.location.segment, one.location.referenced().start), one);
     }
 
-    /// A batch did not get there, and nothing will refer to it.
+    /// Removes the reference to a batch whose write failed.
     pub(super) fn withdraw(&mut self, location: BatchLocation) {
         let gone = self.referenced.remove(&(location.segment, location.referenced().start));
         self.bytes -= gone.map_or(0, |gone| gone.location.bytes);
@@ -64,8 +65,8 @@ impl BypassState {
         while self.uncommitted.pop_front_if(|batch| batch.index <= index).is_some() {}
     }
 
-    /// The log goes on at this index, whatever it had there. True when that takes batches away that lie in a segment: they are
-    /// referred to until a checkpoint has what took their place.
+    /// Handles the replacement of the log from `index` on. Returns true if this replaces batches in
+    /// `segment`. They stay referenced until a checkpoint covers their replacement.
     pub(super) fn replace_from(&mut self, index: u64, segment: Option<u64>) -> bool {
         if index > self.last_index {
             return false;
@@ -80,20 +81,20 @@ impl BypassState {
         is_hit
     }
 
-    /// A checkpoint of this index is durable.
+    /// Drops the references that a durable checkpoint at `index` covers.
     pub(super) fn checkpointed(&mut self, index: u64) {
         let ended = self.referenced.extract_if(.., |_, one| one.index <= index);
         self.bytes -= ended.map(|(_, one)| one.location.bytes).sum::<u64>();
     }
 
-    /// The reference to the last of the blocks under a spot.
+    /// The last reference that overlaps a location.
     fn under(&self, location: BatchLocation) -> Option<&ReferencedBatch> {
         let (_, one) =
             self.referenced.range((location.segment, 0)..(location.segment, location.end())).next_back()?;
         (one.location.referenced().end > location.position).then_some(one)
     }
 
-    /// The blocks that are written already for a batch at a spot.
+    /// The blocks that are already written for this batch at this location.
     pub(super) fn written(&self, batch: &BatchRef, location: BatchLocation) -> Option<Range<u64>> {
         let is_own = |one: &&ReferencedBatch| {
             (one.index, one.term, one.location) == (batch.index, Some(batch.term), location)
@@ -101,23 +102,23 @@ impl BypassState {
         self.under(location).filter(is_own).map(|one| one.written.clone())
     }
 
-    /// Whether a batch at a spot would be written over another one that is referred to.
+    /// Whether writing this batch at this location would overwrite another referenced batch.
     pub(super) fn is_taken(&self, batch: &BatchRef, location: BatchLocation) -> bool {
         self.under(location).is_some() && self.written(batch, location).is_none()
     }
 
-    /// How much of a segment's file must stay; none when nothing refers to it.
+    /// The length of a segment file that must be kept; `None` if the segment is not referenced.
     pub(super) fn kept_bytes(&self, segment: u64) -> Option<u64> {
         let (_, last) = self.referenced.range((segment, 0)..=(segment, u64::MAX)).next_back()?;
         Some(last.location.referenced().end)
     }
 
-    /// The segments that are referred to, each as often.
+    /// The segment of each reference, with duplicates.
     pub(super) fn segments(&self) -> impl Iterator<Item = u64> {
         self.referenced.keys().map(|(segment, _)| *segment)
     }
 
-    /// The checkpoint that ends all references of now into some segments.
+    /// The index that a checkpoint must cover to end all current references into the selected segments.
     pub(super) fn last_into(&self, is_meant: impl Fn(u64) -> bool) -> Option<u64> {
         self.referenced.values().filter(|one| is_meant(one.location.segment)).map(|one| one.index).max()
     }

@@ -1,9 +1,10 @@
-//! The read budget: how many bytes all readers of a core together have in flight to the device. In-flight bytes,
-//! not rate, decide how much catch-up readers hurt appends. Never counts what is already in memory.
+//! The read budget: a limit on the disk read bytes that all readers of a shard have in flight. The effect of
+//! lagging consumers on produce latency depends on bytes in flight and not on their rate. Reads from memory
+//! are not counted.
 
 use super::gate::{Permit, Semaphore};
 
-/// Counts in-flight read bytes; waits, first come first served, while they are used up.
+/// A FIFO limiter of read bytes in flight.
 #[derive(Clone)]
 pub struct ReadBudget {
     gate: Semaphore,
@@ -23,18 +24,20 @@ impl ReadBudget {
         }
     }
 
-    /// One request at a time, in the disk's idle class. It is shared with nobody, who would wait for as long as the disk is busy.
+    /// A budget of one request at a time, in the idle I/O priority class. It must not be shared, since other
+    /// readers would wait for as long as the disk is busy.
     pub fn idle(request_bytes: usize) -> ReadBudget {
         ReadBudget { is_idle: true, ..ReadBudget::new(request_bytes, request_bytes) }
     }
 
-    /// Bytes of one request to the device.
+    /// The size of one read request.
     pub(crate) fn request_bytes(&self) -> usize {
         self.request_bytes
     }
 
-    /// How many requests one reader has going: what the budget lets in flight, and as many that wait for it. So the
-    /// device has the next ones before those that came together are checked and taken.
+    /// The number of requests that one reader keeps outstanding: as many as the budget allows in flight, and
+    /// as many again waiting for it. So the device gets the next requests while the completed ones are being
+    /// verified.
     pub(crate) fn requests_ahead(&self) -> usize {
         2 * (self.bytes_in_flight_max / self.request_bytes.max(1)).max(1)
     }

@@ -1,5 +1,5 @@
-//! The batches of one partition that are in memory, oldest first: those that are placed in a segment, which may be
-//! dropped, then those that are pending, which may not. Always a gapless end of the log; never copies a batch.
+//! The tail cache of one partition: its newest batches, without gaps and oldest first. Batches that are
+//! placed in a segment can be evicted; the pending ones after them cannot. Batches are never copied.
 
 use super::BatchRef;
 use bytes::Bytes;
@@ -7,27 +7,28 @@ use flumen_model::Offset;
 use std::collections::VecDeque;
 use std::collections::vec_deque::Iter;
 
-/// Batches in memory.
+/// The cached batches of one partition.
 #[derive(Default)]
 pub(crate) struct Cache {
     batches: VecDeque<BatchRef>,
     bytes: usize,
-    /// How many at the end are in no segment yet.
+    /// The number of batches at the end that are not placed in a segment yet.
     pending: usize,
     pending_bytes: u64,
-    /// Every stored batch that reaches past this offset is here.
+    /// Every stored batch with records at or after this offset is cached.
     start: u64,
-    /// The Raft index of the newest batch that is not here any more.
+    /// The Raft index of the newest batch that is not cached.
     last_evicted: u64,
 }
 
 impl Cache {
-    /// An empty cache of a log of which everything below `start` is in segments, up to the batch of the Raft index `gone`.
+    /// Creates an empty cache for a log whose segments hold everything below `start`, up to the batch with
+    /// Raft index `last_evicted`.
     pub(crate) fn new(start: u64, last_evicted: u64) -> Cache {
         Cache { start, last_evicted, ..Cache::default() }
     }
 
-    /// Takes the next committed batch.
+    /// Appends the next committed batch.
     pub(crate) fn push(&mut self, batch: BatchRef) {
         self.bytes += batch.bytes.len();
         self.pending_bytes += batch.bytes.len() as u64;
@@ -35,33 +36,33 @@ impl Cache {
         self.batches.push_back(batch);
     }
 
-    /// Bytes of all batches here.
+    /// The total size of the cached batches.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Bytes of those that are in no segment yet.
+    /// The total size of the pending batches.
     pub(crate) fn pending_bytes(&self) -> u64 {
         self.pending_bytes
     }
 
-    /// Those that are in no segment yet, oldest first.
+    /// The batches that are not placed in a segment yet, oldest first.
     pub(crate) fn pending(&self) -> Iter<'_, BatchRef> {
         self.batches.range(self.batches.len() - self.pending..)
     }
 
-    /// The oldest `count` pending batches are in a segment now.
+    /// Records that the oldest `count` pending batches were placed in a segment.
     pub(crate) fn placed(&mut self, count: usize) {
         let bytes: usize = self.pending().take(count).map(|batch| batch.bytes.len()).sum();
         self.pending -= count;
         self.pending_bytes -= bytes as u64;
     }
 
-    /// Drops the oldest placed batches until `bytes` are freed; returns the bytes freed.
+    /// Evicts the oldest placed batches until `bytes` are freed. Returns the bytes freed.
     pub(crate) fn evict(&mut self, bytes: usize) -> usize {
         let mut freed = 0;
         while freed < bytes && self.batches.len() > self.pending {
-            let batch = self.batches.pop_front().expect("there are more than the pending ones");
+            let batch = self.batches.pop_front().expect("the loop condition leaves a placed batch");
             freed += batch.bytes.len();
             self.start = self.start.max(batch.last_offset + 1);
             self.last_evicted = batch.index;
@@ -73,27 +74,27 @@ impl Cache {
         freed
     }
 
-    /// Forgets everything: the log goes on at `start`.
+    /// Drops all batches. The log continues at `start`.
     pub(crate) fn clear(&mut self, start: u64) {
         *self = Cache::new(start, self.batches.back().map_or(self.last_evicted, |last| last.index));
     }
 
-    /// Batches up to an offset came to the segments that were never here.
+    /// Records that batches up to `end` were backfilled into the segments without passing through the cache.
     pub(crate) fn note_backfilled(&mut self, end: u64) {
         self.start = self.start.max(end);
     }
 
-    /// The Raft index of the newest batch that is not here any more.
+    /// The Raft index of the newest batch that is not cached.
     pub(crate) fn last_evicted(&self) -> u64 {
         self.last_evicted
     }
 
-    /// Whether everything from an offset on is here.
+    /// Whether all records from an offset on are cached.
     pub(crate) fn reaches(&self, from: u64) -> bool {
         from >= self.start
     }
 
-    /// Batches from a Raft index on: at least one when there is one, then as many as stay within `bytes_max`.
+    /// The batches from a Raft index on, up to `bytes_max`. The first batch is returned even if it is larger.
     pub(crate) fn since_index(&self, index: u64, bytes_max: usize) -> Vec<BatchRef> {
         let first = self.batches.partition_point(|batch| batch.index < index);
         let mut bytes = 0;
@@ -105,8 +106,8 @@ impl Cache {
         within.cloned().collect()
     }
 
-    /// Adds whole batches from the one that contains `from`, or the first behind it, up to the exclusive `end`;
-    /// at least one when there is one, then as many as stay within `bytes_max`.
+    /// Appends to `out` the batches from the one that contains `from` (or the next one) up to the exclusive
+    /// `end`, within `bytes_max`. The first batch is returned even if it is larger.
     pub(crate) fn read(&self, from: Offset, end: Offset, bytes_max: usize, out: &mut Vec<Bytes>) {
         let first = self.batches.partition_point(|batch| batch.last_offset < from.0);
         let mut left = bytes_max;

@@ -1,5 +1,6 @@
-//! Cuts a stream of pieces into whole batches. A run of wanted batches within one piece leaves as one slice, not
-//! copied; only a batch that lies across two pieces is put together. Pure: whoever feeds it judges the batches.
+//! The batch splitter, which turns a stream of buffers into complete batches. Consecutive selected batches
+//! within one buffer are returned as one slice, without a copy. Only a batch that spans buffers is copied.
+//! The caller's callback selects the batches.
 
 use bytes::{Bytes, BytesMut};
 use flumen_model::batch::{BATCH_HEADER_BYTES, BatchView};
@@ -9,62 +10,63 @@ use flumen_model::node::limits::BATCH_BYTES_HARD_MAX;
 /// What to do with a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Go on behind it.
+    /// Skip it and continue.
     Skip,
-    /// It belongs to the output.
+    /// Add it to the output.
     Take,
-    /// It does not, and nothing behind it does.
+    /// Stop before it.
     Stop,
 }
 
-/// Bytes that are no batch, and where.
+/// The position and description of bytes that are not a valid batch.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Malformed {
     pub(crate) position: u64,
     pub(crate) what: String,
 }
 
-/// Cuts pieces that follow each other.
+/// Splits consecutive buffers into batches.
 pub(crate) struct BatchSplitter {
-    /// Where the next batch to judge begins.
+    /// The position of the next batch.
     position: u64,
-    /// The front of a batch whose rest comes with the next piece.
+    /// The start of a batch that continues in the next buffer.
     carry: BytesMut,
-    /// Runs of whole batches that were taken.
+    /// The output: slices of consecutive complete batches.
     pub(crate) out: Vec<Bytes>,
     stopped: bool,
 }
 
-/// Where a batch's length field is, and what comes before what it counts (see [`flumen_model::batch`]).
+/// The range of a batch's length field, which counts the bytes after it (see [`flumen_model::batch`]).
 const LENGTH_AT: std::ops::Range<usize> = 8..12;
 
 impl BatchSplitter {
-    /// A cutter of pieces that begin at `position`, with a batch.
+    /// Creates a splitter for input that starts with a batch at `position`.
     pub(crate) fn new(position: u64) -> BatchSplitter {
         BatchSplitter { position, carry: BytesMut::new(), out: Vec::new(), stopped: false }
     }
 
-    /// Whether a batch was judged [`Verdict::Stop`].
+    /// Whether the callback returned [`Verdict::Stop`].
     pub(crate) fn stopped(&self) -> bool {
         self.stopped
     }
 
-    /// Where the next batch to judge begins.
+    /// The position of the next batch.
     pub(crate) fn position(&self) -> u64 {
         self.position
     }
 
-    /// Bytes of the batch that is not whole yet.
+    /// The buffered bytes of the incomplete batch.
     pub(crate) fn carried(&self) -> usize {
         self.carry.len()
     }
 
-    /// Where the first byte is that belongs to no whole batch yet; none when the pieces ended with a batch.
+    /// The position of the incomplete batch; `None` if the input so far ends on a batch boundary.
     pub(crate) fn cut_off_at(&self) -> Option<u64> {
         (!self.carry.is_empty()).then_some(self.position)
     }
 
-    /// Takes the next piece; `judge` sees each batch that is whole now, with its position.
+    /// Consumes the next buffer, and calls the callback with each batch that is now complete and its
+    /// position.
     pub(crate) fn feed(
         &mut self,
         mut piece: Bytes,
@@ -102,8 +104,8 @@ impl BatchSplitter {
         Ok(())
     }
 
-    /// Completes the carried batch and judges it; gives back what the piece has behind it, or nothing when the
-    /// batch is longer still.
+    /// Completes the carried batch and passes it to the callback. Returns the rest of the buffer, or `None`
+    /// if the batch is still incomplete.
     fn complete(
         &mut self,
         mut piece: Bytes,
@@ -111,14 +113,14 @@ impl BatchSplitter {
     ) -> Result<Option<Bytes>, Malformed> {
         let more = BATCH_HEADER_BYTES.saturating_sub(self.carry.len());
         self.carry.extend_from_slice(&piece.split_to(more.min(piece.len())));
-        // The header is judged before its length is believed.
+        // Validate the header before using its length.
         BatchView::peek(&self.carry).map_err(|error| self.malformed(error))?;
         if self.carry.len() < BATCH_HEADER_BYTES {
             return Ok(None);
         }
         let length = self.carry[LENGTH_AT].try_into().map(i32::from_be_bytes).expect("four bytes");
         let missing = LENGTH_AT.end + length as usize - self.carry.len();
-        // At once: growing step by step would copy it again each time.
+        // Reserve the full size at once, since growing in steps would copy the batch repeatedly.
         self.carry.reserve(missing.min(BATCH_BYTES_HARD_MAX));
         if piece.len() < missing {
             copy::append(&mut self.carry, &piece);

@@ -1,6 +1,6 @@
-//! Deleting files without stalling the device: a big file is shrunk in steps with pauses and then unlinked, a
-//! whole directory is first renamed into the trash. Every step may be cut short by a crash and repeated at boot. Where
-//! the machine has no file for a step, it waits.
+//! File deletion that does not stall the device. A large file is truncated in steps with pauses before it is
+//! unlinked, and a directory is first renamed into the trash. Every step is safe to interrupt by a crash and
+//! to repeat at startup. A step waits if no file descriptor is available.
 
 use super::files::{FileKind, OpenFiles, path, write_failed};
 use super::segments::Segments;
@@ -11,13 +11,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// A file shrinks by this much at a time. Unlinking 2 GiB at once held the device for 300 ms; a step of this
-/// size takes 6 to 20.
+/// The size of one truncation step. Unlinking 2 GiB at once stalled the device for 300 ms; a step of this
+/// size takes 6 to 20 ms.
 const SHRINK_BYTES: u64 = 16 << 20;
-/// Between two steps, so that appends get at the device.
+/// The pause between two steps, which lets appends reach the device.
 const SHRINK_PAUSE: Duration = Duration::from_millis(20);
 
-/// Removes a file, in steps when it is big. A missing one is fine.
+/// Deletes a file, in steps if it is large. A missing file is not an error.
 pub(super) async fn remove_file<B: IoBackend>(backend: &B, files: &OpenFiles<B>, path: &Path) -> Result<()> {
     let result = match files.with_descriptor(backend, || backend.path_kind(path)).await {
         Ok(PathKind::File(size)) if size > SHRINK_BYTES => shrink(backend, files, path, size).await,
@@ -49,7 +49,7 @@ async fn shrink<B: IoBackend>(
     Ok(())
 }
 
-/// Removes a directory with all it holds. A missing one is fine.
+/// Deletes a directory recursively. A missing directory is not an error.
 async fn remove_tree<B: IoBackend>(backend: &B, files: &OpenFiles<B>, root: &Path) -> Result<()> {
     let mut todo = vec![(root.to_owned(), false)];
     while let Some((path, emptied)) = todo.pop() {
@@ -75,7 +75,7 @@ fn missing_is_fine(error: io::Error) -> io::Result<()> {
     if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) }
 }
 
-/// The entries of a directory; none when it is missing.
+/// Lists a directory. A missing directory is empty.
 pub(crate) async fn list<B: IoBackend>(
     backend: &B,
     files: &OpenFiles<B>,
@@ -88,9 +88,9 @@ pub(crate) async fn list<B: IoBackend>(
     }
 }
 
-/// Moves a directory of segments (a partition's, or a topic's with all its partitions) into `trash`, durably, and
-/// then removes it at a gentle pace. A missing directory is fine: so it may be repeated. What a crash leaves in
-/// the trash, [`empty_trash`] removes.
+/// Durably moves the directory of a partition or topic into `trash`, and then deletes it in throttled steps.
+/// A missing directory is not an error, so this can be repeated. After a crash, [`empty_trash`] deletes the
+/// rest.
 pub async fn delete_all<B: IoBackend>(
     backend: &B,
     files: &OpenFiles<B>,
@@ -103,7 +103,7 @@ pub async fn delete_all<B: IoBackend>(
     }
 }
 
-/// The first half of [`delete_all`]. Returns where the directory is now, if there was one.
+/// The first half of [`delete_all`]. Returns the directory's new path, if it existed.
 pub async fn move_to_trash<B: IoBackend>(
     backend: &B,
     files: &OpenFiles<B>,
@@ -112,7 +112,7 @@ pub async fn move_to_trash<B: IoBackend>(
 ) -> Result<Option<PathBuf>> {
     match files.with_descriptor(backend, || backend.path_kind(dir)).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(write_failed(dir, "look at", &error)),
+        Err(error) => return Err(write_failed(dir, "stat", &error)),
         Ok(_) => {}
     }
     let made = files.with_descriptor(backend, || backend.create_dir_all(trash)).await;
@@ -120,22 +120,22 @@ pub async fn move_to_trash<B: IoBackend>(
     let name = dir.file_name().unwrap_or_default().to_string_lossy();
     let to_delete = trash.join(format!("{name}-{:016x}", backend.entropy()));
     match files.with_descriptor(backend, || backend.rename(dir, &to_delete)).await {
-        // Somebody else deletes it at the same time, and has been faster.
+        // A concurrent deletion has already moved it.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         moved => moved.map_err(|error| write_failed(dir, "move to the trash", &error))?,
     }
     for changed in [Some(trash), dir.parent(), trash.parent()].into_iter().flatten() {
         let flushed = files.sync_dir(backend, changed).await;
-        flushed.map_err(|error| write_failed(changed, "make durable", &error))?;
+        flushed.map_err(|error| write_failed(changed, "fsync", &error))?;
     }
     Ok(Some(to_delete))
 }
 
-/// Removes what deletions that a crash cut short have left in the trash. For boot: the trash is made here, while
-/// there is room for a directory, so that a deletion on a disk without a free block can give room.
+/// Deletes what interrupted deletions left in the trash. It is called at startup, and also creates the trash
+/// directory while there is space for it, so that a deletion can still free a completely full disk.
 pub async fn empty_trash<B: IoBackend>(backend: &B, files: &OpenFiles<B>, trash: &Path) -> Result<()> {
     if let Err(error) = files.with_descriptor(backend, || backend.create_dir_all(trash)).await {
-        tracing::warn!(dir = %trash.display(), %error, "the trash cannot be made yet: deletions will try again");
+        tracing::warn!(dir = %trash.display(), %error, "failed to create the trash directory; the next deletion will retry");
     }
     for entry in list(backend, files, trash).await? {
         remove_tree(backend, files, &entry).await?;
@@ -144,12 +144,14 @@ pub async fn empty_trash<B: IoBackend>(backend: &B, files: &OpenFiles<B>, trash:
 }
 
 impl<B: IoBackend> Segments<B> {
-    /// Removes the files of the partition's directory that belong to no segment: leftovers of a crash or of a fill that
-    /// failed. At boot it comes after [`Segments::trim`]. What the journal refers to stays.
+    /// Deletes the files in the partition's directory that belong to no segment: leftovers of a crash or a
+    /// failed backfill. Files that the journal references are kept. At startup, call it after
+    /// [`Segments::trim`].
     pub async fn remove_orphans(&self, backend: &B) -> Result<()> {
         let _write_lock = self.write_lock.acquire(1).await;
         if self.staged.borrow().is_some() || self.inner().retired {
-            // Some are no leftovers, or another replica's by now: all of them stay until the next boot.
+            // Some files belong to a running backfill, or to another replica by now. All are kept until the
+            // next restart.
             return Ok(());
         }
         let (dir, files) = (&self.spec.dir, &self.spec.open_files);
@@ -157,7 +159,8 @@ impl<B: IoBackend> Segments<B> {
         let known: BTreeSet<PathBuf> = {
             let inner = self.inner();
             let sealed = inner.sealed.iter().map(|segment| segment.base_offset);
-            // A step that found no room has begun the next segment's files, and goes on with them while they are open.
+            // A flush that ran out of disk space has created the next segment's files, and continues with
+            // them while they are open.
             let begun = || inner.cache.pending().next().map(|batch| batch.base_offset);
             let bases = sealed.chain(inner.active.as_ref().map(|active| active.base_offset).or_else(begun));
             bases

@@ -1,18 +1,18 @@
-//! One entry of a chunk index: what a chunk of a segment holds and the checksum of its bytes. Flat, 64 bytes,
-//! little-endian, with a checksum of its own. Never evidence of what is committed, only of what is intact.
+//! The index entry, which describes one chunk of a segment and holds its checksum. An entry is 64 bytes,
+//! little-endian, and has its own checksum. It proves only that data is intact, never that it is committed.
 
 use super::seed::SegmentSeed;
 use flumen_model::node::limits::CHUNK_BYTES;
 use zerocopy::little_endian::{I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// Bytes of an entry.
+/// The size of an entry.
 pub(crate) const ENTRY_BYTES: usize = size_of::<IndexEntry>();
 const CRC_AT: usize = ENTRY_BYTES - 4;
 const _: () = assert!(ENTRY_BYTES == 64, "FORMAT-segments.md");
 
-/// What a chunk holds. Offsets are relative to the segment's base offset. A chunk in which no batch starts
-/// describes the batch that reaches across it, with `batches` 0 and no timestamp.
+/// The index entry of one chunk. Offsets are relative to the segment's base offset. If no batch starts in the
+/// chunk, the entry describes the batch that spans it, with `batches` 0 and no timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct IndexEntry {
@@ -31,7 +31,7 @@ pub(crate) struct IndexEntry {
     crc: U32,
 }
 
-/// Where a batch lies: offsets relative to the segment's base, position in bytes, Raft index and term.
+/// A batch's offsets relative to the segment's base offset, its byte position, and its Raft index and term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(crate) struct BatchPosition {
     pub(crate) first_offset: u32,
@@ -41,21 +41,22 @@ pub(crate) struct BatchPosition {
     pub(crate) term: u32,
 }
 
-/// What is known of a chunk before its bytes are complete.
+/// The metadata of a chunk that is not complete yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ChunkMeta {
-    /// The first batch that starts here, or the one that reaches across.
+    /// The first batch that starts in the chunk, or the one that spans it.
     pub(crate) first: BatchPosition,
     pub(crate) last_offset: u32,
     pub(crate) last_index: u64,
-    /// Batches that start here.
+    /// The number of batches that start in the chunk.
     pub(crate) batches: u32,
-    /// Of the batches that start here; `i64::MIN` without one.
+    /// The largest timestamp of the batches that start in the chunk; `i64::MIN` if there are none.
     pub(crate) max_timestamp: i64,
 }
 
 impl ChunkMeta {
-    /// A chunk in which no batch has started yet, behind the start of `covering`.
+    /// The metadata of a chunk in which no batch has started yet. `covering` is the last batch that started
+    /// before it.
     pub(crate) fn covered_by(covering: BatchPosition) -> ChunkMeta {
         ChunkMeta {
             first: covering,
@@ -79,8 +80,8 @@ impl ChunkMeta {
 }
 
 impl IndexEntry {
-    /// The entry of chunk number `chunk`, which holds `bytes` of batches (the rest is padding) and whose whole
-    /// blocks have the checksum `chunk_crc`.
+    /// Creates the entry of chunk number `chunk`, which holds `bytes` of batches followed by padding.
+    /// `chunk_crc` is the checksum of its whole blocks.
     pub(crate) fn new(
         seed: SegmentSeed,
         chunk: u32,
@@ -107,14 +108,14 @@ impl IndexEntry {
         entry
     }
 
-    /// The same entry with another largest timestamp.
+    /// A copy of this entry with a different max timestamp.
     pub(crate) fn with_max_timestamp(mut self, seed: SegmentSeed, max_timestamp: i64) -> IndexEntry {
         self.max_timestamp = max_timestamp.into();
         self.crc = seed.of_meta(&self.as_bytes()[..CRC_AT]).into();
         self
     }
 
-    /// Reads the entry of chunk number `chunk`; `None` when its checksum, place or fields are not right.
+    /// Parses the entry of chunk number `chunk`; `None` if its checksum, chunk number or size is wrong.
     pub(crate) fn parse(bytes: &[u8], seed: SegmentSeed, chunk: u32) -> Option<IndexEntry> {
         let entry = *IndexEntry::ref_from_bytes(bytes).ok()?;
         let intact = entry.crc.get() == seed.of_meta(&bytes[..CRC_AT]);
@@ -122,27 +123,27 @@ impl IndexEntry {
         (intact && sound).then_some(entry)
     }
 
-    /// The first offset of the first batch that starts here, or of the one that reaches across.
+    /// The first offset of the first batch that starts in the chunk, or of the one that spans it.
     pub(crate) fn first_offset(&self) -> u32 {
         self.first_offset.get()
     }
 
-    /// The last offset of the last batch that starts here, or of the one that reaches across.
+    /// The last offset of the last batch that starts in the chunk, or of the one that spans it.
     pub(crate) fn last_offset(&self) -> u32 {
         self.last_offset.get()
     }
 
-    /// Where the batch with `first_offset` begins in the file.
+    /// The file position of the batch with `first_offset`.
     pub(crate) fn position(&self) -> u64 {
         u64::from(self.position.get())
     }
 
-    /// Batches that start here.
+    /// The number of batches that start in the chunk.
     pub(crate) fn batches(&self) -> u32 {
         self.batches.get()
     }
 
-    /// The largest timestamp of the batches that start here; `i64::MIN` without one.
+    /// The largest timestamp of the batches that start in the chunk; `i64::MIN` if there are none.
     pub(crate) fn max_timestamp(&self) -> i64 {
         self.max_timestamp.get()
     }

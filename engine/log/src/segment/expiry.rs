@@ -5,8 +5,8 @@ use flumen_io::IoBackend;
 use flumen_model::{Offset, UnixMillis};
 
 impl<B: IoBackend> Segments<B> {
-    /// The end of the oldest whole segments that lie below `limit` and have only timestamps before `cutoff`. The active
-    /// segment counts only if all batches are expired; the next batch then starts a new one.
+    /// The end of the oldest segments that are below `limit` and have only timestamps before `cutoff`. The
+    /// active segment is included only if all batches are expired; the next batch then starts a new one.
     pub fn expired_by_age(&self, cutoff: UnixMillis, limit: Offset) -> Option<Offset> {
         let inner = self.inner();
         let is_expired = |max_timestamp: i64| (0..cutoff.0).contains(&max_timestamp);
@@ -21,7 +21,7 @@ impl<B: IoBackend> Segments<B> {
         count.checked_sub(1).map(|last| Offset(inner.sealed[last].end_offset))
     }
 
-    /// The end of the oldest sealed segments without which `retention_bytes` are still stored.
+    /// The end of the oldest sealed segments that can be deleted while at least `retention_bytes` remain.
     pub fn expired_by_size(&self, retention_bytes: u64) -> Option<Offset> {
         let (mut left, inner) = (self.stored_bytes(), self.inner());
         let expired = inner.sealed.iter().take_while(|segment| {
@@ -31,7 +31,7 @@ impl<B: IoBackend> Segments<B> {
         expired.last().map(|segment| Offset(segment.end_offset))
     }
 
-    /// The bytes that are freed if the log start moves to `offset`.
+    /// The bytes that are freed if the log start offset advances to `offset`.
     pub fn bytes_below(&self, offset: Offset) -> u64 {
         let inner = self.inner();
         if offset.0 >= inner.end_offset {

@@ -1,5 +1,5 @@
-//! The open files of a shard's segments and the index blocks in memory: two bounded sets, the least recently used
-//! go first. Names files; never decides what is in them.
+//! A shard's LRU caches of open segment files and of index blocks, the naming of segment files, and the
+//! errors for failed file operations.
 
 use super::index_file::IndexBlock;
 use super::lru::Lru;
@@ -14,19 +14,19 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// Which of a segment's two files, and how it is open.
+/// One of a segment's two files, and the mode in which it is open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FileKind {
-    /// The batches.
+    /// The data file.
     Log,
-    /// The same file, for durable writes.
+    /// The data file, opened for durable writes.
     Durable,
     /// The chunk index.
     Index,
 }
 
 impl FileKind {
-    /// Opens for writing without creating: a file that should be there and is not is damage.
+    /// Opens for writing without creating, so that a missing file is detected as corruption.
     pub(crate) const WRITE_EXISTING: Access =
         Access { write: true, create: false, create_new: false, durable: false };
 
@@ -43,19 +43,20 @@ pub(crate) fn path(dir: &Path, base_offset: u64, kind: FileKind) -> PathBuf {
     dir.join(format!("{base_offset:020}.{}", kind.extension()))
 }
 
-/// Where an index is rebuilt before it gets its name.
+/// The temporary path under which an index is rebuilt.
 pub(crate) fn rebuilt_index_path(dir: &Path, base_offset: u64) -> PathBuf {
     dir.join(format!("{base_offset:020}.idx.new"))
 }
 
-/// So many may be open even where others need the descriptors: with less, each write would open its files anew.
+/// The files that may stay open even during a descriptor shortage. With fewer, every write would have to
+/// reopen its files.
 const OPEN_FILES_MIN: usize = 16;
 
 type FileKey = (u64, u64, FileKind);
 type BlockKey = (u64, u64, u32);
 
-/// Open segment files and index blocks of one shard, shared by its partitions. Bounded by
-/// [`flumen_model::node::limits::Limits::open_segments_max`] files and as many blocks of 4 KiB.
+/// The open segment files and cached index blocks of one shard, shared by its partitions. It holds at most
+/// [`flumen_model::node::limits::Limits::open_segments_max`] files, and as many 4 KiB blocks.
 pub struct OpenFiles<B: IoBackend> {
     files: RefCell<Lru<FileKey, B::File>>,
     blocks: RefCell<Lru<BlockKey, Rc<IndexBlock>>>,
@@ -64,12 +65,12 @@ pub struct OpenFiles<B: IoBackend> {
     pub(super) shortage_tracker: ShortageTracker,
     pub(super) recycled: RecycledFiles,
     pub(super) dir_syncs: DirSyncs,
-    /// Nobody knows which names are on disk.
+    /// A directory fsync failed, so it is unknown which directory entries are durable.
     pub(super) dir_sync_failed: Cell<bool>,
 }
 
 impl<B: IoBackend> OpenFiles<B> {
-    /// An empty set of at most `open_max` files.
+    /// Creates an empty cache for at most `open_max` files.
     pub fn new(open_max: usize) -> OpenFiles<B> {
         OpenFiles {
             files: RefCell::new(Lru::new(open_max)),
@@ -83,8 +84,8 @@ impl<B: IoBackend> OpenFiles<B> {
         }
     }
 
-    /// Closes a quarter of the files, those that were not used for longest, and keeps hardly more open until
-    /// [`OpenFiles::allow_all`]. False when none was open.
+    /// Closes the least recently used quarter of the files, and lowers the capacity accordingly until
+    /// [`OpenFiles::allow_all`]. Returns false if no file was open.
     pub(super) fn close_oldest(&self) -> bool {
         let closed = {
             let files = &mut *self.files.borrow_mut();
@@ -95,46 +96,46 @@ impl<B: IoBackend> OpenFiles<B> {
         !closed.is_empty()
     }
 
-    /// As many files may be open as at the beginning.
+    /// Restores the original capacity.
     pub(super) fn allow_all(&self) {
         self.files.borrow_mut().allow(self.open_max);
     }
 
-    /// How many files may be open now.
+    /// The current capacity.
     pub(crate) fn allowed(&self) -> usize {
         self.files.borrow().allowed()
     }
 
-    /// A number for a partition's files, never given twice.
+    /// Allocates a unique key for a partition's files.
     pub(crate) fn new_owner(&self) -> u64 {
         let owner = self.next_owner.get();
         self.next_owner.set(owner + 1);
         owner
     }
 
-    /// The open file, if it is.
+    /// Returns the file if it is open.
     pub(crate) fn get(&self, owner: u64, base_offset: u64, kind: FileKind) -> Option<B::File> {
         self.files.borrow_mut().get((owner, base_offset, kind)).cloned()
     }
 
-    /// Keeps a file open.
+    /// Adds an open file to the cache.
     pub(crate) fn put(&self, owner: u64, base_offset: u64, kind: FileKind, file: B::File) {
-        // What falls out closes its descriptor: not while the set is borrowed.
+        // Dropping the evicted file closes its descriptor, which must not happen while the cache is borrowed.
         let evicted = self.files.borrow_mut().put((owner, base_offset, kind), file);
         drop(evicted);
     }
 
-    /// An index block in memory.
+    /// Returns an index block if it is cached.
     pub(crate) fn block(&self, owner: u64, base_offset: u64, block: u32) -> Option<Rc<IndexBlock>> {
         self.blocks.borrow_mut().get((owner, base_offset, block)).cloned()
     }
 
-    /// Keeps an index block.
+    /// Adds an index block to the cache.
     pub(crate) fn put_block(&self, owner: u64, base_offset: u64, block: u32, entries: Rc<IndexBlock>) {
         self.blocks.borrow_mut().put((owner, base_offset, block), entries);
     }
 
-    /// Closes a segment's files and forgets its index.
+    /// Closes a segment's files and drops its cached index blocks.
     pub(crate) fn forget(&self, owner: u64, base_offset: u64) {
         let files = (owner, base_offset, FileKind::Log)..=(owner, base_offset, FileKind::Index);
         let closed = self.files.borrow_mut().forget(files);
@@ -157,27 +158,28 @@ impl<B: IoBackend> OpenFiles<B> {
     }
 }
 
-/// Stored data that is damaged or cannot be read, with its place.
+/// The location and description of stored data that is corrupt or unreadable.
 #[derive(Debug)]
 pub(crate) struct ReadFault {
     pub(crate) file: PathBuf,
     pub(crate) position: u64,
     pub(crate) what: String,
-    /// The machine could not read it for want of this: the data may well be intact.
+    /// The resource shortage that caused the failure, if any. The data may then be intact.
     pub(crate) shortage: Option<Shortage>,
 }
 
-/// What was read, if it is intact.
+/// The result of a verified read.
 pub(crate) type Checked<T> = Result<T, ReadFault>;
 
 impl ReadFault {
-    /// Damage at a place.
+    /// Corruption at a position.
     #[cold]
     pub(crate) fn new(file: &Path, position: u64, what: impl std::fmt::Display) -> ReadFault {
         ReadFault { file: file.to_owned(), position, what: what.to_string(), shortage: None }
     }
 
-    /// A read that failed: to the reader the data is as good as damaged, unless the machine only lacks something.
+    /// A failed read. It counts as corruption, unless the cause is a resource shortage or a missing
+    /// permission.
     #[cold]
     pub(crate) fn read(file: &Path, position: u64, error: &io::Error) -> ReadFault {
         let fault = match error.kind() {
@@ -195,21 +197,21 @@ impl From<ReadFault> for Error {
         let file = file.display();
         if let Some(shortage) = shortage {
             let message =
-                format!("{file} cannot be read for the moment: ask again; the node lacks {shortage}");
+                format!("failed to read {file}: the node lacks {shortage}; retry");
             return Error::new(Code::ReadFailed, message);
         }
         let message =
-            format!("{file} at byte {position}: {what}; run `flumen check` and restore it from a replica");
+            format!("{file} is corrupt at byte {position}: {what}; run `flumen check` and restore it from a replica");
         Error::new(Code::Corrupt, message)
     }
 }
 
-/// A write, flush or change of names that failed.
+/// The error for a failed write, fsync or directory operation.
 #[cold]
 pub(crate) fn write_failed(path: &Path, action: &str, error: &io::Error) -> Error {
     let code = match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Code::DiskFull,
         _ => Code::LogFailed,
     };
-    Error::new(code, format!("cannot {action} {}: {error}", path.display()))
+    Error::new(code, format!("failed to {action} {}: {error}", path.display()))
 }

@@ -1,5 +1,5 @@
-//! A counter of permits with a queue: first come, first served, on one core. Never starves a large request behind
-//! small ones, never loses a permit when a waiter or holder is dropped.
+//! A FIFO semaphore for tasks on one core. Small requests never starve a large one, and dropping a waiter or
+//! a holder never leaks permits.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-/// Shared permits.
+/// A semaphore. Clones share its permits.
 #[derive(Clone)]
 pub(crate) struct Semaphore {
     state: Rc<RefCell<State>>,
@@ -27,7 +27,7 @@ struct Waiter {
 }
 
 impl Semaphore {
-    /// A gate with `total` permits, at least one.
+    /// Creates a semaphore with `total` permits, at least one.
     pub(crate) fn new(total: usize) -> Semaphore {
         let total = total.max(1);
         Semaphore {
@@ -40,14 +40,14 @@ impl Semaphore {
         }
     }
 
-    /// Waits for `permits`; more than there are in all counts as all.
+    /// Acquires `permits`, capped at the total.
     pub(crate) fn acquire(&self, permits: usize) -> Acquire {
         let permits = permits.min(self.state.borrow().total);
         Acquire { semaphore: self.clone(), permits, ticket: None, done: false }
     }
 }
 
-/// The wait for permits.
+/// The future of [`Semaphore::acquire`].
 pub(crate) struct Acquire {
     semaphore: Semaphore,
     permits: usize,
@@ -59,7 +59,7 @@ impl Future for Acquire {
     type Output = Permit;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Permit> {
-        assert!(!self.done, "a wait that has ended is not polled again");
+        assert!(!self.done, "a completed future is not polled again");
         let semaphore = self.semaphore.clone();
         let mut state = semaphore.state.borrow_mut();
         let first = match self.ticket {
@@ -80,7 +80,7 @@ impl Future for Acquire {
         match self.ticket {
             Some(ticket) => {
                 let waiter = state.waiting.iter_mut().find(|waiter| waiter.ticket == ticket);
-                waiter.expect("a waiter stays queued until it enters or is dropped").waker = waker;
+                waiter.expect("a waiter stays queued until it acquires its permits or is dropped").waker = waker;
             }
             None => {
                 let ticket = state.next_ticket;
@@ -98,7 +98,7 @@ impl Drop for Acquire {
         let Some(ticket) = self.ticket else { return };
         let mut state = self.semaphore.state.borrow_mut();
         state.waiting.retain(|waiter| waiter.ticket != ticket);
-        // Whoever is first now may already have room.
+        // There may be enough permits for the waiter that is now first.
         state.wake_first();
     }
 }
@@ -111,7 +111,7 @@ impl State {
     }
 }
 
-/// Permits in use; they come back when this is dropped.
+/// Acquired permits, which are released on drop.
 pub(crate) struct Permit {
     semaphore: Semaphore,
     permits: usize,
@@ -137,13 +137,13 @@ mod tests {
     }
 
     #[test]
-    fn permits_are_given_first_come_first_served() {
+    fn permits_are_granted_in_fifo_order() {
         let semaphore = Semaphore::new(4);
         let held = poll(&mut semaphore.acquire(3)).expect("room");
         let mut large = semaphore.acquire(4);
         let mut small = semaphore.acquire(1);
         assert!(poll(&mut large).is_none());
-        assert!(poll(&mut small).is_none(), "one permit is free, but the large one was first");
+        assert!(poll(&mut small).is_none(), "one permit is free, but the large request came first");
         drop(held);
         let large = poll(&mut large).expect("everything is free");
         assert!(poll(&mut small).is_none());
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_waiter_lets_the_next_one_in() {
+    fn dropping_a_waiter_unblocks_the_next() {
         let semaphore = Semaphore::new(2);
         let held = poll(&mut semaphore.acquire(1)).expect("room");
         let mut large = semaphore.acquire(2);
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_there_is_counts_as_all() {
+    fn a_request_above_the_total_acquires_all_permits() {
         let semaphore = Semaphore::new(2);
         let all = poll(&mut semaphore.acquire(100)).expect("all are free");
         assert!(poll(&mut semaphore.acquire(1)).is_none());

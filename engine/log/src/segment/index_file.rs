@@ -1,6 +1,6 @@
-//! The bytes of an index file: a header block, blocks of entries, and behind the last one of a sealed segment a
-//! footer block. Blocks are appended as they fill and never rewritten. Parsing never panics and never believes
-//! what its checksum does not cover.
+//! The format of an index file: a header block, blocks of entries, and a footer block once the segment is
+//! sealed. Blocks are appended as they fill and are never rewritten. Parsing never panics, and verifies
+//! checksums.
 
 use super::active::ActiveSegment;
 use super::entry::{ENTRY_BYTES, IndexEntry};
@@ -10,7 +10,7 @@ use flumen_model::node::limits::{BLOCK_BYTES, CHUNK_BYTES};
 use zerocopy::little_endian::{I64, U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// Entries of one block.
+/// The number of entries in one block.
 pub(crate) const INDEX_BLOCK_ENTRIES: usize = BLOCK_BYTES / ENTRY_BYTES;
 
 const HEADER_MAGIC: [u8; 8] = *b"FLUMENIX";
@@ -30,7 +30,7 @@ struct Header {
     crc: U32,
 }
 
-/// What an index says of its whole segment.
+/// The footer of an index, with the totals of its segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct Footer {
@@ -53,12 +53,12 @@ pub(crate) struct Footer {
 
 const _: () = assert!(size_of::<Header>() == 32 && size_of::<Footer>() == 88, "FORMAT-segments.md");
 
-/// Where a block of entries begins in the file.
+/// The file position of a block of entries.
 pub(crate) fn block_position(block: u32) -> u64 {
     (u64::from(block) + 1) * BLOCK_BYTES as u64
 }
 
-/// The header block.
+/// Encodes the header block.
 pub(crate) fn header(seed: SegmentSeed, base_offset: u64) -> Vec<u8> {
     let mut header = Header {
         magic: HEADER_MAGIC,
@@ -73,15 +73,15 @@ pub(crate) fn header(seed: SegmentSeed, base_offset: u64) -> Vec<u8> {
     padded(header.as_bytes())
 }
 
-/// Checks a header block; the error says what is wrong with it.
+/// Validates a header block. The error describes the problem.
 pub(crate) fn check_header(block: &[u8], seed: SegmentSeed, base_offset: u64) -> Result<(), String> {
-    let (header, rest) = Header::ref_from_prefix(block).map_err(|_| "the header is cut off".to_string())?;
+    let (header, rest) = Header::ref_from_prefix(block).map_err(|_| "the index header is truncated".to_string())?;
     if header.magic != HEADER_MAGIC {
-        return Err("this is no index file".into());
+        return Err("the file is not an index".into());
     }
     if header.version.get() > VERSION {
         return Err(format!(
-            "the index has version {}; this build reads {VERSION}: use a newer one",
+            "the index has version {}, but this build reads {VERSION}; run a newer version of Flumen",
             header.version
         ));
     }
@@ -91,19 +91,20 @@ pub(crate) fn check_header(block: &[u8], seed: SegmentSeed, base_offset: u64) ->
     let layout = (usize::from(header.entry_bytes.get()), header.chunk_bytes.get() as usize);
     let sound = layout == (ENTRY_BYTES, CHUNK_BYTES) && header.base_offset.get() == base_offset;
     if !sound || header.crc.get() != meta_crc(seed, header.as_bytes()) || !is_zero(rest) {
-        return Err("the header's checksum does not match".into());
+        return Err("the index header does not match its checksum".into());
     }
     Ok(())
 }
 
-/// Entries of one block.
+/// The entries of one block.
 #[derive(Debug)]
 pub(crate) struct IndexBlock {
     entries: Vec<IndexEntry>,
 }
 
 impl IndexBlock {
-    /// Reads block number `block` with `count` entries; the error is the position within the block that is wrong.
+    /// Parses block number `block`, which has `count` entries. The error is the position of the first invalid
+    /// entry in the block.
     pub(crate) fn parse(
         bytes: &[u8],
         seed: SegmentSeed,
@@ -125,14 +126,14 @@ impl IndexBlock {
         }
     }
 
-    /// The entry of a chunk of this block.
+    /// The entry of a chunk in this block.
     pub(crate) fn entry(&self, chunk: u32) -> IndexEntry {
         self.entries[chunk as usize % INDEX_BLOCK_ENTRIES]
     }
 }
 
 impl Footer {
-    /// The footer of a segment that is being sealed, all of whose entries are made.
+    /// The footer of a segment that is being sealed, after all its entries are complete.
     pub(crate) fn of(active: &ActiveSegment, chunks: u32) -> Footer {
         Footer {
             magic: FOOTER_MAGIC,
@@ -153,7 +154,7 @@ impl Footer {
         }
     }
 
-    /// The footer of a sealed segment whose entries were made anew: what only Raft knows is 0.
+    /// The footer of a rebuilt index. The last Raft index and term are unknown, and are 0.
     pub(crate) fn of_segment(segment: &SealedSegment, batches: u64, entries_crc: u32) -> Footer {
         Footer {
             magic: FOOTER_MAGIC,
@@ -174,21 +175,22 @@ impl Footer {
         }
     }
 
-    /// The footer block.
+    /// Encodes the footer block.
     pub(crate) fn encode(mut self, seed: SegmentSeed) -> Vec<u8> {
         self.crc = meta_crc(seed, self.as_bytes()).into();
         padded(self.as_bytes())
     }
 
-    /// Reads a footer block; `None` when it is not intact.
+    /// Parses a footer block; `None` if it is corrupt.
     pub(crate) fn parse(block: &[u8], seed: SegmentSeed) -> Option<Footer> {
         let (footer, rest) = Footer::ref_from_prefix(block).ok()?;
         let intact = footer.magic == FOOTER_MAGIC && footer.crc.get() == meta_crc(seed, footer.as_bytes());
         (intact && is_zero(rest)).then_some(*footer)
     }
 
-    /// Whether this is the footer of that segment, whose entries have this checksum and, as far as that is known,
-    /// so many batches. An index learns the times of old batches before the state does.
+    /// Whether this footer matches the segment, the checksum of its entries, and its batch count if known.
+    /// The timestamp is not compared if the segment has none, since a timestamp rebuild updates the index
+    /// before the checkpoint.
     pub(crate) fn matches(&self, segment: &SealedSegment, entries_crc: u32, batches: Option<u64>) -> bool {
         self.base_offset.get() == segment.base_offset
             && self.end_offset.get() == segment.end_offset
@@ -200,7 +202,7 @@ impl Footer {
     }
 }
 
-/// The checksum over all but the last four bytes, which hold it.
+/// The checksum of all but the last four bytes, which store it.
 fn meta_crc(seed: SegmentSeed, bytes: &[u8]) -> u32 {
     seed.of_meta(&bytes[..bytes.len() - 4])
 }

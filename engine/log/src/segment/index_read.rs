@@ -1,5 +1,5 @@
-//! Looking things up in chunk indexes: from memory where they are, from the index file block by block. Every entry
-//! is verified; a wrong one is damage with file and position. Never guesses.
+//! Index lookups, from memory where possible and otherwise block by block from the index file. Every entry is
+//! verified, and an invalid one is reported as corruption with its file and position.
 
 use super::entry::IndexEntry;
 use super::files::{Checked, FileKind, ReadFault};
@@ -23,10 +23,11 @@ impl<B: IoBackend> Segments<B> {
         }
     }
 
-    /// Where a batch begins from which the one that contains `offset`, or the first behind it, is near.
+    /// The position of a batch at, or shortly before, the batch that contains `offset` (or the next batch, if
+    /// none does).
     pub(super) async fn position_near(&self, backend: &B, view: &SegmentView, offset: u64) -> Checked<u64> {
         let relative = u32::try_from(offset.saturating_sub(view.base_offset())).unwrap_or(u32::MAX);
-        // The last chunk whose first offset is not above: everything before it lies below.
+        // Binary search for the last chunk whose first offset is at most `offset`.
         let (mut low, mut high) = (0, view.entry_count());
         let mut position = 0;
         while low < high {
@@ -42,7 +43,7 @@ impl<B: IoBackend> Segments<B> {
         Ok(position)
     }
 
-    /// A block of the index file.
+    /// Reads a block of the index file, through the cache.
     pub(super) async fn index_block(
         &self,
         backend: &B,
@@ -59,14 +60,14 @@ impl<B: IoBackend> Segments<B> {
         let seed = SegmentSeed::new(self.spec.seed, base_offset);
         let parsed = IndexBlock::parse(&bytes, seed, block, view.entries_in_block(block)).map_err(|at| {
             let path = self.path(base_offset, FileKind::Index);
-            ReadFault::new(&path, position + at as u64, "the index entry is damaged")
+            ReadFault::new(&path, position + at as u64, "an index entry is corrupt")
         })?;
         let parsed = Rc::new(parsed);
         self.spec.open_files.put_block(self.owner, base_offset, block, parsed.clone());
         Ok(parsed)
     }
 
-    /// One block of an index file, whole.
+    /// Reads the raw bytes of one block of an index file.
     pub(super) async fn index_bytes(
         &self,
         file: &B::File,
@@ -77,12 +78,12 @@ impl<B: IoBackend> Segments<B> {
         let bytes = read_retry::read_at(file, position, BLOCK_BYTES).await;
         let bytes = bytes.map_err(|error| ReadFault::read(&path(), position, &error))?;
         if bytes.len() < BLOCK_BYTES {
-            return Err(ReadFault::new(&path(), position + bytes.len() as u64, "the file ends too early"));
+            return Err(ReadFault::new(&path(), position + bytes.len() as u64, "the file is truncated"));
         }
         Ok(bytes)
     }
 
-    /// The index file, its header checked.
+    /// Opens the index file and validates its header.
     pub(super) async fn index_file(&self, backend: &B, view: &SegmentView) -> Checked<B::File> {
         let base_offset = view.base_offset();
         if let Some(file) = self.spec.open_files.get(self.owner, base_offset, FileKind::Index) {
@@ -97,7 +98,7 @@ impl<B: IoBackend> Segments<B> {
         Ok(file)
     }
 
-    /// The file of batches.
+    /// Opens the data file.
     pub(super) async fn log_file(&self, backend: &B, view: &SegmentView) -> Checked<B::File> {
         let base_offset = view.base_offset();
         if let Some(file) = self.spec.open_files.get(self.owner, base_offset, FileKind::Log) {
@@ -116,7 +117,7 @@ impl<B: IoBackend> Segments<B> {
     }
 }
 
-/// The active segment's files are shared with the writer.
+/// The active segment's open files are shared with the segment flusher, so they are opened for writing.
 fn access(view: &SegmentView) -> Access {
     if view.is_sealed() { Access::READ } else { FileKind::WRITE_EXISTING }
 }

@@ -1,5 +1,5 @@
-//! Records that a partition was missing come to it in segments of their own, written beside the others in the same
-//! directory, and take their place in the list once they are durable. What is there already is never written again.
+//! Staging of backfilled records. They are written to separate segments in the partition's directory, and are
+//! merged into the segment list once they are durable. Existing segments are never rewritten.
 
 use super::segments::{Segments, SegmentsSpec};
 use flumen_io::IoBackend;
@@ -7,16 +7,18 @@ use flumen_model::{Code, Error, Offset, Result};
 use std::rc::Rc;
 
 impl<B: IoBackend> Segments<B> {
-    /// Notes which ranges are missing: a segment ends in front of each, so that they fit in later.
+    /// Sets the missing ranges. The active segment rolls at each of them, so that backfilled segments fit in
+    /// between.
     pub fn set_missing(&self, missing: &[(Offset, Offset)]) {
         let cuts = &mut self.inner_mut().cuts;
         cuts.clear();
         cuts.extend(missing.iter().map(|(_, to)| to.0));
     }
 
-    /// Begins a part: segments for missing records. One at a time; it ends with [`Segments::end_part`].
+    /// Starts a set of staged segments for a backfill. There is one at a time, until
+    /// [`Segments::end_staging`].
     pub async fn begin_staging(&self) -> Rc<Segments<B>> {
-        // Not while files that belong to nobody are looked for.
+        // Wait until any running orphan removal has finished.
         let _write_lock = self.write_lock.acquire(1).await;
         let SegmentsSpec { dir, seed, open_files } = &self.spec;
         let spec = SegmentsSpec { dir: dir.clone(), seed: *seed, open_files: open_files.clone() };
@@ -26,15 +28,15 @@ impl<B: IoBackend> Segments<B> {
         staged
     }
 
-    /// Ends a part. What of it was not taken over stays on disk until the next boot.
+    /// Ends staging. Staged files that were not merged stay on disk until the next restart.
     pub fn end_staging(&self) {
         self.staged.take();
     }
 
-    /// Seals what was spread, and makes it durable.
+    /// Seals the active segment and makes everything that was flushed durable.
     ///
     /// # Errors
-    /// [`Code::DiskFull`] while not all is spread, or what the disk says.
+    /// [`Code::DiskFull`] if some batches are not flushed yet, or an I/O error.
     pub async fn finish(&self, backend: &B) -> Result<()> {
         {
             let _write_lock = self.write_lock.acquire(1).await;
@@ -45,7 +47,7 @@ impl<B: IoBackend> Segments<B> {
             if self.inner().cache.pending().next().is_some() {
                 return Err(Error::new(
                     Code::DiskFull,
-                    "some records are in no segment yet, for lack of space",
+                    "failed to flush some records to a segment: the disk is full",
                 ));
             }
             self.seal_active(backend).await?;
@@ -53,7 +55,8 @@ impl<B: IoBackend> Segments<B> {
         self.sync(backend).await
     }
 
-    /// Takes over the segments of a finished part; false while batches from before it are in no segment yet.
+    /// Merges finished staged segments into this partition. Returns false if older batches are not flushed
+    /// yet.
     pub async fn merge_staged(&self, backend: &B, staged: &Segments<B>) -> Result<bool> {
         let _write_lock = self.write_lock.acquire(1).await;
         self.check_failed()?;
@@ -72,7 +75,7 @@ impl<B: IoBackend> Segments<B> {
         }
         let inner = &mut *self.inner_mut();
         let joined = std::mem::take(&mut staged.inner_mut().sealed);
-        let end = joined.last().expect("there is a first").end_offset;
+        let end = joined.last().expect("the list is not empty").end_offset;
         let at = inner.sealed.partition_point(|segment| is_older(segment.base_offset));
         inner.sealed.splice(at..at, joined);
         inner.end_offset = inner.end_offset.max(end);

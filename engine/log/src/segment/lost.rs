@@ -1,14 +1,14 @@
-//! Offset ranges whose loss was accepted: stored bytes that are damaged and that an operator has given up. A value:
-//! sorted, not empty, never touching each other. Never grows by itself.
+//! The offset ranges whose loss was accepted in a repair, because their stored bytes are corrupt. Ranges are
+//! added only by a repair.
 
-/// Half-open offset ranges, ascending, with something between any two.
+/// Half-open offset ranges that are sorted, non-empty and not adjacent.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub(crate) struct LostRanges {
     ranges: Vec<(u64, u64)>,
 }
 
 impl LostRanges {
-    /// The ranges of a checkpoint; none when they are empty, touch or run back.
+    /// Validates the ranges from a checkpoint; `None` if any is empty, or if they are adjacent or unsorted.
     pub(crate) fn from_ranges(ranges: Vec<(u64, u64)>) -> Option<LostRanges> {
         let apart = ranges.windows(2).all(|pair| pair[0].1 < pair[1].0);
         let sound = apart && ranges.iter().all(|&(from, to)| from < to && to <= i64::MAX as u64);
@@ -20,9 +20,9 @@ impl LostRanges {
         &self.ranges
     }
 
-    /// Adds a range; what it touches becomes one with it.
+    /// Adds a range, merging it with those that it overlaps or touches.
     pub(crate) fn add(&mut self, mut from: u64, mut to: u64) {
-        assert!(from < to, "a loss is not empty");
+        assert!(from < to, "a lost range is not empty");
         let first = self.ranges.partition_point(|range| range.1 < from);
         let behind = self.ranges.partition_point(|range| range.0 <= to);
         if let Some(touched) = self.ranges.get(first..behind).filter(|touched| !touched.is_empty()) {
@@ -32,23 +32,23 @@ impl LostRanges {
         self.ranges.splice(first..behind, [(from, to)]);
     }
 
-    /// Forgets what lies wholly below an offset.
+    /// Drops the ranges that are entirely below an offset.
     pub(crate) fn forget_below(&mut self, offset: u64) {
         let gone = self.ranges.partition_point(|range| range.1 <= offset);
         self.ranges.drain(..gone);
     }
 
-    /// The first offset at or behind this one that is not given up.
+    /// The first offset at or after this one that is not lost.
     pub(crate) fn skip(&self, offset: u64) -> u64 {
         self.at_or_behind(offset).filter(|range| range.0 <= offset).map_or(offset, |range| range.1)
     }
 
-    /// Where the next given up range behind an offset begins.
+    /// The start of the first lost range that ends after an offset.
     pub(crate) fn next_from(&self, offset: u64) -> Option<u64> {
         self.at_or_behind(offset).map(|range| range.0)
     }
 
-    /// What of a range is not given up yet, from its first such offset to its last; none when all of it is.
+    /// Trims the already lost offsets from both ends of a range; `None` if all of it is already lost.
     pub(crate) fn newly_lost(&self, from: u64, to: u64) -> Option<(u64, u64)> {
         let from = self.skip(from);
         let last = to.checked_sub(1).and_then(|last| self.at_or_behind(last).filter(|range| range.0 <= last));
@@ -68,7 +68,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn only_ranges_that_are_apart_ascending_and_not_empty_are_believed() {
+    fn only_sorted_non_empty_non_adjacent_ranges_are_accepted() {
         let believed = |ranges: &[(u64, u64)]| LostRanges::from_ranges(ranges.to_vec()).is_some();
         assert!(believed(&[]) && believed(&[(0, 1)]) && believed(&[(3, 5), (6, 9)]));
         for wrong in [&[(3, 3)][..], &[(5, 3)], &[(3, 5), (5, 9)], &[(6, 9), (3, 5)], &[(1, u64::MAX)]] {

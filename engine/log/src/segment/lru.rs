@@ -1,8 +1,8 @@
-//! A bounded map that forgets what was used longest ago. Ordered, so that the same run forgets the same things.
+//! A bounded map with LRU eviction. It uses ordered maps, so that eviction is deterministic in simulation.
 
 use std::collections::BTreeMap;
 
-/// Keeps at most `max` values.
+/// An LRU map of at most `max` values.
 pub(crate) struct Lru<K, V> {
     max: usize,
     clock: u64,
@@ -11,23 +11,23 @@ pub(crate) struct Lru<K, V> {
 }
 
 impl<K: Ord + Copy, V> Lru<K, V> {
-    /// An empty map of at most `max` values, at least one.
+    /// Creates an empty map with a capacity of `max`, at least one.
     pub(crate) fn new(max: usize) -> Lru<K, V> {
         Lru { max: max.max(1), clock: 0, values: BTreeMap::new(), by_use: BTreeMap::new() }
     }
 
-    /// From now on keeps at most `max` values, at least one. It must not hold more already.
+    /// Sets the capacity to `max`, at least one. The map must not hold more values than that.
     pub(crate) fn allow(&mut self, max: usize) {
-        debug_assert!(self.len() <= max.max(1), "whoever allows less forgets some first");
+        debug_assert!(self.len() <= max.max(1), "the caller evicts before lowering the capacity");
         self.max = max.max(1);
     }
 
-    /// How many it keeps at most.
+    /// The capacity.
     pub(crate) fn allowed(&self) -> usize {
         self.max
     }
 
-    /// Forgets so many of the least recently used values and returns them.
+    /// Evicts and returns the `count` least recently used values.
     pub(crate) fn forget_oldest(&mut self, count: usize) -> Vec<V> {
         (0..count).map_while(|_| self.take_oldest()).collect()
     }
@@ -37,7 +37,7 @@ impl<K: Ord + Copy, V> Lru<K, V> {
         self.values.remove(&oldest).map(|(_, value)| value)
     }
 
-    /// The value of a key, which is now the last used one.
+    /// Returns the value of a key and marks it as most recently used.
     pub(crate) fn get(&mut self, key: K) -> Option<&V> {
         let (used, value) = self.values.get_mut(&key)?;
         self.by_use.remove(used);
@@ -47,8 +47,8 @@ impl<K: Ord + Copy, V> Lru<K, V> {
         Some(value)
     }
 
-    /// Puts a value in. Returns what had to go for it: the older value of the same key, or the least recently
-    /// used one when full.
+    /// Inserts a value. Returns the value that it displaces: the previous one for this key, or the least
+    /// recently used if the map is full.
     pub(crate) fn put(&mut self, key: K, value: V) -> Option<V> {
         self.clock += 1;
         let replaced = self.values.insert(key, (self.clock, value));
@@ -63,19 +63,19 @@ impl<K: Ord + Copy, V> Lru<K, V> {
         self.take_oldest()
     }
 
-    /// Forgets every key in a range and returns the values.
+    /// Removes and returns the values of all keys in a range.
     pub(crate) fn forget(&mut self, range: std::ops::RangeInclusive<K>) -> Vec<V> {
         let keys: Vec<K> = self.values.range(range).map(|(&key, _)| key).collect();
         let mut forgotten = Vec::with_capacity(keys.len());
         for key in keys {
-            let (used, value) = self.values.remove(&key).expect("just seen");
+            let (used, value) = self.values.remove(&key).expect("the key was just listed");
             self.by_use.remove(&used);
             forgotten.push(value);
         }
         forgotten
     }
 
-    /// How many there are.
+    /// The number of values.
     pub(crate) fn len(&self) -> usize {
         debug_assert_eq!(self.values.len(), self.by_use.len());
         self.values.len()
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_least_recently_used_goes_first() {
+    fn the_least_recently_used_value_is_evicted_first() {
         let mut lru = Lru::new(2);
         assert_eq!(lru.put(1, "a"), None);
         assert_eq!(lru.put(2, "b"), None);
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn it_keeps_as_many_as_it_is_allowed_now() {
+    fn the_capacity_can_be_changed() {
         let mut lru = Lru::new(4);
         for key in 1..=4 {
             lru.put(key, key);

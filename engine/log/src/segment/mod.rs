@@ -1,7 +1,11 @@
-//! Segments: one partition's committed record batches, verbatim and packed, in files that are written once, in
-//! whole blocks, off the ack path. Here is what spreads, reads, trims and checks them. What makes a batch durable
-//! is the journal; only long runs come here before their ack, to where they will lie, and are nobody's until they are committed.
-//! The bytes are described in `FORMAT-segments.md`.
+//! Segments: the files that store one partition's committed record batches, verbatim and without padding
+//! between them. They are written once, in whole blocks, off the ack path, since it is the journal that makes
+//! a batch durable.
+//!
+//! Only batches that bypass the journal are written here before their ack. They go to their final location,
+//! and are not visible until they are committed.
+//!
+//! `FORMAT-segments.md` specifies the format.
 
 mod active;
 mod ahead;

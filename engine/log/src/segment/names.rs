@@ -1,32 +1,32 @@
-//! Which directories a shard has flushed lately. Partitions share those above their own, and one flush serves all whose
-//! names were made before it began. Never does I/O.
+//! A record of a shard's recent directory fsyncs. Partitions share their parent directories, and one fsync
+//! covers all entries that were created before it started. This module does no I/O.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
-/// More than the partitions that are flushed at once. What is forgotten is only flushed again.
+/// Exceeds the number of partitions that are synced concurrently. A forgotten fsync is merely repeated.
 const KEPT_MAX: usize = 64;
 
-/// How many flushes had begun.
+/// A logical time: the number of directory fsyncs started so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SyncEpoch(u64);
 
-/// See the head of this file.
+/// The recent directory fsyncs of one shard.
 #[derive(Default)]
 pub(super) struct DirSyncs {
     now: Cell<SyncEpoch>,
-    /// Those that succeeded, each with the moment from which it was under way; the newest last.
+    /// The successful fsyncs with their start times, newest last.
     done: RefCell<VecDeque<(PathBuf, SyncEpoch)>>,
 }
 
 impl DirSyncs {
-    /// To be kept with a name that was just made.
+    /// The current logical time, to be stored with a newly created directory entry.
     pub(super) fn now(&self) -> SyncEpoch {
         self.now.get()
     }
 
-    /// A flush is about to begin.
+    /// Records that an fsync is about to start.
     pub(super) fn begin(&self) -> SyncEpoch {
         self.now.set(SyncEpoch(self.now.get().0 + 1));
         self.now.get()
@@ -40,7 +40,7 @@ impl DirSyncs {
         done.push_back((dir.to_owned(), began));
     }
 
-    /// Whether the names that a directory had at a moment are durable.
+    /// Whether the entries that a directory had at the given time are durable.
     pub(super) fn covers(&self, dir: &Path, created: SyncEpoch) -> bool {
         self.done.borrow().iter().any(|(flushed, began)| *began > created && flushed == dir)
     }
@@ -51,12 +51,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flush_covers_the_names_of_its_directory_from_before_it_began_once_it_has_succeeded() {
+    fn a_successful_fsync_covers_the_entries_created_before_it_started() {
         let (dir_syncs, dir) = (DirSyncs::default(), Path::new("/t"));
         let before = dir_syncs.now();
         let began = dir_syncs.begin();
         let meanwhile = dir_syncs.now();
-        assert!(!dir_syncs.covers(dir, before), "it may yet fail");
+        assert!(!dir_syncs.covers(dir, before), "the fsync may still fail");
         dir_syncs.succeeded(dir, began);
         assert!(dir_syncs.covers(dir, before));
         assert!(!dir_syncs.covers(dir, meanwhile));

@@ -1,7 +1,8 @@
-//! Making the index of a sealed segment anew from what a walk over its batches found. The index is never evidence:
-//! an entry that is intact is kept, any other comes from batches that match their own checksums. Raft indexes are
-//! not in the batches; an entry made here has 0 for them. A chunk that its batches do not prove gets a checksum
-//! that its bytes do not have, so that nothing of it is ever served.
+//! The rebuild of a sealed segment's index from a scan of its batches.
+//!
+//! Intact entries are kept, and the others are derived from batches that match their own checksums. Batches
+//! do not contain Raft indexes, so a rebuilt entry has 0 for them. A chunk that is not fully covered by
+//! intact batches gets a deliberately wrong checksum, so that it is never served.
 
 use super::entry::{BatchPosition, ChunkMeta, IndexEntry};
 use super::files::{Checked, FileKind, ReadFault, rebuilt_index_path};
@@ -20,27 +21,27 @@ use zerocopy::IntoBytes;
 
 const CHUNK: u64 = CHUNK_BYTES as u64;
 
-/// What a walk learnt about a segment's chunks.
+/// The information that a segment scan collects for rebuilding the index.
 pub(super) struct IndexRebuild {
     base_offset: u64,
-    /// The entries that are intact.
+    /// The intact entries, by chunk.
     pub(super) entries: Vec<Option<IndexEntry>>,
-    /// Chunks without one.
+    /// The chunks without an intact entry.
     missing: BTreeMap<u32, UnindexedChunk>,
     /// Some batches could not be read.
     pub(super) has_losses: bool,
-    /// The index file is this segment's, or there is none.
+    /// The index file belongs to this segment, or does not exist.
     pub(super) is_own: bool,
 }
 
-/// A chunk without an entry.
+/// A chunk without an intact index entry.
 #[derive(Default)]
 struct UnindexedChunk {
     meta: Option<ChunkMeta>,
     crc: Option<u32>,
-    /// Bytes of it that intact batches cover.
+    /// The bytes of the chunk that intact batches cover.
     covered: u64,
-    /// An offset is left out in front of one of its batches: right only when the whole segment adds up.
+    /// An offset gap precedes one of its batches. The gap is trusted only if the whole segment has no losses.
     has_gap: bool,
 }
 
@@ -60,12 +61,12 @@ impl IndexRebuild {
         self.entries.get(chunk as usize)?.as_ref()
     }
 
-    /// The checksum of a chunk without an entry.
+    /// Records the checksum of a chunk without an entry.
     pub(super) fn note_chunk(&mut self, chunk: u32, crc: u32) {
         self.missing.entry(chunk).or_default().crc = Some(crc);
     }
 
-    /// An intact batch.
+    /// Records an intact batch.
     pub(super) fn note_batch(&mut self, batch: &BatchView<'_>, position: u64, has_gap: bool) {
         let end = position + batch.total_bytes() as u64;
         let (first, last) = ((position / CHUNK) as u32, ((end - 1) / CHUNK) as u32);
@@ -85,7 +86,7 @@ impl IndexRebuild {
         }
     }
 
-    /// The whole bytes of the index file.
+    /// Encodes the complete index file.
     fn index(&self, partition_seed: u32, segment: &SealedSegment) -> Vec<u8> {
         let seed = SegmentSeed::new(partition_seed, segment.base_offset);
         let mut entries = Vec::with_capacity(self.entries.len());
@@ -109,7 +110,7 @@ impl IndexRebuild {
         out
     }
 
-    /// The entry of a chunk, from its batches; `before` is the place of the entry in front of it.
+    /// Derives the entry of a chunk from its batches. `before` is the position in the preceding entry.
     fn made(
         &self,
         seed: SegmentSeed,
@@ -128,7 +129,7 @@ impl IndexRebuild {
 }
 
 impl Footer {
-    /// The footer of a segment whose entries were made anew.
+    /// The footer for a rebuilt list of entries.
     fn of_entries(segment: &SealedSegment, entries: &[IndexEntry]) -> Footer {
         let batches = entries.iter().map(|entry| u64::from(entry.batches())).sum();
         let crc = entries.iter().fold(0, |crc, entry| crc32c_append(crc, entry.as_bytes()));
@@ -137,7 +138,8 @@ impl Footer {
 }
 
 impl<B: IoBackend> Segments<B> {
-    /// Writes the index of a sealed segment, under another name first. The caller has the turn.
+    /// Writes the rebuilt index of a sealed segment under a temporary name, and renames it. The caller holds
+    /// the write lock.
     pub(super) async fn write_rebuilt_index(
         &self,
         backend: &B,
@@ -148,7 +150,7 @@ impl<B: IoBackend> Segments<B> {
         let index = rebuild.index(self.spec.seed, segment);
         let new = rebuilt_index_path(&self.spec.dir, base_offset);
         let failed =
-            |error: io::Error| ReadFault::new(&new, 0, format_args!("the index cannot be written ({error})"));
+            |error: io::Error| ReadFault::new(&new, 0, format_args!("failed to write the index: {error}"));
         let files = &self.spec.open_files;
         let file =
             files.with_descriptor(backend, || backend.open(&new, Access::WRITE)).await.map_err(failed)?;

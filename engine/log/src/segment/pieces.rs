@@ -1,6 +1,5 @@
-//! The bytes of one segment from some position on, piece by piece: verified reads from disk, a few requests ahead
-//! within the read budget, then the tail from memory. A byte whose chunk does not match its checksum never leaves
-//! here.
+//! A sequential reader of one segment. It returns verified buffers from disk, with read-ahead within the read
+//! budget, and then the tail from memory. It never returns bytes of a chunk that fails its checksum.
 
 use super::budget::ReadBudget;
 use super::files::{Checked, FileKind, ReadFault};
@@ -19,7 +18,7 @@ use std::rc::Rc;
 
 const CHUNK: u64 = CHUNK_BYTES as u64;
 
-/// What of a request is intact, and what is wrong behind it.
+/// The intact prefix of a read, and the fault after it, if any.
 type Verified = (Bytes, Option<ReadFault>);
 
 struct Request {
@@ -27,27 +26,27 @@ struct Request {
     done: Pin<Box<dyn Future<Output = Verified>>>,
 }
 
-/// The pieces of one segment.
+/// A sequential reader of one segment.
 pub(crate) struct SegmentReader<'a, B: IoBackend> {
     segments: &'a Segments<B>,
     backend: &'a B,
     budget: &'a ReadBudget,
     view: &'a SegmentView,
-    /// The next byte to hand out.
+    /// The position of the next byte to return.
     position: u64,
-    /// The next chunk to request.
+    /// The position of the next chunk to request.
     next: u64,
-    /// Requests ahead of the reader end here.
+    /// The end of the read-ahead.
     ahead_to: u64,
-    /// How much further that moves when the reader gets there and wants more.
+    /// How far to extend the read-ahead when the reader reaches its end.
     more: u64,
     requests: VecDeque<Request>,
     failed: Option<ReadFault>,
 }
 
 impl<'a, B: IoBackend> SegmentReader<'a, B> {
-    /// The pieces from `position` on; about `bytes` of them are wanted. A long read adds what precedes the first
-    /// wanted batch in its chunk.
+    /// Creates a reader at `position` that expects to read about `bytes`. A long read gets one more chunk of
+    /// read-ahead, for the bytes that precede the first requested batch.
     pub(crate) fn new(
         segments: &'a Segments<B>,
         backend: &'a B,
@@ -73,7 +72,7 @@ impl<'a, B: IoBackend> SegmentReader<'a, B> {
         }
     }
 
-    /// The next piece; none behind the last. The error is final.
+    /// Returns the next buffer, or `None` at the end. The reader must not be used after an error.
     pub(crate) async fn next(&mut self) -> Checked<Option<Bytes>> {
         if let Some(error) = self.failed.take() {
             return Err(error);
@@ -86,11 +85,11 @@ impl<'a, B: IoBackend> SegmentReader<'a, B> {
             return Ok((!tail.is_empty()).then_some(tail));
         }
         self.request_ahead().await?;
-        let request = self.requests.pop_front().expect("there is more on disk, so it was requested");
+        let request = self.requests.pop_front().expect("the remaining data on disk was requested");
         let (bytes, failed) = request.done.await;
         let end = (request.start + bytes.len() as u64).min(disk_bytes);
         if end <= self.position {
-            return Err(failed.expect("a request without bytes has failed"));
+            return Err(failed.expect("a read without intact bytes has a fault"));
         }
         self.failed = failed;
         let piece = bytes.slice((self.position - request.start) as usize..(end - request.start) as usize);
@@ -106,7 +105,7 @@ impl<'a, B: IoBackend> SegmentReader<'a, B> {
         }
         let end = self.ahead_to.min(self.view.disk_blocks());
         while self.next < end && self.requests.len() < self.budget.requests_ahead() {
-            // Whole chunks, since checksums cover no less; the last one is as long as it is.
+            // Read whole chunks, since that is the unit of checksums. The last chunk may be shorter.
             let wanted = (end - self.next).next_multiple_of(CHUNK).min(request_bytes);
             let len = wanted.min(self.view.disk_blocks() - self.next);
             let request = self.request(self.next, len as usize).await?;
@@ -137,7 +136,7 @@ impl<'a, B: IoBackend> SegmentReader<'a, B> {
     }
 }
 
-/// One request to the device and the checksums that its chunks must have.
+/// One disk read, with the expected checksums of its chunks.
 struct VerifiedRead<B: IoBackend> {
     backend: B,
     file: B::File,
@@ -157,7 +156,7 @@ impl<B: IoBackend> VerifiedRead<B> {
             false => self.file.read_at(self.start, self.len).await,
         };
         drop(permit);
-        // Those that wait for the permit go to the device first.
+        // Let the reads that were waiting for the permit reach the device before verifying this one.
         self.backend.yield_now().await;
         match read {
             Ok(bytes) => self.verify(bytes),
@@ -165,14 +164,14 @@ impl<B: IoBackend> VerifiedRead<B> {
         }
     }
 
-    /// Cuts the bytes before the first chunk that is not intact.
+    /// Truncates the bytes at the first corrupt chunk.
     fn verify(&self, mut bytes: Bytes) -> Verified {
         for (i, &expected) in self.expected.iter().enumerate() {
             let at = i * CHUNK_BYTES;
             let end = self.len.min(at + CHUNK_BYTES);
             let Some(chunk) = bytes.get(at..end) else {
                 let failed =
-                    ReadFault::new(&self.path, self.start + bytes.len() as u64, "the file ends too early");
+                    ReadFault::new(&self.path, self.start + bytes.len() as u64, "the file is truncated");
                 bytes.truncate(at);
                 return (bytes, Some(failed));
             };

@@ -1,6 +1,6 @@
-//! Catch-up reads: whole batches from any offset on, from memory where they are, else from disk. What is served
-//! was verified; a gap in the offsets is read over; damage is an error with file and position. Never copies a
-//! batch that lies within one request.
+//! The read path for lagging consumers: complete batches from any offset, from the cache or from disk. Data
+//! from disk is verified, offset gaps are skipped, and corruption is an error with file and position. A batch
+//! within one disk read is never copied.
 
 use super::budget::ReadBudget;
 use super::cut::{BatchSplitter, Verdict};
@@ -16,13 +16,14 @@ use std::cell::Cell;
 use std::ops::Range;
 
 impl<B: IoBackend> Segments<B> {
-    /// Whole batches from the one that contains `from` (or the first behind it) up to the exclusive `end`, at most
-    /// the high watermark: at least one when there is one, however large, then as many as stay within `bytes_max`
-    /// and in one segment. Each of the returned buffers is a run of whole batches. Empty at the end.
+    /// Reads complete batches from the one that contains `from` (or the next one) up to the exclusive `end`,
+    /// which is at most the high watermark. The result stays within `bytes_max` and one segment, but includes
+    /// the first batch even if it is larger. Each returned buffer holds consecutive complete batches. The
+    /// result is empty at the end of the log.
     ///
     /// # Errors
-    /// `OffsetOutOfRange` below the first and behind the last offset; `Corrupt`, with file and position, when the
-    /// batch at `from` is damaged; `ReadFailed` when the machine has no file or memory for it now.
+    /// `OffsetOutOfRange` if `from` is outside the stored offsets; `Corrupt`, with file and position, if the
+    /// batch at `from` is corrupt; `ReadFailed` if the node is short of file descriptors or memory.
     pub async fn read(
         &self,
         backend: &B,
@@ -40,8 +41,9 @@ impl<B: IoBackend> Segments<B> {
         Ok(out)
     }
 
-    /// Like [`Segments::read`], but hands the runs out as they come from the device: a long read keeps it busy all
-    /// the time. `sink` may wait, and ends the read with false; what it leaves in the vector is gone.
+    /// Like [`Segments::read`], but passes the buffers to `sink` as they arrive, so that a long read keeps
+    /// the device busy. `sink` may wait, and returns false to stop. Buffers that it leaves in the vector are
+    /// dropped.
     pub async fn read_each(
         &self,
         backend: &B,
@@ -62,7 +64,7 @@ impl<B: IoBackend> Segments<B> {
                 return Ok(());
             }
             let (from, end) = self.inner().around_lost(from, end);
-            let view = self.view_at(from.0).expect("what is not in memory is in a segment");
+            let view = self.view_at(from.0).expect("a batch that is not cached is in a segment");
             let fault = match self.read_view(backend, budget, &view, from..end, bytes_max, sink).await {
                 Ok(()) => return Ok(()),
                 Err(fault) if index_rebuilt => fault,
@@ -74,13 +76,13 @@ impl<B: IoBackend> Segments<B> {
                     Err(fault) => fault,
                 },
             };
-            // The log start may have passed the reader while it waited.
+            // The log start offset may have passed `from` during the read.
             self.check_range(from)?;
             return Err(self.suspect(&view, fault));
         }
     }
 
-    /// Remembers that a segment is to be looked at as a whole, unless it was the machine that could not read.
+    /// Marks a segment for a full verification, unless the read failed because of a resource shortage.
     pub(super) fn suspect(&self, view: &SegmentView, fault: ReadFault) -> Error {
         let inner = &mut *self.inner_mut();
         if fault.shortage.is_none() && !inner.rewrites.contains_key(&view.base_offset()) {
@@ -98,11 +100,11 @@ impl<B: IoBackend> Segments<B> {
         let trimmed_below = inner.trimmed_below;
         Err(Error::new(
             Code::OffsetOutOfRange,
-            format!("offset {from} is not stored; start at {trimmed_below} or later, at most at {end}"),
+            format!("offset {from} is out of range; the stored offsets are {trimmed_below} to {end}"),
         ))
     }
 
-    /// The segment that has the first batch reaching past an offset.
+    /// The segment that contains the first batch with records at or after an offset.
     pub(super) fn view_at(&self, offset: u64) -> Option<SegmentView> {
         let inner = self.inner();
         let at = inner.sealed.partition_point(|segment| segment.end_offset <= offset);
@@ -134,14 +136,14 @@ impl<B: IoBackend> Segments<B> {
             taken.set(taken.get() + bytes);
             Verdict::Take
         };
-        // A batch that was taken and what is known of the next one say when more bytes cannot help.
+        // The response is full once the bytes taken plus the incomplete next batch reach the limit.
         let is_full =
             |splitter: &BatchSplitter| taken.get() > 0 && taken.get() + splitter.carried() >= bytes_max;
         while !splitter.stopped() && !is_full(&splitter) {
             let piece = match reader.next().await {
                 Ok(Some(piece)) => piece,
                 Ok(None) => break,
-                // What lies before the damage is good; the next read starts at it.
+                // Return the intact batches before the corruption. The next read starts there and reports it.
                 Err(_) if taken.get() > 0 => return Ok(()),
                 Err(error) => return Err(error),
             };

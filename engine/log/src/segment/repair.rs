@@ -1,6 +1,6 @@
-//! Mending what the batches can mend, and giving up what they cannot. An index is made anew as soon as a read finds
-//! it damaged; stored records are given up only in [`Segments::repair`], when an operator has said so, or when they lie
-//! below the log start. Never writes to a file of batches, but to seal an active segment.
+//! Segment repair. A corrupt index is rebuilt from the batches as soon as a read detects it. Corrupt records
+//! are discarded only by [`Segments::repair`], at an operator's request, or if they are below the log start
+//! offset. Repair writes to a data file only to seal the active segment.
 
 use super::budget::ReadBudget;
 use super::files::{Checked, FileKind, ReadFault};
@@ -13,25 +13,25 @@ use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Offset, Result};
 use std::path::PathBuf;
 
-/// What a repair did to one partition's segments.
+/// The result of repairing one partition's segments.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RepairReport {
-    /// Offsets that were given up, as half-open ranges: their bytes are damaged.
+    /// The half-open offset ranges that were discarded because their bytes are corrupt.
     pub lost: Vec<(Offset, Offset)>,
-    /// Index files that were made anew from the batches: no record was lost with them.
+    /// The index files that were rebuilt from the batches, without loss of records.
     pub indexes: Vec<PathBuf>,
 }
 
 impl RepairReport {
-    /// Nothing was damaged.
+    /// Whether nothing was corrupt.
     pub fn is_empty(&self) -> bool {
         self.lost.is_empty() && self.indexes.is_empty()
     }
 }
 
 impl<B: IoBackend> Segments<B> {
-    /// After a read has failed on a segment's index: makes it anew when all batches are intact, so that the read
-    /// can be tried again. An active segment is sealed for it. Else gives back what is wrong.
+    /// Handles a read fault. If it is in the index and all batches are intact, this rebuilds the index
+    /// (sealing an active segment first) so that the read can be retried. Otherwise it returns the fault.
     pub(super) async fn rebuild_index_after_fault(
         &self,
         backend: &B,
@@ -51,22 +51,22 @@ impl<B: IoBackend> Segments<B> {
             return Err(ReadFault::new(&corruption.file, corruption.position, &corruption.what));
         }
         if findings.corruptions.is_empty() {
-            // Somebody else has mended it meanwhile.
+            // Another task has rebuilt the index meanwhile.
             return Ok(());
         }
         if !rebuild.is_own {
             return Err(fault);
         }
-        tracing::warn!(path = %path.display(), what = fault.what, "the index is made anew from the batches");
+        tracing::warn!(path = %path.display(), what = fault.what, "segment index is corrupt; rebuilding it from the batches");
         let failed = |error: Error| ReadFault::new(&path, fault.position, error.message);
         self.rebuild_index(backend, budget, base_offset).await.map_err(failed)
     }
 
-    /// Makes the indexes anew that are damaged and gives up the records that are: the offsets that
-    /// [`super::Visitor::lost`] names. From then on reads leave them out. Durable with the next checkpoint.
+    /// Rebuilds corrupt indexes and discards corrupt records, which are the offsets that
+    /// [`super::VerifyVisitor::lost`] reports. Later reads skip them. Durable with the next checkpoint.
     ///
     /// # Errors
-    /// What the disk says; what was done until then stays and is right.
+    /// An I/O error. The repairs made until then remain valid.
     pub async fn repair(&self, backend: &B, budget: &ReadBudget, log_start: Offset) -> Result<RepairReport> {
         let _write_lock = self.write_lock.acquire(1).await;
         self.check_failed()?;
@@ -79,8 +79,8 @@ impl<B: IoBackend> Segments<B> {
         Ok(repaired)
     }
 
-    /// The same for one segment that has lost nothing but records below the log start. Nobody reads these any more, but
-    /// they keep its index from being made anew.
+    /// Repairs one segment whose only corrupt records are below the log start offset. They are no longer
+    /// read, but they prevent its index from being rebuilt.
     pub(super) async fn repair_below(
         &self,
         backend: &B,
@@ -94,7 +94,8 @@ impl<B: IoBackend> Segments<B> {
         self.repair_segment(backend, budget, view, log_start.0, &mut RepairReport::default()).await
     }
 
-    /// Repairs a segment, unless that would give up records at or behind `kept_from`. The caller has the turn.
+    /// Repairs a segment, unless that would discard records at or after `kept_from`. The caller holds the
+    /// write lock.
     async fn repair_segment(
         &self,
         backend: &B,
@@ -112,7 +113,7 @@ impl<B: IoBackend> Segments<B> {
         if findings.in_index() || is_active {
             self.rebuild_index(backend, budget, base_offset).await?;
             repaired.indexes.extend(findings.in_index().then(|| self.path(base_offset, FileKind::Index)));
-            let view = self.view_of(base_offset).expect("nothing is trimmed while the turn is taken");
+            let view = self.view_of(base_offset).expect("no segment is trimmed while the write lock is held");
             findings = self.scan_segment(backend, budget, view).await.0;
         }
         for (from, to) in findings.lost {
@@ -122,14 +123,14 @@ impl<B: IoBackend> Segments<B> {
         Ok(())
     }
 
-    /// Writes a segment's index from its intact entries and its batches; an active one is sealed first.
+    /// Rebuilds a segment's index from its intact entries and its batches. An active segment is sealed first.
     pub(super) async fn rebuild_index(
         &self,
         backend: &B,
         budget: &ReadBudget,
         base_offset: u64,
     ) -> Result<()> {
-        let find = || self.view_of(base_offset).expect("nothing is trimmed while the turn is taken");
+        let find = || self.view_of(base_offset).expect("no segment is trimmed while the write lock is held");
         if !find().is_sealed() {
             self.seal_active(backend).await?;
         }

@@ -1,5 +1,6 @@
-//! Damaged records that other replicas have are written again where they lie. Batches are the same everywhere, byte for byte, so
-//! that a write brings nothing but what belongs there, and a crash in between does no harm. It gives nothing up and moves nothing.
+//! The in-place rewrite of corrupt records with copies from another replica. Batches are byte-identical on
+//! all replicas, so a rewrite only restores the original bytes, and a crash during it is harmless. It never
+//! discards or moves records.
 
 use super::files::{FileKind, write_failed};
 use super::segments::Segments;
@@ -13,7 +14,7 @@ use flumen_model::{Code, Error, Offset, Result};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
-/// What of a segment is to be written again: from one intact place to the next, in offsets and bytes.
+/// The part of a segment to rewrite, between two intact index entries, in offsets and in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RewriteRange {
     next_offset: u64,
@@ -23,21 +24,21 @@ pub(super) struct RewriteRange {
 }
 
 impl<B: IoBackend> Segments<B> {
-    /// Notes that a segment is to be written again where it is damaged.
+    /// Marks a corrupt segment for a rewrite.
     pub fn mark_for_rewrite(&self, corrupt_segment: &CorruptSegment) {
         self.inner_mut().rewrites.entry(corrupt_segment.segment.0).or_insert(None);
     }
 
-    /// Whether a segment waits for that.
+    /// Whether any segment is waiting for a rewrite.
     pub fn needs_rewrite(&self) -> bool {
         !self.inner().rewrites.is_empty()
     }
 
-    /// The records that come next with [`Segments::rewrite`], up to the exclusive end of the damage; none when everything from
+    /// The next half-open offset range to pass to [`Segments::rewrite`]; `None` if everything from
     /// `log_start` on is intact.
     ///
     /// # Errors
-    /// What the disk says.
+    /// An I/O error.
     pub async fn next_rewrite_range(
         &self,
         backend: &B,
@@ -63,7 +64,8 @@ impl<B: IoBackend> Segments<B> {
         }
     }
 
-    /// The first damage of a segment, between places that its index knows. The caller has the turn.
+    /// The first corrupt range of a segment, widened to positions that its index knows. The caller holds the
+    /// write lock.
     async fn first_corrupt_range(
         &self,
         backend: &B,
@@ -95,10 +97,12 @@ impl<B: IoBackend> Segments<B> {
         Ok(Some(RewriteRange { next_offset, end_offset, position, end }))
     }
 
-    /// Takes the batches that [`Segments::rotten`] asked for, in order, with whatever gap there is behind them up to `end`.
+    /// Writes the next batches of the range from [`Segments::next_rewrite_range`]. They cover the offsets up
+    /// to `end`, including any gap after the last batch.
     ///
     /// # Errors
-    /// [`Code::Corrupt`] for batches that do not fit there, and nothing is written; else what the disk says.
+    /// [`Code::Corrupt`] if the batches do not fit the range, in which case nothing is written; otherwise an
+    /// I/O error.
     pub async fn rewrite(&self, backend: &B, batches: &[BatchRef], end: Offset) -> Result<()> {
         let write_lock = self.write_lock.acquire(1).await;
         self.check_failed()?;
@@ -112,13 +116,13 @@ impl<B: IoBackend> Segments<B> {
         let bytes: u64 = batches.iter().map(|batch| batch.bytes.len() as u64).sum();
         let (position, is_last) = (range.position + bytes, end.0 >= range.end_offset);
         if position > range.end || (is_last && position < range.end) {
-            // Pieces before this one may have brought something else: it is looked at anew.
+            // Earlier pieces may have been wrong too, so the segment is scanned again.
             self.inner_mut().rewrites.insert(base_offset, None);
-            return Err(Error::new(Code::Corrupt, "records from another replica do not fit where these lay"));
+            return Err(Error::new(Code::Corrupt, "the records from another replica do not match the size of the corrupt range"));
         }
         if bytes > 0 {
             let whole = position.next_multiple_of(BLOCK);
-            // Behind the last batch of all is nothing but padding.
+            // Only padding follows the segment's last batch.
             let is_shared = position < whole && position < segment.bytes;
             let last_shared = is_shared.then(|| whole - BLOCK);
             self.write_in_place(backend, base_offset, range.position, batches, last_shared).await?;
@@ -128,13 +132,13 @@ impl<B: IoBackend> Segments<B> {
         if is_last {
             drop(write_lock);
             self.sync(backend).await?;
-            // There may be more in this segment.
+            // The segment may have more corrupt ranges.
             self.inner_mut().rewrites.insert(base_offset, None);
         }
         Ok(())
     }
 
-    /// Writes batches from a position on, in whole blocks: what shares the first and the last of them stays as it is.
+    /// Writes batches at a position, in whole blocks. Other data in the first and last block is preserved.
     async fn write_in_place(
         &self,
         backend: &B,
@@ -147,7 +151,7 @@ impl<B: IoBackend> Segments<B> {
         files.forget(self.owner, base_offset);
         let opened = files.with_descriptor(backend, || backend.open(&path, Access::WRITE)).await;
         let file = opened.map_err(|error| write_failed(&path, "open", &error))?;
-        // It may have been gone.
+        // The file may have been missing, and was then just created.
         self.note_dirty_dir(&self.spec.dir);
         let start = position - position % BLOCK;
         let mut bytes = Vec::new();
@@ -161,7 +165,7 @@ impl<B: IoBackend> Segments<B> {
         let end = bytes.len();
         bytes.resize(end.next_multiple_of(BLOCK_BYTES), 0);
         if let Some(at) = last_shared {
-            // Where more is to come this may be damaged too.
+            // If more of the range follows, this block may be unreadable too.
             let shared = read_retry::read_at(&file, at, BLOCK_BYTES).await.unwrap_or_default();
             let kept = end % BLOCK_BYTES;
             if let Some(behind) = shared.get(kept..) {

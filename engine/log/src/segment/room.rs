@@ -1,5 +1,6 @@
-//! Room for files when the machine refuses to open more: the shard closes some of its own, and who cannot do without
-//! waits. That is told once when it begins and once when it is over. Never closes a file that somebody uses.
+//! Handling of file descriptor shortages. When an open fails, the shard closes some cached segment files, and
+//! operations that cannot fail wait. The start and the end of a shortage are each logged once. A file that is
+//! in use is never closed.
 
 use super::files::{OpenFiles, ReadFault};
 use crate::shortage::{self, Shortage, ShortageError, retry_while_short};
@@ -9,7 +10,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-/// A shortage is over when nothing was refused for so long.
+/// A shortage is over when no open has failed for this long.
 const QUIET_PERIOD: Duration = Duration::from_secs(60);
 
 impl ShortageError for ReadFault {
@@ -18,7 +19,7 @@ impl ShortageError for ReadFault {
     }
 }
 
-/// Since when nothing was refused; none before the first time.
+/// The time of the last failed open during a shortage; `None` outside of one.
 #[derive(Default)]
 pub(crate) struct ShortageTracker {
     last: Cell<Option<Mono>>,
@@ -27,24 +28,24 @@ pub(crate) struct ShortageTracker {
 impl ShortageTracker {
     fn note(&self, now: Mono, shortage: Shortage) {
         if self.last.replace(Some(now)).is_none() {
-            tracing::warn!(lack = %shortage, "an open was refused: segments are closed to make room, and what needs a file waits");
+            tracing::warn!(lack = %shortage, "failed to open a file for lack of resources; closing cached segment files and retrying");
         }
     }
 
-    /// Whether it has just ended.
+    /// Whether the shortage has just ended.
     fn ends(&self, now: Mono) -> bool {
         let ends = self.last.get().is_some_and(|last| now.since(last) >= QUIET_PERIOD);
         if ends {
             self.last.set(None);
-            tracing::info!("files are opened again without a refusal");
+            tracing::info!("the shortage of file descriptors or memory is over");
         }
         ends
     }
 }
 
 impl<B: IoBackend> OpenFiles<B> {
-    /// Does what takes a name or a descriptor, and again as long as closing own files may help. For whoever rather fails
-    /// than waits.
+    /// Runs an operation that needs a file descriptor, and retries it as long as there are cached files to
+    /// close. For callers that prefer failing to waiting.
     pub(crate) async fn try_with_descriptor<T, E: ShortageError, F: Future<Output = Result<T, E>>>(
         &self,
         backend: &B,
@@ -59,12 +60,12 @@ impl<B: IoBackend> OpenFiles<B> {
             if !self.close_oldest() {
                 return result;
             }
-            // Some hosts close a descriptor only once the core has had a turn.
+            // Some I/O backends close a descriptor only after the task yields.
             backend.yield_now().await;
         }
     }
 
-    /// The same for what must be done: waits until the machine gives what it takes.
+    /// Like [`OpenFiles::try_with_descriptor`], but waits until the shortage is over.
     pub(crate) async fn with_descriptor<T, E: ShortageError, F: Future<Output = Result<T, E>>>(
         &self,
         backend: &B,
@@ -73,8 +74,8 @@ impl<B: IoBackend> OpenFiles<B> {
         retry_while_short(backend, || self.try_with_descriptor(backend, &attempt)).await
     }
 
-    /// Makes a directory's names durable. A flush that failed may have lost names of any partition, and a later one might
-    /// not tell: it fails the whole shard's.
+    /// Fsyncs a directory. A failed fsync may have lost entries of any partition, and a later one might not
+    /// report that, so it fails the segments of the whole shard.
     pub(crate) async fn sync_dir(&self, backend: &B, dir: &Path) -> io::Result<()> {
         let began = self.dir_syncs.begin();
         let flushed = self.with_descriptor(backend, || shortage::sync_dir(backend, dir)).await;
@@ -86,7 +87,7 @@ impl<B: IoBackend> OpenFiles<B> {
         flushed
     }
 
-    /// To be called now and then: a shortage that is over is forgotten, and as many files may be open as before.
+    /// Restores the cache's capacity once a shortage is over. Call it periodically.
     pub(crate) fn recover(&self, now: Mono) {
         if self.shortage_tracker.ends(now) {
             self.allow_all();

@@ -1,6 +1,7 @@
-//! Long runs are written once: straight to where the spreader would put them, before they are committed. Only into an active
-//! segment that has a durable name and room; whatever else comes goes through the journal. The spreader still gives them their
-//! places and checksums, and leaves out the write.
+//! Journal bypass on the segment side: large batches are written to their final location before they are
+//! committed. This needs an active segment with a durable directory entry and allocated space; otherwise
+//! batches go through the journal. The segment flusher later places and checksums these batches as usual, and
+//! skips the write.
 
 use super::active::ActiveSegment;
 use super::ahead::ReferencedBatch;
@@ -19,12 +20,12 @@ use std::ops::Range;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
-/// Batches that have their spots, and are to be written with [`Segments::write_run`].
+/// Batches that have their locations, to be written with [`Segments::write_bypass`].
 pub(crate) struct BypassWrite<B: IoBackend> {
     file: B::File,
     blocks: Range<u64>,
     stream: BatchStream,
-    /// Those that frames will refer to, by their Raft indexes.
+    /// The Raft index and location of each batch that a frame will reference.
     pub(crate) locations: Vec<(u64, BatchLocation)>,
 }
 
@@ -39,7 +40,8 @@ fn block_of(position: u64) -> u64 {
 }
 
 impl<B: IoBackend> Segments<B> {
-    /// The log goes on at this index. Where that replaces batches in the active segment's file, it is closed.
+    /// Handles the replacement of the log from `index` on. If that replaces batches in the active segment's
+    /// file, the segment is closed.
     pub(crate) fn replace_from(&self, index: u64) {
         let inner = &mut *self.inner_mut();
         let active = inner.active.as_ref().map(|active| active.base_offset);
@@ -48,19 +50,19 @@ impl<B: IoBackend> Segments<B> {
         }
     }
 
-    /// Whether batches must be told with [`Segments::foresee`] even where they are no long run.
+    /// Whether all new batches, including small ones, must be passed to [`Segments::track_uncommitted`].
     pub(crate) fn is_tracking_uncommitted(&self) -> bool {
         !self.inner().bypass.uncommitted.is_empty()
     }
 
-    /// Notes batches that are not committed yet, in order.
+    /// Records uncommitted batches, in log order.
     pub(crate) fn track_uncommitted(&self, batches: impl Iterator<Item = BatchRef>) {
         let ahead = &mut self.inner_mut().bypass;
         batches.for_each(|batch| ahead.track_uncommitted(batch));
     }
 
-    /// Gives the foreseen batches from an index on their spots, those of `bytes_min` and more; none when it cannot be told yet
-    /// where they will lie.
+    /// Plans a bypass write for the tracked batches from `from_index` on that have at least `bytes_min`
+    /// bytes. `None` if their locations cannot be determined yet.
     pub(crate) fn plan_bypass(&self, from_index: u64, bytes_min: usize) -> Option<BypassWrite<B>> {
         let inner = &mut *self.inner_mut();
         inner.bypass.is_wanted = true;
@@ -80,10 +82,11 @@ impl<B: IoBackend> Segments<B> {
         Some(BypassWrite { file, blocks, stream, locations })
     }
 
-    /// Writes a run durably.
+    /// Performs a bypass write durably.
     ///
     /// # Errors
-    /// [`Code::DiskFull`]: nothing may refer to it, and the spreader will write it. Anything else is a failed device.
+    /// [`Code::DiskFull`]: the batches must not be referenced, and the segment flusher will write them later.
+    /// Any other error is a device failure.
     pub(crate) async fn write_bypass(&self, backend: &B, mut bypass_write: BypassWrite<B>) -> Result<()> {
         let buf = bypass_write.stream.fill(backend, bypass_write.blocks.end - bypass_write.blocks.start);
         let (written, _) =
@@ -100,14 +103,14 @@ impl<B: IoBackend> Segments<B> {
         written
     }
 
-    /// Waits until no run is on its way. The caller has seen to it that none begins.
+    /// Waits until no bypass write is in flight. The caller ensures that no new one starts.
     pub(super) async fn wait_for_bypass_writes(&self) {
         while self.inner().bypass.writing > 0 {
             self.bypass_done.notified().await;
         }
     }
 
-    /// Lets runs into the active segment's file, which is there. The caller has the turn.
+    /// Opens the active segment's existing file for bypass writes. The caller holds the write lock.
     pub(super) async fn open_for_bypass(&self, backend: &B, base_offset: u64) -> Result<()> {
         let files = &self.spec.open_files;
         if files.get(self.owner, base_offset, FileKind::Durable).is_some() {
@@ -117,40 +120,41 @@ impl<B: IoBackend> Segments<B> {
             self.sync_dirty(backend).await?;
         }
         let path = self.path(base_offset, FileKind::Durable);
-        // Without it the journal takes them.
+        // If this fails, the batches go through the journal.
         if let Ok(file) = backend.open(&path, Access { create: false, ..Access::DURABLE }).await {
             files.put(self.owner, base_offset, FileKind::Durable, file);
         }
         Ok(())
     }
 
-    /// Bytes of the batches that the journal refers to.
+    /// The total size of the batches that the journal references.
     pub(crate) fn referenced_bytes(&self) -> u64 {
         self.inner().bypass.bytes()
     }
 
-    /// The index of the checkpoint that ends all references of now.
+    /// The index that a checkpoint must cover to end all current references.
     pub fn last_referenced(&self) -> Option<u64> {
         self.inner().bypass.last_into(|_| true)
     }
 
-    /// A checkpoint of this index is durable: the journal refers to nothing before it any more.
+    /// Drops the references that a durable checkpoint at `index` covers.
     pub(crate) fn checkpointed(&self, index: u64) {
         self.inner_mut().bypass.checkpointed(index);
     }
 
-    /// Notes a reference that recovery has found, before anything is spread.
+    /// Registers a reference that recovery found. Must be called before any flush.
     pub(crate) fn restore_reference(&self, index: u64, term: u32, location: BatchLocation) {
-        // The blocks at its ends may have been written since, and torn.
+        // The shared blocks at its ends may have been rewritten since, and torn.
         let referenced =
             ReferencedBatch { index, term: Some(term), location, written: location.referenced() };
         self.inner_mut().bypass.add_reference(referenced);
     }
 
-    /// The batch of a reference whose first offset is `from`, or why it is not there.
+    /// Reads the batch of a reference whose first offset is `from`. The inner error means that it is missing
+    /// or corrupt.
     ///
     /// # Errors
-    /// The file may not be read, and may well be intact.
+    /// The file exists but cannot be opened, and may be intact.
     pub(crate) async fn read_back(
         &self,
         backend: &B,
@@ -166,14 +170,14 @@ impl<B: IoBackend> Segments<B> {
             }
             Err(error) if error.kind() == ErrorKind::NotFound => Err(error),
             Err(error) => {
-                let message = format!("cannot open {}: {error}; the node's user must own it", path.display());
+                let message = format!("failed to open {}: {error}; the node's user must own it", path.display());
                 return Err(Error::new(Code::ReadFailed, message));
             }
         };
         let what = match read.map(|blocks| reference.batch(&blocks)) {
             Ok(Some(batch)) => return Ok(Ok(batch)),
-            Ok(None) => "a batch that the journal refers to does not match its checksum".to_owned(),
-            Err(error) => format!("a batch that the journal refers to cannot be read ({error})"),
+            Ok(None) => "a batch that bypassed the journal does not match its checksum".to_owned(),
+            Err(error) => format!("failed to read a batch that bypassed the journal: {error}"),
         };
         Ok(Err(SegmentCorruption {
             file: path,
@@ -186,7 +190,8 @@ impl<B: IoBackend> Segments<B> {
 }
 
 impl Inner {
-    /// Where the large ones of the open batches from an index on will lie; none unless it is sure that all go to this segment.
+    /// The future locations of the large uncommitted batches from `from_index` on. `None` unless all batches
+    /// are certain to go into this segment.
     fn planned_references(
         &self,
         active: &ActiveSegment,
@@ -196,7 +201,7 @@ impl Inner {
         let (roll, mut grown, mut next_offset) = (self.roll?, active.clone(), active.end_offset());
         let mut referenced = Vec::new();
         for batch in self.cache.pending().chain(&self.bypass.uncommitted) {
-            // Else some lie between them that were open before anybody foresaw.
+            // An offset gap means that there are uncommitted batches from before tracking started.
             if batch.base_offset != next_offset || !self.takes(&grown, batch, roll) {
                 return None;
             }

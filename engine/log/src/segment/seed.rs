@@ -1,9 +1,9 @@
-//! The seeds of a segment's checksums. A chunk or index entry that belongs to another directory, partition,
-//! segment or place fails its check like a rotten one. Never a secret, never random at run time.
+//! The seeds of a segment's checksums. They make a chunk or index entry from another data directory,
+//! partition, segment or position fail its check like corrupt data. Seeds are deterministic and not secret.
 
 use crc32c::crc32c_append;
 
-/// The seed of one segment: the partition's seed and the segment's base offset.
+/// The seed of one segment, derived from the partition's seed and the segment's base offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentSeed(u32);
 
@@ -13,7 +13,7 @@ impl SegmentSeed {
         SegmentSeed(crc32c_append(partition_seed, &base_offset.to_le_bytes()))
     }
 
-    /// Where the checksum of a chunk's bytes starts.
+    /// The initial value of a chunk's checksum.
     pub(crate) fn chunk(self, chunk: u32) -> u32 {
         crc32c_append(self.0, &chunk.to_le_bytes())
     }
@@ -23,7 +23,7 @@ impl SegmentSeed {
         crc32c_append(!self.0, bytes)
     }
 
-    /// What an index header stores to tell a foreign index from a rotten one.
+    /// The value that an index header stores to distinguish a foreign index from a corrupt one.
     pub(crate) fn fingerprint(self) -> u32 {
         crc32c_append(self.0, b"flumen segment")
     }

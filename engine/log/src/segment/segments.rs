@@ -1,6 +1,6 @@
-//! The handle of one partition's segments: what is in memory of them and what the engine asks without waiting.
-//! An empty one costs a few hundred bytes and has no file. Used on one core behind an `Rc`; no borrow of its inside
-//! lives across a wait.
+//! `Segments`: the handle of one partition's segments, with their in-memory state and the queries that need
+//! no I/O. An empty one takes a few hundred bytes and has no file. It is shared on one core through an `Rc`,
+//! and no borrow of its state is held across an await.
 
 use super::active::ActiveSegment;
 use super::ahead::BypassState;
@@ -25,11 +25,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::rc::Rc;
 
-/// Where a partition's segments lie.
+/// The location and checksum seed of a partition's segments.
 pub struct SegmentsSpec<B: IoBackend> {
-    /// The partition's directory; made with the first block that is written.
+    /// The partition's directory, which is created when the first block is written.
     pub dir: PathBuf,
-    /// The seed of all its checksums, of the directory's id and the group.
+    /// The seed of all checksums, derived from the data directory's id and the Raft group id.
     pub seed: u32,
     /// The shard's open files.
     pub open_files: Rc<OpenFiles<B>>,
@@ -46,14 +46,14 @@ pub struct BatchRef {
     pub base_offset: u64,
     /// The last record's offset.
     pub last_offset: u64,
-    /// The largest timestamp of its records; negative without one.
+    /// The largest timestamp of its records; negative if they have none.
     pub max_timestamp: i64,
     /// The batch, format v2, as it is stored and served.
     pub bytes: Bytes,
 }
 
 impl BatchRef {
-    /// An entry that is a batch.
+    /// Creates it from a Raft entry that holds a batch.
     pub(crate) fn of(entry: &Entry) -> BatchRef {
         let (index, term, bytes) = (entry.index.0, entry.term.0, entry.data.clone());
         let batch = BatchView::parse(&bytes).expect("a batch was validated when it was proposed");
@@ -67,61 +67,62 @@ pub struct Segments<B: IoBackend> {
     pub(super) spec: SegmentsSpec<B>,
     pub(super) owner: u64,
     inner: RefCell<Inner>,
-    /// One at a time spreads, syncs, trims or rebuilds.
+    /// Serializes flushes, fsyncs, trims and index rebuilds.
     pub(super) write_lock: Semaphore,
-    /// A run is on its way no more.
+    /// Notified when a bypass write completes.
     pub(super) bypass_done: Notify,
-    /// Records that were missing, on their way into this directory.
+    /// The staged segments of a running backfill, in the same directory.
     pub(super) staged: RefCell<Option<Rc<Segments<B>>>>,
 }
 
 pub(super) struct Inner {
-    /// Offsets below are gone.
+    /// Offsets below this are deleted.
     pub(super) trimmed_below: u64,
-    /// The offset behind the last batch pushed.
+    /// The offset after the last pushed batch.
     pub(super) end_offset: u64,
-    /// The base offset of an active segment that takes no more batches: its file may be gone, or has what was replaced.
+    /// The base offset of an active segment that accepts no more batches, because its file may be deleted or
+    /// holds replaced entries.
     pub(super) closed: Option<u64>,
-    /// Records right below these offsets are missing and may still come: a segment begins there.
+    /// The ends of the ranges that are waiting for a backfill. A new segment starts at each.
     pub(super) cuts: Vec<u64>,
-    /// Raft index and term of the last batch pushed.
+    /// The Raft index and term of the last pushed batch.
     pub(super) covered: (u64, u32),
     pub(super) terms: Terms,
     pub(super) sealed: Vec<SealedSegment>,
-    /// Damaged and given up: reads go on behind it.
+    /// The corrupt ranges whose loss was accepted. Reads skip them.
     pub(super) lost: LostRanges,
-    /// Base offsets of segments that a read found damaged and nobody has looked at since.
+    /// The base offsets of segments in which a read found corruption, and which were not verified since.
     pub(super) suspects: BTreeSet<u64>,
-    /// Those whose damaged records are to come from another replica, and where these lie once that is known.
+    /// The segments to rewrite from another replica, each with its corrupt range once that is known.
     pub(super) rewrites: BTreeMap<u64, Option<RewriteRange>>,
-    /// Shared with readers, who keep what they saw while spreading goes on.
+    /// Shared with readers, which keep their snapshot of it while flushes continue.
     pub(super) active: Option<Rc<ActiveSegment>>,
     pub(super) cache: Cache,
     pub(super) bypass: BypassState,
-    /// What the spreader went by the last time.
+    /// The roll limits of the last flush.
     pub(super) roll: Option<RollLimits>,
-    /// Bytes that the active segment's file has reserved; none while nobody looked.
+    /// The allocated size of the active segment's file; `None` until it is opened.
     pub(super) allocated: Option<u64>,
-    /// Files written since the last sync.
+    /// The files written since the last fsync.
     pub(super) dirty: Vec<(u64, FileKind)>,
-    /// Directories with new names since the last sync.
+    /// The directories with new entries since the last fsync.
     pub(super) dirty_dirs: Vec<(PathBuf, SyncEpoch)>,
-    /// The partition's directory is there and will be there after a crash, or is in `dirty_dirs`.
+    /// The partition's directory exists, and is either durable or in `dirty_dirs`.
     pub(super) dir_made: bool,
-    /// A flush failed: nobody knows what is on disk.
+    /// An fsync failed, so the state on disk is unknown.
     pub(super) failed: bool,
-    /// The partition is being deleted: nothing is written any more.
+    /// The partition is being deleted, and nothing more is written.
     pub(super) retired: bool,
 }
 
 impl<B: IoBackend> Segments<B> {
-    /// A partition without data.
+    /// Creates an empty partition.
     pub fn empty(spec: SegmentsSpec<B>) -> Segments<B> {
         Segments::empty_at(spec, Offset(0))
     }
 
-    /// A partition without data whose first batch will not lie below `start`: a replica that begins with a
-    /// snapshot. Reads below it are out of range.
+    /// Creates an empty partition that starts at `start`, for a replica that begins with a snapshot. Reads
+    /// below `start` are out of range.
     pub fn empty_at(spec: SegmentsSpec<B>, start: Offset) -> Segments<B> {
         let state = SegmentsState {
             trimmed_below: start.0,
@@ -136,9 +137,12 @@ impl<B: IoBackend> Segments<B> {
         Segments::restore(spec, &state)
     }
 
-    /// The partition as of a checkpoint. No I/O: what is missing on disk shows when it is read. The state may list files
-    /// that are gone: so first comes [`Segments::log_start_moved`], then the batches behind the state's covered index, in
-    /// order, through [`Segments::push`], and then [`Segments::trim`].
+    /// Restores a partition from a checkpoint. It does no I/O, so missing files are detected only when they
+    /// are read.
+    ///
+    /// The checkpoint may list files that were deleted since. So the caller must then call
+    /// [`Segments::log_start_moved`], [`Segments::push`] for each batch after the covered index, and
+    /// [`Segments::trim`], in that order.
     pub fn restore(spec: SegmentsSpec<B>, state: &SegmentsState) -> Segments<B> {
         let owner = spec.open_files.new_owner();
         let placed_end = state.active.as_ref().map(|active| active.end_offset());
@@ -195,13 +199,13 @@ impl<B: IoBackend> Segments<B> {
         path(&self.spec.dir, base_offset, kind)
     }
 
-    /// Takes the next committed batch, into memory.
+    /// Appends the next committed batch to the cache.
     ///
     /// # Panics
-    /// When it lies below the end of what was pushed before: a bug of the caller, who applies in order.
+    /// If it starts below the end of the previous batch. The caller must apply entries in order.
     pub fn push(&self, batch: BatchRef) {
         let inner = &mut *self.inner_mut();
-        assert!(batch.base_offset >= inner.end_offset, "batches come in order");
+        assert!(batch.base_offset >= inner.end_offset, "batches are pushed in order");
         assert!(batch.last_offset >= batch.base_offset && !batch.bytes.is_empty(), "a batch is not empty");
         inner.end_offset = batch.last_offset + 1;
         inner.covered = (batch.index, batch.term);
@@ -210,9 +214,12 @@ impl<B: IoBackend> Segments<B> {
         inner.cache.push(batch);
     }
 
-    /// The log start had come as far as this when the process ended. Where the active segment ends below it,
-    /// [`Segments::trim`] may have deleted it since the checkpoint: it was cut somewhere then, and would be cut elsewhere
-    /// now, by other limits. Batches that come again must not count on it. Writes and deletes nothing.
+    /// Tells a restored partition how far the log start offset had advanced before the restart. It does no
+    /// I/O.
+    ///
+    /// If the checkpoint's active segment ends below that offset, [`Segments::trim`] may have deleted it
+    /// since. The roll limits may have changed too, so it could roll at a different point now. The segment is
+    /// therefore closed, and replayed batches go to a new one.
     pub fn log_start_moved(&self, to: Offset) {
         let inner = &mut *self.inner_mut();
         let closed =
@@ -220,9 +227,9 @@ impl<B: IoBackend> Segments<B> {
         inner.closed = closed.map(|active| active.base_offset);
     }
 
-    /// Everything pushed so far, for a checkpoint: what is on disk by its place, the rest inline. Right after a
-    /// forced [`Segments::spread`] the rest is less than a block. May be logged once a [`Segments::sync`] that was
-    /// called after it has returned.
+    /// The state for a checkpoint: the metadata of the flushed data, and the unflushed data inline. Right
+    /// after a forced [`Segments::flush`], the inline data is less than a block. The state may be written to
+    /// the journal only after a later call of [`Segments::sync`] has returned.
     pub fn state(&self) -> SegmentsState {
         let inner = self.inner();
         SegmentsState {
@@ -237,30 +244,30 @@ impl<B: IoBackend> Segments<B> {
         }
     }
 
-    /// Bytes pushed that are not on disk.
+    /// The bytes that were pushed but are not on disk.
     pub fn unflushed_bytes(&self) -> u64 {
         let inner = self.inner();
         let tail = inner.active.as_ref().map_or(0, |active| active.tail.len() as u64);
         tail + inner.cache.pending_bytes()
     }
 
-    /// Bytes of batches in memory.
+    /// The total size of the cached batches.
     pub fn cached_bytes(&self) -> usize {
         self.inner().cache.bytes()
     }
 
-    /// Drops the oldest batches that are spread from memory until `bytes` are freed; returns the bytes freed.
+    /// Evicts the oldest flushed batches from the cache until `bytes` are freed. Returns the bytes freed.
     pub fn evict(&self, bytes: usize) -> usize {
         self.inner_mut().cache.evict(bytes)
     }
 
-    /// The offset behind the last batch.
+    /// The offset after the last batch.
     pub fn end_offset(&self) -> Offset {
         let inner = self.inner();
         Offset(inner.end_offset.max(inner.trimmed_below))
     }
 
-    /// The first offset stored; the end offset when nothing is.
+    /// The first stored offset, or the end offset if nothing is stored.
     pub fn start_offset(&self) -> Offset {
         let inner = self.inner();
         let sealed = inner.sealed.first().map(|segment| segment.base_offset);
@@ -269,23 +276,24 @@ impl<B: IoBackend> Segments<B> {
         Offset(sealed.or_else(active).or_else(pending).unwrap_or(inner.end_offset.max(inner.trimmed_below)))
     }
 
-    /// Raft index and term of the last batch pushed; 0 without one.
+    /// The Raft index and term of the last pushed batch; 0 if there is none.
     pub fn covered(&self) -> (u64, u32) {
         self.inner().covered
     }
 
-    /// The Raft term at an index, where the stored batches tell: at a batch, or between two of one term.
+    /// The Raft term at an index, if the stored batches determine it: the index is a batch's, or is between
+    /// two batches of one term.
     pub fn term(&self, index: u64) -> Option<u32> {
         self.inner().terms.of(index)
     }
 
-    /// Segments, the active one included.
+    /// The number of segments, including the active one.
     pub fn segments(&self) -> usize {
         let inner = self.inner();
         inner.sealed.len() + usize::from(inner.active.is_some())
     }
 
-    /// Bytes of all batches, in memory and on disk.
+    /// The total size of all batches, in memory and on disk.
     pub fn stored_bytes(&self) -> u64 {
         let inner = self.inner();
         let sealed: u64 = inner.sealed.iter().map(|segment| segment.bytes).sum();
@@ -301,9 +309,9 @@ impl<B: IoBackend> Segments<B> {
         sealed.chain(active).chain(pending).max().filter(|&max| max >= 0).map(UnixMillis)
     }
 
-    /// Whole batches from memory, from the one that contains `from` (or the first behind it) up to the exclusive
-    /// `end`: at least one when there is one, then as many as stay within `bytes_max`. False, with nothing added,
-    /// when they are not all in memory: then [`Segments::read`] has them.
+    /// Reads complete batches from the cache, from the one that contains `from` (or the next one) up to the
+    /// exclusive `end`. It stays within `bytes_max`, but includes the first batch even if it is larger.
+    /// Returns false, and adds nothing, on a cache miss: use [`Segments::read`] then.
     pub fn cached(&self, from: Offset, end: Offset, bytes_max: usize, out: &mut Vec<Bytes>) -> bool {
         let inner = self.inner();
         let (from, end) = inner.around_lost(from, end);
@@ -314,25 +322,25 @@ impl<B: IoBackend> Segments<B> {
         true
     }
 
-    /// Batches in memory from a Raft index on, at most `bytes_max` but at least one. Those before the first of them may be on
-    /// disk.
+    /// The cached batches from a Raft index on, within `bytes_max` but at least one. Batches before the first
+    /// one returned may be on disk.
     pub fn cached_from(&self, index: u64, bytes_max: usize) -> Vec<BatchRef> {
         self.inner().cache.since_index(index, bytes_max)
     }
 
-    /// Every batch behind this Raft index is in memory.
+    /// Every batch after this Raft index is cached.
     pub fn cached_after(&self) -> u64 {
         self.inner().cache.last_evicted()
     }
 
-    /// The first offset at or behind this one that was not given up.
+    /// The first offset at or after this one that is not lost.
     #[cfg(test)]
     pub(super) fn skip_lost(&self, offset: Offset) -> Offset {
         Offset(self.inner().lost.skip(offset.0))
     }
 
-    /// Ends all writing, for a partition that is about to be deleted: waits for what is under way; from then on
-    /// spreads, syncs and trims do nothing. Then its directory may go.
+    /// Stops all writing before a partition is deleted. It waits for running operations, and turns later
+    /// flushes, fsyncs and trims into no-ops. The directory can then be deleted.
     pub async fn retire(&self) {
         let part = self.staged.borrow().clone();
         if let Some(part) = part {
@@ -349,20 +357,21 @@ impl<B: IoBackend> Segments<B> {
             false => Ok(()),
             true => Err(Error::new(
                 Code::LogFailed,
-                format!("a flush in {} failed before; restart the node to recover", self.spec.dir.display()),
+                format!("an earlier write or fsync in {} failed; restart the node to recover", self.spec.dir.display()),
             )),
         }
     }
 }
 
 impl Inner {
-    /// Where a read begins and ends when it leaves out what was given up.
+    /// Narrows the range of a read so that it excludes lost ranges.
     pub(super) fn around_lost(&self, from: Offset, end: Offset) -> (Offset, Offset) {
         let from = self.lost.skip(from.0);
         (Offset(from), Offset(self.lost.next_from(from).map_or(end.0, |lost| lost.min(end.0))))
     }
 
-    /// Gives a range up. From a segment's start it reaches back to the end of the one before: no batch is between.
+    /// Adds a lost range. If it starts at a segment's base offset, it is extended back to the end of the
+    /// previous segment, since there are no batches in between.
     pub(super) fn accept_loss(&mut self, from: u64, to: u64) {
         let before = self.sealed.iter().take_while(|segment| segment.base_offset < from).last();
         let starts = self.sealed.iter().any(|segment| segment.base_offset == from);

@@ -1,6 +1,6 @@
-//! Files of expired segments that wait a moment for the next segment of a partition with long runs: a durable write into blocks
-//! that were written before needs no work of the filesystem. None is kept unless such a segment was begun lately, and none is
-//! ever used after a restart.
+//! Recycling of expired segment files for partitions that use the journal bypass. A durable write to blocks
+//! that were written before needs no filesystem metadata update. Files are kept only if such a partition
+//! rolled a segment recently, and are never reused after a restart.
 
 use super::delete::{list, remove_file};
 use super::files::{FileKind, OpenFiles};
@@ -11,22 +11,22 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// So long a spare waits, and so long after a segment was begun it is worth keeping one.
+/// How long a recycled file is kept, and how long after a segment roll files are recycled.
 const KEPT_FOR: Duration = Duration::from_secs(20);
-/// Each costs a trim three flushes.
+/// The most recycled files per shard. Each costs three directory fsyncs during a trim.
 const RECYCLED_FILES_MAX: usize = 16;
 
-/// A file whose blocks are all written.
+/// A file in which all blocks are written.
 pub(super) struct RecycledFile {
     path: PathBuf,
     bytes: u64,
     since: Mono,
 }
 
-/// Those of one shard.
+/// The recycled files of one shard.
 #[derive(Default)]
 pub(super) struct RecycledFiles {
-    /// Known once what an earlier run left there is listed.
+    /// Their directory. It is set once the files left by an earlier run have been listed.
     dir: RefCell<Option<PathBuf>>,
     bytes_max: Cell<u64>,
     wanted_at: Cell<Option<Mono>>,
@@ -34,7 +34,7 @@ pub(super) struct RecycledFiles {
 }
 
 impl RecycledFiles {
-    /// Where a file of this size is welcome.
+    /// The directory to move a file of this size to, if it should be recycled.
     fn dir_for(&self, bytes: u64, now: Mono) -> Option<PathBuf> {
         let kept: u64 = self.files.borrow().iter().map(|recycled_file| recycled_file.bytes).sum();
         let is_wanted = self.wanted_at.get().is_some_and(|at| now.since(at) < KEPT_FOR);
@@ -45,8 +45,8 @@ impl RecycledFiles {
 }
 
 impl<B: IoBackend> OpenFiles<B> {
-    /// Deletes the spares that are too old or too many, in the background; the first time, what an earlier run left. To be called
-    /// every second or so, by one task.
+    /// Deletes, in the background, the recycled files that have expired, or all of them if `bytes_max` is 0.
+    /// The first call also deletes those of an earlier run. One task must call this about once per second.
     pub(crate) async fn expire_recycled_files(self: &Rc<Self>, backend: &B, dir: PathBuf, bytes_max: u64) {
         let (recycled, mut to_delete) = (&self.recycled, Vec::new());
         if recycled.dir.borrow().is_none() {
@@ -73,13 +73,14 @@ impl<B: IoBackend> OpenFiles<B> {
 
     async fn discard_recycled_file(&self, backend: &B, path: &Path) {
         if let Err(error) = remove_file(backend, self, path).await {
-            tracing::warn!(%error, "left-over files stay until the next start");
+            tracing::warn!(%error, "failed to delete a recycled segment file; it stays until the next restart");
         }
     }
 }
 
 impl<B: IoBackend> Segments<B> {
-    /// Makes a spare of a trimmed segment's file, if one is welcome. The caller has the turn: nobody else is deleting it.
+    /// Recycles a trimmed segment's file if one is needed. The caller holds the write lock, so no other task
+    /// is deleting it.
     pub(super) async fn recycle_file(&self, backend: &B, base_offset: u64, bytes: u64) {
         let files = &self.spec.open_files;
         let Some(dir) = files.recycled.dir_for(bytes, backend.now()) else { return };
@@ -92,7 +93,8 @@ impl<B: IoBackend> Segments<B> {
         {
             return;
         }
-        // Were its old name back after a crash, the next start would delete what it holds by then.
+        // The rename must be durable. If the old name reappeared after a crash, the next startup would delete
+        // the file along with its new contents.
         for changed in [&self.spec.dir, &dir].into_iter().map(PathBuf::as_path).chain(dir.parent()) {
             if files.sync_dir(backend, changed).await.is_err() {
                 return files.discard_recycled_file(backend, &path).await;
@@ -101,7 +103,8 @@ impl<B: IoBackend> Segments<B> {
         files.recycled.files.borrow_mut().push(RecycledFile { path, bytes, since: backend.now() });
     }
 
-    /// Gives a new segment's name to a spare of about the size of the segment before, where runs are long. The caller has the turn.
+    /// Renames a recycled file to a new segment's name, if the partition uses the journal bypass and the file
+    /// is about as large as the previous segment. The caller holds the write lock.
     pub(super) async fn reuse_recycled_file(&self, backend: &B, base_offset: u64) {
         let (before, files) = (self.inner().sealed.last().map(|last| last.bytes), &self.spec.open_files);
         let is_free = self.inner().bypass.kept_bytes(base_offset).is_none();
@@ -116,7 +119,7 @@ impl<B: IoBackend> Segments<B> {
         match backend.rename(&recycled_file.path, &self.path(base_offset, FileKind::Log)).await {
             Ok(()) => {
                 recycled_file.path.parent().into_iter().for_each(|dir| self.note_dirty_dir(dir));
-                tracing::debug!(base_offset, "the file of an expired segment is used again");
+                tracing::debug!(base_offset, "reusing the file of an expired segment");
             }
             Err(_) => files.recycled.files.borrow_mut().push(recycled_file),
         }

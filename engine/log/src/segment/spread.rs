@@ -1,6 +1,6 @@
-//! Spreading: what is pending in memory becomes whole blocks of the active segment's file, in steps of whole
-//! batches; full segments are sealed. After each step the state is whole again. A written block is never written
-//! again, and nothing is durable before [`Segments::sync`].
+//! The segment flush: writes pending batches to the active segment's file as whole blocks, and seals full
+//! segments. It works in steps of complete batches, and the state is consistent after each step. A written
+//! block is never rewritten, and nothing is durable before [`Segments::sync`].
 
 use super::active::{ActiveSegment, IndexWrite};
 use super::files::{FileKind, write_failed};
@@ -15,32 +15,32 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
-/// A step takes about this much: large enough for the device, small enough that copying and checksumming it is no
-/// long slice.
+/// The target size of a step: large enough for the device, and small enough that copying and checksumming it
+/// does not block the core for long.
 const STEP_BYTES: usize = WRITE_GROUP_BYTES_MAX / 2;
-/// Space is reserved this much ahead, doubling with the file up to the larger number: few extents in a large
-/// file, little waste in a small one.
+/// The bounds on the space that is preallocated at a time. It doubles with the file's size, so that a large
+/// file has few extents and a small one wastes little.
 const ALLOCATE_BYTES_MIN: u64 = 1 << 20;
 const ALLOCATE_BYTES_MAX: u64 = 32 << 20;
 
-/// What a spread did.
+/// The result of a flush.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FlushStats {
-    /// Bytes written, of batches and index.
+    /// The bytes written, to data and index files.
     pub bytes: u64,
     /// Segments sealed.
     pub sealed: u64,
 }
 
-/// Batches that have got their places in a segment.
+/// Batches that were placed in a segment, ready to be written.
 struct Step<B> {
     next: ActiveSegment,
     batches: usize,
-    /// Bytes of the batches.
+    /// The total size of the batches.
     bytes: u64,
-    /// Where the whole blocks begin that they fill.
+    /// The position of the first whole block that they fill.
     position: u64,
-    /// Those of them that no run has written, and where these go.
+    /// The blocks that no bypass write has covered, with their positions.
     blocks: Vec<(u64, B)>,
 }
 
@@ -49,16 +49,18 @@ enum Plan<B> {
     Seal(Rc<ActiveSegment>),
 }
 
-/// A file to go on with, or one that is missing or short although a checkpoint says otherwise.
+/// An open file, or the description of one that is missing or shorter than the checkpoint says.
 enum OpenOutcome<F> {
     Open(F),
     Broken(String),
 }
 
 impl<H: IoBackend> Segments<H> {
-    /// Writes what is pending, in whole blocks: all of it with `force`, else only from a chunk on. Waits for its
-    /// turn, and until the machine has files for it. What was pushed meanwhile is spread too, unless it never ends. After
-    /// an error nothing is lost; a full disk (`DiskFull`) may be tried again, anything else is a failed device.
+    /// Writes the pending batches as whole blocks. Without `force`, it does nothing until at least a chunk is
+    /// pending. It waits for the write lock and for file descriptors. Batches that are pushed meanwhile are
+    /// flushed too, up to a bound.
+    ///
+    /// An error loses no data. `DiskFull` can be retried; any other error is a device failure.
     pub async fn flush(&self, backend: &H, force: bool, roll: RollLimits) -> Result<FlushStats> {
         if !force && self.unflushed_bytes() < CHUNK_BYTES as u64 {
             return Ok(FlushStats::default());
@@ -85,7 +87,7 @@ impl<H: IoBackend> Segments<H> {
         Ok(done)
     }
 
-    /// The next step: a run of pending batches into the active segment, or its end.
+    /// Plans the next step: append pending batches to the active segment, or seal it.
     fn plan(&self, backend: &H, roll: RollLimits) -> Option<Plan<H::Buf>> {
         let inner = self.inner();
         let first = inner.cache.pending().next()?;
@@ -100,8 +102,8 @@ impl<H: IoBackend> Segments<H> {
         self.step(backend, next, 0, roll).map(Plan::Append)
     }
 
-    /// Places the pending batches behind the first `skip` in a segment, as many as make a step, and puts their
-    /// blocks together. None when there are none, or the segment takes no more.
+    /// Places one step's worth of the pending batches after the first `skip`, and builds their blocks. `None`
+    /// if there are no such batches, or the segment is full.
     fn step(
         &self,
         backend: &H,
@@ -139,7 +141,8 @@ impl<H: IoBackend> Segments<H> {
         Some(Box::new(Step { next, batches, bytes: bytes as u64, position, blocks }))
     }
 
-    /// Writes a step. Returns the one behind it, put together meanwhile, when there is enough for a full one.
+    /// Writes a step. If enough batches are pending for another full step, it builds that one during the
+    /// write and returns it.
     async fn append(
         &self,
         backend: &H,
@@ -163,7 +166,8 @@ impl<H: IoBackend> Segments<H> {
         if std::mem::take(&mut self.inner_mut().bypass.is_wanted) {
             self.prepare_for_bypass(backend, &file, &next, roll).await?;
         }
-        // The index goes first: when it does not fit on the disk, no block of data was written in vain.
+        // The index is written first, so that no data block is written in vain if the index does not fit on
+        // the disk.
         if let Some(write) = next.take_index_blocks(self.spec.seed) {
             done.bytes += write.blocks.len() as u64;
             if let OpenOutcome::Broken(what) = self.write_index(backend, base_offset, write).await? {
@@ -178,7 +182,7 @@ impl<H: IoBackend> Segments<H> {
             Ok(())
         };
         let ahead = async {
-            // First the write must be on its way to the device.
+            // Let the write reach the device first.
             backend.yield_now().await;
             let is_enough = self.inner().cache.pending_bytes() >= bytes + STEP_BYTES as u64;
             if is_enough { self.step(backend, next.clone(), batches, roll) } else { None }
@@ -189,7 +193,8 @@ impl<H: IoBackend> Segments<H> {
         Ok(ahead.map(Plan::Append))
     }
 
-    /// Reserves room in front of the active segment's end, about as much as the partition has and is about to get, and lets runs in.
+    /// Preallocates space after the end of the active segment, about as much as the partition holds and is
+    /// about to receive, and opens the file for bypass writes.
     async fn prepare_for_bypass(
         &self,
         backend: &H,
@@ -212,15 +217,15 @@ impl<H: IoBackend> Segments<H> {
         inner.cache.placed(batches);
     }
 
-    /// The active segment's file is not what the checkpoint says: it is sealed as it is, so that what comes next
-    /// is not harmed. Reading its damaged part fails, and `check` reports it.
+    /// Seals an active segment whose file does not match the checkpoint, so that new records are unaffected.
+    /// Reads of its corrupt part fail, and `flumen check` reports it.
     async fn seal_corrupt_active(&self, backend: &H, what: &str, done: &mut FlushStats) -> Result<()> {
-        let active = self.inner().active.clone().expect("a segment without blocks on disk is never broken");
-        tracing::error!(what, "stored records are damaged; new ones go to a new segment");
+        let active = self.inner().active.clone().expect("only a segment with blocks on disk can be corrupt");
+        tracing::error!(what, "the active segment is corrupt; new records go to a new segment");
         self.seal(backend, active, done).await
     }
 
-    /// Ends the active segment before it is full. The caller has the turn.
+    /// Seals the active segment before it is full. The caller holds the write lock.
     pub(super) async fn seal_active(&self, backend: &H) -> Result<()> {
         let active = self.inner().active.clone();
         match active {
@@ -229,10 +234,10 @@ impl<H: IoBackend> Segments<H> {
         }
     }
 
-    /// Ends the active segment.
+    /// Seals the active segment.
     async fn seal(&self, backend: &H, active: Rc<ActiveSegment>, done: &mut FlushStats) -> Result<()> {
         let base_offset = active.base_offset;
-        // A run may share its first block with the segment's end.
+        // A bypass write may share its first block with the end of the segment.
         self.inner_mut().closed = Some(base_offset);
         self.wait_for_bypass_writes().await;
         self.spec.open_files.close(self.owner, base_offset, FileKind::Durable);
@@ -253,8 +258,8 @@ impl<H: IoBackend> Segments<H> {
             OpenOutcome::Open(index) => {
                 self.cut(backend, &index, base_offset, FileKind::Index, index_end).await?
             }
-            // Without an index file a reader makes it anew from the batches.
-            OpenOutcome::Broken(what) => tracing::error!(what, "the index of a segment is gone"),
+            // A reader will rebuild the missing index from the batches.
+            OpenOutcome::Broken(what) => tracing::error!(what, "a segment index is missing; it will be rebuilt from the batches"),
         }
         if let Some(block) = seal.block {
             let mut buf = backend.buf_unzeroed(block.len());
@@ -272,7 +277,7 @@ impl<H: IoBackend> Segments<H> {
         Ok(())
     }
 
-    /// The active segment's file, of which `spread` bytes are written.
+    /// Opens the active segment's file, which must hold at least `flushed_bytes`.
     async fn writer(
         &self,
         backend: &H,
@@ -292,7 +297,7 @@ impl<H: IoBackend> Segments<H> {
             let size = file.size().map_err(|error| write_failed(&path, "read the size of", &error))?;
             if size < flushed_bytes {
                 return Ok(OpenOutcome::Broken(format!(
-                    "{} ends at byte {size}, not {flushed_bytes}",
+                    "{} is truncated to {size} bytes, expected {flushed_bytes}",
                     path.display()
                 )));
             }
@@ -324,17 +329,17 @@ impl<H: IoBackend> Segments<H> {
         self.spec.open_files.with_descriptor(backend, || backend.open(path, access)).await
     }
 
-    /// Opens a file that need not be there. A leftover of a crash is written over: nothing of it was
-    /// checkpointed.
+    /// Opens or creates a file. Leftovers of a crash are overwritten, since no checkpoint covers them.
     async fn create(&self, backend: &H, base_offset: u64, kind: FileKind) -> Result<H::File> {
         self.make_dir(backend).await?;
-        // Not in the place of a file that was begun: it may be open for runs.
+        // Never replace a file that was already started, since it may be open for bypass writes.
         if kind == FileKind::Log && self.inner().allocated.is_none() {
             self.reuse_recycled_file(backend, base_offset).await;
         }
         let path = self.path(base_offset, kind);
         let opened = match self.open(backend, &path, Access::WRITE).await {
-            // The topic was deleted, and a crash came before this group was told: its directory is in the trash.
+            // The topic was deleted and its directory moved to the trash, but a crash came before this Raft
+            // group was removed.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 self.inner_mut().dir_made = false;
                 self.make_dir(backend).await?;
@@ -348,9 +353,9 @@ impl<H: IoBackend> Segments<H> {
         Ok(file)
     }
 
-    /// Makes the partition's directory. It and those above it may be there and not durable: made before a crash that
-    /// came before their sync, or by another partition that has yet to sync them. So all names from the shard's
-    /// directory down (`t/<topic>/<partition>`) are synced once in any case.
+    /// Creates the partition's directory. It and its ancestors may exist without being durable: created just
+    /// before a crash, or by another partition that has not fsynced them yet. So every directory on the path
+    /// `t/<topic>/<partition>` is fsynced once in any case.
     async fn make_dir(&self, backend: &H) -> Result<()> {
         if self.inner().dir_made {
             return Ok(());
@@ -361,7 +366,7 @@ impl<H: IoBackend> Segments<H> {
             match files.with_descriptor(backend, || backend.path_kind(missing)).await {
                 Ok(_) => break,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => to_sync.extend(missing.parent()),
-                Err(error) => return Err(write_failed(missing, "look at", &error)),
+                Err(error) => return Err(write_failed(missing, "stat", &error)),
             }
         }
         let made = files.with_descriptor(backend, || backend.create_dir_all(dir)).await;
@@ -379,18 +384,18 @@ impl<H: IoBackend> Segments<H> {
         end: u64,
         segment_bytes: u64,
     ) -> Result<()> {
-        let allocated = self.inner().allocated.expect("known since the file was opened");
+        let allocated = self.inner().allocated.expect("set when the file was opened");
         if end <= allocated {
             return Ok(());
         }
         let ahead = allocated.clamp(ALLOCATE_BYTES_MIN, ALLOCATE_BYTES_MAX);
-        // Where a segment has no bound, records are fetched for it, and nothing else will follow.
+        // A segment without a size limit is being backfilled, and needs no space beyond `end`.
         let bound = segment_bytes.checked_next_multiple_of(CHUNK_BYTES as u64).unwrap_or(end);
         let wanted = (allocated + ahead).min(bound).max(end);
         let path = || self.path(base_offset, FileKind::Log);
         let reserve = || file.allocate(allocated, wanted - allocated);
         let result = self.spec.open_files.with_descriptor(backend, reserve).await;
-        result.map_err(|error| write_failed(&path(), "reserve space in", &error))?;
+        result.map_err(|error| write_failed(&path(), "allocate space for", &error))?;
         self.inner_mut().allocated = Some(wanted);
         Ok(())
     }
@@ -431,7 +436,7 @@ impl<H: IoBackend> Segments<H> {
         result.map_err(|error| write_failed(&self.path(base_offset, kind), "write to", &error))
     }
 
-    /// Gives back what was reserved beyond the end, and what a crash left there.
+    /// Truncates a file, which releases preallocated space and leftovers of a crash.
     async fn cut(
         &self,
         backend: &H,
@@ -440,7 +445,7 @@ impl<H: IoBackend> Segments<H> {
         kind: FileKind,
         len: u64,
     ) -> Result<()> {
-        // A host may take a descriptor for it.
+        // Some I/O backends need a file descriptor to truncate.
         let result = self.spec.open_files.with_descriptor(backend, || file.truncate(len)).await;
         result.map_err(|error| write_failed(&self.path(base_offset, kind), "cut", &error))
     }

@@ -1,6 +1,6 @@
-//! What a checkpoint keeps of one partition's segments: the list of sealed ones, the active one with what is not
-//! on disk of it, the terms. Bytes in, bytes out; decoding never panics, never allocates what a length field says
-//! and believes nothing that does not fit together.
+//! The checkpointed state of one partition's segments and its encoding: the sealed segments, the active
+//! segment with its unflushed data, and the Raft terms. Decoding never panics, never allocates from an
+//! unchecked length, and rejects inconsistent state.
 
 use super::BatchRef;
 use super::active::ActiveSegment;
@@ -25,33 +25,33 @@ const TERM_BYTES: usize = 20;
 const LOST_BYTES: usize = 16;
 const PENDING_BYTES_MIN: usize = 8 + 4 + 4;
 
-/// The state of a partition's segments: everything that was pushed, on disk or inline.
+/// The state of a partition's segments. It covers every pushed batch, either on disk or inline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentsState {
-    /// Offsets below are gone; reads of them fail.
+    /// Offsets below this are deleted, and reads of them fail.
     pub(crate) trimmed_below: u64,
-    /// The offset behind the last batch pushed.
+    /// The offset after the last pushed batch.
     pub(crate) end_offset: u64,
-    /// The Raft index and term of the last batch pushed; 0 without one.
+    /// The Raft index and term of the last pushed batch; 0 if there is none.
     pub(crate) covered: (u64, u32),
-    /// Index ranges of equal term, ascending.
+    /// The Raft index range of each term, ascending.
     pub(crate) terms: Terms,
     /// Oldest first.
     pub(crate) sealed: Vec<SealedSegment>,
-    /// Damaged and given up.
+    /// The corrupt ranges whose loss was accepted.
     pub(crate) lost: LostRanges,
     pub(crate) active: Option<Rc<ActiveSegment>>,
-    /// Batches that came after the last spread; none right after one.
+    /// The batches that were pushed after the last flush.
     pub(crate) pending: Vec<BatchRef>,
 }
 
 impl SegmentsState {
-    /// The Raft index of the last batch in this state; 0 without one. Batches behind it are not in it.
+    /// The Raft index of the last batch in this state; 0 if there is none.
     pub fn covered_index(&self) -> u64 {
         self.covered.0
     }
 
-    /// The bytes of FORMAT-segments.md, "State".
+    /// Encodes the state as specified in FORMAT-segments.md, "State".
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(
             64 + self.sealed.len() * SEALED_BYTES + 2 * INDEX_BLOCK_ENTRIES * ENTRY_BYTES,
@@ -94,16 +94,17 @@ impl SegmentsState {
         out.freeze()
     }
 
-    /// Reads what [`SegmentsState::encode`] wrote; `Corrupt` when it is damaged, `Unsupported` when it is newer
-    /// than this build.
+    /// Decodes the output of [`SegmentsState::encode`]. Fails with `Corrupt` if it is invalid, and with
+    /// `Unsupported` if a newer version wrote it.
     pub fn decode(bytes: Bytes) -> Result<SegmentsState> {
-        let mut reader = Reader::new(bytes, "the state of a partition's segments");
+        let mut reader = Reader::new(bytes, "the segment state");
         let version = reader.u16()?;
         if version != VERSION {
             return Err(Error::new(
                 Code::Unsupported,
                 format!(
-                    "the state of a partition's segments has version {version}; this build reads {VERSION}: use a newer one"
+                    "the segment state has version {version}, but this build reads {VERSION}; run a \
+                     newer version of Flumen"
                 ),
             ));
         }
@@ -129,7 +130,7 @@ impl SegmentsState {
         reader.end()?;
         let terms = Terms::from_runs(terms);
         let invalid =
-            || Error::new(Code::Corrupt, "the state of a partition's segments does not fit together");
+            || Error::new(Code::Corrupt, "the segment state is inconsistent");
         let lost = LostRanges::from_ranges(lost).filter(|lost| lost.ranges().is_empty() != has_lost);
         let lost = lost.ok_or_else(invalid)?;
         let state =
@@ -237,7 +238,7 @@ fn active(reader: &mut Reader) -> Result<ActiveSegment> {
         max_timestamp: reader.u64()? as i64,
     };
     let entries = (0..reader.count(ENTRY_BYTES)?).map(|_| entry(reader)).collect::<Result<Vec<_>>>()?;
-    // Copied: the tail must not keep a whole checkpoint in memory.
+    // Copied, so that the tail does not keep the whole checkpoint in memory.
     let tail = Bytes::copy_from_slice(&reader.bytes()?);
     Ok(ActiveSegment {
         base_offset,
@@ -271,7 +272,7 @@ fn pending(reader: &mut Reader) -> Result<BatchRef> {
     let bytes = Bytes::copy_from_slice(&reader.bytes()?);
     let batch = BatchView::parse(&bytes).ok().filter(|batch| batch.total_bytes() == bytes.len());
     let batch = batch.ok_or_else(|| {
-        Error::new(Code::Corrupt, "a batch in the state of a partition's segments is damaged")
+        Error::new(Code::Corrupt, "a batch in the segment state is corrupt")
     })?;
     Ok(BatchRef {
         index,
@@ -283,10 +284,10 @@ fn pending(reader: &mut Reader) -> Result<BatchRef> {
     })
 }
 
-/// Decodes arbitrary bytes, and what decodes comes back the same; for fuzzing.
+/// Fuzz target: decodes arbitrary bytes, and checks that a decoded state round-trips.
 #[doc(hidden)]
 pub fn fuzz_state(bytes: &[u8]) {
     if let Ok(state) = SegmentsState::decode(Bytes::copy_from_slice(bytes)) {
-        assert_eq!(SegmentsState::decode(state.encode()), Ok(state), "a state survives its encoding");
+        assert_eq!(SegmentsState::decode(state.encode()), Ok(state), "the state round-trips");
     }
 }

@@ -1,11 +1,12 @@
-//! Batches one behind the other, as a file has them, to be taken from the front in pieces of any length.
+//! A sequence of batches viewed as one contiguous byte stream, as in a segment file. It is consumed from the
+//! front in pieces of any length.
 
 use bytes::{Buf as _, Bytes};
 use flumen_io::{Buf, IoBackend};
 use flumen_model::copy::copy;
 use std::collections::VecDeque;
 
-/// What is not taken yet.
+/// The unconsumed bytes.
 pub(super) struct BatchStream(VecDeque<Bytes>);
 
 impl FromIterator<Bytes> for BatchStream {
@@ -19,11 +20,11 @@ impl BatchStream {
         self.0.push_back(part);
     }
 
-    /// Takes the next bytes, and shows them where they lie.
+    /// Consumes the next `bytes`, and passes them to `sink` without copying.
     pub(super) fn consume(&mut self, bytes: u64, mut sink: impl FnMut(&[u8])) {
         let mut left = bytes as usize;
         while left > 0 {
-            let part = self.0.front_mut().expect("nobody takes more than there is");
+            let part = self.0.front_mut().expect("the stream has enough bytes");
             let now = left.min(part.len());
             sink(&part[..now]);
             part.advance(now);
@@ -32,7 +33,7 @@ impl BatchStream {
         }
     }
 
-    /// Takes the next whole blocks, as a copy that can be written.
+    /// Consumes the next whole blocks, and copies them into a write buffer.
     pub(super) fn fill<B: IoBackend>(&mut self, backend: &B, bytes: u64) -> B::Buf {
         let mut buf = backend.buf_unzeroed(bytes as usize);
         let mut filled = 0;
@@ -43,7 +44,7 @@ impl BatchStream {
         buf
     }
 
-    /// What is left, as a copy of its own.
+    /// Copies the remaining bytes into a new allocation.
     pub(super) fn rest(mut self) -> Bytes {
         self.0.make_contiguous().concat().into()
     }

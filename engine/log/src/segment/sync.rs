@@ -1,6 +1,6 @@
-//! Making what was spread durable: the files written since the last time, the directories with new names. Off the
-//! ack path. A flush that failed is never tried again: nobody knows what it left on the disk. An open that the machine
-//! has no descriptor for is no flush, and is waited for.
+//! The fsync of flushed data: the files written and the directories changed since the last fsync. It runs off
+//! the ack path. A failed fsync is never retried, since the state on disk is then unknown. An open that fails
+//! for lack of a file descriptor is retried.
 
 use super::files::FileKind;
 use super::names::SyncEpoch;
@@ -11,7 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 impl<B: IoBackend> Segments<B> {
-    /// A directory has just got a name that must last.
+    /// Records that a directory has a new entry that must be made durable.
     pub(super) fn note_dirty_dir(&self, dir: &Path) {
         let dirs = &mut self.inner_mut().dirty_dirs;
         let now = self.spec.open_files.dir_syncs.now();
@@ -22,8 +22,8 @@ impl<B: IoBackend> Segments<B> {
         }
     }
 
-    /// Makes everything spread so far durable: files, index blocks, names. After an error nobody knows what is on
-    /// disk: this partition's log has failed, and neither spreads nor syncs again before a restart.
+    /// Makes all flushed data durable: data files, index files and directory entries. After an error the
+    /// state on disk is unknown, so this partition neither flushes nor fsyncs again until a restart.
     pub async fn sync(&self, backend: &B) -> Result<()> {
         let _write_lock = self.write_lock.acquire(1).await;
         self.check_failed()?;
@@ -33,9 +33,10 @@ impl<B: IoBackend> Segments<B> {
         self.sync_dirty(backend).await
     }
 
-    /// The same for who has the turn.
+    /// [`Segments::sync`] for a caller that holds the write lock.
     pub(super) async fn sync_dirty(&self, backend: &B) -> Result<()> {
-        // The lists stay until all is done: when this wait is dropped, the next sync does it again.
+        // The lists are cleared only at the end, so that the next call repeats the work if this future is
+        // dropped.
         let (dirty, dirs) = {
             let inner = self.inner();
             (inner.dirty.clone(), inner.dirty_dirs.clone())
@@ -61,7 +62,7 @@ impl<B: IoBackend> Segments<B> {
         let failed = |path: &Path, error: &io::Error| {
             Error::new(
                 Code::LogFailed,
-                format!("cannot make {} durable: {error}; restart the node", path.display()),
+                format!("failed to fsync {}: {error}; restart the node", path.display()),
             )
         };
         for &(base_offset, kind) in dirty {

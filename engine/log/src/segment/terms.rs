@@ -1,10 +1,11 @@
-//! Which Raft term the stored batches had, by index: one run per term, since terms only grow. Bounded: the oldest
-//! runs go first. Never knows entries that are not batches; between two runs of different terms it says nothing.
+//! The Raft terms of the stored batches, as one index range per term. The list is bounded, and the oldest
+//! ranges are dropped first. It tracks only batches, so the term of an index between two ranges is unknown.
 
-/// Runs kept. A term is an election; whoever asks about an index so many elections back needs a snapshot.
+/// The most ranges that are kept. Each term is an election, and a follower that is this many elections behind
+/// needs a snapshot.
 const RUNS_MAX: usize = 1024;
 
-/// Batches of one term, by Raft index.
+/// The Raft index range of one term's batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TermRun {
     pub(crate) first_index: u64,
@@ -12,24 +13,24 @@ pub(crate) struct TermRun {
     pub(crate) term: u32,
 }
 
-/// All runs, ascending.
+/// The index ranges of all terms, ascending.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub(crate) struct Terms {
     runs: Vec<TermRun>,
 }
 
 impl Terms {
-    /// The runs of a checkpoint.
+    /// Restores the ranges from a checkpoint.
     pub(crate) fn from_runs(runs: Vec<TermRun>) -> Terms {
         Terms { runs }
     }
 
-    /// All runs, ascending.
+    /// All ranges, ascending.
     pub(crate) fn runs(&self) -> &[TermRun] {
         &self.runs
     }
 
-    /// Notes the next batch's index and term.
+    /// Records the next batch's index and term.
     pub(crate) fn note(&mut self, index: u64, term: u32) {
         match self.runs.last_mut() {
             Some(last) if last.term == term => last.last_index = index,
@@ -42,13 +43,13 @@ impl Terms {
         }
     }
 
-    /// Forgets what lies wholly below an index.
+    /// Drops the ranges that are entirely below an index.
     pub(crate) fn forget_below(&mut self, index: u64) {
         let gone = self.runs.partition_point(|run| run.last_index < index);
         self.runs.drain(..gone);
     }
 
-    /// The term of an index between two batches of one term, or of a batch.
+    /// The term of an index that is a batch's, or is between two batches of one term.
     pub(crate) fn of(&self, index: u64) -> Option<u32> {
         let at = self.runs.partition_point(|run| run.last_index < index);
         self.runs.get(at).filter(|run| run.first_index <= index).map(|run| run.term)
@@ -60,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_term_is_known_between_batches_of_one_term_and_nowhere_else() {
+    fn a_term_is_known_only_between_batches_of_one_term() {
         let mut terms = Terms::default();
         for (index, term) in [(2, 1), (3, 1), (7, 1), (9, 4), (12, 4)] {
             terms.note(index, term);
@@ -74,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_are_bounded_and_the_oldest_go_first() {
+    fn the_oldest_ranges_are_dropped_at_the_limit() {
         let mut terms = Terms::default();
         for term in 1..=2 * RUNS_MAX as u32 {
             terms.note(u64::from(term), term);

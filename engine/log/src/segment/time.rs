@@ -1,5 +1,5 @@
-//! Looking up an offset by time, batch by batch: the index names the chunk, the batches' headers do the rest. Never
-//! opens a batch: which record of it is meant is for whoever reads its records.
+//! Offset lookup by timestamp, at batch granularity. The index selects the chunk, and the batch headers
+//! select the batch. Finding the exact record within it is left to the caller.
 
 mod untold;
 
@@ -18,15 +18,15 @@ use std::cell::Cell;
 use untold::may_match;
 
 type TimeMatch = Option<(Offset, UnixMillis)>;
-/// Whether a batch, chunk or segment with this largest timestamp is searched for.
+/// A predicate on the max timestamp of a batch, chunk or segment.
 type Matches<'a> = &'a dyn Fn(i64) -> bool;
 
 impl<B: IoBackend> Segments<B> {
-    /// The first batch that reaches past `from` and has a record of time `timestamp` or later: its first offset
-    /// (`from`, when the batch begins before it) and its largest timestamp. `None` when there is none.
+    /// Finds the first batch that has records at or after `from` and a max timestamp of at least `timestamp`.
+    /// Returns its first offset (or `from`, if that is higher) and its max timestamp.
     ///
     /// # Errors
-    /// `Corrupt` when what must be looked at is damaged.
+    /// `Corrupt` if data that the lookup needs is corrupt.
     pub async fn offset_for_time(
         &self,
         backend: &B,
@@ -63,7 +63,7 @@ impl<B: IoBackend> Segments<B> {
         while let Some(view) = self.view_for_time(next, matches) {
             let found = match self.time_in_view(backend, budget, &view, from, matches).await {
                 Ok(found) => found,
-                // A segment that was trimmed meanwhile has nothing to say.
+                // The segment was trimmed during the lookup.
                 Err(_) if self.inner().trimmed_below >= view.end_offset() => None,
                 Err(fault) if index_rebuilt => return Err(self.suspect(&view, fault)),
                 Err(fault) => match self.rebuild_index_after_fault(backend, budget, &view, fault).await {
@@ -86,7 +86,7 @@ impl<B: IoBackend> Segments<B> {
         Ok(found.map(|batch| (Offset(batch.base_offset).max(from), UnixMillis(batch.max_timestamp))))
     }
 
-    /// The first segment that reaches past an offset and to a time.
+    /// The first segment that has records at or after `from` and may have a matching timestamp.
     fn view_for_time(&self, from: Offset, matches: Matches<'_>) -> Option<SegmentView> {
         let inner = self.inner();
         let first = inner.sealed.partition_point(|segment| segment.end_offset <= from.0);
@@ -130,7 +130,7 @@ impl<B: IoBackend> Segments<B> {
         matches: Matches<'_>,
     ) -> Checked<TimeMatch> {
         let first = view.base_offset() + u64::from(entry.first_offset());
-        // Behind what was given up nothing begins in the same chunk.
+        // No batch starts after a lost range in the same chunk.
         let is_lost = |offset: u64| self.inner().lost.skip(offset) > offset;
         if is_lost(first) {
             return Ok(None);

@@ -1,5 +1,6 @@
-//! Trimming: whole segments below the log start are forgotten at once and their files go afterwards, at a gentle
-//! pace. Never cuts a segment, and never touches what still has a record at or above the log start.
+//! Trimming: segments entirely below the log start offset are dropped from the state at once, and their files
+//! are then deleted in throttled steps. A segment with any record at or above the log start offset is left
+//! untouched.
 
 use super::delete::remove_file;
 use super::files::FileKind;
@@ -8,18 +9,20 @@ use super::segments::{Inner, Segments};
 use flumen_io::IoBackend;
 use flumen_model::{Offset, Result};
 
-/// A segment that is forgotten, and whose files are still there.
+/// A segment that was dropped from the state, and whose files still exist.
 pub(super) struct Trimmed {
     base_offset: u64,
-    /// The size of its file, if all of that is written.
+    /// The size of its data file, if it is sealed and so fully written.
     sealed_bytes: Option<u64>,
 }
 
 impl<B: IoBackend> Segments<B> {
-    /// Forgets the segments that lie wholly below `log_start`, then deletes their files. When nothing lies at or
-    /// above it, the active segment and what is in memory go too, and the next batch begins a new segment. A crash
-    /// may leave files: [`Segments::remove_orphans`] finds them; a checkpoint from before may name files that are
-    /// gone: so trim again after [`Segments::restore`]. Files that the journal refers to are spared until a later call.
+    /// Drops the segments that are entirely below `log_start`, and deletes their files. If no record is at or
+    /// above `log_start`, the active segment and the cache are dropped too, and the next batch starts a new
+    /// segment. Files that the journal references are kept until a later call.
+    ///
+    /// A crash may leave files behind, which [`Segments::remove_orphans`] deletes. An older checkpoint may
+    /// list deleted files, so trim again after [`Segments::restore`].
     pub async fn trim(&self, backend: &B, log_start: Offset) -> Result<()> {
         let to_delete = {
             let _write_lock = self.write_lock.acquire(1).await;
@@ -36,7 +39,8 @@ impl<B: IoBackend> Segments<B> {
         };
         for Trimmed { base_offset, .. } in to_delete {
             self.spec.open_files.forget(self.owner, base_offset);
-            // The index goes last: an index without its segment is no loss, the other way round is a repair.
+            // The index is deleted last: an index without its data file is harmless, whereas a data file
+            // without its index needs a repair.
             for kind in [FileKind::Log, FileKind::Index] {
                 remove_file(backend, &self.spec.open_files, &self.path(base_offset, kind)).await?;
             }
@@ -44,7 +48,7 @@ impl<B: IoBackend> Segments<B> {
         Ok(())
     }
 
-    /// The index of the checkpoint behind which all files can go that were spared.
+    /// The index that a checkpoint must cover before all deferred deletions can proceed.
     pub(crate) fn deferred_delete_index(&self) -> Option<u64> {
         let inner = self.inner();
         let (ahead, deferred) = (&inner.bypass, &inner.bypass.deferred_deletes);
@@ -56,10 +60,11 @@ impl<B: IoBackend> Segments<B> {
 }
 
 impl Inner {
-    /// Forgets whole segments below an offset. Returns all forgotten ones whose files can go now.
+    /// Drops the segments that are entirely below an offset. Returns all dropped segments whose files can be
+    /// deleted now.
     fn trim_below(&mut self, log_start: u64) -> Vec<Trimmed> {
         let passed = self.sealed.iter().take_while(|segment| segment.end_offset <= log_start);
-        // They come first among the forgotten.
+        // The sealed segments come first in the list of dropped ones.
         let mut sizes = passed.map(SealedSegment::file_bytes).collect::<Vec<_>>().into_iter();
         let forgotten = self.forget_below(log_start).into_iter();
         let mut all = std::mem::take(&mut self.bypass.deferred_deletes);
@@ -70,7 +75,7 @@ impl Inner {
         to_delete
     }
 
-    /// Forgets whole segments below an offset and returns their base offsets.
+    /// Drops the segments that are entirely below an offset, and returns their base offsets.
     fn forget_below(&mut self, log_start: u64) -> Vec<u64> {
         let gone = self.sealed.partition_point(|segment| segment.end_offset <= log_start);
         let mut to_delete: Vec<u64> =
@@ -82,7 +87,7 @@ impl Inner {
         if log_start >= self.end_offset && log_start > self.trimmed_below {
             to_delete.extend(self.active.take().map(|active| active.base_offset));
             self.allocated = None;
-            // The end stays: at boot, batches below the log start may still come from the journal.
+            // The end offset stays, since recovery may still replay batches below the log start offset.
             self.trimmed_below = log_start;
             self.cache.clear(self.end_offset);
         }

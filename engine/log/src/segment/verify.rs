@@ -1,6 +1,6 @@
-//! Reading everything that is stored and checking all of it: every index block, every chunk, every batch, the
-//! order of the offsets. For `check` and the scrubber, and for a closer look at a segment that a read found
-//! damaged. Reports and goes on behind each damage; never writes and never serves.
+//! Verification of all stored data: every index block, chunk and batch, and the order of the offsets. It is
+//! used by `flumen check`, by the scrubber, and after a read finds corruption. It reports each corruption and
+//! continues after it.
 
 use super::budget::ReadBudget;
 use super::segments::Segments;
@@ -11,51 +11,52 @@ use flumen_model::Offset;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Damage in a segment.
+/// Corruption in a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentCorruption {
     /// The file.
     pub file: PathBuf,
-    /// Where in it, in bytes: a chunk's start, a batch's start, or the exact place.
+    /// The byte position: the start of a chunk or batch, or the exact position.
     pub position: u64,
-    /// The first offset that may be hit.
+    /// The first offset that may be affected.
     pub from: Offset,
-    /// It is in the index, which the batches can make anew.
+    /// The corruption is in the index, which can be rebuilt from the batches.
     pub in_index: bool,
-    /// What is wrong.
+    /// A description of the corruption.
     pub what: String,
 }
 
-/// Whoever wants to know what a check finds.
+/// Receives the findings of a verification.
 pub trait VerifyVisitor {
-    /// Something is damaged.
+    /// Called for each corruption.
     fn on_corruption(&mut self, corruption: SegmentCorruption);
 
-    /// The damage just reported takes the offsets from `from` up to the exclusive `to`: they cannot be served, and
-    /// a repair would give them up.
+    /// Called with the half-open offset range that the preceding corruption affects. It cannot be served, and
+    /// a repair would discard it.
     fn lost(&mut self, _from: Offset, _to: Offset) {}
 
-    /// Offsets from `from` up to the exclusive `to` are not stored: an accepted loss, or one to ask about.
+    /// Called for a half-open offset range that is not stored. It is either an accepted loss or needs
+    /// investigation.
     fn gap(&mut self, _from: Offset, _to: Offset) {}
 
-    /// So many bytes were read; the check waits so long before it goes on.
+    /// Called with the size of each read. The verification pauses for the returned duration.
     fn read(&mut self, _bytes: usize) -> Duration {
         Duration::ZERO
     }
 }
 
-/// A damaged place that keeps stored records from being served.
+/// Corruption that prevents stored records from being served.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CorruptSegment {
-    /// The segment, by its first offset.
+    /// The segment's base offset.
     pub segment: Offset,
     /// The first offset that cannot be served.
     pub from: Offset,
-    /// One of the damaged places.
+    /// One of the corrupt locations.
     pub corruption: SegmentCorruption,
 }
 
-/// Damages and losses of one segment, kept.
+/// A visitor that collects the corruptions and lost ranges of one segment.
 #[derive(Default)]
 pub(super) struct Findings {
     pub(super) corruptions: Vec<SegmentCorruption>,
@@ -73,20 +74,20 @@ impl VerifyVisitor for Findings {
 }
 
 impl Findings {
-    /// Something is wrong with the index.
+    /// Whether the index is corrupt.
     pub(super) fn in_index(&self) -> bool {
         self.corruptions.iter().any(|corruption| corruption.in_index)
     }
 }
 
 impl<B: IoBackend> Segments<B> {
-    /// Checks everything that is stored as of now. Only a segment that is trimmed meanwhile is left out.
+    /// Verifies all data that is currently stored, except segments that are trimmed meanwhile.
     pub async fn verify(&self, backend: &B, budget: &ReadBudget, visitor: &mut impl VerifyVisitor) {
         self.verify_from(backend, budget, Offset(0), visitor).await;
     }
 
-    /// Like [`Segments::verify`], without the segments that lie wholly below a log start: a crash may have come
-    /// between their deletion and the checkpoint that forgets them.
+    /// Like [`Segments::verify`], but skips the segments that are entirely below `log_start`. A crash may
+    /// have come between their deletion and the checkpoint that drops them.
     pub async fn verify_from(
         &self,
         backend: &B,
@@ -108,9 +109,9 @@ impl<B: IoBackend> Segments<B> {
         }
     }
 
-    /// Looks at the segments whose reads failed since the last look, as a whole: a read that failed only then is
-    /// no damage. None when every offset from `log_start` on can be served, an index made anew for it where one is
-    /// damaged.
+    /// Verifies the segments in which reads have failed since the last call, so that a transient read error
+    /// is not mistaken for corruption. Corrupt indexes are rebuilt. Returns `None` if every offset from
+    /// `log_start` on can be served.
     pub async fn find_corruption(
         &self,
         backend: &B,
@@ -125,11 +126,11 @@ impl<B: IoBackend> Segments<B> {
             let mut findings = Findings::default();
             SegmentScan::new(self, backend, budget, view, &mut findings).run().await;
             let lost = findings.lost.iter().find(|&&(_, to)| to > log_start.0);
-            // With an index that the batches cannot make anew, nothing of the segment is found.
+            // If the index is corrupt and cannot be rebuilt, no offset in the segment can be looked up.
             let from = lost.map(|&(from, _)| if findings.in_index() { base_offset } else { from });
             if let Some(from) = from {
                 let corruption = findings.corruptions.into_iter().find(|corruption| !corruption.in_index);
-                let corruption = corruption.expect("a loss is reported with its damage");
+                let corruption = corruption.expect("a lost range is reported with its corruption");
                 return Some(CorruptSegment {
                     segment: Offset(base_offset),
                     from: Offset(from.max(log_start.0)),
@@ -139,20 +140,20 @@ impl<B: IoBackend> Segments<B> {
             if findings.in_index()
                 && let Err(error) = self.repair_below(backend, budget, base_offset, log_start).await
             {
-                tracing::warn!(%error, base_offset, "a damaged index is not made anew");
+                tracing::warn!(%error, base_offset, "failed to rebuild a corrupt segment index");
             }
         }
         None
     }
 
-    /// All segments as of now, oldest first.
+    /// Snapshots of all segments, oldest first.
     pub(super) fn views(&self) -> Vec<SegmentView> {
         let inner = self.inner();
         let sealed = inner.sealed.iter().copied().map(SegmentView::Sealed);
         sealed.chain(inner.active.iter().cloned().map(SegmentView::Active)).collect()
     }
 
-    /// The segment of this base offset as of now.
+    /// A snapshot of the segment with this base offset.
     pub(super) fn view_of(&self, base_offset: u64) -> Option<SegmentView> {
         self.views().into_iter().find(|view| view.base_offset() == base_offset)
     }

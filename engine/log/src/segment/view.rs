@@ -1,5 +1,5 @@
-//! What a reader sees of one segment at one moment: a sealed one, or the active one as it was. What is spread
-//! later is not in it; what was on disk then stays as it was. Never does I/O.
+//! A reader's snapshot of one sealed or active segment. Later flushes are not visible in it, and do not
+//! change the bytes that it covers on disk. It does no I/O.
 
 use super::active::ActiveSegment;
 use super::entry::IndexEntry;
@@ -9,14 +9,14 @@ use bytes::Bytes;
 use flumen_model::node::limits::CHUNK_BYTES;
 use std::rc::Rc;
 
-/// One segment at one moment.
+/// A snapshot of one segment.
 #[derive(Clone, Debug)]
 pub(crate) enum SegmentView {
     Sealed(SealedSegment),
     Active(Rc<ActiveSegment>),
 }
 
-/// Where an index entry is.
+/// The location of an index entry.
 pub(crate) enum EntryAt {
     Memory(IndexEntry),
     /// In this block of the index file.
@@ -38,7 +38,7 @@ impl SegmentView {
         }
     }
 
-    /// Bytes of batches, the tail included.
+    /// The total size of the batches, including the tail.
     pub(crate) fn bytes(&self) -> u64 {
         match self {
             SegmentView::Sealed(sealed) => sealed.bytes,
@@ -46,7 +46,7 @@ impl SegmentView {
         }
     }
 
-    /// Bytes of batches on disk.
+    /// The bytes of batches on disk.
     pub(crate) fn disk_bytes(&self) -> u64 {
         match self {
             SegmentView::Sealed(sealed) => sealed.bytes,
@@ -54,7 +54,7 @@ impl SegmentView {
         }
     }
 
-    /// Bytes on disk that checksums cover: whole blocks.
+    /// The bytes on disk that checksums cover, in whole blocks.
     pub(crate) fn disk_blocks(&self) -> u64 {
         match self {
             SegmentView::Sealed(sealed) => sealed.file_bytes(),
@@ -62,12 +62,12 @@ impl SegmentView {
         }
     }
 
-    /// Chunks that are on disk, wholly or in part.
+    /// The number of chunks that are at least partly on disk.
     pub(crate) fn disk_chunks(&self) -> u32 {
         self.disk_blocks().div_ceil(CHUNK_BYTES as u64) as u32
     }
 
-    /// What is only in memory.
+    /// The bytes that are only in memory.
     pub(crate) fn tail(&self) -> Bytes {
         match self {
             SegmentView::Sealed(_) => Bytes::new(),
@@ -87,7 +87,7 @@ impl SegmentView {
         matches!(self, SegmentView::Sealed(_))
     }
 
-    /// Index entries.
+    /// The number of index entries.
     pub(crate) fn entry_count(&self) -> u32 {
         match self {
             SegmentView::Sealed(sealed) => sealed.chunks(),
@@ -95,7 +95,7 @@ impl SegmentView {
         }
     }
 
-    /// Whole blocks of entries in the index file.
+    /// The number of complete entry blocks in the index file.
     pub(crate) fn index_blocks(&self) -> u32 {
         match self {
             SegmentView::Sealed(sealed) => sealed.index_blocks(),
@@ -103,7 +103,7 @@ impl SegmentView {
         }
     }
 
-    /// Entries in one block of the index file.
+    /// The number of entries in one block of the index file.
     pub(crate) fn entries_in_block(&self, block: u32) -> usize {
         let first = block as usize * INDEX_BLOCK_ENTRIES;
         match self {
@@ -114,7 +114,7 @@ impl SegmentView {
         }
     }
 
-    /// Where the entry of a chunk is to be found.
+    /// Locates the index entry of a chunk.
     pub(crate) fn entry_at(&self, partition_seed: u32, chunk: u32) -> EntryAt {
         let block = chunk / INDEX_BLOCK_ENTRIES as u32;
         match self {

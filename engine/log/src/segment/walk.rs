@@ -1,6 +1,6 @@
-//! A walk over one segment from its first batch to its last: every index entry, every chunk, every batch. Behind
-//! damage it goes on with the next batch that the index names; the offsets between are lost. Reads only, and waits where
-//! the machine has no file or memory for it: that is no damage.
+//! A full scan of one segment that checks every index entry, chunk and batch. After corruption it resumes at
+//! the next batch that the index locates, and the offsets in between are lost. It only reads. On a shortage
+//! of file descriptors or memory it waits, and does not report corruption.
 
 use super::budget::ReadBudget;
 use super::cut::{BatchSplitter, Malformed, Verdict};
@@ -24,20 +24,21 @@ use zerocopy::IntoBytes;
 
 const CHUNK: u64 = CHUNK_BYTES as u64;
 
-/// One segment under check.
+/// The scan of one segment.
 pub(super) struct SegmentScan<'a, B: IoBackend, V> {
     segments: &'a Segments<B>,
     backend: &'a B,
     budget: &'a ReadBudget,
     view: SegmentView,
     visitor: &'a mut V,
-    /// The offset that comes next.
+    /// The next expected offset.
     next_offset: u64,
-    /// Batches seen; unknown once some could not be read.
+    /// The number of batches seen; `None` once some could not be read.
     batches: Option<u64>,
-    /// The damage behind which no intact batch was found yet: the first offset it takes, and its places.
+    /// The current corrupt range, after which no intact batch was found yet: its first offset and its
+    /// findings.
     stretch: Option<(u64, Vec<SegmentCorruption>)>,
-    /// What makes the index anew where its entries are damaged.
+    /// The information needed to rebuild corrupt index entries.
     rebuild: IndexRebuild,
 }
 
@@ -64,7 +65,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         }
     }
 
-    /// Walks to the end; what it brings can make the index anew.
+    /// Runs the scan, and returns the information needed to rebuild the index.
     pub(super) async fn run(mut self) -> IndexRebuild {
         self.rebuild.entries = self.entries().await;
         let (backend, segments) = (self.backend, self.segments);
@@ -117,7 +118,8 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         ReadFault::new(&self.segments.path(self.view.base_offset(), FileKind::Log), position, what)
     }
 
-    /// Damage among the batches: from the offset that comes next on they are lost, until one is found again.
+    /// Records corruption in the data file. Offsets are lost from the next expected one until an intact batch
+    /// is found.
     fn report_corruption(&mut self, fault: ReadFault) {
         let ReadFault { file, position, what, .. } = fault;
         self.batches = None;
@@ -126,7 +128,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         self.stretch.get_or_insert((self.next_offset, Vec::new())).1.push(corruption);
     }
 
-    /// Damage in the index alone.
+    /// Reports corruption that affects only the index.
     fn report_index_corruption(&mut self, fault: ReadFault) {
         let ReadFault { file, position, what, .. } = fault;
         if !self.is_gone() {
@@ -135,12 +137,13 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         }
     }
 
-    /// A segment that was trimmed meanwhile is not damaged but gone.
+    /// Whether the segment was trimmed during the scan, in which case errors are not corruption.
     fn is_gone(&self) -> bool {
         self.segments.inner().trimmed_below >= self.view.end_offset()
     }
 
-    /// The damaged stretch, if there is one, ends at an offset. What of it was given up before is a gap.
+    /// Ends the current corrupt range, if any, at an offset. If its loss was already accepted, it is reported
+    /// as a gap.
     fn end_stretch(&mut self, to: u64) {
         let Some((from, corruptions)) = self.stretch.take() else { return };
         self.rebuild.has_losses = true;
@@ -155,10 +158,10 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         self.visitor.lost(Offset(from), Offset(to));
     }
 
-    /// All index entries, each believed for its own checksum; none where it is damaged.
+    /// Reads all index entries, each verified by its own checksum. Corrupt entries are `None`.
     async fn entries(&mut self) -> Vec<Option<IndexEntry>> {
         let base_offset = self.view.base_offset();
-        // What is known from use is read again: the file is under check, not the memory.
+        // Drop the cached blocks, so that the file itself is checked.
         self.segments.spec.open_files.forget(self.segments.owner, base_offset);
         let seed = SegmentSeed::new(self.segments.spec.seed, base_offset);
         let file = self.index_file(seed).await;
@@ -179,12 +182,12 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
                 }
             });
         }
-        // An intact entry tells whose the file is, even under a damaged header.
+        // One intact entry proves that the file belongs to this segment, even if the header is corrupt.
         self.rebuild.is_own = is_own || entries.iter().any(Option::is_some);
         entries
     }
 
-    /// The index file, if there is one; its header is checked beside it.
+    /// Opens the index file if there is one, and reports a corrupt header.
     async fn index_file(&mut self, seed: SegmentSeed) -> Option<B::File> {
         if self.view.index_blocks() == 0 {
             return None;
@@ -218,13 +221,13 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         opened.await.map_err(|error| ReadFault::read(path, 0, &error))
     }
 
-    /// One block of the index file, whole.
+    /// Reads the raw bytes of one block of the index file.
     async fn index_bytes(&self, file: &B::File, position: u64) -> Checked<Bytes> {
         let read = || self.segments.index_bytes(file, self.view.base_offset(), position);
         self.segments.spec.open_files.with_descriptor(self.backend, read).await
     }
 
-    /// The bytes of a block of entries; its first wrong place is reported.
+    /// Reads a block of entries, and reports the first invalid one.
     async fn index_block(&mut self, file: Option<&B::File>, seed: SegmentSeed, block: u32) -> Option<Bytes> {
         let (base_offset, position) = (self.view.base_offset(), block_position(block));
         let bytes = match self.index_bytes(file?, position).await {
@@ -241,12 +244,12 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         if let Some(wrong) = wrong.or((!is_zero(&bytes[used * ENTRY_BYTES..])).then_some(used)) {
             let path = self.segments.path(base_offset, FileKind::Index);
             let at = position + (wrong * ENTRY_BYTES) as u64;
-            self.report_index_corruption(ReadFault::new(&path, at, "the index entry is damaged"));
+            self.report_index_corruption(ReadFault::new(&path, at, "an index entry is corrupt"));
         }
         Some(bytes)
     }
 
-    /// A chunk's bytes when they are intact as far as the index tells.
+    /// Reads a chunk, and verifies it if its index entry is intact.
     async fn chunk(&mut self, file: &B::File, chunk: u32) -> Checked<Bytes> {
         let start = u64::from(chunk) * CHUNK;
         let len = (self.view.disk_blocks() - start).min(CHUNK) as usize;
@@ -261,7 +264,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
             self.backend.sleep(pause).await;
         }
         if bytes.len() < len {
-            return Err(self.fault(start + bytes.len() as u64, "the file ends too early"));
+            return Err(self.fault(start + bytes.len() as u64, "the file is truncated"));
         }
         let seed = SegmentSeed::new(self.segments.spec.seed, self.view.base_offset());
         let crc = crc32c_append(seed.chunk(chunk), &bytes);
@@ -276,7 +279,8 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         Ok(bytes)
     }
 
-    /// Checks the batches of the next bytes. Behind damage it goes on with the first batch that the index names.
+    /// Checks the batches in the next bytes. After corruption it resumes at the first batch that the index
+    /// locates.
     fn feed(&mut self, splitter: &mut Option<BatchSplitter>, start: u64, bytes: Bytes) {
         let mut piece = bytes;
         if splitter.is_none() {
@@ -296,7 +300,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
             let what = match batch.check_crc() {
                 Err(error) => error.message,
                 Ok(()) if base_offset < *next_offset => {
-                    format!("offset {base_offset} where {next_offset} is next")
+                    format!("found offset {base_offset}, expected {next_offset}")
                 }
                 Ok(()) if batch.next_offset().0 > end_offset => {
                     format!("offset {} in a segment that ends at {end_offset}", batch.last_offset())
@@ -321,7 +325,8 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         }
     }
 
-    /// Position and offset of the first batch that the index knows to begin in these bytes, behind what is lost.
+    /// The position and offset of the first batch that starts in these bytes according to the index, and is
+    /// after the lost range.
     fn next_known(&self, start: u64, len: usize) -> Option<(u64, u64)> {
         let entry = self.rebuild.entry((start / CHUNK) as u32)?;
         let offset = self.view.base_offset() + u64::from(entry.first_offset());
@@ -331,7 +336,7 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
             .then_some((entry.position(), offset))
     }
 
-    /// The footer of a sealed segment whose entries are all right.
+    /// Checks the footer of a sealed segment whose entries are all intact.
     async fn footer(&mut self) {
         let SegmentView::Sealed(segment) = self.view.clone() else { return };
         let entries = self.rebuild.entries.iter().copied();
@@ -346,15 +351,15 @@ impl<'a, B: IoBackend, V: VerifyVisitor> SegmentScan<'a, B, V> {
         let seed = SegmentSeed::new(self.segments.spec.seed, segment.base_offset);
         let what = match block.map(|block| Footer::parse(&block, seed)) {
             Ok(Some(footer)) if footer.matches(&segment, entries_crc, self.batches) => return,
-            Ok(Some(_)) => "the totals of the index are not those of the segment",
-            Ok(None) => "the footer of the index is damaged",
+            Ok(Some(_)) => "the index footer does not match the segment",
+            Ok(None) => "the index footer is corrupt",
             Err(fault) => return self.report_index_corruption(fault),
         };
         self.report_index_corruption(ReadFault::new(&path, position, what));
     }
 }
 
-/// A batch's place in its segment.
+/// A batch's position in its segment.
 pub(super) fn position_of(batch: &BatchView<'_>, base_offset: u64, position: u64) -> BatchPosition {
     let relative = |offset: Offset| u32::try_from(offset.0.saturating_sub(base_offset)).unwrap_or(u32::MAX);
     BatchPosition {

@@ -1,4 +1,5 @@
-//! The way of an append through the journal: queued in the order of its group, with what it is for, and told once it is durable.
+//! The append path: queues each append in its Raft group's order, tracks its purpose, and reports it once it
+//! is durable.
 
 use super::{LogEvents, ShardLog};
 use crate::frames;
@@ -9,12 +10,12 @@ use flumen_model::{RaftGroupId, Result};
 use flumen_replication::{SnapshotPoint, Write};
 use std::rc::Rc;
 
-/// What one journal append was for.
+/// The purpose of one journal append.
 pub(super) enum AppendPurpose {
     Ready {
         raft_group: RaftGroupId,
         number: u64,
-        /// The first and the last of its entries.
+        /// The indexes of its first and last entry.
         indexes: Option<(u64, u64)>,
     },
     Part {
@@ -24,12 +25,12 @@ pub(super) enum AppendPurpose {
         raft_group: RaftGroupId,
         point: SnapshotPoint,
     },
-    /// What the journal had of the group before is void; its log begins behind this index.
+    /// A reset: the Raft group's earlier frames are invalid, and its log starts after this index.
     Reset {
         raft_group: RaftGroupId,
         index: u64,
     },
-    /// Entries that were written before, from the first to the last.
+    /// Uncommitted entries that are written a second time, with their first and last index.
     Rewritten {
         raft_group: RaftGroupId,
         indexes: Option<(u64, u64)>,
@@ -48,13 +49,13 @@ impl AppendPurpose {
     }
 }
 
-/// Frames of one group that count together.
+/// The frames of one atomic append, all for one Raft group.
 pub(super) struct Append {
     pub(super) frames: Vec<Frame>,
-    /// It asks for no write of its own.
+    /// It does not trigger a journal write.
     pub(super) is_lazy: bool,
     pub(super) purpose: AppendPurpose,
-    /// What it is for beside that.
+    /// A second purpose of the same append.
     pub(super) also: Option<AppendPurpose>,
 }
 
@@ -70,12 +71,13 @@ pub(super) fn indexes(write: &Write) -> Option<(u64, u64)> {
 }
 
 impl<B: IoBackend> ShardLog<B> {
-    /// Queues what one Ready writes as one atomic append. What need not be synced rides with the next write or the idle mark.
+    /// Queues the frames of one `Ready` as one atomic append. If it needs no fsync, it is written with the
+    /// next write or the idle mark.
     ///
     /// # Panics
-    /// When it has a point: that is for [`ShardLog::install`].
+    /// If it has a snapshot point: use [`ShardLog::install`] for that.
     pub fn write(&self, log: &RaftGroupLog<B>, number: u64, write: &Write) {
-        assert!(write.point.is_none(), "a point is installed");
+        assert!(write.point.is_none(), "a write with a snapshot point goes through install");
         let raft_group = log.raft_group();
         if let Some(hard_state) = write.hard_state {
             log.set_hard_state(hard_state);
@@ -89,7 +91,7 @@ impl<B: IoBackend> ShardLog<B> {
         }
     }
 
-    /// Queues an append behind all others of its group.
+    /// Queues an append after all earlier ones of its Raft group.
     pub(super) fn append(&self, append: Append) {
         if self.bypass.holds(append.purpose.raft_group()) {
             self.bypass.hold(append, false);
@@ -98,7 +100,7 @@ impl<B: IoBackend> ShardLog<B> {
         }
     }
 
-    /// Gives an append to the journal.
+    /// Passes an append to the journal.
     pub(super) fn queue(&self, Append { frames, is_lazy, purpose, also }: Append) {
         let ticket = if is_lazy { self.journal.append_lazy(frames) } else { self.journal.append(frames) };
         self.in_flight
@@ -106,7 +108,7 @@ impl<B: IoBackend> ShardLog<B> {
             .extend(std::iter::once(purpose).chain(also).map(|purpose| (ticket, purpose)));
     }
 
-    /// Waits until all that is queued now is durable, or the log closes.
+    /// Waits until all currently queued appends are durable, or the log closes.
     pub async fn written(&self) {
         self.wait_released().await;
         let last = self.in_flight.borrow().back().map(|(ticket, _)| *ticket);
@@ -117,8 +119,8 @@ impl<B: IoBackend> ShardLog<B> {
         }
     }
 
-    /// Runs the journal's writer until [`ShardLog::close`]. An error means that a write failed: the log is
-    /// poisoned, nothing more is acked, and the process must end.
+    /// Runs the journal writer until [`ShardLog::close`]. An error means that a write failed: the log is
+    /// poisoned, nothing more is acknowledged, and the process must exit.
     pub async fn run_writer(&self, events: Rc<dyn LogEvents>) -> Result<()> {
         let mut readys = Vec::new();
         self.journal
@@ -139,7 +141,7 @@ impl<B: IoBackend> ShardLog<B> {
                 if in_flight.front().is_none_or(|&(ticket, _)| ticket > durable.up_to) {
                     break;
                 }
-                in_flight.pop_front().expect("a front was there").1
+                in_flight.pop_front().expect("the front was just checked").1
             };
             match next {
                 AppendPurpose::Ready { raft_group, number, indexes } => {

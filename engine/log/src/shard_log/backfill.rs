@@ -1,5 +1,6 @@
-//! Records that a replica was missing: they come piece by piece into segments of their own, and take their place in front of
-//! the newer ones as often as a segment is full. Each such step is durable. What is committed meanwhile goes its usual way.
+//! Backfill of the records that a replica is missing. They arrive in chunks and are written to staged
+//! segments. Each time one is full, it is durably merged in front of the newer segments. New records are
+//! appended as usual meanwhile.
 
 use super::{LogEvents, RollLimits, ShardLog};
 use crate::raft_group_log::RaftGroupLog;
@@ -11,16 +12,16 @@ use flumen_model::node::limits::BACKFILL_SEGMENT_BYTES;
 use flumen_model::{Code, Error, Offset, Result};
 use std::rc::Rc;
 
-/// One group's missing records on their way.
+/// The state of one partition's backfill.
 pub struct Backfill<B: IoBackend> {
     log: Rc<RaftGroupLog<B>>,
     staged: Rc<Segments<B>>,
-    /// All that was missing below is in the part, or was deleted.
+    /// All missing records below this offset are staged or deleted.
     next: Offset,
 }
 
 impl<B: IoBackend> Backfill<B> {
-    /// What comes next: from its first offset on, and never beyond the second. `None` when nothing is missing.
+    /// The next half-open offset range to fetch; `None` if nothing is missing.
     pub fn next_range(&self) -> Option<(Offset, Offset)> {
         let (from, to) = self.log.missing().first().copied()?;
         Some((from.max(self.next), to)).filter(|(from, to)| from < to)
@@ -34,20 +35,21 @@ impl<B: IoBackend> Drop for Backfill<B> {
 }
 
 impl<B: IoBackend> ShardLog<B> {
-    /// Begins to fill what a group is missing; one at a time for each group.
+    /// Starts a backfill. A partition can have only one at a time.
     ///
     /// # Panics
-    /// For a group without records.
+    /// For a Raft group that is not a partition.
     pub async fn begin_backfill(&self, log: &Rc<RaftGroupLog<B>>) -> Backfill<B> {
-        let staged = log.segments().expect("only records are ever missing").begin_staging().await;
+        let staged = log.segments().expect("only partitions are backfilled").begin_staging().await;
         Backfill { log: log.clone(), staged, next: Offset(0) }
     }
 
-    /// Takes whole batches that follow on what is wanted, and reach to `end` with whatever gap is behind them.
+    /// Appends complete batches from the start of [`Backfill::next_range`]. They cover the offsets up to
+    /// `end`, including any gap after the last batch.
     ///
     /// # Errors
-    /// [`Code::Corrupt`] for what is none, and nothing is taken: ask somebody else. [`Code::DiskFull`] may be tried again with
-    /// nothing, anything else is a failed device.
+    /// [`Code::Corrupt`] if the batches are invalid: nothing is appended, and the caller should try another
+    /// replica. After [`Code::DiskFull`], retry without batches. Any other error is a device failure.
     pub async fn backfill(
         &self,
         backfill: &mut Backfill<B>,
@@ -70,10 +72,10 @@ impl<B: IoBackend> ShardLog<B> {
         }
     }
 
-    /// Has what came so far take its place, durably.
+    /// Durably merges the records that were backfilled so far into the partition.
     ///
     /// # Errors
-    /// As [`ShardLog::fill`].
+    /// As [`ShardLog::backfill`].
     pub async fn commit_backfill(&self, backfill: &Backfill<B>, events: &dyn LogEvents) -> Result<()> {
         let Backfill { log, staged, next } = backfill;
         let is_known = log.missing().first().is_none_or(|(from, _)| from >= next);
@@ -82,23 +84,23 @@ impl<B: IoBackend> ShardLog<B> {
         }
         staged.finish(&self.backend).await?;
         self.flush_to_segments(log, events, true).await?;
-        let segments = log.segments().expect("only records are ever missing");
+        let segments = log.segments().expect("only partitions are backfilled");
         if !segments.merge_staged(&self.backend, staged).await? {
-            return Err(Error::new(Code::DiskFull, "older records are in no segment yet, for lack of space"));
+            return Err(Error::new(Code::DiskFull, "failed to flush older records to a segment: the disk is full"));
         }
-        // In the same turn: a checkpoint has both or none.
+        // There is no await since the merge, so a checkpoint has both changes or neither.
         log.note_backfilled(*next);
-        // Retention may have passed some of it on its way.
+        // The log start offset may have passed some of these records during the backfill.
         segments.trim(&self.backend, log.log_start()).await?;
         self.checkpoint(log, events).await
     }
 }
 
 impl<B: IoBackend> ShardLog<B> {
-    /// Damaged records of a group that other replicas have, the next ones: see [`Segments::rotten`].
+    /// The next range of corrupt records to fetch from another replica; see [`Segments::next_rewrite_range`].
     ///
     /// # Errors
-    /// What the disk says.
+    /// An I/O error.
     pub async fn next_rewrite_range(&self, log: &RaftGroupLog<B>) -> Result<Option<(Offset, Offset)>> {
         match log.segments() {
             Some(segments) => segments.next_rewrite_range(&self.backend, &self.budget, log.log_start()).await,
@@ -106,10 +108,10 @@ impl<B: IoBackend> ShardLog<B> {
         }
     }
 
-    /// Takes whole batches in the place of those, as [`ShardLog::fill`] does.
+    /// Overwrites that range with complete batches, which are validated as in [`ShardLog::backfill`].
     ///
     /// # Errors
-    /// [`Code::Corrupt`] for what is none or does not fit; anything else is a failed device.
+    /// [`Code::Corrupt`] if the batches are invalid or do not fit. Any other error is a device failure.
     pub async fn rewrite(
         &self,
         log: &RaftGroupLog<B>,
@@ -117,12 +119,13 @@ impl<B: IoBackend> ShardLog<B> {
         (runs, end): (&[Bytes], Offset),
     ) -> Result<()> {
         let batches = validate_batches(runs, (from, to.min(end)))?;
-        let segments = log.segments().expect("only records are ever damaged");
+        let segments = log.segments().expect("only partitions are rewritten");
         segments.rewrite(&self.backend, &batches, end.clamp(from, to)).await
     }
 }
 
-/// The batches of some runs, if they are whole, sound and in order within a range.
+/// Splits buffers into batches, and checks that they are complete, match their checksums, and are in order
+/// within a range.
 pub(super) fn validate_batches(runs: &[Bytes], (from, to): (Offset, Offset)) -> Result<Vec<BatchRef>> {
     let refuse = |what: &str| Error::new(Code::Corrupt, format!("records from another replica {what}"));
     let (mut batches, mut next) = (Vec::new(), from);
@@ -131,14 +134,14 @@ pub(super) fn validate_batches(runs: &[Bytes], (from, to): (Offset, Offset)) -> 
         let mut at = 0;
         while let Some(batch) = of_run.next() {
             batch.check_crc()?;
-            // The first may begin below a log start that lies within it.
+            // The first batch may start below `from`, if the log start offset is inside it.
             let follows = batch.base_offset() >= next || (batches.is_empty() && batch.next_offset() > from);
             if !follows || batch.next_offset() > to {
-                return Err(refuse("are not those that were asked for"));
+                return Err(refuse("are outside the requested offset range"));
             }
             next = batch.next_offset();
             batches.push(BatchRef {
-                // Nobody asks for these by their place in the Raft log.
+                // Backfilled batches are never looked up by Raft index.
                 index: 0,
                 term: u32::try_from(batch.leader_epoch()).unwrap_or(0),
                 base_offset: batch.base_offset().0,

@@ -1,6 +1,6 @@
-//! Writing once: a long run of batches goes to its segment file, durably, and then the journal gets references in their place.
-//! Until then all appends of that group are held, in order; those of others are not. What the journal refers to is bounded, for
-//! a start reads it back.
+//! Journal bypass: large batches are written durably to their segment file, and the journal then gets only
+//! references to them. Until then, later appends of the same Raft group are held in order; other Raft groups
+//! are unaffected. The referenced bytes are capped at the journal's size, because recovery reads them back.
 
 use super::ShardLog;
 use super::appends::Append;
@@ -17,33 +17,34 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A batch counts for a run with one part in so many of it: the ends of smaller ones would be much of them.
+/// A batch counts toward the bypass threshold only if it has at least 1/n of it. For smaller batches, the
+/// head and tail that stay in the journal would be a large fraction.
 const BATCH_MIN_DIVISOR: usize = 4;
-/// Groups that are referred to get checkpoints whenever one part in so many of the journal's size was written once.
+/// The referenced partitions are checkpointed each time 1/n of the journal's size has bypassed it.
 const CHECKPOINT_INTERVAL_DIVISOR: u64 = 4;
-/// How often a deletion looks whether the checkpoint has come that it waits for.
+/// How often a deletion polls for the checkpoint that it is waiting for.
 const CHECKPOINT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// An append that waits for its run, or behind one that does.
+/// An append that is waiting for its bypass write, or is queued behind one that is.
 struct HeldAppend {
     number: u64,
     append: Append,
-    /// Of its frames as they came.
+    /// The original size of its frames.
     bytes: usize,
     is_waiting: bool,
 }
 
-/// One shard's runs.
+/// The journal-bypass state of one shard.
 pub(super) struct Bypass {
-    /// The directory has the feature.
+    /// The data directory has the journal-bypass feature.
     pub(super) is_enabled: Cell<bool>,
     held: RefCell<BTreeMap<RaftGroupId, VecDeque<HeldAppend>>>,
     pub(super) held_bytes: Cell<usize>,
     next_number: Cell<u64>,
     device: Semaphore,
-    /// When the device got the runs that it has not done yet.
+    /// The submission times of the bypass writes in flight.
     writing_since: RefCell<BTreeMap<u64, Mono>>,
-    /// Groups that may be referred to.
+    /// The Raft groups that may have referenced batches.
     referenced: RefCell<BTreeSet<RaftGroupId>>,
     bytes_since_checkpoints: Cell<u64>,
 }
@@ -84,7 +85,7 @@ impl Bypass {
         number
     }
 
-    /// The next append of a group that may go to the journal.
+    /// Releases a Raft group's next held append, if it is ready for the journal.
     fn release(&self, raft_group: RaftGroupId) -> Option<Append> {
         let mut held = self.held.borrow_mut();
         let queue = held.get_mut(&raft_group)?;
@@ -96,7 +97,7 @@ impl Bypass {
         Some(first.append)
     }
 
-    /// Ends an append's wait; its batches at these spots become references.
+    /// Marks an append as ready, and replaces its batches at these locations with references.
     fn complete(&self, raft_group: RaftGroupId, number: u64, locations: &[(u64, BatchLocation)]) {
         let mut held = self.held.borrow_mut();
         let queue = held.get_mut(&raft_group).into_iter().flatten();
@@ -111,7 +112,7 @@ impl Bypass {
         }
     }
 
-    /// Drops what is held of a group.
+    /// Drops a Raft group's held appends.
     pub(super) fn forget(&self, raft_group: RaftGroupId) {
         let queue = self.held.borrow_mut().remove(&raft_group);
         let bytes: usize = queue.iter().flatten().map(|one| one.bytes).sum();
@@ -120,12 +121,12 @@ impl Bypass {
 }
 
 impl<B: IoBackend> ShardLog<B> {
-    /// Says that the directory has the feature: from now on long runs are written once.
+    /// Enables the journal bypass. The data directory must have the feature.
     pub(crate) fn enable_bypass(&self) {
         self.bypass.is_enabled.set(true);
     }
 
-    /// The run of a Ready's batches, if they are one.
+    /// Plans a bypass write for the batches of a `Ready`, if they qualify.
     pub(super) fn plan_bypass(&self, log: &RaftGroupLog<B>, write: &Write) -> Option<BypassWrite<B>> {
         let (segments, first) = (log.segments()?, write.entries.first()?.index.0);
         segments.replace_from(first);
@@ -149,7 +150,8 @@ impl<B: IoBackend> ShardLog<B> {
         segments.plan_bypass(first, bytes_min / BATCH_MIN_DIVISOR)
     }
 
-    /// Bytes of all batches that the journal refers to; groups that have none any more are not asked again.
+    /// The total size of the referenced batches. It also drops the Raft groups without references from the
+    /// set.
     fn referenced_bytes(&self) -> u64 {
         let mut sum = 0;
         self.bypass.referenced.borrow_mut().retain(|raft_group| {
@@ -166,11 +168,11 @@ impl<B: IoBackend> ShardLog<B> {
         self.bypass.referenced.borrow().iter().for_each(|raft_group| self.checkpoint_soon(*raft_group));
     }
 
-    /// Writes a run, and its append behind it.
+    /// Starts a bypass write, and holds its append until the write completes.
     pub(super) fn begin_bypass(&self, run: BypassWrite<B>, append: Append) {
         let (raft_group, bypass) = (append.purpose.raft_group(), &self.bypass);
-        let log = self.raft_group(raft_group).expect("a group that is written to is here");
-        let this = self.this.upgrade().expect("it is borrowed");
+        let log = self.raft_group(raft_group).expect("a Raft group that is written to exists");
+        let this = self.this.upgrade().expect("the log is alive while it is borrowed");
         let number = bypass.hold(append, true);
         bypass.referenced.borrow_mut().insert(raft_group);
         bypass.bytes_since_checkpoints.set(bypass.bytes_since_checkpoints.get() + run.bytes() as u64);
@@ -181,10 +183,10 @@ impl<B: IoBackend> ShardLog<B> {
     }
 
     async fn write_bypass(&self, log: &RaftGroupLog<B>, number: u64, run: BypassWrite<B>) {
-        let (segments, bypass) = (log.segments().expect("only partitions have runs"), &self.bypass);
+        let (segments, bypass) = (log.segments().expect("only partitions bypass the journal"), &self.bypass);
         let (locations, bytes) = (run.locations.clone(), run.bytes() as u64);
         let permit = bypass.device.acquire(run.bytes()).await;
-        // Copying takes long: whoever was just told of an ack goes first.
+        // The copy takes time, so tasks that were just woken to send acks run first.
         self.backend.yield_now().await;
         bypass.writing_since.borrow_mut().insert(number, self.backend.now());
         let written = segments.write_bypass(&self.backend, run).await;
@@ -199,7 +201,7 @@ impl<B: IoBackend> ShardLog<B> {
                         locations.iter().map(|(_, location)| location.referenced_bytes()).sum::<u64>();
                 });
             }
-            // The journal has its room for good.
+            // Fall back to the journal, whose space is preallocated.
             Err(error) if error.code == Code::DiskFull => bypass.complete(log.raft_group(), number, &[]),
             Err(error) => return self.journal.fail(error),
         }
@@ -210,7 +212,7 @@ impl<B: IoBackend> ShardLog<B> {
         self.close_journal_when_free();
     }
 
-    /// Waits until all that is held now has gone to the journal, or the log closes.
+    /// Waits until all currently held appends have been passed to the journal, or the log closes.
     pub(super) async fn wait_released(&self) {
         let next = self.bypass.next_number.get();
         let waits =
@@ -220,17 +222,17 @@ impl<B: IoBackend> ShardLog<B> {
         }
     }
 
-    /// How long the device has been busy with one write that acks wait for.
+    /// How long the oldest write that acks are waiting for has been in flight.
     pub fn writing_for(&self) -> Duration {
         let since = self.bypass.writing_since.borrow().values().min().copied();
         since.map_or(Duration::ZERO, |since| self.backend.now().since(since)).max(self.journal.writing_for())
     }
 
-    /// Lets go of a group's segments below an offset: see [`Segments::trim`]. Files that the journal refers to go once it does no
-    /// more, and this waits for them.
+    /// Deletes a partition's segments below an offset; see [`Segments::trim`]. For files that the journal
+    /// references, it waits until a checkpoint ends the references.
     ///
     /// # Errors
-    /// What the filesystem says.
+    /// An I/O error.
     pub async fn trim(&self, log: &Rc<RaftGroupLog<B>>, to: Offset) -> Result<()> {
         let Some(segments) = log.segments() else { return Ok(()) };
         let before = segments.segments();
@@ -244,7 +246,8 @@ impl<B: IoBackend> ShardLog<B> {
         Ok(())
     }
 
-    /// Has a checkpoint written as soon as an index is applied, and waits until it is durable; false when that will not be.
+    /// Requests a checkpoint once `index` is applied, and waits until it is durable. Returns false if the log
+    /// closes or the Raft group is removed first.
     pub async fn checkpointed_up_to(&self, log: &RaftGroupLog<B>, index: u64) -> bool {
         while log.checkpoint_index() < index {
             if self.closing.get() || log.is_removed() {

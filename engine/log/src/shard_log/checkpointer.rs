@@ -1,5 +1,5 @@
-//! Checkpoints: the oldest journal file is freed once every group that still needs it has its state written anew. It
-//! never frees a file before all that replaces it is durable.
+//! The checkpointer. It frees the oldest journal file by writing a new checkpoint for every Raft group that
+//! still needs it. A file is freed only after those checkpoints are durable.
 
 use super::appends::Append;
 use super::{AppendPurpose, LogEvents, ShardLog};
@@ -16,36 +16,39 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A checkpoint that is larger goes in several frames.
+/// A larger checkpoint is split into several frames.
 pub(super) const PART_BYTES_MAX: usize = WRITE_GROUP_BYTES_MAX / 2;
-/// So long the oldest journal file waits for entries that others have yet to commit.
+/// How long the oldest journal file waits for its entries to reach a quorum.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
-/// So many groups are flushed at once: few beside acks, which would wait behind them, and many when the journal is about to
-/// hold appends up. Flushes that come together share the device's.
+/// The number of concurrent checkpoints. It is normally low, because acks wait behind their fsyncs. It is
+/// high when the journal is about to block appends, because concurrent fsyncs share one device flush.
 const CONCURRENCY: usize = 4;
 const CONCURRENCY_UNDER_PRESSURE: usize = 32;
 
 impl<B: IoBackend> ShardLog<B> {
-    /// Checkpoints start below this many free files: half the ring, so that spreading keeps ahead of appends.
+    /// Checkpointing starts below this many free files: half the ring, so that segment flushes stay ahead of
+    /// appends.
     pub(super) fn free_files_wanted(&self) -> usize {
         (self.spec.journal_files / 2).max(3)
     }
 
-    /// Files that leave as much room for appends as all groups' checkpoints take. With too few, each that is freed would fill the
-    /// next with checkpoints, for ever.
+    /// The ring size that leaves as much space for appends as the checkpoints of all Raft groups take. In a
+    /// smaller ring, freeing one file would fill the next with checkpoints, indefinitely.
     fn files_needed(&self) -> usize {
         let bytes: usize = self.raft_groups.borrow().values().map(|log| log.checkpoint_bytes.get()).sum();
         self.free_files_wanted() + (2 * bytes as u64).div_ceil(self.spec.journal_file_bytes) as usize
     }
 
-    /// Whether a group has more in no segment than its checkpoint may carry. All together carry one journal file at most.
+    /// Whether a partition has more unflushed bytes than its checkpoint may store inline. All partitions
+    /// together store at most one journal file's worth.
     pub(super) fn exceeds_inline_limit(&self, log: &RaftGroupLog<B>) -> bool {
         let share = self.spec.journal_file_bytes / self.raft_groups.borrow().len().max(1) as u64;
         log.segments()
             .is_some_and(|segments| segments.unflushed_bytes() > share.min(CHECKPOINT_INLINE_BYTES_MAX))
     }
 
-    /// Frees the oldest journal files whenever few are free, until [`ShardLog::close`]. Groups that are due get a checkpoint at once.
+    /// Runs the checkpointer until [`ShardLog::close`]. It frees the oldest journal files whenever few are
+    /// free, and immediately checkpoints the Raft groups that are due.
     pub async fn run_checkpointer(self: Rc<Self>, events: Rc<dyn LogEvents>) -> Result<()> {
         while !self.closing.get() {
             let logs: Vec<_> =
@@ -66,7 +69,7 @@ impl<B: IoBackend> ShardLog<B> {
         }
     }
 
-    /// Frees the oldest journal file; false when only the one being written is live.
+    /// Frees the oldest journal file. Returns false if the only live file is the one being written.
     pub async fn free_oldest(self: &Rc<Self>, events: &Rc<dyn LogEvents>) -> Result<bool> {
         let Some(oldest) = self.journal.oldest().filter(|oldest| oldest.seq != self.journal.current_seq())
         else {
@@ -78,7 +81,8 @@ impl<B: IoBackend> ShardLog<B> {
         let mut unapplied = logs.clone();
         let mut since = self.backend.now();
         while logs.iter().any(|log| log.needs(oldest.seq)) {
-            // An entry that is not committed yet is in no checkpoint: its group's comes once it is applied, or replaced.
+            // A checkpoint cannot cover an uncommitted entry, so its Raft group is checkpointed once the
+            // entry is applied or replaced.
             let applied: Vec<_> = unapplied.extract_if(.., |log| log.has_applied(oldest.seq)).collect();
             self.checkpoint_all(&applied, oldest.seq, events).await?;
             if self.closing.get() {
@@ -97,7 +101,8 @@ impl<B: IoBackend> ShardLog<B> {
         Ok(true)
     }
 
-    /// Waits until something is committed or durable. What a group without a quorum has open is put aside after a while.
+    /// Waits until an entry is committed or an append is durable. After a timeout, the uncommitted entries of
+    /// Raft groups without a quorum are rewritten at the end of the journal.
     async fn wait_for_commits(
         &self,
         unapplied: &[Rc<RaftGroupLog<B>>],
@@ -109,7 +114,8 @@ impl<B: IoBackend> ShardLog<B> {
             woken.await;
             return Ok(());
         }
-        // Either will do: under load it is woken all the time.
+        // The elapsed time is checked after either outcome, since under load the wake-ups never let the
+        // timeout expire.
         let _ = timeout(&self.backend, QUORUM_TIMEOUT, woken).await;
         if self.backend.now().since(*since) >= QUORUM_TIMEOUT && !self.closing.get() {
             for log in unapplied.iter().filter(|log| Self::has_other_voters(log)) {
@@ -120,7 +126,7 @@ impl<B: IoBackend> ShardLog<B> {
         Ok(())
     }
 
-    /// Checkpoints those that still need a file, a few at a time: a bounded number of segments is synced at once.
+    /// Checkpoints the Raft groups that still need a file, with a bound on the concurrent segment fsyncs.
     async fn checkpoint_all(
         self: &Rc<Self>,
         logs: &[Rc<RaftGroupLog<B>>],
@@ -134,7 +140,7 @@ impl<B: IoBackend> ShardLog<B> {
                 self.backend.spawn(async move { this.checkpoint(&log, &*events).await }),
             ));
             while running.len() >= self.checkpoint_concurrency() {
-                running.pop_front().expect("there are some").await?;
+                running.pop_front().expect("the queue is not empty").await?;
             }
         }
         for one in running {
@@ -145,13 +151,13 @@ impl<B: IoBackend> ShardLog<B> {
 
     fn checkpoint_concurrency(&self) -> usize {
         match self.journal.free_files() <= self.free_files_wanted() / 2 {
-            // Each holds a few descriptors, and may wait for one more.
+            // Each checkpoint holds a few file descriptors, and may wait for one more.
             true => (self.open_files.allowed() / 4).clamp(CONCURRENCY, CONCURRENCY_UNDER_PRESSURE),
             false => CONCURRENCY,
         }
     }
 
-    /// Spreads a group's batches unless they are few, makes them durable and queues the group's checkpoint.
+    /// Flushes a partition's batches unless they fit inline, fsyncs its segments, and queues its checkpoint.
     pub async fn checkpoint(&self, log: &Rc<RaftGroupLog<B>>, events: &dyn LogEvents) -> Result<()> {
         let incarnation = log.incarnation();
         if let Some(machine) = events.large_machine(log.raft_group()) {
@@ -165,7 +171,8 @@ impl<B: IoBackend> ShardLog<B> {
         let Some(machine) = events.machine_snapshot(log.raft_group()).filter(|_| !log.is_removed()) else {
             return Ok(());
         };
-        // One instant: applied point, segments and machine belong together.
+        // The applied point, the segment state and the machine snapshot must be captured without an await in
+        // between.
         let mut state = log.state().clone();
         if let Some(segments) = log.segments() {
             state.segments = segments.state().encode();
@@ -173,14 +180,16 @@ impl<B: IoBackend> ShardLog<B> {
         }
         state.machine = machine;
         if !log.is_removed() && log.incarnation() == incarnation {
-            // A vote or term that was queued meanwhile must not be taken back by an older one in this checkpoint.
+            // Use the current hard state, so that this checkpoint does not revert a vote or term that was
+            // queued during the fsync.
             state.hard_state = log.state().hard_state;
             self.append_state(log.raft_group(), &state);
         }
         Ok(())
     }
 
-    /// Queues a checkpoint: whole when it is small, else in parts that let other groups' appends between them.
+    /// Queues a checkpoint. A large one is split into parts, so that appends of other Raft groups can
+    /// interleave.
     pub(super) fn append_state(&self, raft_group: RaftGroupId, state: &RaftGroupState) {
         let last = self.append_parts(raft_group, state);
         self.append(Append::new(
@@ -206,7 +215,7 @@ impl<B: IoBackend> ShardLog<B> {
         frame(FrameKind::Checkpoint, parts as u32 - 1, whole.slice((parts - 1) * part_bytes..))
     }
 
-    /// A number for the parts of one checkpoint.
+    /// Allocates the sequence number that links the parts of one checkpoint.
     pub(super) fn next_checkpoint(&self) -> u64 {
         let sequence = self.checkpoint_sequence.get();
         self.checkpoint_sequence.set(sequence.wrapping_add(1));
@@ -214,7 +223,7 @@ impl<B: IoBackend> ShardLog<B> {
     }
 }
 
-/// The frame of a checkpoint's part.
+/// The frame for one part of a checkpoint.
 pub(super) fn part_frame(
     kind: FrameKind,
     raft_group: RaftGroupId,
@@ -234,7 +243,7 @@ pub(super) fn part_frame(
     }
 }
 
-/// The whole bytes of a checkpoint from its parts.
+/// Concatenates the parts of a checkpoint.
 pub(crate) fn join_parts(parts: &[Bytes], last: &Bytes) -> Bytes {
     if parts.is_empty() {
         return last.clone();

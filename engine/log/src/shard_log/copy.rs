@@ -1,4 +1,5 @@
-//! A log that no driver writes: a backup's. It follows the image of a group elsewhere, and is whole at each checkpoint on the way.
+//! The write path of a backup, whose log has no Raft driver. It copies records according to a snapshot of the
+//! source partition, and is consistent at every checkpoint along the way.
 
 use super::backfill::validate_batches;
 use super::{LogEvents, ShardLog};
@@ -10,7 +11,8 @@ use flumen_model::{Code, Error, Offset, Result};
 use std::rc::Rc;
 
 impl<B: IoBackend> ShardLog<B> {
-    /// Takes over an image's term and log start, and what it says of the records up to `end`, which are here.
+    /// Adopts a snapshot's term and log start offset, and its leader epochs for the records up to `end`,
+    /// which are already copied.
     pub fn follow_snapshot(&self, log: &RaftGroupLog<B>, snapshot: &RaftGroupState, end: Offset) {
         let mut state = log.state().clone();
         state.start.index = state.start.index.max(snapshot.start.index);
@@ -23,10 +25,11 @@ impl<B: IoBackend> ShardLog<B> {
         log.set_state(state);
     }
 
-    /// Takes whole batches that follow on the log, and reach to `end` with whatever gap is behind them.
+    /// Appends complete batches that continue the log. They cover the offsets up to `end`, including any gap
+    /// after the last batch.
     ///
     /// # Errors
-    /// [`Code::Corrupt`] for what is none, or what the disk says.
+    /// [`Code::Corrupt`] if the batches are invalid or do not continue the log; otherwise an I/O error.
     pub async fn copy(
         &self,
         log: &Rc<RaftGroupLog<B>>,
@@ -40,7 +43,7 @@ impl<B: IoBackend> ShardLog<B> {
             || end > snapshot.next_offset
             || batches.first().is_some_and(|first| first.base_offset < segments.end_offset().0)
         {
-            return Err(Error::new(Code::Corrupt, "the records do not follow on the copy: make a new one"));
+            return Err(Error::new(Code::Corrupt, "the records do not continue the existing backup; make a new backup"));
         }
         batches.into_iter().for_each(|batch| segments.push(batch));
         self.follow_snapshot(log, snapshot, end);

@@ -1,5 +1,6 @@
-//! A log that begins anew: what the journal had of the group before is void from then on. So a follower takes a leader's
-//! point in place of entries that nobody sends any more, and a group comes back to a shard as another replica.
+//! Snapshot install and log reset, which invalidate a Raft group's earlier frames in the journal. A follower
+//! installs the leader's snapshot when the entries that it needs are no longer available. A reset also lets a
+//! Raft group return to a shard as a new replica.
 
 use super::appends::{Append, indexes};
 use super::{AppendPurpose, LogEvents, ShardLog};
@@ -14,30 +15,33 @@ use flumen_model::{Offset, RaftGroupId, Result};
 use flumen_replication::{HardState, Term, Write};
 use std::rc::Rc;
 
-/// What a leader says of a log beside the point where it begins.
+/// The contents of a leader's snapshot besides its point.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotState {
-    /// Records below are deleted.
+    /// The log start offset.
     pub log_start: Offset,
-    /// The offset that the first record behind the point takes.
+    /// The offset of the first record after the point.
     pub next_offset: Offset,
     /// The first offset of each leader epoch, ascending.
     pub epochs: Vec<(Term, Offset)>,
-    /// The state machine as of the point.
+    /// The state machine's snapshot at the point.
     pub machine: Bytes,
 }
 
 impl<B: IoBackend> ShardLog<B> {
-    /// Writes a Ready with a point: the group's log begins anew behind it. After a crash all of that counts or nothing.
-    /// Stored records stay; those between them and the point are a hole, noted in [`GroupState::holes`]: a replica with one
-    /// has not all that it would have to serve. Nothing else of the group may be written or applied until this returns, and
-    /// the Ready is durable when [`LogEvents::durable`] says so.
+    /// Writes a `Ready` that has a snapshot point, and restarts the Raft group's log after it. This is atomic
+    /// with respect to crashes.
+    ///
+    /// Stored records are kept. Those between them and the point are missing, and are recorded in
+    /// [`RaftGroupState::holes`] for a backfill; until then the replica cannot serve all records. The caller
+    /// must not write or apply anything else for this Raft group until this returns. [`LogEvents::durable`]
+    /// reports when the `Ready` is durable.
     ///
     /// # Errors
-    /// The disk. Then nothing of it is written.
+    /// An I/O error, in which case nothing of the `Ready` is written.
     ///
     /// # Panics
-    /// When the write has no point, or one below what is applied here.
+    /// If the write has no point, or its point is below the applied index.
     pub async fn install(
         &self,
         log: &Rc<RaftGroupLog<B>>,
@@ -46,8 +50,8 @@ impl<B: IoBackend> ShardLog<B> {
         snapshot: SnapshotState,
         events: &dyn LogEvents,
     ) -> Result<()> {
-        let point = write.point.clone().expect("a point is installed");
-        assert!(point.index >= log.state().start.index, "what is applied is never taken back");
+        let point = write.point.clone().expect("install requires a snapshot point");
+        assert!(point.index >= log.state().start.index, "the applied index never decreases");
         self.enable_feature(Feature::Cluster).await?;
         if self.exceeds_inline_limit(log) {
             self.flush_to_segments(log, events, true).await?;
@@ -58,7 +62,7 @@ impl<B: IoBackend> ShardLog<B> {
                 state.segments = segments.state().encode();
                 segments.sync(&self.backend).await?;
             }
-            // Missing records may have come meanwhile.
+            // A backfill may have completed during the fsync.
             if state.holes == log.state().holes {
                 break state;
             }
@@ -79,8 +83,8 @@ impl<B: IoBackend> ShardLog<B> {
         Ok(())
     }
 
-    /// Queues a state that voids what the journal has of its group, and what follows on it, as one append. Of a large state
-    /// all parts but the last go ahead; without the last they mean nothing.
+    /// Queues one atomic append with a `Reset` frame, a checkpoint and the frames that follow it. The earlier
+    /// parts of a large checkpoint are queued first, and have no effect without the last.
     pub(super) fn append_reset(
         &self,
         raft_group: RaftGroupId,

@@ -1,5 +1,6 @@
-//! Checkpoints of a large state machine, written while it goes on: part by part, each durable before the next is made, so
-//! that neither the node's memory nor the appends of others pay for the size of the whole.
+//! Incremental checkpoints of a large state machine, which keeps running meanwhile. Each part is durable
+//! before the next is serialized, so the checkpoint's size affects neither memory use nor the latency of
+//! other appends.
 
 use super::checkpointer::part_frame;
 use super::{AppendPurpose, ShardLog};
@@ -11,17 +12,17 @@ use flumen_io::IoBackend;
 use flumen_model::Pieces;
 use flumen_replication::Write;
 
-/// One part: making and writing it keeps the core busy for some 50 µs.
+/// The size of one part. Serializing and writing it occupies the core for about 50 µs.
 const PART_BYTES: usize = 64 * 1024;
 
 impl<B: IoBackend> ShardLog<B> {
-    /// Queues the checkpoint of a group without segments; the applied point is that of this call. A crash or the node's end
-    /// in the middle leaves the one before.
+    /// Queues the checkpoint of a Raft group without segments, at its current applied index. If a crash or
+    /// shutdown interrupts it, the previous checkpoint stays in effect.
     pub(super) async fn checkpoint_in_parts(&self, log: &RaftGroupLog<B>, machine: Pieces) {
         log.forget_machine();
         let (state, incarnation) = (log.state().clone(), log.incarnation());
         let (raft_group, point, sequence) = (log.raft_group(), state.start.clone(), self.next_checkpoint());
-        // The machine comes last: its length, and its bytes.
+        // The machine snapshot is the last field: replace its length, and append its bytes.
         let mut ready = BytesMut::from(&state.encode()[..]);
         ready.truncate(ready.len() - size_of::<u32>());
         ready.put_u32_le(u32::try_from(machine.bytes).expect("a checkpoint stays under 4 GiB"));
@@ -41,16 +42,17 @@ impl<B: IoBackend> ShardLog<B> {
                 }
             }
         }
-        assert_eq!(ready.len(), left, "a snapshot has as many bytes as it says");
+        assert_eq!(ready.len(), left, "the snapshot has its declared size");
         let last = part_frame(FrameKind::Checkpoint, raft_group, &point, sequence, number, ready.freeze());
-        // What was voted meanwhile lies before the end of this checkpoint, which says less: so it is said again behind it.
+        // A vote cast meanwhile precedes this last part in the journal, and the checkpoint has an older hard
+        // state. So the current hard state is written again after it.
         let vote = Write { hard_state: Some(log.state().hard_state), ..Write::default() };
         let frames = std::iter::once(last).chain(frames::of_write(raft_group, &vote));
         let ticket = self.journal.append(frames);
         self.in_flight.borrow_mut().push_back((ticket, AppendPurpose::Checkpoint { raft_group, point }));
     }
 
-    /// Waits until an append is durable; false when the log closes before.
+    /// Waits until an append is durable. Returns false if the log closes first.
     async fn is_written(&self, ticket: Ticket) -> bool {
         let waits = || self.in_flight.borrow().front().is_some_and(|(oldest, _)| *oldest <= ticket);
         while waits() && !self.closing.get() {

@@ -1,5 +1,5 @@
-//! A group without a quorum cannot commit what it has open, and must not hold the shared journal for that: all of it is
-//! written again behind its checkpoint, and what the journal had of the group before is void.
+//! Checkpoints of a Raft group without a quorum. Its uncommitted entries must not pin the shared journal, so
+//! they are rewritten after a new checkpoint, and its earlier frames are invalidated.
 
 use super::appends::indexes;
 use super::checkpointer::PART_BYTES_MAX;
@@ -15,14 +15,15 @@ use flumen_replication::Write;
 use std::rc::Rc;
 
 impl<B: IoBackend> ShardLog<B> {
-    /// Whether others vote in a group: a sole voter commits all that is durable here.
+    /// Whether the Raft group has other voters. A sole voter commits every durable entry.
     pub(super) fn has_other_voters(log: &RaftGroupLog<B>) -> bool {
         let state = log.state();
         !state.start.conf.is_sole_voter(state.replica)
     }
 
-    /// Writes a group's checkpoint with its open entries, as one append. Nothing happens when some of them commit meanwhile:
-    /// then the usual way is open again. Nor when they are more than an append takes.
+    /// Writes a Raft group's checkpoint and its unapplied entries as one append. It does nothing if some of
+    /// them are applied meanwhile, since a normal checkpoint then works, or if they exceed the append size
+    /// limit.
     pub(super) async fn checkpoint_uncommitted(
         &self,
         log: &Rc<RaftGroupLog<B>>,
@@ -33,7 +34,8 @@ impl<B: IoBackend> ShardLog<B> {
         let Some(machine) = events.machine_snapshot(log.raft_group()).filter(|_| !log.is_removed()) else {
             return Ok(());
         };
-        // One instant: applied point, segments and machine belong together.
+        // The applied point, the segment state and the machine snapshot must be captured without an await in
+        // between.
         let (mut state, incarnation) = (log.state().clone(), log.incarnation());
         state.machine = machine;
         if let Some(segments) = log.segments() {
@@ -64,7 +66,7 @@ impl<B: IoBackend> ShardLog<B> {
         Ok(())
     }
 
-    /// Large appends are taken from the next time on, unless even they are too small.
+    /// Allows large appends for the next attempt, unless `bytes` exceeds even their limit.
     async fn enable_large_appends(&self, log: &RaftGroupLog<B>, bytes: usize) -> Result<()> {
         if !self.journal.allows_large_appends() && bytes <= append_bytes_max(self.spec.journal_file_bytes) {
             self.enable_feature(Feature::LargeBatches).await?;

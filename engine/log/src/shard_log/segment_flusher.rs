@@ -1,6 +1,6 @@
-//! Spreading: what is committed moves from memory to segments, off the ack path, once a partition has enough for a large
-//! write or when the cache is over its budget. It never holds an append up, and drops nothing from memory that is not in
-//! a segment.
+//! The segment flusher. It moves committed batches from the cache to segments, off the ack path, once a
+//! partition has enough for a large write or the cache is over its size. It never blocks an append, and
+//! evicts only batches that are placed in a segment.
 
 use super::{LogEvents, ShardLog};
 use crate::raft_group_log::RaftGroupLog;
@@ -9,18 +9,18 @@ use flumen_model::{Code, Result};
 use std::rc::Rc;
 
 impl<B: IoBackend> ShardLog<B> {
-    /// Spreads what has become enough and keeps the cache in its budget, until [`ShardLog::close`]. An error is a
-    /// failed write other than a full disk: the process must end.
+    /// Runs the segment flusher until [`ShardLog::close`]. An error is a failed write other than a full disk,
+    /// and the process must exit.
     pub async fn run_segment_flusher(&self, events: Rc<dyn LogEvents>) -> Result<()> {
         while !self.closing.get() {
             let next = self.flush_queue.borrow_mut().pop_front();
             match next {
                 Some(log) => {
-                    // Putting a step together takes long: whoever was just told of an ack goes first.
+                    // Building a flush step takes time, so tasks that were just woken to send acks run first.
                     self.backend.yield_now().await;
                     log.flush_queued.set(false);
                     self.flush_to_segments(&log, &*events, false).await?;
-                    // Under load the queue is never empty.
+                    // Evict here too, since under load the queue is never empty.
                     let mut left = self.cache_order.borrow().len();
                     while left > 0 && self.is_cache_over() && self.evict(&*events).await? {
                         left -= 1;
@@ -57,7 +57,7 @@ impl<B: IoBackend> ShardLog<B> {
                 Ok(())
             }
             Err(error) if error.code == Code::DiskFull => {
-                // The journal still has it: it is tried again when there is room.
+                // The journal still has the batches, and the flush is retried when there is space.
                 self.space.defer_flush(log, &error);
                 Ok(())
             }
@@ -65,8 +65,8 @@ impl<B: IoBackend> ShardLog<B> {
         }
     }
 
-    /// Drops the oldest cached batches until the cache is in its budget again, spreading them first where
-    /// needed. False when nothing could be dropped.
+    /// Evicts the oldest run of cached batches, flushing them first if necessary. Returns false if nothing
+    /// could be evicted.
     async fn evict(&self, events: &dyn LogEvents) -> Result<bool> {
         let Some((log, bytes)) = self.cache_order.borrow_mut().pop_front() else { return Ok(false) };
         let Some(segments) = log.segments().filter(|_| !log.is_removed()) else {
@@ -75,14 +75,14 @@ impl<B: IoBackend> ShardLog<B> {
         };
         let mut freed = segments.evict(bytes);
         if freed < bytes {
-            // Less than a block needs no write: it is then kept beside the cache.
+            // Less than a block needs no write: it moves to the active segment's tail, outside the cache.
             self.flush_to_segments(&log, events, true).await?;
             freed += segments.evict(bytes - freed);
         }
         self.cached_bytes.set(self.cached_bytes.get().saturating_sub(freed));
         let left = bytes.saturating_sub(freed);
         if left > 0 {
-            // What is left is less than a block that cannot be spread yet, or the disk is full.
+            // The rest is less than a block and cannot be flushed yet, or the disk is full.
             self.cache_order.borrow_mut().push_back((log, left));
         }
         Ok(freed > 0)

@@ -1,7 +1,9 @@
-//! The free space, and what is done about it. Three watermarks: a warning; users' records refused; and a reserve, a
-//! file of its own that is given back when spreading or deleting finds no room, so that what is acked gets to its
-//! segments and what is deleted goes. Records are taken again only once the reserve is whole: then there is room, also
-//! where a quota ends before the filesystem does. It never decides what is deleted.
+//! Disk space monitoring. There are three thresholds: one logs a warning, one rejects produce requests, and
+//! the last is a reserve file. The reserve is deleted when a segment flush or a deletion runs out of space,
+//! so that both can finish.
+//!
+//! Produce requests are accepted again only once the reserve is recreated. That proves that there is space,
+//! even if a quota is smaller than the filesystem. This module never decides which records are deleted.
 
 use super::ShardLog;
 use crate::raft_group_log::RaftGroupLog;
@@ -14,19 +16,20 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// What a shard knows of its space.
+/// The disk space state of one shard.
 pub(super) struct DiskSpace<B: IoBackend> {
-    /// Users' records are refused.
+    /// Produce requests are rejected.
     full: Cell<bool>,
-    /// While full: the free bytes at the last look, and the most that were seen, capped at `limits.disk_refuse_bytes`.
+    /// While full: the free bytes at the last check, and the most that were seen, capped at
+    /// `limits.disk_refuse_bytes`.
     margin: Cell<(u64, u64)>,
-    /// The warning was given.
+    /// The low-space warning was logged.
     is_low: Cell<bool>,
-    /// The reserve's file is whole. Nobody has looked before the first [`ShardLog::watch_space`].
+    /// The reserve file is fully allocated. False until the first [`ShardLog::check_disk_space`].
     reserve: Cell<bool>,
-    /// Something other than spreading found no room.
+    /// An operation other than a segment flush ran out of space.
     needs_space: Cell<bool>,
-    /// Groups whose batches found no room in a segment.
+    /// The partitions whose segment flush ran out of space.
     deferred_flushes: RefCell<BTreeMap<RaftGroupId, Rc<RaftGroupLog<B>>>>,
 }
 
@@ -48,13 +51,13 @@ impl<B: IoBackend> DiskSpace<B> {
         self.full.get()
     }
 
-    /// A group's batches stay in memory and journal for lack of room.
+    /// Defers a partition's flush for lack of space. Its batches stay in the cache and the journal.
     pub(super) fn defer_flush(&self, log: &Rc<RaftGroupLog<B>>, error: &Error) {
         self.deferred_flushes.borrow_mut().insert(log.raft_group(), log.clone());
         self.reject_produce(&error.message);
     }
 
-    /// Gives the reserve back at the next look when it was room that lacked.
+    /// Passes a result through. After `DiskFull`, the next check releases the reserve.
     pub(super) fn note<T>(&self, result: Result<T>) -> Result<T> {
         if let Err(error) = &result
             && error.code == Code::DiskFull
@@ -69,14 +72,14 @@ impl<B: IoBackend> DiskSpace<B> {
         if !self.full.replace(true) {
             tracing::error!(
                 reason,
-                "disk full: users' records are refused; delete or trim, or give the disk more room"
+                "disk full: rejecting produce requests; delete or trim topics, or add disk space"
             );
         }
     }
 
     fn resume_produce(&self, free: u64) {
         if self.full.replace(false) {
-            tracing::warn!(free, "space again: users' records are taken");
+            tracing::warn!(free, "disk space is available again: accepting produce requests");
         }
     }
 
@@ -86,23 +89,23 @@ impl<B: IoBackend> DiskSpace<B> {
 }
 
 impl<B: IoBackend> ShardLog<B> {
-    /// True while users' records are refused for lack of space.
+    /// Whether produce requests are rejected for lack of disk space.
     pub fn is_full(&self) -> bool {
         self.space.is_full()
     }
 
-    /// Whether a full disk still has half of the space that was left when it began to refuse records. Writes that allow other
-    /// data to be deleted may use that space.
+    /// Whether a full disk still has half of the space that was free when it began to reject records. Writes
+    /// that allow other data to be deleted may use that space.
     pub fn has_margin(&self) -> bool {
         let (free, most) = self.space.margin.get();
         free > most / 2 && !self.space.is_out_of_space()
     }
 
-    /// Looks at the free space and applies the watermarks; tries again what found no room. Returns the free bytes.
-    /// To be called every second or so, by one task.
+    /// Checks the free space against the thresholds, and retries the flushes that ran out of space. Returns
+    /// the free bytes. One task must call this about once per second.
     ///
     /// # Errors
-    /// What the filesystem says, other than that it is full. Nothing is lost with that: look again.
+    /// An I/O error other than a full disk. No data is lost, and the call can be retried.
     pub async fn check_disk_space(&self) -> Result<u64> {
         let limits = &self.spec.limits;
         self.open_files.recover(self.backend.now());
@@ -117,19 +120,19 @@ impl<B: IoBackend> ShardLog<B> {
             self.ensure_reserve(free).await?;
         }
         if free < limits.disk_refuse_bytes {
-            self.space.reject_produce("less is free than limits.disk_refuse_bytes");
+            self.space.reject_produce("free space is below limits.disk_refuse_bytes");
         } else if !self.space.reserve.get() {
-            self.space.reject_produce("there is no room for limits.disk_reserve_bytes");
+            self.space.reject_produce("there is not enough space for limits.disk_reserve_bytes");
         } else if !self.space.is_out_of_space() {
             self.space.resume_produce(free);
         }
         let most = self.space.margin.get().1.max(free).min(limits.disk_refuse_bytes);
-        // A quota can end before the filesystem does.
+        // A quota can be exhausted while the filesystem still reports free space.
         let usable = if was_out_of_space { 0 } else { free };
         self.space.margin.set(if self.is_full() { (usable, most) } else { (0, 0) });
         let is_low = free < limits.disk_warn_bytes;
         if !self.space.is_low.replace(is_low) && is_low && !self.is_full() {
-            tracing::warn!(free, limit = limits.disk_warn_bytes, "disk space is getting short");
+            tracing::warn!(free, limit = limits.disk_warn_bytes, "disk space is low");
         }
         let recycled_bytes = if is_low || self.is_full() { 0 } else { limits.recycled_segments_bytes_max };
         if self.bypass.is_enabled.get() {
@@ -140,7 +143,8 @@ impl<B: IoBackend> ShardLog<B> {
         Ok(free)
     }
 
-    /// A journal without a free file makes one: segments are closed for it where there is no descriptor left.
+    /// A journal without a free file has to create one. This closes cached segment files if no file
+    /// descriptor is left for that.
     async fn ensure_journal_descriptor(&self) {
         if self.journal.free_files() == 0 {
             let path = self.reserve_path();
@@ -159,7 +163,7 @@ impl<B: IoBackend> ShardLog<B> {
                 |error| {
                     Error::new(
                         Code::LogFailed,
-                        format!("cannot read the free space of {}: {error}", dir.display()),
+                        format!("failed to read the free space of {}: {error}", dir.display()),
                     )
                 },
             )?;
@@ -170,7 +174,7 @@ impl<B: IoBackend> ShardLog<B> {
         self.spec.dir.join("reserve")
     }
 
-    /// Finds the reserve's file of an earlier run, or makes one where there is room for it.
+    /// Adopts the reserve file of an earlier run, or creates one if there is space for it.
     async fn ensure_reserve(&self, free: u64) -> Result<()> {
         let (path, bytes) = (self.reserve_path(), self.spec.reserve_bytes);
         if bytes == 0 {
@@ -178,7 +182,7 @@ impl<B: IoBackend> ShardLog<B> {
             self.space.reserve.set(true);
             return Ok(());
         }
-        // The file of another size that an earlier run left is room for this one.
+        // An existing file of a different size will be replaced, so its space counts as free.
         let found =
             match self.open_files.with_descriptor(&self.backend, || self.backend.path_kind(&path)).await {
                 Ok(PathKind::File(found)) => found,
@@ -191,7 +195,7 @@ impl<B: IoBackend> ShardLog<B> {
         };
         match made {
             Ok(()) => self.space.reserve.set(true),
-            // A part of it would be of no use.
+            // A partial reserve is useless.
             Err(error) if error.code == Code::DiskFull => self.release_reserve().await?,
             Err(error) => return Err(error),
         }
@@ -203,20 +207,20 @@ impl<B: IoBackend> ShardLog<B> {
         let (backend, files) = (&self.backend, &self.open_files);
         let opened = files.with_descriptor(backend, || backend.open(path, Access::WRITE)).await;
         let file = opened.map_err(|error| failed("create", error))?;
-        // Another size may have been configured before.
+        // An earlier run may have used a different size.
         files.with_descriptor(backend, || file.truncate(0)).await.map_err(|error| failed("cut", error))?;
         let allocated = files.with_descriptor(backend, || file.allocate(0, bytes)).await;
-        allocated.map_err(|error| failed("reserve space in", error))
+        allocated.map_err(|error| failed("allocate space for", error))
     }
 
-    /// Gives the reserve back to the filesystem.
+    /// Deletes the reserve file.
     async fn release_reserve(&self) -> Result<()> {
         let path = self.reserve_path();
         match self.open_files.with_descriptor(&self.backend, || self.backend.remove_file(&path)).await {
             Ok(()) if self.space.reserve.replace(false) => {
                 tracing::warn!(
                     bytes = self.spec.reserve_bytes,
-                    "the reserve is given back: spreading and deleting go on"
+                    "released the disk reserve so that segment flushes and deletions can finish"
                 );
             }
             Ok(()) => {}

@@ -1,5 +1,5 @@
-//! Formats that a directory takes on when something is asked for that needs them, and not before: until then older versions
-//! open it. The one way to write anything that they could not read.
+//! Format features. A data directory enables one only when it is first needed, so that older versions can
+//! open the directory until then. Anything that older versions cannot read must be behind a feature.
 
 use super::{COPIES, Superblock};
 use crate::shard_log::ShardLog;
@@ -9,27 +9,28 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
-/// A format beside the first one. The number is the feature's bit on disk, never used again.
+/// An extension of the original format. The value is the feature's bit on disk, and is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u64)]
 pub enum Feature {
     /// Record batches over [`ORDINARY_BATCH_BYTES_MAX`](flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX).
     LargeBatches = 1,
-    /// Settings of topics that are kept as text: lists that the first format has no place for.
+    /// Topic settings that are stored as text: lists, which the original format cannot represent.
     SettingsAsText = 2,
-    /// What only a member of a cluster writes: who it is, and logs that begin anew behind another's point.
+    /// Data that only a cluster member writes: its identity, and log resets for snapshot installs.
     Cluster = 4,
-    /// Topics that are queues. A cluster finalizes it first, under the same bit.
+    /// Queue topics. A cluster finalizes this feature first, under the same bit.
     Queues = 8,
     /// Kafka's share groups. Finalized like queues.
     ShareGroups = 16,
-    /// Queues with a delay. Finalized like queues.
+    /// Delayed queues. Finalized like queues.
     Delays = 32,
-    /// Replicas that take the place of damaged ones. Finalized like queues.
+    /// Replacement of corrupt replicas. Finalized like queues.
     ReplicaReplacement = 64,
-    /// Nodes that join and leave, and replicas that move. Finalized like queues.
+    /// Nodes that join and leave, and replica reassignment. Finalized like queues.
     Reassignments = 128,
-    /// Long runs of batches that lie in their segments alone. Each directory's own matter: nothing of it is on a wire.
+    /// Large batches that bypass the journal. It is local to each directory, and does not affect the wire
+    /// protocols.
     JournalBypass = 256,
     /// The topic setting `compression.validation.enable`. Finalized like queues.
     CompressionValidation = 512,
@@ -37,14 +38,15 @@ pub enum Feature {
     GroupSettings = 1024,
 }
 
-/// What every release reads that can be a member of a cluster, or no other node ever sees: nodes need not tell each other of it.
+/// The features that nodes need not negotiate: every release that supports clusters reads them, or no other
+/// node sees them.
 pub const FEATURES_OF_MEMBERS: u64 = Feature::LargeBatches as u64
     | Feature::SettingsAsText as u64
     | Feature::Cluster as u64
     | Feature::JournalBypass as u64;
 
-/// The cluster features of release 0.1.0. Once all are finalized, no node can go back to a release without
-/// [`Feature::WriteOnce`], so every directory turns that on too.
+/// The cluster features of release 0.1.0. Once all are finalized, no node can downgrade to a release without
+/// [`Feature::JournalBypass`], so every directory enables that too.
 pub const FEATURES_BEFORE_JOURNAL_BYPASS: u64 = Feature::Queues as u64
     | Feature::ShareGroups as u64
     | Feature::Delays as u64
@@ -57,11 +59,11 @@ pub const FEATURES_KNOWN: u64 = FEATURES_OF_MEMBERS
     | Feature::CompressionValidation as u64
     | Feature::GroupSettings as u64;
 
-/// How long a core waits for another that writes the superblock.
+/// The retry interval while another core holds the superblock lock.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
 impl Feature {
-    /// Those of some bits that a cluster finalizes, and that this build knows.
+    /// The features in `bits` that a cluster finalizes and that this build knows.
     pub fn finalized(bits: u64) -> impl Iterator<Item = Feature> {
         [
             Feature::Queues,
@@ -76,18 +78,18 @@ impl Feature {
         .filter(move |feature| bits & *feature as u64 != 0)
     }
 
-    /// What it is, for a person.
+    /// A human-readable name.
     pub fn description(self) -> &'static str {
         match self {
             Feature::LargeBatches => "record batches over 4 MiB",
             Feature::SettingsAsText => "topic settings that are lists",
-            Feature::Cluster => "a cluster's member",
+            Feature::Cluster => "cluster membership",
             Feature::Queues => "queues",
             Feature::ShareGroups => "share groups",
-            Feature::Delays => "delays of queues",
-            Feature::ReplicaReplacement => "renewed replicas",
+            Feature::Delays => "delayed queues",
+            Feature::ReplicaReplacement => "replica replacement",
             Feature::Reassignments => "moves",
-            Feature::JournalBypass => "writing once",
+            Feature::JournalBypass => "journal bypass",
             Feature::CompressionValidation => "the topic setting compression.validation.enable",
             Feature::GroupSettings => "consumer group settings",
         }
@@ -95,11 +97,11 @@ impl Feature {
 }
 
 impl Superblock {
-    /// Has a running node's directory take on a feature. It is durable in both copies when this returns, so that no older
-    /// version ever takes what is written from then on for damage. Any core may ask, and ask again.
+    /// Enables a feature in a running node's data directory. Both copies are durable when this returns, so an
+    /// older version never mistakes later writes for corruption. It is idempotent, and any core may call it.
     ///
     /// # Errors
-    /// The disk. Then nothing that needs the feature may be written; what was there is intact.
+    /// An I/O error. Existing data is intact, but nothing that needs the feature may be written.
     pub async fn enable_feature<B: IoBackend>(backend: &B, dir: &Path, feature: Feature) -> Result<()> {
         let taken = Superblock::update(backend, dir, |block| {
             block.features |= feature as u64;
@@ -107,15 +109,15 @@ impl Superblock {
         });
         if taken.await? {
             tracing::warn!(dir = %dir.display(), feature = feature.description(),
-                "the directory takes on a newer format: older versions of Flumen no longer open it");
+                "upgraded the on-disk format; older versions of Flumen can no longer open this directory");
         }
         Ok(())
     }
 
-    /// Gives the directory another name, durably in both copies.
+    /// Durably sets the node name in both copies.
     ///
     /// # Errors
-    /// The disk.
+    /// An I/O error.
     pub async fn rename<B: IoBackend>(backend: &B, dir: &Path, name: &str) -> Result<()> {
         let renamed = Superblock::update(backend, dir, |block| {
             name.clone_into(&mut block.node_name);
@@ -124,8 +126,8 @@ impl Superblock {
         renamed.await.map(drop)
     }
 
-    /// Changes a running node's superblock, durably in both copies; false when both were so already. A refusal changes
-    /// nothing.
+    /// Durably updates both copies of a running node's superblock. Returns false if both were already up to
+    /// date. If `change` fails, nothing is written.
     pub(super) async fn update<B: IoBackend>(
         backend: &B,
         dir: &Path,
@@ -141,7 +143,7 @@ impl Superblock {
             }
         };
         let Some((mut block, _)) = Superblock::read(backend, dir).await? else {
-            return Err(Error::new(Code::Corrupt, format!("{} has lost its superblock", dir.display())));
+            return Err(Error::new(Code::Corrupt, format!("the superblock of {} is missing", dir.display())));
         };
         change(&mut block)?;
         let mut holders = 0;
@@ -163,12 +165,12 @@ impl Superblock {
 }
 
 impl<B: IoBackend> ShardLog<B> {
-    /// Has the node's directory take on a feature; see [`Superblock::take_on`].
+    /// Enables a feature in the node's data directory.
     ///
     /// # Errors
-    /// As there.
+    /// As [`Superblock::enable_feature`].
     pub async fn enable_feature(&self, feature: Feature) -> Result<()> {
-        let dir = self.spec.dir.parent().expect("a shard lies in a node's directory");
+        let dir = self.spec.dir.parent().expect("a shard directory has a parent");
         Superblock::enable_feature(&self.backend, dir, feature).await?;
         self.is_member.set(self.is_member.get() || feature == Feature::Cluster);
         if feature == Feature::JournalBypass {

@@ -1,5 +1,6 @@
-//! Who a directory is in its cluster: written once, with the bit [`Feature::Cluster`], before the node first votes. A
-//! directory is never another node, and a node never another directory: a wiped disk must not vote under its old name.
+//! The cluster identity of a data directory. It is written once, together with [`Feature::Cluster`], before
+//! the node first votes. A directory and a node id are bound to each other permanently, so that a wiped disk
+//! cannot vote under its old id.
 
 use super::{Feature, LAYOUT_BYTES, Superblock};
 use flumen_io::IoBackend;
@@ -7,32 +8,32 @@ use flumen_model::{Code, Error, NodeId, Result};
 use std::path::Path;
 use uuid::Uuid;
 
-/// How many nodes can form a cluster.
+/// The most initial members of a cluster.
 pub const FIRST_MEMBERS_MAX: usize = 7;
-/// Number and directory id.
+/// The size of a row: a node id and a directory id.
 const ROW_BYTES: usize = 4 + 16;
-/// The node's number and the count of rows come first.
+/// The size of the node id and the row count, which precede the rows.
 const HEAD_BYTES: usize = 8;
 
-/// A node of a cluster, as its own directory knows it.
+/// A node's cluster membership, as stored in its superblock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// The node's number.
+    /// The node id.
     pub node: NodeId,
-    /// The nodes that formed the cluster, each with its directory, ascending. When this one came later: those that it met then,
-    /// without itself.
+    /// The initial members of the cluster and their directory ids, ascending. For a node that joined later:
+    /// the members that it found at that time, excluding itself.
     pub known: Vec<(NodeId, Uuid)>,
 }
 
 impl Member {
-    /// Whether the cluster was there before this directory, and gave it a number.
+    /// Whether this node joined an existing cluster, which assigned its id.
     pub fn joined_later(&self) -> bool {
         self.known.iter().all(|(node, _)| *node != self.node)
     }
 
-    /// Encodes into a block of zeros, behind the layout that all directories have.
+    /// Encodes into a zeroed block, after the layout that all directories have.
     pub(super) fn encode(&self, block: &mut [u8]) {
-        assert!(self.known.len() <= FIRST_MEMBERS_MAX, "{} nodes form a cluster", self.known.len());
+        assert!(self.known.len() <= FIRST_MEMBERS_MAX, "a cluster with {} initial members", self.known.len());
         let (head, rows) = block[LAYOUT_BYTES..].split_at_mut(HEAD_BYTES);
         head[..4].copy_from_slice(&self.node.0.to_le_bytes());
         head[4..].copy_from_slice(&(self.known.len() as u32).to_le_bytes());
@@ -42,8 +43,8 @@ impl Member {
         }
     }
 
-    /// Decodes from an intact block. `Some(None)`: the directory is ready for a cluster and in none. `None`: no build wrote
-    /// this.
+    /// Decodes from an intact block. `Some(None)` means that the directory has the cluster format but has not
+    /// joined one. `None` means that the data is invalid.
     pub(super) fn decode(block: &[u8]) -> Option<Option<Member>> {
         let (head, rows) = block[LAYOUT_BYTES..].split_at(HEAD_BYTES);
         let number = |at: &[u8]| u32::from_le_bytes([at[0], at[1], at[2], at[3]]);
@@ -58,11 +59,11 @@ impl Member {
 }
 
 impl Superblock {
-    /// Makes a directory a member of a cluster. It is durable in both copies when this returns. May be repeated.
+    /// Makes a directory a member of a cluster. Both copies are durable when this returns. It is idempotent.
     ///
     /// # Errors
-    /// [`Code::InvalidRequest`], and nothing is changed, when the directory is in another cluster or another node of this one,
-    /// or when a node is said to have another directory than the one that it formed the cluster with. The disk.
+    /// [`Code::InvalidRequest`], with nothing changed, if the directory belongs to another cluster or node,
+    /// or if an initial member is listed with a different directory id than before. Otherwise an I/O error.
     pub async fn join<B: IoBackend>(backend: &B, dir: &Path, cluster: Uuid, member: &Member) -> Result<()> {
         let joined = Superblock::update(backend, dir, |block| {
             block.refuse_other(dir, cluster, member)?;
@@ -72,7 +73,7 @@ impl Superblock {
         });
         if joined.await? {
             tracing::warn!(dir = %dir.display(), %cluster, node = member.node.0,
-                "the directory is a cluster's from now on: older versions of Flumen no longer open it");
+                "the data directory has joined a cluster; older versions of Flumen can no longer open it");
         }
         Ok(())
     }
@@ -83,15 +84,15 @@ impl Superblock {
         if let Some(known) = &self.member {
             if self.cluster_id != cluster {
                 return refused(format!(
-                    "belongs to cluster {}, and not to {cluster}: start it with the nodes of its own cluster, or give this \
-                     node an empty directory",
+                    "belongs to cluster {}, not {cluster}; start it with the nodes of its own cluster, \
+                     or give this node an empty directory",
                     self.cluster_id
                 ));
             }
             if known.node != member.node {
                 let (is, asked) = (known.node, member.node);
                 return refused(format!(
-                    "is node {is} of its cluster, and not node {asked}: start it under its own number"
+                    "is node {is} of its cluster, not node {asked}; start it with its own node id"
                 ));
             }
         }
@@ -100,8 +101,8 @@ impl Superblock {
             let other = member.known.iter().find(|(named, other)| named == node && other != directory);
             if let Some((_, other)) = other {
                 return refused(format!(
-                    "knows node {node} with directory {directory}, and not with {other}: a node never comes back under its \
-                     number with another directory; bring the old one back"
+                    "knows node {node} with directory id {directory}, not {other}: a node id cannot be \
+                     reused with another data directory; restore the original directory"
                 ));
             }
         }
@@ -109,7 +110,8 @@ impl Superblock {
             let names: Vec<_> = known.iter().map(|(node, _)| node.to_string()).collect();
             let names = names.join(", ");
             return refused(format!(
-                "is in a cluster that was formed by the nodes {names}: name the same ones"
+                "belongs to a cluster whose initial members are nodes {names}; list the same initial \
+                 members"
             ));
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Tests of the superblock: its bytes, its two copies, and what it refuses.
+//! Tests of the superblock: its encoding, its two copies, and the formats that it rejects.
 
 use super::*;
 use flumen_io::Machine;
@@ -53,7 +53,7 @@ fn the_superblock_has_exactly_these_bytes() {
 const GOLDEN_CRC: u32 = 1_719_303_895;
 
 #[test]
-fn no_bit_of_a_copy_may_flip() {
+fn any_flipped_bit_invalidates_a_copy() {
     let mut block = [0; BLOCK_BYTES];
     sample().encode(&mut block);
     for bit in (0..LAYOUT_BYTES * 8).chain([BLOCK_BYTES * 8 - 1]) {
@@ -108,7 +108,7 @@ fn an_empty_directory_has_no_superblock() {
 }
 
 #[test]
-fn the_newest_copy_counts_and_a_damaged_one_is_healed_from_the_other() {
+fn the_newest_copy_wins_and_a_corrupt_one_is_restored() {
     for times in 0..4 {
         for copy in COPIES {
             let world = stored(times);
@@ -126,12 +126,12 @@ fn the_newest_copy_counts_and_a_damaged_one_is_healed_from_the_other() {
 }
 
 #[test]
-fn with_both_copies_damaged_nothing_is_guessed() {
+fn two_corrupt_copies_are_an_error() {
     let world = stored(2);
     for copy in COPIES {
         world.corrupt(Path::new(DIR).join(copy), 0, 1).expect("there");
     }
-    let error = loaded(&world).expect_err("nothing to go by");
+    let error = loaded(&world).expect_err("no intact copy");
     assert!(error.code == Code::Corrupt && error.message.contains("from a backup"), "{error}");
 }
 
@@ -154,7 +154,7 @@ fn a_newer_format_or_an_unknown_feature_is_refused_with_both_versions() {
     let (code, message) = refused(|block| block.features = 1 << 63).expect_err("unknown");
     assert!(code == Code::Unsupported && message.contains("0x8000000000000000"), "{message}");
     let taken =
-        refused(|block| block.format_version = 2).expect("a newer writer that this reader may follow");
+        refused(|block| block.format_version = 2).expect("a newer format that this build may still read");
     assert_eq!(taken.expect("there").format_version, 2);
 }
 
@@ -173,14 +173,14 @@ fn a_crash_at_any_moment_leaves_the_superblock_before_or_after() {
         let machine = MemMachine::new(world.clone(), seed).stop_after(Duration::from_micros(seed * 3));
         let finished = on(machine, main).is_some();
         world.crash(seed);
-        let after = loaded(&world).expect("a crash damages no superblock").map(|block| block.sequence);
+        let after = loaded(&world).expect("a crash never corrupts the superblock").map(|block| block.sequence);
         let next = Some(before.map_or(0, |sequence| sequence + 1));
         assert!(after == next || (after == before && !finished), "seed {seed}: {before:?} then {after:?}");
     }
 }
 
 #[test]
-fn what_was_loaded_once_is_there_after_a_power_loss_whoever_wrote_it_was_killed() {
+fn a_loaded_superblock_survives_a_power_loss_even_if_its_writer_was_killed() {
     let dir = Path::new(DIR);
     let stopped = |world: &MemWorld, after: u64| {
         MemMachine::new(world.clone(), after).stop_after(Duration::from_micros(10 * after))
@@ -199,11 +199,11 @@ fn what_was_loaded_once_is_there_after_a_power_loss_whoever_wrote_it_was_killed(
             assert_eq!(loaded(&world), Ok(Some(sample())), "seed {seed}");
         }
     }
-    assert!(both > 20, "{both} times only were both copies there and neither start had come to its end");
+    assert!(both > 20, "only {both} runs had both copies with neither startup completed");
 }
 
 #[test]
-fn a_failed_write_is_an_error_and_leaves_the_copy_before() {
+fn a_failed_write_is_an_error_and_leaves_the_other_copy_intact() {
     let world = stored(3);
     let main = |backend: MemBackend| async move {
         let dir = Path::new(DIR);
@@ -211,14 +211,14 @@ fn a_failed_write_is_an_error_and_leaves_the_copy_before() {
         backend.world().fail_next(DiskOp::Sync, "super");
         block.store(&backend, dir).await
     };
-    let error = on(MemMachine::new(world.clone(), 1), main).expect("it ends").expect_err("the flush failed");
+    let error = on(MemMachine::new(world.clone(), 1), main).expect("it ends").expect_err("the fsync failed");
     assert!(error.message.contains("super.A"), "{error}");
     world.crash(1);
     assert!((3..=4).contains(&sequence(&world)));
 }
 
 #[test]
-fn a_node_name_that_this_build_could_not_write_is_no_superblock() {
+fn an_invalid_node_name_invalidates_a_copy() {
     let name_at = LAYOUT_BYTES - 256;
     for (len, first) in [(NAME_BYTES_MAX as u16 + 1, b'n'), (4, 0xff)] {
         let mut block = [0; BLOCK_BYTES];
@@ -237,13 +237,13 @@ fn features(world: &MemWorld) -> Vec<u64> {
 }
 
 #[test]
-fn a_feature_is_in_both_copies_before_anything_needs_it_and_is_taken_on_once() {
+fn a_feature_is_written_to_both_copies_exactly_once() {
     let world = stored(3);
-    assert_eq!(features(&world), [0, 0], "nobody has asked");
+    assert_eq!(features(&world), [0, 0], "no feature is enabled yet");
     let main = |backend: MemBackend| async move {
         let dir = Path::new(DIR);
         for _ in 0..3 {
-            Superblock::enable_feature(&backend, dir, Feature::LargeBatches).await.expect("a sound disk");
+            Superblock::enable_feature(&backend, dir, Feature::LargeBatches).await.expect("the disk is healthy");
         }
     };
     on(MemMachine::new(world.clone(), 1), main).expect("it ends");
@@ -254,14 +254,14 @@ fn a_feature_is_in_both_copies_before_anything_needs_it_and_is_taken_on_once() {
 }
 
 #[test]
-fn cores_that_take_on_a_feature_at_once_lose_nothing() {
+fn cores_can_enable_a_feature_concurrently() {
     for seed in 0..50 {
         let world = stored(seed % 4);
         let (tx, rx) = mpsc::channel();
         let main = move |tx: mpsc::Sender<()>| {
             move |backend: MemBackend| async move {
                 let taken = Superblock::enable_feature(&backend, Path::new(DIR), Feature::LargeBatches).await;
-                taken.expect("a sound disk");
+                taken.expect("the disk is healthy");
                 tx.send(()).expect("the test waits");
             }
         };
@@ -275,23 +275,23 @@ fn cores_that_take_on_a_feature_at_once_lose_nothing() {
 }
 
 #[test]
-fn a_crash_while_a_feature_is_taken_on_leaves_a_directory_that_opens_and_takes_it_on_again() {
+fn enabling_a_feature_can_be_repeated_after_a_crash() {
     let mut cut = 0;
     for seed in 0..200 {
         let world = stored(seed % 5);
         let take_on = |backend: MemBackend| async move {
             Superblock::enable_feature(&backend, Path::new(DIR), Feature::LargeBatches)
                 .await
-                .expect("a sound disk");
+                .expect("the disk is healthy");
         };
         let machine = MemMachine::new(world.clone(), seed).stop_after(Duration::from_micros(seed * 4));
         let finished = on(machine, take_on).is_some();
         world.crash(seed);
         assert!(!finished || features(&world) == [1, 1], "seed {seed}");
         cut += usize::from(!finished && features(&world).contains(&1));
-        loaded(&world).expect("a crash damages no superblock").expect("it stays formatted");
+        loaded(&world).expect("a crash never corrupts the superblock").expect("it stays formatted");
         on(MemMachine::new(world.clone(), seed), take_on).expect("it ends");
         assert_eq!(features(&world), [1, 1], "seed {seed}");
     }
-    assert!(cut > 5, "{cut} crashes only came between the two copies");
+    assert!(cut > 5, "only {cut} crashes came between the two copies");
 }

@@ -1,4 +1,5 @@
-//! Damage to what was acked is always reported, with its owners where the write's directory survives.
+//! Corruption of acknowledged data is always reported, with the affected Raft groups if the write's directory
+//! survives.
 
 use super::*;
 use crate::journal::file::{COPIES, DATA_START, FileHeader};
@@ -7,10 +8,10 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
-/// Of a file's header, in its block: less than this is no header.
+/// The size of a file header. A shorter file has no header.
 const HEADER_BYTES: usize = 128;
 
-/// A journal that was closed well: its files, and its writes with their frames. The last write is a mark.
+/// A cleanly closed journal: its files, and its writes with their frames. The last write is a mark.
 struct Closed {
     spec: JournalSpec,
     images: Vec<Bytes>,
@@ -24,7 +25,7 @@ struct Write {
     frames: Vec<ScannedFrame>,
 }
 
-/// Writes `appends` appends, some in one write, and closes.
+/// Writes `appends` appends, some grouped into one write, and closes the journal.
 fn closed(appends: u64) -> Closed {
     let (world, spec) = (MemWorld::new(), small());
     formatted(&world, &spec);
@@ -45,11 +46,11 @@ fn closed(appends: u64) -> Closed {
     let acks = run(MemMachine::new(world.clone(), 1), main).expect("it ends");
     let images = images(&world, &spec);
     let (seen, report) = scanned(&spec, &images);
-    assert_eq!((report.corruption, report.torn), (vec![], None), "an unharmed journal is whole");
+    assert_eq!((report.corruption, report.torn), (vec![], None), "an intact journal has no findings");
     assert_eq!(seen.frames(), (1..=appends * 2).map(frame).collect::<Vec<_>>());
     assert_eq!(seen.writes.len(), acks.len(), "a write is shown for every ack");
-    assert!(report.durable >= acks.last().expect("acks").lsn_end, "the mark says that all is durable");
-    // The mark is a write of its own, and no frame of anybody's.
+    assert!(report.durable >= acks.last().expect("acks").lsn_end, "the mark proves that everything is durable");
+    // The mark counts as a write, but not as a frame.
     let bytes: u64 = acks.iter().map(|ack| ack.lsn_end.0 - ack.lsn_start.0).sum();
     let counted = (report.frames, report.writes, report.bytes);
     assert_eq!(counted, (appends * 2, acks.len() as u64 + 1, bytes + BLOCK_BYTES as u64));
@@ -72,14 +73,15 @@ impl Closed {
         images
     }
 
-    /// Every write is shown unharmed or reported lost; returns the numbers of the lost ones.
+    /// Checks that every write is either recovered intact or reported as lost. Returns the indexes of the
+    /// lost ones.
     fn judge(&self, images: &[Bytes], what: &str) -> (Vec<usize>, Vec<JournalCorruption>) {
         let (seen, report) = scanned(&self.spec, images);
         let mut shown = seen.writes.iter().peekable();
         let mut lost = Vec::new();
         for (number, write) in self.writes.iter().enumerate() {
             if let Some((_, frames)) = shown.next_if(|(start, _)| *start == write.start) {
-                assert_eq!(frames, &write.frames, "{what}: write {number} is shown as it was written");
+                assert_eq!(frames, &write.frames, "{what}: write {number} is recovered unchanged");
                 continue;
             }
             let covers = |corruption: &&JournalCorruption| {
@@ -87,7 +89,7 @@ impl Closed {
             };
             let corruption = report.corruption.iter().find(covers);
             let corruption =
-                corruption.unwrap_or_else(|| panic!("{what}: acked write {number} is lost in silence"));
+                corruption.unwrap_or_else(|| panic!("{what}: acknowledged write {number} is silently lost"));
             if let AffectedRaftGroups::Known(owners) = &corruption.owners {
                 assert_eq!(
                     (corruption.from, corruption.to),
@@ -99,12 +101,12 @@ impl Closed {
             }
             lost.push(number);
         }
-        assert_eq!(shown.next(), None, "{what}: nothing is shown that was not written");
+        assert_eq!(shown.next(), None, "{what}: only written data is recovered");
         (lost, report.corruption)
     }
 }
 
-/// The owners are those of the frames.
+/// Checks that the directory entries match the frames.
 fn owned(owners: &[DirectoryEntry], frames: &[ScannedFrame], what: &str) {
     assert!(owners.is_sorted_by_key(|owner| owner.raft_group));
     for owner in owners {
@@ -123,7 +125,7 @@ fn owned(owners: &[DirectoryEntry], frames: &[ScannedFrame], what: &str) {
     assert_eq!(owners.iter().map(|owner| owner.frames as usize).sum::<usize>(), frames.len(), "{what}");
 }
 
-/// The bytes of a write that hold frames, and where its directory begins, in its file.
+/// The file positions of a write's start, directory and end.
 fn places(write: &Write) -> (usize, usize, usize) {
     let at = |lsn: Lsn| ((lsn.0 - 1) % small().file_bytes + 1) as usize;
     let last = write.frames.last().expect("a write of frames");
@@ -132,7 +134,7 @@ fn places(write: &Write) -> (usize, usize, usize) {
 }
 
 #[test]
-fn damage_to_any_one_byte_loses_nothing_in_silence_and_names_the_owner() {
+fn corruption_of_any_byte_is_reported_with_the_affected_raft_groups() {
     let closed = closed(14);
     assert!(closed.writes.last().expect("writes").slot >= 1, "more than one file is live");
     for (number, write) in closed.writes.iter().enumerate() {
@@ -143,7 +145,7 @@ fn damage_to_any_one_byte_loses_nothing_in_silence_and_names_the_owner() {
             let images = closed.with(write.slot, |image| image[byte] ^= mask);
             let (lost, corruption) = closed.judge(&images, &what);
             if byte < directory {
-                // A gap of padding behind a payload may take the blow.
+                // The flipped byte may be padding after a payload.
                 assert!(
                     lost == [number] || (lost.is_empty() && corruption.is_empty()),
                     "{what}: lost {lost:?}"
@@ -161,7 +163,7 @@ fn damage_to_any_one_byte_loses_nothing_in_silence_and_names_the_owner() {
                     "{what}: a directory's payload or padding holds no data"
                 );
             } else {
-                assert_eq!(lost, [number], "{what}: without its directory a write is not proven whole");
+                assert_eq!(lost, [number], "{what}: a write without its directory header cannot be proven complete");
                 assert!(
                     corruption.iter().all(|corruption| corruption.owners == AffectedRaftGroups::Unknown),
                     "{what}"
@@ -172,7 +174,7 @@ fn damage_to_any_one_byte_loses_nothing_in_silence_and_names_the_owner() {
 }
 
 #[test]
-fn the_end_of_a_file_that_the_next_one_vouches_for_is_damage_of_its_own() {
+fn the_next_files_header_proves_that_the_last_write_of_a_file_was_durable() {
     let closed = closed(14);
     let newest = closed.writes.last().expect("writes").slot;
     let next = closed.writes.iter().position(|write| write.slot == newest).expect("just seen");
@@ -188,13 +190,13 @@ fn the_end_of_a_file_that_the_next_one_vouches_for_is_damage_of_its_own() {
             .collect()
     };
     let alone = corrupt(&|image| image[DATA_START as usize..].fill(0));
-    assert_eq!(alone, [(last.start, last.end)], "though nothing was written behind it");
+    assert_eq!(alone, [(last.start, last.end)], "although no later write survives");
     let both = corrupt(&|image| image[places(first).0 + 70] ^= 1);
     assert_eq!(both, [(last.start, last.end), (first.start, first.end)]);
 }
 
 #[test]
-fn a_directory_that_alone_is_damaged_is_counted() {
+fn a_corrupt_directory_payload_is_only_counted() {
     let closed = closed(3);
     let (_, directory, _) = places(&closed.writes[0]);
     let counted = |images: &[Bytes]| scanned(&closed.spec, images).1.corrupt_directories;
@@ -203,21 +205,21 @@ fn a_directory_that_alone_is_damaged_is_counted() {
 }
 
 #[test]
-fn damage_to_any_one_byte_behind_the_last_write_of_a_file_loses_nothing() {
+fn corruption_after_the_last_write_of_a_file_loses_nothing() {
     let closed = closed(14);
     let newest = closed.writes.last().expect("writes").slot;
     for slot in 0..=newest {
         let last = closed.writes.iter().rev().find(|write| write.slot == slot).expect("a write in each file");
         for byte in places(last).2..closed.spec.file_bytes as usize {
             let images = closed.with(slot, |image| image[byte] ^= 1 << (byte % 8));
-            let what = format!("byte {byte} of file {slot}, behind its last write");
+            let what = format!("byte {byte} of file {slot}, after its last write");
             assert_eq!(closed.judge(&images, &what), (vec![], vec![]), "{what}");
         }
     }
 }
 
 #[test]
-fn damage_to_one_copy_of_a_file_header_loses_nothing() {
+fn corruption_of_one_header_copy_loses_nothing() {
     let closed = closed(14);
     for slot in 0..2 {
         for byte in 0..COPIES * BLOCK_BYTES {
@@ -230,7 +232,7 @@ fn damage_to_one_copy_of_a_file_header_loses_nothing() {
 }
 
 #[test]
-fn the_loss_of_both_headers_of_a_file_is_damage_to_all_it_held() {
+fn losing_both_header_copies_loses_the_whole_file() {
     let closed = closed(24);
     let newest = closed.writes.last().expect("writes").slot;
     assert!(newest >= 2);
@@ -246,28 +248,28 @@ fn the_loss_of_both_headers_of_a_file_is_damage_to_all_it_held() {
 }
 
 #[test]
-fn a_file_cut_at_any_byte_is_damage_from_there_on() {
+fn a_file_truncated_at_any_byte_is_corrupt_from_there_on() {
     let closed = closed(14);
     let newest = closed.writes.last().expect("writes").slot;
     for slot in 0..=newest {
-        // Of the newest file its header must be left: without a trace of it nothing says that it ever was.
+        // The newest file must keep its header, since nothing else proves that it existed.
         let left = if slot == newest { HEADER_BYTES } else { 0 };
         for len in left..closed.spec.file_bytes as usize {
-            let what = format!("file {slot} cut at {len}");
+            let what = format!("file {slot} truncated at {len}");
             let (lost, corruption) = closed.judge(&closed.with(slot, |image| image.truncate(len)), &what);
-            // The second half of a directory's header is zero, as is what is cut off.
+            // The second half of a directory's header is zero, and so is the truncated part.
             let gone = |write: &Write| write.slot == slot && places(write).1 + 32 > len;
             let expected: Vec<_> =
                 (0..closed.writes.len()).filter(|&write| gone(&closed.writes[write])).collect();
             assert_eq!(lost, expected, "{what}");
             let short = slot == newest && len + BLOCK_BYTES <= closed.spec.file_bytes as usize;
-            assert!(!corruption.is_empty() || !short, "{what}: a short file is never taken for whole");
+            assert!(!corruption.is_empty() || !short, "{what}: a truncated file is always reported");
         }
     }
 }
 
 #[test]
-fn without_a_trace_of_the_newest_file_what_was_acked_before_it_is_shown() {
+fn the_older_files_are_recovered_if_the_newest_leaves_no_trace() {
     let closed = closed(14);
     let newest = closed.writes.last().expect("writes").slot;
     let before: Vec<_> = closed.writes.iter().filter(|write| write.slot < newest).collect();
@@ -276,13 +278,13 @@ fn without_a_trace_of_the_newest_file_what_was_acked_before_it_is_shown() {
         let shown = seen.writes.iter().map(|(start, frames)| (*start, frames));
         assert!(
             shown.eq(before.iter().map(|write| (write.start, &write.frames))),
-            "cut at {len}: a prefix of what was acked, no less and nothing else"
+            "truncated at {len}: exactly the writes of the older files are recovered"
         );
     }
 }
 
 #[test]
-fn damage_to_several_writes_is_reported_for_each() {
+fn corruption_of_several_writes_is_reported_for_each() {
     let closed = closed(14);
     for first in 0..closed.writes.len() - 2 {
         let mut images = closed.images.clone();
@@ -306,7 +308,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 100, ..ProptestConfig::default() })]
 
     #[test]
-    fn whatever_is_damaged_nothing_acked_is_lost_in_silence(
+    fn random_corruption_never_silently_loses_acknowledged_data(
         blows in vec((any::<Index>(), any::<Index>(), 1..=255u8, 1..700usize), 1..6)
     ) {
         // One journal for all cases.
@@ -326,13 +328,13 @@ proptest! {
     }
 
     #[test]
-    fn a_scan_of_any_bytes_ends_and_believes_nothing(data in vec(any::<u8>(), 0..40_000)) {
+    fn a_scan_of_random_bytes_terminates_and_finds_no_write(data in vec(any::<u8>(), 0..40_000)) {
         let report = fuzz_scan_file(&data);
         prop_assert_eq!((report.writes, report.corruption), (0, vec![]));
     }
 
     #[test]
-    fn a_scan_of_a_mangled_file_ends(
+    fn a_scan_of_a_mangled_file_terminates(
         cuts in vec((any::<Index>(), any::<Index>(), 0..3000usize), 1..8), mask in any::<u8>()
     ) {
         thread_local!(static CLOSED: Closed = closed(14));
@@ -349,7 +351,7 @@ proptest! {
 }
 
 #[test]
-fn files_of_another_directory_or_twice_the_same_are_refused_by_name() {
+fn foreign_and_duplicate_files_are_rejected_by_name() {
     let closed = closed(3);
     let heads = |images: &[Bytes]| {
         images
@@ -359,7 +361,7 @@ fn files_of_another_directory_or_twice_the_same_are_refused_by_name() {
             .collect()
     };
     let refused = |images: &[Bytes], spec: &JournalSpec| match plan::plan(heads(images), spec) {
-        Ok(_) => panic!("it was taken"),
+        Ok(_) => panic!("the files were accepted"),
         Err(error) => error.message,
     };
     let other = JournalSpec { directory_id: Uuid::nil(), ..closed.spec.clone() };
@@ -374,9 +376,9 @@ fn files_of_another_directory_or_twice_the_same_are_refused_by_name() {
 }
 
 #[test]
-fn damage_stays_reported_after_the_journal_goes_on_and_until_its_file_is_released() {
+fn corruption_stays_reported_until_its_file_is_released() {
     stays_reported(&closed(14));
-    // Nothing but a mark is intact in its file.
+    // Only a mark is intact in this file.
     stays_reported(&closed(1));
 }
 
@@ -410,7 +412,7 @@ fn stays_reported(closed_journal: &Closed) {
     assert_eq!(released, []);
 }
 
-/// Puts whole files in the place of a journal's.
+/// Overwrites a journal's files with these contents.
 async fn put(backend: &MemBackend, spec: &JournalSpec, images: &[Bytes]) {
     use flumen_io::{Access, Buf, Durability, File};
     for (slot, image) in images.iter().enumerate() {
@@ -423,7 +425,7 @@ async fn put(backend: &MemBackend, spec: &JournalSpec, images: &[Bytes]) {
 }
 
 #[test]
-fn the_header_of_a_file_says_where_the_one_before_ended() {
+fn a_file_header_records_where_the_previous_file_ended() {
     let closed = closed(24);
     let header = |slot: usize| FileHeader::newest(&closed.images[slot]).expect("a header");
     for slot in 1..=closed.writes.last().expect("writes").slot {
@@ -431,6 +433,6 @@ fn the_header_of_a_file_says_where_the_one_before_ended() {
         assert_eq!(header(slot).previous_end, last.end);
         assert_eq!(header(slot).previous_nonce, header(slot - 1).nonce);
         let halves = |slot: usize| [0, 8].map(|half| header(slot).nonce[half..half + 8].to_vec());
-        assert!(halves(slot).iter().zip(halves(slot - 1)).all(|(new, old)| *new != old), "all of it is new");
+        assert!(halves(slot).iter().zip(halves(slot - 1)).all(|(new, old)| *new != old), "both halves of the nonce are new");
     }
 }

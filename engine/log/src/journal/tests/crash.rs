@@ -1,5 +1,5 @@
-//! Crashes at any moment, over and over: what was acked is there, what is there was appended, in order, each
-//! append whole or not at all.
+//! Repeated crashes at random times. Every acknowledged append survives, every recovered frame was appended,
+//! the order is preserved, and appends are atomic.
 
 use super::*;
 
@@ -11,18 +11,18 @@ struct Append {
     file_seq: Option<u64>,
 }
 
-/// What the test knows of a journal over its crashes.
+/// The test's model of a journal across crashes.
 #[derive(Default)]
 struct History {
     appends: Vec<Append>,
-    /// Appends of earlier lives: tickets count from here.
+    /// The appends of earlier incarnations. Tickets are relative to this.
     base: usize,
-    /// So many were acked.
+    /// The number of acknowledged appends.
     acked: usize,
     /// The highest index in a released file.
     released: u64,
     next_index: u64,
-    /// The highest number of a file.
+    /// The highest file sequence number.
     file_seq: u64,
 }
 
@@ -33,7 +33,7 @@ enum Event {
     Released(u64),
 }
 
-/// Frames, each with the number of the file it was in.
+/// The recovered frames, each with the sequence number of its file.
 #[derive(Default)]
 struct ByFile {
     seq: u64,
@@ -53,7 +53,7 @@ impl ScanVisitor for ByFile {
     fn on_corruption(&mut self, _: &JournalCorruption) {}
 }
 
-/// One life of a node: scan, open, append for as long as it goes, release what is old.
+/// One incarnation of a node: it scans, opens, and then appends and releases old files until it is killed.
 async fn incarnation(
     backend: MemBackend,
     spec: JournalSpec,
@@ -126,9 +126,9 @@ impl History {
         }
     }
 
-    /// What a scan found against what was appended, acked and released.
+    /// Checks a scan against the appends that were made, acknowledged and released.
     fn check(&mut self, found: &[(u64, Frame)], report: &ScanReport, what: &str) {
-        assert_eq!(report.corruption, [], "{what}: a crash damages nothing that was acked");
+        assert_eq!(report.corruption, [], "{what}: a crash corrupts no acknowledged data");
         let all: Vec<_> = self.appends.iter().flat_map(|append| append.frames.iter().copied()).collect();
         let acked = self.appends[..self.acked].iter().map(|append| append.frames.len()).sum();
         let start = match found.first() {
@@ -138,17 +138,17 @@ impl History {
         let end = start + found.len();
         assert!(
             all[..start].iter().all(|&index| index <= self.released),
-            "{what}: what is missing was released"
+            "{what}: every missing frame was released"
         );
         assert!(end >= acked, "{what}: {acked} frames were acked, those up to {end} are there");
-        assert!(end <= all.len(), "{what}: nothing is there twice");
+        assert!(end <= all.len(), "{what}: no frame appears twice");
         for ((_, found), &index) in found.iter().zip(&all[start..]) {
-            assert_eq!(*found, frame(index), "{what}: in order, as it was appended, nothing old");
+            assert_eq!(*found, frame(index), "{what}: frames are in order, unchanged and not stale");
         }
         self.forget_unwritten(&found.iter().map(|(seq, _)| *seq).collect::<Vec<_>>(), start, end, what);
     }
 
-    /// What is not there after a crash never comes back.
+    /// Drops the appends that did not survive a crash. They must never reappear.
     fn forget_unwritten(&mut self, files: &[u64], start: usize, end: usize, what: &str) {
         let mut at = 0;
         self.appends.retain_mut(|append| {
@@ -165,7 +165,8 @@ impl History {
     }
 }
 
-/// Lives of one journal, each ended by a power cut; returns the number of the newest file.
+/// Runs several incarnations of one journal, each ended by a power loss. Returns the newest file's sequence
+/// number.
 fn crashes(seed: u64, lives: u64) -> u64 {
     let (world, spec) = (MemWorld::new(), small());
     formatted(&world, &spec);
@@ -179,14 +180,14 @@ fn crashes(seed: u64, lives: u64) -> u64 {
         let machine = MemMachine::new(world.clone(), rng.below(1 << 30)).stop_after(time);
         run::<(), _>(machine, move |backend| incarnation(backend, life_spec, tx, next_index, life_seed));
         for event in events.try_iter() {
-            history.learn(event, &format!("seed {seed}, life {number}"));
+            history.learn(event, &format!("seed {seed}, incarnation {number}"));
         }
     }
     history.file_seq
 }
 
 #[test]
-fn whatever_the_moment_of_a_crash_the_acked_appends_are_there_and_nothing_old_comes_back() {
+fn acknowledged_appends_survive_any_crash_and_stale_data_never_reappears() {
     let newest = (0..60).map(|seed| crashes(seed, 12)).max().expect("seeds");
-    assert!(newest > 3 * small().files as u64, "the ring went round many times: {newest} files");
+    assert!(newest > 3 * small().files as u64, "the ring wrapped around many times: {newest} files");
 }

@@ -1,4 +1,4 @@
-//! The order of the files, from their headers alone: which count, which are lost, which may be written over.
+//! Tests of the scan plan: which files are live, lost or free, according to their headers.
 
 use super::*;
 use crate::journal::file::{DATA_START, FileHeader};
@@ -12,7 +12,7 @@ fn first(seq: u64) -> Lsn {
     Lsn((seq - 1) * small().file_bytes)
 }
 
-/// A file that follows the one with the number before.
+/// A file whose header links to the preceding sequence number.
 fn file(slot: usize, seq: u64, oldest_live_seq: u64) -> FileFront {
     let header = FileHeader {
         shard: small().shard,
@@ -29,23 +29,23 @@ fn file(slot: usize, seq: u64, oldest_live_seq: u64) -> FileFront {
     FileFront { slot, header: Some(header), claimed_start: None, is_truncated: false }
 }
 
-/// A file whose header is lost, with what its first write claims.
+/// A file whose header is lost, with the LSN that its first write claims.
 fn headerless(slot: usize, claim: Option<u64>) -> FileFront {
     FileFront { slot, header: None, claimed_start: claim.map(Lsn), is_truncated: false }
 }
 
 fn planned(heads: impl IntoIterator<Item = FileFront>) -> Plan {
-    plan::plan(heads.into_iter().collect(), &small()).expect("they fit together")
+    plan::plan(heads.into_iter().collect(), &small()).expect("the headers are consistent")
 }
 
-/// Number, place, and whether it is there and its end is known.
+/// For each file: its sequence number, its slot, whether it has a header, and whether its end is known.
 fn told(planned_files: &[PlannedFile]) -> Vec<(u64, Option<usize>, bool, bool)> {
     let told = |of: &PlannedFile| (of.span.seq, of.slot, of.header.is_some(), of.sealed);
     planned_files.iter().map(told).collect()
 }
 
 #[test]
-fn files_count_from_the_oldest_live_one_on_and_end_where_the_next_one_says() {
+fn live_files_start_at_the_oldest_live_one_and_end_where_the_next_header_says() {
     let plan = planned([file(0, 6, 4), file(1, 3, 1), file(2, 2, 1), file(3, 4, 2), file(4, 5, 3)]);
     let expected = [(4, Some(3), true, true), (5, Some(4), true, true), (6, Some(0), true, false)];
     assert_eq!(told(&plan.planned_files), expected);
@@ -55,8 +55,9 @@ fn files_count_from_the_oldest_live_one_on_and_end_where_the_next_one_says() {
 }
 
 #[test]
-fn a_number_without_a_file_is_lost_and_takes_a_place_that_nothing_else_has() {
-    // One file is gone and one has no header: nobody can tell which was which, and neither may be written over.
+fn a_missing_sequence_number_is_a_lost_file_in_an_unclaimed_slot() {
+    // One file is missing and one has no header. They cannot be told apart, and neither slot may be
+    // overwritten.
     let plan = planned([file(0, 6, 3), file(1, 2, 1), file(2, 3, 1), headerless(4, None)]);
     let expected = [
         (3, Some(2), true, false),
@@ -72,7 +73,7 @@ fn a_number_without_a_file_is_lost_and_takes_a_place_that_nothing_else_has() {
 }
 
 #[test]
-fn the_oldest_live_files_are_lost_at_the_places_before_the_first_that_is_there() {
+fn lost_oldest_files_get_the_lsns_before_the_first_surviving_one() {
     let plan = planned([file(2, 5, 3), file(0, 1, 1), file(1, 2, 1)]);
     let expected = [(3, None, false, false), (4, None, false, true), (5, Some(2), true, false)];
     assert_eq!(told(&plan.planned_files), expected);
@@ -80,16 +81,16 @@ fn the_oldest_live_files_are_lost_at_the_places_before_the_first_that_is_there()
 }
 
 #[test]
-fn a_journal_with_more_numbers_missing_than_it_ever_had_files_is_refused() {
+fn too_many_missing_sequence_numbers_are_rejected() {
     let most = 2 * small().files as u64;
     assert_eq!(planned([file(0, 1 + most, 1)]).planned_files.len() as u64, 1 + most);
     let refused =
-        plan::plan(vec![file(0, 2 + most, 1)], &small()).err().expect("nobody can tell what is lost");
+        plan::plan(vec![file(0, 2 + most, 1)], &small()).err().expect("the extent of the loss is unknown");
     assert!(refused.message.contains("number 1 to 11 are missing"), "{refused}");
 }
 
 #[test]
-fn an_old_copy_of_a_file_and_a_file_of_another_size_are_not_taken_for_the_right_one() {
+fn a_stale_copy_and_a_file_of_another_size_are_detected() {
     let mut old = file(1, 2, 1);
     old.header.as_mut().expect("it has one").nonce = [99; 16];
     let plan = planned([file(0, 1, 1), old, file(2, 3, 1)]);
@@ -97,12 +98,12 @@ fn an_old_copy_of_a_file_and_a_file_of_another_size_are_not_taken_for_the_right_
     assert_eq!(told(&plan.planned_files), expected);
     let mut other = file(1, 2, 1);
     other.header.as_mut().expect("it has one").file_bytes += BLOCK_BYTES as u64;
-    let refused = plan::plan(vec![other], &small()).err().expect("its positions mean nothing here");
+    let refused = plan::plan(vec![other], &small()).err().expect("its LSNs are incompatible");
     assert!(refused.message.contains("files of 28672 bytes"), "{refused}");
 }
 
 #[test]
-fn a_file_without_a_header_was_the_newest_when_its_first_write_claims_to_follow() {
+fn a_headerless_file_is_the_newest_if_its_first_write_claims_the_next_lsn() {
     let claims = |claim: u64| planned([file(0, 1, 1), file(1, 2, 1), headerless(2, Some(claim))]);
     let follows = first(3).0 + DATA_START;
     let plan = claims(follows);
@@ -113,13 +114,13 @@ fn a_file_without_a_header_was_the_newest_when_its_first_write_claims_to_follow(
         assert_eq!(
             (plan.planned_files.len(), plan.free),
             (2, vec![2]),
-            "{noise} is no position that comes next"
+            "{noise} is not the next file's first LSN"
         );
     }
 }
 
 #[test]
-fn a_file_that_is_gone_may_have_been_the_newest_when_the_newest_left_is_full() {
+fn a_missing_file_may_have_been_the_newest_if_the_newest_remaining_one_is_full() {
     let spec = small();
     let newest =
         |free_bytes: u64| Some(FileSpan { seq: 2, first: first(2), end: Lsn(first(3).0 - free_bytes) });
@@ -132,6 +133,6 @@ fn a_file_that_is_gone_may_have_been_the_newest_when_the_newest_left_is_full() {
         None,
         "one more would have fitted"
     );
-    assert_eq!(missing_newest(&[], newest(full), &spec), None, "no file is gone");
+    assert_eq!(missing_newest(&[], newest(full), &spec), None, "no file is missing");
     assert_eq!(missing_newest(&[0], None, &spec).map(|gone| gone.span.seq), Some(1));
 }

@@ -1,10 +1,10 @@
-//! The scan of real files: large ones in several reads, and blocks that cannot be read at all. It comes to the
-//! same as the scan in memory.
+//! Tests of the scan on simulated disks, with files that take several reads and with unreadable blocks. The
+//! results must match the in-memory scan.
 
 use super::*;
 use flumen_io::mem::DiskOp;
 
-/// Files that take several reads, with writes across their borders.
+/// Files that take several reads, with writes that span read boundaries.
 fn large() -> JournalSpec {
     JournalSpec {
         file_bytes: 5 << 20,
@@ -49,7 +49,7 @@ fn scanned_on_disk(world: &MemWorld, spec: &JournalSpec) -> (ScanLog, ScanReport
 }
 
 #[test]
-fn a_scan_in_several_reads_finds_every_write_and_every_damage() {
+fn a_scan_in_several_reads_finds_every_write_and_every_corruption() {
     let spec = large();
     let world = filled(&spec, 70);
     let (seen, report) = scanned_on_disk(&world, &spec);
@@ -66,7 +66,7 @@ fn a_scan_in_several_reads_finds_every_write_and_every_damage() {
 }
 
 #[test]
-fn a_read_that_fails_a_few_times_and_then_succeeds_is_no_damage() {
+fn a_transient_read_error_is_not_corruption() {
     let spec = large();
     let world = filled(&spec, 20);
     for _ in 0..3 {
@@ -88,7 +88,7 @@ fn a_visitor_that_fails_ends_the_scan() {
 
         async fn after_write(&mut self) -> flumen_model::Result<()> {
             match self.0 {
-                3 => Err(flumen_model::Error::new(flumen_model::Code::DiskFull, "no room for what was read")),
+                3 => Err(flumen_model::Error::new(flumen_model::Code::DiskFull, "the visitor ran out of space")),
                 _ => Ok(()),
             }
         }
@@ -104,7 +104,7 @@ fn a_visitor_that_fails_ends_the_scan() {
 }
 
 #[test]
-fn a_newest_file_without_a_header_or_gone_is_reported_and_a_directory_without_files_is_refused() {
+fn a_lost_newest_file_is_reported_and_an_empty_directory_is_rejected() {
     let spec = large();
     let world = filled(&spec, 70);
     let (all, report) = scanned_on_disk(&world, &spec);
@@ -142,7 +142,7 @@ fn a_newest_file_without_a_header_or_gone_is_reported_and_a_directory_without_fi
 }
 
 #[test]
-fn what_cannot_be_read_and_what_was_cut_off_reads_as_zeros() {
+fn unreadable_and_truncated_ranges_read_as_zeros() {
     let spec = large();
     let world = filled(&spec, 20);
     let compare = |images: &[Bytes]| {
@@ -150,7 +150,7 @@ fn what_cannot_be_read_and_what_was_cut_off_reads_as_zeros() {
         assert_eq!((on_disk.writes, on_disk.lost), (in_memory.writes, in_memory.lost));
         assert_eq!((report.end, report.durable, report.torn), (same.end, same.durable, same.torn));
     };
-    // The first read, and then both copies of the header, each tried four times; the block behind them is well.
+    // Fail the first read, and then all four attempts for each header copy. The block after them is readable.
     (0..9).for_each(|_| world.fail_next(DiskOp::Read, "J0000"));
     let mut headerless = images(&world, &spec);
     headerless[0] = [&[0; 8192], &headerless[0][8192..]].concat().into();

@@ -1,4 +1,4 @@
-//! The ring: it goes round and round, never over what is needed, and grows rather than stop.
+//! Tests of the ring: it wraps around, never overwrites a needed file, and grows instead of blocking.
 
 use super::*;
 use flumen_model::node::limits::BLOCK_BYTES;
@@ -8,7 +8,7 @@ fn large(index: u64) -> Frame {
 }
 
 #[test]
-fn the_ring_goes_round_many_times_and_keeps_what_is_not_released() {
+fn the_ring_wraps_around_and_keeps_unreleased_files() {
     let (world, spec) = (MemWorld::new(), small());
     formatted(&world, &spec);
     let main_spec = spec.clone();
@@ -37,7 +37,7 @@ fn the_ring_goes_round_many_times_and_keeps_what_is_not_released() {
     assert_eq!(frames, (first..=400).map(large).collect::<Vec<_>>());
     assert!(
         acks.windows(2).all(|pair| pair[0].lsn_end <= pair[1].lsn_start),
-        "positions are never used again"
+        "LSNs are never reused"
     );
 }
 
@@ -51,7 +51,7 @@ impl ScanLog {
 }
 
 #[test]
-fn what_is_admitted_fits_whatever_is_queued_and_the_reserve_stays() {
+fn admitted_appends_always_fit_without_the_reserved_files() {
     let (world, spec) = (MemWorld::new(), small());
     formatted(&world, &spec);
     let main_spec = spec.clone();
@@ -91,7 +91,7 @@ fn a_ring_without_a_free_file_grows_by_one() {
         let (acked, _acks) = mpsc::channel();
         let (journal, writer) = opened(&backend, &main_spec, acked).await;
         for index in 1..=30 {
-            // Nobody asks whether there is room and nobody releases.
+            // Append without checking the capacity or releasing files.
             journal.append([large(index)]);
             backend.sleep(Duration::from_millis(1)).await;
         }
@@ -151,7 +151,7 @@ fn a_ring_that_grew_gets_back_to_its_size_and_loses_nothing() {
 }
 
 #[test]
-fn starts_without_appends_use_up_no_files() {
+fn restarts_without_appends_use_no_files() {
     let (world, spec) = (MemWorld::new(), small());
     formatted(&world, &spec);
     for start in 0..20 {
@@ -174,7 +174,7 @@ fn starts_without_appends_use_up_no_files() {
 }
 
 #[test]
-fn a_file_that_was_cut_short_is_made_whole_before_it_is_used_again() {
+fn a_truncated_file_is_preallocated_again_before_reuse() {
     let (world, spec) = (MemWorld::new(), small());
     formatted(&world, &spec);
     world.cut(spec.file_path(0), BLOCK_BYTES as u64).expect("there");
@@ -192,12 +192,12 @@ fn a_file_that_was_cut_short_is_made_whole_before_it_is_used_again() {
 }
 
 #[test]
-fn a_file_that_a_killed_process_has_made_has_a_durable_name_before_anything_is_acked_in_it() {
+fn a_file_created_by_a_killed_process_is_made_durable_before_any_ack_in_it() {
     for seed in 0..8 {
         let (world, spec) = (MemWorld::new(), small());
         formatted(&world, &spec);
         let main_spec = spec.clone();
-        // The process is gone before it comes to flush the directory.
+        // The process is killed before it fsyncs the directory.
         let make = move |backend: MemBackend| async move {
             let slot = main_spec.files;
             let file = prewrite::open(&backend, &main_spec, slot).await.expect("space");

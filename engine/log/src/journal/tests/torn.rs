@@ -1,11 +1,11 @@
-//! A write that a crash cut off is dropped, whatever of it is there, and nothing else with it.
+//! A torn write is discarded, whichever of its sectors reached the disk, and no other write is affected.
 
 use super::*;
 use crate::journal::file::DATA_START;
 
 const SECTOR: usize = 512;
 
-/// The one live file of a journal: each write's bytes and frames, and what lay there before.
+/// A journal with one live file: its writes, and the file's contents before them.
 struct Open {
     spec: JournalSpec,
     images: Vec<Bytes>,
@@ -34,7 +34,7 @@ fn open() -> Open {
 }
 
 impl Open {
-    /// The journal as it is when of write `last` only the chosen sectors were written, and nothing later.
+    /// Scans the journal as if only the chosen sectors of write `last` were written, and no later write.
     fn torn(&self, last: usize, written: impl Fn(usize) -> bool) -> (ScanLog, ScanReport) {
         let (start, end) = (self.acks[last].lsn_start.0 as usize, self.acks[last].lsn_end.0 as usize);
         let mut image = self.before.to_vec();
@@ -52,14 +52,14 @@ impl Open {
     fn check(&self, last: usize, written: impl Fn(usize) -> bool + Copy, what: &str) {
         let (seen, report) = self.torn(last, written);
         let (whole, whole_report) = self.torn(last, |_| true);
-        assert_eq!(report.corruption, [], "{what}: an unacked write is no damage");
+        assert_eq!(report.corruption, [], "{what}: an unacknowledged write is not corruption");
         assert_eq!(whole.writes.len(), last + 1);
         match seen.writes.len() - last {
             0 => {
                 assert_eq!(seen.writes, whole.writes[..last], "{what}");
                 assert_eq!(report.end, if last == 0 { Lsn(DATA_START) } else { self.acks[last - 1].lsn_end });
             }
-            // Only bytes that hold no frames are missing.
+            // Only padding is missing.
             _ => assert_eq!((seen.writes, report.end), (whole.writes, whole_report.end), "{what}"),
         }
     }
@@ -80,7 +80,7 @@ fn a_write_torn_at_any_sector_is_dropped_whole() {
 }
 
 #[test]
-fn a_write_with_any_of_its_sectors_is_dropped_whole() {
+fn a_write_with_any_subset_of_its_sectors_is_dropped_whole() {
     let open = open();
     let mut rng = TestRng(5);
     for round in 0..400 {
@@ -90,18 +90,18 @@ fn a_write_with_any_of_its_sectors_is_dropped_whole() {
 }
 
 #[test]
-fn what_is_left_of_a_torn_write_is_told() {
+fn the_remnant_of_a_torn_write_is_reported() {
     let open = open();
     let last = open.acks.len() - 1;
     let (_, report) = open.torn(last, |sector| sector == 0);
     let torn = report.torn.expect("its first header is there");
     assert_eq!((torn.from, torn.to), (open.acks[last].lsn_start, open.acks[last].lsn_end));
     let (_, report) = open.torn(last, |_| false);
-    assert_eq!(report.torn, None, "a write that left nothing is not told from none");
+    assert_eq!(report.torn, None, "a write without a remnant cannot be detected");
 }
 
 #[test]
-fn damage_before_a_torn_write_is_damage() {
+fn corruption_before_a_torn_write_is_reported() {
     let open = open();
     let last = open.acks.len() - 1;
     let acked = open.acks[last - 1];
@@ -116,6 +116,6 @@ fn damage_before_a_torn_write_is_damage() {
     assert_eq!(seen.writes.len(), last - 1);
     assert_eq!(report.corruption.len(), 1, "{:?}", report.corruption);
     assert_eq!((report.corruption[0].from, report.corruption[0].to), (acked.lsn_start, acked.lsn_end));
-    assert_eq!(report.torn.expect("a trace").from, acked.lsn_end);
+    assert_eq!(report.torn.expect("a remnant").from, acked.lsn_end);
     assert_eq!(report.end, acked.lsn_end);
 }

@@ -1,4 +1,4 @@
-//! The writer: what gathers goes together, idle time is marked, a failed write ends everything.
+//! Tests of the journal writer: group commit, idle marks, and failure handling.
 
 use super::*;
 use flumen_io::Durability;
@@ -7,7 +7,7 @@ use flumen_model::{Code, Error};
 use std::cell::RefCell;
 
 thread_local! {
-    /// The world of the running test, for mains, which run on this thread.
+    /// The world of the running test, for the main futures, which run on this thread.
     static WORLD: RefCell<Option<MemWorld>> = const { RefCell::new(None) };
 }
 
@@ -31,7 +31,7 @@ fn with_journal<T: Send + 'static, F: Future<Output = T> + 'static>(
 }
 
 #[test]
-fn appends_gather_while_a_write_is_in_flight_and_go_together() {
+fn appends_queued_during_a_write_are_committed_together() {
     let ((acks, stats), _) = with_journal(|backend, journal, acks, _writer| async move {
         journal.append([frame(1)]);
         backend.sleep(Duration::from_micros(20)).await;
@@ -48,13 +48,13 @@ fn appends_gather_while_a_write_is_in_flight_and_go_together() {
 }
 
 #[test]
-fn who_waits_hurries_each_write_until_the_one_that_takes_the_last_of_the_queue() {
+fn writes_are_expedited_until_the_queue_is_empty() {
     with_journal(|_, journal, _, _writer| async move {
         let expedite = || journal.state.borrow_mut().take_durability();
         journal.append([frame(1)]);
         assert_eq!(expedite(), Durability::Background);
         journal.expedite();
-        assert_eq!([expedite(), expedite()], [Durability::Durable; 2], "the append is still there");
+        assert_eq!([expedite(), expedite()], [Durability::Durable; 2], "the append is still queued");
         journal.state.borrow_mut().queue.take(0, 8192, 8192, &mut Vec::new());
         assert_eq!([expedite(), expedite()], [Durability::Durable, Durability::Background]);
     });
@@ -87,11 +87,11 @@ fn an_idle_journal_writes_one_mark_and_then_nothing() {
 }
 
 #[test]
-fn lazy_appends_ride_with_the_next_append_or_with_the_mark() {
+fn lazy_appends_are_written_with_the_next_append_or_the_mark() {
     let ((ridden, marked), _) = with_journal(|backend, journal, acks, _writer| async move {
         let lazy = journal.append_lazy([frame(1)]);
         backend.sleep(Duration::from_micros(300)).await;
-        assert_eq!(acks.try_iter().count(), 0, "not written for its own sake");
+        assert_eq!(acks.try_iter().count(), 0, "a lazy append triggers no write");
         let urgent = journal.append([frame(2)]);
         assert!(urgent > lazy);
         backend.sleep(Duration::from_micros(400)).await;
@@ -120,7 +120,7 @@ fn closing_writes_what_is_queued_and_a_mark_and_then_stops() {
     assert_eq!(seen.frames(), [frame(1), frame(2)]);
 }
 
-/// What a journal says after a failure.
+/// Checks the journal's behavior after a failed write.
 async fn after(
     backend: MemBackend,
     journal: Rc<Journal<MemBackend>>,
@@ -139,7 +139,7 @@ async fn after(
 }
 
 #[test]
-fn a_failed_write_ends_the_journal_and_nothing_more_is_acked() {
+fn a_failed_write_stops_the_journal_and_all_acks() {
     let ((before, error), world) = with_journal(|backend, journal, acks, writer| async move {
         journal.append([frame(1)]);
         backend.sleep(Duration::from_millis(3)).await;
@@ -153,7 +153,7 @@ fn a_failed_write_ends_the_journal_and_nothing_more_is_acked() {
 }
 
 #[test]
-fn a_failed_file_header_ends_the_journal_too() {
+fn a_failed_header_write_stops_the_journal() {
     let ((before, error), _) = with_journal(|backend, journal, acks, writer| async move {
         fail_next(DiskOp::Write, "J0001");
         for index in 10..30 {
@@ -162,12 +162,12 @@ fn a_failed_file_header_ends_the_journal_too() {
         backend.sleep(Duration::from_millis(9)).await;
         after(backend, journal, acks, writer).await
     });
-    assert_eq!((before, error.code), (2, Code::LogFailed), "what went to the first file");
+    assert_eq!((before, error.code), (2, Code::LogFailed), "the writes to the first file were acknowledged");
     assert!(error.message.contains("J0001"), "{error}");
 }
 
 #[test]
-fn a_dropped_writer_ends_the_journal() {
+fn dropping_the_writer_stops_the_journal() {
     let (error, _) = with_journal(|backend, journal, _acks, _writer| async move {
         let report = scan(&backend, &small(), &mut ScanLog::default()).await.expect("readable");
         let other = Journal::open(&backend, small(), &report).await.expect("a fresh file is begun");
@@ -178,23 +178,23 @@ fn a_dropped_writer_ends_the_journal() {
             assert!(writer.as_mut().poll(&mut std::task::Context::from_waker(waker)).is_pending());
         }
         other.append([frame(1)]);
-        other.run_writer(|_| panic!("acked")).await.expect_err("its fate is unknown")
+        other.run_writer(|_| panic!("acked")).await.expect_err("the outcome of its write is unknown")
     });
     assert_eq!(error.code, Code::LogFailed);
 }
 
 #[test]
-fn a_scan_that_cannot_flush_a_file_is_refused() {
+fn a_scan_fails_if_it_cannot_fsync_a_file() {
     let (world, spec) = (MemWorld::new(), small());
     formatted(&world, &spec);
     world.fail_next(DiskOp::Sync, "J0002");
     let main = move |backend: MemBackend| async move { scan(&backend, &spec, &mut ScanLog::default()).await };
-    let error = run(MemMachine::new(world, 1), main).expect("it ends").expect_err("what is read may vanish");
+    let error = run(MemMachine::new(world, 1), main).expect("it ends").expect_err("data that is not durable could vanish");
     assert!(error.message.contains("J0002"), "{error}");
 }
 
 #[test]
-fn formatting_refuses_a_used_journal_and_finishes_one_that_was_cut_off() {
+fn formatting_rejects_a_used_journal_and_completes_an_interrupted_one() {
     let (_, world) = with_journal(|_, journal, _, writer| async move {
         journal.append([frame(1)]);
         journal.close();
@@ -214,12 +214,12 @@ fn formatting_refuses_a_used_journal_and_finishes_one_that_was_cut_off() {
     let machine = MemMachine::new(cut_off.clone(), 1).stop_after(Duration::from_micros(700));
     assert_eq!(run(machine, main), None);
     cut_off.crash(3);
-    format_again(&cut_off).expect("it is made whole");
+    format_again(&cut_off).expect("formatting completes");
     assert_eq!(cut_off.files().len(), spec.files);
 }
 
 #[test]
-fn formatting_writes_every_byte_with_noise_and_says_how_far_it_is() {
+fn formatting_fills_every_byte_with_random_data_and_reports_progress() {
     const MIB: u64 = 1 << 20;
     let (world, spec) = (MemWorld::new(), JournalSpec { file_bytes: 5 * MIB / 2, files: 4, ..small() });
     let format_all = |world: &MemWorld, seed| {
@@ -231,9 +231,9 @@ fn formatting_writes_every_byte_with_noise_and_says_how_far_it_is() {
         run(MemMachine::new(world.clone(), seed), main).expect("it ends")
     };
     world.fail_next(DiskOp::Sync, "J0002");
-    let error = format_all(&world, 1).expect_err("a file was not flushed");
+    let error = format_all(&world, 1).expect_err("an fsync failed");
     assert!(error.message.contains("J0002"), "{error}");
-    let steps = format_all(&world, 2).expect("it is made whole");
+    let steps = format_all(&world, 2).expect("formatting completes");
     assert_eq!((steps.len(), steps.last()), (4 * 3, Some(&(10 * MIB, 10 * MIB))));
     assert!(steps.is_sorted_by(|one, next| one.0 < next.0), "{steps:?}");
     let images = images(&world, &spec);
@@ -241,5 +241,5 @@ fn formatting_writes_every_byte_with_noise_and_says_how_far_it_is() {
     let written = words.len();
     words.sort_unstable();
     words.dedup();
-    assert_eq!((written as u64, words.len()), (5 * MIB / 8, written), "no device finds anything twice");
+    assert_eq!((written as u64, words.len()), (5 * MIB / 8, written), "the data cannot be deduplicated");
 }

@@ -1,5 +1,5 @@
-//! Long runs that are written once: whatever is acked comes back after each crash on their way, and after whatever happens to
-//! their files while the journal refers to them.
+//! Tests of the journal bypass. Acknowledged batches survive a crash at any stage, and any operation on their
+//! files while the journal references them.
 
 mod crashes;
 mod files;
@@ -12,10 +12,10 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 const VALUE_BYTES: usize = 30_000;
-/// So many batches fill one of [`Quiet`]'s segments.
+/// The number of batches that fill one of [`NoopEngine`]'s segments.
 const PER_SEGMENT: u64 = 34;
 
-/// A batch that no other term or offset has.
+/// A large batch whose contents are unique to its term and offset.
 fn large(term: u32, offset: u64) -> Entry {
     let value: Vec<u8> =
         (0..VALUE_BYTES).map(|at| (at / 7) as u8 ^ offset as u8 ^ (term << 5) as u8).collect();
@@ -34,7 +34,7 @@ fn is_there(world: &MemWorld, base_offset: u64) -> bool {
     world.files().iter().any(|(path, _)| *path == file_of(base_offset))
 }
 
-/// Hears which Readys are durable.
+/// Records the durable `Ready`s.
 #[derive(Default)]
 struct RecordingReplay(RefCell<Vec<(RaftGroupId, u64)>>);
 
@@ -54,20 +54,20 @@ impl LogEvents for RecordingReplay {
     }
 }
 
-/// A log at work with one partition, and the least of an engine.
+/// A running log with one partition and a minimal engine.
 struct Rig {
     backend: MemBackend,
     shard: Rc<ShardLog<MemBackend>>,
     log: Rc<RaftGroupLog<MemBackend>>,
     ear: Rc<RecordingReplay>,
-    /// What was durable and not known to be committed at the start.
+    /// The entries that were durable but not known to be committed at startup.
     open: Vec<Entry>,
     number: Cell<u64>,
     failure: Rc<Cell<Option<flumen_model::Code>>>,
 }
 
 impl Rig {
-    /// A new directory, with batches 0 and 1: only the first had to go through the journal.
+    /// Creates a directory with batches 0 and 1, of which only the first goes through the journal.
     async fn warm(backend: &MemBackend, start: SnapshotPoint) -> Rig {
         formatted(backend).await;
         Superblock::enable_feature(backend, DATA.as_ref(), Feature::JournalBypass).await.expect("space");
@@ -114,7 +114,7 @@ impl Rig {
         self.log.segments().expect("a partition")
     }
 
-    /// Hands a Ready over, and returns its number.
+    /// Writes a `Ready` and returns its number.
     fn send(&self, term: u32, entries: Vec<Entry>) -> u64 {
         let hard_state = HardState { term: Term(term), vote: REPLICA, commit: self.log.state().start.index };
         self.number.set(self.number.get() + 1);
@@ -127,7 +127,7 @@ impl Rig {
         self.ear.0.borrow().contains(&(RAFT_GROUP, number))
     }
 
-    /// Batches are durable, and not committed.
+    /// Makes batches durable without committing them.
     async fn append(&self, term: u32, offsets: Range<u64>) {
         let number = self.send(term, offsets.map(|offset| large(term, offset)).collect());
         self.shard.written().await;
@@ -139,7 +139,7 @@ impl Rig {
         self.segments().flush(&self.backend, true, Quiet.roll_limits(RAFT_GROUP)).await.expect("space");
     }
 
-    /// Batches are durable, committed and spread, one after the other.
+    /// Makes each batch durable, commits it and flushes it.
     async fn produce(&self, term: u32, offsets: Range<u64>) {
         for offset in offsets {
             self.append(term, offset..offset + 1).await;
@@ -156,7 +156,7 @@ impl Rig {
         self.shard.stats().bypass_bytes
     }
 
-    /// Commits what is open, and reads all from an offset on, from disk.
+    /// Commits the recovered uncommitted entries, and reads everything from an offset on from disk.
     async fn stored(&self, from: u64) -> Vec<u8> {
         assert_eq!(self.log.corrupt_range(), None);
         let applied = self.log.state().start.index;
@@ -176,7 +176,7 @@ impl Rig {
     }
 }
 
-/// Runs a life that ends with a loss of power.
+/// Runs one incarnation that ends with a power loss.
 fn incarnation<F: Future<Output = ()> + 'static>(
     world: &MemWorld,
     seed: u64,
@@ -186,18 +186,18 @@ fn incarnation<F: Future<Output = ()> + 'static>(
     world.crash(seed);
 }
 
-/// Two more lives find these bytes from an offset on, and spread them anew.
+/// Checks that two more incarnations recover these bytes from an offset on, and flush them again.
 fn comes_back(world: &MemWorld, from: u64, bytes: &[u8]) {
     for seed in [11, 12] {
         let bytes = bytes.to_vec();
         incarnation(world, seed, move |backend| async move {
-            assert!(Rig::again(&backend).await.stored(from).await == bytes, "life {seed}");
+            assert!(Rig::again(&backend).await.stored(from).await == bytes, "incarnation {seed}");
         });
     }
 }
 
 #[test]
-fn a_long_run_reaches_the_disk_once_and_its_segments_are_those_of_a_log_that_writes_twice() {
+fn bypassed_batches_are_written_once_and_produce_identical_segments() {
     let files = |is_on: bool| {
         let world = MemWorld::new();
         run(&world, 1, move |backend| async move {
@@ -212,7 +212,7 @@ fn a_long_run_reaches_the_disk_once_and_its_segments_are_those_of_a_log_that_wri
             match is_on {
                 true => assert!(written < bytes * 3 / 2 && rig.bypassed() > bytes * 3 / 4, "{written}"),
                 false => {
-                    assert!(written > bytes && rig.bypassed() == 0, "an old directory has no references")
+                    assert!(written > bytes && rig.bypassed() == 0, "a directory without the feature has no references")
                 }
             }
         });
@@ -223,7 +223,7 @@ fn a_long_run_reaches_the_disk_once_and_its_segments_are_those_of_a_log_that_wri
 }
 
 #[test]
-fn runs_follow_each_other_without_a_wait_and_small_batches_between_them_find_their_places() {
+fn bypass_writes_are_pipelined_and_interleave_with_small_batches() {
     let entry = |offset| if offset % 3 == 0 { entry(offset) } else { large(1, offset) };
     let world = MemWorld::new();
     incarnation(&world, 1, move |backend| async move {
@@ -243,7 +243,7 @@ fn runs_follow_each_other_without_a_wait_and_small_batches_between_them_find_the
 }
 
 #[test]
-fn a_small_partition_is_acked_while_the_run_of_another_one_is_on_its_way() {
+fn a_small_partition_is_acked_during_the_bypass_write_of_another() {
     run(&MemWorld::new(), 1, |backend| async move {
         let rig = Rig::warm(&backend, birth()).await;
         let small = rig.shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
@@ -255,7 +255,7 @@ fn a_small_partition_is_acked_while_the_run_of_another_one_is_on_its_way() {
 }
 
 #[test]
-fn what_is_held_for_a_run_is_written_before_the_log_closes() {
+fn held_appends_are_written_before_the_log_closes() {
     let world = MemWorld::new();
     incarnation(&world, 1, |backend| async move {
         let rig = Rig::warm(&backend, birth()).await;
@@ -268,7 +268,7 @@ fn what_is_held_for_a_run_is_written_before_the_log_closes() {
 }
 
 #[test]
-fn a_start_reads_back_no_more_than_a_journal_holds_however_much_was_written_once() {
+fn the_referenced_bytes_stay_below_the_journal_size() {
     run(&MemWorld::new(), 1, |backend| async move {
         let spec = super::histories::small_files;
         formatted_as(&backend, &spec()).await;
@@ -283,7 +283,7 @@ fn a_start_reads_back_no_more_than_a_journal_holds_however_much_was_written_once
 }
 
 #[test]
-fn the_cache_keeps_its_budget_while_the_spreader_never_rests() {
+fn the_cache_stays_within_its_size_while_the_flusher_is_always_busy() {
     run(&MemWorld::new(), 1, |backend| async move {
         let rig = Rig::warm(&backend, birth()).await;
         let shard = rig.shard.clone();

@@ -1,10 +1,11 @@
-//! Journal files of groups with other voters: each is free again once what it holds is applied, or replaced.
+//! Tests of freeing journal files when Raft groups have other voters. A file is freed once its entries are
+//! applied or replaced.
 
 use super::outcome::{OTHER, next_file};
 use super::*;
 use std::cell::{Cell, RefCell};
 
-/// Entries of a later term take the place of all from this offset on.
+/// A write in which entries of a later term replace all entries from these offsets on.
 fn replaced(term: u32, offsets: std::ops::Range<u64>, commit: u64) -> Write {
     let entries = offsets.map(|offset| Entry { term: Term(term), ..entry(offset) }).collect();
     let hard_state = HardState { term: Term(term), vote: ReplicaId(8), commit: Index(commit) };
@@ -24,7 +25,7 @@ async fn freed(backend: &MemBackend, log: &ShardLog<MemBackend>) -> u64 {
 }
 
 #[test]
-fn a_file_is_free_once_what_replaces_its_open_entries_is_committed_also_after_a_restart() {
+fn a_file_is_freed_once_its_replaced_entries_are_superseded_even_after_a_restart() {
     for restarts in [false, true] {
         let world = MemWorld::new();
         run(&world, 1, move |backend| async move {
@@ -35,7 +36,7 @@ fn a_file_is_free_once_what_replaces_its_open_entries_is_committed_also_after_a_
             let filler = shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
             shard.write(&log, 1, &write(0..20, 4));
             next_file(&backend, shard, &filler).await;
-            // The log is shorter than it was, and all of it is committed.
+            // The log is now shorter, and fully committed.
             shard.write(&log, 2, &replaced(2, 3..6, 7));
             (0..3).for_each(|offset| shard.apply(&log, &entry(offset)));
             replaced(2, 3..6, 7).entries.iter().for_each(|entry| shard.apply(&log, entry));
@@ -50,7 +51,7 @@ fn a_file_is_free_once_what_replaces_its_open_entries_is_committed_also_after_a_
             let (recovered, writer) = opened(&backend).await;
             let raft_group = &recovered.raft_groups[0];
             assert_eq!(raft_group.log.high_watermark(), Offset(6));
-            assert_eq!(raft_group.restored.as_ref().expect("nothing is damaged").last, (Index(7), Term(2)));
+            assert_eq!(raft_group.restored.as_ref().expect("nothing is corrupt").last, (Index(7), Term(2)));
             freeing(&backend, &recovered.log);
             assert_eq!(freed(&backend, &recovered.log).await, 1);
             recovered.log.close();
@@ -60,7 +61,7 @@ fn a_file_is_free_once_what_replaces_its_open_entries_is_committed_also_after_a_
 }
 
 #[test]
-fn a_file_with_open_entries_is_free_once_they_are_applied() {
+fn a_file_with_uncommitted_entries_is_freed_once_they_are_applied() {
     run(&MemWorld::new(), 1, |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
@@ -70,9 +71,9 @@ fn a_file_with_open_entries_is_free_once_they_are_applied() {
         shard.write(&log, 1, &write(0..5, 1));
         next_file(&backend, shard, &filler).await;
         freeing(&backend, shard);
-        assert_eq!(freed(&backend, shard).await, 0, "nothing else has them");
+        assert_eq!(freed(&backend, shard).await, 0, "only this file has the entries");
         (0..4).for_each(|offset| shard.apply(&log, &entry(offset)));
-        assert_eq!(freed(&backend, shard).await, 0, "one is open still");
+        assert_eq!(freed(&backend, shard).await, 0, "one entry is still not applied");
         shard.apply(&log, &entry(4));
         assert_eq!(freed(&backend, shard).await, 1);
         shard.close();
@@ -81,7 +82,7 @@ fn a_file_with_open_entries_is_free_once_they_are_applied() {
 }
 
 #[test]
-fn what_a_freed_file_had_of_a_replaced_suffix_is_not_missed() {
+fn freeing_a_file_with_part_of_a_replaced_suffix_is_not_corruption() {
     let world = MemWorld::new();
     run(&world, 1, |backend| async move {
         formatted(&backend).await;
@@ -89,7 +90,7 @@ fn what_a_freed_file_had_of_a_replaced_suffix_is_not_missed() {
         let shard = &recovered.log;
         let log = shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
         let filler = shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
-        // Open entries in two files, replaced from the first one on in a third.
+        // Uncommitted entries in two files are all replaced in a third.
         shard.write(&log, 1, &write(0..10, 4));
         next_file(&backend, shard, &filler).await;
         shard.write(&log, 2, &write(10..20, 4));
@@ -98,7 +99,7 @@ fn what_a_freed_file_had_of_a_replaced_suffix_is_not_missed() {
         shard.write(&log, 3, &replaced(2, 3..5, 4));
         freeing(&backend, shard);
         assert_eq!(freed(&backend, shard).await, 1);
-        // The next file that is begun says that the first is gone.
+        // The next file's header records that the first is free.
         next_file(&backend, shard, &filler).await;
         shard.close();
         writer.await.expect("sound");
@@ -115,7 +116,7 @@ fn what_a_freed_file_had_of_a_replaced_suffix_is_not_missed() {
     });
 }
 
-/// An engine with a group that has no quorum.
+/// An engine with a Raft group that has no quorum.
 struct NoQuorum(RefCell<Vec<Entry>>);
 
 impl LogEvents for NoQuorum {
@@ -137,7 +138,7 @@ impl LogEvents for NoQuorum {
 }
 
 #[test]
-fn what_a_group_without_a_quorum_has_open_holds_no_file_and_outlives_all_that_had_it() {
+fn uncommitted_entries_without_a_quorum_pin_no_file_and_survive_recycling() {
     let world = MemWorld::new();
     run(&world, 1, |backend| async move {
         formatted(&backend).await;
@@ -155,7 +156,7 @@ fn what_a_group_without_a_quorum_has_open_holds_no_file_and_outlives_all_that_ha
                 assert!(shard.free_oldest(&events).await.expect("space"));
             }
             if round == 1 {
-                // A new leader has others, and no quorum either.
+                // A new leader replaces some entries, and has no quorum either.
                 shard.write(&log, 2, &replaced(2, 10..12, 4));
                 *lonely.0.borrow_mut() = [write(3..10, 4).entries, replaced(2, 10..12, 4).entries].concat();
             }
@@ -176,7 +177,7 @@ fn what_a_group_without_a_quorum_has_open_holds_no_file_and_outlives_all_that_ha
     });
 }
 
-/// Counts the groups whose batches were sent to their segments.
+/// Counts the partitions whose segment flush has started.
 struct Flushing(Cell<usize>);
 
 impl LogEvents for Flushing {
@@ -195,7 +196,7 @@ impl LogEvents for Flushing {
 }
 
 #[test]
-fn few_groups_are_flushed_at_once_beside_acks_and_many_when_the_journal_fills_and_descriptors_allow() {
+fn checkpoint_concurrency_rises_when_the_journal_fills_and_descriptors_allow() {
     for (free_files, open_segments_max, at_once) in [(3, 4096, 4), (2, 4096, 32), (2, 32, 8)] {
         run(&MemWorld::new(), 1, move |backend| async move {
             formatted(&backend).await;

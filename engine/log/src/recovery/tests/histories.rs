@@ -1,5 +1,6 @@
-//! Any history of a few groups with three voters: appends, replaced suffixes, commits, checkpoints, installs, replicas that
-//! go and come back. It is cut off at any moment, and what recovery makes of it is what a plain model says.
+//! A model test with random histories of a few three-voter Raft groups: appends, replaced suffixes, commits,
+//! checkpoints, snapshot installs, and replicas that are removed and return. Each history crashes at a random
+//! time, and the recovered state must match the model.
 
 use super::*;
 use crate::shard_log::SnapshotState;
@@ -12,7 +13,7 @@ use std::sync::mpsc::Sender;
 const RAFT_GROUPS: u64 = 3;
 const SEEDS: u64 = 60;
 
-/// A small deterministic source of chance.
+/// A small deterministic RNG.
 struct Chance(u64);
 
 impl Chance {
@@ -22,14 +23,14 @@ impl Chance {
     }
 }
 
-/// What one replica is, whatever way it came there.
+/// The expected state of one replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Model {
     replica: ReplicaId,
     hard_state: HardState,
-    /// Where its log last began, and the offset that came next.
+    /// The index and next offset at the last reset of its log.
     begin: (Index, Offset),
-    /// All entries behind that.
+    /// All entries since then.
     log: Vec<Entry>,
 }
 
@@ -51,7 +52,7 @@ impl Model {
         (self.hard_state.commit.0 - self.begin.0.0) as usize
     }
 
-    /// The next batch: its offset is its place.
+    /// Appends the next batch, whose offset follows from its position in the log.
     fn append(&mut self, bytes: usize) {
         let offset = self.begin.1.0 + self.log.len() as u64;
         let term = self.hard_state.term;
@@ -64,13 +65,14 @@ impl Model {
 
 type Models = BTreeMap<RaftGroupId, Model>;
 
-/// What the test is told while the history runs: the models before a step, and how many steps are durable.
+/// The events that a running history reports: the models that a step will lead to, and the number of durable
+/// steps.
 enum Told {
     Begun(Models),
     Durable(u64),
 }
 
-/// The engine's ear, which passes on what is durable.
+/// The log callbacks, which report the durable steps.
 struct RecordingReplay {
     durable: Cell<u64>,
     tell: Sender<Told>,
@@ -94,20 +96,21 @@ impl LogEvents for RecordingReplay {
     }
 }
 
-/// A history on its way.
+/// A running history.
 struct History {
     backend: MemBackend,
     log: Rc<ShardLog<MemBackend>>,
     ear: Rc<RecordingReplay>,
     models: Models,
-    /// Committed entries and the step that made them durable here: only then are they applied.
+    /// The committed entries, each with the step that makes it durable here. They are applied only after
+    /// that.
     committed: VecDeque<(u64, RaftGroupId, Entry)>,
     steps: u64,
     replicas: u64,
 }
 
 impl History {
-    /// A step is about to be queued that leads to the models of now.
+    /// Reports that a step is about to be queued that leads to the current models.
     fn begin(&mut self) -> u64 {
         self.steps += 1;
         self.ear.tell.send(Told::Begun(self.models.clone())).expect("the test waits");
@@ -136,13 +139,14 @@ impl History {
         self.log.create_raft_group(raft_group, TOPIC, number, ReplicaId(self.replicas), start);
     }
 
-    /// A Ready: entries from an index on, which may replace others, and how far all is committed.
+    /// Writes a `Ready` with new entries, which may replace others, and a commit index.
     fn write(&mut self, raft_group: RaftGroupId, rng: &mut Chance) {
         let model = self.models.get_mut(&raft_group).expect("it is there");
         let (before, mut first) = (model.committed(), model.log.len());
         let replaces = rng.below(3) == 0;
         if replaces {
-            // A new leader has other entries from somewhere behind the commit on, one at least.
+            // A new leader replaces the entries from some point after the commit index with at least one new
+            // entry.
             first -= rng.below((first - before) as u64 + 1) as usize;
             model.log.truncate(first);
             model.hard_state.term.0 += 1;
@@ -181,7 +185,7 @@ impl History {
             must_sync: true,
             entries: Vec::new(),
         };
-        // One in three has a machine that goes ahead in parts.
+        // One install in three has a snapshot that is split into parts.
         let machine = vec![7; if rng.below(3) == 0 { 1_200_000 } else { 10 }].into();
         let image = SnapshotState { next_offset: Offset(offset), machine, ..SnapshotState::default() };
         let number = self.begin();
@@ -189,7 +193,7 @@ impl History {
         self.log.install(&log, number, &write, image, &*self.ear).await.expect("space");
     }
 
-    /// A replica goes: its files only once the journal durably says so.
+    /// Removes a replica. Its files are deleted only once the removal is durable.
     async fn remove(&mut self, log: &Rc<RaftGroupLog<MemBackend>>) {
         self.apply(true).await;
         self.models.remove(&log.raft_group());
@@ -227,7 +231,7 @@ pub(super) fn small_files() -> ShardLogSpec {
 }
 
 async fn live(backend: MemBackend, seed: u64, tell: Sender<Told>) {
-    let log = recover(&backend, small_files(), &mut Quiet).await.expect("a sound directory").log;
+    let log = recover(&backend, small_files(), &mut Quiet).await.expect("the directory is intact").log;
     let ear = Rc::new(RecordingReplay { durable: Cell::new(0), tell });
     let events: Rc<dyn LogEvents> = ear.clone();
     let (writing, of_writer) = (log.clone(), events.clone());
@@ -252,13 +256,13 @@ async fn live(backend: MemBackend, seed: u64, tell: Sender<Told>) {
     freeing.await.expect("sound");
 }
 
-/// What was found, in the model's words; the log's beginning is the model's to say.
+/// Converts a recovered Raft group to a model. The start of the log is taken from the expected model.
 async fn found(
     backend: &MemBackend,
     raft_group: &RecoveredRaftGroup<MemBackend>,
     models: &Models,
 ) -> Option<Model> {
-    let restored = raft_group.restored.as_ref().expect("nothing is damaged");
+    let restored = raft_group.restored.as_ref().expect("nothing is corrupt");
     assert_eq!(restored.check(), Ok(()));
     let model = models.get(&raft_group.log.raft_group())?;
     let (begin, end) = (model.begin, raft_group.log.high_watermark());
@@ -269,7 +273,7 @@ async fn found(
         let next = Offset(begin.1.0 + log.len() as u64);
         let runs = segments.read(backend, &budget, next, end, 1 << 20).await.expect("intact");
         if runs.is_empty() {
-            // The model of another step, which has records that an install has passed by.
+            // This is the model of another step, with records that an install has skipped.
             return None;
         }
         for batch in runs.iter().flat_map(|run| Batches::new(run)) {
@@ -284,7 +288,7 @@ async fn found(
 }
 
 #[test]
-fn any_history_that_is_cut_off_comes_back_as_a_plain_model_says() {
+fn any_crashed_history_recovers_to_a_state_of_the_model() {
     let (mut cut, mut grown) = (0, 0);
     for seed in 0..SEEDS {
         let world = MemWorld::new();
@@ -304,10 +308,10 @@ fn any_history_that_is_cut_off_comes_back_as_a_plain_model_says() {
         cut += usize::from(durable + 1 < models.len());
         grown += usize::from(durable > 100);
         run(&world, seed, move |backend| async move {
-            // The second time, from what the first start made of the journal.
+            // The second recovery reads the journal as the first one left it.
             for _ in 0..2 {
                 let recovered =
-                    recover(&backend, small_files(), &mut Quiet).await.expect("a sound directory");
+                    recover(&backend, small_files(), &mut Quiet).await.expect("the directory is intact");
                 let mut told = Vec::new();
                 for (step, models) in models.iter().enumerate().skip(durable) {
                     let mut here = Models::new();
@@ -339,5 +343,5 @@ fn any_history_that_is_cut_off_comes_back_as_a_plain_model_says() {
             }
         });
     }
-    assert!(cut > SEEDS as usize / 4 && grown > SEEDS as usize / 4, "{cut} were cut off, {grown} were long");
+    assert!(cut > SEEDS as usize / 4 && grown > SEEDS as usize / 4, "{cut} histories were interrupted, {grown} were long");
 }

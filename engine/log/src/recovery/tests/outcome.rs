@@ -1,4 +1,5 @@
-//! What recovery makes of a journal: sound groups come back as they were written, and damage stops those that it hit.
+//! Tests of recovery's results: intact Raft groups come back as they were written, and corruption stops only
+//! those that it affects.
 
 use super::*;
 
@@ -10,7 +11,7 @@ fn entries(term: u32, offsets: std::ops::Range<u64>) -> Vec<Entry> {
     offsets.map(|offset| Entry { term: Term(term), ..entry(offset) }).collect()
 }
 
-/// What a group writes in one life and what recovery makes of it in the next.
+/// Writes to a Raft group, restarts, and checks the recovered Raft group.
 fn comes_back(
     writes: Vec<Write>,
     assess_corruption: impl FnOnce(&RecoveredRaftGroup<MemBackend>) + Send + 'static,
@@ -33,16 +34,16 @@ fn comes_back(
 }
 
 #[test]
-fn a_sound_group_has_its_vote_its_terms_and_its_uncommitted_tail_again() {
+fn an_intact_raft_group_recovers_its_vote_terms_and_uncommitted_tail() {
     let written = |hard_state, entries| Write { point: None, hard_state, entries, must_sync: true };
     let writes = vec![
         written(vote(1, 7, 4), entries(1, 0..5)),
-        // A new leader replaces what is not committed.
+        // A new leader replaces the uncommitted entries.
         written(vote(2, 7, 4), entries(2, 3..6)),
         written(vote(3, 9, 6), entries(3, 6..8)),
     ];
     comes_back(writes, |raft_group| {
-        let restored = raft_group.restored.clone().expect("nothing is damaged");
+        let restored = raft_group.restored.clone().expect("nothing is corrupt");
         assert_eq!(restored.hard_state, vote(3, 9, 6).expect("one"));
         assert_eq!((restored.start.index, restored.start.term), (Index(6), Term(2)));
         assert_eq!(restored.entries, [entries(2, 5..6), entries(3, 6..8)].concat());
@@ -55,7 +56,7 @@ fn a_sound_group_has_its_vote_its_terms_and_its_uncommitted_tail_again() {
 }
 
 #[test]
-fn a_checkpoint_and_what_is_behind_it_come_back_as_one_log() {
+fn a_checkpoint_and_later_entries_recover_as_one_log() {
     let world = MemWorld::new();
     run(&world, 1, |backend| async move {
         formatted(&backend).await;
@@ -75,7 +76,7 @@ fn a_checkpoint_and_what_is_behind_it_come_back_as_one_log() {
     run(&world, 2, |backend| async move {
         let (recovered, writer) = opened(&backend).await;
         let raft_group = &recovered.raft_groups[0];
-        let restored = raft_group.restored.clone().expect("nothing is damaged");
+        let restored = raft_group.restored.clone().expect("nothing is corrupt");
         assert_eq!((restored.start.index, restored.last), (Index(9), (Index(10), Term(1))));
         assert_eq!((raft_group.log.log_start(), raft_group.log.high_watermark()), (Offset(3), Offset(7)));
         let segments = raft_group.log.segments().expect("a partition");
@@ -89,12 +90,12 @@ fn a_checkpoint_and_what_is_behind_it_come_back_as_one_log() {
 }
 
 pub(super) const OTHER: RaftGroupId = RaftGroupId(RAFT_GROUP.0 + 1);
-/// A hard state, a batch and a write's directory, as the journal numbers them.
+/// The on-disk frame kinds of a hard state, a batch and a write directory.
 const VOTE: u8 = 5;
 pub(super) const BATCH: u8 = 1;
 pub(super) const DIRECTORY: u8 = 9;
 
-/// What the first group writes behind everything else.
+/// What the first Raft group writes last.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Then {
     Nothing,
@@ -103,7 +104,8 @@ enum Then {
     Checkpoint,
 }
 
-/// Hits the frames of these kinds, groups and terms in the first journal file, each searched for behind the one before.
+/// Corrupts the frames with these kinds, Raft groups and terms in the first journal file. Each is searched
+/// for after the previous one.
 pub(super) fn strike(world: &MemWorld, hit: &[(u8, RaftGroupId, u32)]) {
     let path = spec().journal_spec().dir.join("J0000");
     let file = world.read_file(&path).expect("there");
@@ -122,7 +124,8 @@ pub(super) fn strike(world: &MemWorld, hit: &[(u8, RaftGroupId, u32)]) {
     }
 }
 
-/// Two groups write by turns, one write each; then frames are hit. Gives the damage of both, and whether a group that nobody knows may have been lost.
+/// Two Raft groups write alternately, and then some frames are corrupted. Returns where each is corrupt, and
+/// whether an unknown Raft group may have been lost.
 fn after_a_blow(then: Then, hit: &[(u8, RaftGroupId, u32)]) -> ([Option<u64>; 2], bool) {
     let world = MemWorld::new();
     run(&world, 1, move |backend| async move {
@@ -168,11 +171,11 @@ fn after_a_blow(then: Then, hit: &[(u8, RaftGroupId, u32)]) -> ([Option<u64>; 2]
 }
 
 #[test]
-fn damage_in_the_journal_stops_the_groups_that_it_may_have_hit_and_no_other() {
+fn journal_corruption_stops_exactly_the_raft_groups_that_it_may_affect() {
     let vote = [(VOTE, RAFT_GROUP, 2)];
     assert_eq!(after_a_blow(Then::Nothing, &[]), ([None, None], false));
     assert_eq!(after_a_blow(Then::Nothing, &vote), ([Some(3), None], false), "a vote is lost");
-    assert_eq!(after_a_blow(Then::Vote, &vote), ([None, None], false), "a newer one is there");
+    assert_eq!(after_a_blow(Then::Vote, &vote), ([None, None], false), "a newer vote supersedes it");
     assert_eq!(
         after_a_blow(Then::Nothing, &[(BATCH, OTHER, 2)]),
         ([None, Some(3)], false),
@@ -180,19 +183,19 @@ fn damage_in_the_journal_stops_the_groups_that_it_may_have_hit_and_no_other() {
     );
     let nameless = [(BATCH, OTHER, 2), (DIRECTORY, RaftGroupId(0), 0)];
     for then in [Then::Nothing, Then::Vote] {
-        assert_eq!(after_a_blow(then, &nameless), ([Some(3), Some(3)], true), "nobody knows whose they were");
+        assert_eq!(after_a_blow(then, &nameless), ([Some(3), Some(3)], true), "the affected Raft groups are unknown");
     }
     for then in [Then::Entries, Then::Checkpoint] {
         assert_eq!(
             after_a_blow(then, &nameless),
             ([None, Some(3)], true),
-            "what follows on proves what was before"
+            "later frames prove the earlier ones complete"
         );
     }
 }
 
 #[test]
-fn recovery_holds_no_more_in_memory_than_service_and_every_record_is_there_once() {
+fn recovery_stays_within_the_cache_size_and_recovers_every_record_once() {
     const RECORDS: u64 = 110;
     const AT_ONCE: u64 = 10;
     let large = |offset: u64| entry_of(offset, &[offset as u8; 7_000]);
@@ -221,8 +224,8 @@ fn recovery_holds_no_more_in_memory_than_service_and_every_record_is_there_once(
         let cached = |raft_group: &RecoveredRaftGroup<MemBackend>| {
             raft_group.log.segments().expect("a partition").cached_bytes()
         };
-        assert_eq!(held, recovered.raft_groups.iter().map(cached).sum::<usize>(), "what is there is counted");
-        assert!(held > 0, "the newest are");
+        assert_eq!(held, recovered.raft_groups.iter().map(cached).sum::<usize>(), "all cached bytes are accounted for");
+        assert!(held > 0, "the newest batches are cached");
         let expected: Vec<u8> = (0..RECORDS).flat_map(|offset| large(offset).data.to_vec()).collect();
         for raft_group in &recovered.raft_groups {
             let segments = raft_group.log.segments().expect("a partition");
@@ -242,7 +245,7 @@ fn recovery_holds_no_more_in_memory_than_service_and_every_record_is_there_once(
 }
 
 #[test]
-fn a_file_with_records_of_a_recovered_group_is_freed_only_behind_a_new_checkpoint() {
+fn a_file_with_recovered_records_is_freed_only_after_a_new_checkpoint() {
     let world = MemWorld::new();
     run(&world, 1, |backend| async move {
         formatted(&backend).await;
@@ -256,7 +259,7 @@ fn a_file_with_records_of_a_recovered_group_is_freed_only_behind_a_new_checkpoin
         let (recovered, writer) = opened(&backend).await;
         let events: Rc<dyn LogEvents> = Rc::new(Quiet);
         assert!(recovered.log.free_oldest(&events).await.expect("space"));
-        // The next file that is begun says that the first is gone.
+        // The next file's header records that the first is free.
         let other = recovered.log.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
         recovered.log.checkpoint(&other, &Large(10 << 20)).await.expect("space");
         recovered.log.close();
@@ -272,14 +275,14 @@ fn a_file_with_records_of_a_recovered_group_is_freed_only_behind_a_new_checkpoin
 }
 
 #[test]
-fn of_a_log_with_a_hole_the_hole_alone_is_lost() {
+fn only_the_gap_of_a_log_with_missing_entries_is_lost() {
     let world = MemWorld::new();
     run(&world, 1, |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
         let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
         recovered.log.write(&log, 1, &write(0..3, 4));
-        // As if the disk had swallowed a write.
+        // Simulate that the disk lost a write.
         recovered.log.write(&log, 2, &write(5..7, 8));
         recovered.log.close();
         writer.await.expect("sound");
@@ -309,7 +312,7 @@ fn of_a_log_with_a_hole_the_hole_alone_is_lost() {
     });
 }
 
-/// A file of the journal is full: what comes next goes to another.
+/// Fills the current journal file, so that the next write goes to another.
 pub(super) async fn next_file(
     backend: &MemBackend,
     log: &ShardLog<MemBackend>,
@@ -323,7 +326,7 @@ pub(super) async fn next_file(
 }
 
 #[test]
-fn a_group_needs_the_same_journal_files_after_a_restart_and_loses_nothing_when_they_are_freed() {
+fn a_raft_group_needs_the_same_journal_files_after_a_restart_and_survives_freeing_them() {
     let world = MemWorld::new();
     let needed = |log: &RaftGroupLog<MemBackend>| [1, 2, 3, 4].map(|file| log.needs(file));
     run(&world, 1, move |backend| async move {
@@ -368,7 +371,7 @@ fn a_group_needs_the_same_journal_files_after_a_restart_and_loses_nothing_when_t
 }
 
 #[test]
-fn a_checkpoint_that_a_crash_cut_off_is_none_and_does_not_spoil_the_next() {
+fn an_interrupted_checkpoint_is_ignored_and_does_not_affect_the_next() {
     let world = MemWorld::new();
     run(&world, 1, |backend| async move {
         formatted(&backend).await;
@@ -378,7 +381,7 @@ fn a_checkpoint_that_a_crash_cut_off_is_none_and_does_not_spoil_the_next() {
         while recovered.log.journal().stats().frames < 4 {
             backend.sleep(Duration::from_micros(50)).await;
         }
-        assert_eq!(recovered.log.stats().checkpoints, 1, "only the birth is whole");
+        assert_eq!(recovered.log.stats().checkpoints, 1, "only the initial checkpoint is complete");
     });
     for (seed, before, after) in [(2, 0, 6 << 20), (3, 6 << 20, 0)] {
         run(&world, seed, move |backend| async move {
@@ -387,7 +390,7 @@ fn a_checkpoint_that_a_crash_cut_off_is_none_and_does_not_spoil_the_next() {
             assert_eq!(log.state().machine.len(), before);
             assert!(
                 recovered.orphans.lost(RaftGroupId(RAFT_GROUP.0 - 1), REPLICA, false).is_some(),
-                "older groups were born"
+                "Raft groups created earlier are reported as lost"
             );
             recovered.log.checkpoint(&log, &Large(after)).await.expect("space");
             recovered.log.close();
@@ -397,7 +400,7 @@ fn a_checkpoint_that_a_crash_cut_off_is_none_and_does_not_spoil_the_next() {
 }
 
 #[test]
-fn check_takes_for_committed_what_a_sole_voter_has_and_of_several_only_what_is_known() {
+fn inspect_applies_all_durable_entries_only_for_a_sole_voter() {
     for (voters, end, log_start) in [(vec![REPLICA], 6, 2), (vec![REPLICA, ReplicaId(8), ReplicaId(9)], 3, 0)]
     {
         let world = MemWorld::new();
@@ -415,7 +418,7 @@ fn check_takes_for_committed_what_a_sole_voter_has_and_of_several_only_what_is_k
             writer.await.expect("sound");
         });
         run(&world, 2, move |backend| async move {
-            let found = inspect(&backend, spec(), &mut Quiet).await.expect("a sound directory");
+            let found = inspect(&backend, spec(), &mut Quiet).await.expect("the directory is intact");
             let log = &found.raft_groups[0];
             assert_eq!((log.high_watermark(), log.log_start()), (Offset(end), Offset(log_start)));
         });

@@ -1,4 +1,4 @@
-//! Logs that begin anew: behind a leader's point, or as another replica. Nothing from before ever comes back.
+//! Tests of log resets, by a snapshot install or by a new replica. No entry from before a reset may reappear.
 
 use super::histories::small_files;
 use super::*;
@@ -9,7 +9,7 @@ use crate::superblock::Feature;
 use flumen_io::mem::DiskOp;
 use flumen_model::{Code, Lsn};
 
-/// What a leader of term 3 says when it begins a follower's log behind this index; all before it were records.
+/// The snapshot that a leader of term 3 sends for this index. All earlier entries were batches.
 fn snapshot(index: u64) -> (Write, SnapshotState) {
     let point = SnapshotPoint { index: Index(index), term: Term(3), ..one_of_three() };
     let hard_state = HardState { term: Term(3), vote: ReplicaId(8), commit: Index(index) };
@@ -25,8 +25,8 @@ fn snapshot(index: u64) -> (Write, SnapshotState) {
 }
 
 #[test]
-fn a_log_that_begins_behind_a_point_has_nothing_of_the_open_entries_from_before() {
-    // The lost history ends below the point, or goes far beyond it.
+fn a_snapshot_install_discards_all_earlier_uncommitted_entries() {
+    // The discarded entries end below the snapshot point, or far beyond it.
     for (lost_to, goes_on) in [(20, false), (20, true), (60, false), (60, true)] {
         let world = MemWorld::new();
         run(&world, 1, move |backend| async move {
@@ -52,7 +52,7 @@ fn a_log_that_begins_behind_a_point_has_nothing_of_the_open_entries_from_before(
         run(&world, 2, move |backend| async move {
             let (recovered, writer) = opened(&backend).await;
             let raft_group = &recovered.raft_groups[0];
-            let restored = raft_group.restored.as_ref().expect("nothing is damaged");
+            let restored = raft_group.restored.as_ref().expect("nothing is corrupt");
             let (ready, image) = snapshot(40);
             assert_eq!(
                 (Some(&restored.start), Some(restored.hard_state)),
@@ -74,7 +74,7 @@ fn a_log_that_begins_behind_a_point_has_nothing_of_the_open_entries_from_before(
 }
 
 #[test]
-fn a_group_that_comes_back_as_another_replica_has_nothing_of_the_one_before() {
+fn a_new_replica_inherits_nothing_from_the_previous_one() {
     const LATER: ReplicaId = ReplicaId(30);
     for comes_back in [false, true] {
         let world = MemWorld::new();
@@ -89,7 +89,7 @@ fn a_group_that_comes_back_as_another_replica_has_nothing_of_the_one_before() {
             shard.checkpoint(&log, &Quiet).await.expect("space");
             shard.remove_raft_group(RAFT_GROUP);
             if comes_back {
-                // A replica that joins has nothing at all.
+                // A joining replica starts empty.
                 let log = shard.create_raft_group(
                     RAFT_GROUP,
                     TOPIC,
@@ -105,9 +105,9 @@ fn a_group_that_comes_back_as_another_replica_has_nothing_of_the_one_before() {
         run(&world, 2, move |backend| async move {
             let (recovered, writer) = opened(&backend).await;
             assert_eq!(recovered.raft_groups.len(), usize::from(comes_back));
-            assert_eq!(recovered.orphans.lost(RAFT_GROUP, LATER, true), None, "it is not lost, it went");
+            assert_eq!(recovered.orphans.lost(RAFT_GROUP, LATER, true), None, "it was removed, not lost");
             if let Some(raft_group) = recovered.raft_groups.first() {
-                let restored = raft_group.restored.as_ref().expect("nothing is damaged");
+                let restored = raft_group.restored.as_ref().expect("nothing is corrupt");
                 assert_eq!((restored.check(), restored.last), (Ok(()), (Index(0), Term(0))));
                 assert_eq!(
                     (raft_group.log.state().replica, raft_group.log.high_watermark()),
@@ -121,7 +121,7 @@ fn a_group_that_comes_back_as_another_replica_has_nothing_of_the_one_before() {
 }
 
 #[test]
-fn a_replica_that_joined_with_nothing_comes_back_behind_its_first_snapshot() {
+fn an_empty_replica_recovers_from_its_first_snapshot() {
     let world = MemWorld::new();
     run(&world, 1, |backend| async move {
         formatted(&backend).await;
@@ -142,7 +142,7 @@ fn a_replica_that_joined_with_nothing_comes_back_behind_its_first_snapshot() {
         run(&world, seed, |backend| async move {
             let (recovered, writer) = opened(&backend).await;
             let raft_group = &recovered.raft_groups[0];
-            let restored = raft_group.restored.as_ref().expect("nothing is damaged");
+            let restored = raft_group.restored.as_ref().expect("nothing is corrupt");
             assert_eq!((restored.check(), restored.last), (Ok(()), (Index(40), Term(3))));
             assert_eq!(raft_group.log.state().holes, [(Offset(4), Offset(39))], "from the log start on");
             recovered.log.close();
@@ -152,7 +152,7 @@ fn a_replica_that_joined_with_nothing_comes_back_behind_its_first_snapshot() {
 }
 
 #[test]
-fn a_point_that_an_earlier_build_wrote_drops_the_open_entries_before_it() {
+fn a_point_frame_of_an_earlier_build_discards_the_uncommitted_entries_before_it() {
     let world = MemWorld::new();
     run(&world, 1, |backend| async move {
         formatted(&backend).await;
@@ -174,7 +174,7 @@ fn a_point_that_an_earlier_build_wrote_drops_the_open_entries_before_it() {
     });
     run(&world, 2, |backend| async move {
         let (recovered, writer) = opened(&backend).await;
-        let restored = recovered.raft_groups[0].restored.clone().expect("nothing is damaged");
+        let restored = recovered.raft_groups[0].restored.clone().expect("nothing is corrupt");
         assert_eq!((restored.last, restored.entries.len()), ((Index(40), Term(3)), 0));
         recovered.log.close();
         writer.await.expect("sound");
@@ -182,7 +182,7 @@ fn a_point_that_an_earlier_build_wrote_drops_the_open_entries_before_it() {
 }
 
 #[test]
-fn a_directory_has_taken_on_clusters_before_a_log_in_it_begins_anew() {
+fn the_cluster_feature_is_enabled_before_the_first_snapshot_install() {
     let world = MemWorld::new();
     run(&world, 1, |backend| async move {
         formatted(&backend).await;
@@ -192,7 +192,7 @@ fn a_directory_has_taken_on_clusters_before_a_log_in_it_begins_anew() {
         let (ready, image) = snapshot(40);
         backend.world().fail_next(DiskOp::Sync, "super");
         let error = recovered.log.install(&log, 1, &ready, image.clone(), &Quiet).await;
-        assert_eq!(error.expect_err("it cannot be noted").code, Code::LogFailed);
+        assert_eq!(error.expect_err("the feature cannot be stored").code, Code::LogFailed);
         assert_eq!(log.state().start, one_of_three(), "nothing was written");
         recovered.log.install(&log, 1, &ready, image, &Quiet).await.expect("space");
         let (superblock, _) = Superblock::read(&backend, DATA.as_ref()).await.expect("sound").expect("there");
@@ -203,27 +203,27 @@ fn a_directory_has_taken_on_clusters_before_a_log_in_it_begins_anew() {
 }
 
 #[test]
-fn a_reference_that_this_build_cannot_read_is_refused_with_a_sentence() {
+fn a_reference_in_an_unknown_format_is_rejected_with_a_remedy() {
     run(&MemWorld::new(), 1, |_| async move {
         let frame = Frame { kind: FrameKind::Reference, ..frames::of_reset(RAFT_GROUP, 0) };
         let mut survey = CheckpointScan::new(&Quiet);
         survey.on_write(Lsn(8192), &[ScannedFrame { lsn: Lsn(8192), frame }]);
         let error = survey.after_write().await.expect_err("this build cannot read them");
         assert!(
-            error.code == Code::Unsupported && error.message.contains("start a newer version"),
+            error.code == Code::Unsupported && error.message.contains("run a newer version"),
             "{error}"
         );
     });
 }
 
 #[test]
-fn an_install_that_a_crash_cuts_off_leaves_the_log_from_before_whole_or_the_new_one() {
+fn an_interrupted_install_leaves_either_the_old_log_or_the_new_one() {
     let (mut before, mut after) = (0, 0);
     for cut in 0..40 {
         let world = MemWorld::new();
         run(&world, 1, |backend| async move {
             formatted_as(&backend, &small_files()).await;
-            let log = recover(&backend, small_files(), &mut Quiet).await.expect("a sound directory").log;
+            let log = recover(&backend, small_files(), &mut Quiet).await.expect("the directory is intact").log;
             let running = log.clone();
             let writer = backend.spawn(async move { running.run_writer(Rc::new(Quiet)).await });
             let raft_group =
@@ -234,11 +234,11 @@ fn an_install_that_a_crash_cuts_off_leaves_the_log_from_before_whole_or_the_new_
             writer.await.expect("sound");
         });
         let install = |backend: MemBackend| async move {
-            let log = recover(&backend, small_files(), &mut Quiet).await.expect("a sound directory").log;
+            let log = recover(&backend, small_files(), &mut Quiet).await.expect("the directory is intact").log;
             let running = log.clone();
             drop(backend.spawn(async move { running.run_writer(Rc::new(Quiet)).await }));
             let (ready, image) = snapshot(40);
-            // Three parts of it go ahead.
+            // Three parts of the checkpoint are written before the reset.
             let image = SnapshotState { machine: vec![7; 1_800_000].into(), ..image };
             let raft_group = log.raft_group(RAFT_GROUP).expect("it is there");
             log.install(&raft_group, 1, &ready, image, &Quiet).await.expect("space");
@@ -249,8 +249,8 @@ fn an_install_that_a_crash_cuts_off_leaves_the_log_from_before_whole_or_the_new_
         world.crash(cut);
         let (tell, told) = mpsc::channel();
         run(&world, 2, move |backend| async move {
-            let recovered = recover(&backend, small_files(), &mut Quiet).await.expect("a sound directory");
-            let restored = recovered.raft_groups[0].restored.clone().expect("nothing is damaged");
+            let recovered = recover(&backend, small_files(), &mut Quiet).await.expect("the directory is intact");
+            let restored = recovered.raft_groups[0].restored.clone().expect("nothing is corrupt");
             tell.send((restored, recovered.raft_groups[0].log.state().machine.len()))
                 .expect("the test waits");
         });
@@ -265,5 +265,5 @@ fn an_install_that_a_crash_cuts_off_leaves_the_log_from_before_whole_or_the_new_
         }
         (before, after) = (before + usize::from(machine_bytes == 0), after + usize::from(machine_bytes > 0));
     }
-    assert!(before > 5 && after > 5, "{before} were cut off before, {after} behind");
+    assert!(before > 5 && after > 5, "{before} crashes came before the install, {after} after it");
 }

@@ -1,5 +1,5 @@
-//! Groups with other voters: what is durable here is not committed for that, and what a later leader replaced never rises
-//! again.
+//! Recovery tests with other voters: a durable entry is not necessarily committed, and an entry that a later
+//! leader replaced never reappears.
 
 use super::outcome::{BATCH, DIRECTORY, OTHER, next_file, strike};
 use super::*;
@@ -12,8 +12,8 @@ fn ready(term: u32, offsets: std::ops::Range<u64>, commit: u64) -> Write {
     Write { point: None, hard_state: Some(hard_state), entries, must_sync: true }
 }
 
-/// What one of three voters writes, each Ready to a file of its own where asked, with a checkpoint behind the Ready of this
-/// number. Then what recovery makes of it, twice.
+/// Writes as one of three voters, optionally each `Ready` to its own file, with a checkpoint after the given
+/// `Ready`. Then recovers twice and checks the result.
 fn comes_back(
     writes: Vec<Write>,
     (over_files, checkpoint): (bool, usize),
@@ -61,19 +61,19 @@ fn comes_back(
 }
 
 fn state(raft_group: &RecoveredRaftGroup<MemBackend>) -> (HardState, Vec<Entry>, Offset) {
-    let restored = raft_group.restored.clone().expect("nothing is damaged");
+    let restored = raft_group.restored.clone().expect("nothing is corrupt");
     assert_eq!(restored.check(), Ok(()));
     (restored.hard_state, restored.entries, raft_group.log.high_watermark())
 }
 
 #[test]
-fn a_suffix_that_was_replaced_again_and_again_never_rises_again() {
+fn a_repeatedly_replaced_suffix_never_reappears() {
     let writes = || {
         vec![
             ready(1, 0..20, 4),
             ready(2, 5..12, 6),
             ready(3, 5..7, 6),
-            // Committed to its end: all that is left of the others lies behind it.
+            // This write is fully committed, and all remnants of the earlier ones have higher indexes.
             ready(4, 6..8, 9),
         ]
     };
@@ -92,7 +92,7 @@ fn a_suffix_that_was_replaced_again_and_again_never_rises_again() {
 }
 
 #[test]
-fn what_was_cut_off_does_not_rise_again_when_the_other_voters_have_left() {
+fn truncated_entries_do_not_reappear_after_the_other_voters_leave() {
     let mut leaving = ready(2, 5..8, 9);
     leaving.entries[2] = Entry { kind: EntryKind::Conf, data: Bytes::new(), ..leaving.entries[2].clone() };
     comes_back(vec![ready(1, 0..20, 4), leaving], (false, 2), |raft_group| {
@@ -101,7 +101,7 @@ fn what_was_cut_off_does_not_rise_again_when_the_other_voters_have_left() {
 }
 
 #[test]
-fn an_open_tail_stays_open_until_a_hard_state_commits_it() {
+fn an_uncommitted_tail_stays_uncommitted_until_a_hard_state_commits_it() {
     comes_back(vec![ready(1, 0..5, 3), ready(2, 5..8, 3)], (false, 1), |raft_group| {
         let open = [ready(1, 2..5, 0).entries, ready(2, 5..8, 0).entries].concat();
         assert_eq!(state(raft_group), (ready(2, 0..0, 3).hard_state.expect("one"), open, Offset(2)));
@@ -115,7 +115,7 @@ fn an_open_tail_stays_open_until_a_hard_state_commits_it() {
 }
 
 #[test]
-fn what_is_committed_behind_a_change_of_voters_is_there_before_raft_has_run() {
+fn entries_committed_after_a_configuration_change_are_recovered_without_raft() {
     let world = MemWorld::new();
     run(&world, 1, move |backend| async move {
         formatted(&backend).await;
@@ -145,7 +145,7 @@ fn what_is_committed_behind_a_change_of_voters_is_there_before_raft_has_run() {
 }
 
 #[test]
-fn a_damaged_replica_beside_others_takes_nothing_open_for_committed_and_keeps_no_journal_file() {
+fn a_corrupt_replica_with_peers_discards_uncommitted_entries_and_pins_no_file() {
     let world = MemWorld::new();
     run(&world, 1, move |backend| async move {
         formatted(&backend).await;
@@ -179,17 +179,17 @@ fn a_damaged_replica_beside_others_takes_nothing_open_for_committed_and_keeps_no
 }
 
 #[test]
-fn entries_that_are_missing_below_the_commit_are_damage_and_nothing_behind_them_is_guessed() {
-    // As if the disk had swallowed a write.
+fn a_gap_in_the_log_is_corruption_and_later_entries_are_not_applied() {
+    // Simulate that the disk lost a write.
     comes_back(vec![ready(1, 0..3, 4), ready(1, 5..9, 4)], (false, 0), |raft_group| {
         assert!(raft_group.restored.is_none());
         assert_eq!(raft_group.log.corrupt_range(), Some(CorruptRange { from: Offset(3), to: Offset(3) }));
-        assert_eq!(raft_group.log.high_watermark(), Offset(3), "nobody said that the others are committed");
+        assert_eq!(raft_group.log.high_watermark(), Offset(3), "the later entries are not known to be committed");
     });
 }
 
 #[test]
-fn damage_that_held_the_entries_of_a_later_leader_is_not_made_good_by_what_follows_them() {
+fn later_entries_do_not_supersede_corruption_of_a_new_leaders_entries() {
     for hit in [vec![(BATCH, RAFT_GROUP, 2)], vec![(BATCH, RAFT_GROUP, 2), (DIRECTORY, RaftGroupId(0), 0)]] {
         for then_checkpoint in [false, true] {
             let world = MemWorld::new();

@@ -1,4 +1,4 @@
-//! The layout of what is stored, byte by byte. A change here is a new format version.
+//! Golden-byte tests of the segment formats. A change here requires a new format version.
 
 use super::support::{DIR, SEED, batch, batches, empty, roll, run, spec};
 use crate::segment::active::ActiveSegment;
@@ -12,7 +12,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Two batches of a known content: one block on disk, the rest in the tail.
+/// A segment with two fixed batches: one block on disk, the rest in the tail.
 fn known() -> ActiveSegment {
     let one = |index, base_offset, last_offset, max_timestamp, fill, bytes| BatchRef {
         index,
@@ -75,7 +75,7 @@ fn the_state_has_these_bytes() {
 }
 
 #[test]
-fn a_state_with_given_up_ranges_has_these_bytes() {
+fn a_state_with_lost_ranges_has_these_bytes() {
     let segments: Segments<MemBackend> = empty();
     let mut state = segments.state();
     (state.end_offset, state.covered) = (1008, (13, 3));
@@ -84,8 +84,8 @@ fn a_state_with_given_up_ranges_has_these_bytes() {
     let bytes = state.encode();
     let expected = concat!(
         "0100",
-        "0200",             // version, flags: given up ranges
-        "0000000000000000", // floor
+        "0200",             // version, flags: has lost ranges
+        "0000000000000000", // trimmed below
         "f003000000000000", // end
         "0d00000000000000",
         "03000000", // covered
@@ -95,7 +95,7 @@ fn a_state_with_given_up_ranges_has_these_bytes() {
         "8403000000000000",
         "8b03000000000000",
         "e803000000000000",
-        "ed03000000000000", // given up
+        "ed03000000000000", // lost ranges
         "00000000",         // pending
     );
     assert_eq!(hex(&bytes), expected);
@@ -107,13 +107,13 @@ fn a_state_with_given_up_ranges_has_these_bytes() {
     };
     let first = 2 + 2 + 8 + 8 + 12 + 4 + 4 + 4;
     assert_eq!(with(first, 0x8b), Err(Code::Corrupt), "an empty range");
-    assert_eq!(with(first + 16, 0x00), Err(Code::Corrupt), "ranges that run back");
-    assert_eq!(with(first - 4, 0x00), Err(Code::Corrupt), "none, although the flag says so");
-    assert_eq!(with(first - 1, 0xff), Err(Code::Corrupt), "more than there are bytes for");
+    assert_eq!(with(first + 16, 0x00), Err(Code::Corrupt), "unsorted ranges");
+    assert_eq!(with(first - 4, 0x00), Err(Code::Corrupt), "no ranges although the flag is set");
+    assert_eq!(with(first - 1, 0xff), Err(Code::Corrupt), "a count that exceeds the bytes");
 }
 
 #[test]
-fn a_file_holds_the_batches_verbatim_and_nothing_between() {
+fn a_file_holds_the_batches_verbatim_without_padding_between_them() {
     let world = MemWorld::new();
     let all = batches(5, 300, 2000, true);
     let pushed = all.clone();
@@ -123,7 +123,7 @@ fn a_file_holds_the_batches_verbatim_and_nothing_between() {
             segments.push(batch);
             segments.flush(&backend, true, roll(250_000)).await.expect("space");
         }
-        // Rolls once more, so that all but this one are sealed.
+        // Roll once more, so that all segments but the last are sealed.
         segments.push(batch(9_999, 1 << 40, 1, 0, 0));
         segments.flush(&backend, true, roll(1)).await.expect("space");
     });
@@ -135,7 +135,7 @@ fn a_file_holds_the_batches_verbatim_and_nothing_between() {
             assert_eq!((name.len(), path.parent()), (20, Some(std::path::Path::new(DIR))));
             base_offsets.push(name.parse::<u64>().expect("a number"));
             let bytes = world.read_file(&path).expect("there");
-            assert_eq!(bytes.len() as u64, size, "nothing is reserved behind the end");
+            assert_eq!(bytes.len() as u64, size, "no space is allocated after the end");
             stored.push(bytes);
         }
     }
@@ -151,7 +151,7 @@ fn a_file_holds_the_batches_verbatim_and_nothing_between() {
 }
 
 #[test]
-fn whole_index_blocks_are_written_as_they_fill_and_left_alone() {
+fn index_blocks_are_written_as_they_fill_and_never_rewritten() {
     let world = MemWorld::new();
     let all: Vec<BatchRef> = (0..150).map(|i| batch(i + 1, i, 1, 60_000, i as i64)).collect();
     let (old, new) = (all[..100].to_vec(), all[100..].to_vec());

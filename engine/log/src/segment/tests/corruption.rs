@@ -1,4 +1,5 @@
-//! Rot, cut and missing files: reported with file and position, never served, and the rest unharmed.
+//! Tests of corrupt, truncated and missing files: each is reported with file and position, is never served,
+//! and leaves other data readable.
 
 use super::support::{
     DIR, Found, batch, batches, budget, check_read, empty, outside, read_all, roll, run, spec,
@@ -9,7 +10,7 @@ use flumen_io::mem::{DiskOp, MemBackend, MemWorld};
 use flumen_model::{Code, Error, Offset};
 use std::path::{Path, PathBuf};
 
-/// Stores the batches in a new world and checkpoints them; the state.
+/// Stores the batches in a new world, and returns the checkpointed state.
 fn stored(world: &MemWorld, all: &[BatchRef], segment_bytes: u64) -> Bytes {
     let all = all.to_vec();
     run(world, 1, move |backend| async move {
@@ -17,7 +18,7 @@ fn stored(world: &MemWorld, all: &[BatchRef], segment_bytes: u64) -> Bytes {
         all.into_iter().for_each(|batch| segments.push(batch));
         segments.flush(&backend, true, roll(segment_bytes)).await.expect("space");
         let state = segments.state().encode();
-        segments.sync(&backend).await.expect("a sound disk");
+        segments.sync(&backend).await.expect("the disk is healthy");
         state
     })
 }
@@ -26,7 +27,7 @@ fn restore(state: &Bytes) -> Segments<MemBackend> {
     Segments::restore(spec(), &SegmentsState::decode(state.clone()).expect("intact"))
 }
 
-/// Reads all batch by batch: each is right, or an error. And what a check says.
+/// Reads every batch, which must be correct or fail. Returns the errors and the results of a verification.
 async fn look_on(backend: &MemBackend, state: &Bytes, all: &[BatchRef]) -> (Vec<Error>, Found) {
     let segments = restore(state);
     let mut errors = Vec::new();
@@ -52,7 +53,7 @@ fn file(base_offset: u64, extension: &str) -> PathBuf {
 }
 
 #[test]
-fn rot_in_any_byte_of_a_sealed_segment_is_reported_and_never_served() {
+fn corruption_of_any_byte_of_a_sealed_segment_is_reported_and_never_served() {
     let world = MemWorld::new();
     // Two segments, the first one sealed: two blocks with padding.
     let all: Vec<BatchRef> = (0..5).map(|i| batch(i + 1, i, 1, 1_000 + i as usize, i as i64)).collect();
@@ -93,7 +94,7 @@ fn rot_in_any_byte_of_a_sealed_segment_is_reported_and_never_served() {
 }
 
 #[test]
-fn rot_in_the_active_segment_is_reported_and_never_served() {
+fn corruption_in_the_active_segment_is_reported_and_never_served() {
     let world = MemWorld::new();
     let all: Vec<BatchRef> = (0..20).map(|i| batch(i + 1, i, 1, 7_000, i as i64)).collect();
     let state = stored(&world, &all, 1 << 20);
@@ -110,7 +111,7 @@ fn rot_in_the_active_segment_is_reported_and_never_served() {
 }
 
 #[test]
-fn damage_in_one_chunk_leaves_the_others_readable() {
+fn corruption_in_one_chunk_leaves_the_others_readable() {
     let world = MemWorld::new();
     let all = batches(5, 300, 3000, true);
     let state = stored(&world, &all, 10 << 20);
@@ -125,11 +126,11 @@ fn damage_in_one_chunk_leaves_the_others_readable() {
     assert_eq!(found.corruptions.len(), 1, "{:?}", found.corruptions);
     assert_eq!(found.corruptions[0].position, 3 * 65_536);
     let message = &errors[0].message;
-    assert!(message.contains(".log at byte 196608"), "{message}");
+    assert!(message.contains(".log is corrupt at byte 196608"), "{message}");
 }
 
 #[test]
-fn a_read_ends_before_damage_and_the_next_one_fails() {
+fn a_read_ends_before_corruption_and_the_next_one_fails() {
     let world = MemWorld::new();
     let all: Vec<BatchRef> = (0..100).map(|i| batch(i + 1, i, 1, 4_000, 0)).collect();
     let state = stored(&world, &all, 10 << 20);
@@ -138,7 +139,7 @@ fn a_read_ends_before_damage_and_the_next_one_fails() {
         let segments = restore(&state);
         let end = segments.end_offset();
         let got =
-            segments.read(&backend, &budget(), Offset(0), end, 1 << 20).await.expect("up to the damage");
+            segments.read(&backend, &budget(), Offset(0), end, 1 << 20).await.expect("up to the corruption");
         check_read(&all, 0, end.0, 1 << 20, &got);
         let bytes: usize = got.iter().map(Bytes::len).sum();
         let next = (bytes / all[0].bytes.len()) as u64;
@@ -149,7 +150,7 @@ fn a_read_ends_before_damage_and_the_next_one_fails() {
 }
 
 #[test]
-fn a_missing_or_short_file_is_damage_with_its_name_and_others_are_unharmed() {
+fn a_missing_or_truncated_file_is_reported_by_name_and_others_are_unaffected() {
     for cut_to in [None, Some(0), Some(4096), Some(70_000)] {
         let world = MemWorld::new();
         let all: Vec<BatchRef> = (0..60).map(|i| batch(i + 1, i, 1, 7_000, 0)).collect();
@@ -170,7 +171,7 @@ fn a_missing_or_short_file_is_damage_with_its_name_and_others_are_unharmed() {
         );
         assert!(errors.len() <= 21, "one segment of three");
         if cut_to == Some(70_000) {
-            assert!(errors.len() < 15, "the chunk before the cut is served: {}", errors.len());
+            assert!(errors.len() < 15, "the chunk before the truncation is served: {}", errors.len());
         }
     }
 }
@@ -205,21 +206,21 @@ fn a_missing_index_of_a_sealed_segment_is_rebuilt_from_the_batches() {
 }
 
 #[test]
-fn an_index_is_not_rebuilt_from_batches_that_are_damaged() {
+fn an_index_is_not_rebuilt_from_corrupt_batches() {
     let world = MemWorld::new();
     let all = batches(21, 300, 3000, false);
     let state = stored(&world, &all, 600_000);
     remove(&world, &file(0, "idx"));
-    // A batch's base offset: no checksum of its own covers it.
+    // Corrupt a batch's base offset, which the batch's own checksum does not cover.
     let second = all[0].bytes.len() as u64;
     world.corrupt(file(0, "log"), second + 4, 0x40).expect("there");
     let (errors, found) = look(&world, &state, &all);
     assert!(!errors.is_empty() && !found.corruptions.is_empty());
-    assert!(errors[0].message.contains(&format!(".log at byte {second}")), "{}", errors[0].message);
+    assert!(errors[0].message.contains(&format!(".log is corrupt at byte {second}")), "{}", errors[0].message);
 }
 
 #[test]
-fn a_missing_active_file_harms_no_later_batch() {
+fn a_missing_active_file_does_not_affect_later_batches() {
     for (what, len) in [("missing", None), ("short", Some(8192))] {
         let world = MemWorld::new();
         let old: Vec<BatchRef> = (0..30).map(|i| batch(i + 1, i, 1, 7_000, 0)).collect();
@@ -233,7 +234,7 @@ fn a_missing_active_file_harms_no_later_batch() {
             let new: Vec<BatchRef> = (30..90).map(|i| batch(i + 1, i, 1, 7_000, 0)).collect();
             new.iter().for_each(|batch| segments.push(batch.clone()));
             segments.flush(&backend, true, roll(1 << 20)).await.expect("new ones go to a new segment");
-            segments.sync(&backend).await.expect("a sound disk");
+            segments.sync(&backend).await.expect("the disk is healthy");
             segments.evict(usize::MAX);
             read_all(&backend, &segments, &new, 30, 100_000).await;
             let lost = segments.read(&backend, &budget(), Offset(0), Offset(90), 1).await.expect_err(what);
@@ -251,7 +252,7 @@ fn a_missing_active_file_harms_no_later_batch() {
 }
 
 #[test]
-fn a_missing_or_damaged_index_of_the_active_segment_costs_nothing_but_its_end() {
+fn a_missing_or_corrupt_index_of_the_active_segment_only_seals_it() {
     for rot_at in [None, Some(10), Some(4096 + 64 * 5 + 3)] {
         let world = MemWorld::new();
         let all: Vec<BatchRef> = (0..100).map(|i| batch(i + 1, i, 1, 60_000, i as i64)).collect();
@@ -270,7 +271,7 @@ fn a_missing_or_damaged_index_of_the_active_segment_costs_nothing_but_its_end() 
             );
             assert!(segments.state().active.is_some());
             read_all(&backend, &segments, &all, 0, 300_000).await;
-            assert!(segments.state().active.is_none(), "it was sealed for the index");
+            assert!(segments.state().active.is_none(), "it was sealed to rebuild the index");
             let next = batch(101, 100, 1, 9_000, 0);
             segments.push(next.clone());
             segments.flush(&backend, true, roll(1 << 30)).await.expect("a new segment");
@@ -299,7 +300,7 @@ fn a_segment_of_another_partition_is_not_served() {
 }
 
 #[test]
-fn a_failed_flush_is_never_retried() {
+fn a_failed_fsync_is_never_retried() {
     let world = MemWorld::new();
     world.fail_next(DiskOp::Sync, ".log");
     run(&world, 1, |backend| async move {
@@ -319,7 +320,7 @@ fn a_failed_flush_is_never_retried() {
 }
 
 #[test]
-fn a_full_disk_loses_nothing_and_spreading_goes_on_when_there_is_room() {
+fn a_full_disk_loses_nothing_and_flushing_resumes_when_there_is_space() {
     let world = MemWorld::new();
     let all = batches(8, 600, 4000, false);
     world.set_space_limit(Some(600 * 1024));
@@ -328,14 +329,14 @@ fn a_full_disk_loses_nothing_and_spreading_goes_on_when_there_is_room() {
         let segments = empty();
         pushed.iter().for_each(|batch| segments.push(batch.clone()));
         for _ in 0..3 {
-            let error = segments.flush(&backend, true, roll(256 * 1024)).await.expect_err("no room");
+            let error = segments.flush(&backend, true, roll(256 * 1024)).await.expect_err("the disk is full");
             assert_eq!(error.code, Code::DiskFull);
         }
         let half: u64 = segments.end_offset().0 / 2;
         segments.evict(usize::MAX);
         read_all(&backend, &segments, &pushed, half, 100_000).await;
         let state = segments.state().encode();
-        segments.sync(&backend).await.expect("what was written");
+        segments.sync(&backend).await.expect("the written part can be synced");
         state
     });
     world.crash(3);
@@ -349,19 +350,19 @@ fn a_full_disk_loses_nothing_and_spreading_goes_on_when_there_is_room() {
 }
 
 #[test]
-fn a_segment_that_was_begun_on_a_full_disk_is_no_leftover() {
+fn a_segment_started_on_a_full_disk_is_not_an_orphan() {
     let (world, all) = (MemWorld::new(), batches(8, 60, 4000, false));
     world.set_space_limit(Some(32 * 1024));
     let pushed = all.clone();
     let state = run(&world, 1, move |backend| async move {
         let segments = empty();
         pushed.into_iter().for_each(|batch| segments.push(batch));
-        let error = segments.flush(&backend, true, roll(1 << 20)).await.expect_err("no room");
+        let error = segments.flush(&backend, true, roll(1 << 20)).await.expect_err("the disk is full");
         assert_eq!(error.code, Code::DiskFull);
-        segments.remove_orphans(&backend).await.expect("a sound disk");
+        segments.remove_orphans(&backend).await.expect("the disk is healthy");
         backend.world().set_space_limit(None);
         segments.flush(&backend, true, roll(1 << 20)).await.expect("room");
-        segments.sync(&backend).await.expect("a sound disk");
+        segments.sync(&backend).await.expect("the disk is healthy");
         segments.state().encode()
     });
     run(

@@ -1,4 +1,4 @@
-//! What the handle answers without a disk, and that nothing costs nothing.
+//! Tests of the `Segments` handle: in-memory queries, rolling, retention, and the cost of an empty partition.
 
 use super::support::{Chance, batch, batches, budget, check_read, empty, read_all, roll, run, spec, spec_at};
 use crate::segment::{Segments, SegmentsState, fuzz_index, fuzz_state};
@@ -47,7 +47,7 @@ fn less_than_a_block_stays_in_memory_and_in_the_checkpoint() {
 }
 
 #[test]
-fn nothing_is_spread_before_a_chunk_unless_forced() {
+fn less_than_a_chunk_is_flushed_only_if_forced() {
     let world = MemWorld::new();
     run(&world, 1, |backend| async move {
         let segments = empty();
@@ -88,7 +88,7 @@ fn the_cache_serves_the_end_of_the_log_without_copies() {
         out.clear();
         assert!(
             segments.cached(end, end, 100, &mut out) && out.is_empty(),
-            "nothing at the end is an answer"
+            "an empty read at the end is a cache hit"
         );
     });
 }
@@ -103,7 +103,7 @@ fn pending_batches_are_never_evicted() {
         segments.flush(&backend, true, roll(1 << 20)).await.expect("space");
         segments.push(batch(2, 1, 1, 10, 0));
         assert!(segments.evict(usize::MAX) > 9000);
-        assert!(segments.cached_bytes() > 0, "the second one is only here");
+        assert!(segments.cached_bytes() > 0, "the second batch exists only in the cache");
     });
 }
 
@@ -126,7 +126,7 @@ fn offsets_that_are_not_stored_are_out_of_range() {
 }
 
 #[test]
-fn the_high_watermark_hides_what_is_behind_it() {
+fn reads_stop_at_the_high_watermark() {
     let world = MemWorld::new();
     let all = batches(3, 200, 4000, true);
     run(&world, 1, move |backend| async move {
@@ -149,7 +149,7 @@ fn the_high_watermark_hides_what_is_behind_it() {
 }
 
 #[test]
-fn the_term_of_an_index_is_known_where_batches_tell() {
+fn the_term_of_every_batch_survives_a_checkpoint() {
     let segments: Segments<MemBackend> = empty();
     let all = batches(3, 120, 10, false);
     all.iter().for_each(|batch| segments.push(batch.clone()));
@@ -182,7 +182,7 @@ fn a_segment_rolls_by_size_and_by_age_and_never_within_a_batch() {
 }
 
 #[test]
-fn retention_names_whole_segments() {
+fn retention_selects_whole_segments() {
     let world = MemWorld::new();
     run(&world, 1, |backend| async move {
         let segments = empty();
@@ -197,7 +197,7 @@ fn retention_names_whole_segments() {
         assert_eq!(
             by_time(10_000, 7_000),
             Some(Offset(2)),
-            "times 0 to 2,000 are too old, a segment has two"
+            "timestamps 0 to 2,000 are expired, and a segment has two batches"
         );
         assert_eq!(by_time(10_000, 6_000), Some(Offset(4)));
         assert_eq!(
@@ -209,14 +209,14 @@ fn retention_names_whole_segments() {
         assert_eq!(
             [1, 5, 9].map(below),
             [None, Some(Offset(4)), Some(Offset(8))],
-            "records from the limit on are spared"
+            "records from the limit on are kept"
         );
         let by_size = |bytes| segments.expired_by_size(bytes);
         assert_eq!(by_size(segments.stored_bytes()), None);
-        assert_eq!(by_size(320_000), Some(Offset(2)), "as long as so much is left");
+        assert_eq!(by_size(320_000), Some(Offset(2)), "at least this much remains");
         assert_eq!(by_size(0), Some(Offset(8)), "never the active one");
         segments.push(batch(11, 10, 1, 10, 999_999));
-        assert_eq!(by_time(1_000_000, 1_000), Some(Offset(8)), "something young keeps the active one");
+        assert_eq!(by_time(1_000_000, 1_000), Some(Offset(8)), "a recent batch keeps the active segment");
     });
 }
 
@@ -235,7 +235,7 @@ proptest! {
     }
 
     #[test]
-    fn a_damaged_state_never_panics(seed in any::<u64>(), at in any::<usize>(), mask in 1_u8.., cut in any::<usize>()) {
+    fn a_corrupt_state_never_panics(seed in any::<u64>(), at in any::<usize>(), mask in 1_u8.., cut in any::<usize>()) {
         let segments: Segments<MemBackend> = empty();
         batches(seed, 5, 500, true).into_iter().for_each(|batch| segments.push(batch));
         let mut bytes = segments.state().encode().to_vec();
@@ -244,6 +244,6 @@ proptest! {
         bytes[at] ^= mask;
         fuzz_state(&bytes);
         bytes.truncate(cut % bytes.len());
-        prop_assert!(SegmentsState::decode(Bytes::from(bytes)).is_err(), "a cut state is refused");
+        prop_assert!(SegmentsState::decode(Bytes::from(bytes)).is_err(), "a truncated state is rejected");
     }
 }

@@ -1,5 +1,6 @@
-//! The model test: random pushes, spreads, evictions, reads, trims, checkpoints and crashes that lose unsynced
-//! sectors and names, against a plain list of batches. No block is ever written twice in one life.
+//! A model test that compares segments with a plain list of batches, under random pushes, flushes, evictions,
+//! reads, trims, checkpoints, and crashes that lose unsynced sectors and directory entries. It also checks
+//! that no block is written twice in one incarnation.
 
 use super::recorder::Recorder;
 use super::support::{Chance, DIR, Found, batches, budget, check_read, read_all, roll, spec};
@@ -13,11 +14,11 @@ use flumen_model::Offset;
 use std::path::Path;
 use std::sync::mpsc::{self, Sender};
 
-/// What survives a crash beside the disk: what the journal would hold.
+/// The state that the journal would preserve across a crash.
 #[derive(Clone, Default)]
 struct Journal {
     checkpoint: Option<Bytes>,
-    /// Batches pushed and log start, as far as they were told.
+    /// The number of pushed batches and the log start offset, as last reported.
     pushed: usize,
     log_start: u64,
     finished: bool,
@@ -100,7 +101,7 @@ impl Incarnation {
     async fn checkpoint(&mut self, backend: &Recorder, segments: &Segments<Recorder>) {
         segments.flush(backend, true, roll(self.segment_bytes)).await.expect("space");
         let state = segments.state().encode();
-        segments.sync(backend).await.expect("a sound disk");
+        segments.sync(backend).await.expect("the disk is healthy");
         self.journal.checkpoint = Some(state);
         self.tell();
     }
@@ -125,11 +126,11 @@ impl Incarnation {
         read_all(backend, segments, &self.all[..self.journal.pushed], self.journal.log_start, 100_000).await;
         let mut found = Found::default();
         segments.verify(backend, &budget(), &mut found).await;
-        assert_eq!(found.corruptions, [], "nothing is damaged");
+        assert_eq!(found.corruptions, [], "nothing is corrupt");
     }
 }
 
-/// What a checkpoint says is on disk is never written again.
+/// Forbids writes to the data that a checkpoint records as on disk.
 fn protect(backend: &Recorder, state: &SegmentsState) {
     let dir = Path::new(DIR);
     for sealed in &state.sealed {
@@ -153,7 +154,7 @@ fn survives(seed: u64) {
         let (tell, told) = mpsc::channel();
         let life_chance = Chance(rng.next());
         let is_last = incarnation == 5;
-        // All but the last one are killed.
+        // All incarnations but the last are killed.
         let steps = if is_last { 40 } else { u64::MAX };
         let one = Incarnation {
             all: all.clone(),
@@ -176,7 +177,7 @@ fn survives(seed: u64) {
 }
 
 #[test]
-fn what_was_pushed_is_read_back_through_crashes_that_lose_unsynced_sectors() {
+fn pushed_batches_survive_crashes_that_lose_unsynced_sectors() {
     let seeds = std::env::var("FLUMEN_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(24);
     for seed in 0..seeds {
         survives(seed);
@@ -184,7 +185,7 @@ fn what_was_pushed_is_read_back_through_crashes_that_lose_unsynced_sectors() {
 }
 
 #[test]
-fn spreading_again_after_a_crash_makes_byte_identical_files() {
+fn flushing_again_after_a_crash_produces_identical_files() {
     let all = batches(11, 800, 3000, false);
     let calm = MemWorld::new();
     flush_all(&calm, all.clone(), None, 1, None);
@@ -205,7 +206,7 @@ fn files(world: &MemWorld) -> Vec<(std::path::PathBuf, Vec<u8>)> {
     world.files().into_iter().map(read).collect()
 }
 
-/// Pushes and spreads everything; checkpoints every 100 batches; ends after `stop_at` polls.
+/// Pushes and flushes all batches, with a checkpoint every 100. It is killed after `stop_at` polls.
 fn flush_all(
     world: &MemWorld,
     all: Vec<BatchRef>,
@@ -227,7 +228,7 @@ fn flush_all(
             if i % 100 == 99 {
                 segments.flush(&backend, true, roll(200_000)).await.expect("space");
                 let state = segments.state().encode();
-                segments.sync(&backend).await.expect("a sound disk");
+                segments.sync(&backend).await.expect("the disk is healthy");
                 tell.send(state).expect("the test waits");
             }
         }

@@ -1,4 +1,5 @@
-//! Partitions share the directories above their own: a flush of one serves all that it came late enough for, and no others.
+//! Tests of shared directory fsyncs: one fsync of a parent directory covers exactly the partitions that were
+//! created before it.
 
 use super::recorder::Recorder;
 use super::support::{SEED, batches, read_all, roll, run, spec_at};
@@ -12,8 +13,8 @@ fn dir(number: u64) -> String {
     format!("{TOPIC}/{number}")
 }
 
-/// Begins partitions in rounds, each flushed when all of its round have their files; then the power fails. Gives the flushes
-/// of the topic's directory.
+/// Creates partitions in rounds, syncs each round once all its files exist, and then simulates a power loss.
+/// Returns the number of fsyncs of the topic's directory.
 fn flushes_of(rounds: &'static [&'static [u64]], seed: u64) -> usize {
     let world = MemWorld::new();
     let (states, flushes) = run(&world, seed, move |backend| async move {
@@ -48,11 +49,11 @@ fn flushes_of(rounds: &'static [&'static [u64]], seed: u64) -> usize {
 }
 
 #[test]
-fn partitions_that_begin_together_flush_their_topics_directory_once_and_all_outlive_the_power() {
+fn partitions_created_together_share_one_fsync_and_survive_a_power_loss() {
     (0..8).for_each(|seed| assert_eq!(flushes_of(&[&[0, 1, 2, 3, 4, 5]], seed), 1));
 }
 
 #[test]
-fn a_partition_that_begins_after_a_flush_does_not_rely_on_it() {
+fn a_partition_created_after_an_fsync_does_not_rely_on_it() {
     (0..8).for_each(|seed| assert_eq!(flushes_of(&[&[0, 1], &[2], &[3, 4]], seed), 3));
 }

@@ -1,5 +1,5 @@
-//! A host that behaves like the simulated one and remembers which blocks were written, so that tests can say that
-//! no block is ever written twice.
+//! An I/O backend that wraps the simulated one and records the written blocks, so that tests can assert that
+//! no block is written twice.
 
 use flumen_io::mem::{
     MemBackend, MemBuf, MemFile, MemListener, MemParts, MemReceiver, MemRxHalf, MemSender, MemStream,
@@ -16,13 +16,13 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Blocks by file and position, with what was written into them first.
+/// The contents of each written block, by file and position.
 pub(super) type Written = Rc<RefCell<BTreeMap<(PathBuf, u64), Vec<u8>>>>;
 
 /// Files and the position below which a checkpoint forbids every write.
 pub(super) type Protected = Rc<RefCell<BTreeMap<PathBuf, u64>>>;
 
-/// The simulated host, watched.
+/// The recording wrapper of the simulated I/O backend.
 #[derive(Clone)]
 pub(super) struct Recorder {
     inner: MemBackend,
@@ -41,7 +41,7 @@ impl Recorder {
         }
     }
 
-    /// How often a directory was flushed.
+    /// The number of fsyncs of a directory.
     pub(super) fn flushes_of(&self, dir: &str) -> usize {
         self.flushed_dirs.borrow().iter().filter(|flushed| *flushed == Path::new(dir)).count()
     }
@@ -52,7 +52,7 @@ impl Recorder {
     }
 }
 
-/// A file, watched.
+/// The recording wrapper of a simulated file.
 #[derive(Clone)]
 pub(super) struct RecordedFile {
     inner: MemFile,

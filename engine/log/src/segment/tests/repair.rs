@@ -1,4 +1,5 @@
-//! Rot that an operator gives up: exactly the damaged records go, and everything else is served as it was.
+//! Tests of repair: exactly the corrupt records are discarded or rewritten, and all others are served
+//! unchanged.
 
 use super::support::{Chance, DIR, Found, batch, batches, budget, check_read, outside, roll, run, spec};
 use crate::segment::{BatchRef, Segments, SegmentsState};
@@ -11,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 const CHUNK: u64 = 65_536;
 
-/// Stores the batches in a new world; the state. The last segment stays active.
+/// Stores the batches in a new world and returns the state. The last segment stays active.
 fn stored(world: &MemWorld, all: &[BatchRef], segment_bytes: u64) -> Bytes {
     let all = all.to_vec();
     run(world, 1, move |backend| async move {
@@ -19,7 +20,7 @@ fn stored(world: &MemWorld, all: &[BatchRef], segment_bytes: u64) -> Bytes {
         all.into_iter().for_each(|batch| segments.push(batch));
         segments.flush(&backend, true, roll(segment_bytes)).await.expect("space");
         let state = segments.state().encode();
-        segments.sync(&backend).await.expect("a sound disk");
+        segments.sync(&backend).await.expect("the disk is healthy");
         state
     })
 }
@@ -32,15 +33,15 @@ fn file(base_offset: u64, extension: &str) -> PathBuf {
     Path::new(DIR).join(format!("{base_offset:020}.{extension}"))
 }
 
-/// Reads everything from the start as a consumer does; the batches' bytes, one after the other.
+/// Reads everything from the start like a consumer, and returns the concatenated batches.
 async fn all_bytes(backend: &MemBackend, segments: &Segments<MemBackend>, bytes_max: usize) -> Vec<u8> {
     let (mut next, end) = (segments.start_offset(), segments.end_offset());
     let mut out = Vec::new();
     while segments.skip_lost(next) < end {
         let runs =
-            segments.read(backend, &budget(), next, end, bytes_max).await.expect("what is left is whole");
+            segments.read(backend, &budget(), next, end, bytes_max).await.expect("the remaining records are intact");
         let last = runs.last().and_then(|run| Batches::new(run).last());
-        let behind = last.expect("a reader never stands still before the end").next_offset();
+        let behind = last.expect("every read before the end makes progress").next_offset();
         assert!(behind > next);
         next = behind;
         runs.iter().for_each(|run| out.extend_from_slice(run));
@@ -48,7 +49,7 @@ async fn all_bytes(backend: &MemBackend, segments: &Segments<MemBackend>, bytes_
     out
 }
 
-/// The batches outside of ranges; each lies wholly outside or wholly inside.
+/// The bytes of the batches outside the lost ranges. No batch may straddle a range boundary.
 fn outside_of(all: &[BatchRef], lost: &[(Offset, Offset)]) -> Vec<u8> {
     let is_kept = |batch: &&BatchRef| {
         let (first, last) = (batch.base_offset, batch.last_offset);
@@ -61,7 +62,8 @@ fn outside_of(all: &[BatchRef], lost: &[(Offset, Offset)]) -> Vec<u8> {
     all.iter().filter(is_kept).flat_map(|batch| batch.bytes.iter().copied()).collect()
 }
 
-/// Repairs, and holds what is served then and after a restart against what was reported. The given up ranges.
+/// Repairs, and checks the records served before and after a restart against the report. Returns the lost
+/// ranges.
 async fn repair_and_look(backend: &MemBackend, state: &Bytes, all: &[BatchRef]) -> Vec<(Offset, Offset)> {
     let segments = restore(state);
     let mut before = Found::default();
@@ -70,17 +72,18 @@ async fn repair_and_look(backend: &MemBackend, state: &Bytes, all: &[BatchRef]) 
     assert_eq!(repaired.is_empty(), before.corruptions.is_empty(), "{:?}", before.corruptions);
     let expected = outside_of(all, &repaired.lost);
     assert!(all_bytes(backend, &segments, 100_000).await == expected, "everything else is served");
-    segments.sync(backend).await.expect("a sound disk");
+    segments.sync(backend).await.expect("the disk is healthy");
 
     let segments = restore(&segments.state().encode());
     assert!(all_bytes(backend, &segments, 1).await == expected, "and after a restart");
     let mut after = Found::default();
     segments.verify(backend, &budget(), &mut after).await;
-    assert_eq!((after.corruptions, after.lost), (vec![], vec![]), "given up ranges are no damage");
+    assert_eq!((after.corruptions, after.lost), (vec![], vec![]), "accepted losses are not corruption");
     let again = segments.repair(backend, &budget(), Offset(0)).await.expect("space");
-    assert!(again.is_empty(), "there is nothing left to give up: {again:?}");
+    assert!(again.is_empty(), "a second repair finds nothing: {again:?}");
 
-    // A crash may take the checkpoint back, not the indexes: then nothing damaged is served either.
+    // A crash may lose the checkpoint but keep the rebuilt indexes. Corrupt data must not be served then
+    // either.
     let segments = restore(state);
     for batch in all {
         let (from, end) = (Offset(batch.base_offset), segments.end_offset());
@@ -93,7 +96,7 @@ async fn repair_and_look(backend: &MemBackend, state: &Bytes, all: &[BatchRef]) 
 }
 
 #[test]
-fn a_repair_gives_up_exactly_the_batches_that_touch_the_damaged_chunks() {
+fn a_repair_discards_exactly_the_batches_that_touch_corrupt_chunks() {
     let world = MemWorld::new();
     let all = batches(5, 600, 3000, true);
     let state = stored(&world, &all, 600_000);
@@ -116,12 +119,12 @@ fn a_repair_gives_up_exactly_the_batches_that_touch_the_damaged_chunks() {
             let is_lost = lost.iter().any(|&(from, to)| (from.0..to.0).contains(&batch.base_offset));
             assert_eq!(is_lost, is_hit, "offset {}", batch.base_offset);
         }
-        assert_eq!(lost.len(), 2, "two stretches: {lost:?}");
+        assert_eq!(lost.len(), 2, "two ranges: {lost:?}");
     });
 }
 
 #[test]
-fn a_lookup_by_time_leaves_out_what_was_given_up() {
+fn a_lookup_by_time_skips_lost_ranges() {
     let world = MemWorld::new();
     let all = batches(9, 500, 3000, true);
     let state = stored(&world, &all, 600_000);
@@ -132,7 +135,7 @@ fn a_lookup_by_time_leaves_out_what_was_given_up() {
         let segments = restore(&state);
         let lost = segments.repair(&backend, &budget(), Offset(0)).await.expect("space").lost;
         look_up_all(&backend, &segments, &all, &lost).await;
-        // Intact again, it stays given up: what a reader sees does not depend on where it looks.
+        // A lost range stays lost even if its bytes are intact again, so that all kinds of reads agree.
         for chunk in [0, 2, 3, 6] {
             outside().corrupt(file(0, "log"), chunk * CHUNK + 40, 4).expect("there");
         }
@@ -161,10 +164,10 @@ async fn look_up_all(
 }
 
 #[test]
-fn a_whole_segment_can_be_given_up_and_a_trim_forgets_it() {
+fn a_whole_segment_can_be_lost_and_a_trim_drops_the_range() {
     for cut_to in [0, 5_000] {
         let world = MemWorld::new();
-        // The third segment begins behind a gap.
+        // The third segment starts after an offset gap.
         let offset = |i: u64| if i < 42 { i } else { i + 100 };
         let all: Vec<BatchRef> = (0..80).map(|i| batch(i + 1, offset(i), 1, 7_000, 0)).collect();
         let state = stored(&world, &all, 150_000);
@@ -177,24 +180,24 @@ fn a_whole_segment_can_be_given_up_and_a_trim_forgets_it() {
             assert_eq!(segments.skip_lost(Offset(42)), Offset(163), "no batch is between");
             segments.trim(&backend, Offset(170)).await.expect("deletes");
             assert_eq!(segments.state(), SegmentsState::decode(segments.state().encode()).expect("sound"));
-            assert_eq!(segments.skip_lost(Offset(150)), Offset(150), "it is forgotten");
+            assert_eq!(segments.skip_lost(Offset(150)), Offset(150), "the range is dropped");
         });
     }
 }
 
 #[test]
-fn the_end_of_the_active_segment_can_be_given_up_and_the_log_goes_on_behind_it() {
+fn the_end_of_the_active_segment_can_be_lost_and_the_log_continues() {
     let world = MemWorld::new();
     let all: Vec<BatchRef> = (0..40).map(|i| batch(i + 1, i, 1, 7_000, 0)).collect();
     let state = stored(&world, &all, 1 << 20);
     world.corrupt(file(0, "log"), 4 * CHUNK + 7, 1).expect("there");
     run(&world, 2, move |backend| async move {
         let lost = repair_and_look(&backend, &state, &all).await;
-        assert_eq!(lost, [(Offset(37), Offset(40))], "the last chunk, with what of it was in memory");
+        assert_eq!(lost, [(Offset(37), Offset(40))], "the last chunk, including its in-memory tail");
         let segments = restore(&state);
         segments.repair(&backend, &budget(), Offset(0)).await.expect("space");
         let end = segments.read(&backend, &budget(), Offset(38), Offset(40), 1).await.expect("its end");
-        assert!(end.is_empty(), "a reader in the lost end waits for what comes");
+        assert!(end.is_empty(), "a reader in the lost range waits for new records");
         let next = batch(41, 40, 1, 9_000, 0);
         segments.push(next.clone());
         segments.flush(&backend, true, roll(1 << 20)).await.expect("a new segment");
@@ -205,7 +208,7 @@ fn the_end_of_the_active_segment_can_be_given_up_and_the_log_goes_on_behind_it()
 }
 
 #[test]
-fn a_look_after_a_failed_read_names_the_first_offset_that_cannot_be_served() {
+fn verification_after_a_failed_read_finds_the_first_unservable_offset() {
     let world = MemWorld::new();
     let all: Vec<BatchRef> = (0..100).map(|i| batch(i + 1, i, 1, 4_000, 0)).collect();
     let state = stored(&world, &all, 10 << 20);
@@ -217,28 +220,28 @@ fn a_look_after_a_failed_read_names_the_first_offset_that_cannot_be_served() {
         assert_eq!(
             segments.find_corruption(&backend, &budget(), Offset(0)).await,
             None,
-            "nobody has met it yet"
+            "no read has failed yet"
         );
         let error =
             segments.read(&backend, &budget(), Offset(90), Offset(100), 1).await.expect_err("damaged");
         assert_eq!(error.code, Code::Corrupt);
         let corrupt_segment =
-            segments.find_corruption(&backend, &budget(), Offset(0)).await.expect("it is true");
+            segments.find_corruption(&backend, &budget(), Offset(0)).await.expect("the corruption is confirmed");
         assert_eq!((corrupt_segment.from, corrupt_segment.corruption.position), (Offset(32), 2 * CHUNK));
         assert_eq!(
             segments.find_corruption(&backend, &budget(), Offset(0)).await,
             None,
-            "nobody has met it since"
+            "no read has failed since"
         );
         segments.read(&backend, &budget(), Offset(90), Offset(100), 1).await.expect_err("damaged");
         let corrupt_segment =
-            segments.find_corruption(&backend, &budget(), Offset(70)).await.expect("behind the log start");
+            segments.find_corruption(&backend, &budget(), Offset(70)).await.expect("after the log start offset");
         assert_eq!(corrupt_segment.from, Offset(80));
     });
 }
 
 #[test]
-fn a_read_that_failed_only_then_is_no_damage() {
+fn a_transient_read_error_is_not_corruption() {
     let world = MemWorld::new();
     let all: Vec<BatchRef> = (0..30).map(|i| batch(i + 1, i, 1, 4_000, 0)).collect();
     let state = stored(&world, &all, 10 << 20);
@@ -253,12 +256,13 @@ fn a_read_that_failed_only_then_is_no_damage() {
 }
 
 #[test]
-fn damage_in_data_and_index_of_one_segment_costs_no_more_than_their_chunks() {
+fn corruption_in_both_data_and_index_loses_only_the_affected_chunks() {
     let world = MemWorld::new();
     let all = batches(21, 500, 3000, false);
     let state = stored(&world, &all, 900_000);
     world.corrupt(file(0, "log"), 5 * CHUNK + 9, 1).expect("there");
-    // The header, and the entries of a damaged chunk, of an intact one and of the one where reading could go on.
+    // Corrupt the header, and the entries of the corrupt chunk, of an intact chunk, and of the chunk where
+    // the scan could resume.
     for position in [20, 4096 + 5 * 64 + 8, 4096 + 9 * 64 + 8, 4096 + 6 * 64 + 1] {
         world.corrupt(file(0, "idx"), position, 1).expect("there");
     }
@@ -266,7 +270,7 @@ fn damage_in_data_and_index_of_one_segment_costs_no_more_than_their_chunks() {
         let segments = restore(&state);
         segments.read(&backend, &budget(), Offset(0), Offset(10), 1).await.expect_err("no index, no read");
         let corrupt_segment =
-            segments.find_corruption(&backend, &budget(), Offset(0)).await.expect("it is true");
+            segments.find_corruption(&backend, &budget(), Offset(0)).await.expect("the corruption is confirmed");
         assert_eq!(corrupt_segment.from, Offset(0), "without an index nothing is found");
         let lost = repair_and_look(&backend, &state, &all).await;
         let mut position = 0;
@@ -286,7 +290,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn after_any_rot_and_a_repair_every_record_outside_of_the_reported_ranges_is_served(
+    fn after_any_corruption_and_a_repair_every_record_outside_the_lost_ranges_is_served(
         seed in 0u64..1000,
         segment_bytes in prop::sample::select(vec![200_000u64, 700_000, 64 << 20]),
         flips in prop::collection::vec((any::<prop::sample::Index>(), any::<u64>(), 0u8..8), 1..6),
@@ -314,7 +318,7 @@ proptest! {
 }
 
 #[test]
-fn damaged_records_are_written_again_exactly_where_they_lay() {
+fn corrupt_records_are_rewritten_in_place() {
     for seed in 0..24 {
         let (world, mut rng) = (MemWorld::new(), Chance(seed));
         let all = batches(seed, 300, 3000, seed % 2 == 0);
@@ -333,10 +337,10 @@ fn damaged_records_are_written_again_exactly_where_they_lay() {
                 let _ = segments.read(&backend, &budget(), Offset(batch.base_offset), end, 1).await;
             }
             let corrupt_segment =
-                segments.find_corruption(&backend, &budget(), Offset(0)).await.expect("something is damaged");
+                segments.find_corruption(&backend, &budget(), Offset(0)).await.expect("something is corrupt");
             segments.mark_for_rewrite(&corrupt_segment);
             while let Some((from, to)) =
-                segments.next_rewrite_range(&backend, &budget(), Offset(0)).await.expect("a sound disk")
+                segments.next_rewrite_range(&backend, &budget(), Offset(0)).await.expect("the disk is healthy")
             {
                 let wanted = all.iter().filter(|one| one.base_offset >= from.0 && one.last_offset < to.0);
                 let some: Vec<BatchRef> = wanted.take(1 + rng.below(5) as usize).cloned().collect();
@@ -347,6 +351,6 @@ fn damaged_records_are_written_again_exactly_where_they_lay() {
             let expected: Vec<u8> = all.iter().flat_map(|batch| batch.bytes.iter().copied()).collect();
             assert!(all_bytes(&backend, &segments, 100_000).await == expected, "seed {seed}");
         });
-        assert!(world.read_file(file(0, "log")).expect("there") == sound, "seed {seed}: other bytes");
+        assert!(world.read_file(file(0, "log")).expect("there") == sound, "seed {seed}: the file differs from the original");
     }
 }

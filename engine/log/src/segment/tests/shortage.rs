@@ -1,4 +1,5 @@
-//! A machine without descriptors: who must write waits, who reads is told to ask again, and nothing is taken for damage.
+//! Tests of file descriptor shortages: writers wait, readers get a retriable error, and nothing is mistaken
+//! for corruption.
 
 use super::support::{DIR, Found, SEED, batches, budget, empty, read_all, roll, run, spec, spec_at};
 use crate::segment::files::ReadFault;
@@ -16,7 +17,7 @@ use tracing::{Event, Metadata, Subscriber};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Spreads and flushes some batches in a task of its own.
+/// Flushes and syncs the batches in a separate task.
 async fn flush_all(backend: &MemBackend, segments: &Rc<Segments<MemBackend>>) {
     let (backend, segments) = (backend.clone(), segments.clone());
     let spread = backend.clone().spawn(async move {
@@ -27,7 +28,7 @@ async fn flush_all(backend: &MemBackend, segments: &Rc<Segments<MemBackend>>) {
 }
 
 #[test]
-fn a_file_of_another_user_is_no_damage() {
+fn a_permission_error_is_not_corruption() {
     let read = |kind| Error::from(ReadFault::read(Path::new("/t/file"), 0, &io::Error::from(kind)));
     let denied = read(io::ErrorKind::PermissionDenied);
     assert_eq!(denied.code, Code::ReadFailed);
@@ -61,7 +62,7 @@ fn writing_waits_for_a_descriptor_and_everything_is_durable_then() {
 }
 
 #[test]
-fn a_shard_closes_files_of_its_own_when_others_have_taken_the_descriptors_and_opens_more_later() {
+fn a_shard_closes_cached_files_during_a_shortage_and_reopens_them_afterwards() {
     run(&MemWorld::new(), 1, |backend| async move {
         let open_files = Rc::new(OpenFiles::new(64));
         let partition = |number: u64| {
@@ -87,7 +88,7 @@ fn a_shard_closes_files_of_its_own_when_others_have_taken_the_descriptors_and_op
             }
             backend.world().descriptors()
         };
-        assert!(read().await <= 16, "others may still need them");
+        assert!(read().await <= 16, "other users may still need the descriptors");
         backend.sleep(MINUTE).await;
         open_files.recover(backend.now());
         assert!(read().await > 30, "the shortage is over");
@@ -95,7 +96,7 @@ fn a_shard_closes_files_of_its_own_when_others_have_taken_the_descriptors_and_op
 }
 
 #[test]
-fn a_reader_without_a_descriptor_is_told_to_ask_again_and_nothing_is_taken_for_damage() {
+fn a_reader_without_a_descriptor_gets_a_retriable_error() {
     run(&MemWorld::new(), 1, |backend| async move {
         let written = Rc::new(empty());
         let all = batches(2, 200, 3000, false);
@@ -116,12 +117,12 @@ fn a_reader_without_a_descriptor_is_told_to_ask_again_and_nothing_is_taken_for_d
         assert_eq!(segments.find_corruption(&backend, &budget, Offset(0)).await, None);
         backend.world().set_descriptors_max(usize::MAX);
         read_all(&backend, &segments, &all, 0, 100_000).await;
-        assert_eq!(backend.world().written(), before, "no index was made anew");
+        assert_eq!(backend.world().written(), before, "no index was rebuilt");
     });
 }
 
 #[test]
-fn a_check_finds_no_damage_where_opens_fail_for_want_of_a_descriptor() {
+fn verification_reports_no_corruption_during_a_descriptor_shortage() {
     run(&MemWorld::new(), 1, |backend| async move {
         let segments = Rc::new(empty());
         batches(3, 300, 3000, false).into_iter().for_each(|batch| segments.push(batch));
@@ -137,7 +138,7 @@ fn a_check_finds_no_damage_where_opens_fail_for_want_of_a_descriptor() {
 }
 
 #[test]
-fn a_failed_flush_of_names_fails_every_partition_of_the_shard() {
+fn a_failed_directory_fsync_fails_every_partition_of_the_shard() {
     run(&MemWorld::new(), 1, |backend| async move {
         let segments = Rc::new(Segments::empty(spec_at("/data/t/topic/0")));
         batches(4, 50, 3000, false).into_iter().for_each(|batch| segments.push(batch));
@@ -148,7 +149,7 @@ fn a_failed_flush_of_names_fails_every_partition_of_the_shard() {
         let deleted = delete_all(&backend, files, Path::new("/data/t/gone"), Path::new("/data/trash")).await;
         assert_eq!(deleted.expect_err("it is not durable").code, Code::LogFailed);
         let spread = segments.flush(&backend, true, roll(100_000)).await;
-        assert_eq!(spread.expect_err("nobody knows which names are on disk").code, Code::LogFailed);
+        assert_eq!(spread.expect_err("it is unknown which directory entries are durable").code, Code::LogFailed);
     });
 }
 
@@ -156,7 +157,7 @@ thread_local! {
     static SAID: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Counts what is said of a shortage.
+/// Counts the log events about a shortage.
 struct Ear;
 
 impl Subscriber for Ear {
@@ -179,7 +180,7 @@ impl Subscriber for Ear {
 }
 
 #[test]
-fn a_shortage_is_told_once_when_it_begins_and_once_when_it_is_over() {
+fn a_shortage_is_logged_once_at_its_start_and_once_at_its_end() {
     let incarnation = |backend: MemBackend| async move {
         let segments = Rc::new(empty());
         let files = segments.spec.open_files.clone();
@@ -192,7 +193,7 @@ fn a_shortage_is_told_once_when_it_begins_and_once_when_it_is_over() {
         }));
         flush_all(&backend, &segments).await;
         files.recover(backend.now());
-        assert_eq!(SAID.get(), 1, "hundreds of tries, one line");
+        assert_eq!(SAID.get(), 1, "hundreds of attempts log one line");
         backend.sleep(MINUTE).await;
         files.recover(backend.now());
         files.recover(backend.now());

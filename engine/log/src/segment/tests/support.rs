@@ -1,4 +1,5 @@
-//! What the tests share: batches, runs of the simulated machine, small settings. Everything comes from a seed.
+//! Shared helpers of the segment tests: batches, simulated runs and small limits. All data is derived from a
+//! seed.
 
 use crate::RollLimits;
 use crate::segment::{
@@ -18,12 +19,12 @@ use std::sync::mpsc;
 pub(super) const DIR: &str = "/data/t/topic/0";
 pub(super) const SEED: u32 = 0x5eed;
 
-/// Rolls never by time and at `segment_bytes`.
+/// Roll limits with only a size limit.
 pub(super) fn roll(segment_bytes: u64) -> RollLimits {
     RollLimits { segment_bytes, segment_ms: u64::MAX }
 }
 
-/// A small splitmix: tests choose by it and by nothing else.
+/// A SplitMix64 RNG, the tests' only source of randomness.
 #[derive(Clone)]
 pub(super) struct Chance(pub(super) u64);
 
@@ -70,7 +71,7 @@ pub(super) fn batch(
     }
 }
 
-/// Batches of all sizes, dense but for a gap now and then when `gaps`.
+/// Batches of varied sizes. Their offsets are consecutive, with occasional gaps if `gaps` is set.
 pub(super) fn batches(seed: u64, count: u64, value_bytes_max: u64, gaps: bool) -> Vec<BatchRef> {
     let mut rng = Chance(seed);
     let mut offset = 0;
@@ -82,7 +83,7 @@ pub(super) fn batches(seed: u64, count: u64, value_bytes_max: u64, gaps: bool) -
             _ => rng.below(value_bytes_max),
         };
         let timestamp = 1_000_000 + i as i64 * 10 + rng.below(200) as i64 - 100;
-        // Raft entries that are no batches lie between some.
+        // Some indexes are skipped, as for Raft entries that are not batches.
         let index = i * 2 + 1 + rng.below(2);
         let one = batch(index, offset, 1 + rng.below(4), value_bytes as usize, timestamp);
         offset = one.last_offset + 1;
@@ -98,12 +99,12 @@ thread_local! {
     static WORLD: RefCell<Option<MemWorld>> = const { RefCell::new(None) };
 }
 
-/// The world in which the running main lives: a main is made on another core, so it cannot bring it along.
+/// The world of the running main future. A main must be `Send`, so it cannot capture the world.
 pub(super) fn outside() -> MemWorld {
     WORLD.with_borrow(|world| world.clone().expect("a main is running"))
 }
 
-/// Runs one main to its end and returns what it made.
+/// Runs a main future to completion and returns its result.
 pub(super) fn run<T, M, F>(world: &MemWorld, seed: u64, main: M) -> T
 where
     T: Send + 'static,
@@ -120,7 +121,7 @@ where
 }
 
 pub(super) fn spec_at<B: IoBackend>(dir: &str) -> SegmentsSpec<B> {
-    // Few, so that files are closed and opened all the time.
+    // A small limit, so that files are closed and reopened all the time.
     SegmentsSpec { dir: PathBuf::from(dir), seed: SEED, open_files: Rc::new(OpenFiles::new(3)) }
 }
 
@@ -136,7 +137,7 @@ pub(super) fn budget() -> ReadBudget {
     ReadBudget::new(512 * 1024, 128 * 1024)
 }
 
-/// What a check found.
+/// A visitor that collects the results of a verification.
 #[derive(Default)]
 pub(super) struct Found {
     pub(super) corruptions: Vec<SegmentCorruption>,
@@ -164,7 +165,7 @@ impl VerifyVisitor for Found {
     }
 }
 
-/// Checks a read against the batches that were pushed: the right ones, whole, as many as fit.
+/// Checks that a read returned the right batches, complete and within the size limit.
 pub(super) fn check_read(all: &[BatchRef], from: u64, end: u64, bytes_max: usize, got: &[Bytes]) {
     let first = all.partition_point(|batch| batch.last_offset < from);
     let mut expected = all[first..].iter().take_while(|batch| batch.last_offset < end).peekable();
@@ -172,7 +173,7 @@ pub(super) fn check_read(all: &[BatchRef], from: u64, end: u64, bytes_max: usize
     assert_eq!(
         got.is_empty(),
         expected.peek().is_none(),
-        "from {from} to {end}: something exactly when there is"
+        "from {from} to {end}: the read is empty exactly if the range is"
     );
     let mut at = 0;
     while at < got.len() {

@@ -1,4 +1,4 @@
-//! Times, trims, trash, orphans, concurrent use: what goes on around spreading and reading.
+//! Tests of timestamp lookups, trimming, the trash, orphan removal and concurrent use.
 
 use super::support::{
     Chance, DIR, Found, batch, batches, budget, check_read, empty, read_all, roll, run, spec,
@@ -92,7 +92,7 @@ fn trim_deletes_whole_segments_and_the_rest_stays() {
     });
 }
 
-/// What is below 40 goes; these batches are read back from disk, and nothing is damaged.
+/// Trims below offset 40, reads these batches back from disk, and checks that nothing is corrupt.
 async fn assert_whole_from_40(backend: &MemBackend, segments: &Segments<MemBackend>, batches: &[BatchRef]) {
     segments.trim(backend, Offset(40)).await.expect("deletes");
     segments.remove_orphans(backend).await.expect("deletes");
@@ -104,7 +104,7 @@ async fn assert_whole_from_40(backend: &MemBackend, segments: &Segments<MemBacke
 }
 
 #[test]
-fn a_crash_after_everything_was_trimmed_harms_nothing() {
+fn a_crash_after_trimming_everything_is_harmless() {
     let world = MemWorld::new();
     let old: Vec<BatchRef> = (0..40).map(|i| batch(i + 1, i, 1, 7_000, 0)).collect();
     let state = run(&world, 1, move |backend| async move {
@@ -119,7 +119,8 @@ fn a_crash_after_everything_was_trimmed_harms_nothing() {
     });
     world.crash(1);
     run(&world, 2, move |backend| async move {
-        // The old checkpoint names files that are gone; replay spreads before the log start is known again.
+        // The old checkpoint lists deleted files, and replay flushes before the log start offset is known
+        // again.
         let segments = Segments::restore(spec(), &SegmentsState::decode(state).expect("intact"));
         let new: Vec<BatchRef> = (40..80).map(|i| batch(i + 1, i, 1, 7_000, 0)).collect();
         new.iter().for_each(|batch| segments.push(batch.clone()));
@@ -129,7 +130,7 @@ fn a_crash_after_everything_was_trimmed_harms_nothing() {
 }
 
 #[test]
-fn what_comes_behind_a_cleared_log_does_not_count_on_the_segment_that_went() {
+fn batches_after_a_full_trim_do_not_depend_on_the_deleted_segment() {
     for known_before in [false, true] {
         let world = MemWorld::new();
         let old: Vec<BatchRef> = (0..40).map(|i| batch(i + 1, i, 1, 7_000, 0)).collect();
@@ -146,12 +147,12 @@ fn what_comes_behind_a_cleared_log_does_not_count_on_the_segment_that_went() {
         });
         world.crash(1);
         run(&world, 2, move |backend| async move {
-            // The checkpoint's active segment is gone. The log start has moved before its next batch, and the first
-            // spread comes before the next trim.
+            // The checkpoint's active segment is deleted. The log start offset advanced before the next
+            // batch, and the first flush precedes the next trim.
             let state = SegmentsState::decode(state).expect("intact");
             let mut segments = Segments::restore(spec(), &state);
             segments.log_start_moved(Offset(40));
-            // So little that it fills no block: it would lie in the tail of the segment that went.
+            // This batch fills no block, so it would end up in the tail of the deleted segment.
             let mut new = vec![batch(41, 40, 1, 100, 0)];
             segments.push(new[0].clone());
             segments.flush(&backend, true, roll(64 << 20)).await.expect("a new segment");
@@ -170,7 +171,7 @@ fn what_comes_behind_a_cleared_log_does_not_count_on_the_segment_that_went() {
 }
 
 #[test]
-fn a_big_file_shrinks_in_steps_before_it_goes() {
+fn a_large_file_is_truncated_in_steps_before_it_is_deleted() {
     let world = MemWorld::new();
     run(&world, 1, |backend| async move {
         let segments = empty();
@@ -187,7 +188,7 @@ fn a_big_file_shrinks_in_steps_before_it_goes() {
 }
 
 #[test]
-fn orphans_go_and_what_is_listed_stays() {
+fn orphans_are_deleted_and_listed_files_are_kept() {
     let world = MemWorld::new();
     let all = batches(3, 300, 3000, false);
     let checked = all.clone();
@@ -231,7 +232,7 @@ fn a_deleted_topic_goes_through_the_trash_and_the_trash_is_emptied_at_boot() {
         machine.run(vec![delete]).expect("ends");
         world.crash(stop_at);
         run(&world, 2, move |backend| async move {
-            // The tombstone is committed: boot deletes again.
+            // The deletion is committed, so startup repeats it.
             delete_all(&backend, &files(), topic, trash).await.expect("repeatable");
             empty_trash(&backend, &files(), trash).await.expect("repeatable");
         });
@@ -240,7 +241,7 @@ fn a_deleted_topic_goes_through_the_trash_and_the_trash_is_emptied_at_boot() {
 }
 
 #[test]
-fn two_that_delete_a_topic_at_once_both_succeed() {
+fn concurrent_deletions_of_a_topic_both_succeed() {
     for seed in 0..20 {
         let world = MemWorld::new();
         run(&world, seed, move |backend| async move {
@@ -285,7 +286,7 @@ fn a_directory_that_a_killed_process_left_without_a_sync_is_made_durable() {
 }
 
 #[test]
-fn a_partition_does_not_count_on_another_ones_sync_of_the_directory_that_they_share() {
+fn a_partition_does_not_rely_on_another_to_fsync_their_shared_directory() {
     for seed in 0..20 {
         let world = MemWorld::new();
         let all = batches(seed, 50, 2000, false);
@@ -293,7 +294,7 @@ fn a_partition_does_not_count_on_another_ones_sync_of_the_directory_that_they_sh
         let state = run(&world, 1, move |backend| async move {
             backend.create_dir_all(Path::new("/data")).await.expect("new");
             backend.sync_dir(Path::new("/")).await.expect("there");
-            // The first to come makes `t`, and does not come to its sync.
+            // The first partition creates `t` but never syncs it.
             let first = Segments::empty(super::support::spec_at("/data/t/other/0"));
             pushed.iter().for_each(|batch| first.push(batch.clone()));
             first.flush(&backend, true, roll(1 << 20)).await.expect("space");
@@ -337,7 +338,7 @@ fn a_retired_partition_writes_nothing_any_more() {
 }
 
 #[test]
-fn readers_spreader_and_trimmer_do_not_disturb_each_other() {
+fn readers_flusher_and_trimmer_run_concurrently() {
     for seed in 0..10 {
         let world = MemWorld::new();
         let all = Rc::new(batches(seed, 1200, 3000, true));
@@ -359,7 +360,7 @@ fn readers_spreader_and_trimmer_do_not_disturb_each_other() {
                             Ok(got) => check_read(&all, from, end.0, 150_000, &got),
                             Err(error) => {
                                 assert_eq!(error.code, Code::OffsetOutOfRange, "{error}");
-                                assert!(from < log_start.get(), "only what was trimmed meanwhile");
+                                assert!(from < log_start.get(), "only offsets that were trimmed meanwhile are out of range");
                             }
                         }
                     }
@@ -384,7 +385,7 @@ fn readers_spreader_and_trimmer_do_not_disturb_each_other() {
 }
 
 #[test]
-fn a_state_taken_right_after_a_forced_spread_has_less_than_a_block_inline() {
+fn a_state_taken_right_after_a_forced_flush_has_less_than_a_block_inline() {
     let world = MemWorld::new();
     run(&world, 1, |backend| async move {
         let segments = Rc::new(empty());
@@ -401,7 +402,7 @@ fn a_state_taken_right_after_a_forced_spread_has_less_than_a_block_inline() {
         };
         for _ in 0..10 {
             segments.flush(&backend, true, roll(1 << 20)).await.expect("space");
-            assert!(segments.unflushed_bytes() < 4096, "at this very moment");
+            assert!(segments.unflushed_bytes() < 4096, "right after the flush");
             assert_eq!(segments.state().covered_index(), segments.covered().0);
             backend.sleep(std::time::Duration::from_micros(300)).await;
         }

@@ -1,5 +1,6 @@
-//! Segments without a time: producers that leave a batch's max timestamp at -1 were believed by the first versions. Their
-//! batches tell more, so those segments are read once, in the background, and from then on are as if stored today.
+//! Migration of segments without timestamps. Early versions stored a batch's max timestamp as the producer
+//! sent it, and some producers leave it at -1. The batch headers have a base timestamp too, so these segments
+//! are read once in the background and their indexes are updated.
 
 use crate::segment::budget::ReadBudget;
 use crate::segment::cut::{BatchSplitter, Malformed, Verdict};
@@ -16,18 +17,18 @@ use flumen_model::batch::{BatchView, Batches};
 use flumen_model::node::limits::CHUNK_BYTES;
 use std::rc::Rc;
 
-/// The largest timestamp of what nobody has looked at.
+/// The max timestamp of data that was not examined yet.
 const UNKNOWN_TIMESTAMP: i64 = -1;
-/// Of what was looked at and has none.
+/// The max timestamp of data that was examined and has no timestamp.
 const NO_TIMESTAMP: i64 = -2;
 
-/// Whether a chunk or segment with this largest timestamp may have a matching batch.
+/// Whether a chunk or segment with this max timestamp may have a matching batch.
 pub(super) fn may_match(max_timestamp: i64, matches: super::Matches<'_>) -> bool {
     matches(max_timestamp) || max_timestamp == UNKNOWN_TIMESTAMP
 }
 
 impl<B: IoBackend> Segments<B> {
-    /// Whether there is a segment without a time that nobody has looked at.
+    /// Whether any segment has no timestamp and was not examined yet.
     pub fn has_unknown_timestamps(&self) -> bool {
         let inner = self.inner();
         let is_unknown = |max_timestamp: i64| max_timestamp == UNKNOWN_TIMESTAMP;
@@ -35,11 +36,11 @@ impl<B: IoBackend> Segments<B> {
             || inner.active.as_ref().is_some_and(|active| is_unknown(active.first_timestamp))
     }
 
-    /// Looks at them. What it finds is in force at once and durable with the next checkpoint; the indexes are made to fit
-    /// before.
+    /// Examines those segments and updates their indexes. The new timestamps take effect at once, and are
+    /// durable with the next checkpoint.
     ///
     /// # Errors
-    /// `Corrupt` when a segment is damaged, or what the disk says. It may be tried again.
+    /// `Corrupt` if a segment is corrupt, or an I/O error. The call can be retried.
     pub async fn index_timestamps(&self, backend: &B, budget: &ReadBudget) -> Result<()> {
         self.index_active_timestamps(backend).await?;
         let unknown: Vec<SealedSegment> = {
@@ -63,8 +64,8 @@ impl<B: IoBackend> Segments<B> {
         Ok(())
     }
 
-    /// The active segment, when its first batch has no time: it would never be closed for its age. With blocks on disk it is
-    /// sealed, and looked at like the others; without, all of it is here.
+    /// Handles an active segment whose first batch has no timestamp, and which would never roll by age. If it
+    /// has blocks on disk, it is sealed and examined like the others. Otherwise it is examined in memory.
     async fn index_active_timestamps(&self, backend: &B) -> Result<()> {
         let _write_lock = self.write_lock.acquire(1).await;
         self.check_failed()?;
@@ -72,7 +73,7 @@ impl<B: IoBackend> Segments<B> {
         let Some(mut active) = active.filter(|_| !self.inner().retired) else { return Ok(()) };
         if active.flushed_bytes > 0 {
             self.seal_active(backend).await?;
-            // What other producers told is not the latest time of all.
+            // The timestamps from other producers need not be the latest in the segment.
             if let Some(sealed) = self.inner_mut().sealed.last_mut() {
                 sealed.max_timestamp = UNKNOWN_TIMESTAMP;
             }
@@ -143,7 +144,8 @@ mod tests {
         SegmentsSpec { dir: "/data/t/topic/0".into(), seed: 7, open_files: Rc::new(OpenFiles::new(3)) }
     }
 
-    /// Batch `number` as sarama sent it and the first versions kept it: its one record has the time 1,000 × `number`.
+    /// Batch `number` as sarama sent it and early versions stored it. Its one record has the timestamp 1,000
+    /// × `number`.
     fn unknown(number: u64) -> BatchRef {
         let mut builder = BatchBuilder::new(1 << 20, Compression::None).expect("no codec is needed");
         let time = UnixMillis(1_000 * number as i64);
@@ -171,16 +173,16 @@ mod tests {
     }
 
     #[test]
-    fn what_was_stored_without_a_time_is_found_by_it_and_goes_with_its_age() {
+    fn batches_stored_without_a_max_timestamp_are_found_by_time_and_expire() {
         let main = |backend: MemBackend| async move {
             let budget = ReadBudget::new(512 * 1024, 128 * 1024);
             let old = Segments::empty(spec());
             (1..=COUNT).for_each(|number| old.push(unknown(number)));
-            old.flush(&backend, true, ROLL).await.expect("a sound disk");
+            old.flush(&backend, true, ROLL).await.expect("the disk is healthy");
             assert!(old.segments() > 3 && old.has_unknown_timestamps() && old.max_timestamp().is_none());
             let (cutoff, all) = (UnixMillis(1_000 * COUNT as i64 - 5_000), Offset(u64::MAX));
-            assert_eq!(old.expired_by_age(cutoff, all), None, "that is the fault");
-            // Without a lookup into the batches nothing says where a time is, and still it is found.
+            assert_eq!(old.expired_by_age(cutoff, all), None, "without timestamps nothing expires");
+            // The index has no timestamps yet, but the lookup still finds the batch.
             let find = async |segments: &Segments<MemBackend>, time: i64| {
                 let found = segments.offset_for_time(&backend, &budget, Offset(0), UnixMillis(time)).await;
                 found.expect("it is intact").map(|(offset, time)| (offset.0, time.0))
@@ -189,13 +191,13 @@ mod tests {
             assert_eq!(find(&old, 1_000 * COUNT as i64 + 1).await, None);
 
             let segments = Segments::restore(spec(), &old.state());
-            segments.index_timestamps(&backend, &budget).await.expect("a sound disk");
+            segments.index_timestamps(&backend, &budget).await.expect("the disk is healthy");
             assert!(!segments.has_unknown_timestamps());
             assert_eq!(segments.max_timestamp(), Some(UnixMillis(1_000 * COUNT as i64)));
             assert_eq!(find(&segments, 12_500).await, Some((13, 13_000)));
             let expired = segments.expired_by_age(cutoff, all).expect("the oldest are over ten seconds old");
             assert!((14..=COUNT - 4).contains(&expired.0), "{expired}");
-            // Files and state fit together, before and after the checkpoint that a crash may have kept away.
+            // The files match both the old and the new state, since a crash may prevent the new checkpoint.
             for state in [old.state(), segments.state()] {
                 Segments::restore(spec(), &state).verify(&backend, &budget, &mut Intact).await;
             }
@@ -204,16 +206,16 @@ mod tests {
     }
 
     #[test]
-    fn an_active_segment_that_began_without_a_time_is_looked_at_whatever_others_told_since() {
+    fn an_active_segment_that_began_without_a_timestamp_is_examined_despite_later_timestamps() {
         let main = |backend: MemBackend| async move {
             let mixed = Segments::empty(spec());
             let known = BatchRef { max_timestamp: 2_000, ..unknown(2) };
             [unknown(1), known, unknown(3)].into_iter().for_each(|batch| mixed.push(batch));
-            mixed.flush(&backend, true, ROLL).await.expect("a sound disk");
+            mixed.flush(&backend, true, ROLL).await.expect("the disk is healthy");
             assert_eq!((mixed.segments(), mixed.max_timestamp()), (1, Some(UnixMillis(2_000))));
             assert!(mixed.has_unknown_timestamps());
             let budget = ReadBudget::new(512 * 1024, 128 * 1024);
-            mixed.index_timestamps(&backend, &budget).await.expect("a sound disk");
+            mixed.index_timestamps(&backend, &budget).await.expect("the disk is healthy");
             assert_eq!((mixed.segments(), mixed.max_timestamp()), (1, Some(UnixMillis(3_000))));
             assert!(!mixed.has_unknown_timestamps());
             mixed.verify(&backend, &budget, &mut Intact).await;
@@ -222,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_batches_without_a_time_are_looked_at_in_memory() {
+    fn a_segment_that_is_only_in_memory_is_examined_without_io() {
         let main = |backend: MemBackend| async move {
             let small = Segments::empty(spec());
             let mut builder = BatchBuilder::new(1 << 20, Compression::None).expect("no codec is needed");
@@ -236,13 +238,13 @@ mod tests {
                 max_timestamp: UNKNOWN_TIMESTAMP,
                 bytes,
             });
-            small.flush(&backend, true, ROLL).await.expect("a sound disk");
+            small.flush(&backend, true, ROLL).await.expect("the disk is healthy");
             small
                 .index_timestamps(&backend, &ReadBudget::new(512 * 1024, 128 * 1024))
                 .await
                 .expect("nothing to read");
             assert_eq!(small.max_timestamp(), Some(UnixMillis(9_000)));
-            assert!(backend.list_dir("/data".as_ref()).await.is_err(), "no file was made for it");
+            assert!(backend.list_dir("/data".as_ref()).await.is_err(), "no file was created");
         };
         MemMachine::new(MemWorld::new(), 5).run(vec![main]).expect("the run ends");
     }

@@ -1,11 +1,12 @@
-//! Tests of a cluster's member: its bytes, and that a directory is one node of one cluster for ever.
+//! Tests of cluster membership in the superblock: its encoding, and that a directory is permanently one node
+//! of one cluster.
 
 use super::*;
 use flumen_model::NodeId;
 
 const CLUSTER: Uuid = Uuid::from_bytes([0xc1; 16]);
 
-/// Node 2 of three; the sample's directory is its own.
+/// Node 2 of three, with the sample's directory id.
 fn member() -> Member {
     let first = [(1, [0xd7; 16]), (2, [0xd1; 16]), (3, [0xd3; 16])];
     let first = first.map(|(node, directory)| (NodeId(node), Uuid::from_bytes(directory)));
@@ -13,7 +14,7 @@ fn member() -> Member {
 }
 
 #[test]
-fn a_member_has_exactly_these_bytes_behind_the_name_and_none_without_the_bit() {
+fn membership_has_exactly_these_bytes_and_requires_the_cluster_feature() {
     let (mut alone, mut joined) = ([0; BLOCK_BYTES], [0xff; BLOCK_BYTES]);
     Superblock { features: Feature::Cluster as u64, ..sample() }.encode(&mut alone);
     let block = Superblock { features: Feature::Cluster as u64, member: Some(member()), ..sample() };
@@ -29,7 +30,7 @@ fn a_member_has_exactly_these_bytes_behind_the_name_and_none_without_the_bit() {
     golden[..4].copy_from_slice(&crc.to_le_bytes());
     assert_eq!(joined.to_vec(), golden);
     assert_eq!(Superblock::decode(&joined), Some(block));
-    assert_eq!(Superblock::decode(&alone).map(|block| block.member), Some(None), "ready, and in no cluster");
+    assert_eq!(Superblock::decode(&alone).map(|block| block.member), Some(None), "cluster format without membership");
 
     let mut today = [0; BLOCK_BYTES];
     Superblock { member: Some(member()), ..sample() }.encode(&mut today);
@@ -38,7 +39,7 @@ fn a_member_has_exactly_these_bytes_behind_the_name_and_none_without_the_bit() {
 }
 
 #[test]
-fn seven_nodes_can_form_a_cluster_and_a_block_that_names_more_is_none() {
+fn seven_initial_members_are_the_maximum() {
     let known = (1..=7).map(|node| (NodeId(node), Uuid::from_u128(u128::from(node)))).collect();
     let member = Some(Member { node: NodeId(9), known });
     let block = Superblock { features: Feature::Cluster as u64, member, ..sample() };
@@ -51,7 +52,7 @@ fn seven_nodes_can_form_a_cluster_and_a_block_that_names_more_is_none() {
     assert_eq!(Superblock::decode(&bytes), None);
 }
 
-/// What joining says, after a power loss.
+/// Joins, simulates a power loss, and returns the result of the join.
 fn joined(world: &MemWorld, cluster: Uuid, member: Member) -> Result<()> {
     let join = move |backend: MemBackend| async move {
         Superblock::join(&backend, Path::new(DIR), cluster, &member).await
@@ -65,7 +66,7 @@ fn joined(world: &MemWorld, cluster: Uuid, member: Member) -> Result<()> {
 fn a_directory_joins_once_and_is_never_another_node_or_in_another_cluster() {
     let world = stored(3);
     for _ in 0..2 {
-        joined(&world, CLUSTER, member()).expect("again is nothing new");
+        joined(&world, CLUSTER, member()).expect("joining is idempotent");
         let block = loaded(&world).expect("readable").expect("formatted");
         assert_eq!((block.cluster_id, block.member, block.sequence), (CLUSTER, Some(member()), 5));
         assert_eq!(features(&world), [Feature::Cluster as u64; 2]);
@@ -80,15 +81,15 @@ fn a_directory_joins_once_and_is_never_another_node_or_in_another_cluster() {
         (
             CLUSTER,
             with(|other| other.known[0].1 = Uuid::from_bytes([0xd8; 16])),
-            "node 1 with directory d7d7",
+            "node 1 with directory id d7d7",
         ),
         (
             CLUSTER,
             with(|other| other.known[1].1 = Uuid::from_bytes([0xd8; 16])),
-            "node 2 with directory d1d1",
+            "node 2 with directory id d1d1",
         ),
-        (CLUSTER, with(|other| other.node = NodeId(3)), "is node 2 of its cluster, and not node 3"),
-        (CLUSTER, with(|other| other.known.truncate(2)), "formed by the nodes 1, 2, 3"),
+        (CLUSTER, with(|other| other.node = NodeId(3)), "is node 2 of its cluster, not node 3"),
+        (CLUSTER, with(|other| other.known.truncate(2)), "initial members are nodes 1, 2, 3"),
     ];
     for (cluster, other, sentence) in refused {
         let error = joined(&world, cluster, other).expect_err(sentence);
@@ -98,27 +99,27 @@ fn a_directory_joins_once_and_is_never_another_node_or_in_another_cluster() {
 }
 
 #[test]
-fn a_fresh_directory_is_refused_under_the_number_of_another() {
+fn a_fresh_directory_cannot_reuse_a_node_id() {
     let world = stored(0);
     let mut wiped = member();
     wiped.known[1].1 = Uuid::from_bytes([0xd9; 16]);
     let error = joined(&world, CLUSTER, wiped).expect_err("node 2 had another directory");
-    assert!(error.message.contains("bring the old one back"), "{error}");
+    assert!(error.message.contains("restore the original directory"), "{error}");
     assert_eq!(features(&world), [0, 0], "it can still become another node");
 }
 
 #[test]
-fn a_crash_while_a_directory_joins_leaves_it_out_or_in_and_it_joins_again() {
+fn joining_is_atomic_and_can_be_repeated_after_a_crash() {
     let (mut out, mut within) = (0, 0);
     for seed in 0..200 {
         let world = stored(seed % 5);
         let join = |backend: MemBackend| async move {
-            Superblock::join(&backend, Path::new(DIR), CLUSTER, &member()).await.expect("a sound disk");
+            Superblock::join(&backend, Path::new(DIR), CLUSTER, &member()).await.expect("the disk is healthy");
         };
         let machine = MemMachine::new(world.clone(), seed).stop_after(Duration::from_micros(seed * 4));
         let finished = on(machine, join).is_some();
         world.crash(seed);
-        let block = loaded(&world).expect("a crash damages no superblock").expect("it stays formatted");
+        let block = loaded(&world).expect("a crash never corrupts the superblock").expect("it stays formatted");
         match block.member {
             None => assert!(!finished && block.features == 0 && block.cluster_id.is_nil(), "seed {seed}"),
             Some(found) => assert_eq!((found, block.cluster_id), (member(), CLUSTER), "seed {seed}"),
@@ -128,5 +129,5 @@ fn a_crash_while_a_directory_joins_leaves_it_out_or_in_and_it_joins_again() {
         joined(&world, CLUSTER, member()).expect("again");
         assert_eq!(features(&world), [Feature::Cluster as u64; 2], "seed {seed}");
     }
-    assert!(out > 5 && within > 5, "{out} were out, {within} in before it returned");
+    assert!(out > 5 && within > 5, "{out} had not joined, and {within} had joined before the call returned");
 }

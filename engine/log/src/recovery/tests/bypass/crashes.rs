@@ -1,12 +1,12 @@
-//! Crashes on the way of a run, and logs that take another turn behind it.
+//! Tests of crashes during a bypass write, and of logs that are truncated or reset after one.
 
 use super::*;
 use crate::shard_log::SnapshotState;
 use flumen_io::mem::{DiskOp, DiskTrigger};
 use flumen_model::Code;
 
-/// A directory that has batches 0 to 2, and a life that is cut off so many polls behind the first change of a path that batch 3
-/// makes. Gives whether its middle is on disk, whether it was acked, and how many batches the next start has.
+/// Writes batches 0 to 2, and crashes `polls` polls after batch 3 first changes `path`. Returns whether the
+/// middle of batch 3 is on disk, whether it was acknowledged, and how many batches are recovered.
 fn cut_off(path: &'static str, polls: u64, seed: u64) -> (bool, bool, u64) {
     let (world, (ack, acked)) = (MemWorld::new(), mpsc::channel());
     let main = move |backend: MemBackend| async move {
@@ -17,7 +17,7 @@ fn cut_off(path: &'static str, polls: u64, seed: u64) -> (bool, bool, u64) {
         rig.append(1, 3..4).await;
         ack.send(true).expect("the test waits");
     };
-    // Other lives say how many changes come before.
+    // Trial runs determine how many changes precede that one.
     let changes = (1..).find(|changes| {
         let aim = DiskTrigger { path: path.to_owned(), changes: *changes, polls: 0 };
         MemMachine::new(MemWorld::new(), 1).stop_at_change(aim).run(vec![main.clone()]).expect("it ends");
@@ -36,7 +36,7 @@ fn cut_off(path: &'static str, polls: u64, seed: u64) -> (bool, bool, u64) {
         let rig = Rig::again(&backend).await;
         let (stored, end) = (rig.stored(0).await, rig.log.high_watermark().0);
         assert!(stored == bytes_of(1, 0..end));
-        // The blocks behind the end are free again.
+        // The blocks after the end can be written again.
         rig.produce(2, end..end + 3).await;
         assert!(rig.read(end..end + 3).await == bytes_of(2, end..end + 3));
         tell.send(end).expect("the test waits");
@@ -45,14 +45,14 @@ fn cut_off(path: &'static str, polls: u64, seed: u64) -> (bool, bool, u64) {
 }
 
 #[test]
-fn a_crash_in_the_middle_of_the_data_leaves_a_log_that_ends_before_them() {
+fn a_crash_during_the_data_write_recovers_the_log_before_it() {
     let cuts: Vec<_> = (0..6).map(|seed| cut_off(".log", 0, seed)).collect();
     assert!(cuts.iter().all(|(_, is_acked, end)| (*is_acked, *end) == (false, 3)), "{cuts:?}");
     assert!(cuts.iter().any(|(is_on_disk, ..)| !is_on_disk), "{cuts:?}");
 }
 
 #[test]
-fn a_crash_behind_the_data_and_before_their_reference_frees_the_blocks_again() {
+fn a_crash_between_the_data_and_its_reference_frees_the_blocks() {
     let cuts: Vec<_> = (0..6).map(|seed| cut_off("/J0", seed / 2, seed)).collect();
     let is_sound =
         |(is_on_disk, is_acked, end): &(bool, bool, u64)| *is_on_disk && *end >= 3 + u64::from(*is_acked);
@@ -60,7 +60,7 @@ fn a_crash_behind_the_data_and_before_their_reference_frees_the_blocks_again() {
 }
 
 #[test]
-fn a_reference_is_never_durable_before_the_name_of_its_file() {
+fn a_reference_is_never_durable_before_its_files_directory_entry() {
     for seed in 0..8 {
         let world = MemWorld::new();
         incarnation(&world, seed, |backend| async move {
@@ -75,7 +75,7 @@ fn a_reference_is_never_durable_before_the_name_of_its_file() {
 }
 
 #[test]
-fn a_restart_reads_back_what_is_referred_to_and_not_committed() {
+fn recovery_reads_back_referenced_uncommitted_batches() {
     let world = MemWorld::new();
     incarnation(&world, 1, |backend| async move {
         let rig = Rig::warm(&backend, one_of_three()).await;
@@ -92,7 +92,7 @@ fn a_restart_reads_back_what_is_referred_to_and_not_committed() {
 }
 
 #[test]
-fn a_tail_that_is_being_replaced_stays_whole_until_the_new_entries_are_durable() {
+fn a_replaced_tail_stays_intact_until_the_new_entries_are_durable() {
     let (mut old, mut new) = (0, 0);
     for micros in (0..400).step_by(20) {
         let world = MemWorld::new();
@@ -117,14 +117,14 @@ fn a_tail_that_is_being_replaced_stays_whole_until_the_new_entries_are_durable()
 }
 
 #[test]
-fn a_truncation_closes_the_file_and_what_it_replaced_is_no_damage_when_that_is_gone() {
+fn a_truncation_closes_the_segment_and_its_later_deletion_is_not_corruption() {
     let world = MemWorld::new();
     incarnation(&world, 1, |backend| async move {
         let rig = Rig::warm(&backend, one_of_three()).await;
         rig.append(1, 2..8).await;
         let before = backend.world().read_range(file_of(0), 70_000..200_000).expect("there");
         rig.produce(2, 2..4).await;
-        assert!(is_there(&backend.world(), 2), "what comes next begins a new file");
+        assert!(is_there(&backend.world(), 2), "the next batch starts a new file");
         assert!(backend.world().read_range(file_of(0), 70_000..200_000).expect("there") == before);
         rig.log.move_log_start(Offset(2));
         rig.shard.trim(&rig.log, Offset(2)).await.expect("deletes");
@@ -135,7 +135,7 @@ fn a_truncation_closes_the_file_and_what_it_replaced_is_no_damage_when_that_is_g
 }
 
 #[test]
-fn an_install_over_references_ends_them_and_keeps_what_was_committed() {
+fn a_snapshot_install_ends_references_and_keeps_committed_records() {
     let world = MemWorld::new();
     incarnation(&world, 1, |backend| async move {
         let rig = Rig::warm(&backend, one_of_three()).await;
@@ -158,12 +158,12 @@ fn an_install_over_references_ends_them_and_keeps_what_was_committed() {
 }
 
 #[test]
-fn a_run_that_finds_the_disk_full_goes_through_the_journal() {
+fn a_bypass_write_falls_back_to_the_journal_on_a_full_disk() {
     let world = MemWorld::new();
     incarnation(&world, 1, |backend| async move {
         let rig = Rig::warm(&backend, birth()).await;
         let before = rig.bypassed();
-        // As on a filesystem whose reservations promise nothing.
+        // Simulate a filesystem on which preallocation does not guarantee space.
         backend.world().cut(file_of(0), 14 * 4096).expect("there");
         backend.world().set_free_space(Some(0));
         rig.append(1, 2..4).await;
@@ -176,7 +176,7 @@ fn a_run_that_finds_the_disk_full_goes_through_the_journal() {
 }
 
 #[test]
-fn after_a_run_that_the_device_has_failed_nothing_more_is_acked() {
+fn a_failed_bypass_write_stops_all_acks() {
     let world = MemWorld::new();
     incarnation(&world, 1, |backend| async move {
         let rig = Rig::warm(&backend, birth()).await;

@@ -1,4 +1,5 @@
-//! Files that the journal refers to: trimmed, cut elsewhere after a restart, rotten, and used a second time.
+//! Tests of segment files that the journal references: trimming, different roll points after a restart,
+//! corruption, and recycling.
 
 use super::*;
 
@@ -7,7 +8,7 @@ fn spares(world: &MemWorld) -> usize {
 }
 
 #[test]
-fn a_file_that_the_log_start_has_passed_stays_until_nothing_refers_to_it() {
+fn a_trimmed_file_is_kept_while_it_is_referenced() {
     let world = MemWorld::new();
     incarnation(&world, 1, |backend| async move {
         let rig = Rig::warm(&backend, one_of_three()).await;
@@ -17,7 +18,7 @@ fn a_file_that_the_log_start_has_passed_stays_until_nothing_refers_to_it() {
         rig.checkpoint().await;
         rig.segments().trim(&backend, Offset(4)).await.expect("deletes");
         rig.segments().remove_orphans(&backend).await.expect("deletes");
-        assert!(is_there(&backend.world(), 0), "4 and 5 are nowhere else");
+        assert!(is_there(&backend.world(), 0), "batches 4 and 5 exist only in this file");
     });
     comes_back(&world, 4, &bytes_of(1, 4..6));
     incarnation(&world, 2, |backend| async move {
@@ -25,13 +26,13 @@ fn a_file_that_the_log_start_has_passed_stays_until_nothing_refers_to_it() {
         rig.segments().trim(&backend, Offset(4)).await.expect("deletes");
         rig.stored(4).await;
         rig.shard.trim(&rig.log, Offset(4)).await.expect("deletes");
-        assert!(!is_there(&backend.world(), 0), "the trim has had a checkpoint written");
+        assert!(!is_there(&backend.world(), 0), "the trim triggered a checkpoint");
     });
     comes_back(&world, 4, &bytes_of(1, 4..6));
 }
 
 #[test]
-fn a_start_that_cuts_segments_elsewhere_takes_nothing_away_that_a_later_reference_needs() {
+fn different_roll_limits_after_a_restart_preserve_referenced_batches() {
     let world = MemWorld::new();
     incarnation(&world, 1, |backend| async move {
         Rig::warm(&backend, birth()).await.produce(1, 2..2 * PER_SEGMENT).await;
@@ -48,7 +49,7 @@ fn a_start_that_cuts_segments_elsewhere_takes_nothing_away_that_a_later_referenc
     comes_back(&world, 0, &bytes_of(1, 0..2 * PER_SEGMENT));
 }
 
-/// Batches 0 to 7, of which the middle of the one at `offset` has rotted.
+/// A world with batches 0 to 7, in which the middle of the batch at `offset` is corrupt.
 fn rotten(start: SnapshotPoint, offset: u64) -> MemWorld {
     let world = MemWorld::new();
     incarnation(&world, 1, |backend| async move { Rig::warm(&backend, start).await.produce(1, 2..8).await });
@@ -57,7 +58,7 @@ fn rotten(start: SnapshotPoint, offset: u64) -> MemWorld {
 }
 
 #[test]
-fn rot_under_a_reference_is_damage_of_that_batch_and_those_around_it_stay() {
+fn corruption_of_a_referenced_batch_affects_only_that_batch() {
     for offset in [4, 7] {
         let world = rotten(birth(), offset);
         for seed in [2, 3] {
@@ -84,13 +85,13 @@ fn rot_under_a_reference_is_damage_of_that_batch_and_those_around_it_stay() {
             let rig = Rig::again(&backend).await;
             assert!(rig.stored(offset + 1).await == bytes_of(1, offset + 1..8));
             assert!(rig.read(0..offset).await == bytes_of(1, 0..offset));
-            assert_eq!(rig.log.high_watermark(), Offset(8), "no offset is given twice");
+            assert_eq!(rig.log.high_watermark(), Offset(8), "no offset is assigned twice");
         });
     }
 }
 
 #[test]
-fn a_replica_that_misses_a_batch_under_a_reference_neither_leads_nor_votes() {
+fn a_replica_with_a_corrupt_referenced_batch_neither_leads_nor_votes() {
     for offset in [4, 7] {
         run(&rotten(one_of_three(), offset), 2, |backend| async move {
             let recovered = recover(&backend, spec(), &mut Quiet).await.expect("it opens");
@@ -100,7 +101,7 @@ fn a_replica_that_misses_a_batch_under_a_reference_neither_leads_nor_votes() {
 }
 
 #[test]
-fn a_file_that_is_gone_under_its_references_keeps_no_node_from_starting() {
+fn a_missing_referenced_file_does_not_prevent_startup() {
     let world = MemWorld::new();
     run(&world, 1, |backend| async move {
         Rig::warm(&backend, birth()).await.produce(1, 2..8).await;
@@ -114,7 +115,7 @@ fn a_file_that_is_gone_under_its_references_keeps_no_node_from_starting() {
     });
 }
 
-/// A log whose first two segments have expired, and are spares.
+/// A log whose first two segments have expired and were recycled.
 async fn with_spares(backend: &MemBackend) -> Rig {
     let rig = Rig::warm(backend, birth()).await;
     rig.shard.check_disk_space().await.expect("it is seen");
@@ -126,7 +127,7 @@ async fn with_spares(backend: &MemBackend) -> Rig {
 }
 
 #[test]
-fn an_expired_file_is_used_again_and_nothing_of_its_old_records_ever_comes_back() {
+fn a_recycled_file_never_exposes_its_old_records() {
     for seed in 0..4 {
         let world = MemWorld::new();
         incarnation(&world, seed, |backend| async move {
@@ -143,14 +144,14 @@ fn an_expired_file_is_used_again_and_nothing_of_its_old_records_ever_comes_back(
             rig.shard.check_disk_space().await.expect("it is seen");
             rig.segments().trim(&backend, rig.log.log_start()).await.expect("deletes");
             backend.sleep(Duration::from_secs(1)).await;
-            assert_eq!(spares(&backend.world()), 0, "none is used after a restart");
+            assert_eq!(spares(&backend.world()), 0, "no recycled file is kept after a restart");
         });
         comes_back(&world, 2 * PER_SEGMENT, &bytes_of(1, 2 * PER_SEGMENT..3 * PER_SEGMENT + 3));
     }
 }
 
 #[test]
-fn spares_go_when_nobody_takes_them_and_at_once_when_space_is_short() {
+fn recycled_files_expire_and_are_deleted_at_once_when_space_is_low() {
     for (seconds, free) in [(21, None), (1, Some(2_500_000))] {
         run(&MemWorld::new(), 1, move |backend| async move {
             let rig = with_spares(&backend).await;
