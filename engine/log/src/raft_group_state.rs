@@ -135,7 +135,10 @@ impl RaftGroupState {
         let term = Term(reader.u32()?);
         let conf_bytes = reader.bytes()?;
         let conf = Conf::decode(&conf_bytes).map_err(|why| {
-            Error::new(Code::Corrupt, format!("failed to decode the configuration of Raft group {raft_group}: {why}"))
+            Error::new(
+                Code::Corrupt,
+                format!("failed to decode the configuration of Raft group {raft_group}: {why}"),
+            )
         })?;
         let hard_state = HardState {
             term: Term(reader.u32()?),

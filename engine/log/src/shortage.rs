@@ -34,9 +34,7 @@ impl fmt::Display for Shortage {
             Shortage::Descriptors => "file descriptors (raise LimitNOFILE)",
             Shortage::SystemFiles => "system-wide file handles (raise the sysctl fs.file-max)",
             Shortage::Memory => "kernel memory",
-            Shortage::Permission => {
-                "read permission (chown -R the data directory to the node's user)"
-            }
+            Shortage::Permission => "read permission (chown -R the data directory to the node's user)",
         })
     }
 }

@@ -10,7 +10,7 @@ pub type Target = (NodeId, Option<ShardId>);
 /// An administrative operation. The controller stores it and carries it out in the background. Every
 /// operation is idempotent.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub enum Order {
+pub enum AdminOperation {
     /// Changes nothing, and only reports progress.
     Look,
     /// Distributes replicas and leaders evenly across the nodes.
@@ -34,7 +34,7 @@ pub enum Order {
 
 /// The progress of all reassignments in the cluster.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
-pub struct Progress {
+pub struct ReassignmentProgress {
     /// The partitions that are being reassigned.
     pub moving: Vec<RaftGroupId>,
     /// The number of partitions whose reassignment is queued.
@@ -54,7 +54,7 @@ pub struct Progress {
 /// A Raft group that has lost a majority of its voters, and the data that a forced recovery would continue
 /// with.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub struct Loss {
+pub struct QuorumLoss {
     /// The Raft group.
     pub group: RaftGroupId,
     /// The topic; empty for an internal Raft group.
@@ -71,7 +71,7 @@ pub struct Loss {
 
 /// Selects the replicas that a shard reports on.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Survey {
+pub enum ReplicaReportScope {
     /// The replicas of partitions under reassignment, and of the internal Raft groups. The reported state is
     /// durable.
     Moving,
@@ -83,7 +83,7 @@ pub enum Survey {
 
 /// The status of one replica, as its shard reports it.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
-pub struct Holding {
+pub struct ReplicaReport {
     /// The replica's Raft group.
     pub group: RaftGroupId,
     /// The replica id.
@@ -114,3 +114,21 @@ pub struct Holding {
     /// The voter sets of the configuration. A leader needs a majority of each.
     pub voters: Vec<Vec<u64>>,
 }
+
+// The names under which 0.1.0 exported these types.
+pub use {
+    AdminOperation as Order, AdminOperationResolver as OrderResolver, ArchivedAdminOperation as ArchivedOrder,
+};
+pub use {ArchivedQuorumLoss as ArchivedLoss, QuorumLoss as Loss, QuorumLossResolver as LossResolver};
+pub use {
+    ArchivedReassignmentProgress as ArchivedProgress, ReassignmentProgress as Progress,
+    ReassignmentProgressResolver as ProgressResolver,
+};
+pub use {
+    ArchivedReplicaReport as ArchivedHolding, ReplicaReport as Holding,
+    ReplicaReportResolver as HoldingResolver,
+};
+pub use {
+    ArchivedReplicaReportScope as ArchivedSurvey, ReplicaReportScope as Survey,
+    ReplicaReportScopeResolver as SurveyResolver,
+};

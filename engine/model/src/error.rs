@@ -157,6 +157,15 @@ codes! {
     InvalidPattern = 86, Invalid, kafka 128;
 }
 
+// These stay constants, because the variants' names are in `Debug` output and in released programs' imports.
+#[allow(non_upper_case_globals)]
+impl Code {
+    /// The consumer group or subscription does not exist. The same code as [`Code::UnknownSubscription`].
+    pub const UnknownGroup: Code = Code::UnknownSubscription;
+    /// The worker has not acquired the record. The same code as [`Code::NotLent`].
+    pub const NotAcquired: Code = Code::NotLent;
+}
+
 /// An error code and a message that gives the cause and the remedy.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Error {

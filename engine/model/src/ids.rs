@@ -72,7 +72,9 @@ impl RaftGroupId {
     pub const METADATA: RaftGroupId = RaftGroupId(0);
     /// The offsets Raft group, which holds the committed offsets of consumer groups and subscriptions. It is
     /// always on shard 0.
-    pub const POSITIONS: RaftGroupId = RaftGroupId(1);
+    pub const OFFSETS: RaftGroupId = RaftGroupId(1);
+    /// The name under which 0.1.0 exported [`RaftGroupId::OFFSETS`].
+    pub const POSITIONS: RaftGroupId = RaftGroupId::OFFSETS;
     /// The first id that is allocated to a partition. Lower ids are reserved for internal Raft groups.
     pub const FIRST_DATA: RaftGroupId = RaftGroupId(16);
 

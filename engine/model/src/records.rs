@@ -144,8 +144,9 @@ impl<'a> Records<'a> {
     fn offset_delta(&mut self, delta: i32) -> Result<u32> {
         let delta =
             u32::try_from(delta).ok().filter(|delta| (self.delta_min..=self.delta_max).contains(delta));
-        let delta = delta
-            .ok_or_else(|| invalid("a record's offset delta is not ascending or exceeds the batch's last offset delta"))?;
+        let delta = delta.ok_or_else(|| {
+            invalid("a record's offset delta is not ascending or exceeds the batch's last offset delta")
+        })?;
         self.delta_min = delta + 1;
         Ok(delta)
     }

@@ -5,7 +5,7 @@
 mod deprecated;
 
 pub use crate::node::topic::{
-    Change, DEAD_LETTERS_BEFORE, Durability, Effective, SettingType, Source, Timestamps, TopicName,
-    check_name, check_not_reserved,
+    Change, DEAD_LETTER_PREFIX, DEAD_LETTERS_BEFORE, Durability, Effective, SettingType, Source, Timestamps,
+    TopicName, check_name, check_not_reserved,
 };
 pub use deprecated::*;

@@ -97,9 +97,9 @@ impl SuspectRegion {
             AffectedRaftGroups::Unknown => "the affected partitions cannot be determined".to_string(),
         };
         let location = match self.lost_file {
-            Some(seq) => format!(
-                "journal file number {seq} is missing or both copies of its header are corrupt"
-            ),
+            Some(seq) => {
+                format!("journal file number {seq} is missing or both copies of its header are corrupt")
+            }
             None => format!("acknowledged data in {} is corrupt from byte {position}", self.file.display()),
         };
         let what =

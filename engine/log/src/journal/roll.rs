@@ -57,7 +57,9 @@ impl<B: IoBackend> Journal<B> {
         match self.backend.remove_file(&path).await {
             Ok(()) => tracing::info!(path = %path.display(), "deleted a surplus journal file"),
             // After the next restart it is a free file again.
-            Err(error) => tracing::warn!(path = %path.display(), %error, "failed to delete a surplus journal file"),
+            Err(error) => {
+                tracing::warn!(path = %path.display(), %error, "failed to delete a surplus journal file")
+            }
         }
     }
 

@@ -98,7 +98,10 @@ impl ScanVisitor for ScanLog {
 
     fn on_write(&mut self, start: Lsn, frames: &[ScannedFrame]) {
         assert!(self.writes.last().is_none_or(|(before, _)| *before < start), "writes come in LSN order");
-        assert!(self.lost.last().is_none_or(|lost| lost.to <= start), "corruption is reported in order with the writes");
+        assert!(
+            self.lost.last().is_none_or(|lost| lost.to <= start),
+            "corruption is reported in order with the writes"
+        );
         self.writes.push((start, frames.to_vec()));
     }
 

@@ -113,7 +113,11 @@ mod tests {
         assert_eq!(orphans.lost(RaftGroupId(16), ReplicaId(16), true), None);
         orphans.found(RaftGroupId(18), ReplicaId(30));
         assert_eq!(orphans.lost(RaftGroupId(19), ReplicaId(29), false), Some(LostState::default()));
-        assert_eq!(orphans.lost(RaftGroupId(17), ReplicaId(31), true), None, "an old partition is reassigned here");
+        assert_eq!(
+            orphans.lost(RaftGroupId(17), ReplicaId(31), true),
+            None,
+            "an old partition is reassigned here"
+        );
         orphans.lost_unknown();
         let lost = orphans.lost(RaftGroupId(17), ReplicaId(31), true);
         assert_eq!(lost, Some(LostState::default()), "it may have been in the corrupt range");

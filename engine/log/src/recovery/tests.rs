@@ -162,7 +162,10 @@ fn a_corrupt_raft_group_keeps_its_journal_entries_and_pins_no_journal_file() {
         // commit index that covers them.
         recovered.log.write(&log, 1, &write(0..10, 11));
         (0..10).for_each(|offset| recovered.log.apply(&log, &entry(offset)));
-        assert!(log.note_corruption(Offset(4)) && !log.note_corruption(Offset(6)), "only a lower offset is new");
+        assert!(
+            log.note_corruption(Offset(4)) && !log.note_corruption(Offset(6)),
+            "only a lower offset is new"
+        );
         recovered.log.checkpoint(&log, &Quiet).await.expect("space");
         recovered.log.write(&log, 2, &write(10..15, 11));
         recovered.log.close();
@@ -263,7 +266,11 @@ fn a_raft_group_with_lost_state_is_detected_and_recreated_as_corrupt() {
     run(&world, 1, move |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        assert_eq!(recovered.orphans.lost(RAFT_GROUP, REPLICA, true), None, "no Raft group was ever created here");
+        assert_eq!(
+            recovered.orphans.lost(RAFT_GROUP, REPLICA, true),
+            None,
+            "no Raft group was ever created here"
+        );
         // Simulate that the file with the initial checkpoint was freed too early.
         recovered.log.write(
             &RaftGroupLog::new(

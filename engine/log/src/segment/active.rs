@@ -115,7 +115,8 @@ impl ActiveSegment {
     /// Places a batch after the last one. Its bytes are consumed later by [`ActiveSegment::take`].
     pub(crate) fn place(&mut self, batch: &BatchRef) {
         let relative = |offset: u64| {
-            u32::try_from(offset - self.base_offset).expect("a segment rolls before its relative offsets exceed 32 bits")
+            u32::try_from(offset - self.base_offset)
+                .expect("a segment rolls before its relative offsets exceed 32 bits")
         };
         let place = BatchPosition {
             first_offset: relative(batch.base_offset),

@@ -196,12 +196,12 @@ impl From<ReadFault> for Error {
         let ReadFault { file, position, what, shortage } = fault;
         let file = file.display();
         if let Some(shortage) = shortage {
-            let message =
-                format!("failed to read {file}: the node lacks {shortage}; retry");
+            let message = format!("failed to read {file}: the node lacks {shortage}; retry");
             return Error::new(Code::ReadFailed, message);
         }
-        let message =
-            format!("{file} is corrupt at byte {position}: {what}; run `flumen check` and restore it from a replica");
+        let message = format!(
+            "{file} is corrupt at byte {position}: {what}; run `flumen check` and restore it from a replica"
+        );
         Error::new(Code::Corrupt, message)
     }
 }

@@ -80,7 +80,8 @@ impl Future for Acquire {
         match self.ticket {
             Some(ticket) => {
                 let waiter = state.waiting.iter_mut().find(|waiter| waiter.ticket == ticket);
-                waiter.expect("a waiter stays queued until it acquires its permits or is dropped").waker = waker;
+                waiter.expect("a waiter stays queued until it acquires its permits or is dropped").waker =
+                    waker;
             }
             None => {
                 let ticket = state.next_ticket;

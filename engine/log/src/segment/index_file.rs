@@ -75,7 +75,8 @@ pub(crate) fn header(seed: SegmentSeed, base_offset: u64) -> Vec<u8> {
 
 /// Validates a header block. The error describes the problem.
 pub(crate) fn check_header(block: &[u8], seed: SegmentSeed, base_offset: u64) -> Result<(), String> {
-    let (header, rest) = Header::ref_from_prefix(block).map_err(|_| "the index header is truncated".to_string())?;
+    let (header, rest) =
+        Header::ref_from_prefix(block).map_err(|_| "the index header is truncated".to_string())?;
     if header.magic != HEADER_MAGIC {
         return Err("the file is not an index".into());
     }

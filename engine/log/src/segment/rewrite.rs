@@ -118,7 +118,10 @@ impl<B: IoBackend> Segments<B> {
         if position > range.end || (is_last && position < range.end) {
             // Earlier pieces may have been wrong too, so the segment is scanned again.
             self.inner_mut().rewrites.insert(base_offset, None);
-            return Err(Error::new(Code::Corrupt, "the records from another replica do not match the size of the corrupt range"));
+            return Err(Error::new(
+                Code::Corrupt,
+                "the records from another replica do not match the size of the corrupt range",
+            ));
         }
         if bytes > 0 {
             let whole = position.next_multiple_of(BLOCK);

@@ -170,7 +170,8 @@ impl<B: IoBackend> Segments<B> {
             }
             Err(error) if error.kind() == ErrorKind::NotFound => Err(error),
             Err(error) => {
-                let message = format!("failed to open {}: {error}; the node's user must own it", path.display());
+                let message =
+                    format!("failed to open {}: {error}; the node's user must own it", path.display());
                 return Err(Error::new(Code::ReadFailed, message));
             }
         };

@@ -357,7 +357,10 @@ impl<B: IoBackend> Segments<B> {
             false => Ok(()),
             true => Err(Error::new(
                 Code::LogFailed,
-                format!("an earlier write or fsync in {} failed; restart the node to recover", self.spec.dir.display()),
+                format!(
+                    "an earlier write or fsync in {} failed; restart the node to recover",
+                    self.spec.dir.display()
+                ),
             )),
         }
     }

@@ -259,7 +259,9 @@ impl<H: IoBackend> Segments<H> {
                 self.cut(backend, &index, base_offset, FileKind::Index, index_end).await?
             }
             // A reader will rebuild the missing index from the batches.
-            OpenOutcome::Broken(what) => tracing::error!(what, "a segment index is missing; it will be rebuilt from the batches"),
+            OpenOutcome::Broken(what) => {
+                tracing::error!(what, "a segment index is missing; it will be rebuilt from the batches")
+            }
         }
         if let Some(block) = seal.block {
             let mut buf = backend.buf_unzeroed(block.len());

@@ -129,8 +129,7 @@ impl SegmentsState {
             .collect::<Result<Vec<_>>>()?;
         reader.end()?;
         let terms = Terms::from_runs(terms);
-        let invalid =
-            || Error::new(Code::Corrupt, "the segment state is inconsistent");
+        let invalid = || Error::new(Code::Corrupt, "the segment state is inconsistent");
         let lost = LostRanges::from_ranges(lost).filter(|lost| lost.ranges().is_empty() != has_lost);
         let lost = lost.ok_or_else(invalid)?;
         let state =
@@ -271,9 +270,7 @@ fn pending(reader: &mut Reader) -> Result<BatchRef> {
     let term = reader.u32()?;
     let bytes = Bytes::copy_from_slice(&reader.bytes()?);
     let batch = BatchView::parse(&bytes).ok().filter(|batch| batch.total_bytes() == bytes.len());
-    let batch = batch.ok_or_else(|| {
-        Error::new(Code::Corrupt, "a batch in the segment state is corrupt")
-    })?;
+    let batch = batch.ok_or_else(|| Error::new(Code::Corrupt, "a batch in the segment state is corrupt"))?;
     Ok(BatchRef {
         index,
         term,

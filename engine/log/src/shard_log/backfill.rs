@@ -86,7 +86,10 @@ impl<B: IoBackend> ShardLog<B> {
         self.flush_to_segments(log, events, true).await?;
         let segments = log.segments().expect("only partitions are backfilled");
         if !segments.merge_staged(&self.backend, staged).await? {
-            return Err(Error::new(Code::DiskFull, "failed to flush older records to a segment: the disk is full"));
+            return Err(Error::new(
+                Code::DiskFull,
+                "failed to flush older records to a segment: the disk is full",
+            ));
         }
         // There is no await since the merge, so a checkpoint has both changes or neither.
         log.note_backfilled(*next);

@@ -43,7 +43,10 @@ impl<B: IoBackend> ShardLog<B> {
             || end > snapshot.next_offset
             || batches.first().is_some_and(|first| first.base_offset < segments.end_offset().0)
         {
-            return Err(Error::new(Code::Corrupt, "the records do not continue the existing backup; make a new backup"));
+            return Err(Error::new(
+                Code::Corrupt,
+                "the records do not continue the existing backup; make a new backup",
+            ));
         }
         batches.into_iter().for_each(|batch| segments.push(batch));
         self.follow_snapshot(log, snapshot, end);

@@ -173,7 +173,8 @@ fn a_crash_at_any_moment_leaves_the_superblock_before_or_after() {
         let machine = MemMachine::new(world.clone(), seed).stop_after(Duration::from_micros(seed * 3));
         let finished = on(machine, main).is_some();
         world.crash(seed);
-        let after = loaded(&world).expect("a crash never corrupts the superblock").map(|block| block.sequence);
+        let after =
+            loaded(&world).expect("a crash never corrupts the superblock").map(|block| block.sequence);
         let next = Some(before.map_or(0, |sequence| sequence + 1));
         assert!(after == next || (after == before && !finished), "seed {seed}: {before:?} then {after:?}");
     }
@@ -243,7 +244,9 @@ fn a_feature_is_written_to_both_copies_exactly_once() {
     let main = |backend: MemBackend| async move {
         let dir = Path::new(DIR);
         for _ in 0..3 {
-            Superblock::enable_feature(&backend, dir, Feature::LargeBatches).await.expect("the disk is healthy");
+            Superblock::enable_feature(&backend, dir, Feature::LargeBatches)
+                .await
+                .expect("the disk is healthy");
         }
     };
     on(MemMachine::new(world.clone(), 1), main).expect("it ends");

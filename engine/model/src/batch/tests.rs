@@ -138,7 +138,11 @@ fn validation_takes_the_timestamps_from_the_records_not_the_header() {
     }
     let batch = builder.finish();
     let (_, times) = check_produced(&batch, ANY_SIZE).unwrap();
-    assert_eq!(times, Times { oldest: UnixMillis(20), newest: UnixMillis(90) }, "a missing timestamp is not the oldest");
+    assert_eq!(
+        times,
+        Times { oldest: UnixMillis(20), newest: UnixMillis(90) },
+        "a missing timestamp is not the oldest"
+    );
 }
 
 #[test]

@@ -129,9 +129,7 @@ fn check_records(batch: &BatchView<'_>) -> Result<Times> {
         let record = record?;
         times = times.with(record.timestamp);
         if record.offset.0 != place as u64 {
-            return Err(invalid(format!(
-                "the offset delta of record {place} is not its index in the batch"
-            )));
+            return Err(invalid(format!("the offset delta of record {place} is not its index in the batch")));
         }
     }
     Ok(times)

@@ -181,7 +181,10 @@ pub(super) fn unsnappy_block(block: &[u8], out: &mut Vec<u8>, bytes_max: usize) 
     let len = snap::raw::decompress_len(block).map_err(|e| decompression_failed(Compression::Snappy, e))?;
     check_size(len, bytes_max)?;
     if len > block.len().saturating_mul(64) {
-        return Err(decompression_failed(Compression::Snappy, "a block declares more bytes than it can expand to"));
+        return Err(decompression_failed(
+            Compression::Snappy,
+            "a block declares more bytes than it can expand to",
+        ));
     }
     let start = out.len();
     out.resize(start + len, 0);

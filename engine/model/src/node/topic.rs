@@ -53,16 +53,18 @@ impl std::borrow::Borrow<str> for TopicName {
 }
 
 /// The name of a queue's dead-letter topic is this prefix followed by the queue's name.
-pub const DEAD_LETTERS_BEFORE: &str = "dlq.";
+pub const DEAD_LETTER_PREFIX: &str = "dlq.";
+
+/// The name under which 0.1.0 exported [`DEAD_LETTER_PREFIX`].
+pub const DEAD_LETTERS_BEFORE: &str = DEAD_LETTER_PREFIX;
 
 /// Rejects a new topic's name if it is that of one of Kafka's internal topics.
 pub fn check_not_reserved(name: &str) -> Result<()> {
     if !RESERVED.contains(&name) {
         return Ok(());
     }
-    let message = format!(
-        "the topic name {name} is reserved for a Kafka internal topic; choose another name"
-    );
+    let message =
+        format!("the topic name {name} is reserved for a Kafka internal topic; choose another name");
     Err(Error::new(Code::InvalidName, message))
 }
 

@@ -86,7 +86,8 @@ impl<'a> TimeWalk<'a> {
         let time = time.ok_or_else(|| invalid("a record's timestamp is out of range"))?;
         let delta =
             u32::try_from(reader.int()?).ok().filter(|delta| *delta <= self.batch.last_offset_delta());
-        let delta = delta.ok_or_else(|| invalid("a record's offset delta exceeds the batch's last offset delta"))?;
+        let delta =
+            delta.ok_or_else(|| invalid("a record's offset delta exceeds the batch's last offset delta"))?;
         Ok(Timed::Record(self.batch.base_offset().plus(u64::from(delta)), UnixMillis(time)))
     }
 
@@ -100,7 +101,10 @@ impl<'a> TimeWalk<'a> {
         self.piece.truncate(kept + read);
         self.is_at_end = read == 0;
         self.bytes_left = self.bytes_left.checked_sub(read).ok_or_else(|| {
-            Error::new(Code::BatchTooLarge, "the batch's decompressed records exceed the limit for a timestamp lookup")
+            Error::new(
+                Code::BatchTooLarge,
+                "the batch's decompressed records exceed the limit for a timestamp lookup",
+            )
         })?;
         Ok(())
     }

@@ -49,7 +49,10 @@ fn closed(appends: u64) -> Closed {
     assert_eq!((report.corruption, report.torn), (vec![], None), "an intact journal has no findings");
     assert_eq!(seen.frames(), (1..=appends * 2).map(frame).collect::<Vec<_>>());
     assert_eq!(seen.writes.len(), acks.len(), "a write is shown for every ack");
-    assert!(report.durable >= acks.last().expect("acks").lsn_end, "the mark proves that everything is durable");
+    assert!(
+        report.durable >= acks.last().expect("acks").lsn_end,
+        "the mark proves that everything is durable"
+    );
     // The mark counts as a write, but not as a frame.
     let bytes: u64 = acks.iter().map(|ack| ack.lsn_end.0 - ack.lsn_start.0).sum();
     let counted = (report.frames, report.writes, report.bytes);
@@ -163,7 +166,11 @@ fn corruption_of_any_byte_is_reported_with_the_affected_raft_groups() {
                     "{what}: a directory's payload or padding holds no data"
                 );
             } else {
-                assert_eq!(lost, [number], "{what}: a write without its directory header cannot be proven complete");
+                assert_eq!(
+                    lost,
+                    [number],
+                    "{what}: a write without its directory header cannot be proven complete"
+                );
                 assert!(
                     corruption.iter().all(|corruption| corruption.owners == AffectedRaftGroups::Unknown),
                     "{what}"
@@ -433,6 +440,9 @@ fn a_file_header_records_where_the_previous_file_ended() {
         assert_eq!(header(slot).previous_end, last.end);
         assert_eq!(header(slot).previous_nonce, header(slot - 1).nonce);
         let halves = |slot: usize| [0, 8].map(|half| header(slot).nonce[half..half + 8].to_vec());
-        assert!(halves(slot).iter().zip(halves(slot - 1)).all(|(new, old)| *new != old), "both halves of the nonce are new");
+        assert!(
+            halves(slot).iter().zip(halves(slot - 1)).all(|(new, old)| *new != old),
+            "both halves of the nonce are new"
+        );
     }
 }

@@ -88,7 +88,10 @@ fn a_visitor_that_fails_ends_the_scan() {
 
         async fn after_write(&mut self) -> flumen_model::Result<()> {
             match self.0 {
-                3 => Err(flumen_model::Error::new(flumen_model::Code::DiskFull, "the visitor ran out of space")),
+                3 => Err(flumen_model::Error::new(
+                    flumen_model::Code::DiskFull,
+                    "the visitor ran out of space",
+                )),
                 _ => Ok(()),
             }
         }

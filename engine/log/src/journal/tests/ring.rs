@@ -35,10 +35,7 @@ fn the_ring_wraps_around_and_keeps_unreleased_files() {
     assert_eq!(frames.last(), Some(&large(400)));
     let first = frames.first().expect("frames").index;
     assert_eq!(frames, (first..=400).map(large).collect::<Vec<_>>());
-    assert!(
-        acks.windows(2).all(|pair| pair[0].lsn_end <= pair[1].lsn_start),
-        "LSNs are never reused"
-    );
+    assert!(acks.windows(2).all(|pair| pair[0].lsn_end <= pair[1].lsn_start), "LSNs are never reused");
 }
 
 impl ScanLog {

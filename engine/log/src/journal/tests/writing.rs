@@ -189,7 +189,9 @@ fn a_scan_fails_if_it_cannot_fsync_a_file() {
     formatted(&world, &spec);
     world.fail_next(DiskOp::Sync, "J0002");
     let main = move |backend: MemBackend| async move { scan(&backend, &spec, &mut ScanLog::default()).await };
-    let error = run(MemMachine::new(world, 1), main).expect("it ends").expect_err("data that is not durable could vanish");
+    let error = run(MemMachine::new(world, 1), main)
+        .expect("it ends")
+        .expect_err("data that is not durable could vanish");
     assert!(error.message.contains("J0002"), "{error}");
 }
 

@@ -212,7 +212,10 @@ fn bypassed_batches_are_written_once_and_produce_identical_segments() {
             match is_on {
                 true => assert!(written < bytes * 3 / 2 && rig.bypassed() > bytes * 3 / 4, "{written}"),
                 false => {
-                    assert!(written > bytes && rig.bypassed() == 0, "a directory without the feature has no references")
+                    assert!(
+                        written > bytes && rig.bypassed() == 0,
+                        "a directory without the feature has no references"
+                    )
                 }
             }
         });

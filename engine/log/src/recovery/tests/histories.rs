@@ -343,5 +343,8 @@ fn any_crashed_history_recovers_to_a_state_of_the_model() {
             }
         });
     }
-    assert!(cut > SEEDS as usize / 4 && grown > SEEDS as usize / 4, "{cut} histories were interrupted, {grown} were long");
+    assert!(
+        cut > SEEDS as usize / 4 && grown > SEEDS as usize / 4,
+        "{cut} histories were interrupted, {grown} were long"
+    );
 }

@@ -183,7 +183,11 @@ fn journal_corruption_stops_exactly_the_raft_groups_that_it_may_affect() {
     );
     let nameless = [(BATCH, OTHER, 2), (DIRECTORY, RaftGroupId(0), 0)];
     for then in [Then::Nothing, Then::Vote] {
-        assert_eq!(after_a_blow(then, &nameless), ([Some(3), Some(3)], true), "the affected Raft groups are unknown");
+        assert_eq!(
+            after_a_blow(then, &nameless),
+            ([Some(3), Some(3)], true),
+            "the affected Raft groups are unknown"
+        );
     }
     for then in [Then::Entries, Then::Checkpoint] {
         assert_eq!(
@@ -224,7 +228,11 @@ fn recovery_stays_within_the_cache_size_and_recovers_every_record_once() {
         let cached = |raft_group: &RecoveredRaftGroup<MemBackend>| {
             raft_group.log.segments().expect("a partition").cached_bytes()
         };
-        assert_eq!(held, recovered.raft_groups.iter().map(cached).sum::<usize>(), "all cached bytes are accounted for");
+        assert_eq!(
+            held,
+            recovered.raft_groups.iter().map(cached).sum::<usize>(),
+            "all cached bytes are accounted for"
+        );
         assert!(held > 0, "the newest batches are cached");
         let expected: Vec<u8> = (0..RECORDS).flat_map(|offset| large(offset).data.to_vec()).collect();
         for raft_group in &recovered.raft_groups {

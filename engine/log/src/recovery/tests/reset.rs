@@ -209,10 +209,7 @@ fn a_reference_in_an_unknown_format_is_rejected_with_a_remedy() {
         let mut survey = CheckpointScan::new(&Quiet);
         survey.on_write(Lsn(8192), &[ScannedFrame { lsn: Lsn(8192), frame }]);
         let error = survey.after_write().await.expect_err("this build cannot read them");
-        assert!(
-            error.code == Code::Unsupported && error.message.contains("run a newer version"),
-            "{error}"
-        );
+        assert!(error.code == Code::Unsupported && error.message.contains("run a newer version"), "{error}");
     });
 }
 
@@ -223,7 +220,8 @@ fn an_interrupted_install_leaves_either_the_old_log_or_the_new_one() {
         let world = MemWorld::new();
         run(&world, 1, |backend| async move {
             formatted_as(&backend, &small_files()).await;
-            let log = recover(&backend, small_files(), &mut Quiet).await.expect("the directory is intact").log;
+            let log =
+                recover(&backend, small_files(), &mut Quiet).await.expect("the directory is intact").log;
             let running = log.clone();
             let writer = backend.spawn(async move { running.run_writer(Rc::new(Quiet)).await });
             let raft_group =
@@ -234,7 +232,8 @@ fn an_interrupted_install_leaves_either_the_old_log_or_the_new_one() {
             writer.await.expect("sound");
         });
         let install = |backend: MemBackend| async move {
-            let log = recover(&backend, small_files(), &mut Quiet).await.expect("the directory is intact").log;
+            let log =
+                recover(&backend, small_files(), &mut Quiet).await.expect("the directory is intact").log;
             let running = log.clone();
             drop(backend.spawn(async move { running.run_writer(Rc::new(Quiet)).await }));
             let (ready, image) = snapshot(40);
@@ -249,7 +248,8 @@ fn an_interrupted_install_leaves_either_the_old_log_or_the_new_one() {
         world.crash(cut);
         let (tell, told) = mpsc::channel();
         run(&world, 2, move |backend| async move {
-            let recovered = recover(&backend, small_files(), &mut Quiet).await.expect("the directory is intact");
+            let recovered =
+                recover(&backend, small_files(), &mut Quiet).await.expect("the directory is intact");
             let restored = recovered.raft_groups[0].restored.clone().expect("nothing is corrupt");
             tell.send((restored, recovered.raft_groups[0].log.state().machine.len()))
                 .expect("the test waits");

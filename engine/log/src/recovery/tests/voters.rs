@@ -184,7 +184,11 @@ fn a_gap_in_the_log_is_corruption_and_later_entries_are_not_applied() {
     comes_back(vec![ready(1, 0..3, 4), ready(1, 5..9, 4)], (false, 0), |raft_group| {
         assert!(raft_group.restored.is_none());
         assert_eq!(raft_group.log.corrupt_range(), Some(CorruptRange { from: Offset(3), to: Offset(3) }));
-        assert_eq!(raft_group.log.high_watermark(), Offset(3), "the later entries are not known to be committed");
+        assert_eq!(
+            raft_group.log.high_watermark(),
+            Offset(3),
+            "the later entries are not known to be committed"
+        );
     });
 }
 

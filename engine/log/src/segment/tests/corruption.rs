@@ -216,7 +216,11 @@ fn an_index_is_not_rebuilt_from_corrupt_batches() {
     world.corrupt(file(0, "log"), second + 4, 0x40).expect("there");
     let (errors, found) = look(&world, &state, &all);
     assert!(!errors.is_empty() && !found.corruptions.is_empty());
-    assert!(errors[0].message.contains(&format!(".log is corrupt at byte {second}")), "{}", errors[0].message);
+    assert!(
+        errors[0].message.contains(&format!(".log is corrupt at byte {second}")),
+        "{}",
+        errors[0].message
+    );
 }
 
 #[test]

@@ -38,8 +38,10 @@ async fn all_bytes(backend: &MemBackend, segments: &Segments<MemBackend>, bytes_
     let (mut next, end) = (segments.start_offset(), segments.end_offset());
     let mut out = Vec::new();
     while segments.skip_lost(next) < end {
-        let runs =
-            segments.read(backend, &budget(), next, end, bytes_max).await.expect("the remaining records are intact");
+        let runs = segments
+            .read(backend, &budget(), next, end, bytes_max)
+            .await
+            .expect("the remaining records are intact");
         let last = runs.last().and_then(|run| Batches::new(run).last());
         let behind = last.expect("every read before the end makes progress").next_offset();
         assert!(behind > next);
@@ -225,8 +227,10 @@ fn verification_after_a_failed_read_finds_the_first_unservable_offset() {
         let error =
             segments.read(&backend, &budget(), Offset(90), Offset(100), 1).await.expect_err("damaged");
         assert_eq!(error.code, Code::Corrupt);
-        let corrupt_segment =
-            segments.find_corruption(&backend, &budget(), Offset(0)).await.expect("the corruption is confirmed");
+        let corrupt_segment = segments
+            .find_corruption(&backend, &budget(), Offset(0))
+            .await
+            .expect("the corruption is confirmed");
         assert_eq!((corrupt_segment.from, corrupt_segment.corruption.position), (Offset(32), 2 * CHUNK));
         assert_eq!(
             segments.find_corruption(&backend, &budget(), Offset(0)).await,
@@ -234,8 +238,10 @@ fn verification_after_a_failed_read_finds_the_first_unservable_offset() {
             "no read has failed since"
         );
         segments.read(&backend, &budget(), Offset(90), Offset(100), 1).await.expect_err("damaged");
-        let corrupt_segment =
-            segments.find_corruption(&backend, &budget(), Offset(70)).await.expect("after the log start offset");
+        let corrupt_segment = segments
+            .find_corruption(&backend, &budget(), Offset(70))
+            .await
+            .expect("after the log start offset");
         assert_eq!(corrupt_segment.from, Offset(80));
     });
 }
@@ -269,8 +275,10 @@ fn corruption_in_both_data_and_index_loses_only_the_affected_chunks() {
     run(&world, 2, move |backend| async move {
         let segments = restore(&state);
         segments.read(&backend, &budget(), Offset(0), Offset(10), 1).await.expect_err("no index, no read");
-        let corrupt_segment =
-            segments.find_corruption(&backend, &budget(), Offset(0)).await.expect("the corruption is confirmed");
+        let corrupt_segment = segments
+            .find_corruption(&backend, &budget(), Offset(0))
+            .await
+            .expect("the corruption is confirmed");
         assert_eq!(corrupt_segment.from, Offset(0), "without an index nothing is found");
         let lost = repair_and_look(&backend, &state, &all).await;
         let mut position = 0;
@@ -339,8 +347,10 @@ fn corrupt_records_are_rewritten_in_place() {
             let corrupt_segment =
                 segments.find_corruption(&backend, &budget(), Offset(0)).await.expect("something is corrupt");
             segments.mark_for_rewrite(&corrupt_segment);
-            while let Some((from, to)) =
-                segments.next_rewrite_range(&backend, &budget(), Offset(0)).await.expect("the disk is healthy")
+            while let Some((from, to)) = segments
+                .next_rewrite_range(&backend, &budget(), Offset(0))
+                .await
+                .expect("the disk is healthy")
             {
                 let wanted = all.iter().filter(|one| one.base_offset >= from.0 && one.last_offset < to.0);
                 let some: Vec<BatchRef> = wanted.take(1 + rng.below(5) as usize).cloned().collect();
@@ -351,6 +361,9 @@ fn corrupt_records_are_rewritten_in_place() {
             let expected: Vec<u8> = all.iter().flat_map(|batch| batch.bytes.iter().copied()).collect();
             assert!(all_bytes(&backend, &segments, 100_000).await == expected, "seed {seed}");
         });
-        assert!(world.read_file(file(0, "log")).expect("there") == sound, "seed {seed}: the file differs from the original");
+        assert!(
+            world.read_file(file(0, "log")).expect("there") == sound,
+            "seed {seed}: the file differs from the original"
+        );
     }
 }

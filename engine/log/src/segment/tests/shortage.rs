@@ -149,7 +149,10 @@ fn a_failed_directory_fsync_fails_every_partition_of_the_shard() {
         let deleted = delete_all(&backend, files, Path::new("/data/t/gone"), Path::new("/data/trash")).await;
         assert_eq!(deleted.expect_err("it is not durable").code, Code::LogFailed);
         let spread = segments.flush(&backend, true, roll(100_000)).await;
-        assert_eq!(spread.expect_err("it is unknown which directory entries are durable").code, Code::LogFailed);
+        assert_eq!(
+            spread.expect_err("it is unknown which directory entries are durable").code,
+            Code::LogFailed
+        );
     });
 }
 

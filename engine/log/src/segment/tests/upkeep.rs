@@ -360,7 +360,10 @@ fn readers_flusher_and_trimmer_run_concurrently() {
                             Ok(got) => check_read(&all, from, end.0, 150_000, &got),
                             Err(error) => {
                                 assert_eq!(error.code, Code::OffsetOutOfRange, "{error}");
-                                assert!(from < log_start.get(), "only offsets that were trimmed meanwhile are out of range");
+                                assert!(
+                                    from < log_start.get(),
+                                    "only offsets that were trimmed meanwhile are out of range"
+                                );
                             }
                         }
                     }

@@ -30,7 +30,11 @@ fn membership_has_exactly_these_bytes_and_requires_the_cluster_feature() {
     golden[..4].copy_from_slice(&crc.to_le_bytes());
     assert_eq!(joined.to_vec(), golden);
     assert_eq!(Superblock::decode(&joined), Some(block));
-    assert_eq!(Superblock::decode(&alone).map(|block| block.member), Some(None), "cluster format without membership");
+    assert_eq!(
+        Superblock::decode(&alone).map(|block| block.member),
+        Some(None),
+        "cluster format without membership"
+    );
 
     let mut today = [0; BLOCK_BYTES];
     Superblock { member: Some(member()), ..sample() }.encode(&mut today);
@@ -114,12 +118,15 @@ fn joining_is_atomic_and_can_be_repeated_after_a_crash() {
     for seed in 0..200 {
         let world = stored(seed % 5);
         let join = |backend: MemBackend| async move {
-            Superblock::join(&backend, Path::new(DIR), CLUSTER, &member()).await.expect("the disk is healthy");
+            Superblock::join(&backend, Path::new(DIR), CLUSTER, &member())
+                .await
+                .expect("the disk is healthy");
         };
         let machine = MemMachine::new(world.clone(), seed).stop_after(Duration::from_micros(seed * 4));
         let finished = on(machine, join).is_some();
         world.crash(seed);
-        let block = loaded(&world).expect("a crash never corrupts the superblock").expect("it stays formatted");
+        let block =
+            loaded(&world).expect("a crash never corrupts the superblock").expect("it stays formatted");
         match block.member {
             None => assert!(!finished && block.features == 0 && block.cluster_id.is_nil(), "seed {seed}"),
             Some(found) => assert_eq!((found, block.cluster_id), (member(), CLUSTER), "seed {seed}"),

@@ -55,8 +55,9 @@ impl TopicSettings {
     fn list(&self, key: &str, by: &str, defaults: &TopicSettings) -> Result<Vec<String>> {
         let (place, setting) = keys::find(key)?;
         if setting.setting_type() != SettingType::List {
-            let message =
-                format!("{key} is not a list; it can be set or deleted, but not appended to or subtracted from");
+            let message = format!(
+                "{key} is not a list; it can be set or deleted, but not appended to or subtracted from"
+            );
             return Err(Error::new(Code::InvalidSetting, message));
         }
         setting.check_list_bytes(by)?;

@@ -354,7 +354,10 @@ impl Setting {
         if text.len() <= LIST_BYTES_MAX {
             return Ok(());
         }
-        let message = format!("{} is limited to {LIST_BYTES_MAX} bytes; list fewer replicas, or use * for all", self.key);
+        let message = format!(
+            "{} is limited to {LIST_BYTES_MAX} bytes; list fewer replicas, or use * for all",
+            self.key
+        );
         Err(Error::new(Code::InvalidSetting, message))
     }
 

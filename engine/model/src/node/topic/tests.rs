@@ -173,7 +173,11 @@ fn lists_grow_and_shrink_as_in_kafka() {
     let some = |text: &str| Ok(Some(text.to_string()));
     let set = settings(&[(REPLICAS, "0:1, 1:1")]);
     assert_eq!(change(&set, REPLICAS, append("1:1,2:1")), some("0:1,1:1,2:1"), "no item is added twice");
-    assert_eq!(change(&set, REPLICAS, subtract("0:1,7:1")), some("1:1"), "removing an absent item is not an error");
+    assert_eq!(
+        change(&set, REPLICAS, subtract("0:1,7:1")),
+        some("1:1"),
+        "removing an absent item is not an error"
+    );
     assert_eq!(change(&set, REPLICAS, subtract("0:1,1:1")), some(""));
     assert_eq!(change(&TopicSettings::default(), REPLICAS, append("0:1")), some("0:1"));
     let none = TopicSettings::default();
@@ -239,7 +243,10 @@ fn describing_shows_every_setting_with_its_source() {
         ("segment.bytes", "268435456", Source::Default)
     );
     assert_eq!((shown[7].key, shown[7].value.as_str()), ("durability", "quorum-durable"));
-    assert!(shown[8].has_effect && !shown[9].has_effect, "ignored Kafka settings come after the effective ones");
+    assert!(
+        shown[8].has_effect && !shown[9].has_effect,
+        "ignored Kafka settings come after the effective ones"
+    );
 }
 
 #[test]
