@@ -1,5 +1,5 @@
-//! The simulator's chance: SplitMix64 (Steele, Lea, Flood, 2014), a stream of its own for each who draws, so that one
-//! client more or less moves nobody else's draws. Never for secrets.
+//! The simulator's RNG: SplitMix64 (Steele, Lea, Flood, 2014). Each actor has its own stream, so adding or
+//! removing a client does not shift the draws of the others. Not cryptographic.
 
 /// A stream of numbers that seed and salt decide.
 #[derive(Clone, Debug)]

@@ -1,15 +1,15 @@
-//! The simulator: whole nodes as shipped (listeners, wire, engine, journal, segments, recovery) over the simulated
-//! machine of `flumen_io`, the shipped client cores beside them, and an oracle that knows everything that was sent,
-//! acked and read. One thread, one seed; the same seed does the same, byte for byte. It never touches the real machine
-//! and never reimplements what it tests.
+//! The deterministic simulator. It runs whole shipped nodes (listeners, protocols, engine, journal, segments,
+//! recovery) and the shipped client cores on the simulated machine of `flumen_io`, with an oracle that tracks
+//! everything sent, acked and read. It uses one thread, and the same seed gives the same run byte for byte.
+//! It does no real I/O and does not reimplement what it tests.
 //!
-//! - [`plan`] says what a seed is like, [`scenario`] which faults it meets.
-//! - [`run`] lives it: runs of the machine with kills, power losses and restarts between them.
-//! - [`face`] drives the client cores over simulated streams; [`load`] is what the clients do.
-//! - [`oracle`] judges, one file per promise; [`report`] tells, counts and shrinks.
-//! - [`cluster`] has worlds with three machines, and what replication promises.
-//! - [`planted`] proves that all of it can fail.
-//! - [`mutants`] tells which small mistakes no test would find.
+//! - [`plan`] derives a seed's parameters, and [`scenario`] its faults.
+//! - [`run`] runs a single-node seed: several incarnations separated by kills, power losses and restarts.
+//! - [`transport`] connects clients over simulated streams; [`workload`] is what the clients do.
+//! - [`oracle`] checks the invariants, one file each; [`report`] has counters, the event log and shrinking.
+//! - [`cluster`] simulates several nodes and checks the replication invariants.
+//! - [`injected_bugs`] shows that the simulator detects real bugs.
+//! - [`mutants`] is mutation testing: it lists small code changes that no test detects.
 #![forbid(unsafe_code)]
 
 pub mod chance;

@@ -1,5 +1,5 @@
-//! `flumen-sim`: seeds by the thousand, one after the other, until one breaks a promise; then its smallest case and
-//! its story. Exit code 1 says that something was found, or with `--strict` that a fault never happened.
+//! The `flumen-sim` binary: runs seeds until one violates an invariant, then shrinks it and prints its event
+//! log. Exit code 1 means a violation or, with `--strict`, that a fault never occurred.
 #![forbid(unsafe_code)]
 #![allow(clippy::print_stdout, clippy::disallowed_methods)]
 
@@ -18,61 +18,63 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-/// Runs whole nodes under seeds that break everything.
+/// Runs whole nodes in a deterministic simulation with injected faults.
 #[derive(Debug, Parser)]
 #[command(name = "flumen-sim")]
 struct Args {
-    /// The seeds, first and last.
+    /// The range of seeds, inclusive.
     #[arg(long, default_value = "1..100", value_parser = seeds)]
     seeds: (u64, u64),
-    /// One seed alone.
+    /// Run a single seed.
     #[arg(long)]
     seed: Option<u64>,
-    /// Steps of all clients together in a seed.
+    /// The number of client steps per seed, over all clients.
     #[arg(long, default_value_t = STEPS)]
     steps: u64,
-    /// One scenario for all seeds; else each seed draws its own. `list` shows them.
+    /// Use one scenario for all seeds, instead of a random one per seed. `list` prints the scenarios.
     #[arg(long)]
     scenario: Option<String>,
-    /// Prints everything that happens, as it happens.
+    /// Print every event as it happens.
     #[arg(long)]
     trace: bool,
-    /// Goes on with the seeds that follow until so many minutes are over.
+    /// Keep running further seeds for this many minutes.
     #[arg(long)]
     minutes: Option<f64>,
-    /// Goes on after a seed that failed, without shrinking it.
+    /// Continue after a failed seed, without shrinking it.
     #[arg(long)]
     keep_going: bool,
-    /// Prints the trace of every seed.
+    /// Print the trace hash of every seed.
     #[arg(long)]
     hashes: bool,
-    /// Fails when a fault of the scenarios that ran never happened. So does every call of many seeds.
+    /// Fail if a fault of the scenarios that ran never occurred. Implied by 600 seeds or more.
     #[arg(long)]
     strict: bool,
-    /// Draws the first seed from the clock, and goes on from there; says which.
+    /// Derive the first seed from the clock, and print it.
     #[arg(long)]
     fresh: bool,
-    /// Three machines with a node on each.
+    /// Simulate a cluster of three or more nodes.
     #[arg(long)]
     cluster: bool,
-    /// With `--cluster`: no node is gone for longer at once.
+    /// With `--cluster`: the maximum duration of one node outage.
     #[arg(long, default_value_t = OUTAGE_MAX.as_millis() as u64, requires = "cluster")]
     outage_ms: u64,
-    /// With `--cluster`: promises that are known to be broken, and not looked at.
+    /// With `--cluster`: invariants that are known to be violated, and are ignored.
     #[arg(long, value_delimiter = ',', value_parser = invariant, requires = "cluster")]
     except: Vec<Invariant>,
-    /// With `--cluster`: seeds that run at once; without it, one for each CPU.
+    /// With `--cluster`: the number of seeds that run in parallel; one per CPU by default.
     #[arg(long, requires = "cluster", conflicts_with = "trace")]
     jobs: Option<NonZeroUsize>,
-    /// With `--cluster`: notes each seed in this file. The same command goes on where it ended, failed seeds first.
+    /// With `--cluster`: record finished seeds in this file. The same command then resumes the run, failed
+    /// seeds first.
     #[arg(long, value_name = "FILE", requires = "cluster")]
     resume: Option<PathBuf>,
-    /// In the place of seeds: what a cluster of so many nodes, from 4 to 128, and partitions costs.
+    /// Instead of running seeds, measure the cost of a cluster with this many nodes (4 to 128) and
+    /// partitions.
     #[arg(long, num_args = 2, value_names = ["NODES", "PARTITIONS"], exclusive = true)]
     scale: Vec<usize>,
 }
 
-/// Those that may be left out.
+/// The invariants that `--except` accepts.
 const MAY_BE_EXCLUDED: [Invariant; 8] = [
     Invariant::CatchesUp,
     Invariant::EndOffsetMonotonic,
@@ -86,43 +88,44 @@ const MAY_BE_EXCLUDED: [Invariant; 8] = [
 
 fn invariant(name: &str) -> Result<Invariant, String> {
     let known = MAY_BE_EXCLUDED.into_iter().find(|invariant| invariant.to_string() == name);
-    known.ok_or_else(|| format!("only these can be left out: {MAY_BE_EXCLUDED:?}"))
+    known.ok_or_else(|| format!("only these invariants can be ignored: {MAY_BE_EXCLUDED:?}"))
 }
 
-/// From so many seeds on a fault that never happened is a mistake of the simulator's, not chance.
+/// With this many seeds, a fault that never occurred indicates a bug in the simulator.
 const SEEDS_STRICT: u64 = 600;
 
-/// What this process has had of a core so far; none where the machine does not tell.
+/// The CPU time of this process, if the system reports it.
 fn core_time() -> Option<Duration> {
     let schedstat = std::fs::read_to_string("/proc/self/schedstat").ok()?;
     Some(Duration::from_nanos(schedstat.split_whitespace().next()?.parse().ok()?))
 }
 
-/// A first seed that nobody has run, nor runs beside us: thousandths of seconds take fewer than 41 bits until 2039.
+/// A first seed that differs from earlier and concurrent runs: the process id above the time in milliseconds,
+/// which fits into 41 bits until 2039.
 fn fresh_seed() -> u64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     now.map_or(1, |now| (u64::from(std::process::id()) << 41) + now.as_secs() * 1_000)
 }
 
 fn seeds(text: &str) -> Result<(u64, u64), String> {
-    let wrong = |_| format!("{text:?} is no range of seeds; write 1..1000");
+    let wrong = |_| format!("{text:?} is not a range of seeds, such as 1..1000");
     let (first, last) = text.split_once("..").unwrap_or((text, text));
     let (first, last) = (first.parse().map_err(wrong)?, last.trim_start_matches('=').parse().map_err(wrong)?);
     if first > last {
-        Err(format!("{text:?} has no seed: the first is behind the last"))
+        Err(format!("{text:?} is empty: the first seed is greater than the last"))
     } else {
         Ok((first, last))
     }
 }
 
 fn bar(seeds: u64) -> ProgressBar {
-    // indicatif hides the bar itself where standard error is no terminal.
+    // indicatif hides the bar when stderr is not a terminal.
     let style = ProgressStyle::with_template("{msg:24} {wide_bar:.blue} {pos}/{len}  {eta:>4} left");
     ProgressBar::new(seeds).with_style(style.expect("a constant template").progress_chars("━━─"))
 }
 
 impl Args {
-    /// The first seed and the last.
+    /// The first and last seed.
     fn seeds(&self) -> (u64, u64) {
         let (first, last) = self.seed.map_or(self.seeds, |seed| (seed, seed));
         if !self.fresh {
@@ -135,9 +138,9 @@ impl Args {
         (fresh, fresh + last - first)
     }
 
-    /// The seeds of a cluster.
+    /// The campaign for `--cluster`.
     fn cluster(&self) -> Result<ClusterCampaign, String> {
-        // What is printed for each seed is read, or compared, in their order.
+        // Per-seed output is read or compared in seed order, so it needs a single job.
         let cpus = std::thread::available_parallelism().ok().filter(|_| !self.trace && !self.hashes);
         Ok(ClusterCampaign {
             seeds: self.seeds(),
@@ -154,7 +157,7 @@ impl Args {
     }
 }
 
-/// All seeds of a call.
+/// A run of single-node seeds.
 struct Campaign {
     args: Args,
     scenario: Option<&'static Scenario>,
@@ -214,7 +217,7 @@ impl Campaign {
     }
 
     fn report(&self, verdict: &Verdict) {
-        let violation = verdict.violation.as_ref().expect("only failures are told");
+        let violation = verdict.violation.as_ref().expect("only failures are reported");
         println!("\nFAILED  {}\n        {violation}\nshrinking...", verdict.plan);
         let shrunk = shrink(&verdict.plan, violation.invariant);
         println!("SHRUNK  {} (in {} runs)", shrunk.verdict.plan, shrunk.tries);
@@ -243,11 +246,11 @@ impl Campaign {
         );
         if let Some(had) = core_time() {
             let had = had.as_secs_f64();
-            println!("of one core: {had:.1} s, {:.0} events/s", events as f64 / had);
+            println!("CPU time: {had:.1} s, {:.0} events/s", events as f64 / had);
         }
         let never: Vec<_> =
             WAYS.iter().filter(|way| self.stats.of(&format!("way: {way}")) == 0).copied().collect();
-        println!("ways of recovery: {} of {} taken; never: {never:?}", WAYS.len() - never.len(), WAYS.len());
+        println!("recovery paths: {} of {} taken; never: {never:?}", WAYS.len() - never.len(), WAYS.len());
         let idle = self.idle_faults();
         idle.iter().for_each(|line| println!("{line}"));
         if !self.failed.is_empty() {
@@ -257,14 +260,14 @@ impl Campaign {
         self.failed.is_empty() && (idle.is_empty() || !is_strict)
     }
 
-    /// Faults of the scenarios that were run and that never happened.
+    /// The faults that never occurred, although a scenario that ran includes them.
     fn idle_faults(&self) -> Vec<String> {
         let mut idle = Vec::new();
         let ran = SCENARIOS.iter().filter(|scenario| self.scenarios.contains(&scenario.name));
         let faults: std::collections::BTreeSet<_> = ran.flat_map(|scenario| scenario.faults).collect();
         for (fault, names) in faults::FIRES.iter().filter(|(fault, _)| faults.contains(fault)) {
             for name in names.iter().filter(|name| self.stats.of(&format!("fault: {name}")) == 0) {
-                idle.push(format!("fault {fault}: {name} never happened"));
+                idle.push(format!("fault {fault}: {name} never occurred"));
             }
         }
         idle
@@ -293,7 +296,7 @@ fn main() -> ExitCode {
     if let [nodes, partitions] = args.scale[..] {
         let began = Instant::now();
         let report = move |line| {
-            println!("[after {:6.1} s of work] {line}", core_time().unwrap_or(began.elapsed()).as_secs_f64())
+            println!("[after {:6.1} s of CPU time] {line}", core_time().unwrap_or(began.elapsed()).as_secs_f64())
         };
         let ran = flumen_sim::cluster::scale::run(
             nodes.clamp(4, flumen_model::node::limits::NODES_MAX),

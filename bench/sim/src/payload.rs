@@ -1,11 +1,11 @@
-//! What a record carries: its id, and bytes that only this record has at this place, so that nothing misplaced, mixed
-//! or made up passes for it. A value can be made again from its id and length alone.
+//! Record payloads. A value holds the record's id and bytes that are unique to that record and position, so
+//! misplaced, mixed or invented data is always detected. A value can be regenerated from its id and length.
 
 use flumen_model::batch::{Batches, Stop};
 use flumen_model::records;
 use std::fmt;
 
-/// A record's name, given in the order of sending over all clients.
+/// A record's id, assigned in send order across all clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RecordId(pub u64);
 
@@ -17,14 +17,14 @@ impl fmt::Display for RecordId {
 
 /// The shortest value: id and length.
 pub const VALUE_BYTES_MIN: usize = 16;
-/// A batch may grow so much when it is decompressed.
+/// The maximum decompressed size of a batch.
 const OPEN_BYTES_MAX: usize = 64 << 20;
 
 fn word(id: u64, place: u64) -> u64 {
     (id ^ place.wrapping_mul(0x9e37_79b9_7f4a_7c15)).wrapping_mul(0xbf58_476d_1ce4_e5b9).rotate_left(23)
 }
 
-/// The value of a record: id and length, little-endian, then words that follow from id and place.
+/// A record's value: id and length, little-endian, then words derived from the id and their position.
 pub fn value(id: RecordId, len: usize) -> Vec<u8> {
     let len = len.max(VALUE_BYTES_MIN);
     let mut out = Vec::with_capacity(len + 8);
@@ -39,7 +39,7 @@ pub fn value(id: RecordId, len: usize) -> Vec<u8> {
     out
 }
 
-/// The id in a value, when every byte of it is what was made for that id.
+/// The id in a value, if every byte matches that id.
 pub fn id_of(value: &[u8]) -> Option<RecordId> {
     let id = u64::from_le_bytes(value.get(..8)?.try_into().ok()?);
     let len = u64::from_le_bytes(value.get(8..16)?.try_into().ok()?);
@@ -52,29 +52,29 @@ pub fn id_of(value: &[u8]) -> Option<RecordId> {
     is_whole.then_some(RecordId(id))
 }
 
-/// A record where it was seen.
+/// A record as it was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SeenRecord {
-    /// Its offset.
+    /// The offset.
     pub offset: u64,
-    /// Its id; none when its bytes are nobody's.
+    /// The id; `None` if the value matches no record.
     pub id: Option<RecordId>,
-    /// Its time.
+    /// The timestamp.
     pub timestamp: i64,
 }
 
-/// What was read of a partition with one answer.
+/// The contents of one fetch response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FetchedBatches {
-    /// First and next offset of each batch, in the order of the answer.
+    /// The base offset and next offset of each batch, in response order.
     pub batches: Vec<(u64, u64)>,
     /// All records.
     pub records: Vec<SeenRecord>,
-    /// What is wrong with its bytes.
+    /// The decoding or checksum error, if any.
     pub broken: Option<String>,
 }
 
-/// Opens a run of batches as a reader would, checksums included.
+/// Decodes batches as a consumer would, and verifies their checksums.
 pub fn open(run: &[u8]) -> FetchedBatches {
     let mut reading = FetchedBatches::default();
     let mut batches = Batches::new(run);
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_names_its_record_and_one_changed_byte_makes_it_nobodys() {
+    fn a_value_identifies_its_record_unless_a_byte_changes() {
         for len in [16, 17, 23, 24, 1000] {
             let mut bytes = value(RecordId(77), len);
             assert_eq!((id_of(&bytes), bytes.len()), (Some(RecordId(77)), len));
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_piece_of_another_place_is_noticed() {
+    fn a_misplaced_piece_of_a_value_is_detected() {
         let mut bytes = value(RecordId(5), 4096);
         let piece = bytes[1024..1536].to_vec();
         bytes[2048..2560].copy_from_slice(&piece);

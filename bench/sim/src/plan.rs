@@ -1,5 +1,5 @@
-//! What a seed is like: how large its node is, who its clients are, how many steps they take, which faults they meet.
-//! A plan follows from seed and scenario; shrinking makes it smaller and changes nothing else.
+//! The plan of a single-node seed: node size, clients, number of steps, and faults. It is derived from seed
+//! and scenario. Shrinking removes parts of a plan and leaves the rest unchanged.
 
 use crate::chance::Chance;
 use crate::scenario::{Fault, Scenario};
@@ -7,40 +7,40 @@ use flumen_model::node::limits::{JOURNAL_BYTES_MIN, Limits};
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// Steps of a seed unless the command line says otherwise.
+/// The default number of steps per seed.
 pub const STEPS: u64 = 8000;
 
-/// A journal whose files are used again several times in a seed.
+/// A journal size at which files are recycled several times per seed.
 const JOURNAL_BYTES_SMALL: u64 = 16 << 20;
 
-/// Who takes part.
+/// The kinds of client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Client {
-    /// Makes, alters and deletes topics, trims, asks for everything's state.
+    /// Creates, alters and deletes topics, trims, and queries status.
     Operator,
-    /// Sends with idempotence, several batches in flight.
+    /// An idempotent producer with several batches in flight.
     Idempotent(u8),
-    /// Sends without it, one batch in flight.
+    /// A producer without idempotence, with one batch in flight.
     Plain,
-    /// Sends without it, many in flight, sometimes without acks.
+    /// A producer without idempotence, with several batches in flight and sometimes no acks.
     Free,
-    /// Reads by push and keeps positions under its name.
+    /// A named subscriber that commits its offsets.
     Subscriber(u8),
-    /// Reads by push, seeks, keeps nothing.
+    /// An unnamed subscriber that seeks and never commits.
     Seeker,
-    /// Fetches here and there, and by time.
+    /// Fetches at random offsets, and looks offsets up by timestamp.
     Fetcher,
-    /// Sends with idempotence and no client library: repeats, leaves gaps.
+    /// An idempotent producer without the client library, which sends duplicates and sequence gaps.
     RawProducer,
-    /// Sends through Kafka's protocol, with idempotence and several batches in flight.
+    /// An idempotent Kafka producer with several batches in flight.
     KafkaIdempotent,
-    /// Sends through Kafka's protocol, once and whatever comes of it.
+    /// A Kafka producer that never retries.
     KafkaPlain,
-    /// Belongs to a consumer group.
+    /// A consumer group member.
     Member(u8),
 }
 
-/// All clients; the operator comes first, for without it there are no topics.
+/// All clients. The operator comes first, because it creates the topics.
 pub const CLIENTS: [Client; 15] = [
     Client::Operator,
     Client::Idempotent(0),
@@ -59,40 +59,41 @@ pub const CLIENTS: [Client; 15] = [
     Client::Member(2),
 ];
 
-/// A seed's plan.
+/// The plan of one seed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// Everything is drawn from it.
+    /// The seed of all random choices.
     pub seed: u64,
-    /// The mix of faults.
+    /// The scenario's name.
     pub scenario: &'static str,
-    /// Cores of the node.
+    /// The number of cores.
     pub cores: usize,
-    /// Shards of the node.
+    /// The number of shards.
     pub shards: u16,
-    /// Runs of the machine; the last one is without faults.
+    /// The number of node incarnations; the last one has no faults.
     pub incarnations: u64,
-    /// Steps of all clients together, over all lives.
+    /// The total number of client steps, over all clients and incarnations.
     pub steps: u64,
-    /// Who takes part.
+    /// The clients.
     pub clients: Vec<Client>,
-    /// What breaks.
+    /// The enabled faults.
     pub faults: BTreeSet<Fault>,
-    /// Percent of records that are large.
+    /// The percentage of large records.
     pub large: u64,
-    /// A kill comes after at most so many polls.
+    /// The maximum number of polls before a kill.
     pub polls_max: u64,
-    /// Bytes of a shard's journal. The smaller, the more often its files are used again.
+    /// The size of a shard's journal. A smaller journal recycles its files more often.
     pub journal_bytes: u64,
 }
 
 impl Plan {
-    /// The plan of a seed.
+    /// Derives the plan of a seed.
     pub fn of(seed: u64, scenario: &'static Scenario, steps: u64) -> Plan {
         let mut rng = Chance::of(seed, 0x91a);
         let (cores, shards) = [(1, 1), (2, 2), (1, 2), (2, 2), (1, 1), (2, 3)][rng.below(6) as usize];
         let torn = scenario.name == "torn";
-        // Every life begins a file of its journals: with many of them the ring goes round, whatever is written.
+        // Every incarnation starts a new journal file, so many incarnations make the journal wrap around
+        // however little is written.
         let incarnations = match rng.below(2) {
             0 => rng.between(9, 20),
             _ if torn => rng.between(6, 10),
@@ -107,7 +108,8 @@ impl Plan {
             steps,
             clients: CLIENTS.to_vec(),
             faults: scenario.faults.iter().copied().collect(),
-            // With the most, journals go round several times: only then checkpoints are all that is left of old frames.
+            // At the highest percentage the journal wraps around several times. Only then are checkpoints all
+            // that remains of old frames.
             large: [0, 3, 16, 40][rng.below(4) as usize],
             polls_max: if torn { 4_000 } else { 30_000 },
             journal_bytes: if rng.one_in(1, 8) { JOURNAL_BYTES_MIN } else { JOURNAL_BYTES_SMALL },
@@ -117,49 +119,49 @@ impl Plan {
     /// The limits of the node.
     pub fn limits(&self) -> Limits {
         let usual = Limits::simulation();
-        // Some directories have the first format.
+        // Some data directories use the first on-disk format, which has no journal bypass.
         let write_once_bytes_min =
             if self.seed.is_multiple_of(4) { 0 } else { usual.journal_bypass_bytes_min };
         Limits { journal_bytes: self.journal_bytes, journal_bypass_bytes_min: write_once_bytes_min, ..usual }
     }
 
-    /// The largest record that fits into a batch that the node takes: a file of the journal holds two batches.
+    /// The largest record that fits into a batch that the node accepts: a journal file must hold two batches.
     pub fn record_bytes_max(&self) -> u64 {
         if self.journal_bytes >= JOURNAL_BYTES_MIN { 900_000 } else { 400_000 }
     }
 
-    /// Whether each core of the node is a broker of its own to Kafka's clients.
+    /// Whether each core appears to Kafka clients as a separate broker.
     pub fn has_broker_per_core(&self) -> bool {
         self.seed.is_multiple_of(3)
     }
 
-    /// Whether a fault is switched on.
+    /// Whether a fault is enabled.
     pub fn has(&self, fault: Fault) -> bool {
         self.faults.contains(&fault)
     }
 
-    /// Whether requests of connections that are gone may be carried out late.
+    /// Whether requests from closed connections may take effect late.
     pub fn has_late_requests(&self) -> bool {
         self.has(Fault::Network) || self.has(Fault::Clock) || self.has(Fault::SlowDisk)
     }
 
-    /// Whether the node may fail and end by itself: its disk does not do what it must.
+    /// Whether the node may exit with an error, because its disk is faulty.
     pub fn may_fail(&self) -> bool {
         self.has(Fault::DiskErrors) || self.has(Fault::FullDisk) || self.has_corruption()
     }
 
-    /// Whether what was acked may be damaged on the disk.
+    /// Whether acked data may be corrupted on disk.
     pub fn has_corruption(&self) -> bool {
         self.has(Fault::BitRot) || self.has(Fault::LyingDisk)
     }
 
-    /// Whether nothing makes disk, clock or cores slow, or refuses what they are asked for.
+    /// Whether no fault slows down or fails the disk, the clock or the cores.
     pub fn is_unhindered(&self) -> bool {
         let hinder = [Fault::SlowDisk, Fault::Clock, Fault::DiskErrors, Fault::FullDisk, Fault::LyingDisk];
         !hinder.iter().any(|fault| self.has(*fault))
     }
 
-    /// Whether what happened follows from the seed's faults alone when they are off: they leave nothing behind.
+    /// Whether the plan has faults, and the node can fully recover without a restart once they end.
     pub fn can_heal(&self) -> bool {
         !self.faults.is_empty() && !self.has_corruption() && !self.has(Fault::DiskErrors)
     }
@@ -170,7 +172,7 @@ impl fmt::Display for Plan {
         let faults: Vec<String> = self.faults.iter().map(Fault::to_string).collect();
         write!(
             f,
-            "seed {} scenario {}: {} cores, {} shards, {} lives, {} steps, {} clients, faults: {}",
+            "seed {} scenario {}: {} cores, {} shards, {} incarnations, {} steps, {} clients, faults: {}",
             self.seed,
             self.scenario,
             self.cores,

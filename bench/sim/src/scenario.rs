@@ -1,33 +1,33 @@
-//! Named mixes of faults. Each says which faults a seed meets and how often, bounded so that a node can survive it: a
-//! life ends in a restart, never in a lost disk, and what is damaged at rest was acked long before.
+//! The single-node scenarios: named mixes of faults, bounded so that a node can survive them. An incarnation
+//! ends in a restart, never in a lost disk, and data that is corrupted at rest was acked long before.
 
 use crate::chance::Chance;
 use std::fmt;
 use std::str::FromStr;
 
-/// One fault that a scenario may switch on; shrinking switches them off one by one.
+/// A fault that a scenario can enable. Shrinking disables them one by one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Fault {
-    /// The process is killed at any poll; the kernel keeps what it has.
+    /// The process is killed at a random poll; the kernel keeps its writes.
     Kill,
-    /// The power fails at any poll: what is not durable is lost, sector by sector.
+    /// The power fails at a random poll; data that is not durable is lost sector by sector.
     PowerLoss,
-    /// The node is killed again while it recovers.
+    /// The node is killed again during recovery.
     KillInRecovery,
     /// Disk operations take milliseconds to seconds.
     SlowDisk,
-    /// Reads, writes and flushes fail.
+    /// Reads, writes and fsyncs fail.
     DiskErrors,
     /// The disk is full for a while.
     FullDisk,
-    /// Connections are reset, stall, and lie dead.
+    /// Connections are reset, stall, or go silent.
     Network,
     /// Wall clocks jump, timers fire late, cores stall, messages between cores are late.
     Clock,
-    /// Bytes rot at rest, between two lives.
+    /// Bits flip on disk between two incarnations.
     BitRot,
-    /// Writes that are acknowledged are lost or land elsewhere, sectors cannot be read, durable names vanish, bytes
-    /// rot under a running node.
+    /// Acknowledged writes are lost or misdirected, sectors become unreadable, durable directory entries
+    /// vanish, and bits flip while the node runs.
     LyingDisk,
 }
 
@@ -52,28 +52,30 @@ impl fmt::Display for Fault {
     }
 }
 
-/// A named mix.
+/// A named mix of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Scenario {
     /// Its name on the command line.
     pub name: &'static str,
-    /// One sentence, with the bound that keeps it survivable.
+    /// A one-sentence description, with the bound that keeps the scenario survivable.
     pub about: &'static str,
     /// Its faults.
     pub faults: &'static [Fault],
 }
 
-/// All of them.
+/// All scenarios.
 pub const SCENARIOS: &[Scenario] = &[
-    Scenario { name: "calm", about: "Nothing breaks; nodes are restarted cleanly.", faults: &[] },
+    Scenario { name: "calm", about: "No faults; the node is restarted cleanly.", faults: &[] },
     Scenario {
         name: "crashes",
-        about: "The process is killed at any poll, while it formats, recovers, serves; the kernel keeps its writes.",
+        about: "The process is killed at any poll, during formatting, recovery or service; the kernel \
+             keeps its writes.",
         faults: &[Fault::Kill, Fault::KillInRecovery],
     },
     Scenario {
         name: "power",
-        about: "The power fails at any poll; each sector and name that is not durable is kept or lost by its own chance.",
+        about: "The power fails at any poll; each sector and directory entry that is not durable is kept \
+             or lost at random.",
         faults: &[Fault::PowerLoss, Fault::KillInRecovery],
     },
     Scenario {
@@ -88,17 +90,17 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "disk-errors",
-        about: "A read, a write or a flush fails now and then; the node stops and is started again. A few times a life.",
+        about: "A read, a write or an fsync fails a few times per incarnation; the node exits and is restarted.",
         faults: &[Fault::DiskErrors, Fault::Kill],
     },
     Scenario {
         name: "full-disk",
-        about: "The disk is full for a while, once or more a life, and has room again; the node never needs more.",
+        about: "The disk is full for a while, at least once per incarnation, and then has enough free space again.",
         faults: &[Fault::FullDisk, Fault::Kill],
     },
     Scenario {
         name: "network",
-        about: "Connections are reset, stall and lie dead; every client may always try again.",
+        about: "Connections are reset, stall and go silent; every client can always retry.",
         faults: &[Fault::Network, Fault::Kill],
     },
     Scenario {
@@ -108,17 +110,18 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "rot",
-        about: "Single bytes rot between two lives, in journal and segments, never in the same life as a crash.",
+        about: "Single bits flip in journal and segments between two incarnations, never together with a crash.",
         faults: &[Fault::BitRot],
     },
     Scenario {
         name: "lies",
-        about: "The disk says that it has written and has not, writes elsewhere, forgets names, goes bad; a few times a seed.",
+        about: "The disk loses or misdirects acknowledged writes, loses files and gets bad sectors, a few \
+             times per seed.",
         faults: &[Fault::LyingDisk, Fault::Kill, Fault::PowerLoss],
     },
     Scenario {
         name: "everything",
-        about: "All of it but rot and lies, each at its own rate.",
+        about: "All faults except bit rot and the lying disk, each at its own rate.",
         faults: &[
             Fault::Kill,
             Fault::PowerLoss,
@@ -146,7 +149,7 @@ impl FromStr for &'static Scenario {
     fn from_str(name: &str) -> Result<Self, String> {
         SCENARIOS.iter().find(|scenario| scenario.name == name).ok_or_else(|| {
             let names: Vec<_> = SCENARIOS.iter().map(|scenario| scenario.name).collect();
-            format!("there is no scenario {name}; there are {}", names.join(", "))
+            format!("unknown scenario {name}; the scenarios are {}", names.join(", "))
         })
     }
 }

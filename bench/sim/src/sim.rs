@@ -1,5 +1,5 @@
-//! What all clients of a seed share: the oracle, the counts, the story and the steps that are left. One thread runs
-//! everything; the lock is never contended, it only satisfies the machine's bounds.
+//! The state that all clients of a single-node seed share: the oracle, the counters, the event log and the
+//! remaining steps. Everything runs on one thread; the lock only satisfies the machine's `Send` bounds.
 
 use crate::oracle::{Invariant, Oracle};
 use crate::plan::Plan;
@@ -10,30 +10,30 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// The state of a seed.
 #[derive(Debug)]
 pub struct Sim {
-    /// What the seed is like.
+    /// The plan.
     pub plan: Plan,
-    /// The judge.
+    /// The oracle.
     pub oracle: Oracle,
-    /// What happened how often.
+    /// Event counts.
     pub stats: Stats,
-    /// What happened, in words.
+    /// The event log.
     pub event_log: EventLog,
-    /// Steps that are left in this life.
+    /// The steps left in this incarnation.
     steps_left: u64,
-    /// The life is over: clients end.
+    /// The incarnation is over, and the clients must stop.
     over: bool,
-    /// The node is to be killed soon after a question of the operator.
+    /// The node is to be killed shortly after a request of the operator.
     pub killed_during_request: bool,
-    /// Such a question was asked.
+    /// That kill has been scheduled.
     pub kill_scheduled: bool,
 }
 
-/// A seed's state, held by everybody.
+/// A shared handle to a seed's state.
 #[derive(Clone, Debug)]
 pub struct Shared(Arc<Mutex<Sim>>);
 
 impl Shared {
-    /// A seed that has not begun.
+    /// The state of a seed that has not started.
     pub fn new(plan: Plan, event_log: EventLog) -> Shared {
         let oracle = if plan.has(Fault::LyingDisk) { Oracle::for_lying_disk() } else { Oracle::default() };
         let stats = Stats::default();
@@ -49,12 +49,12 @@ impl Shared {
         })))
     }
 
-    /// The state.
+    /// Locks the state.
     pub fn lock(&self) -> MutexGuard<'_, Sim> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A life begins, with so many steps.
+    /// Starts an incarnation with a budget of steps.
     pub fn begin_incarnation(&self, steps: u64, killed_during_request: bool) {
         let mut sim = self.lock();
         (sim.killed_during_request, sim.kill_scheduled) = (killed_during_request, false);
@@ -62,7 +62,7 @@ impl Shared {
         sim.over = false;
     }
 
-    /// Takes a step of this life; false when there is none left, or something was found.
+    /// Takes one step. Returns false if none is left or an invariant was violated.
     pub fn step(&self) -> bool {
         let mut sim = self.lock();
         if sim.is_over() || sim.steps_left == 0 {
@@ -73,32 +73,32 @@ impl Shared {
         true
     }
 
-    /// Steps that this life did not take.
+    /// The steps left in this incarnation.
     pub fn steps_left(&self) -> u64 {
         self.lock().steps_left
     }
 
-    /// Ends the life: the node is going.
+    /// Ends the incarnation, because the node is stopping.
     pub fn end_incarnation(&self) {
         self.lock().over = true;
     }
 
-    /// Whether clients should end.
+    /// Whether the clients should stop.
     pub fn is_over(&self) -> bool {
         self.lock().is_over()
     }
 
-    /// Counts something.
+    /// Adds to a counter.
     pub fn count(&self, what: &str, times: u64) {
         self.lock().stats.count(what, times);
     }
 
-    /// Tells something that happened at a moment of the clients' clock.
+    /// Logs an event at a time on the clients' clock.
     pub fn log(&self, now: u64, what: impl FnOnce() -> String) {
         self.lock().event_log.log(now, what);
     }
 
-    /// Takes note of a broken promise that the caller saw.
+    /// Records a violation that the caller detected.
     pub fn report(&self, invariant: Invariant, what: String) {
         self.lock().oracle.report(invariant, what);
     }

@@ -1,4 +1,4 @@
-//! Fixed seeds through every scenario of three machines, and the same seed twice.
+//! Fixed seeds of every cluster scenario, and a determinism check.
 #![forbid(unsafe_code)]
 
 use flumen_sim::cluster::plan::{ClusterPlan, ClusterScenario, OUTAGE_MAX};
@@ -8,7 +8,7 @@ use flumen_sim::report::EventLog;
 const SEEDS_EACH: u64 = if cfg!(debug_assertions) { 1 } else { 2 };
 
 fn verdict(seed: u64, scenario: &str) -> ClusterVerdict {
-    let scenario: &'static ClusterScenario = scenario.parse().expect("a scenario of that name");
+    let scenario: &'static ClusterScenario = scenario.parse().expect("the scenario exists");
     run(&ClusterPlan::of(seed, scenario, OUTAGE_MAX), EventLog::kept())
 }
 
@@ -18,47 +18,47 @@ fn holds(scenario: &str) {
         let found = verdict.violation.map(|violation| violation.to_string());
         assert_eq!(found, None, "{}\n{}", verdict.plan, verdict.event_log.join("\n"));
         assert!(verdict.stats.of("records acked") > 0, "{}: nothing was acked", verdict.plan);
-        assert!(verdict.stats.of("bytes that two nodes have alike") > 0, "{}", verdict.plan);
+        assert!(verdict.stats.of("bytes compared between replicas") > 0, "{}", verdict.plan);
     }
 }
 
 #[test]
-fn three_nodes_keep_every_promise_when_nothing_breaks() {
+fn invariants_hold_without_faults() {
     holds("calm");
 }
 
 #[test]
-fn three_nodes_keep_every_promise_when_processes_are_killed() {
+fn invariants_hold_when_processes_are_killed() {
     holds("kills");
 }
 
 #[test]
-fn three_nodes_keep_every_promise_when_the_power_fails() {
+fn invariants_hold_when_the_power_fails() {
     holds("power");
 }
 
 #[test]
-fn three_nodes_keep_every_promise_when_links_are_cut() {
+fn invariants_hold_when_links_are_cut() {
     holds("links");
 }
 
 #[test]
-fn three_nodes_keep_every_promise_when_disks_are_slow_or_full() {
+fn invariants_hold_when_disks_are_slow_or_full() {
     holds("disks");
 }
 
 #[test]
-fn three_nodes_keep_every_promise_when_everything_breaks() {
+fn invariants_hold_under_all_faults() {
     holds("everything");
 }
 
 #[test]
-fn three_nodes_keep_every_promise_when_clocks_are_wrong() {
+fn invariants_hold_when_clocks_are_wrong() {
     holds("clocks");
 }
 
 #[test]
-fn what_a_deposed_leader_took_is_acked_by_nobody() {
+fn batches_that_only_a_deposed_leader_has_are_never_acked() {
     holds("deposed");
 }
 
@@ -78,52 +78,52 @@ fn leaders_that_come_and_go_quickly_leave_one_history() {
 }
 
 #[test]
-fn a_quiet_partition_does_not_keep_the_journal() {
+fn an_idle_partition_does_not_pin_the_journal() {
     holds("quiet-partition");
 }
 
 #[test]
-fn old_metadata_delete_nothing() {
+fn stale_metadata_deletes_nothing() {
     holds("old-metadata");
 }
 
 #[test]
-fn a_node_that_was_away_under_load_is_whole_again() {
+fn a_node_that_was_offline_under_load_catches_up() {
     holds("away");
 }
 
 #[test]
-fn batches_in_flight_are_taken_once_when_the_leader_dies_before_it_acks() {
+fn batches_in_flight_are_stored_once_when_the_leader_dies_before_it_acks() {
     holds("between-write-and-ack");
 }
 
 #[test]
-fn one_slow_or_full_disk_stops_nobody() {
+fn one_slow_or_full_disk_does_not_stop_the_cluster() {
     holds("one-slow-disk");
 }
 
 #[test]
-fn one_lost_node_stops_nobody() {
+fn one_lost_node_does_not_stop_the_cluster() {
     holds("one-node");
 }
 
 #[test]
-fn readers_at_the_end_are_sent_nowhere_when_leaders_go() {
+fn readers_at_the_end_keep_their_offsets_across_leader_changes() {
     holds("at-the-end");
 }
 
 #[test]
-fn a_deposed_coordinator_tells_and_acks_nothing() {
+fn a_deposed_coordinator_serves_no_offsets_and_acks_no_commits() {
     holds("deposed-coordinator");
 }
 
 #[test]
-fn who_takes_over_far_from_the_others_knows_what_they_knew() {
+fn a_new_leader_behind_slow_links_knows_all_committed_data() {
     holds("far-apart");
 }
 
 #[test]
-fn a_node_that_begins_anew_may_die_meanwhile_and_lead_soon_after() {
+fn a_node_may_crash_during_a_snapshot_install_or_lead_soon_after() {
     holds("new-beginning");
 }
 
@@ -133,37 +133,37 @@ fn nothing_is_acked_by_too_few_replicas() {
 }
 
 #[test]
-fn an_empty_disk_in_the_place_of_a_lost_one_loses_nothing() {
+fn replacing_a_lost_disk_with_an_empty_one_loses_nothing() {
     holds("new-disk");
 }
 
 #[test]
-fn five_nodes_keep_every_promise_while_two_are_in_trouble() {
+fn invariants_hold_while_two_of_five_nodes_are_faulty() {
     holds("five-nodes");
 }
 
 #[test]
-fn rot_on_one_disk_is_served_to_nobody() {
+fn bit_rot_on_one_disk_is_never_served() {
     holds("rot");
 }
 
 #[test]
-fn what_has_rotted_on_a_leader_others_serve() {
+fn other_replicas_serve_what_is_corrupt_on_the_leader() {
     holds("rotten-leader");
 }
 
 #[test]
-fn a_leader_that_has_votes_and_nothing_else_serves_nothing_old() {
+fn a_newly_elected_leader_serves_nothing_stale() {
     holds("just-elected");
 }
 
 #[test]
-fn a_leader_that_is_back_has_forgotten_the_batches_that_were_cut_off() {
+fn a_reelected_leader_has_forgotten_its_truncated_batches() {
     holds("back-again");
 }
 
 #[test]
-fn a_queue_keeps_its_promises_while_its_leaders_come_and_go() {
+fn queue_invariants_hold_across_leader_changes() {
     holds("queue");
     assert!(verdict(1, "queue").stats.of("queue: dead letters") > 0);
 }
@@ -175,12 +175,12 @@ fn the_same_seed_of_a_cluster_leaves_the_same_trace() {
 }
 
 #[test]
-fn one_node_becomes_a_cluster_whatever_breaks_meanwhile() {
+fn one_node_grows_into_a_cluster_under_faults() {
     holds("growing");
 }
 
 #[test]
-fn moves_that_change_their_aim_lose_nothing_and_leave_nothing_behind() {
+fn redirected_reassignments_lose_nothing_and_leave_no_files() {
     holds("moving");
 }
 

@@ -1,4 +1,5 @@
-//! Seeds in which files cannot be opened for want of a descriptor, now and then: all promises hold, and no node ends.
+//! Seeds in which the node intermittently runs out of file descriptors: all invariants must hold, and the
+//! node must not exit.
 #![forbid(unsafe_code)]
 
 use flumen_sim::plan::Plan;
@@ -7,12 +8,12 @@ use flumen_sim::run::run;
 
 const STEPS: u64 = if cfg!(debug_assertions) { 250 } else { 900 };
 const SEEDS: u64 = if cfg!(debug_assertions) { 2 } else { 8 };
-/// What a node says when it meets the first refusal.
+/// The node's log message at the first failed open.
 const SAID: &str = "log: an open was refused: segments are closed to make room, and what needs a file waits";
 
 #[test]
-fn every_promise_holds_when_files_cannot_be_opened_for_a_while() {
-    let scenario = "slow-disk".parse().expect("a scenario of that name");
+fn invariants_hold_when_files_cannot_be_opened_for_a_while() {
+    let scenario = "slow-disk".parse().expect("the scenario exists");
     let mut refusals = 0;
     for seed in 100..100 + SEEDS {
         let verdict = run(&Plan::of(seed, scenario, STEPS), EventLog::silent());
@@ -20,5 +21,5 @@ fn every_promise_holds_when_files_cannot_be_opened_for_a_while() {
         assert_eq!(found, None, "{}", verdict.plan);
         refusals += verdict.stats.of(SAID);
     }
-    assert!(refusals > SEEDS, "files were refused {refusals} times");
+    assert!(refusals > SEEDS, "opens failed {refusals} times");
 }

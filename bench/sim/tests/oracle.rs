@@ -1,5 +1,5 @@
-//! The oracle against made-up histories: each broken promise is found and called by its name, and a history without
-//! one is not.
+//! Tests of the oracle on hand-written histories: each violation is detected under the right invariant, and
+//! valid histories pass.
 #![forbid(unsafe_code)]
 
 use flumen_sim::oracle::{
@@ -116,7 +116,7 @@ fn reading(from: u64, ids: &[RecordId]) -> FetchedBatches {
 }
 
 #[test]
-fn a_history_that_keeps_every_promise_is_left_alone() {
+fn a_valid_history_passes() {
     let mut history = History::of(config());
     let ids = [history.acked(0), history.acked(1), history.acked(2)];
     history.verify(0, &ids);
@@ -134,12 +134,12 @@ fn a_lost_ack_is_found() {
     history.acked(1);
     history.oracle.process_gone(true, history.now, None);
     history.verify(0, &[first]);
-    // The end ran back too; that is the same loss, seen first.
+    // The end offset moved back too; that is the same loss, detected first.
     assert!(matches!(history.found(), Some(Invariant::CommitIndex | Invariant::AckedRecordsPresent)));
 }
 
 #[test]
-fn a_lost_ack_in_the_middle_is_found_as_what_it_is() {
+fn a_lost_ack_in_the_middle_is_reported_as_a_lost_ack() {
     let mut history = History::of(config());
     let (first, second) = (history.acked(0), history.acked(1));
     let other = history.sent();
@@ -182,7 +182,7 @@ fn a_record_of_an_idempotent_producer_that_is_there_twice_is_found() {
 }
 
 #[test]
-fn a_repeat_of_a_plain_producer_is_no_finding_and_its_disorder_is() {
+fn a_plain_producer_may_duplicate_but_not_reorder() {
     let mut history = History::of(config());
     let ids: Vec<_> = (0..3).map(|_| history.send(ProducerKind::InOrder)).collect();
     history.read(0, &[ids[0], ids[1], ids[0], ids[1], ids[2]]);
@@ -223,7 +223,7 @@ fn an_offset_that_holds_something_else_later_is_found() {
 }
 
 #[test]
-fn what_nobody_sent_and_what_is_nobodys_bytes_are_found() {
+fn unsent_records_and_corrupt_values_are_found() {
     let mut history = History::of(config());
     history.read(0, &[RecordId(99)]);
     assert_eq!(history.found(), Some(Invariant::NoPhantomRecords));
@@ -243,7 +243,7 @@ fn a_read_beyond_the_commit_index_is_found() {
 }
 
 #[test]
-fn a_log_start_without_a_cause_is_found_and_so_is_one_that_runs_back() {
+fn a_log_start_that_moves_back_or_without_a_cause_is_found() {
     let mut history = History::of(config());
     let ids = [history.acked(0), history.acked(1)];
     history.verify(1, &ids[1..]);
@@ -257,7 +257,7 @@ fn a_log_start_without_a_cause_is_found_and_so_is_one_that_runs_back() {
 }
 
 #[test]
-fn only_acks_from_memory_may_be_taken_back_and_only_by_a_crash() {
+fn only_acks_from_memory_may_be_lost_and_only_in_a_crash() {
     let memory = TopicConfig { memory: true, ..config() };
     let mut history = History::of(memory);
     history.acked(0);
@@ -268,18 +268,18 @@ fn only_acks_from_memory_may_be_taken_back_and_only_by_a_crash() {
     history.acked(0);
     history.oracle.process_gone(false, history.now, None);
     history.verify(0, &[]);
-    assert_eq!(history.found(), Some(Invariant::AckedRecordsPresent), "a clean end may not");
+    assert_eq!(history.found(), Some(Invariant::AckedRecordsPresent), "a clean shutdown may not");
     let mut history = History::of(memory);
     history.acked(0);
     history.oracle.process_gone(true, history.now + 1_000, Some(500));
     history.verify(0, &[]);
-    assert!(history.found().is_some(), "what was flushed long ago may not go");
+    assert!(history.found().is_some(), "records flushed long ago may not be lost");
     let mut history = History::of(memory);
     let id = history.acked(0);
     history.read(0, &[id]);
     history.oracle.process_gone(true, history.now, None);
     history.verify(0, &[]);
-    assert!(history.found().is_some(), "what was read may not go");
+    assert!(history.found().is_some(), "records that were read may not be lost");
 }
 
 #[test]
@@ -299,7 +299,7 @@ fn a_topic_that_is_gone_without_being_deleted_is_found() {
 }
 
 #[test]
-fn a_new_topic_with_an_old_group_is_found() {
+fn a_new_topic_with_an_old_raft_group_is_found() {
     let mut history = History::of(config());
     history.oracle.topics.deleted(history.key.topic, 50);
     history.oracle.topics.requested("t", config(), 60);
@@ -348,7 +348,7 @@ fn a_subscriber_that_gets_a_record_twice_or_misses_one_is_found() {
     assert_eq!(history.found(), Some(Invariant::NoDuplicates));
 }
 
-/// A subscriber that got the first of two records and asked to keep `asked`; the node keeps `kept`.
+/// A subscriber received the first of two records and committed `requested`; the node returns `kept`.
 fn positions(requested: u64, acked: bool, kept: Option<u64>) -> Option<Invariant> {
     let mut history = History::of(config());
     let ids = [history.acked(0), history.acked(1)];
@@ -364,9 +364,9 @@ fn positions(requested: u64, acked: bool, kept: Option<u64>) -> Option<Invariant
 }
 
 #[test]
-fn positions_are_what_was_asked_and_never_ahead_of_what_was_delivered() {
+fn committed_offsets_match_the_commit_and_are_never_ahead_of_delivery() {
     assert_eq!(positions(1, true, Some(1)), None);
-    assert_eq!(positions(1, false, Some(1)), None, "it may be carried out or not");
+    assert_eq!(positions(1, false, Some(1)), None, "the commit may or may not take effect");
     assert_eq!(positions(1, false, None), None);
     for (requested, acked, kept) in
         [(1, true, None), (1, true, Some(0)), (2, true, Some(2)), (1, false, Some(2))]
@@ -377,11 +377,11 @@ fn positions_are_what_was_asked_and_never_ahead_of_what_was_delivered() {
 }
 
 #[test]
-fn damage_must_be_reported_and_then_excuses_what_lies_behind_it() {
+fn corruption_must_be_reported_and_then_excuses_later_records() {
     let mut history = History::of(config());
     let ids = [history.acked(0), history.acked(1)];
     history.verify_with(0, &ids[..1], Health::Corrupt("from 1 on".to_string()));
-    assert_eq!(history.found(), None, "it was said");
+    assert_eq!(history.found(), None, "the corruption was reported");
     let mut history = History::of(config());
     let ids = [history.acked(0), history.acked(1)];
     let mut whole = FullRead {
@@ -403,16 +403,16 @@ fn damage_must_be_reported_and_then_excuses_what_lies_behind_it() {
     assert_eq!(
         history.found(),
         Some(Invariant::AckedRecordsPresent),
-        "damage does not excuse what lies before it"
+        "corruption does not excuse earlier records"
     );
 }
 
 #[test]
-fn a_partition_that_takes_nothing_when_all_is_over_is_found() {
+fn a_partition_that_accepts_nothing_after_the_last_fault_is_found() {
     let mut history = History::of(config());
     history.oracle.final_produce_result(history.key, None);
     assert_eq!(history.found(), None);
-    history.oracle.final_produce_result(history.key, Some("no answer".to_string()));
+    history.oracle.final_produce_result(history.key, Some("no response".to_string()));
     assert_eq!(history.found(), Some(Invariant::RecoversAfterFaults));
 }
 
@@ -441,10 +441,10 @@ fn memory_and_recovery_beyond_their_bounds_are_found() {
 }
 
 #[test]
-fn over_a_disk_that_lies_losses_are_excused_and_foreign_bytes_are_not() {
+fn a_lying_disk_excuses_losses_but_not_foreign_bytes() {
     let mut oracle = Oracle::for_lying_disk();
     oracle.report(Invariant::AckedRecordsPresent, "the disk has lost it".to_string());
     assert_eq!(oracle.violation(), None);
-    oracle.report(Invariant::CorruptionNotServed, "bytes of somebody else".to_string());
+    oracle.report(Invariant::CorruptionNotServed, "foreign bytes".to_string());
     assert!(oracle.violation().is_some());
 }

@@ -1,5 +1,5 @@
-//! Fixed seeds through every scenario, and the same seed twice. In a debug build fewer steps, so that it stays short.
-//! A seed that once found something has its line here for ever.
+//! Fixed seeds of every single-node scenario, regression seeds, and a determinism check. Debug builds take
+//! fewer steps, to stay fast.
 #![forbid(unsafe_code)]
 
 use flumen_sim::plan::Plan;
@@ -15,7 +15,7 @@ fn verdict(seed: u64, scenario: &'static Scenario, steps: u64) -> Verdict {
 }
 
 fn holds(name: &str) {
-    let scenario = name.parse().expect("a scenario of that name");
+    let scenario = name.parse().expect("the scenario exists");
     for seed in 1..=SEEDS_EACH {
         let verdict = verdict(seed, scenario, STEPS);
         let found = verdict.violation.map(|violation| violation.to_string());
@@ -51,22 +51,22 @@ scenarios! {
     every_promise_holds_when_everything_breaks "everything";
 }
 
-/// Seeds that once found something, with what it was. What a seed meets changes when the simulator draws otherwise: each
-/// finding has a test of its own in the crate that it was found in, named behind it.
+/// Seeds that once found a bug, with that bug. A seed's run changes whenever the simulator's draws change, so
+/// each bug also has its own test in the crate that had it.
 const FOUND: &[(u64, &str, &str)] = &[
-    (209, "rot", "damaged positions kept the node from starting: net/node/tests/mem_damage_positions.rs"),
-    (1243, "slow-disk", "a directory that two partitions share was durable for one: segment/tests/upkeep.rs"),
-    (2040, "disk-errors", "passing read errors made a partition damaged: journal/tests/reading.rs"),
-    (108, "everything", "a refused batch was overtaken by the next: net/cores/src/desk/gaps.rs"),
-    (479_376_404_710, "everything", "a node's directory was taken for a new one: superblock/tests.rs"),
-    (479_376_406_220, "everything", "a node's directory was taken for a new one: superblock/tests.rs"),
-    (479_376_412_668, "everything", "a node's directory was taken for a new one: superblock/tests.rs"),
+    (209, "rot", "corrupt committed offsets kept the node from starting"),
+    (1243, "slow-disk", "a directory shared by two partitions was durable for only one"),
+    (2040, "disk-errors", "transient read errors marked a partition as corrupt"),
+    (108, "everything", "a refused batch was overtaken by the next"),
+    (479_376_404_710, "everything", "an existing data directory was taken for a new one"),
+    (479_376_406_220, "everything", "an existing data directory was taken for a new one"),
+    (479_376_412_668, "everything", "an existing data directory was taken for a new one"),
 ];
 
 #[test]
-fn seeds_that_found_something_find_nothing_any_more() {
+fn regression_seeds_pass() {
     for (seed, scenario, what) in FOUND {
-        let scenario = scenario.parse().expect("a scenario of that name");
+        let scenario = scenario.parse().expect("the scenario exists");
         let verdict = verdict(*seed, scenario, STEPS);
         let found = verdict.violation.map(|violation| violation.to_string());
         assert_eq!(found, None, "{} ({what})", verdict.plan);
@@ -85,6 +85,6 @@ fn the_same_seed_leaves_the_same_trace() {
 
 #[test]
 fn another_seed_leaves_another_trace() {
-    let calm = "calm".parse().expect("a scenario of that name");
+    let calm = "calm".parse().expect("the scenario exists");
     assert_ne!(verdict(1, calm, 60).trace, verdict(2, calm, 60).trace);
 }

@@ -1,5 +1,6 @@
-//! `flumen-mutants`: puts every small mistake that grammar allows into journal, recovery and Raft driver, one at a time, and
-//! names those that no test finds. Exit code 1 says that some are left that `bench/sim/mutants.txt` does not know.
+//! The `flumen-mutants` binary: mutation testing of the journal, recovery and the Raft driver. It enables one
+//! mutant at a time and lists those that no test kills. Exit code 1 means that a survivor is not listed in
+//! `bench/sim/mutants.txt`.
 #![forbid(unsafe_code)]
 #![allow(clippy::print_stdout, clippy::disallowed_methods)]
 
@@ -18,28 +19,29 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
-/// Shows which small mistakes no test would find.
+/// Lists the mutants that no test kills.
 #[derive(Debug, Parser)]
 #[command(name = "flumen-mutants")]
 struct Args {
-    /// These alone, by the beginnings of their names as they are printed: a folder, a file, a function.
+    /// Only mutants whose printed name starts with one of these: a folder, a file or a function.
     only: Vec<String>,
-    /// Tests that take longer than so many seconds without a mutant are left out.
+    /// Skip tests that take longer than this many seconds without a mutant.
     #[arg(long, default_value_t = 20)]
     longest: u64,
-    /// The tests of one mutant take no more than so many seconds together.
+    /// The time budget for all tests of one mutant, in seconds.
     #[arg(long, default_value_t = 60)]
     together: u64,
-    /// Mutants judged at once.
+    /// The number of mutants evaluated in parallel.
     #[arg(long, default_value_t = 1)]
     jobs: usize,
-    /// The simulators are asked about what no test finds: so many seeds of whole nodes, and more of the Raft driver's ring.
+    /// Run the simulators on surviving mutants: this many single-node seeds, and more seeds of the Raft
+    /// simulator.
     #[arg(long, default_value_t = 0)]
     seeds: u64,
-    /// What became of every mutant, not only of those that are left.
+    /// Print the result of every mutant, not only the survivors.
     #[arg(long)]
     all: bool,
-    /// Where the copy of the sources and its builds go.
+    /// The folder for the source copy and its builds.
     #[arg(long)]
     scratch: Option<PathBuf>,
 }
@@ -55,7 +57,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// How many are left.
+/// Returns the number of unexplained survivors.
 fn run(args: &Args) -> Result<usize, String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let known = std::fs::read_to_string(root.join("bench/sim/mutants.txt"));
@@ -64,14 +66,14 @@ fn run(args: &Args) -> Result<usize, String> {
     let scratch = Scratch::new(&root, &folder)?;
     let mut sites = build::sites(&scratch, &args.only)?;
     let bar = bar(sites.len() as u64);
-    bar.set_message("the tests are built");
+    bar.set_message("building the tests");
     let programs = build::build(&scratch, &mut sites)?;
     let simulators = (args.seeds > 0).then(|| Simulators::build(&scratch, args.seeds, STEPS)).transpose()?;
     let longest = Duration::from_secs(args.longest);
     let tests = evaluate::measure_coverage(&programs, scratch.folder(), longest, &|test, stays| {
         bar.set_message(test.to_string());
         if !stays {
-            bar.suspend(|| println!("left out, since it is slow or fails while it is watched: {test}"));
+            bar.suspend(|| println!("skipped because it is slow or fails under coverage measurement: {test}"));
         }
     })?;
     let mut done: BTreeMap<usize, Verdict> = BTreeMap::new();
@@ -107,7 +109,7 @@ fn run(args: &Args) -> Result<usize, String> {
     Ok(done.iter().filter(|(site, verdict)| is_left(site, verdict, &known)).count())
 }
 
-/// Judges the next mutant that nobody has begun, until none is left.
+/// Evaluates unclaimed mutants until none is left.
 fn evaluate_all(
     next: &AtomicUsize,
     count: usize,
@@ -122,13 +124,13 @@ fn evaluate_all(
     }
 }
 
-/// It lives, and nobody has called it harmless.
+/// Whether the mutant survived and is not listed as equivalent.
 fn is_left(site: &Site, verdict: &Verdict, known: &KnownSurvivors) -> bool {
     matches!(verdict, Verdict::NotReached | Verdict::Survived(_)) && !known.has(site)
 }
 
 fn bar(mutants: u64) -> ProgressBar {
-    // indicatif hides the bar itself where standard error is no terminal.
+    // indicatif hides the bar when stderr is not a terminal.
     let template = "{msg:40!} {wide_bar:.blue} {pos}/{len} mutants {elapsed:>5}";
     let style = ProgressStyle::with_template(template).expect("a constant template").progress_chars("━━─");
     ProgressBar::new(mutants).with_style(style)

@@ -1,5 +1,6 @@
-//! `flumen-planted`: puts one planted fault after the other into a copy of the sources and runs seeds until the
-//! simulator finds it. Exit code 1 says that one was not found, or does not fit or compile any more.
+//! The `flumen-injected-bugs` binary: applies one injected bug at a time to a copy of the sources and runs
+//! seeds until the simulator detects it. Exit code 1 means that a bug was missed, or that its patch no longer
+//! applies or compiles.
 #![forbid(unsafe_code)]
 #![allow(clippy::print_stdout, clippy::disallowed_methods)]
 
@@ -15,35 +16,36 @@ use indicatif::{ProgressBar, ProgressStyle};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// Faults of one turn.
+/// The number of bugs that `--turn` selects.
 const BUGS_PER_TURN: usize = 3;
 
-/// Shows that the simulator finds the mistakes it is there for.
+/// Checks that the simulator detects the bugs that it is meant to detect.
 #[derive(Debug, Parser)]
 #[command(name = "flumen-planted")]
 struct Args {
-    /// These faults alone, by the beginnings of their names.
+    /// Only bugs whose name starts with one of these.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
-    /// Seeds for each fault, at most.
+    /// The maximum number of seeds per bug.
     #[arg(long, default_value_t = 1000)]
     seeds_max: u64,
-    /// Steps of a seed.
+    /// Steps per seed.
     #[arg(long, default_value_t = STEPS)]
     steps: u64,
-    /// Only whether all still fit and compile.
+    /// Only check that all patches apply and compile.
     #[arg(long)]
     check: bool,
-    /// Three faults by turns, rare ones left out: the day of the year, say, or the number of a commit.
+    /// Run three bugs, chosen in rotation by this number (such as the day of the year). Rare bugs are
+    /// skipped.
     #[arg(long)]
     turn: Option<u64>,
-    /// The table as Markdown at the end.
+    /// Print a Markdown table at the end.
     #[arg(long)]
     markdown: bool,
-    /// Where the copy of the sources and its builds go.
+    /// The folder for the source copy and its builds.
     #[arg(long)]
     scratch: Option<PathBuf>,
-    /// Runs seeds in this build, for the process that planted something in it.
+    /// Run seeds in this build, on behalf of the parent process that injected a bug into it.
     #[arg(long, hide = true)]
     hunt: bool,
     #[arg(long, hide = true, requires = "hunt")]
@@ -94,19 +96,19 @@ fn hunt(args: &Args) -> Result<bool, String> {
     Ok(clean)
 }
 
-/// The root of the sources that this was built from.
+/// The root of the sources that this binary was built from.
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// The faults that were asked for.
+/// The bugs that the arguments select.
 fn bugs(args: &Args) -> Result<Vec<InjectedBug>, String> {
     let all = patch::all(&root().join("bench/sim/planted"))?;
     let named = |bug: &InjectedBug| args.only.iter().any(|name| bug.name.starts_with(name.as_str()));
     let mut bugs: Vec<InjectedBug> =
         all.into_iter().filter(|bug| args.only.is_empty() || named(bug)).collect();
     if bugs.is_empty() {
-        return Err(format!("there is no planted fault {}", args.only.join(", ")));
+        return Err(format!("no injected bug matches {}", args.only.join(", ")));
     }
     if let Some(turn) = args.turn {
         bugs.retain(|bug| !bug.rare);
@@ -122,7 +124,7 @@ fn scratch(args: &Args) -> Result<Scratch, String> {
     Scratch::new(&root(), &folder)
 }
 
-/// Many faults are type-checked at once where they fit beside each other; one by one only to say which it is.
+/// Type-checks compatible patches together, and one by one only to find which of them fails.
 fn check(args: &Args, bugs: &[InjectedBug]) -> Result<bool, String> {
     let scratch = scratch(args)?;
     let bar = bar(bugs.len() as u64, "faults");
@@ -139,7 +141,7 @@ fn check(args: &Args, bugs: &[InjectedBug]) -> Result<bool, String> {
     bar.finish_and_clear();
     scratch.inject(&[])?;
     wrong.iter().for_each(|why| println!("{why}"));
-    println!("{} planted faults, {} of them do not fit or compile", bugs.len(), wrong.len());
+    println!("{} injected bugs, {} of them do not apply or compile", bugs.len(), wrong.len());
     Ok(wrong.is_empty())
 }
 
@@ -159,12 +161,12 @@ fn find(args: &Args, bugs: &[InjectedBug]) -> Result<bool, String> {
         println!("\n{}", table::markdown(&outcomes));
     }
     let found = outcomes.iter().filter(|outcome| outcome.found.is_some()).count();
-    println!("{found} of {} planted faults found", outcomes.len());
+    println!("{found} of {} injected bugs detected", outcomes.len());
     Ok(found == outcomes.len())
 }
 
 fn bar(steps: u64, what: &str) -> ProgressBar {
-    // indicatif hides the bar itself where standard error is no terminal.
+    // indicatif hides the bar when stderr is not a terminal.
     let template = format!("{{msg:40}} {{wide_bar:.blue}} {{pos}}/{{len}} {what} {{elapsed:>5}}");
     let style = ProgressStyle::with_template(&template).expect("a constant template").progress_chars("━━─");
     ProgressBar::new(steps).with_style(style)

@@ -1,4 +1,5 @@
-//! Seeds of a cluster, several at a time, until one breaks a promise; then its smallest case and its story.
+//! Runs cluster seeds in parallel until one violates an invariant, then shrinks that seed and prints its
+//! event log.
 #![allow(clippy::print_stdout, clippy::disallowed_methods)]
 
 use super::plan::{ClusterPlan, ClusterScenario, scenarios};
@@ -18,33 +19,33 @@ use std::time::{Duration, Instant};
 /// Which seeds to run, and how.
 #[derive(Clone, Debug)]
 pub struct Campaign {
-    /// The first seed and the last.
+    /// The first and last seed.
     pub seeds: (u64, u64),
-    /// Goes on behind the last one until so much time is over.
+    /// Continue past the last seed until this much time has passed.
     pub time: Option<Duration>,
-    /// One scenario for all; else each seed draws its own.
+    /// The scenario for all seeds; with `None` each seed draws its own.
     pub scenario: Option<&'static ClusterScenario>,
-    /// No node is gone for longer at once.
+    /// The maximum duration of one node outage.
     pub outage_max: Duration,
-    /// Promises that are known to be broken, and not looked at.
+    /// Invariants that are known to be violated, and are ignored.
     pub except: Vec<Invariant>,
-    /// Prints everything as it happens.
+    /// Print every event as it happens.
     pub trace: bool,
-    /// Goes on after a seed that failed, without shrinking it.
+    /// Continue after a failed seed, without shrinking it.
     pub keep_going: bool,
-    /// Prints the trace of every seed.
+    /// Print the trace hash of every seed.
     pub hashes: bool,
-    /// Seeds that run at once, each on a thread.
+    /// The number of seeds that run in parallel, one per thread.
     pub jobs: NonZeroUsize,
-    /// Where it is noted what is done, and read what was done before.
+    /// The file that records finished seeds, so that an interrupted run can resume.
     pub resume: Option<PathBuf>,
 }
 
 impl Campaign {
-    /// Runs them; false when a promise was broken.
+    /// Runs the seeds. Returns false if an invariant was violated.
     ///
     /// # Errors
-    /// The file to resume from is of another run, or cannot be read and written.
+    /// The resume file belongs to another run, or cannot be read or written.
     pub fn run(&self, bar: &ProgressBar) -> io::Result<bool> {
         let mut resumed = self.resume_file()?;
         let (began, before) = (Instant::now(), resumed.spent);
@@ -68,7 +69,7 @@ impl Campaign {
             for verdict in verdicts {
                 resumed.note(verdict.plan.seed, verdict.violation.is_none(), before + began.elapsed())?;
                 stats.add(&verdict.stats);
-                bar.set_message(format!("{} seeds, {} open", resumed.clean.len(), resumed.broken.len()));
+                bar.set_message(format!("{} seeds, {} failed", resumed.clean.len(), resumed.broken.len()));
                 bar.set_position(self.time.map_or(resumed.clean.len() as u64, |_| resumed.spent.as_secs()));
                 bar.suspend(|| self.mention(&verdict));
                 if verdict.violation.is_some() && !self.keep_going {
@@ -98,7 +99,7 @@ impl Campaign {
             .map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
         if !resumed.spent.is_zero() {
             let (first, done, open) = (resumed.first, resumed.clean.len(), resumed.broken.len());
-            println!("going on with the run from seed {first}: {done} are done, {open} are open");
+            println!("resuming the run from seed {first}: {done} passed, {open} failed");
         }
         Ok(resumed)
     }
@@ -121,7 +122,7 @@ impl Campaign {
     }
 
     fn report(&self, verdict: &ClusterVerdict) {
-        let violation = verdict.violation.as_ref().expect("only failures are told");
+        let violation = verdict.violation.as_ref().expect("only failures are reported");
         println!("\nFAILED  {}\n        {violation}\nshrinking...", verdict.plan);
         let (shrunk, tries) = shrink(&verdict.plan, violation.invariant);
         println!("SHRUNK  {} (in {tries} runs)", shrunk.plan);

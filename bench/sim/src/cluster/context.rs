@@ -1,5 +1,5 @@
-//! What all who take part in a cluster's seed share: the machines, the judges, the counts and the story. What is known outlives
-//! the run.
+//! The state that all actors of a cluster seed share: machines, checkers, counters and the event log. The
+//! observations outlive the run.
 
 use super::checks::{Disks, Terms};
 use super::plan::ClusterPlan;
@@ -15,19 +15,20 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Whoever is silent for so long does not count as a replica that keeps up: an election timeout, and what is under way.
+/// A node that has been down for this long no longer counts as in sync: one election timeout plus messages in
+/// flight.
 const OUT_OF_SYNC_AFTER: Duration = Duration::from_secs(3);
 
-/// What is known, and what came of it.
+/// The observations and results of a run.
 pub(super) struct Observations {
     pub(super) oracle: RefCell<Oracle>,
     pub(super) terms: RefCell<Terms>,
     pub(super) disks: RefCell<Disks>,
     pub(super) stats: RefCell<Stats>,
     pub(super) event_log: RefCell<EventLog>,
-    /// Machines that are no part of the cluster in the end.
+    /// Machines that are not cluster members at the end.
     pub(super) unused: RefCell<Vec<usize>>,
-    /// Promises that are known to be broken, and not looked at.
+    /// Invariants that are known to be violated, and are ignored.
     except: Vec<Invariant>,
 }
 
@@ -49,26 +50,27 @@ impl Observations {
     }
 }
 
-/// An ack as a client got it.
+/// An ack as the client received it.
 pub(super) struct Ack {
     pub(super) part: u32,
-    /// Its records, in the order of their offsets.
+    /// The batch's records, in offset order.
     pub(super) ids: Vec<RecordId>,
-    /// Where they begin, unless the node has forgotten it.
+    /// The base offset, unless the node no longer knew it.
     pub(super) base: Option<u64>,
-    /// The producer's id and the first sequence.
+    /// The producer id and the base sequence.
     pub(super) sequence: (i64, i32),
-    /// The node that said so.
+    /// The node that sent the ack.
     pub(super) node: usize,
-    /// When it was packed.
+    /// When the batch was built.
     pub(super) since: u64,
-    /// It was sent once, so that this node has taken it itself.
+    /// The batch was sent only once, so this node appended it.
     pub(super) is_first: bool,
-    /// All earlier tries were refused as not written. If that was true, the batch bears a term of this node.
+    /// All earlier attempts were refused as not written. If that was true, the batch carries a term of this
+    /// node.
     pub(super) is_first_write: bool,
 }
 
-/// A run under way.
+/// The shared state of a running seed.
 pub(super) struct ClusterContext {
     pub(super) plan: ClusterPlan,
     pub(super) backend: MemBackend,
@@ -76,21 +78,21 @@ pub(super) struct ClusterContext {
     pub(super) sim_nodes: Vec<Rc<SimNode>>,
     pub(super) observed: Rc<Observations>,
     topic: TopicKey,
-    /// The newest log start and end of each partition that a client was told.
+    /// The highest log start offset and end offset of each partition that any client received.
     bounds: RefCell<BTreeMap<PartitionKey, (u64, u64)>>,
-    /// Who acked last.
+    /// The node that acked last.
     leader: Cell<usize>,
-    /// Who lent records of the queue last.
+    /// The node that last delivered queue records.
     pub(super) queue_leader: Cell<usize>,
-    /// Who coordinates the groups, as clients are told.
+    /// The group coordinator, as reported to clients.
     coordinator: Cell<usize>,
-    /// What troubles wait for: what an operator has asked for so far, or members were told.
+    /// Counts the events that faults synchronize with: operator requests and member assignments.
     sync_points: Cell<u64>,
-    /// The nodes are as near to each other as they can be.
+    /// The plan's extra link latency is off.
     is_near: Cell<bool>,
-    /// Since when the topic has three voters; before, an ack may mean one disk.
+    /// Since when the topic has three voters. Before that, an ack may rest on one disk.
     pub(super) replicated_since: Cell<Option<u64>>,
-    /// Nobody sends anything new.
+    /// The workload has ended: clients send no new records.
     is_over: Cell<bool>,
     began_at: u64,
 }
@@ -129,7 +131,7 @@ impl ClusterContext {
         PartitionKey { topic: self.topic, number }
     }
 
-    /// The topic that everything is about.
+    /// The main topic.
     pub(super) fn topic(&self) -> TopicKey {
         self.topic
     }
@@ -139,12 +141,12 @@ impl ClusterContext {
         self.observed.oracle.borrow().topics.run(key.topic).name.clone()
     }
 
-    /// A partition in words.
+    /// A partition's name for messages.
     pub(super) fn describe(&self, key: PartitionKey) -> String {
         format!("{} {}", self.name_of(key), key.number)
     }
 
-    /// The newest log start of a partition that a client was told: no node may name an older one from then on.
+    /// The highest log start offset that any client received. No node may report a lower one afterwards.
     pub(super) fn start_of(&self, key: PartitionKey) -> u64 {
         self.bounds.borrow().get(&key).map_or(0, |bounds| bounds.0)
     }
@@ -155,7 +157,8 @@ impl ClusterContext {
         known.0 = start.max(known.0);
     }
 
-    /// What is acked, read or was told to be the end lies before the end from then on.
+    /// The lower bound for the end offset from now on: the highest offset acked, read, or reported as the
+    /// end.
     pub(super) fn end_of(&self, key: PartitionKey) -> u64 {
         let bounds = self.bounds.borrow().get(&key).map_or(0, |bounds| bounds.1);
         bounds.max(self.observed.oracle.borrow().topics.part(key).end)
@@ -167,7 +170,7 @@ impl ClusterContext {
         known.1 = end.max(known.1);
     }
 
-    /// A record that is about to be sent: its name and its value.
+    /// Registers a record that is about to be sent, and returns its id and value.
     pub(super) fn record(
         &self,
         producer: u32,
@@ -192,7 +195,7 @@ impl ClusterContext {
         (id, value(id, len))
     }
 
-    /// The machines that the cluster has now.
+    /// The current cluster members.
     pub(super) fn used(&self) -> impl Iterator<Item = &Rc<SimNode>> {
         self.sim_nodes.iter().filter(|sim_node| sim_node.is_used())
     }
@@ -207,11 +210,11 @@ impl ClusterContext {
 
     pub(super) fn coordinates(&self, node: usize) {
         if self.coordinator.replace(node) != node {
-            self.log(|| format!("node {} coordinates groups", node + 1));
+            self.log(|| format!("node {} is the group coordinator", node + 1));
         }
     }
 
-    /// An operator asks for something now, or a member was told its share.
+    /// Signals that the operator is sending a request, or that a member has received its assignment.
     pub(super) fn mark_sync_point(&self) {
         self.sync_points.set(self.sync_points.get() + 1);
     }
@@ -220,13 +223,13 @@ impl ClusterContext {
         self.sync_points.get()
     }
 
-    /// What lies between two nodes when nothing is wrong there.
+    /// The link between two nodes when it has no fault.
     pub(super) fn link(&self) -> Link {
         let link_delay = if self.is_near.get() { Duration::ZERO } else { self.plan.link_delay };
         Link { delay: link_delay, spread: link_delay / 4, ..Link::default() }
     }
 
-    /// Puts the nodes as far from each other as the plan wants.
+    /// Applies the plan's extra latency to all links between nodes.
     pub(super) fn apply_link_delay(&self) {
         for (at, sim_node) in self.sim_nodes.iter().enumerate() {
             let others = self.sim_nodes.iter().skip(at + 1);
@@ -234,7 +237,7 @@ impl ClusterContext {
         }
     }
 
-    /// Every link is good from now on.
+    /// Restores all links, without extra latency.
     pub(super) fn heal_links(&self) {
         self.is_near.set(true);
         self.cluster.heal_links();
@@ -244,7 +247,7 @@ impl ClusterContext {
         self.is_over.get() || self.observed.has_violation()
     }
 
-    /// Lets producers end what they have begun.
+    /// Ends the workload. Producers finish their batches in flight.
     pub(super) fn end(&self) {
         self.is_over.set(true);
     }
@@ -253,7 +256,7 @@ impl ClusterContext {
         self.observed.event_log.borrow_mut().log(self.backend.now().0 - self.began_at, what);
     }
 
-    /// What fills a story without telling much: for whoever wants to hear everything.
+    /// Logs a high-volume event, in verbose mode only.
     pub(super) fn log_verbose(&self, what: impl FnOnce() -> String) {
         if self.observed.event_log.borrow().is_verbose() {
             self.log(what);
@@ -268,11 +271,11 @@ impl ClusterContext {
         if self.observed.except.contains(&invariant) {
             return self.count(&format!("known: {invariant}"), 1);
         }
-        self.log(|| format!("BROKEN {invariant}: {what}"));
+        self.log(|| format!("VIOLATION {invariant}: {what}"));
         self.observed.oracle.borrow_mut().report(invariant, what);
     }
 
-    /// Waits; false when a promise was broken meanwhile.
+    /// Sleeps. Returns false if an invariant was violated meanwhile.
     pub(super) async fn wait(&self, time: Duration) -> bool {
         const POLL_INTERVAL: Duration = Duration::from_millis(20);
         let until = self.backend.now().plus(time);
@@ -282,7 +285,7 @@ impl ClusterContext {
         !self.observed.has_violation()
     }
 
-    /// Waits until something holds, at most so long, and as long as no promise is broken.
+    /// Waits until a condition holds, the timeout expires, or an invariant is violated.
     pub(super) async fn until(&self, within: Duration, mut is_so: impl FnMut() -> bool) -> bool {
         let until = self.backend.now().plus(within);
         while !is_so() {
@@ -293,7 +296,7 @@ impl ClusterContext {
         true
     }
 
-    /// Looks at what the disks were given since the last look.
+    /// Indexes the disk writes since the last call.
     pub(super) fn look_at_disks(&self) {
         let mut disks = self.observed.disks.borrow_mut();
         for sim_node in &self.sim_nodes {
@@ -301,13 +304,13 @@ impl ClusterContext {
         }
     }
 
-    /// Judges an ack at the moment when it comes.
+    /// Checks an ack at the moment it arrives.
     pub(super) fn acked(&self, acked: &Ack) {
         let now = self.backend.now().0;
         if self.leader.replace(acked.node) != acked.node {
-            self.log(|| format!("node {} acks {TOPIC} {}", acked.node + 1, acked.part));
+            self.log(|| format!("node {} acks {TOPIC}/{}", acked.node + 1, acked.part));
         }
-        self.log_verbose(|| format!("{:?} are acked at {TOPIC} {} {:?}", acked.ids, acked.part, acked.base));
+        self.log_verbose(|| format!("{:?} are acked at {TOPIC}/{} offset {:?}", acked.ids, acked.part, acked.base));
         self.count("records acked", acked.ids.len() as u64);
         for (place, id) in (0..).zip(&acked.ids) {
             let offset = acked.base.map(|base| base + place);
@@ -331,15 +334,15 @@ impl ClusterContext {
         if self.plan.nodes - gone < self.plan.replicas_min as usize {
             let (node, wanted) = (acked.node + 1, self.plan.replicas_min);
             let what = format!(
-                "node {node} acked {} while {gone} nodes were away, and the topic wants {wanted} replicas",
+                "node {node} acked {} while {gone} nodes were offline, but min.insync.replicas is {wanted}",
                 acked.ids[0]
             );
             self.report(Invariant::MinInSync, what);
         }
     }
 
-    /// Whether it is known where a batch lies that was sent several times: no node has begun again since, of whose last writes
-    /// nobody was told, and no journal file is used again so soon.
+    /// Whether the location of a retried batch is known: no node has restarted since it was built (a killed
+    /// node's last writes are not reported), and no journal file is recycled this soon.
     fn is_fresh(&self, acked: &Ack) -> bool {
         const REMEMBERED: Duration = Duration::from_secs(5);
         let is_young = self.backend.now().0 - acked.since < REMEMBERED.as_nanos() as u64;
@@ -348,11 +351,11 @@ impl ClusterContext {
             && self.sim_nodes.iter().all(|sim_node| sim_node.runs_since(acked.since))
     }
 
-    /// Whoever acks a batch says that most of its replicas have it for good.
+    /// An ack guarantees that the batch is durable on a majority of replicas.
     fn check_durability(&self, acked: &Ack) {
         self.look_at_disks();
         let has = |sim_node: &&Rc<SimNode>| {
-            // The ack may have been on its way when the disk went.
+            // The ack may have been in flight when the disk was lost.
             sim_node.has_lost_disk_since(acked.since)
                 || self.observed.disks.borrow_mut().has(
                     sim_node.number,
@@ -370,7 +373,7 @@ impl ClusterContext {
         let having: Vec<_> = self.sim_nodes.iter().filter(has).map(|sim_node| sim_node.number + 1).collect();
         if 2 * having.len() <= voters {
             let what = format!(
-                "node {} acked {} at {TOPIC} {} {:?}, and it is durable on {having:?} alone",
+                "node {} acked {} at {TOPIC}/{} offset {:?}, but it is durable only on nodes {having:?}",
                 acked.node + 1,
                 acked.ids[0],
                 acked.part,
@@ -380,9 +383,9 @@ impl ClusterContext {
         }
     }
 
-    /// Somebody said, or showed, that a node leads in a term.
+    /// Records evidence that a node is the leader in a term.
     pub(super) fn leads(&self, key: PartitionKey, epoch: i32, node: usize) {
-        // A topic that comes again under an old name has other terms, and metadata by name do not tell which it is.
+        // A recreated topic has its own terms, and metadata by name does not identify the incarnation.
         if key.topic != self.topic {
             return;
         }

@@ -1,5 +1,5 @@
-//! What may happen to the machines of a cluster and to what lies between them, and how it is done and undone. Whom it meets
-//! may be whoever leads at that moment.
+//! The faults of a cluster's machines and links, and how each is injected and ended. The target may be chosen
+//! by role, such as the current leader.
 
 use super::context::ClusterContext;
 use super::partition_client::next_leader;
@@ -10,65 +10,65 @@ use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// What a full disk still has.
+/// The free space of a full disk.
 const FREE_BYTES: u64 = 64 << 10;
-/// Bits of a machine's disk that rot in a seed, at most.
+/// The maximum number of bits that flip on a machine's disk in one seed.
 const FLIPPED_BITS_MAX: u64 = 12;
-/// Where journals and topics lie.
+/// Path fragments of journal files and topic files.
 const JOURNAL: &str = "/journal/";
 const TOPICS: &str = "/t/";
 
-/// Kinds of troubles.
+/// The kinds of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FaultKind {
     /// The process is killed.
     Kill,
-    /// It is killed soon after a certain change of its disk.
+    /// The process is killed shortly after a matching disk change.
     KillAtChange,
-    /// It is told to end.
+    /// The process shuts down cleanly.
     Stop,
-    /// It stands still.
+    /// The process is paused.
     Pause,
-    /// It reaches clients and no other node, and runs only for moments between short pauses.
+    /// The node reaches clients but no other node, and runs only briefly between short pauses.
     Starve,
-    /// Its machine loses its power.
+    /// The machine loses power.
     Power,
-    /// The same, soon after a certain change of its disk.
+    /// The machine loses power shortly after a matching disk change.
     PowerAtChange,
-    /// All machines lose their power at once.
+    /// All machines lose power at once.
     Blackout,
-    /// Its machine gets an empty disk in the place of the old one.
+    /// The machine's disk is replaced with an empty one.
     NewDisk,
-    /// Nobody reaches the machine, and it reaches nobody.
+    /// The machine is cut off from all nodes and clients.
     Isolate,
-    /// The machine and the other nodes do not reach each other, and clients reach all.
+    /// The machine is cut off from the other nodes, but clients reach all nodes.
     CutFromPeers,
-    /// The machine hears no other node any more, and they hear it.
+    /// Traffic from other nodes to the machine is dropped.
     DropInbound,
-    /// No other node hears the machine any more, and it hears them.
+    /// Traffic from the machine to other nodes is dropped.
     DropOutbound,
-    /// Two nodes do not reach each other.
+    /// The link between two nodes is cut.
     Cut,
-    /// Two nodes reach each other slowly.
+    /// The link between two nodes is slow.
     SlowLink,
     /// The connections between two nodes are reset.
     Reset,
-    /// Many writes take long.
+    /// Many disk operations have high latency.
     SlowDisk,
-    /// Nothing that the disk is asked for gets done.
+    /// No disk operation completes.
     HangingDisk,
-    /// There is no room.
+    /// The disk has no free space.
     FullDisk,
-    /// Bits of the disk flip; of one machine's only, ever.
+    /// Bits on the disk flip. Only one machine per seed is affected.
     BitRot,
     /// The wall clock jumps, and runs too fast or too slowly.
     WallClock,
-    /// Timers fire late, cores stand still for a moment, and what one tells another takes long.
+    /// Timers fire late, cores stall briefly, and messages between cores are delayed.
     Jitter,
 }
 
 impl FaultKind {
-    /// Those that mixed scenarios draw from. None leaves anything broken behind.
+    /// The kinds that the mixed scenarios draw from. None causes permanent loss.
     pub const ALL: [FaultKind; 18] = [
         FaultKind::Kill,
         FaultKind::KillAtChange,
@@ -91,44 +91,44 @@ impl FaultKind {
     ];
 }
 
-/// Whom it meets.
+/// The target of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
     /// The node that acked last.
     Leader,
-    /// The node that coordinates the consumer groups.
+    /// The group coordinator.
     Coordinator,
-    /// The node that lent records of the queue last.
+    /// The node that last delivered queue records.
     QueueLeader,
-    /// This one.
+    /// The node with this index.
     Node(usize),
-    /// Whoever leads next, as soon as it does: it has votes, and nothing else yet.
+    /// The next leader, as soon as it is elected and before it has committed anything.
     Next,
-    /// Whoever gave it one, at the same moment.
+    /// A node that voted for the next leader, at that same moment.
     Voter,
 }
 
-/// Something that happens once.
+/// One scheduled fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterFault {
-    /// So long after the one before.
+    /// The delay after the previous fault.
     pub after: Duration,
-    /// What.
+    /// The kind of fault.
     pub kind: FaultKind,
-    /// To whom.
+    /// The affected node.
     pub target: Target,
-    /// With two nodes, how many places further the other one is.
+    /// For faults between two nodes: the distance from the target's index to the other node's.
     pub other: usize,
-    /// For how long.
+    /// How long the fault lasts.
     pub duration: Duration,
-    /// With a change of the disk, which.
+    /// For faults that wait for a disk change: which change.
     pub trigger: DiskTrigger,
-    /// How bad it is where that has a measure, in thousandths.
+    /// The severity in thousandths, for faults that have one.
     pub severity: u32,
 }
 
 impl ClusterFault {
-    /// Does it, and undoes it when its time is over.
+    /// Injects the fault, and ends it after its duration.
     pub(super) async fn inject(self, context: Rc<ClusterContext>) {
         let before = context.leader();
         let at = match self.target {
@@ -144,8 +144,8 @@ impl ClusterFault {
             }
         };
         let other = (at + self.other) % context.plan.nodes;
-        context.log(|| format!("TROUBLE: {}", FaultDescription(&self, at, other)));
-        context.count(&format!("trouble: {:?}", self.kind), 1);
+        context.log(|| format!("FAULT: {}", FaultDescription(&self, at, other)));
+        context.count(&format!("cluster fault: {:?}", self.kind), 1);
         let (sim_node, duration) = (context.sim_nodes[at].clone(), self.duration);
         match self.kind {
             FaultKind::Kill => sim_node.kill(duration),
@@ -161,7 +161,7 @@ impl ClusterFault {
                 sim_node.set_silent(true);
                 context.backend.sleep(duration).await;
                 process.resume();
-                // Another one may run there by now.
+                // Another process may be running on the machine by now.
                 sim_node.set_silent(sim_node.process().exit().is_some());
             }
             FaultKind::Isolate
@@ -218,11 +218,11 @@ impl ClusterFault {
                 context.cluster.set_links(machine, peer, context.link());
             }
             FaultKind::Reset => context.cluster.reset_connections(machine, peer),
-            _ => unreachable!("{:?} is no trouble of links", self.kind),
+            _ => unreachable!("{:?} is not a link fault", self.kind),
         }
     }
 
-    /// Pauses of 100 to 300 ms: each too short to count as a standstill.
+    /// Pauses the process repeatedly for 100 to 300 ms, each too short for the node to detect as a stall.
     async fn starve(&self, context: &ClusterContext, sim_node: &SimNode) {
         let (process, until) = (sim_node.process(), context.backend.now().plus(self.duration));
         while context.backend.now() < until {
@@ -256,7 +256,8 @@ impl ClusterFault {
                     .world()
                     .set_wall_clock(self.wall_error_ms(sim_node.number), i64::from(self.severity) * 100);
                 context.backend.sleep(duration).await;
-                // The first node's stays wrong until all troubles end: retention needs two periods to act on it.
+                // The first node's clock stays wrong until all faults end, because retention needs two
+                // periods to act on it.
                 if sim_node.number != 0 {
                     machine.world().set_wall_clock(0, 0);
                 }
@@ -281,60 +282,60 @@ impl ClusterFault {
                 machine.world().set_free_space(None);
                 sim_node.set_may_fail(false);
             }
-            _ => unreachable!("{:?} is no trouble of a machine's", self.kind),
+            _ => unreachable!("{:?} is not a machine fault", self.kind),
         }
     }
 }
 
 impl ClusterFault {
-    /// Up to 50 minutes; on the first node up to 50 days, which is beyond every topic's retention. A majority of such clocks
-    /// would be right to delete.
+    /// Up to 50 minutes, but up to 50 days on the first node, which exceeds every topic's retention. If a
+    /// majority of clocks were that wrong, deleting would be correct.
     fn wall_error_ms(&self, node: usize) -> i64 {
         (i64::from(self.severity) - 500) * 6_000 * if node == 0 { 24 * 60 } else { 1 }
     }
 }
 
-/// A trouble with the nodes that it meets, counted from 0.
+/// Formats a fault with the 0-based indexes of the affected nodes.
 struct FaultDescription<'a>(&'a ClusterFault, usize, usize);
 
 impl fmt::Display for FaultDescription<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let FaultDescription(fault, at, other) = self;
         let (at, other, duration) = (at + 1, other + 1, fault.duration);
-        let trigger = || format!("{} changes of {} later", fault.trigger.changes, fault.trigger.path);
+        let trigger = || format!("after {} changes of {}", fault.trigger.changes, fault.trigger.path);
         match fault.kind {
             FaultKind::Kill => write!(f, "node {at} is killed, for {duration:?}"),
             FaultKind::KillAtChange => write!(f, "node {at} will be killed {}, for {duration:?}", trigger()),
-            FaultKind::Stop => write!(f, "node {at} is told to end, for {duration:?}"),
-            FaultKind::Pause => write!(f, "node {at} stands still for {duration:?}"),
+            FaultKind::Stop => write!(f, "node {at} is stopped, for {duration:?}"),
+            FaultKind::Pause => write!(f, "node {at} is paused for {duration:?}"),
             FaultKind::Starve => {
                 write!(f, "node {at} reaches no other node and gets little CPU for {duration:?}")
             }
-            FaultKind::Power => write!(f, "node {at} loses its power, for {duration:?}"),
+            FaultKind::Power => write!(f, "node {at} loses power, for {duration:?}"),
             FaultKind::PowerAtChange => {
-                write!(f, "node {at} will lose its power {}, for {duration:?}", trigger())
+                write!(f, "node {at} will lose power {}, for {duration:?}", trigger())
             }
-            FaultKind::Blackout => write!(f, "all nodes lose their power, for {duration:?}"),
+            FaultKind::Blackout => write!(f, "all nodes lose power, for {duration:?}"),
             FaultKind::NewDisk => {
                 write!(f, "node {at} loses its disk and gets an empty one, {duration:?} later")
             }
-            FaultKind::Isolate => write!(f, "node {at} is cut off from everybody for {duration:?}"),
+            FaultKind::Isolate => write!(f, "node {at} is cut off from all nodes and clients for {duration:?}"),
             FaultKind::CutFromPeers => {
                 write!(f, "node {at} reaches clients and no other node for {duration:?}")
             }
-            FaultKind::DropInbound => write!(f, "node {at} does not hear the other nodes for {duration:?}"),
+            FaultKind::DropInbound => write!(f, "node {at} receives nothing from other nodes for {duration:?}"),
             FaultKind::DropOutbound => {
-                write!(f, "node {at} is not heard by the other nodes for {duration:?}")
+                write!(f, "other nodes receive nothing from node {at} for {duration:?}")
             }
             FaultKind::Cut => write!(f, "nodes {at} and {other} do not reach each other for {duration:?}"),
             FaultKind::SlowLink => {
-                write!(f, "nodes {at} and {other} reach each other slowly for {duration:?}")
+                write!(f, "the link between nodes {at} and {other} is slow for {duration:?}")
             }
             FaultKind::Reset => write!(f, "the connections of nodes {at} and {other} are reset"),
             FaultKind::SlowDisk => write!(f, "the disk of node {at} is slow for {duration:?}"),
-            FaultKind::HangingDisk => write!(f, "the disk of node {at} does nothing for {duration:?}"),
+            FaultKind::HangingDisk => write!(f, "the disk of node {at} hangs for {duration:?}"),
             FaultKind::FullDisk => write!(f, "the disk of node {at} is full for {duration:?}"),
-            FaultKind::BitRot => write!(f, "the disk of node {at} rots for {duration:?}"),
+            FaultKind::BitRot => write!(f, "the disk of node {at} suffers bit rot for {duration:?}"),
             FaultKind::WallClock => {
                 write!(
                     f,
@@ -342,7 +343,7 @@ impl fmt::Display for FaultDescription<'_> {
                     fault.wall_error_ms(self.1)
                 )
             }
-            FaultKind::Jitter => write!(f, "node {at} is late with everything now and then for {duration:?}"),
+            FaultKind::Jitter => write!(f, "timers and cores of node {at} are intermittently late for {duration:?}"),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! A consumer group that somebody commits to without being a member, as tools and simple consumers do. Where it stands never goes
-//! back, whoever coordinates it.
+//! A client that commits offsets to a consumer group without being a member, as tools and simple consumers
+//! do. The committed offset must never go back, even when the coordinator changes.
 
 use super::context::ClusterContext;
 use super::producer::Progress;
@@ -19,10 +19,10 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A client looks for the coordinator again after this long.
+/// The delay before the client looks up the coordinator again.
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
-/// Whoever commits.
+/// The committing client.
 pub(super) struct Committer {
     context: Rc<ClusterContext>,
     /// The group's name.
@@ -31,12 +31,12 @@ pub(super) struct Committer {
     at: usize,
     rpc: KafkaClient,
     rng: Chance,
-    /// Who coordinated when it committed last.
+    /// The coordinator at the time of the last commit.
     committed_for: usize,
-    /// The last offset that was asked for, and the last that was acked.
+    /// The last offset that was sent, and the last that was acked.
     requested: u64,
     acked: u64,
-    /// Those that nobody has answered: they may be carried out late.
+    /// Offsets whose commit has no definite result: they may still take effect.
     unanswered: BTreeSet<u64>,
     progress: Rc<Progress>,
 }
@@ -75,8 +75,8 @@ impl Committer {
         self.progress.is_settled.set(true);
     }
 
-    /// Whoever is restless and alone commits where somebody else coordinates than before, and else only looks: the first one may
-    /// still believe that it does.
+    /// A single aggressive committer commits only after the coordinator has changed, and otherwise only
+    /// fetches: the old coordinator may still believe that it is in charge.
     fn wants_to_look(&mut self) -> bool {
         match self.context.plan.has_aggressive_clients && self.context.plan.committers == 1 {
             true => self.context.coordinator() == self.committed_for && !self.rng.one_in(1, 100),
@@ -111,17 +111,17 @@ impl Committer {
             Some(code) => self.context.count(&format!("commits refused: {code}"), 1),
             None => {}
         }
-        // What is refused may have been proposed by a coordinator that is deposed since.
+        // A refused commit may have been proposed by a coordinator that has since been deposed.
         self.unanswered.insert(self.requested);
         self.refused("a commit", code);
         false
     }
 
-    /// Looks where the group stands.
+    /// Fetches the committed offset and checks it.
     async fn look(&mut self) -> bool {
         let plan = &self.context.plan;
         if !plan.is_one_by_one && self.rng.one_in(1, if plan.has_aggressive_clients { 2 } else { 4 }) {
-            // Whoever coordinated the group once must know that it does not any more.
+            // A former coordinator must know that it no longer coordinates the group.
             self.at = self.rng.below(self.context.plan.nodes as u64) as usize;
             self.rpc.connect_to(sim_node::kafka(self.at));
         }
@@ -139,14 +139,14 @@ impl Committer {
             (code, part.map_or(0, |part| part.committed_offset.max(0) as u64))
         });
         let Some((codes::NONE, offset)) = found else {
-            self.refused("a look at the group", found.map(|(code, _)| code));
+            self.refused("an offset fetch", found.map(|(code, _)| code));
             return false;
         };
-        self.context.count("positions told", 1);
+        self.context.count("committed offsets fetched", 1);
         let is_late = self.unanswered.contains(&offset);
         if offset != self.acked && !is_late {
             let what = format!(
-                "node {} says that group {} stands at {offset} of {TOPIC} 0, and {} was committed last",
+                "node {} returns offset {offset} for group {} in {TOPIC}/0, but the last commit was {}",
                 self.at + 1,
                 self.group.as_str(),
                 self.acked
@@ -172,7 +172,7 @@ impl Committer {
         let named = response.and_then(|response| {
             (0..self.context.plan.nodes).find(|node| is_it(node, response.host.as_str()))
         });
-        // Every node takes commits, and passes them on.
+        // Every node accepts commits and forwards them.
         named.into_iter().for_each(|node| self.context.coordinates(node));
         self.at = self.context.plan.next_node(self.at, named);
         self.rpc.connect_to(sim_node::kafka(self.at));

@@ -1,5 +1,5 @@
-//! Members of a consumer group: they join, share partitions out, commit and tell that they live, whichever node coordinates them.
-//! Some die without a word, leave, fall silent, or commit as who they were.
+//! Consumer group members. They join, assign partitions, commit and heartbeat, across coordinator changes.
+//! Some crash, leave, stop heartbeating, or commit with stale credentials.
 
 use super::context::ClusterContext;
 use super::producer::Progress;
@@ -22,42 +22,42 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const GROUP: &str = "workers";
-/// A member is gone when its coordinator has not heard of it for so long.
+/// The session timeout.
 const SESSION: Duration = Duration::from_secs(5);
-/// A coordinator that is deposed may go on hearing members for a while, of which the next one knows nothing.
+/// For this long a deposed coordinator may still accept heartbeats that its successor does not know about.
 const DEPOSED_COORDINATOR_GRACE: Duration = Duration::from_secs(2);
 const REBALANCE: Duration = Duration::from_secs(3);
-/// A join waits for all members, and for those that are gone.
+/// A join waits for all members, including dead ones until they time out.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(12);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(400);
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
-/// What a member is in a generation.
+/// A member's credentials and assignment in one generation.
 struct Membership {
     by: Credentials,
     owned: Vec<PartitionName>,
 }
 
-/// See the head of this file.
+/// A member of the consumer group.
 pub(super) struct Member {
     context: Rc<ClusterContext>,
     number: u32,
-    /// The name of a static one.
+    /// The `group.instance.id` of a static member.
     instance: Option<String>,
     at: usize,
     rpc: KafkaClient,
     rng: Chance,
-    /// The id that the group gave it; empty when it has none.
+    /// The member id from the coordinator; empty before the first join.
     id: String,
     membership: Option<Membership>,
-    /// Who it was.
+    /// The previous membership, used for stale commits.
     former: Option<Membership>,
     next_heartbeat: u64,
     progress: Rc<Progress>,
 }
 
 impl Member {
-    /// The second one is static.
+    /// The second member is static.
     pub(super) fn new(context: &Rc<ClusterContext>, number: u32) -> (Member, Rc<Progress>) {
         let (at, progress) = (number as usize % context.plan.nodes, Rc::new(Progress::default()));
         let member = Member {
@@ -77,9 +77,9 @@ impl Member {
     }
 
     pub(super) async fn run(mut self) {
-        // Members stay until everything is verified: when one ends, the others must share anew.
+        // Members stay until verification is done, because one that stops would trigger a rebalance.
         while !self.context.observed.has_violation() {
-            // Where it is judged how soon all are served, nobody stays away or holds up the others by himself.
+            // While availability is being checked, no member drops out or delays the others on purpose.
             let is_steady = self.context.is_over() || self.context.plan.is_one_by_one;
             if self.membership.is_none() {
                 self.join().await;
@@ -115,7 +115,7 @@ impl Member {
         self.rpc.request(api, request, within).await
     }
 
-    /// Asks whoever it asked last who coordinates the group.
+    /// Sends FindCoordinator to the current node and connects to the result.
     async fn find_coordinator(&mut self) {
         self.context.backend.sleep(RETRY_BACKOFF).await;
         let request = FindCoordinatorRequest::default().with_key(StrBytes::from_static_str(GROUP));
@@ -137,7 +137,7 @@ impl Member {
         let now = self.now();
         self.context.log_verbose(|| {
             let response = joined.as_ref().map(|joined| (joined.error_code, joined.generation_id));
-            format!("member {} asks node {} to join: {response:?}", self.number, self.at + 1)
+            format!("member {} sent JoinGroup to node {}: {response:?}", self.number, self.at + 1)
         });
         let joined = {
             let mut oracle = self.context.observed.oracle.borrow_mut();
@@ -153,7 +153,7 @@ impl Member {
             }
             groups.membership_response(GROUP, returning.as_deref(), good.map(|joined| joined.generation_id));
             if good.is_none() {
-                // A coordinator that stops being one may have begun something.
+                // A coordinator that is being deposed may have started a rebalance.
                 groups.membership_response_lost(GROUP);
             }
             joined
@@ -173,7 +173,7 @@ impl Member {
         }
     }
 
-    /// Asks for membership; a new member is given an id first and joins with it (KIP-394).
+    /// Sends JoinGroup. A new member first receives an id and joins again with it (KIP-394).
     async fn request_join(&mut self) -> Option<JoinGroupResponse> {
         let subscription =
             ConsumerProtocolSubscription::default().with_topics(vec![StrBytes::from_static_str(TOPIC)]);
@@ -227,14 +227,14 @@ impl Member {
         if self.context.plan.sync_with_members {
             self.context.mark_sync_point();
         }
-        self.context.log_verbose(|| format!("{by:?} of {GROUP} has {owned:?}, says node {}", self.at + 1));
+        self.context.log_verbose(|| format!("{by:?} of {GROUP} is assigned {owned:?} by node {}", self.at + 1));
         let session = (SESSION - DEPOSED_COORDINATOR_GRACE).as_nanos() as u64;
         self.context.observed.oracle.borrow_mut().assigned(GROUP, &by, &owned, (requested_at, now), session);
         self.membership = Some(Membership { by, owned });
         self.next_heartbeat = 0;
     }
 
-    /// Every partition for one member.
+    /// Assigns each partition to one member.
     fn assign_partitions(&mut self, joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
         let count = joined.members.len();
         let turn = self.rng.below(count as u64) as usize;
@@ -254,7 +254,7 @@ impl Member {
         joined.members.iter().enumerate().map(share).collect()
     }
 
-    /// Tells the group that it lives.
+    /// Sends a heartbeat.
     async fn heartbeat(&mut self) {
         let Some(by) = self.membership.as_ref().map(|membership| membership.by.clone()) else { return };
         let request = HeartbeatRequest::default()
@@ -271,7 +271,7 @@ impl Member {
         }
     }
 
-    /// What a node says to a member of a generation.
+    /// Handles the error code of a heartbeat or a commit.
     async fn handle_code(&mut self, by: &Credentials, code: Option<i16>, requested_at: u64) {
         match code {
             Some(codes::NONE) => {
@@ -280,8 +280,8 @@ impl Member {
                 self.context.observed.oracle.borrow_mut().groups.contact(GROUP, by, requested_at);
             }
             Some(code) if must_rejoin(code) => {
-                self.context.count(&format!("members turned away: {code}"), 1);
-                self.context.log_verbose(|| format!("node {} turns {by:?} away: {code}", self.at + 1));
+                self.context.count(&format!("members told to rejoin: {code}"), 1);
+                self.context.log_verbose(|| format!("node {} tells {by:?} to rejoin: {code}", self.at + 1));
                 let now = self.now();
                 self.context.observed.oracle.borrow_mut().told_to_rejoin(GROUP, by, now);
                 self.end_membership();
@@ -296,7 +296,7 @@ impl Member {
         }
     }
 
-    /// Is a member no more, and keeps its papers.
+    /// Ends the membership and keeps its credentials for stale commits.
     fn end_membership(&mut self) {
         self.progress.is_settled.set(false);
         if let Some(membership) = self.membership.take() {
@@ -304,7 +304,7 @@ impl Member {
         }
     }
 
-    /// Its process dies and is started anew, without a word to the group.
+    /// Simulates a crash and restart of the client, without LeaveGroup.
     fn die(&mut self) {
         self.context.count("members that died", 1);
         self.end_membership();
@@ -325,7 +325,8 @@ impl Member {
         self.context.count("members that left", 1);
         let groups = &mut self.context.observed.oracle.borrow_mut().groups;
         groups.membership_response(GROUP, None, None);
-        // That it left is durable only with the next generation: the next coordinator may still know it, and drop it later.
+        // A leave is durable only with the next generation: the next coordinator may still know the member
+        // and expire it later.
         if response.is_none_or(|response| response.error_code != codes::NONE) {
             groups.membership_response_lost(GROUP);
         }
@@ -337,7 +338,7 @@ impl Member {
         self.context.backend.sleep(SESSION + Duration::from_millis(wait)).await;
     }
 
-    /// Commits as who it was.
+    /// Commits with the credentials of the previous membership.
     async fn commit_as_former_member(&mut self) {
         let Some(former) = self.former.take() else { return };
         let code = self.commit_as(&former).await;
@@ -357,7 +358,8 @@ impl Member {
         }
     }
 
-    /// Commits the end of each partition that somebody owns, or owned. Gives the code of the answer, if there was one.
+    /// Commits the end offset of each partition of a current or former membership. Returns the error code, if
+    /// there was a response.
     async fn commit_as(&mut self, who: &Membership) -> Option<i16> {
         let end = |(_, number): &PartitionName| {
             self.context.observed.oracle.borrow().topics.part(self.context.key(*number)).end
@@ -395,13 +397,13 @@ impl Member {
         match code {
             codes::NONE => oracle.committed(GROUP, id, &who.by, requested_at, now),
             code if must_rejoin(code) => oracle.groups.commit_refused(GROUP, id),
-            // A coordinator that was deposed since may have proposed it.
+            // A coordinator that has since been deposed may have proposed the commit.
             _ => {}
         }
         Some(code)
     }
 
-    /// Looks where the group stands in a partition, now and then on a node that may have coordinated it once.
+    /// Fetches the committed offset of one partition, sometimes from a node that may be a former coordinator.
     async fn look(&mut self) {
         if !self.context.plan.is_one_by_one && self.rng.one_in(1, 4) {
             self.at = self.rng.below(self.context.plan.nodes as u64) as usize;
@@ -422,7 +424,7 @@ impl Member {
         });
         let Some(found) = found else { return self.find_coordinator().await };
         let (window, found) = ((requested_at, self.now()), u64::try_from(found).ok());
-        self.context.count("positions told to members", 1);
+        self.context.count("committed offsets fetched by members", 1);
         self.context.observed.oracle.borrow_mut().committed_found(
             GROUP,
             self.context.key(number),

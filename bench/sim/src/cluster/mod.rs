@@ -1,16 +1,20 @@
-//! Three machines, or up to six, with a shipped node on each, under a seed that breaks everything between them: processes are killed and
-//! paused, machines lose their power, links are cut one way or both, disks are slow, hang or are full. Clients speak Kafka's
-//! protocol and follow the leaders. Then everything heals, and what replication promises is judged.
+//! Cluster simulation: three to six machines, each running the shipped node, under seeded faults. Processes
+//! are killed and paused, machines lose power, links are cut in one or both directions, and disks are slow,
+//! hung or full. Clients use the Kafka protocol and follow the leaders. Then all faults end and the
+//! replication invariants are checked.
 //!
-//! - [`plan`] says what a seed is like; [`trouble`] is what may happen, and does it; `stories` are failures with a name.
-//! - `site` is a machine and the node on it; `scene` is what all who take part share.
-//! - `guide` finds leaders; `line` sends, `reader` reads, `member` and `group` commit, `operator` makes and deletes, `verify` looks at
-//!   everything at the end.
-//! - `queue` is a queue beside the topic, with its workers.
-//! - [`shape`] lets nodes join, leave and die for good, and moves partitions.
-//! - [`scale`] is no seed: it counts what a very large cluster costs.
-//! - `judges` has what only several machines can break; the rest is the oracle's, as for a lone node.
-//! - [`run`] lives a seed, [`shrink`] makes it small, [`campaign`] runs many, and keeps a `logbook` of them.
+//! - [`plan`] derives a seed's parameters; [`fault`] defines and injects the faults; `targeted` has scenarios
+//!   for specific failures.
+//! - `sim_node` is a machine with its node; `context` is the state that all actors share.
+//! - `partition_client` finds leaders. `producer`, `reader`, `member`, `group` and `operator` are the
+//!   clients. `verify` has the final checks.
+//! - `queue` adds a queue and its workers.
+//! - [`topology`] adds, removes and replaces nodes, and reassigns partitions.
+//! - [`scale`] measures the cost of a very large cluster, without faults or seeds.
+//! - `checks` has the invariants that involve several nodes; the oracle checks the rest, as for a single
+//!   node.
+//! - [`run`] runs one seed, [`shrink`] minimizes a failing one, and [`campaign`] runs many and keeps a
+//!   `resume_file`.
 
 pub mod campaign;
 mod checks;
@@ -35,17 +39,18 @@ mod verify;
 
 use std::time::Duration;
 
-/// Nodes of a cluster, unless a scenario wants more.
+/// The number of nodes, unless the scenario adds more.
 pub const NODES: usize = 3;
-/// Copies of each partition.
+/// The replication factor.
 const REPLICAS: usize = 3;
-/// The topic that everything is about.
+/// The main topic of the workload.
 const TOPIC: &str = "orders";
-/// From nothing to a cluster that takes records.
+/// The time allowed from empty disks to a cluster that accepts records.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
-/// Whatever was broken is whole again so long after the end of all troubles.
+/// The time allowed for full recovery after all faults have ended.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
-/// While one node is in trouble, clients are served again after so long, their own patience included.
+/// The time allowed until clients are served again while one node is faulty, including their own request
+/// timeouts.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(7);
-/// How long a client waits for an answer.
+/// The default request timeout of the clients.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,5 +1,5 @@
-//! Somebody who administers the cluster while it breaks: makes, fills, changes and deletes topics, and deletes records of the one
-//! that everybody uses. What was granted holds on every node from then on.
+//! An administrator that works during the faults: it creates, writes to, alters and deletes topics, and
+//! deletes records from the main topic. A change that succeeded must hold on every node from then on.
 
 use super::context::ClusterContext;
 use super::partition_client::PartitionClient;
@@ -22,28 +22,28 @@ use flumen_model::{Code, UnixMillis};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Topics that come and go.
+/// The names of the short-lived topics.
 const NAMES: [&str; 3] = ["side-a", "side-b", "side-c"];
 const PARTITIONS_MAX: u64 = 3;
-/// The number under which its records are known.
+/// The operator's producer number in the oracle.
 const PRODUCER: u32 = 900;
-/// Tries to write to a topic that is there.
+/// The number of attempts to write to an existing topic.
 const TRIES: usize = 4;
-/// Another node is asked after this long.
+/// The delay before a retry on the next node.
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
-/// How Kafka numbers a topic among what has settings, and the order to set one.
+/// Kafka's resource type for topics, and its config operation `SET`.
 const OF_TOPIC: i8 = 2;
 const SET: i8 = 0;
 
-/// See the head of this file.
+/// The administrator.
 pub(super) struct Operator {
     context: Rc<ClusterContext>,
     at: usize,
     rpc: KafkaClient,
     rng: Chance,
-    /// The life of each name that is there now.
+    /// The current incarnation of each topic name.
     topics: [Option<TopicKey>; NAMES.len()],
-    /// Names that are not made or deleted any more.
+    /// Names that are no longer created or deleted.
     stays: [bool; NAMES.len()],
     progress: Rc<Progress>,
 }
@@ -66,7 +66,7 @@ impl Operator {
     pub(super) async fn run(mut self) {
         while !self.context.is_over() {
             let which = self.rng.below(NAMES.len() as u64) as usize;
-            // Whoever waits for its orders wants topics that are made, and that have something to lose.
+            // Faults that are synchronized with the operator need topics that are created and hold data.
             let action = match self.context.plan.sync_with_operator {
                 true => [2, 5, 5][self.rng.below(3) as usize],
                 false => self.rng.below(8),
@@ -80,7 +80,7 @@ impl Operator {
                 (4, Some(_)) => self.alter(which).await,
                 (_, Some(key)) => self.write_records(key).await,
             }
-            // An order that was given up may still be on its way, and be carried out late.
+            // A request that timed out may still be in flight and take effect later.
             let was_held_up = self.context.backend.now().since(began) >= REQUEST_TIMEOUT;
             self.stays[which] |= was_held_up && self.topics[which] != before;
             let wait = self.rng.skewed(10, 400);
@@ -89,7 +89,7 @@ impl Operator {
         self.progress.is_settled.set(true);
     }
 
-    /// Deletes records, and nothing else.
+    /// Runs an operator that only deletes records.
     pub(super) async fn trim(mut self) {
         while !self.context.is_over() {
             self.delete_records().await;
@@ -108,8 +108,8 @@ impl Operator {
         self.context.backend.now().0
     }
 
-    /// Asks one node after the other until one says for certain what is so. Gives the code, and whether that was the first try:
-    /// else an earlier one may have done it.
+    /// Retries on one node after another until one gives a definite result. Returns the error code and
+    /// whether it was the first attempt; if not, an earlier attempt may have taken effect.
     async fn request_with_retry<A: Decodable>(
         &mut self,
         api: Api,
@@ -126,7 +126,7 @@ impl Operator {
                 self.progress.acked_at.set(self.now());
                 return Some((code, is_first));
             }
-            self.context.count(&format!("administration refused: {code:?}"), 1);
+            self.context.count(&format!("admin requests refused: {code:?}"), 1);
             *self.progress.refusal.borrow_mut() = format!("node {}: {api:?}: {code:?}", self.at + 1);
             is_first = false;
             self.context.backend.sleep(RETRY_BACKOFF).await;
@@ -148,7 +148,8 @@ impl Operator {
         self.mark_sync_point();
         let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(5_000);
         let code_of = |response: CreateTopicsResponse| Some(response.topics.first()?.error_code);
-        // An earlier try may have made it, and a node may know older metadata: it is there when all say so.
+        // An earlier attempt may have created the topic, and a node may have stale metadata. The topic exists
+        // once all nodes say so.
         for tries in 0..self.context.plan.nodes {
             let Some((code, is_first)) = self.request_with_retry(Api::CreateTopics, &request, code_of).await
             else {
@@ -159,21 +160,21 @@ impl Operator {
             }
             if is_first && tries == 0 {
                 let what =
-                    format!("node {} refuses to make topic {name}, which is not there: {code}", self.at + 1);
+                    format!("node {} refuses to create topic {name}, which does not exist: {code}", self.at + 1);
                 return self.context.report(Invariant::TopicExistence, what);
             }
             self.context.backend.sleep(RETRY_BACKOFF).await;
             self.at = (self.at + 1) % self.context.plan.nodes;
             self.rpc.connect_to(sim_node::kafka(self.at));
         }
-        self.context.log(|| format!("there is a topic {name} with {partitions} partitions"));
-        self.context.count("topics made", 1);
+        self.context.log(|| format!("created topic {name} with {partitions} partitions"));
+        self.context.count("topics created", 1);
         self.context.observed.oracle.borrow_mut().topics.created(key);
         self.topics[which] = Some(key);
         if self.context.plan.sync_with_first_records {
             self.write_records(key).await;
             self.context.mark_sync_point();
-            // It is still there when its records are looked for.
+            // Keep the topic, so that its records can be verified at the end.
             self.stays[which] = true;
         }
     }
@@ -190,10 +191,10 @@ impl Operator {
             return;
         };
         if code != codes::NONE && is_first {
-            let what = format!("node {} does not know topic {name}, which is there: {code}", self.at + 1);
+            let what = format!("node {} does not know the existing topic {name}: {code}", self.at + 1);
             return self.context.report(Invariant::TopicExistence, what);
         }
-        self.context.log(|| format!("topic {name} is deleted"));
+        self.context.log(|| format!("deleted topic {name}"));
         self.context.count("topics deleted", 1);
         let now = self.now();
         self.context.observed.oracle.borrow_mut().topics.deleted(key, now);
@@ -216,23 +217,23 @@ impl Operator {
             |response: IncrementalAlterConfigsResponse| Some(response.responses.first()?.error_code);
         let response = self.request_with_retry(Api::IncrementalAlterConfigs, &request, code_of).await;
         if let Some((code, _)) = response.filter(|(code, _)| *code != codes::NONE) {
-            let what = format!("node {} does not know topic {name}, which is there: {code}", self.at + 1);
+            let what = format!("node {} does not know the existing topic {name}: {code}", self.at + 1);
             return self.context.report(Invariant::TopicExistence, what);
         }
         self.context.count("topics altered", 1);
     }
 
-    /// Writes something, so that the topic has files and its next life something not to show.
+    /// Writes records, so that the topic has files, and has data that its next incarnation must not return.
     async fn write_records(&mut self, topic: TopicKey) {
         let partitions = self.context.observed.oracle.borrow().topics.run(topic).config.partitions;
         let key = PartitionKey { topic, number: self.rng.below(partitions.into()) as u32 };
         let mut partition_client = PartitionClient::new(&self.context, "filler", key);
         let is_large = self.rng.one_in(1, 2);
         for _ in 0..TRIES {
-            let mut builder = BatchBuilder::new(1 << 20, Compression::None).expect("no codec is asked for");
+            let mut builder = BatchBuilder::new(1 << 20, Compression::None).expect("no codec is needed");
             let wall = UnixMillis(self.context.backend.wall_ms());
             let mut ids = Vec::new();
-            // Only what is large gets files of its own soon.
+            // Only large records reach segment files quickly.
             let bytes_max = if is_large { 100_000 } else { 4_000 };
             for _ in 0..self.rng.skewed(1, 8) {
                 let len = self.rng.skewed(16, bytes_max) as usize;
@@ -262,13 +263,13 @@ impl Operator {
                 oracle.borrow_mut().acked(*id, &name, key.number, Some(offset), now);
             }
             self.progress.acked_at.set(now);
-            // Now the topic has something to lose.
+            // The topic now has data to lose.
             self.mark_sync_point();
-            return self.context.count("records acked in topics that come and go", ids.len() as u64);
+            return self.context.count("records acked in short-lived topics", ids.len() as u64);
         }
     }
 
-    /// Deletes some of the oldest records of the topic that everybody uses.
+    /// Deletes some of the oldest records of the main topic.
     async fn delete_records(&mut self) {
         let key = self.context.key(self.rng.below(self.context.plan.partitions.into()) as u32);
         let (start, end) =
@@ -292,10 +293,10 @@ impl Operator {
                 continue;
             };
             let (start, words) = (part.low_watermark as u64, self.context.describe(key));
-            self.context.log(|| format!("{words} begins at {start} now"));
+            self.context.log(|| format!("{words} now starts at {start}"));
             self.context.count("deletions of records", 1);
             if start < to {
-                let what = format!("{words} begins at {start} after a deletion up to {to}");
+                let what = format!("{words} starts at {start} after a deletion up to {to}");
                 self.context.report(Invariant::LogStart, what);
             }
             self.progress.acked_at.set(self.now());

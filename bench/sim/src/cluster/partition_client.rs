@@ -1,5 +1,5 @@
-//! Finds who leads a partition, as Kafka's clients do: by the metadata of whoever answers. Where they do not help, the next node
-//! is asked.
+//! A Kafka client of one partition. Like real clients, it finds the leader from the metadata of any node that
+//! responds, and tries the next node when that does not help.
 
 use super::context::ClusterContext;
 use super::{REQUEST_TIMEOUT, sim_node};
@@ -12,17 +12,17 @@ use flumen_kafka::{Api, StrBytes};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A client looks again after this long.
+/// The delay before the client refreshes its metadata.
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
-/// Somebody new leads after this long at the latest, where anybody does.
+/// A new leader is elected within this time, if one can be.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
-/// Whoever looks for a new leader asks each node so often, and waits no longer for an answer.
+/// The interval at which each node is polled for a new leader, and the timeout of such a poll.
 const WATCH_INTERVAL: Duration = Duration::from_millis(1);
 const WATCH_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// Waits until a node says for the first time that it leads the topic's first partition, and gives it; not `before`, which led until
-/// now and may be gone.
+/// Waits until a node first claims to lead the topic's first partition in a new epoch, and returns it. Skips
+/// `before`, the previous leader, which may be down.
 pub(super) async fn next_leader(context: &Rc<ClusterContext>, before: usize) -> Option<usize> {
     let key = context.key(0);
     let newest = context.observed.terms.borrow().newest(key);
@@ -67,12 +67,12 @@ impl PartitionClient {
         PartitionClient { context: context.clone(), key, topic, at, rpc, request_timeout: REQUEST_TIMEOUT }
     }
 
-    /// Waits so long for an answer.
+    /// Sets the request timeout.
     pub(super) fn with_request_timeout(self, request_timeout: Duration) -> PartitionClient {
         PartitionClient { request_timeout, ..self }
     }
 
-    /// Of the partition with the same number in a topic that the oracle does not know.
+    /// Targets the partition with the same number in a topic that the oracle does not track.
     pub(super) fn of_topic(self, name: &'static str) -> PartitionClient {
         PartitionClient { topic: TopicName(StrBytes::from_static_str(name)), ..self }
     }
@@ -81,22 +81,22 @@ impl PartitionClient {
         self.rpc.disconnect();
     }
 
-    /// The partition that it is about.
+    /// The client's partition.
     pub(super) fn key(&self) -> PartitionKey {
         self.key
     }
 
-    /// Its topic, as a client says it.
+    /// The topic name for requests.
     pub(super) fn topic(&self) -> TopicName {
         self.topic.clone()
     }
 
-    /// The node that is asked now, from 0.
+    /// The 0-based index of the node that requests go to.
     pub(super) fn node(&self) -> usize {
         self.at
     }
 
-    /// Asks one node from now on.
+    /// Sends further requests to this node.
     pub(super) fn connect_to(&mut self, node: usize) {
         self.at = node;
         self.rpc.connect_to(sim_node::kafka(node));
@@ -106,7 +106,7 @@ impl PartitionClient {
         self.rpc.request(api, request, self.request_timeout).await
     }
 
-    /// Asks several times without waiting between.
+    /// Sends several requests without waiting for the responses in between.
     pub(super) async fn pipeline<Q: Encodable, A: Decodable>(
         &mut self,
         api: Api,
@@ -115,14 +115,14 @@ impl PartitionClient {
         self.rpc.pipeline(api, requests, self.request_timeout).await
     }
 
-    /// The node that was asked does not lead, or does not answer.
+    /// Switches nodes after the current one has timed out or turned out not to be the leader.
     pub(super) async fn find_leader(&mut self) {
         self.context.backend.sleep(RETRY_BACKOFF).await;
         let named = self.leader_in_metadata().await.map(|(node, _)| node);
         self.connect_to(self.context.plan.next_node(self.at, named));
     }
 
-    /// The leader that the node's metadata name, and its term.
+    /// The leader and its epoch according to the current node's metadata.
     pub(super) async fn leader_in_metadata(&mut self) -> Option<(usize, i32)> {
         let request = MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false);
         let metadata: MetadataResponse = self.request(Api::Metadata, &request).await?;
@@ -131,7 +131,7 @@ impl PartitionClient {
         let broker = metadata.brokers.iter().find(|broker| broker.node_id == part.leader_id)?;
         let node = (0..self.context.plan.nodes)
             .find(|node| sim_node::ip(*node).to_string() == broker.host.as_str())?;
-        // A node that shows itself alone says nothing of who leads.
+        // Metadata that lists a single broker says nothing about the real leader.
         if metadata.brokers.len() > 1 && part.leader_epoch >= 0 && self.topic == sim_node::topic() {
             self.context.leads(self.key, part.leader_epoch, node);
         }

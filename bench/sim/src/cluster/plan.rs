@@ -1,5 +1,5 @@
-//! What a cluster's seed is like: how large its nodes are, who writes, and which troubles come when. A plan follows from seed
-//! and scenario; shrinking takes something away and changes nothing else.
+//! The plan of a cluster seed: node sizes, clients, and the schedule of faults. It is derived from seed and
+//! scenario. Shrinking removes parts of a plan and leaves the rest unchanged.
 
 use super::fault::{ClusterFault, FaultKind, Target};
 use super::targeted::{AdjustPlan, TARGETED};
@@ -12,26 +12,26 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// A seed has so many troubles at most.
+/// The maximum number of faults per seed.
 const FAULTS_MAX: u64 = 8;
-/// The longest quiet between the beginnings of two.
+/// The maximum interval between the starts of two faults.
 const QUIET_MS_MAX: u64 = 1_500;
-/// How long a node may be gone, unless the caller says otherwise.
+/// The default maximum duration of a node outage.
 pub const OUTAGE_MAX: Duration = Duration::from_secs(4);
-/// Some clients ask again soon, and others wait for long.
+/// Some clients use a short request timeout, and others a long one.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(250);
 const LONG_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// A mix of troubles with a name.
+/// A named mix of faults.
 #[derive(Clone, Copy, Debug)]
 pub struct ClusterScenario {
-    /// Its name.
+    /// The name on the command line.
     pub name: &'static str,
-    /// What it is, for the list.
+    /// The description for `--scenario list`.
     pub about: &'static str,
-    /// What may happen.
+    /// The kinds of fault to draw from.
     pub kinds: &'static [FaultKind],
-    /// What must come together in every seed.
+    /// Forces the conditions that every seed of the scenario must have.
     pub(super) adjust: Option<AdjustPlan>,
 }
 
@@ -39,22 +39,22 @@ const fn mix(name: &'static str, about: &'static str, kinds: &'static [FaultKind
     ClusterScenario { name, about, kinds, adjust: None }
 }
 
-/// Those that mix what may happen.
+/// The scenarios that draw their faults freely.
 const MIXES: [ClusterScenario; 7] = [
-    mix("calm", "Nothing breaks.", &[]),
+    mix("calm", "No faults.", &[]),
     mix(
         "kills",
-        "Processes are killed, told to end, and paused.",
+        "Processes are killed, stopped and paused.",
         &[FaultKind::Kill, FaultKind::KillAtChange, FaultKind::Stop, FaultKind::Pause],
     ),
     mix(
         "power",
-        "Machines lose their power, and with it what is not durable.",
+        "Machines lose power, and with it all data that is not durable.",
         &[FaultKind::Power, FaultKind::PowerAtChange],
     ),
     mix(
         "links",
-        "Links are cut one way or both ways, slow, or reset.",
+        "Links are cut in one or both directions, slow, or reset.",
         &[
             FaultKind::Isolate,
             FaultKind::CutFromPeers,
@@ -72,13 +72,13 @@ const MIXES: [ClusterScenario; 7] = [
     ),
     mix(
         "clocks",
-        "Clocks are wrong, timers and cores late.",
+        "Wall clocks are wrong; timers and cores are late.",
         &[FaultKind::WallClock, FaultKind::Jitter, FaultKind::Kill],
     ),
-    mix("everything", "All of it but rot.", &FaultKind::ALL),
+    mix("everything", "All faults except bit rot.", &FaultKind::ALL),
 ];
 
-/// All of them, the mixed ones first.
+/// All scenarios, the mixed ones first.
 pub fn scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
     MIXES.iter().chain(&TARGETED).chain(&TOPOLOGY_SCENARIOS)
 }
@@ -87,7 +87,7 @@ impl ClusterScenario {
     /// The scenario that a seed draws.
     pub fn drawn(seed: u64) -> &'static ClusterScenario {
         let drawn = Chance::of(seed, 0xc5ce).below(scenarios().count() as u64);
-        scenarios().nth(drawn as usize).expect("there are as many")
+        scenarios().nth(drawn as usize).expect("the index is below the count")
     }
 }
 
@@ -97,19 +97,19 @@ impl FromStr for &'static ClusterScenario {
     fn from_str(name: &str) -> Result<Self, String> {
         scenarios().find(|scenario| scenario.name == name).ok_or_else(|| {
             let names: Vec<_> = scenarios().map(|scenario| scenario.name).collect();
-            format!("a cluster has no scenario {name}; there are {}", names.join(", "))
+            format!("unknown cluster scenario {name}; the scenarios are {}", names.join(", "))
         })
     }
 }
 
-/// How slow a slow disk is.
+/// The parameters of a slow disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Slowness {
-    /// Files whose path contains this.
+    /// Only files whose path contains this are slow.
     pub files: &'static str,
-    /// So many operations of a million take long.
+    /// The number of slow operations per million.
     pub per_million: u32,
-    /// And so long at most.
+    /// The maximum extra latency.
     pub most: Duration,
 }
 
@@ -118,73 +118,73 @@ impl Slowness {
     const ANY: Slowness = Slowness { files: "", per_million: 200_000, most: Duration::from_millis(300) };
 }
 
-/// A seed's plan.
+/// The plan of one seed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterPlan {
-    /// Everything is drawn from it.
+    /// The seed of all random choices.
     pub seed: u64,
-    /// The mix of troubles.
+    /// The scenario's name.
     pub scenario: &'static str,
-    /// Machines.
+    /// The number of machines.
     pub nodes: usize,
-    /// So many of them begin the cluster, where the others join later.
+    /// The number of initial cluster members, if the others join later.
     pub initial_nodes: Option<usize>,
-    /// What is done to its shape, in this order, beside the troubles.
+    /// The topology changes, in order. They run concurrently with the faults.
     pub changes: Vec<Change>,
-    /// Cores of each node, and shards.
+    /// The number of cores and of shards per node.
     pub cores: usize,
-    /// The nodes begin with empty disks, else with formatted ones, which is much faster.
+    /// The nodes start with empty disks. Otherwise the disks are preformatted, which is much faster.
     pub is_new: bool,
-    /// Partitions of the topic.
+    /// The number of partitions of the main topic.
     pub partitions: u32,
-    /// Producers of each partition.
+    /// The number of producers per partition.
     pub producers: u32,
-    /// Percent of batches with a large record.
+    /// The percentage of batches with a large record.
     pub large: u64,
-    /// All records are large, and one partition has hardly any.
+    /// All records are large, and one partition is nearly idle.
     pub is_heavy: bool,
-    /// Members of a consumer group.
+    /// The number of consumer group members.
     pub members: u32,
-    /// Somebody makes and deletes topics, and deletes records.
+    /// An operator creates and deletes topics, and deletes records.
     pub has_operator: bool,
     /// The topic's `min.insync.replicas`.
     pub replicas_min: u32,
-    /// The machine whose disk may rot.
+    /// The only machine whose disk may suffer bit rot.
     pub bit_rot_node: usize,
-    /// One trouble after the other, each for long: the other nodes must go on meanwhile.
+    /// Faults are long and do not overlap; the other nodes must keep serving during each.
     pub is_one_by_one: bool,
-    /// So long everything takes from one node to another, beside what it always takes.
+    /// Extra latency on every link between nodes.
     pub link_delay: Duration,
-    /// All disks are slow now and then.
+    /// All disks are intermittently slow.
     pub has_slow_disks: bool,
-    /// What is slow of a slow disk.
+    /// The parameters of a slow disk.
     pub slowness: Slowness,
-    /// Readers and committers go from node to node, hardly wait, and soon give up.
+    /// Readers and committers switch nodes often, pause little, and time out quickly.
     pub has_aggressive_clients: bool,
-    /// Every second producer rests for long now and then.
+    /// Every second producer has long idle periods.
     pub has_idle_producers: bool,
-    /// Consumer groups that somebody commits to without being a member.
+    /// The number of consumer groups that a non-member commits to.
     pub committers: u32,
-    /// Troubles come when the operator has just asked for something.
+    /// Faults start right after a request of the operator.
     pub sync_with_operator: bool,
-    /// Then only when a new topic of one partition has just taken its first records.
+    /// With `sync_with_operator`: only right after a new single-partition topic has acked its first records.
     pub sync_with_first_records: bool,
-    /// They come when a member of the consumer group has just been told its share.
+    /// Faults start right after a consumer group member has received its assignment.
     pub sync_with_members: bool,
-    /// Somebody reads everything from the start again and again.
+    /// A client repeatedly reads everything from the start.
     pub has_rereader: bool,
-    /// Producers send again to the node that acked last, until it leads again.
+    /// Producers keep retrying on the node that acked last, until it is the leader again.
     pub has_sticky_producers: bool,
-    /// Workers at a queue beside the topic.
+    /// The number of workers on an additional queue.
     pub workers: u32,
-    /// What happens, in this order.
+    /// The faults, in order.
     pub faults: Vec<ClusterFault>,
-    /// Promises that are known to be broken, and not looked at.
+    /// Invariants that are known to be violated, and are ignored.
     pub except: Vec<Invariant>,
 }
 
 impl ClusterPlan {
-    /// The plan of a seed. No node is gone for longer than `outage_max` at once.
+    /// Derives the plan of a seed. No outage lasts longer than `outage_max`.
     pub fn of(seed: u64, scenario: &'static ClusterScenario, outage_max: Duration) -> ClusterPlan {
         let mut rng = Chance::of(seed, 0xc91a);
         let cores = [1, 1, 1, 2, 2, 3, 4][rng.below(7) as usize];
@@ -225,25 +225,26 @@ impl ClusterPlan {
             except: Vec::new(),
         };
         scenario.adjust.into_iter().for_each(|adjust| adjust(&mut rng, &mut plan));
-        // With one node in trouble nobody could write.
+        // With `min.insync.replicas=3`, no producer could write while one node is faulty.
         plan.replicas_min = if plan.is_one_by_one { plan.replicas_min.min(2) } else { plan.replicas_min };
         plan
     }
 }
 
 impl ClusterPlan {
-    /// The machines that run from the start.
+    /// The number of machines that run from the start.
     pub(super) fn first_nodes(&self) -> usize {
         self.initial_nodes.unwrap_or(self.nodes)
     }
 
-    /// Whom a client asks when the node that it is `at` has named somebody, or nobody. It distrusts one that names itself; but not
-    /// where it is judged how soon it is served, since the next node may be the dead one.
+    /// The node that a client tries next, after node `at` has named a leader or none. A node that names
+    /// itself is skipped, except while failover time is being checked, because the next node may be the dead
+    /// one.
     pub(super) fn next_node(&self, at: usize, named: Option<usize>) -> usize {
         named.filter(|node| *node != at || self.is_one_by_one).unwrap_or((at + 1) % self.nodes)
     }
 
-    /// How long a client waits for an answer. Kafka's wait for 30 s, unless they are told otherwise.
+    /// A client's request timeout. Kafka's clients default to 30 s.
     pub(super) fn request_timeout(&self, client: u32) -> Duration {
         let drawn = Chance::of(self.seed, 0xca1f + u64::from(client)).below(8);
         match (self.is_one_by_one, self.has_aggressive_clients) {
@@ -256,7 +257,7 @@ impl ClusterPlan {
 }
 
 pub(super) fn trouble(rng: &mut Chance, kinds: &[FaultKind], outage_max: Duration) -> ClusterFault {
-    let kind = *rng.pick(kinds).expect("a scenario with troubles has kinds of them");
+    let kind = *rng.pick(kinds).expect("a scenario with faults lists their kinds");
     let target = match rng.below(8) {
         0..4 => Target::Leader,
         4 => Target::Coordinator,
@@ -281,8 +282,8 @@ impl fmt::Display for ClusterPlan {
         let operator = if self.has_operator { "an operator" } else { "no operator" };
         write!(
             f,
-            "seed {seed} scenario {scenario}: {nodes} nodes of {cores} cores, {partitions} partitions, {producers} producers each, \
-             {members} members of a group, {operator}, {} troubles",
+            "seed {seed} scenario {scenario}: {nodes} nodes of {cores} cores, {partitions} partitions, \
+             {producers} producers each, {members} group members, {operator}, {} faults",
             faults.len()
         )
     }
@@ -293,7 +294,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_draws_one_plan_and_keeps_to_its_scenario() {
+    fn a_plan_is_deterministic_and_uses_only_its_scenarios_faults() {
         for seed in 0..200 {
             let scenario = ClusterScenario::drawn(seed);
             let plan = ClusterPlan::of(seed, scenario, OUTAGE_MAX);

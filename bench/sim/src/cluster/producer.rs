@@ -1,5 +1,5 @@
-//! A producer of one partition: idempotent, acks=all, several batches in flight. It sends each again until its fate is known,
-//! whoever leads by then.
+//! An idempotent producer for one partition, with acks=all and several batches in flight. It retries each
+//! batch until it has a result, across leader changes.
 
 use super::context::{Ack, ClusterContext};
 use super::partition_client::PartitionClient;
@@ -21,32 +21,32 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Batches in flight, Kafka's.
+/// Kafka's limit on batches in flight.
 const IN_FLIGHT_MAX: u64 = 5;
 const RECORDS_MAX: u64 = 8;
 /// A slow client's `retry.backoff.max.ms`.
 const BACK_OFF_MS_MAX: u64 = 3_000;
-/// A node that was away leads its partitions again within this time.
+/// A node that was offline leads its partitions again within this time.
 const STICKY_FOR: Duration = Duration::from_secs(16);
 const SMALL_BYTES: u64 = 400;
 const LARGE_BYTES: u64 = 100_000;
-/// A repeat of what the node has forgotten the offset of.
+/// `DUPLICATE_SEQUENCE_NUMBER`: the batch is a duplicate whose offset the node no longer knows.
 const REPEATED: i16 = 46;
-/// The error codes that promise a producer that its batch was not written.
+/// The error codes that guarantee that the batch was not written.
 const NOT_WRITTEN: [i16; 5] = [3, 6, 19, 45, 56];
 
-/// How far a producer is, for whoever waits for it.
+/// A client's progress, for the script that waits on it.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// When it last had an ack for something new.
+    /// The time of the last ack for new data.
     pub(super) acked_at: Cell<u64>,
-    /// Everything that it sent has its fate.
+    /// Everything that the client sent has a result.
     pub(super) is_settled: Cell<bool>,
-    /// What it was told last when it was refused.
+    /// The last error that the client received.
     pub(super) refusal: RefCell<String>,
 }
 
-/// See the head of this file.
+/// The producer.
 pub(super) struct Producer {
     context: Rc<ClusterContext>,
     partition_client: PartitionClient,
@@ -55,28 +55,28 @@ pub(super) struct Producer {
     identity: Option<(ProducerId, i16)>,
     next_sequence: i32,
     open: VecDeque<PendingBatch>,
-    /// How long it waits after a refusal, at most.
+    /// The maximum backoff after an error.
     back_off_ms: u64,
     rng: Chance,
     progress: Rc<Progress>,
 }
 
-/// A batch whose fate is not known.
+/// A batch without a result yet.
 struct PendingBatch {
     ids: Vec<RecordId>,
     batch: Bytes,
     sequence: i32,
     tries: u32,
-    /// The tries that were refused with one of [`NOT_WRITTEN`].
+    /// The number of attempts that failed with one of [`NOT_WRITTEN`].
     not_written: u32,
     since: u64,
 }
 
-/// How an attempt went.
+/// The outcome of one round of requests.
 #[derive(PartialEq, Eq)]
 enum Attempt {
     Good,
-    /// Somebody else may lead.
+    /// Another node may be the leader.
     WrongNode,
 }
 
@@ -115,7 +115,7 @@ impl Producer {
                     self.partition_client.find_leader().await;
                 }
             }
-            // Among partitions under full load one is hardly written to.
+            // Under heavy load, one partition is kept nearly idle.
             let plan = &self.context.plan;
             let wait = match (plan.is_heavy, self.part) {
                 _ if plan.has_idle_producers && self.number % 2 == 1 => self.rng.between(2_000, 5_000),
@@ -129,7 +129,7 @@ impl Producer {
         self.progress.is_settled.set(self.open.is_empty());
     }
 
-    /// Sends a few requests, one behind the other: first what is open, then something new.
+    /// Pipelines a few requests: retries first, then new batches.
     async fn round(&mut self) -> Attempt {
         let depth = self.rng.between(1, IN_FLIGHT_MAX) as usize;
         while self.open.len() < depth && !self.context.is_over() {
@@ -147,7 +147,7 @@ impl Producer {
         for (sequence, response) in names.into_iter().zip(responses) {
             let part = response.and_then(|mut response| response.responses.pop()?.partition_responses.pop());
             let Some(part) = part else {
-                self.refused("no answer");
+                self.refused("no response");
                 return Attempt::WrongNode;
             };
             match part.error_code {
@@ -196,9 +196,10 @@ impl Producer {
         }
         let is_next = self.open.front().is_some_and(|pending| pending.sequence == sequence);
         if code == Code::OutOfOrderSequence.kafka() && is_next {
-            // Everything before it is acked: a node that does not know that has lost it, or will take batches twice.
+            // All earlier batches were acked. A node that does not know this has lost them, or will accept
+            // duplicates.
             let what = format!(
-                "node {node} forgot the producer of {} of {TOPIC} {}: {why}",
+                "node {node} lost the producer state for {} in {TOPIC}/{}: {why}",
                 self.open[0].ids[0], self.part
             );
             self.context.report(Invariant::NoDuplicates, what);
@@ -206,13 +207,13 @@ impl Producer {
     }
 
     fn refused(&self, why: &str) {
-        self.context.log_verbose(|| format!("producer {} of {TOPIC} {}: {why}", self.number, self.part));
+        self.context.log_verbose(|| format!("producer {} of {TOPIC}/{}: {why}", self.number, self.part));
         why.clone_into(&mut self.progress.refusal.borrow_mut());
     }
 
     fn pack(&mut self) -> PendingBatch {
-        let (producer_id, producer_epoch) = self.identity.expect("it has one before it sends");
-        let mut builder = BatchBuilder::new(1 << 20, Compression::None).expect("no codec is asked for");
+        let (producer_id, producer_epoch) = self.identity.expect("the producer id is obtained before the first send");
+        let mut builder = BatchBuilder::new(1 << 20, Compression::None).expect("no codec is needed");
         let sequence = self.next_sequence;
         builder.set_sequence(Sequence { producer_id, producer_epoch, base_sequence: sequence });
         let is_large = self.context.plan.is_heavy || self.rng.below(100) < self.context.plan.large;
@@ -248,7 +249,7 @@ impl Producer {
         let Some(response) = response else { return false };
         if response.error_code != codes::NONE {
             self.refused(&format!(
-                "no producer id of node {}: {}",
+                "failed to get a producer id from node {}: {}",
                 self.partition_client.node() + 1,
                 response.error_code
             ));

@@ -1,5 +1,6 @@
-//! A queue beside the topic: somebody feeds it, workers of its share group compete for its records, and when all troubles are over
-//! it must become empty, on every disk, with each record done or among the dead letters.
+//! A queue beside the main topic. A producer feeds it and the workers of its share group compete for the
+//! records. After all faults have ended it must drain and free its files on every disk, with each record
+//! accepted or dead-lettered.
 
 mod worker;
 
@@ -28,17 +29,17 @@ use worker::Worker;
 
 const QUEUE: &str = "jobs";
 const DEAD_LETTERS: &str = "dlq.jobs";
-/// The oracle knows nothing of them.
+/// The oracle does not track these topics.
 pub(super) const TOPICS: [&str; 2] = [QUEUE, DEAD_LETTERS];
 const LOCK: Duration = Duration::from_secs(1);
 const DELIVERIES_MAX: u8 = 3;
 
-/// See the head of this file.
+/// The queue under test and its delivery history.
 pub(super) struct Queue {
     context: Rc<ClusterContext>,
     id: TopicId,
     acquisitions: RefCell<Acquisitions>,
-    /// Workers, and whoever feeds them, that have not ended.
+    /// The number of workers and producers that are still running.
     busy: Cell<u32>,
 }
 
@@ -46,7 +47,7 @@ fn partition_client(context: &Rc<ClusterContext>, topic: &'static str) -> Partit
     PartitionClient::new(context, "worker", context.key(0)).of_topic(topic)
 }
 
-/// Asks one node after the other until one has what is wanted.
+/// Tries one node after another until `attempt` succeeds, and reports a violation on timeout.
 async fn request_with_retry<T>(
     context: &Rc<ClusterContext>,
     topic: &'static str,
@@ -66,7 +67,7 @@ async fn request_with_retry<T>(
 }
 
 impl Queue {
-    /// Makes it and sets its workers to work, where the plan has any.
+    /// Creates the queue and starts its workers, if the plan has any.
     pub(super) async fn begin(context: &Rc<ClusterContext>) -> Option<Rc<Queue>> {
         let workers = Some(context.plan.workers).filter(|workers| *workers > 0)?;
         let delay_ms = [0, 0, 150][Chance::of(context.plan.seed, 0x7000).below(3) as usize];
@@ -92,7 +93,7 @@ impl Queue {
             let _: CreateTopicsResponse = partition_client.request(Api::CreateTopics, &request).await?;
             verify::topics(context, partition_client.node()).await.ok()?.remove(QUEUE)
         };
-        let id = request_with_retry(context, QUEUE, (Invariant::NodeServes, "is not made"), create).await?;
+        let id = request_with_retry(context, QUEUE, (Invariant::NodeServes, "is not created"), create).await?;
         let acquisitions = RefCell::new(Acquisitions::new(DELIVERIES_MAX, LOCK));
         let queue =
             Rc::new(Queue { context: context.clone(), id, acquisitions, busy: Cell::new(workers + 1) });
@@ -120,7 +121,7 @@ impl Queue {
     }
 
     async fn produce(&self, partition_client: &mut PartitionClient, count: u64, bytes: u64) -> Option<()> {
-        let mut builder = BatchBuilder::new(1 << 20, Compression::None).expect("no codec is asked for");
+        let mut builder = BatchBuilder::new(1 << 20, Compression::None).expect("no codec is needed");
         let (wall, value) = (UnixMillis(self.context.backend.wall_ms()), vec![7; bytes as usize]);
         (0..count)
             .for_each(|_| _ = builder.append(wall, None, Some(&value), &[]).expect("small records fit"));
@@ -139,7 +140,7 @@ impl Queue {
         Some(())
     }
 
-    /// When all troubles are over, and nobody sends anything new.
+    /// Drains and checks the queue, after all faults have ended and the producer has stopped.
     pub(super) async fn finish(self: &Rc<Self>) {
         let context = &self.context;
         context.until(RECOVERY_TIMEOUT, || self.busy.get() == 0).await;
@@ -151,7 +152,7 @@ impl Queue {
         request_with_retry(
             context,
             QUEUE,
-            (Invariant::RecoversAfterFaults, "frees nothing at once that a dead worker had"),
+            (Invariant::RecoversAfterFaults, "does not promptly release the records of a disconnected worker"),
             hand_on,
         )
         .await;
@@ -165,7 +166,7 @@ impl Queue {
         if !context.until(RECOVERY_TIMEOUT, || self.stored().is_empty()).await {
             context.report(
                 Invariant::EmptyQueueFreesDisk,
-                format!("{QUEUE} is empty, and {}", self.stored().join(", ")),
+                format!("{QUEUE} is empty, but {}", self.stored().join(", ")),
             );
         }
         let read =
@@ -183,7 +184,7 @@ impl Queue {
         }
     }
 
-    /// Its files on all disks, in words.
+    /// Describes the queue's files on all disks.
     fn stored(&self) -> Vec<String> {
         let files = self.context.used().flat_map(|sim_node| {
             let files = sim_node.machine.world().files().into_iter();
@@ -193,7 +194,7 @@ impl Queue {
     }
 }
 
-/// The offsets that the dead letters name.
+/// The source offsets of the dead-letter records.
 async fn dead_letters(
     context: &Rc<ClusterContext>,
     partition_client: &mut PartitionClient,

@@ -1,5 +1,5 @@
-//! Readers of one partition. One reads on from the start, over every change of leader; another asks now and then, any node, where
-//! the partition ends. Neither may ever be sent back.
+//! Readers of one partition. One consumes from the start across leader changes; another polls random nodes
+//! for the start and end offsets. Neither may ever see an offset move back.
 
 use super::FAILOVER_TIMEOUT;
 use super::context::ClusterContext;
@@ -21,21 +21,21 @@ use flumen_model::batch::Batches;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Kafka's special times.
+/// Kafka's special timestamps for ListOffsets.
 pub(super) const LATEST: i64 = -1;
 pub(super) const EARLIEST: i64 = -2;
 
-/// Reads on until nobody sends any more.
+/// Consumes until the workload ends.
 pub(super) async fn follow(context: Rc<ClusterContext>, part: u32) {
     let mut partition_client = PartitionClient::new(&context, "reader", context.key(part));
     let mut rng = Chance::of(context.plan.seed, 0x2000 + u64::from(part));
     let mut next = 0;
     while !context.is_over() {
         if rng.one_in(1, if context.plan.has_aggressive_clients { 2 } else { 10 }) {
-            // Metadata may be old: whoever is asked must know whether it leads.
+            // A client's metadata may be stale, so every node must know whether it is the leader.
             partition_client.connect_to(rng.below(context.plan.nodes as u64) as usize);
         }
-        // What an operator deletes is passed by.
+        // Skip records that the operator has deleted.
         next = next.max(context.start_of(partition_client.key()));
         match fetch(&context, &mut partition_client, next, rng.skewed(1, 1 << 18) as i32).await {
             Some((reached, _)) => next = reached,
@@ -46,8 +46,8 @@ pub(super) async fn follow(context: Rc<ClusterContext>, part: u32) {
     }
 }
 
-/// Reads everything from the start, again and again: what lies on disks for long is looked at, too. Whatever one disk has lost,
-/// others have, and a reader gets it from them in time.
+/// Repeatedly reads everything from the start, so that old data on disk is read too. If one disk has lost
+/// data, the other replicas must serve it in time.
 pub(super) async fn reread(context: Rc<ClusterContext>, part: u32) {
     let key = context.key(part);
     let mut partition_client = PartitionClient::new(&context, "rereader", key);
@@ -63,7 +63,8 @@ pub(super) async fn reread(context: Rc<ClusterContext>, part: u32) {
             if waited > FAILOVER_TIMEOUT && next < context.end_of(key) {
                 let words = context.describe(key);
                 let what = format!(
-                    "nobody has given {words} from {next} on for {waited:?}, and one disk has rotted"
+                    "no node has served {words} from offset {next} for {waited:?}, although only one \
+                     disk has bit rot"
                 );
                 return context.report(Invariant::AvailableDuringFault, what);
             }
@@ -72,7 +73,8 @@ pub(super) async fn reread(context: Rc<ClusterContext>, part: u32) {
     }
 }
 
-/// Reads once from an offset on, and gives the next one with what was read; none when this node does not serve the partition.
+/// Fetches once. Returns the next offset and the batches, or `None` if this node does not serve the
+/// partition.
 pub(super) async fn fetch(
     context: &ClusterContext,
     partition_client: &mut PartitionClient,
@@ -112,7 +114,8 @@ pub(super) async fn fetch(
             if code == Code::OffsetOutOfRange.kafka() && next >= trimmed {
                 let (node, words) = (node + 1, context.describe(key));
                 let what = format!(
-                    "node {node} sends a reader of {words} away, who is at {next}, and all below {known} is acked or read"
+                    "node {node} returns OFFSET_OUT_OF_RANGE for {words} at {next}, but all offsets \
+                     below {known} were acked or read"
                 );
                 context.report(Invariant::NoOffsetReset, what);
             }
@@ -134,7 +137,7 @@ fn take(
     context.log_verbose(|| {
         let ends = reading.batches.last().map(|batch| batch.1);
         let (node, words) = (node + 1, context.describe(key));
-        format!("node {node} gives {words} from {next} to {ends:?}, which ends at {high_watermark}")
+        format!("node {node} returns {words} from {next} to {ends:?}, high watermark {high_watermark}")
     });
     for batch in Batches::new(records) {
         let acker = context.observed.terms.borrow().acker(key, batch.base_offset().0);
@@ -147,18 +150,18 @@ fn take(
     (reading.batches.last().map_or(next, |batch| batch.1), reading)
 }
 
-/// What is acked or read lies before the end, whichever node says where that is.
+/// The end offset from any node must cover all records that were acked or read.
 fn check_end(context: &ClusterContext, key: PartitionKey, node: usize, what: &str, known: u64, end: u64) {
     if end < known {
         let (node, words) = (node + 1, context.describe(key));
         let what =
-            format!("{what} on node {node} says that {words} ends at {end}, and it ended at {known} before");
+            format!("{what} on node {node} says that {words} ends at {end}, but it ended at {known} before");
         context.report(Invariant::EndOffsetMonotonic, what);
     }
     context.note_end(key, end);
 }
 
-/// Asks any node where a partition ends, or begins, until nobody sends any more.
+/// Polls random nodes for the partition's start and end offsets until the workload ends.
 pub(super) async fn watch_ends(context: Rc<ClusterContext>, part: u32) {
     let key = context.key(part);
     let mut partition_client = PartitionClient::new(&context, "watcher", key);
@@ -173,8 +176,8 @@ pub(super) async fn watch_ends(context: Rc<ClusterContext>, part: u32) {
         } else {
             let known = context.end_of(key);
             if let Some(end) = offset_of(&mut partition_client, LATEST).await {
-                context.count("ends told", 1);
-                check_end(&context, key, partition_client.node(), "a look for the end", known, end);
+                context.count("end offsets listed", 1);
+                check_end(&context, key, partition_client.node(), "ListOffsets", known, end);
             }
         }
         let wait = rng.skewed(5, if context.plan.has_aggressive_clients { 30 } else { 400 });
@@ -182,20 +185,21 @@ pub(super) async fn watch_ends(context: Rc<ClusterContext>, part: u32) {
     }
 }
 
-/// What was deleted stays so, whichever node says where a partition begins.
+/// The start offset from any node must not be below an earlier deletion.
 fn check_start(context: &ClusterContext, key: PartitionKey, node: usize, known: u64, start: u64) {
-    context.count("starts told", 1);
+    context.count("start offsets listed", 1);
     if start < known {
         let (node, words) = (node + 1, context.describe(key));
         let what = format!(
-            "node {node} says that {words} begins at {start}, and all below {known} was deleted before"
+            "node {node} says that {words} starts at {start}, but all offsets below {known} were \
+             deleted before"
         );
         context.report(Invariant::NoOffsetReset, what);
     }
     context.note_start(key, start);
 }
 
-/// The offset of a special time, if the node that is asked says one.
+/// Sends ListOffsets for a special timestamp to the current node.
 pub(super) async fn offset_of(partition_client: &mut PartitionClient, time: i64) -> Option<u64> {
     let number = partition_client.key().number as i32;
     let wanted = ListOffsetsPartition::default().with_partition_index(number).with_timestamp(time);

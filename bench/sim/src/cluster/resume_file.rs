@@ -1,5 +1,5 @@
-//! What a long run has done, in a file that lets it go on after an interruption: a line for each seed that has ended. A seed that
-//! broke a promise stays open, and is run again first.
+//! The resume file of a long run: one line per finished seed, so that the run can continue after an
+//! interruption. Failed seeds are run again first.
 
 use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
@@ -7,27 +7,28 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 use std::time::Duration;
 
-/// See the head of this file.
+/// The recorded progress of a run.
 #[derive(Debug, Default)]
 pub(super) struct ResumeFile {
     file: Option<File>,
     /// The first seed of the run.
     pub(super) first: u64,
-    /// Seeds that kept every promise.
+    /// Seeds that passed.
     pub(super) clean: BTreeSet<u64>,
-    /// Seeds that broke one when they ran last.
+    /// Seeds that failed the last time they ran.
     pub(super) broken: BTreeSet<u64>,
-    /// How long the run has lasted.
+    /// The total run time so far.
     pub(super) spent: Duration,
 }
 
 impl ResumeFile {
-    /// One that is written nowhere.
+    /// Progress that is kept in memory only.
     pub(super) fn new(first: u64) -> ResumeFile {
         ResumeFile { first, ..ResumeFile::default() }
     }
 
-    /// Goes on with the run in a file, or begins one there at `first`. `about` is all else that decides what a seed does.
+    /// Resumes the run in a file, or starts one there at seed `first`. `about` describes all other parameters
+    /// that affect a seed.
     pub(super) fn open(path: &Path, about: &str, first: u64) -> io::Result<ResumeFile> {
         let mut file = OpenOptions::new().read(true).append(true).create(true).open(path)?;
         let (head, mut text) = (format!("flumen-sim {about}, from seed "), String::new());
@@ -35,9 +36,9 @@ impl ResumeFile {
             text = format!("{head}{first}\n");
             file.write_all(text.as_bytes())?;
         }
-        // A line without an end was being written when the run was killed.
+        // A line without a newline was being written when the run was killed.
         let whole = &text[..text.rfind('\n').map_or(0, |end| end + 1)];
-        let other = || io::Error::other(format!("it is not of a run with {about}: name another file"));
+        let other = || io::Error::other(format!("the file does not belong to a run with {about}; choose another file"));
         let resumed = ResumeFile::parse(whole, &head).ok_or_else(other)?;
         file.set_len(whole.len() as u64)?;
         Ok(ResumeFile { file: Some(file), ..resumed })
@@ -61,7 +62,7 @@ impl ResumeFile {
         set.insert(seed);
     }
 
-    /// A seed has ended when the run had lasted so long.
+    /// Records a finished seed and the total run time so far.
     pub(super) fn note(&mut self, seed: u64, is_clean: bool, spent: Duration) -> io::Result<()> {
         self.take(seed, is_clean, spent);
         let line = format!("{} {seed} {}\n", spent.as_millis(), if is_clean { "clean" } else { "broken" });
@@ -74,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_that_was_killed_within_a_line_goes_on_with_what_is_open() {
+    fn a_run_killed_in_the_middle_of_a_line_resumes_with_its_failed_seeds() {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         let mut resumed = ResumeFile::open(file.path(), "all", 7).unwrap();
         for (seed, is_clean) in [(7, true), (9, false), (10, false), (9, true)] {
@@ -89,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_something_else_is_refused_and_left_as_it_is() {
+    fn an_unrelated_file_is_rejected_and_left_unchanged() {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         file.write_all(b"notes\nand more").unwrap();
         assert!(ResumeFile::open(file.path(), "all", 1).is_err());

@@ -1,4 +1,4 @@
-//! One seed from three empty disks to the last check.
+//! Runs one cluster seed, from empty disks to the final checks.
 
 use super::checks::{ExpectedPartition, judge_copies};
 use super::context::{ClusterContext, Observations};
@@ -31,35 +31,35 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Something turns in circles beyond this.
+/// More polls than this indicate a livelock.
 const POLLS_MAX: u64 = 100_000_000;
-/// All work undisturbed for so long before anything happens.
+/// The fault-free time at the start of a run.
 const WARM_UP: Duration = Duration::from_millis(300);
-/// An operator asks for something within this time, and a member is told something.
+/// The maximum wait for an operator request or a member assignment to synchronize a fault with.
 const SYNC_POINT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Before the end of a trouble.
+/// Availability is checked this long before the fault ends.
 const LOOKS_BEFORE: Duration = Duration::from_millis(100);
-/// Lines of a story that are the machines' own, for whoever wants to hear everything.
+/// The number of machine-level events appended to the event log in verbose mode.
 const MACHINE_LINES: usize = 60;
 
-/// What came of a seed.
+/// The result of a seed.
 #[derive(Debug)]
 pub struct ClusterVerdict {
-    /// What was run.
+    /// The plan that was run.
     pub plan: ClusterPlan,
-    /// The first promise that was broken.
+    /// The first violation.
     pub violation: Option<Violation>,
-    /// What happened how often.
+    /// Event counts.
     pub stats: Stats,
-    /// A number over everything that happened: the same seed and plan give the same.
+    /// A hash of all events: the same seed and plan give the same hash.
     pub trace: u64,
-    /// Simulated events.
+    /// The number of simulated events.
     pub events: u64,
-    /// What happened last, when the story was kept.
+    /// The last events, if the event log was enabled.
     pub event_log: Vec<String>,
 }
 
-/// Lives through a plan.
+/// Runs a plan.
 pub fn run(plan: &ClusterPlan, event_log: EventLog) -> ClusterVerdict {
     let (is_enabled, verbose) = (event_log.is_enabled(), event_log.is_verbose());
     let observed = Rc::new(Observations::new(event_log, &plan.except));
@@ -98,7 +98,7 @@ pub fn run(plan: &ClusterPlan, event_log: EventLog) -> ClusterVerdict {
 }
 
 thread_local! {
-    /// The disks of nodes that were only formatted, by nodes and cores: the same for all seeds.
+    /// Cache of freshly formatted disks by node count and core count, shared by all seeds.
     static FORMATTED: RefCell<BTreeMap<(usize, usize), Vec<MemWorld>>> = const { RefCell::new(BTreeMap::new()) };
 }
 
@@ -129,11 +129,11 @@ fn live(plan: &ClusterPlan, cluster: &MemCluster, machines: &[ClusterMachine], o
         run_script(&context).await;
     };
     if let Err(error) = cluster.run(seed, script) {
-        observed.oracle.borrow_mut().report(Invariant::NodeServes, format!("the machines: {error}"));
+        observed.oracle.borrow_mut().report(Invariant::NodeServes, format!("the simulated machines failed: {error}"));
     }
 }
 
-/// Starts the clients that work all the time.
+/// Starts the clients that run throughout the seed.
 fn begin_clients(context: &Rc<ClusterContext>) -> Vec<Rc<Progress>> {
     let backend = &context.backend;
     let mut clients = Vec::new();
@@ -214,11 +214,12 @@ async fn run_script(context: &Rc<ClusterContext>) {
     for fault in under_way {
         fault.await;
     }
-    context.log(|| "all troubles are over".to_string());
+    context.log(|| "all faults have ended".to_string());
     context.heal_links();
     context.sim_nodes.iter().for_each(|sim_node| sim_node.heal());
     reshaped.await;
-    // Machines that have left refuse connections from now on: the judges ask all by turns, and would spend their time on silent ones.
+    // Make removed machines refuse connections: the final checks try all nodes in turn, and would waste their
+    // time on timeouts.
     for sim_node in context.sim_nodes.iter().filter(|sim_node| !sim_node.is_used()) {
         sim_node.machine.start(|_| vec![|_| async {}]);
     }
@@ -232,7 +233,7 @@ async fn run_script(context: &Rc<ClusterContext>) {
     verify::all_is_there(context).await;
 }
 
-/// One node is in trouble, and clients must be served by the others before it is over.
+/// Injects one fault and checks that the other nodes serve all clients before it ends.
 async fn check_failover(context: &Rc<ClusterContext>, steady: &[Rc<Progress>], fault: ClusterFault) {
     verify::all_are_served(context, steady).await;
     let (description, duration) = (format!("{:?} of {:?}", fault.kind, fault.target), fault.duration);
@@ -253,7 +254,7 @@ async fn check_failover(context: &Rc<ClusterContext>, steady: &[Rc<Progress>], f
     under_way.await;
 }
 
-/// The machines remember their last writes alone.
+/// Polls often, because a machine remembers only its last writes.
 async fn look_at_disks(context: Rc<ClusterContext>) {
     loop {
         context.look_at_disks();
@@ -261,7 +262,7 @@ async fn look_at_disks(context: Rc<ClusterContext>) {
     }
 }
 
-/// Waits until there is a cluster with a topic.
+/// Waits until the cluster is up, and creates the main topic.
 async fn forms(context: &Rc<ClusterContext>) -> bool {
     let until = context.backend.now().plus(BOOTSTRAP_TIMEOUT);
     let mut partition_client = PartitionClient::new(context, "operator", context.key(0));
@@ -270,7 +271,7 @@ async fn forms(context: &Rc<ClusterContext>) -> bool {
         if context.used().all(|sim_node| sim_node.is_ready()) {
             match create(context, &mut partition_client).await {
                 Ok(()) => {
-                    context.log(|| format!("there is a topic {TOPIC}"));
+                    context.log(|| format!("created topic {TOPIC}"));
                     context.observed.oracle.borrow_mut().topics.created(context.topic());
                     return true;
                 }
@@ -282,7 +283,7 @@ async fn forms(context: &Rc<ClusterContext>) -> bool {
     }
     context.report(
         Invariant::NodeServes,
-        format!("no cluster with a topic after {BOOTSTRAP_TIMEOUT:?}: {refusal}"),
+        format!("failed to create the topic within {BOOTSTRAP_TIMEOUT:?}: {refusal}"),
     );
     false
 }
@@ -298,7 +299,7 @@ async fn create(context: &ClusterContext, partition_client: &mut PartitionClient
         .with_configs(vec![replicas_min]);
     let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(5_000);
     let response: Option<CreateTopicsResponse> = partition_client.request(Api::CreateTopics, &request).await;
-    let response = response.and_then(|mut response| response.topics.pop()).ok_or("no answer")?;
+    let response = response.and_then(|mut response| response.topics.pop()).ok_or("no response")?;
     let is_there = [codes::NONE, Code::TopicExists.kafka()].contains(&response.error_code);
     let why = || {
         format!("node {}: {} {:?}", partition_client.node() + 1, response.error_code, response.error_message)
@@ -306,7 +307,7 @@ async fn create(context: &ClusterContext, partition_client: &mut PartitionClient
     if is_there { Ok(()) } else { Err(why()) }
 }
 
-/// All nodes are gone: what lies on their disks is the same.
+/// Compares the replicas on disk after all nodes have stopped.
 fn compare(plan: &ClusterPlan, machines: &[ClusterMachine], observed: &Observations) {
     let mut found = Vec::new();
     let wanted = wanted(&observed.oracle.borrow());
@@ -319,9 +320,9 @@ fn compare(plan: &ClusterPlan, machines: &[ClusterMachine], observed: &Observati
             found.push(Some(Vec::new()));
             continue;
         }
-        // What has rotted is called damaged. What is not called so is as good as everywhere else.
+        // Skip a disk with bit rot if it is reported as corrupt. Otherwise it must match the other replicas.
         if has_bit_rot(node) && is_reported_corrupt(machine.world().copy(), plan.seed) {
-            observed.stats.borrow_mut().count("disks that are called damaged", 1);
+            observed.stats.borrow_mut().count("disks reported as corrupt", 1);
             found.push(None);
             continue;
         }
@@ -330,17 +331,17 @@ fn compare(plan: &ClusterPlan, machines: &[ClusterMachine], observed: &Observati
         match copied {
             Ok(copies) => found.push(Some(copies)),
             Err(error) => {
-                let what = format!("{} cannot be read when it is over: {error}", machine.name());
+                let what = format!("failed to read the disk of {} after the run: {error}", machine.name());
                 return observed.oracle.borrow_mut().report(Invariant::CorruptionReported, what);
             }
         }
     }
     let mut report = |invariant, what| observed.oracle.borrow_mut().report(invariant, what);
     let compared = judge_copies(&found, &wanted, REPLICAS, &mut report);
-    observed.stats.borrow_mut().count("bytes that two nodes have alike", compared);
+    observed.stats.borrow_mut().count("bytes compared between replicas", compared);
 }
 
-/// Whether a stopped node's directory is refused, or `flumen check` finds something wrong with it.
+/// Whether `flumen check` rejects a stopped node's directory or finds corruption in it.
 fn is_reported_corrupt(disk: MemWorld, seed: u64) -> bool {
     let report = check(MemMachine::new(disk, seed), DATA.into(), sim_node::limits());
     !report.is_ok_and(|report| {
@@ -349,7 +350,7 @@ fn is_reported_corrupt(disk: MemWorld, seed: u64) -> bool {
     })
 }
 
-/// All partitions that are there, with the newest log start that anybody asked for.
+/// All existing partitions, each with the highest log start offset that was requested.
 fn wanted(oracle: &Oracle) -> Vec<ExpectedPartition> {
     let keys = oracle.topics.live().flat_map(|run| run.keys().map(|key| (run.name.clone(), key)));
     keys.map(|(topic, key)| ExpectedPartition {

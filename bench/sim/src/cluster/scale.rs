@@ -1,6 +1,6 @@
-//! A very large cluster of shipped nodes, without clients: what it keeps, what it says while nothing happens, and how long all
-//! partitions take to be led again after a machine's death. Simulated time knows timers, links and disks, and no processor's work:
-//! that is told by the time that the simulation itself takes.
+//! Cost measurement of a very large cluster of shipped nodes without clients: metadata size, idle traffic,
+//! and the time until all partitions have a leader again after a machine fails. Simulated time covers timers,
+//! links and disks but not CPU work, which shows in the simulation's own run time.
 
 use super::REPLICAS;
 use super::sim_node::{self, NodeObserver};
@@ -19,14 +19,14 @@ use std::time::Duration;
 
 const TOPIC_PARTITIONS: usize = 2_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// After so long without a change, all groups rest that can.
+/// All Raft groups that can quiesce have done so after this much idle time.
 const QUIESCES_AFTER: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Lets so many nodes with so many partitions live, and tells each figure when it is known.
+/// Simulates a cluster of the given size and reports each result as soon as it is known.
 ///
 /// # Errors
-/// What keeps the machines from running.
+/// The simulated machines deadlock.
 pub fn run(nodes: usize, partitions: usize, report: impl Fn(String) + 'static) -> std::io::Result<()> {
     report(format!("metadata: {} bytes", metadata_bytes(nodes, partitions)));
     let cluster = MemCluster::new();
@@ -58,15 +58,15 @@ pub fn run(nodes: usize, partitions: usize, report: impl Fn(String) + 'static) -
             }
         }
         until_led(&backend, &handles, partitions).await;
-        report(format!("{partitions} partitions are led"));
-        count_heartbeats(&backend, &handles, "at rest", &report).await;
+        report(format!("{partitions} partitions have a leader"));
+        count_heartbeats(&backend, &handles, "idle", &report).await;
         machines[nodes - 1].cut_power();
         handles.pop();
         report(format!(
-            "a machine is dead: all are led again after {:.1?}",
+            "a machine failed: all partitions have a leader again after {:.1?}",
             until_led(&backend, &handles, partitions).await
         ));
-        count_heartbeats(&backend, &handles, "while it is away", &report).await;
+        count_heartbeats(&backend, &handles, "with one node offline", &report).await;
     };
     cluster.run(1, script).map(drop)
 }
@@ -86,7 +86,7 @@ fn topics(partitions: usize) -> impl Iterator<Item = (String, u32)> {
         .map(move |first| (format!("topic-{first}"), TOPIC_PARTITIONS.min(partitions - first) as u32))
 }
 
-/// The partitions that the nodes lead, and the heartbeats that they have sent.
+/// The number of partitions with a leader, and of heartbeats sent so far.
 async fn look(backend: &MemBackend, handles: &[Arc<Handle>]) -> (usize, u64) {
     handles.iter().for_each(|handle| handle.request_reports());
     backend.sleep(POLL_INTERVAL).await;
@@ -113,10 +113,10 @@ async fn count_heartbeats(
     report("counting for a second".to_owned());
     backend.sleep(Duration::from_secs(1) - POLL_INTERVAL).await;
     let sent = look(backend, handles).await.1 - before;
-    report(format!("{when}: {} heartbeats and answers a second from each node", sent / handles.len() as u64));
+    report(format!("{when}: {} heartbeats and responses per second from each node", sent / handles.len() as u64));
 }
 
-/// What a checkpoint of the same topics takes.
+/// The size of a metadata snapshot with the same topics.
 fn metadata_bytes(nodes: usize, partitions: usize) -> usize {
     let id = |bits: u32| TopicId::from_random(bits.into()).0;
     let members = (1..=nodes as u32).map(|node| Member {
@@ -144,7 +144,7 @@ fn metadata_bytes(nodes: usize, partitions: usize) -> usize {
     });
     let mut metadata = Metadata::new();
     for (command, index) in bootstrap.into_iter().chain(creations).zip(1..) {
-        metadata.apply(index, &command.encode()).expect("nothing speaks against it");
+        metadata.apply(index, &command.encode()).expect("the command is valid");
     }
     metadata.snapshot().len()
 }

@@ -1,12 +1,13 @@
-//! The smallest case that still breaks the same promise: troubles are left out, half of them at once and then one by one, then
-//! producers and partitions. Each try is a whole run; there is a bound on tries.
+//! Shrinks a failing cluster plan to the smallest one that violates the same invariant. It removes faults,
+//! first in halves and then one by one, then partitions and clients. Each attempt is a full run, so their
+//! number is bounded.
 
 use super::plan::ClusterPlan;
 use super::run::{ClusterVerdict, run};
 use crate::oracle::Invariant;
 use crate::report::EventLog;
 
-/// Tries at most.
+/// The maximum number of attempts.
 const TRIES_MAX: usize = 60;
 
 struct Shrinker {
@@ -16,7 +17,7 @@ struct Shrinker {
 }
 
 impl Shrinker {
-    /// Whether a plan breaks the same promise; then it is the best one.
+    /// Runs a plan, and keeps it as the best one if it violates the same invariant.
     fn fails(&mut self, plan: ClusterPlan) -> bool {
         if self.tries >= TRIES_MAX || plan == self.best {
             return false;
@@ -44,7 +45,7 @@ impl Shrinker {
     }
 }
 
-/// A plan without some troubles; what comes behind them comes when it did.
+/// The plan without some faults. Later faults keep their start times.
 fn without(plan: &ClusterPlan, from: usize, count: usize) -> ClusterPlan {
     let mut plan = plan.clone();
     let to = (from + count).min(plan.faults.len());
@@ -55,7 +56,7 @@ fn without(plan: &ClusterPlan, from: usize, count: usize) -> ClusterPlan {
     plan
 }
 
-/// Shrinks a plan that broke a promise, and runs the result once more with its story. Says in how many runs.
+/// Shrinks a failing plan and reruns the result with the event log enabled. Also returns the number of runs.
 pub fn shrink(plan: &ClusterPlan, invariant: Invariant) -> (ClusterVerdict, usize) {
     let mut shrinker = Shrinker { invariant, best: plan.clone(), tries: 0 };
     shrinker.fewer_faults();

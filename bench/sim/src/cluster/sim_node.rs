@@ -1,4 +1,4 @@
-//! A machine with the shipped node on it, which is started again whenever it is gone, as a supervisor would.
+//! A simulated machine that runs the shipped node, and restarts it whenever it exits, as a supervisor would.
 
 use super::TOPIC;
 use super::context::ClusterContext;
@@ -21,38 +21,38 @@ use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// Where a node listens, on its own machine.
+/// The ports that every node listens on.
 const NATIVE_PORT: u16 = 9644;
 const KAFKA_PORT: u16 = 9092;
 const PEERS_PORT: u16 = 9555;
-/// A supervisor starts a node again after this long at the earliest.
+/// The supervisor's minimum restart delay.
 const RESTART_DELAY: Duration = Duration::from_millis(50);
-/// A shard's journal: small, so that its files are used again.
+/// The size of a shard's journal: small, so that its files are recycled.
 const JOURNAL_BYTES: u64 = 16 << 20;
 
-/// A machine and what runs on it now.
+/// A machine and its current process.
 pub(super) struct SimNode {
-    /// From 0.
+    /// The 0-based index of the machine.
     pub(super) number: usize,
     pub(super) machine: ClusterMachine,
     config: NodeConfig,
     backend: MemBackend,
     running: RefCell<Running>,
-    /// It is a part of the cluster, or shall become one.
+    /// The node is a cluster member, or is joining.
     is_used: Cell<bool>,
-    /// It is not started again before this.
+    /// The node is not restarted before this time.
     down_until: Cell<u64>,
-    /// Its node may give up: its disk does not do what it must.
+    /// The node may exit with an error, because its disk is faulty.
     may_fail: Cell<bool>,
-    /// Bits of its disk have flipped.
+    /// The disk has suffered bit rot.
     has_bit_rot: Cell<bool>,
-    /// When it last got an empty disk.
+    /// When the disk was last replaced with an empty one.
     disk_lost_at: Cell<Option<u64>>,
     faults: RefCell<Faults>,
     slowness: Slowness,
-    /// Since when nothing runs there.
+    /// Since when the process has been down or paused.
     silent_since: Cell<Option<u64>>,
-    /// When its process began.
+    /// When the current process started.
     began_at: Cell<u64>,
 }
 
@@ -63,7 +63,7 @@ struct Running {
     seen: Arc<NodeObserver>,
 }
 
-/// What the node tells.
+/// Records the node's readiness and fatal error.
 #[derive(Default)]
 pub(super) struct NodeObserver {
     pub(super) ready: OnceLock<()>,
@@ -82,7 +82,7 @@ impl Observer for NodeObserver {
     }
 }
 
-/// Machines have addresses and no names.
+/// Resolves IP addresses only: simulated machines have no host names.
 #[derive(Debug)]
 struct Addresses;
 
@@ -92,12 +92,12 @@ impl Names for Addresses {
     }
 }
 
-/// The address of a machine, by its number from 0.
+/// The IP address of the machine with this 0-based index.
 pub(super) fn ip(number: usize) -> IpAddr {
     [10, 0, 0, number as u8 + 1].into()
 }
 
-/// Where the Kafka clients of a node go.
+/// A node's Kafka address.
 pub(super) fn kafka(number: usize) -> SocketAddr {
     SocketAddr::new(ip(number), KAFKA_PORT)
 }
@@ -107,12 +107,12 @@ pub(super) fn limits() -> Limits {
     Limits { journal_bytes: JOURNAL_BYTES, ..Limits::simulation() }
 }
 
-/// Where the native clients of a node go.
+/// A node's native protocol address.
 pub(super) fn native(number: usize) -> SocketAddr {
     SocketAddr::new(ip(number), NATIVE_PORT)
 }
 
-/// What a node is started with, in a cluster that begins with so many.
+/// The configuration of a node in a cluster with `nodes` initial members.
 pub(super) fn config(number: usize, nodes: usize, cores: usize) -> NodeConfig {
     let own = |port| SocketAddr::new(ip(number), port);
     let member = |number: usize| {
@@ -148,8 +148,8 @@ pub(super) fn config(number: usize, nodes: usize, cores: usize) -> NodeConfig {
     }
 }
 
-/// The configuration of a node in a plan. Where the cluster keeps its three nodes, one of them has a default that would delete
-/// every record at once.
+/// A node's configuration in a plan. Without topology changes, one node gets a default retention that would
+/// delete every record at once.
 fn planned_config(number: usize, plan: &ClusterPlan) -> NodeConfig {
     let mut config = config(number, plan.first_nodes(), plan.cores);
     if number == 1 && plan.changes.is_empty() {
@@ -167,7 +167,7 @@ fn start(machine: &ClusterMachine, config: &NodeConfig) -> Running {
 }
 
 impl SimNode {
-    /// Starts the node for the first time, unless it is to join later.
+    /// Starts the node for the first time, unless it joins later.
     pub(super) fn new(
         backend: &MemBackend,
         machine: ClusterMachine,
@@ -198,14 +198,14 @@ impl SimNode {
         }
     }
 
-    /// What may go wrong on its machine from now on.
+    /// Changes the machine's fault settings.
     pub(super) fn change_faults(&self, change: impl FnOnce(&mut Faults)) {
         let mut faults = self.faults.borrow_mut();
         change(&mut faults);
         self.machine.world().set_faults(faults.clone());
     }
 
-    /// Whether much that it is asked for takes long.
+    /// Turns high disk latency on or off.
     pub(super) fn set_slow(&self, is_slow: bool) {
         self.change_faults(|faults| {
             let Slowness { files, per_million, most } = self.slowness;
@@ -214,7 +214,7 @@ impl SimNode {
         });
     }
 
-    /// Its disk rots from now on: what is on it may be refused for ever.
+    /// Marks the disk as subject to bit rot: from now on the node may permanently refuse its data.
     pub(super) fn inject_bit_rot(&self) {
         self.has_bit_rot.set(true);
         self.may_fail.set(true);
@@ -224,12 +224,12 @@ impl SimNode {
         self.is_used.get()
     }
 
-    /// Whether its node is started, and started again.
+    /// Sets whether the supervisor starts and restarts the node.
     pub(super) fn set_used(&self, is_used: bool) {
         self.is_used.set(is_used);
     }
 
-    /// Whether its node has heard that it was removed.
+    /// Whether the node has learned that it was removed from the cluster.
     pub(super) fn is_removed(&self) -> bool {
         self.running.borrow().seen.failed.get().is_some_and(|error| error.message.contains("was removed"))
     }
@@ -242,12 +242,12 @@ impl SimNode {
         self.silent_since.set(is_silent.then(|| self.backend.now().0));
     }
 
-    /// Whether nothing had run there for so long, at some moment, nor has since.
+    /// Whether the node had been down for `time` at moment `at`, and has stayed down since.
     pub(super) fn was_silent_for(&self, time: Duration, at: u64) -> bool {
         self.silent_since.get().is_some_and(|since| since + time.as_nanos() as u64 <= at)
     }
 
-    /// Whether one process has run there since, and runs.
+    /// Whether the same process has been running since `time`.
     pub(super) fn runs_since(&self, time: u64) -> bool {
         self.began_at.get() < time && self.process().exit().is_none()
     }
@@ -256,7 +256,7 @@ impl SimNode {
         self.running.borrow().process.clone()
     }
 
-    /// It stays away for so long.
+    /// Delays the next restart by `time`.
     fn keep_down(&self, time: Duration) {
         self.down_until.set(self.backend.now().plus(time).0);
     }
@@ -271,7 +271,7 @@ impl SimNode {
         self.machine.cut_power();
     }
 
-    /// Its disk is lost, and an empty one takes its place.
+    /// Replaces the disk with an empty one.
     pub(super) fn replace_disk(&self, downtime: Duration) {
         self.disk_lost_at.set(Some(self.backend.now().0));
         self.keep_down(downtime);
@@ -286,7 +286,8 @@ impl SimNode {
         self.disk_lost_at.get() >= Some(time)
     }
 
-    /// Kills it, or takes its power, soon after a change of its disk, if it comes to that in this life.
+    /// Kills the process or cuts the power shortly after a matching disk change, if the current process makes
+    /// one.
     pub(super) fn at_change(self: &Rc<SimNode>, trigger: DiskTrigger, downtime: Duration, power: bool) {
         let sim_node = self.clone();
         self.process().at_change(trigger, move || match power {
@@ -295,7 +296,7 @@ impl SimNode {
         });
     }
 
-    /// Tells it to end.
+    /// Requests a clean shutdown.
     pub(super) fn stop(&self, downtime: Duration) {
         self.keep_down(downtime);
         self.running.borrow().handle.stop();
@@ -305,7 +306,7 @@ impl SimNode {
         self.may_fail.set(may_fail || self.has_bit_rot());
     }
 
-    /// Ends what troubles leave behind.
+    /// Ends all faults on this machine.
     pub(super) fn heal(&self) {
         self.process().resume();
         self.down_until.set(0);
@@ -314,7 +315,7 @@ impl SimNode {
         self.machine.world().set_wall_clock(0, 0);
     }
 
-    /// Starts the node again whenever it is gone.
+    /// Restarts the node whenever it exits.
     pub(super) async fn keep_running(self: Rc<SimNode>, context: Rc<ClusterContext>) {
         loop {
             let running = self.running.borrow().clone();
@@ -322,11 +323,11 @@ impl SimNode {
             self.set_silent(true);
             let node = self.number + 1;
             if let Some(error) = running.seen.failed.get() {
-                context.log(|| format!("node {node} gives up: {:?} {error}", error.code));
+                context.log(|| format!("node {node} exits with an error: {:?} {error}", error.code));
                 if !self.may_fail.get() && !self.is_removed() {
                     context.report(
                         Invariant::NodeServes,
-                        format!("node {node} gave up: {:?} {error}", error.code),
+                        format!("node {node} exited with an error: {:?} {error}", error.code),
                     );
                 }
             }
@@ -334,19 +335,19 @@ impl SimNode {
             while self.backend.now().0 < self.down_until.get() || !self.is_used() {
                 self.backend.sleep(Duration::from_millis(10)).await;
             }
-            context.log(|| format!("node {node} is started again"));
+            context.log(|| format!("node {node} restarts"));
             *self.running.borrow_mut() = start(&self.machine, &self.config);
             self.set_silent(false);
             self.began_at.set(self.backend.now().0);
         }
     }
 
-    /// Whether it says that it serves.
+    /// Whether the node has reported that it is ready.
     pub(super) fn is_ready(&self) -> bool {
         self.running.borrow().seen.ready.get().is_some()
     }
 
-    /// What each of its cores says of itself; fewer when it does not answer in time.
+    /// The status report of each core that responds in time.
     pub(super) async fn reports(&self) -> Vec<CoreReport> {
         const BEATS: usize = 20;
         let handle = self.running.borrow().handle.clone();
@@ -365,7 +366,7 @@ impl SimNode {
     }
 }
 
-/// The topic's name as a client says it.
+/// The main topic's name for requests.
 pub(super) fn topic() -> flumen_kafka::messages::TopicName {
     flumen_kafka::messages::TopicName(flumen_kafka::StrBytes::from_static_str(TOPIC))
 }

@@ -1,5 +1,5 @@
-//! Failures that others of this trade have had, each as a scenario of its own: what must come together for them is there in
-//! every seed, and the rest is drawn.
+//! Scenarios that target failures known from other replicated logs. Each forces the conditions for its
+//! failure in every seed; the rest of the plan is random.
 
 use super::NODES;
 use super::fault::{ClusterFault, FaultKind, Target};
@@ -7,10 +7,10 @@ use super::plan::{ClusterPlan, ClusterScenario, Slowness};
 use crate::chance::Chance;
 use std::time::Duration;
 
-/// While one node is in trouble for so long, it shows whether the others go on.
+/// A fault this long shows whether the other nodes keep serving.
 const LONG: Duration = Duration::from_secs(10);
 
-/// What a story wants other than a seed would draw it.
+/// Overrides parts of a randomly drawn plan.
 pub(super) type AdjustPlan = fn(&mut Chance, &mut ClusterPlan);
 
 pub(super) const fn targeted(
@@ -22,11 +22,12 @@ pub(super) const fn targeted(
     ClusterScenario { name, about, kinds, adjust: Some(targeted) }
 }
 
-/// All of them.
+/// All targeted scenarios.
 pub(super) const TARGETED: [ClusterScenario; 22] = [
     targeted(
         "deposed",
-        "A leader that others do not hear goes on taking batches; what it took is cut off later, and it may lead again.",
+        "A partitioned leader keeps accepting batches, which are truncated later; it may become leader \
+         again.",
         &[
             FaultKind::DropOutbound,
             FaultKind::DropInbound,
@@ -42,7 +43,7 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
     ),
     targeted(
         "deposed-coordinator",
-        "The same, and the leader is the one that coordinates the consumer groups.",
+        "Like deposed, but the leader is the group coordinator.",
         &[FaultKind::DropOutbound, FaultKind::CutFromPeers, FaultKind::Pause, FaultKind::Stop],
         |rng, plan| {
             plan.committers = if rng.one_in(1, 2) { 1 } else { 5 };
@@ -64,7 +65,8 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
     ),
     targeted(
         "deaf-leader",
-        "A leader's batches reach its followers and their acks do not come back: its successor commits what it gave up on.",
+        "A leader's batches reach its followers but their acks are lost; its successor commits batches \
+         that timed out.",
         &[FaultKind::DropInbound],
         |rng, plan| {
             (plan.partitions, plan.producers, plan.cores, plan.replicas_min) = (1, 2, 1, 1);
@@ -75,7 +77,7 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
     ),
     targeted(
         "far-apart",
-        "Nodes are far from each other: whoever takes over needs long to learn what the others knew.",
+        "Links between nodes have high latency, so a new leader is slow to learn what was committed.",
         &[FaultKind::Kill, FaultKind::Stop, FaultKind::Power, FaultKind::CutFromPeers],
         |rng, plan| {
             plan.link_delay = Duration::from_millis(rng.between(10, 60));
@@ -91,7 +93,8 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
     ),
     targeted(
         "just-elected",
-        "A leader has votes and nothing else yet: whoever gave them has a disk that hangs, or dies, and the leader is cut off.",
+        "A leader has just been elected when its voter's disk hangs, or its voter dies and the leader \
+         is cut off.",
         &[FaultKind::Kill, FaultKind::HangingDisk, FaultKind::CutFromPeers],
         |rng, plan| {
             (plan.partitions, plan.producers, plan.cores, plan.replicas_min) = (1, 2, 1, 1);
@@ -120,7 +123,7 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
     ),
     targeted(
         "quick-leaders",
-        "Leaders come and go so quickly that nodes have entries that nobody else knows of.",
+        "Leaders change so quickly that nodes hold entries that no other node has.",
         &[FaultKind::KillAtChange, FaultKind::PowerAtChange, FaultKind::CutFromPeers],
         |rng, plan| {
             target_leader(rng, plan, (100, 1_800));
@@ -131,7 +134,7 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
     ),
     targeted(
         "quiet-partition",
-        "One partition is hardly written to while others fill the journals that they share with it.",
+        "One partition is nearly idle while others fill the journal that it shares with them.",
         &[FaultKind::Cut, FaultKind::Kill, FaultKind::SlowDisk],
         |_, plan| {
             (plan.is_heavy, plan.partitions, plan.producers, plan.cores) = (true, 3, 1, 1);
@@ -140,11 +143,12 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
     ),
     targeted(
         "old-metadata",
-        "Nodes die while topics come and go, and begin again with older metadata.",
+        "Nodes crash while topics are created and deleted, and restart with stale metadata.",
         &[FaultKind::KillAtChange, FaultKind::PowerAtChange, FaultKind::Power, FaultKind::Blackout],
         |rng, plan| {
             (plan.has_operator, plan.sync_with_operator) = (true, true);
-            // What one shard has written the metadata's may not know yet: theirs is slow.
+            // Slow down the metadata shard's journal, so that another shard can persist data of a topic that
+            // the durable metadata lacks.
             (plan.cores, plan.partitions, plan.producers) = (2, 1, 1);
             plan.has_slow_disks = rng.one_in(3, 4);
             plan.slowness =
@@ -166,7 +170,7 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
     ),
     targeted(
         "away",
-        "A node is away under full load, for longer than others remember what it lacks.",
+        "A node is offline under full load for longer than the others cache the entries that it misses.",
         &[FaultKind::Kill, FaultKind::Isolate, FaultKind::Power],
         |_, plan| {
             (plan.is_heavy, plan.partitions, plan.producers) = (true, 2, 1);
@@ -176,7 +180,7 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
     ),
     targeted(
         "new-beginning",
-        "A node that was away begins anew with the state of another one; it dies meanwhile, or leads soon after.",
+        "A node that was offline installs a snapshot; it crashes meanwhile, or becomes leader soon after.",
         &[FaultKind::Power, FaultKind::PowerAtChange, FaultKind::Stop],
         |rng, plan| {
             (plan.is_heavy, plan.has_idle_producers, plan.has_operator) = (true, true, false);
@@ -200,7 +204,7 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
                 let dies = next(FaultKind::PowerAtChange, node, away + Duration::from_millis(60), again);
                 return plan.faults.push(ClusterFault { trigger, ..dies });
             }
-            // When it has all of its records again it leads soon.
+            // Once it has caught up, make it the leader soon.
             let soon = Duration::from_millis(rng.between(600, 1_600));
             plan.faults.push(next(FaultKind::Stop, Target::Leader, away + soon, again));
             for _ in 0..2 {
@@ -223,7 +227,7 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
     ),
     targeted(
         "too-few",
-        "A topic wants all replicas, and one is away: nothing is acked meanwhile.",
+        "min.insync.replicas requires all replicas and one is offline: nothing may be acked meanwhile.",
         &[FaultKind::Kill, FaultKind::Power, FaultKind::Pause],
         |rng, plan| {
             (plan.replicas_min, plan.cores) = (3, 1);
@@ -235,13 +239,13 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
     ),
     targeted(
         "one-slow-disk",
-        "One disk hangs, is full or is slow: the others go on without it.",
+        "One disk hangs, is full or is slow; the other nodes must keep serving.",
         &[FaultKind::HangingDisk, FaultKind::FullDisk, FaultKind::SlowDisk],
         |_, plan| one_by_one(plan),
     ),
     targeted(
         "one-node",
-        "One node is cut off, dead or paused for long: the others go on without it.",
+        "One node is cut off, down or paused for a long time; the other nodes must keep serving.",
         &[
             FaultKind::Kill,
             FaultKind::Pause,
@@ -255,40 +259,40 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
     ),
     targeted(
         "at-the-end",
-        "Readers wait at the very end of partitions while leaders die, end and stand still.",
+        "Readers wait at the end of partitions while leaders crash, stop and pause.",
         &[FaultKind::Kill, FaultKind::Stop, FaultKind::Pause],
         |rng, plan| target_leader(rng, plan, (50, 2_500)),
     ),
     targeted(
         "rot",
-        "Bits of one disk flip while it is read and written.",
+        "One disk suffers bit rot while it is read and written.",
         &[FaultKind::BitRot, FaultKind::Kill, FaultKind::Stop],
         |_, plan| plan.faults[0].kind = FaultKind::BitRot,
     ),
     targeted(
         "rotten-leader",
-        "Bits of one disk flip, and everything on it is read again and again while its node leads.",
+        "One disk suffers bit rot, and all its data is read repeatedly while its node is the leader.",
         &[FaultKind::BitRot, FaultKind::Stop],
         |_, plan| {
             (plan.partitions, plan.producers, plan.cores, plan.large) = (3, 1, 1, 100);
             (plan.has_rereader, plan.has_operator) = (true, false);
             plan.faults.truncate(3);
-            // What others have is asked for meanwhile.
+            // Keep outages short, because the other replicas must serve the data meanwhile.
             plan.faults.iter_mut().for_each(|one| one.duration = one.duration.min(Duration::from_secs(1)));
             (plan.faults[0].kind, plan.faults[0].trigger.path) = (FaultKind::BitRot, "/t/".to_string());
-            // By then there is more than a cache holds.
+            // By then there is more data than the cache holds.
             (plan.faults[0].after, plan.faults[0].duration) =
                 (Duration::from_secs(1), Duration::from_secs(2));
         },
     ),
     targeted(
         "new-disk",
-        "A disk is lost, and its node begins again with an empty one while others die and are cut off.",
+        "A node loses its disk and restarts with an empty one, while other nodes crash and are cut off.",
         &[FaultKind::NewDisk, FaultKind::Kill, FaultKind::CutFromPeers, FaultKind::Power],
         |_, plan| {
             plan.cores = plan.cores.min(2);
             plan.faults.truncate(4);
-            // Another one may be lost when everything is there three times again.
+            // Lose only one disk: a second loss is survivable only after re-replication.
             plan.faults
                 .iter_mut()
                 .filter(|one| one.kind == FaultKind::NewDisk)
@@ -298,7 +302,7 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
     ),
     targeted(
         "five-nodes",
-        "Two of five nodes are in trouble at once.",
+        "Two of five nodes are faulty at once.",
         &[
             FaultKind::Kill,
             FaultKind::Power,
@@ -318,7 +322,8 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
     ),
     targeted(
         "back-again",
-        "A leader whose last batches were cut off leads again, and only then their producers send them again.",
+        "A leader whose last batches were truncated is re-elected, and only then do the producers \
+         retry them.",
         &[FaultKind::CutFromPeers],
         |rng, plan| {
             (plan.partitions, plan.cores, plan.has_sticky_producers) = (1, 1, true);
@@ -329,7 +334,7 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
     ),
     targeted(
         "queue",
-        "Workers accept, release, reject, renew, fall silent and die, while the leaders of their queue come and go.",
+        "Workers accept, release, reject, renew, stall and disconnect while the queue's leader changes.",
         &[
             FaultKind::Kill,
             FaultKind::KillAtChange,
@@ -357,7 +362,7 @@ pub(super) const TARGETED: [ClusterScenario; 22] = [
     ),
 ];
 
-/// By turns a leader is cut off and one ends, so that the first one may lead again.
+/// Alternately cuts off the leader and stops its successor, so that the first may be re-elected.
 fn in_turn(rng: &mut Chance, plan: &mut ClusterPlan, target: Target) {
     plan.faults.truncate(2);
     let mut before = Duration::ZERO;
@@ -366,7 +371,7 @@ fn in_turn(rng: &mut Chance, plan: &mut ClusterPlan, target: Target) {
         fault.target = target;
         fault.duration = Duration::from_millis(rng.between(least, most));
         match turn % 2 {
-            // Clients reach it, and no other node does: it knows of nobody who has taken over.
+            // Clients reach the leader but other nodes do not, so it never learns of its successor.
             0 if fault.kind == FaultKind::Stop || rng.one_in(1, 2) => fault.kind = FaultKind::CutFromPeers,
             0 => {}
             _ => fault.kind = FaultKind::Stop,
@@ -376,7 +381,7 @@ fn in_turn(rng: &mut Chance, plan: &mut ClusterPlan, target: Target) {
     }
 }
 
-/// Each trouble meets whoever leads then, for a time between two bounds in milliseconds.
+/// Aims each fault at the current leader, for a duration between two bounds in milliseconds.
 fn target_leader(rng: &mut Chance, plan: &mut ClusterPlan, (least, most): (u64, u64)) {
     for fault in &mut plan.faults {
         fault.target = Target::Leader;

@@ -1,5 +1,6 @@
-//! A cluster that changes its shape while everything else goes on, troubles included: nodes join, are emptied, leave and die for
-//! good, partitions move and turn back. Somebody gives the orders that `flumen cluster` gives, often before the last one is done.
+//! Topology changes that run concurrently with the workload and the faults: nodes join, drain, leave and fail
+//! permanently, and partitions are reassigned or reassignments cancelled. It sends the same admin operations
+//! as `flumen cluster`, often before the previous one has finished.
 
 use super::context::ClusterContext;
 use super::fault::{ClusterFault, FaultKind, Target};
@@ -16,11 +17,11 @@ use flumen_wire::{MetadataRequest, OrderRequest, ReplicasRequest, Request};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Whatever is ordered is done after so long, the troubles' time included.
+/// The time allowed for an admin operation, including the duration of faults.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What may happen meanwhile.
+/// The faults that may occur meanwhile.
 const KINDS: [FaultKind; 17] = [
     FaultKind::Kill,
     FaultKind::KillAtChange,
@@ -41,24 +42,24 @@ const KINDS: [FaultKind; 17] = [
     FaultKind::FullDisk,
 ];
 
-/// Something that is done to a cluster. Whom it meets is drawn then.
+/// A topology change. Its target is drawn when it starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     /// One more machine joins.
     Join,
-    /// A node is removed, even if fewer than three are left.
+    /// A node is removed, even if fewer than three remain.
     Remove,
-    /// A node loses its power until it has been replaced and removed.
+    /// A node loses power and stays down until its replicas are replaced and it is removed.
     Die,
-    /// A node is drained, and that is taken back at any moment.
+    /// A node is drained, and undrained at a random moment.
     Drain,
-    /// A partition goes to other nodes and cores; then perhaps elsewhere, or back.
+    /// A partition is reassigned to other nodes and cores, then possibly reassigned again or moved back.
     Move,
-    /// The topic gets one replica, which moves.
+    /// The topic is reduced to one replica, which is then reassigned.
     Single,
 }
 
-/// The scenarios.
+/// The scenarios with topology changes.
 pub(super) const TOPOLOGY_SCENARIOS: [ClusterScenario; 4] = [
     targeted("growing", "One node becomes three, four or five.", &KINDS, |rng, plan| {
         let joins = vec![Change::Join; rng.between(2, 4) as usize];
@@ -66,7 +67,7 @@ pub(super) const TOPOLOGY_SCENARIOS: [ClusterScenario; 4] = [
     }),
     targeted(
         "moving",
-        "Partitions move, change their aim, turn back, and have one replica for a while.",
+        "Partitions are reassigned, redirected, moved back, and have one replica for a while.",
         &KINDS,
         |rng, plan| {
             let drawn = (0..3)
@@ -105,7 +106,7 @@ fn reshape(rng: &mut Chance, plan: &mut ClusterPlan, initial_nodes: usize, chang
     (plan.initial_nodes, plan.changes) = (Some(initial_nodes), changes);
 }
 
-/// Who gives the orders.
+/// The administrator that applies the topology changes.
 pub(super) struct TopologyChanger {
     context: Rc<ClusterContext>,
     rng: Chance,
@@ -133,7 +134,7 @@ impl TopologyChanger {
         }
     }
 
-    /// Makes all changes of the plan, and leaves a cluster that is balanced.
+    /// Applies all changes of the plan and leaves the cluster balanced.
     pub(super) async fn run(mut self) {
         if !self.context.plan.changes.is_empty() {
             self.reshape().await;
@@ -142,7 +143,7 @@ impl TopologyChanger {
         }
     }
 
-    /// None when a promise is broken.
+    /// Returns `None` if an invariant is violated.
     async fn reshape(&mut self) -> Option<()> {
         for change in self.context.plan.changes.clone() {
             self.context.log(|| format!("CHANGE: {change:?}"));
@@ -204,9 +205,9 @@ impl TopologyChanger {
         }
         self.order(Order::Remove(node(at), true)).await?;
         self.until(&OrderRequest { order: Order::Look }, |reply| reply.progress.leaving.is_empty()).await?;
-        // One that was dead comes back with all that it had.
+        // A node that was down returns with all its old data.
         sim_node.set_used(true);
-        self.expect("a node does not hear that it was removed", || sim_node.is_removed()).await?;
+        self.expect("a node does not learn that it was removed", || sim_node.is_removed()).await?;
         sim_node.set_used(false);
         sim_node.kill(Duration::ZERO);
         Some(())
@@ -235,7 +236,7 @@ impl TopologyChanger {
         Some(())
     }
 
-    /// Waits until nothing moves, and the topic has three voters.
+    /// Waits until no reassignment is running and the topic has three voters.
     async fn settle(&mut self) -> Option<()> {
         self.order(Order::Replicate(TOPIC.to_owned(), -1)).await?;
         self.until_replicated(None).await?;
@@ -255,11 +256,11 @@ impl TopologyChanger {
     }
 
     async fn order(&mut self, order: Order) -> Option<()> {
-        self.context.log(|| format!("ORDER: {order:?}"));
+        self.context.log(|| format!("ADMIN: {order:?}"));
         self.until(&OrderRequest { order }, |_| true).await.map(drop)
     }
 
-    /// Asks any node, until the answer is good.
+    /// Retries the request on random nodes until the response satisfies `is_good`.
     async fn until<R: Request<Reply: std::fmt::Debug>>(
         &mut self,
         request: &R,
@@ -280,7 +281,7 @@ impl TopologyChanger {
         }
         context.report(
             Invariant::RecoversAfterFaults,
-            format!("the cluster does not come to its new shape within {CHANGE_TIMEOUT:?}: {last}"),
+            format!("the topology change does not complete within {CHANGE_TIMEOUT:?}: {last}"),
         );
         None
     }

@@ -1,5 +1,5 @@
-//! What must hold when all troubles are over: records are taken again, all nodes have everything, journals have room, and
-//! every partition is read from end to end.
+//! The final checks after all faults have ended: producers get acks again, all replicas have caught up,
+//! journals have free files, and every partition can be read from start to end.
 
 use super::context::ClusterContext;
 use super::partition_client::PartitionClient;
@@ -19,10 +19,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Of a shard's journal files so many are free when nothing is under way.
+/// The minimum number of free journal files of an idle shard.
 const FREE_FILES_MIN: usize = JOURNAL_FILES / 2;
 
-/// Every producer, and the group, gets acks for something new.
+/// Checks that every producer and consumer group client gets a new ack.
 pub(super) async fn all_are_served(context: &Rc<ClusterContext>, clients: &[Rc<Progress>]) {
     let healed_at = context.backend.now().0;
     let is_served = || clients.iter().all(|client| client.acked_at.get() > healed_at);
@@ -31,45 +31,46 @@ pub(super) async fn all_are_served(context: &Rc<ClusterContext>, clients: &[Rc<P
         let why: Vec<_> = waiting.map(|client| client.refusal.borrow().clone()).collect();
         context.report(
             Invariant::RecoversAfterFaults,
-            format!("{RECOVERY_TIMEOUT:?} after all troubles {} clients are not served: {why:?}", why.len()),
+            format!("{RECOVERY_TIMEOUT:?} after the last fault, {} clients are not served: {why:?}", why.len()),
         );
     }
     let took = Duration::from_nanos(context.backend.now().0 - healed_at).as_millis() as u64;
-    context.observed.stats.borrow_mut().max("milliseconds until all were served again", took);
+    context.observed.stats.borrow_mut().max("milliseconds until all clients were served again", took);
 }
 
-/// Every producer learns what became of all that it sent.
+/// Checks that every producer gets a result for everything that it sent.
 pub(super) async fn all_is_settled(context: &Rc<ClusterContext>, clients: &[Rc<Progress>]) {
     if !context.until(RECOVERY_TIMEOUT, || clients.iter().all(|client| client.is_settled.get())).await {
         let waiting = clients.iter().filter(|client| !client.is_settled.get());
         let why: Vec<_> = waiting.map(|client| client.refusal.borrow().clone()).collect();
         context.report(
             Invariant::RecoversAfterFaults,
-            format!("clients do not learn what became of what they sent: {why:?}"),
+            format!("clients get no result for their pending requests: {why:?}"),
         );
     }
 }
 
-/// What nodes still lack when all troubles are over.
+/// The work that the nodes have not finished after the last fault.
 #[derive(Default)]
 struct Outstanding {
-    /// So many nodes may have nothing of a partition.
+    /// The number of nodes that may lack a replica of any given partition.
     spare: usize,
-    /// How many have nothing, where that is not none.
+    /// The number of nodes without a replica, for each partition that has such nodes.
     without: BTreeMap<PartitionKey, usize>,
-    /// Records, partitions and topics.
+    /// Missing records, partitions and topics.
     behind: Vec<String>,
-    /// Journals without room.
+    /// Journals with too few free files.
     crowded: Vec<String>,
-    /// Replicas and files that should be gone.
+    /// Replicas and files that should have been deleted.
     left: Vec<String>,
 }
 
-/// All nodes have everything and nothing else, and their journals have room again.
+/// Checks that all replicas have caught up, that no leftovers remain, and that journals have free files.
 pub(super) async fn all_have_everything(context: &Rc<ClusterContext>) {
     let until = context.backend.now().plus(RECOVERY_TIMEOUT);
     let has_new_disk = context.sim_nodes.iter().any(|sim_node| sim_node.has_new_disk());
-    // First the others give a new disk its number back, which takes them ten seconds on purpose.
+    // The cluster first has to accept the new disk under the old node id, which it deliberately delays by ten
+    // seconds.
     let until = if has_new_disk { until.plus(RECOVERY_TIMEOUT) } else { until };
     loop {
         let outstanding = look(context).await;
@@ -85,7 +86,7 @@ pub(super) async fn all_have_everything(context: &Rc<ClusterContext>) {
             for (invariant, what) in found.into_iter().filter(|(_, what)| !what.is_empty()) {
                 context.report(
                     invariant,
-                    format!("{RECOVERY_TIMEOUT:?} after all troubles {}", what.join(", ")),
+                    format!("{RECOVERY_TIMEOUT:?} after the last fault, {}", what.join(", ")),
                 );
             }
             return;
@@ -94,12 +95,12 @@ pub(super) async fn all_have_everything(context: &Rc<ClusterContext>) {
     }
 }
 
-/// Who lacks what, in words.
+/// Collects the outstanding work of all nodes.
 async fn look(context: &Rc<ClusterContext>) -> Outstanding {
     let mut outstanding =
         Outstanding { spare: context.used().count().saturating_sub(REPLICAS), ..Outstanding::default() };
     for sim_node in context.used() {
-        // Its disk has lost something for good: what becomes of it is the others' to make good.
+        // This disk has lost data permanently; the other replicas must make up for it.
         if sim_node.has_bit_rot() {
             continue;
         }
@@ -142,7 +143,7 @@ async fn look_at(context: &Rc<ClusterContext>, sim_node: &SimNode, outstanding: 
         if found.is_none_or(|found| found.high_watermark.0 < end) {
             let words = context.describe(key);
             let found = found.map(|found| found.high_watermark.0);
-            outstanding.behind.push(format!("node {node} has {words} to {found:?} of {end}"));
+            outstanding.behind.push(format!("node {node} has {words} up to {found:?} of {end}"));
         }
         let start = context.start_of(key);
         if found.is_some_and(|found| found.log_start.0 < start) {
@@ -156,7 +157,7 @@ async fn look_at(context: &Rc<ClusterContext>, sim_node: &SimNode, outstanding: 
         if shard.records_missing > 0 {
             outstanding
                 .behind
-                .push(format!("node {node} has {} records yet to fetch", shard.records_missing));
+                .push(format!("node {node} has {} records left to backfill", shard.records_missing));
         }
         if shard.journal_files_free < FREE_FILES_MIN {
             let (free, live) = (shard.journal_files_free, shard.journal_files_live);
@@ -182,7 +183,7 @@ async fn look_at(context: &Rc<ClusterContext>, sim_node: &SimNode, outstanding: 
     outstanding.left.extend(files.filter(|path| is_left(path)).map(|path| format!("node {node} has {path}")));
 }
 
-/// The topics that a node knows, by name; or what is wrong with them.
+/// The topics that a node lists, by name, or a description of how the list is wrong.
 pub(super) async fn topics(
     context: &Rc<ClusterContext>,
     node: usize,
@@ -191,7 +192,7 @@ pub(super) async fn topics(
     partition_client.connect_to(node);
     let request = MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false);
     let response: Option<MetadataResponse> = partition_client.request(Api::Metadata, &request).await;
-    let response = response.ok_or("does not answer")?;
+    let response = response.ok_or("does not respond")?;
     let named = response
         .topics
         .into_iter()
@@ -202,21 +203,21 @@ pub(super) async fn topics(
     let count = known.keys().filter(|name| !queue::TOPICS.contains(&name.as_str())).count();
     match count == wanted.len() && wanted.iter().all(|name| known.contains_key(name)) {
         true => Ok(known),
-        false => Err(format!("knows the topics {:?}, and there are {wanted:?}", known.keys())),
+        false => Err(format!("lists the topics {:?}, expected {wanted:?}", known.keys())),
     }
 }
 
 fn look_at_memory(context: &ClusterContext, shard: &ShardReport) {
     let limits = sim_node::limits();
     let cached_bytes = shard.log.cached_bytes as u64;
-    // What the journal has and the segments have not stays in memory, however slow the disk is.
+    // Data that is in the journal but not yet in segments stays in memory, however slow the disk is.
     let beside = limits.in_flight_bytes_per_shard_max as u64 + limits.journal_bytes;
     let allowed_bytes = limits.cache_bytes as u64 + beside;
     context.observed.stats.borrow_mut().max("bytes of batches in a shard's memory", cached_bytes);
     context.observed.oracle.borrow_mut().memory_reported(&Memory { cached_bytes, allowed_bytes });
 }
 
-/// Reads every partition from end to end.
+/// Reads every partition from start to end.
 pub(super) async fn all_is_there(context: &Rc<ClusterContext>) {
     let keys: Vec<PartitionKey> =
         context.observed.oracle.borrow().topics.live().flat_map(|run| run.keys()).collect();
@@ -229,7 +230,7 @@ pub(super) async fn all_is_there(context: &Rc<ClusterContext>) {
                 let words = context.describe(key);
                 context.report(
                     Invariant::RecoversAfterFaults,
-                    format!("{words} cannot be read after all troubles"),
+                    format!("{words} cannot be read after the last fault"),
                 );
                 return;
             }
@@ -256,7 +257,7 @@ async fn read_whole(context: &ClusterContext, partition_client: &mut PartitionCl
             _ => return false,
         }
     }
-    context.count("partitions read from end to end", 1);
+    context.count("partitions read from start to end", 1);
     let whole = FullRead { log_start, high_watermark, reading, read_to, health: Health::Intact, known };
     context.observed.oracle.borrow_mut().verified(key, &whole);
     true

@@ -1,5 +1,5 @@
-//! A hunt from outside: a process of its own runs the seeds, since a build with a mistake in it may hang or die. What it
-//! finds counts only when the same seed finds nothing without the mistake.
+//! Detection of an injected bug. The seeds run in a child process, because a build with a bug may hang or
+//! crash. A failure counts only if the same seed passes without the bug.
 
 use super::patch::{InjectedBug, Simulator};
 use super::scratch::Scratch;
@@ -12,49 +12,49 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-/// A seed that takes longer than this hangs.
+/// A seed that takes longer counts as a hang.
 const SEED_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// What came of a fault.
+/// The result for one injected bug.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// The fault.
+    /// The bug.
     pub bug: InjectedBug,
-    /// What was found, and after how many seeds.
+    /// The seed that detected the bug, and the violation.
     pub found: Option<(u64, Detection)>,
-    /// Seeds that fail without the fault too, and so say nothing.
+    /// Seeds that also fail without the bug, and therefore prove nothing.
     pub failing_without_bug: Vec<u64>,
-    /// Seeds that were run.
+    /// The number of seeds run.
     pub seeds: u64,
-    /// What building took, and the seeds.
+    /// The build time and the run time.
     pub took: (Duration, Duration),
-    /// Why there is no answer.
+    /// The error that prevented a result.
     pub error: Option<String>,
 }
 
-/// Finds faults, one after the other.
+/// Tests injected bugs one at a time.
 pub struct Detector<'a> {
     scratch: &'a Scratch,
     seeds_max: u64,
     steps: u64,
-    /// The hunters without a fault, by the simulator's name.
+    /// The simulator binaries without a bug, by simulator name.
     bases: RefCell<BTreeMap<&'static str, PathBuf>>,
 }
 
 impl<'a> Detector<'a> {
-    /// Hunts in a copy of the sources, with so many seeds at most for each fault.
+    /// A detector that builds in a copy of the sources and runs at most `seeds_max` seeds per bug.
     pub fn new(scratch: &'a Scratch, seeds_max: u64, steps: u64) -> Detector<'a> {
         Detector { scratch, seeds_max, steps, bases: RefCell::default() }
     }
 
-    /// What a simulator's findings are compared with: for whole nodes this very program, which has no fault.
+    /// The bug-free binary to compare with. For the node simulators it is the current executable.
     fn base(&self, run: Simulator) -> Result<PathBuf, String> {
         if let Some(base) = self.bases.borrow().get(run.name()) {
             return Ok(base.clone());
         }
         let base = match run {
             Simulator::Sim | Simulator::Cluster => {
-                std::env::current_exe().map_err(|error| format!("this program is not found: {error}"))?
+                std::env::current_exe().map_err(|error| format!("failed to find the current executable: {error}"))?
             }
             Simulator::Raft => {
                 self.scratch.inject(&[])?;
@@ -65,7 +65,7 @@ impl<'a> Detector<'a> {
         Ok(base)
     }
 
-    /// Plants one fault and runs seeds until it is found, telling how far it is.
+    /// Injects one bug and runs seeds until one detects it, calling `progress` after each seed.
     pub fn run(&self, bug: &InjectedBug, progress: &dyn Fn(u64)) -> Outcome {
         let began = Instant::now();
         let nothing = (Duration::ZERO, Duration::ZERO);
@@ -129,7 +129,7 @@ impl<'a> Detector<'a> {
     }
 }
 
-/// What a hunter is told, so that it says what [`watch`] understands.
+/// The arguments that make a simulator print what [`watch`] parses.
 pub fn arguments(run: Simulator, seeds: (u64, u64), steps: u64) -> Vec<String> {
     let seeds = format!("{}..{}", seeds.0, seeds.1);
     let rest = match run {
@@ -140,10 +140,11 @@ pub fn arguments(run: Simulator, seeds: (u64, u64), steps: u64) -> Vec<String> {
     ["--seeds".to_string(), seeds].into_iter().chain(rest).collect()
 }
 
-/// Runs a hunter until it finds something; none when all its seeds are over. A seed that takes longer than `within` hangs.
+/// Runs a simulator until a seed fails, or returns `None` if all pass. A seed that takes longer than `within`
+/// counts as a hang.
 ///
 /// # Errors
-/// It cannot be started.
+/// The simulator cannot be started.
 pub fn watch(
     mut command: Command,
     run: Simulator,
@@ -181,7 +182,7 @@ pub fn watch(
     }
 }
 
-/// One thing that a hunter says.
+/// One parsed line of a simulator's output.
 #[derive(Debug, PartialEq, Eq)]
 enum OutputLine {
     Seed(u64),
@@ -210,7 +211,8 @@ impl OutputLine {
         }
     }
 
-    /// The ring's own lines: `seed 7 mode calm: why` and, of a seed that holds, `seed 7 calm trace 0123`.
+    /// Parses the Raft simulator's lines: `seed 7 mode calm: why` for a failure, and `seed 7 calm trace 0123`
+    /// for a pass.
     fn of_raft(line: &str) -> Option<OutputLine> {
         let mut words = line.split_whitespace();
         let seed = words.next().filter(|word| *word == "seed").and_then(|_| words.next()?.parse().ok())?;
@@ -225,7 +227,7 @@ impl OutputLine {
     }
 }
 
-/// A process that ends with its holder.
+/// A child process that is killed on drop.
 struct SimProcess(Child);
 
 impl Drop for SimProcess {
@@ -235,15 +237,15 @@ impl Drop for SimProcess {
     }
 }
 
-/// What shows from outside alone.
+/// A failure that only the parent process can observe.
 fn external_detection(invariant: &str, what: &str) -> Detection {
     Detection { scenario: "-".into(), invariant: invariant.into(), detail: what.into() }
 }
 
-#[allow(clippy::disallowed_methods)] // The pipe of a real process; nothing simulated waits for it.
+#[allow(clippy::disallowed_methods)] // This reads the pipe of a real process; no simulated task waits for it.
 fn lines_of(simulator: &mut SimProcess) -> Receiver<String> {
     let (sender, receiver) = channel();
-    let stdout = simulator.0.stdout.take().expect("it was asked for");
+    let stdout = simulator.0.stdout.take().expect("stdout is piped");
     drop(std::thread::spawn(move || {
         for line in BufReader::new(stdout).lines().map_while(Result::ok) {
             if sender.send(line).is_err() {
@@ -254,7 +256,7 @@ fn lines_of(simulator: &mut SimProcess) -> Receiver<String> {
     receiver
 }
 
-/// One thing that a hunter says, as a line.
+/// Formats the result of one seed as an output line.
 pub fn line_of(seed: u64, found: Option<&Detection>) -> String {
     match found {
         None => format!("seed\t{seed}"),
@@ -274,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_hunter_says_is_understood() {
+    fn node_simulator_output_is_parsed() {
         let one = found("power", "Order", "one is before two");
         assert_eq!(OutputLine::of_sim(&line_of(7, Some(&one))), Some(OutputLine::Detection(7, one)));
         assert_eq!(OutputLine::of_sim(&line_of(7, None)), Some(OutputLine::Seed(7)));
@@ -282,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_ring_says_is_understood() {
+    fn raft_simulator_output_is_parsed() {
         let one = found("hot-solo", "", "two leaders: 1 and 2");
         assert_eq!(
             OutputLine::of_raft("seed 7 mode hot-solo: two leaders: 1 and 2"),

@@ -1,10 +1,10 @@
-//! Planted faults: proof that the simulator can fail. Each is a small patch with one mistake that systems of this kind
-//! make; it is put into a copy of the sources, built, and run under seeds until a judge speaks. The sources themselves
-//! are never touched.
+//! Injected bugs, which show that the simulator detects real bugs. Each is a small patch with one mistake
+//! that is typical for systems of this kind. It is applied to a copy of the sources, which is built and run
+//! until an invariant is violated. The sources themselves are never modified.
 //!
-//! - [`patch`] reads a fault and puts it into files; [`scratch`] is the copy and what is built from it.
-//! - [`hunt`] runs seeds, in the build that has the fault; [`chase`] is the same seen from outside.
-//! - [`table`] shows what came of it.
+//! - [`patch`] parses and applies a patch; [`scratch`] manages the copy and its builds.
+//! - [`search`] runs seeds inside the build with the bug; [`detector`] supervises that process.
+//! - [`table`] formats the results.
 
 pub mod detector;
 pub mod patch;

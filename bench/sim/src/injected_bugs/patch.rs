@@ -1,21 +1,22 @@
-//! One planted fault as a file: lines that say what the mistake is and where it shows, then a unified diff. Pure.
+//! The patch file of an injected bug: a header that describes the mistake and where it shows, followed by a
+//! unified diff.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// Which simulator finds a fault.
+/// The simulator that detects a bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Simulator {
-    /// Whole nodes: `flumen-sim`.
+    /// A single node: `flumen-sim`.
     Sim,
-    /// Three of them: `flumen-sim --cluster`.
+    /// A cluster: `flumen-sim --cluster`.
     Cluster,
-    /// The Raft driver's own ring of replicas: its example `ring`.
+    /// The Raft simulator, an example of `flumen-replication`.
     Raft,
 }
 
 impl Simulator {
-    /// Its name in a patch's head.
+    /// The simulator's name in a patch header.
     pub fn name(self) -> &'static str {
         match self {
             Simulator::Sim => "sim",
@@ -24,8 +25,8 @@ impl Simulator {
         }
     }
 
-    /// The target whose build finds it. Chosen out of the whole workspace, as all is built elsewhere: a package alone
-    /// has other features, and takes other artifacts.
+    /// The cargo arguments that build the simulator. They select the whole workspace, as all other builds do:
+    /// a single package would resolve other features and could not reuse the artifacts.
     pub fn target(self) -> [&'static str; 3] {
         match self {
             Simulator::Sim | Simulator::Cluster => ["--workspace", "--bin", "flumen-planted"],
@@ -33,7 +34,7 @@ impl Simulator {
         }
     }
 
-    /// Where the build leaves the binary, below the folder of its profile.
+    /// The path of the binary, relative to the profile's output folder.
     pub fn binary(self) -> &'static str {
         match self {
             Simulator::Sim | Simulator::Cluster => "flumen-planted",
@@ -41,42 +42,43 @@ impl Simulator {
         }
     }
 
-    /// The one of that name.
+    /// Looks a simulator up by name.
     pub fn named(name: &str) -> Option<Simulator> {
         [Simulator::Sim, Simulator::Cluster, Simulator::Raft].into_iter().find(|run| run.name() == name)
     }
 }
 
-/// A planted fault.
+/// An injected bug.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InjectedBug {
-    /// The file's name without its ending.
+    /// The file name without its extension.
     pub name: String,
-    /// The mistake, in a sentence.
+    /// The mistake, in one sentence.
     pub mistake: String,
-    /// The promises of which one should be found broken, by name.
+    /// The names of the invariants, one of which is expected to be violated.
     pub invariants: Vec<String>,
-    /// Who finds it.
+    /// The simulator that detects it.
     pub run: Simulator,
-    /// The scenarios that its seeds take in turn (for the ring: its mode); none lets each seed draw its own.
+    /// The scenarios that its seeds cycle through (for the Raft simulator, one mode). If empty, each seed
+    /// draws its own.
     pub scenarios: Vec<String>,
-    /// It takes so many seeds that a short run leaves it out.
+    /// Detection takes so many seeds that short runs skip this bug.
     pub rare: bool,
     diff: String,
 }
 
 impl InjectedBug {
-    /// Reads a patch file.
+    /// Parses a patch file.
     ///
     /// # Errors
-    /// What is missing in its head.
+    /// A header line is missing or invalid.
     pub fn parse(name: &str, text: &str) -> Result<InjectedBug, String> {
         let head = |key: &str| {
             let lines = text.lines().take_while(|line| line.starts_with('#'));
             let mut values = lines.filter_map(|line| line.trim_start_matches('#').trim().strip_prefix(key));
             values.next().map(|value| value.trim().to_string())
         };
-        let needed = |key: &str| head(key).ok_or_else(|| format!("{name}: there is no line `# {key} ...`"));
+        let needed = |key: &str| head(key).ok_or_else(|| format!("{name}: the header has no line `# {key} ...`"));
         let words = |value: String| {
             value.split([',', ' ']).filter(|word| !word.is_empty()).map(str::to_string).collect()
         };
@@ -97,18 +99,18 @@ impl InjectedBug {
         })
     }
 
-    /// The files that it changes, as they are with the mistake in them. `read` gives the text of a file by its path
-    /// below the root of the sources.
+    /// Returns the changed files with the bug applied. `read` returns a file's text by its path relative to
+    /// the source root.
     ///
     /// # Errors
-    /// The part that does not fit any more.
+    /// A hunk no longer applies.
     pub fn apply(&self, read: impl Fn(&Path) -> Option<String>) -> Result<BTreeMap<PathBuf, String>, String> {
         let mut changed = BTreeMap::new();
         for part in self.parts() {
             let wrong = |why: &dyn std::fmt::Display| format!("{}: {why}", self.name);
             let patch = diffy::Patch::from_str(part).map_err(|error| wrong(&error))?;
             let path = patch.original().and_then(|path| path.strip_prefix("a/"));
-            let path = PathBuf::from(path.ok_or_else(|| wrong(&"a part of it names no file a/..."))?);
+            let path = PathBuf::from(path.ok_or_else(|| wrong(&"a part of the diff names no file a/..."))?);
             let text = read(&path).ok_or_else(|| wrong(&format!("there is no file {}", path.display())))?;
             let text = diffy::apply(&text, &patch)
                 .map_err(|error| wrong(&format!("{}: {error}", path.display())))?;
@@ -126,7 +128,7 @@ impl InjectedBug {
         let mut at = 0;
         for line in self.diff.split_inclusive('\n') {
             let next = &self.diff[at + line.len()..];
-            // A removed line may look like the head of a file; the line behind it then does not.
+            // A removed line may look like a file header, but then the next line does not.
             if line.starts_with("--- ") && next.starts_with("+++ ") {
                 starts.push(at);
             }
@@ -137,10 +139,10 @@ impl InjectedBug {
     }
 }
 
-/// All faults of a folder, by name.
+/// All injected bugs in a folder, sorted by name.
 ///
 /// # Errors
-/// A file that cannot be read, or is no planted fault.
+/// A file cannot be read or parsed.
 pub fn all(folder: &Path) -> Result<Vec<InjectedBug>, String> {
     let failed = |error: std::io::Error| format!("{}: {error}", folder.display());
     let mut found = Vec::new();
@@ -179,22 +181,22 @@ mod tests {
 ";
 
     #[test]
-    fn a_fault_says_what_it_is_and_changes_the_files_that_it_names() {
-        let bug = InjectedBug::parse("01-count", PATCH).expect("it is one");
+    fn a_patch_is_parsed_and_changes_the_files_that_it_names() {
+        let bug = InjectedBug::parse("01-count", PATCH).expect("the patch is valid");
         assert_eq!((bug.run, bug.invariants.len(), bug.rare), (Simulator::Sim, 2, false));
         assert_eq!(bug.scenarios, ["power", "torn"]);
         let read = |path: &Path| match path.to_str() {
             Some("one.rs") => Some("before\nfirst\n- a\nthird\n".to_string()),
             _ => Some("x\n".to_string()),
         };
-        let changed = bug.apply(read).expect("it fits, one line further down");
+        let changed = bug.apply(read).expect("the patch applies at an offset of one line");
         assert_eq!(changed[Path::new("one.rs")], "before\nfirst\n++ b\nthird\n");
         assert_eq!(changed[Path::new("two.rs")], "y\n");
     }
 
     #[test]
-    fn a_fault_that_does_not_fit_any_more_is_refused() {
-        let bug = InjectedBug::parse("01-count", PATCH).expect("it is one");
+    fn a_patch_that_no_longer_applies_is_rejected() {
+        let bug = InjectedBug::parse("01-count", PATCH).expect("the patch is valid");
         assert!(bug.apply(|_| Some("something else\n".into())).is_err());
         assert!(bug.apply(|_| None).is_err());
         assert!(InjectedBug::parse("bad", "# mistake: x\n# promise: y\n# run: z\n").is_err());

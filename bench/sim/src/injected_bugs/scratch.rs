@@ -1,5 +1,5 @@
-//! The copy of the sources that faults are put into, and what is built from it. One copy and one folder of builds serve
-//! all faults: a file is written only when it changes, so that only changed crates are built again.
+//! The copy of the sources that bugs are injected into, and its builds. All bugs share one copy and one
+//! target folder. A file is written only when it changes, so that only changed crates are rebuilt.
 
 use super::patch::{InjectedBug, Simulator};
 use std::collections::BTreeMap;
@@ -7,33 +7,33 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-/// What is built lies in this folder of the builds, as for a release: what we depend on can be taken from there.
+/// The copy builds with the release profile, so that it can reuse the release artifacts of dependencies.
 const RELEASE: &str = "release";
-/// How the copy is built other than a release, below the root.
+/// The overrides of the release profile for the copy, relative to the root.
 const PROFILE: &str = "bench/sim/planted/profile.toml";
 
 /// A copy of the sources.
 pub struct Scratch {
     folder: PathBuf,
-    /// Every file as it is without a fault, by its path below the root.
+    /// The original contents of every file, by path relative to the root.
     files: BTreeMap<PathBuf, Vec<u8>>,
 }
 
 impl Scratch {
-    /// The folder for a copy when none is named: beside the builds of the sources, so that the next call finds its own.
+    /// The default folder for the copy: inside the target folder, so that the next run reuses it.
     ///
     /// # Errors
-    /// This program does not lie among builds.
+    /// The current executable is not in a target folder.
     pub fn beside_builds() -> Result<PathBuf, String> {
         let binary = std::env::current_exe().ok();
         let builds = binary.as_deref().and_then(|binary| binary.ancestors().nth(2));
-        Ok(builds.ok_or("say with --scratch where to build")?.join("planted-faults"))
+        Ok(builds.ok_or("pass --scratch to choose a build folder")?.join("planted-faults"))
     }
 
-    /// Copies the sources at `root` to a folder of their own. What is there already and the same stays as it is.
+    /// Copies the sources at `root` into `folder`. Files that are already up to date are not touched.
     ///
     /// # Errors
-    /// The disk.
+    /// Filesystem errors.
     pub fn new(root: &Path, folder: &Path) -> Result<Scratch, String> {
         let mut files = BTreeMap::new();
         read_all(root, Path::new(""), &mut files)?;
@@ -52,7 +52,8 @@ impl Scratch {
         Ok(scratch)
     }
 
-    /// Copies what a release has built of other people's crates, from where this program lies: that is most of a build.
+    /// Copies the release artifacts of external crates from the current executable's folder. They are most of
+    /// a build.
     fn take_artifacts(&self) -> Result<(), String> {
         let binary = std::env::current_exe().ok();
         let from = binary.as_deref().and_then(Path::parent).filter(|folder| folder.ends_with(RELEASE));
@@ -62,17 +63,17 @@ impl Scratch {
             let (from, to) = (from.join(part), to.join(part));
             fs::create_dir_all(&to).map_err(|error| failed(&to, &error))?;
             let there = fs::read_dir(&from).map_err(|error| failed(&from, &error))?;
-            // Test programs have no ending.
+            // Test binaries have no extension.
             let is_theirs = |path: &PathBuf| {
                 let name = path.file_name().unwrap_or_default().to_string_lossy();
                 !name.contains("flumen") && (name.contains('.') || path.is_dir())
             };
             let theirs = there.flatten().map(|entry| entry.path()).filter(is_theirs);
-            // The times must stay: cargo goes by them.
+            // Preserve modification times, which cargo relies on.
             let copied =
                 Command::new("cp").args(["-a", "--reflink=auto", "-t"]).arg(&to).args(theirs).status();
             if !copied.is_ok_and(|status| status.success()) {
-                return Err(format!("{} cannot be copied to {}", from.display(), to.display()));
+                return Err(format!("failed to copy {} to {}", from.display(), to.display()));
             }
         }
         Ok(())
@@ -82,25 +83,25 @@ impl Scratch {
         self.folder.join("tree")
     }
 
-    /// Where the copy and its builds lie.
+    /// The folder of the copy and its builds.
     pub fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// A file as it is without a fault.
+    /// The original text of a file.
     pub fn text(&self, path: &Path) -> Option<&str> {
         str::from_utf8(self.files.get(path)?).ok()
     }
 
-    /// All files that have a text, without a fault.
+    /// All text files, with their original contents.
     pub fn texts(&self) -> impl Iterator<Item = (&Path, &str)> {
         self.files.keys().filter_map(|path| Some((path.as_path(), self.text(path)?)))
     }
 
-    /// The files that faults change, with all of them in.
+    /// The files that these bugs change, with all of them applied.
     ///
     /// # Errors
-    /// A fault does not fit, or not beside the others.
+    /// A patch does not apply, alone or after the others.
     fn changed(&self, bugs: &[&InjectedBug]) -> Result<BTreeMap<PathBuf, String>, String> {
         let mut changed: BTreeMap<PathBuf, String> = BTreeMap::new();
         for bug in bugs {
@@ -113,8 +114,8 @@ impl Scratch {
         Ok(changed)
     }
 
-    /// Sorts faults that fit into groups that fit together, for a check of many at once.
-    /// Beside them, why others do not fit.
+    /// Splits the bugs into groups whose patches apply together, so that many can be checked at once. Also
+    /// returns the errors of patches that do not apply.
     pub fn groups<'f>(&self, bugs: &'f [InjectedBug]) -> (Vec<Vec<&'f InjectedBug>>, Vec<String>) {
         let (mut groups, mut not_applicable): (Vec<Vec<&InjectedBug>>, _) = (Vec::new(), Vec::new());
         for bug in bugs {
@@ -132,18 +133,18 @@ impl Scratch {
         (groups, not_applicable)
     }
 
-    /// Makes the copy what the sources are, with these faults in it.
+    /// Resets the copy to the sources with these bugs applied.
     ///
     /// # Errors
-    /// A fault does not fit, or the disk.
+    /// A patch does not apply, or a file cannot be written.
     pub fn inject(&self, bugs: &[&InjectedBug]) -> Result<(), String> {
         self.write(&self.changed(bugs)?)
     }
 
-    /// Makes the copy what the sources are, but for these files.
+    /// Resets the copy to the sources, except for these files.
     ///
     /// # Errors
-    /// The disk.
+    /// Filesystem errors.
     pub fn write(&self, changed: &BTreeMap<PathBuf, String>) -> Result<(), String> {
         for (path, bytes) in &self.files {
             let wanted = changed.get(path).map_or(bytes.as_slice(), |text| text.as_bytes());
@@ -155,22 +156,22 @@ impl Scratch {
     /// Type-checks the copy.
     ///
     /// # Errors
-    /// What the compiler says, warnings too.
+    /// Compiler errors and warnings.
     pub fn check(&self) -> Result<(), String> {
         let output = self.cargo("check", Simulator::Sim)?;
         let output = String::from_utf8_lossy(&output.stderr);
         if output.contains("warning:") { Err(complaints(&output)) } else { Ok(()) }
     }
 
-    /// Builds the copy's own hunter and keeps it under a name.
+    /// Builds a simulator from the copy and keeps the binary under `name`.
     ///
     /// # Errors
-    /// What the compiler says, or the disk.
+    /// Compiler or filesystem errors.
     pub fn build(&self, run: Simulator, name: &str) -> Result<PathBuf, String> {
         self.cargo("build", run)?;
         let built = self.target().join(RELEASE).join(run.binary());
         let kept = self.folder.join(format!("{name}-{}", run.name()));
-        // A binary that still runs cannot be written over, but it can be unlinked.
+        // A running binary cannot be overwritten, but it can be unlinked.
         let _ = fs::remove_file(&kept);
         fs::copy(&built, &kept).map_err(|error| failed(&built, &error))?;
         Ok(kept)
@@ -180,7 +181,7 @@ impl Scratch {
         self.folder.join("target")
     }
 
-    /// A call of cargo in the copy.
+    /// A cargo command that runs in the copy.
     pub fn command(&self, what: &str) -> Command {
         let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
         let mut command = Command::new(cargo);
@@ -192,7 +193,7 @@ impl Scratch {
     fn cargo(&self, what: &str, run: Simulator) -> Result<Output, String> {
         let mut command = self.command(what);
         command.args(run.target());
-        let output = command.output().map_err(|error| format!("cargo cannot be started: {error}"))?;
+        let output = command.output().map_err(|error| format!("failed to start cargo: {error}"))?;
         match output.status.success() {
             true => Ok(output),
             false => Err(complaints(&String::from_utf8_lossy(&output.stderr))),
@@ -204,7 +205,7 @@ fn failed(path: &Path, error: &std::io::Error) -> String {
     format!("{}: {error}", path.display())
 }
 
-/// Reads every file below a folder but what builds and version control leave there.
+/// Reads every file below a folder, except build output and version control data.
 fn read_all(root: &Path, below: &Path, files: &mut BTreeMap<PathBuf, Vec<u8>>) -> Result<(), String> {
     let folder = root.join(below);
     for entry in fs::read_dir(&folder).map_err(|error| failed(&folder, &error))? {
@@ -234,7 +235,7 @@ fn write_if_other(path: &Path, wanted: &[u8]) -> Result<(), String> {
     fs::write(path, wanted).map_err(|error| failed(path, &error))
 }
 
-/// The first lines of what a compiler complains of.
+/// The first lines of the compiler's diagnostics.
 fn complaints(stderr: &str) -> String {
     let is_one = |line: &&str| line.starts_with("error") || line.starts_with("warning");
     stderr.lines().skip_while(|line| !is_one(line)).take(12).collect::<Vec<_>>().join("\n")

@@ -1,5 +1,5 @@
-//! Runs seeds one after the other until a promise is broken, and says so line by line. This is what runs inside of a
-//! build with a planted fault; it knows nothing of the fault.
+//! The seed loop that runs inside a build with an injected bug. It reports each seed's result, and knows
+//! nothing about the bug.
 
 use crate::cluster;
 use crate::cluster::plan::{ClusterPlan, ClusterScenario, OUTAGE_MAX};
@@ -12,32 +12,32 @@ use crate::scenario::Scenario;
 /// Which seeds to run, and how.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Search {
-    /// Scenarios in turn; none lets each seed draw its own.
+    /// The scenarios to cycle through; if empty, each seed draws its own.
     pub scenarios: Vec<String>,
-    /// The first seed and the last.
+    /// The first and last seed.
     pub seeds: (u64, u64),
-    /// Steps of a seed.
+    /// Steps per seed.
     pub steps: u64,
-    /// With three nodes.
+    /// Simulate a cluster.
     pub cluster: bool,
 }
 
-/// A broken promise.
+/// A detected violation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Detection {
-    /// In which scenario.
+    /// The scenario.
     pub scenario: String,
-    /// The promise's name.
+    /// The invariant's name.
     pub invariant: String,
-    /// What was seen.
+    /// A description of the observation.
     pub detail: String,
 }
 
 impl Search {
-    /// Runs the seeds and calls `tell` with each and what it found, until it says that this is enough.
+    /// Runs the seeds and passes each result to `report`, until that returns false.
     ///
     /// # Errors
-    /// A scenario that there is none of.
+    /// A scenario is unknown.
     pub fn go(&self, mut report: impl FnMut(u64, Option<Detection>) -> bool) -> Result<(), String> {
         for seed in self.seeds.0..=self.seeds.1 {
             let found = self.one(seed)?;
@@ -48,7 +48,7 @@ impl Search {
         Ok(())
     }
 
-    /// The scenario of a seed, when the fault names some.
+    /// The scenario of a seed, if the bug names any.
     fn scenario(&self, seed: u64) -> Option<&str> {
         let count = self.scenarios.len() as u64;
         (count > 0).then(|| self.scenarios[(seed.saturating_sub(1) % count) as usize].as_str())

@@ -1,14 +1,14 @@
-//! The table of faults: which was found by what, after how many seeds. Pure.
+//! The results table of injected bugs: which violation detected each, and after how many seeds.
 
 use super::detector::Outcome;
 
-/// What is said of a finding, at most.
+/// Longer descriptions are truncated.
 const WHAT_CHARS_MAX: usize = 110;
 
 /// The table as Markdown.
 pub fn markdown(outcomes: &[Outcome]) -> String {
     let mut out =
-        String::from("| fault | mistake | run | seeds | what fired | time |\n|---|---|---|--:|---|--:|\n");
+        String::from("| bug | mistake | run | seeds | detected by | time |\n|---|---|---|--:|---|--:|\n");
     for outcome in outcomes {
         let Outcome { bug, seeds, .. } = outcome;
         out += &format!(
@@ -24,7 +24,7 @@ pub fn markdown(outcomes: &[Outcome]) -> String {
     out
 }
 
-/// One fault, for a person at a terminal.
+/// One bug's result as a line for the terminal.
 pub fn line(outcome: &Outcome) -> String {
     let Outcome { bug, seeds, .. } = outcome;
     let verdict = if outcome.found.is_some() { "found" } else { "NOT FOUND" };
@@ -43,13 +43,13 @@ pub fn line(outcome: &Outcome) -> String {
     )
 }
 
-/// One word on a fault: what was found of it, and whether that is what its head says.
+/// The violation that detected a bug, and whether the patch header expects it.
 fn detected_by(outcome: &Outcome) -> String {
     match (&outcome.found, &outcome.error) {
         (Some((_, found)), _) => {
             let what: String = found.detail.chars().take(WHAT_CHARS_MAX).collect();
             let is_named = found.invariant.is_empty() || outcome.bug.invariants.contains(&found.invariant);
-            let other = if is_named { "" } else { " (another promise than its head says)" };
+            let other = if is_named { "" } else { " (not an invariant that the header names)" };
             let colon = if found.invariant.is_empty() { "" } else { ": " };
             format!("{}{colon}{what}{other}", found.invariant)
         }

@@ -1,5 +1,5 @@
-//! Builds the tests with all mutants in them. What does not compile is dropped by what the compiler says, until the rest
-//! does.
+//! Builds the tests with all mutants compiled in. Mutants that the compiler rejects are dropped, until the
+//! rest compiles.
 
 use super::find::{self, Mutant};
 use super::switch;
@@ -12,15 +12,15 @@ use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// A crate whose code gets mutants.
+/// A crate that is mutated.
 struct MutatedCrate {
     package: &'static str,
     folder: &'static str,
-    /// The files that get them, by the beginnings of their paths in the crate.
+    /// Path prefixes of the mutated files, relative to the crate.
     files: &'static [&'static str],
 }
 
-/// What must not lose a record: the journal, recovery and the Raft driver.
+/// The code on which durability depends: the journal, recovery and the Raft driver.
 const CRATES: [MutatedCrate; 2] = [
     MutatedCrate { package: "flumen-replication", folder: "replication", files: &["src/"] },
     MutatedCrate {
@@ -30,42 +30,43 @@ const CRATES: [MutatedCrate; 2] = [
     },
 ];
 
-/// Builds until all that does not compile must be found.
+/// The maximum number of builds for finding all mutants that do not compile.
 const BUILDS_MAX: usize = 30;
 
-/// A mutant and where it lives.
+/// A mutant and its file.
 #[derive(Clone, Debug)]
 pub struct Site {
-    /// The file, below the root of the sources.
+    /// The file, relative to the source root.
     pub file: PathBuf,
-    /// What it does there.
+    /// The mutation.
     pub mutant: Mutant,
-    /// The same in words.
+    /// A description of the mutation.
     pub what: String,
     /// Whether it compiles.
     pub compiles: bool,
 }
 
 impl Site {
-    /// The mutant by its file, its function and what it does: the same after other code has changed.
+    /// The mutant's file, function and description. Unaffected by changes to other code.
     pub fn name(&self) -> String {
         format!("{} {}", self.file.display(), self.what)
     }
 }
 
-/// A program with tests.
+/// A test binary.
 #[derive(Clone, Debug)]
 pub struct Program {
-    /// The program.
+    /// The path of the binary.
     pub path: PathBuf,
-    /// The folder that its tests expect to run in.
+    /// The working directory that its tests expect.
     pub folder: PathBuf,
 }
 
-/// All mutants whose names begin with one of `only`, or all. A mutant's number is its place, from 1.
+/// All mutants whose name starts with one of `only`, or all if that is empty. A mutant's number is its
+/// 1-based index.
 ///
 /// # Errors
-/// A source that cannot be parsed.
+/// A source file cannot be parsed.
 pub fn sites(scratch: &Scratch, only: &[String]) -> Result<Vec<Site>, String> {
     let mut sites = Vec::new();
     for (path, text) in scratch.texts().filter(|(path, _)| is_in_scope(path)) {
@@ -92,10 +93,10 @@ fn is_in_scope(path: &Path) -> bool {
     name.ends_with(".rs") && !is_test && CRATES.iter().any(in_crate)
 }
 
-/// Builds the tests of all rooms with these mutants in them, and marks those that do not compile.
+/// Builds the tests of all mutated crates with these mutants, and marks those that do not compile.
 ///
 /// # Errors
-/// Something does not compile and no mutant is to blame.
+/// A compile error cannot be attributed to a mutant.
 pub fn build(scratch: &Scratch, sites: &mut [Site]) -> Result<Vec<Program>, String> {
     let unfit_file = scratch.folder().join("unfit");
     let unfit = std::fs::read_to_string(&unfit_file).unwrap_or_default();
@@ -125,7 +126,7 @@ pub fn build(scratch: &Scratch, sites: &mut [Site]) -> Result<Vec<Program>, Stri
         if blamed == 0 {
             return Err(errors[0].rendered.clone().unwrap_or_else(|| errors[0].message.clone()));
         }
-        // The next call need not find them again.
+        // Remember them, so that the next run need not find them again.
         let unfit = sites.iter().filter(|site| !site.compiles).map(|site| site.name() + "\n");
         std::fs::write(&unfit_file, unfit.collect::<String>()).map_err(|error| format!("{error}"))?;
     }
@@ -144,7 +145,7 @@ fn weave_all(scratch: &Scratch, sites: &[Site]) -> BTreeMap<PathBuf, Woven> {
     woven.collect()
 }
 
-/// The mutant that an error is about.
+/// The mutant that caused a compile error.
 fn blame(woven: &BTreeMap<PathBuf, Woven>, error: &Diagnostic) -> Option<u32> {
     let mut spans: Vec<_> =
         error.spans.iter().chain(error.children.iter().flat_map(|of| &of.spans)).collect();
@@ -155,15 +156,15 @@ fn blame(woven: &BTreeMap<PathBuf, Woven>, error: &Diagnostic) -> Option<u32> {
     file.blame(&places, error.code.as_ref().is_some_and(|code| code.code == "E0382"))
 }
 
-/// Builds all tests: the programs, or what the compiler complains of.
+/// Builds all tests. Returns the binaries and the compile errors.
 fn compile(scratch: &Scratch) -> Result<(Vec<Program>, Vec<Diagnostic>), String> {
     let mut command = scratch.command("test");
     command.args(["--no-run", "--tests", "--message-format", "json"]);
     command.args(CRATES.iter().flat_map(|krate| ["--package", krate.package]));
     let mut cargo = start(command.stdout(Stdio::piped()).stderr(Stdio::null()))?;
     let (mut programs, mut errors) = (Vec::new(), Vec::new());
-    for message in Message::parse_stream(BufReader::new(cargo.stdout.take().expect("it was asked for"))) {
-        match message.map_err(|error| format!("what cargo says cannot be read: {error}"))? {
+    for message in Message::parse_stream(BufReader::new(cargo.stdout.take().expect("stdout is piped"))) {
+        match message.map_err(|error| format!("failed to read cargo's output: {error}"))? {
             Message::CompilerMessage(of) if of.message.level == DiagnosticLevel::Error => {
                 errors.extend(Some(of.message).filter(|error| !error.spans.is_empty()));
             }
@@ -180,10 +181,10 @@ fn compile(scratch: &Scratch) -> Result<(Vec<Program>, Vec<Diagnostic>), String>
     let ended = cargo.wait().map_err(|error| format!("cargo: {error}"))?;
     match ended.success() || !errors.is_empty() {
         true => Ok((programs, errors)),
-        false => Err("cargo cannot build the tests: try `cargo test --no-run` in the copy".to_string()),
+        false => Err("failed to build the tests; try `cargo test --no-run` in the copy".to_string()),
     }
 }
 
 fn start(command: &mut Command) -> Result<std::process::Child, String> {
-    command.spawn().map_err(|error| format!("cargo cannot be started: {error}"))
+    command.spawn().map_err(|error| format!("failed to start cargo: {error}"))
 }

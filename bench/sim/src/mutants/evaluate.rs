@@ -1,5 +1,5 @@
-//! Runs tests, each in a process of its own: first without a mutant, to see what each reaches; then, for each mutant, those
-//! that reach it, until one fails.
+//! Runs the tests, each in its own process: first without a mutant, to measure which mutants each test
+//! reaches; then, for each mutant, the tests that reach it until one fails.
 
 use super::build::{Program, Site};
 use super::switch;
@@ -9,44 +9,44 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// A test may take a second of a core with a mutant in it, and so many times what it takes without.
+/// With a mutant, a test may use one CPU second plus this multiple of its normal time.
 const TIMES_SLOWER: u64 = 2;
-/// Nothing computes for so long, in seconds: a test waits for what never comes.
+/// The wall-clock limit of a test in seconds, which catches tests that block forever.
 const WAITS_SECS: u64 = 60;
-/// What a test may take of memory, in KiB: a mutant may gather without end.
+/// The memory limit of a test in KiB: a mutant may allocate without bound.
 pub(super) const MEMORY_KIB: u64 = 6 * 1024 * 1024;
 
-/// A test and what it reaches.
+/// A test and the mutants that it reaches.
 #[derive(Debug)]
 pub struct Test {
     program: Program,
-    /// Its name.
+    /// The test's name.
     pub name: String,
-    /// What it takes without a mutant.
+    /// Its run time without a mutant.
     pub took: Duration,
     reaches: BTreeSet<u32>,
-    /// Mutants that it found.
+    /// The number of mutants that it has killed.
     kills: AtomicU32,
 }
 
-/// What came of a mutant.
+/// The result for a mutant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// It does not compile.
     Unfit,
-    /// No test runs its place.
+    /// No test executes the mutated code.
     NotReached,
-    /// This test fails with it, or this seed of a simulator.
+    /// This test or simulator seed fails with the mutant.
     Killed(String),
-    /// So many tests run its place, and none fails.
+    /// This many tests execute the mutated code, and none fails.
     Survived(usize),
 }
 
-/// Runs every test without a mutant. Those that take longer than `longest`, or fail only because they are watched, are left
-/// out; `progress` is told of each test, and whether it stays.
+/// Runs every test without a mutant and records the mutants that it reaches. Tests that fail here or take
+/// longer than `longest` are dropped. `progress` is called with each test and whether it is kept.
 ///
 /// # Errors
-/// A program cannot be run.
+/// A test binary cannot be run.
 pub fn measure_coverage(
     programs: &[Program],
     scratch: &Path,
@@ -81,7 +81,7 @@ pub fn measure_coverage(
     Ok(tests)
 }
 
-/// The tests of a program, without those that are ignored.
+/// The tests in a binary, except ignored ones.
 fn names(program: &Program) -> Result<Vec<String>, String> {
     let list = |ignored: &[&str]| -> Result<Vec<String>, String> {
         let listed = Command::new(&program.path).args(["--list", "--format", "terse"]).args(ignored).output();
@@ -93,8 +93,8 @@ fn names(program: &Program) -> Result<Vec<String>, String> {
     Ok(all.into_iter().filter(|name| !ignored.contains(name)).collect())
 }
 
-/// Turns one mutant on and runs the tests that reach it: quick ones and those that find much come first, and no more than
-/// take so long together without a mutant.
+/// Enables one mutant and runs the tests that reach it, fast and effective ones first, until their normal run
+/// times add up to `together`.
 pub fn evaluate(site: &Site, number: u32, tests: &[Test], together: Duration) -> Verdict {
     if !site.compiles {
         return Verdict::Unfit;
@@ -120,7 +120,8 @@ pub fn evaluate(site: &Site, number: u32, tests: &[Test], together: Duration) ->
 }
 
 impl Test {
-    /// Whether it passes with a variable set. One that computes, waits or gathers for too long does not.
+    /// Whether the test passes with an environment variable set, within its CPU, wall-clock and memory
+    /// limits.
     fn passes(&self, variable: &str, value: &std::ffi::OsStr) -> bool {
         let seconds = 1 + self.took.as_secs() * TIMES_SLOWER;
         let limited = format!("ulimit -c 0 && ulimit -t {seconds} && ulimit -v {MEMORY_KIB} && exec \"$@\"");

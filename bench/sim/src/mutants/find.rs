@@ -1,26 +1,26 @@
-//! Finds places in Rust source where a small mistake could stand. Pure: text in, mutants out. It knows grammar and no
-//! types: what does not compile is dropped later.
+//! Generates the mutants of a Rust source file. It works on syntax only; mutants that fail to type-check are
+//! dropped later.
 
 use std::ops::Range;
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 use syn::{BinOp, Block, Expr, Pat, ReturnType, Signature, Stmt, Type, UnOp};
 
-/// One small mistake.
+/// One small change to the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mutant {
-    /// The function that it stands in.
+    /// The enclosing function.
     pub function: String,
-    /// The bytes of the source that it changes.
+    /// The byte range that it changes.
     pub range: Range<usize>,
-    /// The line where they begin, from 1.
+    /// The 1-based line where the range starts.
     pub line: usize,
-    /// What it does to them.
+    /// The change.
     pub change: Change,
 }
 
 impl Mutant {
-    /// What it does, in one line that stays the same while other code changes.
+    /// A one-line description that is unaffected by changes to other code.
     pub fn what(&self, text: &str) -> String {
         let flat = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
         let here = flat(&text[self.range.clone()]);
@@ -34,29 +34,29 @@ impl Mutant {
     }
 }
 
-/// What a mutant does to a piece of source.
+/// The kinds of change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// This expression stands there instead.
+    /// Replaces the expression with this one.
     Instead(String),
-    /// The statement is left out.
+    /// Removes the statement.
     LeftOut,
-    /// The condition, which binds names, never holds.
+    /// Makes a condition with a `let` always false.
     Never,
-    /// The arm that ends its pattern here is never taken; another takes everything.
+    /// Disables the match arm with this pattern, so that the wildcard arm is taken.
     ArmLeftOut,
 }
 
-/// Methods that take and give the same as another.
+/// Pairs of methods with the same signature.
 const PAIRS: [(&str, &str); 3] = [("min", "max"), ("any", "all"), ("first", "last")];
 
-/// Calls that only count: no promise hangs on them.
+/// Calls that only count events: no invariant depends on them.
 const ONLY_COUNTS: &str = "ways::take(";
 
-/// All mutants of a file, outer ones before those within them.
+/// All mutants of a file, outer ones before those nested in them.
 ///
 /// # Errors
-/// It is no Rust source.
+/// The text is not valid Rust.
 pub fn find(text: &str) -> Result<Vec<Mutant>, String> {
     let file = syn::parse_file(text).map_err(|error| error.to_string())?;
     let mut finder = Finder { text, function: String::new(), found: Vec::new() };
@@ -75,7 +75,7 @@ impl Finder<'_> {
         let span = at.span();
         let (range, line) = (span.byte_range(), span.start().line);
         let mutant = Mutant { function: self.function.clone(), range, line, change };
-        // Two ways to the same mutant make one.
+        // Two rules may produce the same mutant.
         if !self.found.contains(&mutant) {
             self.found.push(mutant);
         }
@@ -85,7 +85,7 @@ impl Finder<'_> {
         &self.text[of.span().byte_range()]
     }
 
-    /// A condition is turned round; one that binds names never holds.
+    /// Negates a condition, or makes it always false if it binds names.
     fn decides(&mut self, condition: &Expr) {
         match binds(condition) {
             true => self.add(condition, Change::Never),
@@ -107,13 +107,13 @@ impl Finder<'_> {
     fn with_operator(&self, binary: &syn::ExprBinary, operator: &str) -> String {
         let (left, right) = (self.source(&binary.left), self.source(&binary.right));
         match &*binary.left {
-            // `a as u64 < b` would begin a list of types.
+            // `a as u64 < b` would parse as the start of generic arguments.
             Expr::Cast(_) => format!("({left}) {operator} {right}"),
             _ => format!("{left} {operator} {right}"),
         }
     }
 
-    /// The last expression of a block that gives nothing back.
+    /// Mutates the last expression of a block that returns `()`.
     fn ends_in_effect(&mut self, block: &Block) {
         if let Some(Stmt::Expr(last, semicolon)) = block.stmts.last()
             && (semicolon.is_none() || leaves(last))
@@ -122,7 +122,7 @@ impl Finder<'_> {
         }
     }
 
-    /// An expression that nothing takes the value of; `whole` has its semicolon.
+    /// Mutates an expression whose value is unused; `whole` includes its semicolon.
     fn effect(&mut self, expr: &Expr, whole: &impl Spanned) {
         match expr {
             Expr::If(branch) => {
@@ -183,7 +183,7 @@ impl<'ast> Visit<'ast> for Finder<'_> {
     }
 
     fn visit_impl_item_fn(&mut self, of: &'ast syn::ImplItemFn) {
-        // What is constant cannot ask at run time; texts for people are no promise.
+        // A `const fn` cannot read the run-time switch, and no invariant depends on formatting.
         if of.sig.constness.is_none() && of.sig.ident != "fmt" && !of.attrs.iter().any(is_for_tests) {
             self.function(&of.sig, &of.block);
             visit::visit_impl_item_fn(self, of);
@@ -238,7 +238,7 @@ impl<'ast> Visit<'ast> for Finder<'_> {
     }
 
     fn visit_expr_binary(&mut self, of: &'ast syn::ExprBinary) {
-        // Conditions that bind names know no other operator.
+        // A `let` chain allows only `&&`.
         if let Some(other) = near(&of.op).or(compound(&of.op))
             && !binds(&of.left)
             && !binds(&of.right)
@@ -308,7 +308,7 @@ fn near(op: &BinOp) -> Option<&'static str> {
     })
 }
 
-/// The operator that holds when this one does not.
+/// The comparison that negates this one.
 fn opposite(op: &BinOp) -> Option<&'static str> {
     Some(match op {
         BinOp::Lt(_) => ">=",
@@ -321,7 +321,7 @@ fn opposite(op: &BinOp) -> Option<&'static str> {
     })
 }
 
-/// The same for operators that assign.
+/// Like [`near`], for compound assignment operators.
 fn compound(op: &BinOp) -> Option<&'static str> {
     Some(match op {
         BinOp::AddAssign(_) => "-=",

@@ -1,6 +1,6 @@
-//! Mutants: small mistakes of every kind that grammar allows, put into the shipped code one at a time, to see whether some
-//! test fails. Here all are compiled in at once, each behind a switch, so that one build serves thousands of runs.
-//! It finds and judges; which survivors matter is for a person to say, in `bench/sim/mutants.txt`.
+//! Mutation testing: small syntactic changes to the shipped code, enabled one at a time, to see whether a
+//! test fails. All mutants are compiled in at once behind a run-time switch, so one build serves thousands of
+//! runs. Survivors that a developer has found to be equivalent are listed in `bench/sim/mutants.txt`.
 
 pub mod build;
 pub mod evaluate;

@@ -1,5 +1,5 @@
-//! Asks the simulators about a mutant that no test finds: whole nodes, and the Raft driver's own ring. Both are built once,
-//! with all mutants in them, like the tests.
+//! Runs the single-node simulator and the Raft simulator on mutants that survive the tests. Like the tests,
+//! both are built once with all mutants.
 
 use super::build::Site;
 use super::evaluate::{MEMORY_KIB, Verdict};
@@ -11,12 +11,12 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-/// Seeds of the ring for each of whole nodes: they are so much shorter.
+/// Raft simulator seeds per single-node seed: they are that much shorter.
 const RAFT_SEEDS: u64 = 50;
-/// A seed that takes longer hangs.
+/// A seed that takes longer counts as a hang.
 const SEED_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The simulators with all mutants in them.
+/// The simulator binaries with all mutants compiled in.
 #[derive(Debug)]
 pub struct Simulators {
     nodes: PathBuf,
@@ -26,16 +26,16 @@ pub struct Simulators {
 }
 
 impl Simulators {
-    /// Builds them from the copy as the tests have left it. Each mutant gets so many seeds of whole nodes.
+    /// Builds the simulators from the mutated copy. Each mutant gets `seeds` single-node seeds.
     ///
     /// # Errors
-    /// What the compiler says.
+    /// The build fails.
     pub fn build(scratch: &Scratch, seeds: u64, steps: u64) -> Result<Simulators, String> {
         let nodes = scratch.build(Simulator::Sim, "mutants")?;
         Ok(Simulators { nodes, raft: scratch.build(Simulator::Raft, "mutants")?, seeds, steps })
     }
 
-    /// What becomes of a mutant that the tests have passed.
+    /// Runs the simulators on a mutant, unless the tests have already killed it.
     ///
     /// # Errors
     /// A simulator cannot be started.

@@ -1,12 +1,12 @@
-//! The switch that stands in a mutated crate: which mutant of all that are compiled in is on. It is text here, and code in
-//! the copy of the sources alone.
+//! The run-time switch that selects the active mutant. It is a string here, and is compiled only in the
+//! mutated copy of the sources.
 
-/// The variable with the number of the mutant that is on.
+/// The environment variable with the number of the active mutant.
 pub const ON: &str = "FLUMEN_MUTANT";
-/// The variable with a file that the numbers of all places that were reached are written to.
+/// The environment variable with a file to which the numbers of all reached mutants are written.
 pub const REACHED: &str = "FLUMEN_MUTANTS_REACHED";
 
-/// The module, to stand at the end of a crate's `lib.rs`.
+/// The module to append to a mutated crate's `lib.rs`.
 pub const MODULE: &str = r#"
 #[allow(clippy::disallowed_methods, clippy::disallowed_types, missing_docs, unreachable_pub)]
 mod mutant {

@@ -1,34 +1,34 @@
-//! What came of the mutants: counts by folder, and which survivors a person has judged already. Pure.
+//! The mutation testing results: counts by folder, and the list of known equivalent mutants.
 
 use super::build::Site;
 use super::evaluate::Verdict;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Survivors that change nothing that is promised, each with the reason.
+/// Survivors that are known not to affect any guarantee.
 #[derive(Clone, Debug, Default)]
 pub struct KnownSurvivors(BTreeSet<String>);
 
 impl KnownSurvivors {
-    /// Reads lines `FILE FUNCTION: WHAT # WHY`, as survivors are printed, with a reason behind.
+    /// Parses lines of the form `FILE FUNCTION: WHAT # WHY`: a survivor as printed, followed by the reason.
     ///
     /// # Errors
-    /// A line without a reason.
+    /// A line has no reason.
     pub fn parse(text: &str) -> Result<KnownSurvivors, String> {
         let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
         let known = lines.map(|line| match line.rsplit_once(" # ") {
             Some((mutant, _)) => Ok(mutant.trim_end().to_string()),
-            None => Err(format!("no reason stands behind: {line}")),
+            None => Err(format!("the line has no reason: {line}")),
         });
         Ok(KnownSurvivors(known.collect::<Result<_, _>>()?))
     }
 
-    /// Whether a person has called this mutant harmless.
+    /// Whether the mutant is listed as equivalent.
     pub fn has(&self, site: &Site) -> bool {
         self.0.contains(&site.name())
     }
 }
 
-/// Counts of a folder.
+/// The counts of one folder.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Counts {
     made: u32,
@@ -37,7 +37,7 @@ struct Counts {
     equivalent: u32,
 }
 
-/// The table as Markdown: a row for each folder, and one for all.
+/// The results as a Markdown table: one row per folder, and a total.
 pub fn markdown(done: &[(&Site, Verdict)], known: &KnownSurvivors) -> String {
     let mut folders: BTreeMap<String, Counts> = BTreeMap::new();
     for (site, verdict) in done.iter().filter(|(_, verdict)| *verdict != Verdict::Unfit) {

@@ -1,11 +1,11 @@
-//! Weaves all mutants of a file into its text at once, each behind the switch, and finds again whose text a place in the
-//! result is. Pure.
+//! Inserts all mutants of a file into its text, each behind the switch, and maps positions in the result back
+//! to mutants.
 
 use super::find::{Change, Mutant};
 use std::cmp::Reverse;
 use std::ops::Range;
 
-/// A file with mutants in it.
+/// A file with its mutants inserted.
 #[derive(Debug)]
 pub struct Woven {
     /// The text to compile.
@@ -13,19 +13,19 @@ pub struct Woven {
     places: Vec<Place>,
 }
 
-/// What a mutant put into the text.
+/// The text that one mutant inserted.
 #[derive(Debug)]
 struct Place {
     number: u32,
-    /// Its own words: the switch, and what stands there instead.
+    /// The inserted range: the switch and the replacement.
     own: Range<usize>,
-    /// From there to behind what it changes.
+    /// The range from the insertion to the end of the mutated code.
     whole: Range<usize>,
-    /// It leaves out a way out: what follows is reached with what was moved before.
+    /// The mutant removes a `return`, `break` or `continue`, so later code may use a moved value.
     goes_on: bool,
 }
 
-/// Puts mutants in, each with its number. Those of one file lie within each other or apart.
+/// Inserts numbered mutants. The ranges of one file's mutants are either nested or disjoint.
 pub fn weave<'m>(text: &str, mutants: impl Iterator<Item = (u32, &'m Mutant)>) -> Woven {
     let mut pieces = Vec::new();
     for (number, Mutant { range, change, .. }) in mutants {
@@ -37,7 +37,8 @@ pub fn weave<'m>(text: &str, mutants: impl Iterator<Item = (u32, &'m Mutant)>) -
             Change::ArmLeftOut => (String::new(), ""),
         };
         let behind = if *change == Change::ArmLeftOut { format!(" if !{on}") } else { behind.to_string() };
-        // Where one ends another may begin; of two that begin or end together, the one that came first is around.
+        // One mutant may start where another ends. Of two that start or end together, the earlier one is the
+        // outer one.
         let (start, end) = (range.start, range.end);
         pieces.push(((start, 1, Reverse(end), i64::from(number)), number, before));
         pieces.push(((end, 0, Reverse(start), -i64::from(number)), number, behind));
@@ -53,7 +54,7 @@ pub fn weave<'m>(text: &str, mutants: impl Iterator<Item = (u32, &'m Mutant)>) -
         match woven.places.iter_mut().find(|place| opens == 0 && place.number == number) {
             Some(place) => {
                 place.whole.end = put.end;
-                // What stands behind an arm is all that was put in.
+                // For a match arm, the only insertion is the guard after the pattern.
                 if place.own.start == place.own.end {
                     place.own = put;
                 }
@@ -69,7 +70,8 @@ pub fn weave<'m>(text: &str, mutants: impl Iterator<Item = (u32, &'m Mutant)>) -
 }
 
 impl Woven {
-    /// The mutant to blame for an error at these places, the main one first; `moved`: it is about a value that is gone.
+    /// The mutant that caused an error at these ranges (the primary one first). `moved` marks a
+    /// use-after-move error.
     pub fn blame(&self, places: &[Range<usize>], moved: bool) -> Option<u32> {
         let within =
             |one: &Range<usize>, other: &Range<usize>| other.start <= one.start && one.end <= other.end;
@@ -115,7 +117,7 @@ mod tests {
 ";
 
     #[test]
-    fn every_small_mistake_is_found_once_and_none_in_tests_and_constants() {
+    fn every_mutant_is_generated_once_and_none_in_tests_or_constants() {
         let found: Vec<String> = find(SOURCE).expect("it is Rust").iter().map(|of| of.what(SOURCE)).collect();
         let expected = [
             "keep: `true` is `!(true)`",
@@ -134,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn woven_mutants_lie_within_each_other_and_are_blamed_for_their_own_words() {
+    fn inserted_mutants_nest_and_errors_are_attributed_to_them() {
         let mutants = find(SOURCE).expect("it is Rust");
         let woven = weave(SOURCE, (1..).zip(&mutants));
         assert!(syn::parse_file(&woven.text).is_ok(), "{}", woven.text);

@@ -1,34 +1,35 @@
-//! Memory and recovery are bounded: what a node keeps in memory by its limits, what it reads before it serves by the
-//! size of its journals, never by the bytes that it stores.
+//! Invariant: memory and recovery are bounded. A node's memory is bounded by its limits, and the bytes it
+//! reads before serving by the size of its journals. Neither depends on the amount of stored data.
 
 use super::invariant::{Findings, Invariant};
 use std::time::Duration;
 
-/// Percent of the journals' bytes: they are read twice, and as much once that they refer to; their heads and the newest blocks of
-/// segments come on top.
+/// The limit as a percentage of the journal size. The journal is read twice, and up to the same amount of
+/// referenced data once; file headers and the newest segment blocks come on top.
 const READ_PERCENT_MAX: u64 = 350;
-/// Simulated time from the start to the first answer, on a disk and clock without faults of their own.
+/// The limit on simulated time from start to readiness, without disk or clock faults.
 const RECOVERS_WITHIN: Duration = Duration::from_secs(5);
 
-/// What a node has done before it served.
+/// The cost of a node's recovery.
 #[derive(Clone, Copy, Debug)]
 pub struct Recovery {
-    /// Bytes that it read.
+    /// The bytes read.
     pub bytes_read: u64,
-    /// Bytes of all its journals.
+    /// The total size of its journals.
     pub journal_bytes: u64,
-    /// How long it took.
+    /// The duration.
     pub took: Duration,
-    /// Nothing kept it: neither disk nor clock nor cores were slow.
+    /// No fault slowed the disk, the clock or the cores.
     pub unhindered: bool,
 }
 
-/// What a shard says of its memory.
+/// A shard's reported memory use.
 #[derive(Clone, Copy, Debug)]
 pub struct Memory {
-    /// Bytes of batches that it holds.
+    /// The bytes of batches in memory.
     pub cached_bytes: u64,
-    /// What its limits allow: the cache, what is in flight, and what waits in the journal to be spread.
+    /// The bytes that its limits allow: the cache, appends in flight, and journal data not yet flushed to
+    /// segments.
     pub allowed_bytes: u64,
 }
 
@@ -40,7 +41,7 @@ pub(super) fn recovery(recovery: &Recovery, findings: &mut Findings) {
     }
     if unhindered && took > RECOVERS_WITHIN {
         findings
-            .report(Invariant::BoundedResources, format!("a recovery took {took:?}, and nothing kept it"));
+            .report(Invariant::BoundedResources, format!("a recovery took {took:?} without any fault to slow it"));
     }
 }
 

@@ -1,11 +1,11 @@
-//! Nothing is read beyond the commit index, and the commit index never runs back.
+//! Invariant: no read goes beyond the commit index, and the commit index never moves back.
 
 use super::FullRead;
 use super::invariant::{Findings, Invariant};
 use super::partition::{PartitionHistory, PartitionKey};
 use crate::payload::FetchedBatches;
 
-/// An answer to a fetch.
+/// Checks a fetch response.
 pub(super) fn read(
     key: PartitionKey,
     high_watermark: u64,
@@ -13,12 +13,12 @@ pub(super) fn read(
     findings: &mut Findings,
 ) {
     if let Some((_, behind)) = reading.batches.last().filter(|(_, behind)| *behind > high_watermark) {
-        let what = format!("{key} gave records up to {behind} with a high watermark of {high_watermark}");
+        let what = format!("{key} returned records up to {behind} with a high watermark of {high_watermark}");
         findings.report(Invariant::CommitIndex, what);
     }
 }
 
-/// The high watermark of a whole partition.
+/// Checks the high watermark after a full read.
 pub(super) fn watermark(part: &mut PartitionHistory, whole: &FullRead, findings: &mut Findings) {
     if whole.high_watermark < whole.known.end && !whole.health.is_corrupt() {
         let what = format!(

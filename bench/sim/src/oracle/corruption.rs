@@ -1,41 +1,41 @@
-//! Damage to acked data is reported and never served. A partition that cannot be read to its end must say that it is
-//! damaged; then, and only then, may records be missing from there on.
+//! Invariant: corruption of acked data is reported and never served. A partition that cannot be read to its
+//! end must report corruption; only then may records be missing from that point on.
 
 use super::FullRead;
 use super::invariant::{Findings, Invariant};
 use super::partition::PartitionHistory;
 
-/// What the node says of a partition.
+/// A partition's condition according to the node.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub enum Health {
-    /// All is well.
+    /// No corruption.
     #[default]
     Intact,
-    /// It is damaged: by its description, or by the refusal of a read.
+    /// The node reports corruption, in its description or as the error of a read.
     Corrupt(String),
-    /// It could not be read, and the node did not say that it is damaged.
+    /// A read failed, and the node did not report corruption.
     Unreadable(String),
 }
 
 impl Health {
-    /// Whether the node says that it is damaged.
+    /// Whether the node reports corruption.
     pub fn is_corrupt(&self) -> bool {
         matches!(self, Health::Corrupt(_))
     }
 }
 
-/// A partition was read as far as it went.
+/// Checks a read that went as far as it could.
 pub(super) fn check(part: &mut PartitionHistory, whole: &FullRead, findings: &mut Findings) {
     match &whole.health {
         Health::Corrupt(_) => part.corrupt = true,
         Health::Unreadable(why) => {
             let what =
-                format!("{} cannot be read at {}, and is not called damaged: {why}", part.key, whole.read_to);
+                format!("{} cannot be read at {}, but is not reported as corrupt: {why}", part.key, whole.read_to);
             findings.report(Invariant::CorruptionReported, what);
         }
         Health::Intact if whole.read_to < whole.high_watermark => {
             let what = format!(
-                "{} is called whole and ends at {} below its high watermark {}",
+                "{} is reported as intact, but ends at {}, below its high watermark {}",
                 part.key, whole.read_to, whole.high_watermark
             );
             findings.report(Invariant::CorruptionReported, what);

@@ -1,11 +1,11 @@
-//! Subscribers: each gets every record of a partition once, in order, from where it began. A gap is judged when the log
-//! start is known, for only that excuses it.
+//! Invariant: a subscriber receives every record of a partition once and in order, from its start offset. A
+//! gap is checked once the log start is known, because only deletion excuses it.
 
 use super::invariant::{Findings, Invariant};
 use super::partition::{PartitionHistory, PartitionKey};
 use std::collections::BTreeMap;
 
-/// A subscriber's name, never used again.
+/// A subscriber's unique id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReaderId(pub u32);
 
@@ -16,12 +16,12 @@ struct Reader {
     next: BTreeMap<PartitionKey, u64>,
 }
 
-/// All subscribers that ever were.
+/// All subscribers of the run.
 #[derive(Debug, Default)]
 pub(super) struct Readers(Vec<Reader>);
 
 impl Readers {
-    /// A new one, which begins at the positions that are kept for certain.
+    /// Adds a subscriber that starts at the offsets that are known to be committed.
     pub(super) fn begin(
         &mut self,
         subscription: Option<&str>,
@@ -44,7 +44,7 @@ impl Readers {
         self.0[id.0 as usize].next.remove(&key);
     }
 
-    /// It got a record.
+    /// Records a delivery.
     pub(super) fn got(
         &mut self,
         id: ReaderId,

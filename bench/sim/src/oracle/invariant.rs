@@ -1,92 +1,94 @@
-//! The promises by name, and what was found against them. A finding keeps the first of each promise: what follows from
-//! one broken promise says nothing new.
+//! The invariants and their violations. Only the first violation of each invariant is kept, because later
+//! ones are usually its consequences.
 
 use std::fmt;
 
-/// What Flumen promises.
+/// Flumen's guarantees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Invariant {
-    /// A record that was acked is there, by the durability that it was acked with.
+    /// An acked record is present, to the durability level of its ack.
     AckedRecordsPresent,
-    /// A record of an idempotent producer is there once at most; no subscriber gets a record twice.
+    /// An idempotent producer's record is stored at most once, and no subscriber receives a record twice.
     NoDuplicates,
-    /// Nothing is there that nobody sent.
+    /// Every stored record was sent by a client.
     NoPhantomRecords,
-    /// Records of a producer and partition lie in the order of sending.
+    /// A producer's records in a partition are in send order.
     ProducerOrder,
-    /// Offsets have no holes, and nobody's reading skips a record.
+    /// Offsets have no gaps, and no consumer skips a record.
     OffsetsAreDense,
-    /// What was once seen at an offset is there for ever, or below the log start.
+    /// The record at an offset never changes, until the log start passes it.
     OffsetsAreStable,
-    /// The log start moves by trims and retention alone, and never back.
+    /// Only trims and retention move the log start, and it never moves back.
     LogStart,
-    /// Nothing is read beyond the commit index, and that never runs back.
+    /// No read goes beyond the commit index, which never moves back.
     CommitIndex,
-    /// A position is what was asked last, and never ahead of what was delivered.
+    /// A subscription's offset is the one committed last, and is never ahead of the delivered records.
     SubscriptionOffsetKept,
     /// A partition has one owner in a generation of a consumer group.
     OneOwnerPerGeneration,
-    /// Whoever is no member of a consumer group any more commits nothing.
+    /// A former member of a consumer group cannot commit.
     FormerMembersFenced,
-    /// What a consumer group has committed is what was committed last.
+    /// A consumer group's offset is the one committed last.
     GroupOffsetKept,
-    /// A consumer group rebalances for a cause alone, and a restart of its node is none.
+    /// A consumer group rebalances only for a cause, and a node restart is not one.
     NoSpuriousRebalance,
-    /// When faults end, every consumer group gets stable and reads to the end.
+    /// After faults end, every consumer group becomes stable and consumes to the end.
     GroupStabilizes,
-    /// Topics are there when they were made, and gone when they were deleted.
+    /// A topic exists from its creation until its deletion, and not afterwards.
     TopicExistence,
-    /// A new topic shows nothing of an older one of its name.
+    /// A recreated topic has no data of the deleted one.
     NoDataFromDeletedTopic,
-    /// Damage to acked data is reported.
+    /// Corruption of acked data is reported.
     CorruptionReported,
-    /// Damaged or foreign bytes are never served.
+    /// Corrupt or foreign bytes are never served.
     CorruptionNotServed,
-    /// The first record of a time is found.
+    /// A lookup by timestamp finds the first matching record.
     SeekByTime,
-    /// A node serves, or says why not; it never fails without a cause.
+    /// A node serves requests or reports why it cannot, and never fails without a cause.
     NodeServes,
-    /// When faults end, every partition takes records again in time.
+    /// After faults end, every partition accepts records again in time.
     RecoversAfterFaults,
-    /// Memory stays within its limits, and recovery reads no more than the journals hold, in time.
+    /// Memory stays within its limits, and recovery is bounded in time and by the journal size.
     BoundedResources,
-    /// At the moment of an ack a majority of disks has the record.
+    /// At the moment of an ack, the record is durable on a majority of replicas.
     DurableOnMajority,
-    /// A partition has one leader in a term.
+    /// A partition has at most one leader per term.
     OneLeaderPerTerm,
-    /// Nobody is sent to the start or the end, and what was deleted stays so, whichever node answers.
+    /// No node forces an offset reset on a consumer with a valid offset, or reports deleted records as
+    /// present.
     NoOffsetReset,
-    /// No node says that a partition ends before what was acked, read or told.
+    /// No node reports an end offset below one that was acked, read or reported before.
     EndOffsetMonotonic,
-    /// While one node is in trouble the others serve.
+    /// While one node is faulty, the others keep serving.
     AvailableDuringFault,
-    /// No ack while fewer replicas keep up than the topic wants.
+    /// No record is acked with fewer in-sync replicas than `min.insync.replicas`.
     MinInSync,
-    /// When faults end, every node has everything in time.
+    /// After faults end, every replica catches up in time.
     CatchesUp,
-    /// When faults end, all nodes have the same records, byte for byte.
+    /// After faults end, all replicas are identical byte for byte.
     ReplicasIdentical,
-    /// Nothing that a node stores is deleted without an order.
+    /// A node deletes no data unless a client requested it.
     NoUnrequestedDeletion,
-    /// When faults end, journals have free files again in time.
+    /// After faults end, journals have free files again in time.
     JournalsReclaimed,
-    /// Each acked record of a queue ends accepted, or as a dead letter.
+    /// Every acked record of a queue is eventually accepted or dead-lettered.
     QueueLosesNothing,
-    /// A record whose accept or rejection was answered is never delivered again.
+    /// A record is never redelivered after a successful accept or reject.
     AcknowledgedNotRedelivered,
-    /// No more deliveries are counted than workers got or lost, so no record is given up early.
+    /// The delivery count does not exceed the deliveries that workers received or lost, so no record is
+    /// dead-lettered early.
     DeliveryCountAccurate,
-    /// Under one leader a record has one worker at a time.
+    /// Under one leader, at most one worker holds a record at a time.
     OneWorkerPerRecord,
-    /// Deliveries are counted, and end at the queue's limit.
+    /// Deliveries are counted, and stop at the queue's limit.
     DeliveryLimit,
-    /// When all is settled, no disk has anything of the queue.
+    /// Once all records are acknowledged, no disk has files of the queue.
     EmptyQueueFreesDisk,
-    /// First deliveries rise by offset.
+    /// First deliveries are in offset order.
     FirstDeliveriesInOrder,
-    /// A bug shows as a panic of the simulated process.
+    /// The simulated process never panics.
     NoPanic,
-    /// What was read from the seed alone.
+    /// The same seed gives the same trace.
     SameSeedSameTrace,
 }
 
@@ -96,12 +98,12 @@ impl fmt::Display for Invariant {
     }
 }
 
-/// A broken promise.
+/// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Which.
+    /// The violated invariant.
     pub invariant: Invariant,
-    /// What was seen, for a person.
+    /// A description of the observation.
     pub detail: String,
 }
 
@@ -111,16 +113,17 @@ impl fmt::Display for Violation {
     }
 }
 
-/// What was found, in the order of finding.
+/// The violations, in order of detection.
 #[derive(Debug, Default)]
 pub struct Findings {
     found: Vec<Violation>,
-    /// All that is promised; everything when none.
+    /// The invariants to check; `None` checks all.
     only: Option<&'static [Invariant]>,
 }
 
-/// What is promised over a disk that lies: says that it has written and has not, or wrote somewhere else, or forgets
-/// a durable name. A single node cannot keep what such a disk loses, nor always know of it.
+/// The invariants that hold with a lying disk: one that acknowledges a write and drops or misplaces it, or
+/// loses a durable directory entry. A single node cannot keep the data that such a disk loses, and cannot
+/// always detect the loss.
 pub(super) const WITH_LYING_DISK: &[Invariant] = &[
     Invariant::NoPhantomRecords,
     Invariant::OffsetsAreDense,
@@ -131,17 +134,17 @@ pub(super) const WITH_LYING_DISK: &[Invariant] = &[
 ];
 
 impl Findings {
-    /// From now on nothing else is promised.
+    /// Checks only these invariants from now on.
     pub(super) fn only(&mut self, invariants: &'static [Invariant]) {
         self.only = Some(invariants);
     }
 
-    /// Whether everything is promised.
+    /// Whether all invariants are checked.
     pub(super) fn is_all(&self) -> bool {
         self.only.is_none()
     }
 
-    /// A promise is broken.
+    /// Records a violation.
     pub fn report(&mut self, invariant: Invariant, what: String) {
         let is_checked = self.only.is_none_or(|only| only.contains(&invariant));
         if is_checked && self.found.iter().all(|known| known.invariant != invariant) {
@@ -149,7 +152,7 @@ impl Findings {
         }
     }
 
-    /// The first one.
+    /// The first violation.
     pub fn first(&self) -> Option<&Violation> {
         self.found.first()
     }

@@ -1,43 +1,43 @@
-//! Everything that was ever sent, by id. What is not in it was sent by nobody.
+//! The ledger of all records that were sent, by id. A record that is not in it was never sent.
 
 use super::partition::PartitionKey;
 use super::topics::TopicIncarnation;
 use crate::payload::RecordId;
 use std::collections::BTreeMap;
 
-/// What a producer promises for its records.
+/// The guarantees that a producer expects for its records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProducerKind {
-    /// Each record once, in order.
+    /// No duplicates, in order.
     Idempotent,
-    /// In order, but a retry may repeat what was just sent: one batch in flight.
+    /// In order, but a retry may duplicate the last batch: one batch in flight.
     InOrder,
-    /// Nothing: several in flight, or no acks.
+    /// No guarantee: several batches in flight, or no acks.
     Free,
 }
 
 /// A record as it was sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SentRecord {
-    /// Its id; a producer's ids grow in the order of its calls.
+    /// The record's id. A producer's ids increase in send order.
     pub id: RecordId,
-    /// Who sent it.
+    /// The producer's number.
     pub producer: u32,
-    /// What that producer promises.
+    /// That producer's guarantees.
     pub kind: ProducerKind,
-    /// To which topic.
+    /// The topic.
     pub topic: String,
-    /// To which partition; none when the client core chose.
+    /// The partition; `None` if the client core chose it.
     pub number: Option<u32>,
-    /// When, on the clients' clock.
+    /// The send time, on the clients' clock.
     pub at: u64,
-    /// When its fate was told.
+    /// When the client got the result.
     pub settled_at: Option<u64>,
-    /// The one partition that has it, once that is known.
+    /// The partition that holds the record, once that is known.
     pub home: Option<PartitionKey>,
 }
 
-/// All that was sent.
+/// All records that were sent.
 #[derive(Debug, Default)]
 pub struct Ledger {
     sent: BTreeMap<RecordId, SentRecord>,
@@ -53,17 +53,17 @@ impl Ledger {
         self.sent.last_key_value().map_or(0, |(_, sent)| sent.at)
     }
 
-    /// A record is about to be sent.
+    /// Adds a record that is about to be sent.
     pub fn sending(&mut self, sent: SentRecord) {
         self.sent.insert(sent.id, sent);
     }
 
-    /// A record, if it was ever sent.
+    /// Looks a record up.
     pub fn sent(&self, id: RecordId) -> Option<&SentRecord> {
         self.sent.get(&id)
     }
 
-    /// How many.
+    /// The number of records.
     pub fn count(&self) -> usize {
         self.sent.len()
     }
@@ -81,7 +81,7 @@ impl Ledger {
     }
 }
 
-/// Why a record has no business in a partition, if so.
+/// The reason why a record cannot be in this partition, if there is one.
 pub(super) fn misplaced(sent: &SentRecord, key: PartitionKey, run: &TopicIncarnation) -> Option<String> {
     let id = sent.id;
     if sent.topic != run.name {
@@ -91,8 +91,8 @@ pub(super) fn misplaced(sent: &SentRecord, key: PartitionKey, run: &TopicIncarna
         return Some(format!("{id} was sent to another partition"));
     }
     if let Some(home) = sent.home.filter(|home| *home != key) {
-        return Some(format!("{id} is a record of {home}"));
+        return Some(format!("{id} belongs to {home}"));
     }
     let over = sent.settled_at.filter(|at| *at < run.requested_at);
-    over.map(|_| format!("the fate of {id} was told before this topic was made"))
+    over.map(|_| format!("{id} had its result before this topic was created"))
 }

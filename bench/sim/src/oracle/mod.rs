@@ -1,5 +1,6 @@
-//! The oracle: everything that was asked, sent, acked and seen, and whether it fits what Flumen promises. It takes
-//! facts and gives findings; it asks nobody and exempts nothing that SAFETY.md does not name. Each promise has a file.
+//! The oracle: it records everything that clients requested, sent, got acked and read, and checks it against
+//! Flumen's guarantees. It sends no requests, and makes no exemptions beyond those in SAFETY.md. Each
+//! invariant has its own file.
 
 mod acked;
 mod bounded;
@@ -33,14 +34,14 @@ use ledger::Ledger;
 use subscriptions::SubscriptionOffsets;
 use topics::Topics;
 
-/// Everything that is known.
+/// All observations of a run.
 #[derive(Debug, Default)]
 pub struct Oracle {
-    /// Topics, each life of a name on its own.
+    /// The topics, one entry per incarnation.
     pub topics: Topics,
-    /// What was sent.
+    /// The records that were sent.
     pub ledger: Ledger,
-    /// What subscriptions keep.
+    /// The committed offsets of native subscriptions.
     pub subscriptions: SubscriptionOffsets,
     /// Consumer groups.
     pub groups: Groups,
@@ -48,57 +49,57 @@ pub struct Oracle {
     findings: Findings,
 }
 
-/// A whole partition as it was read, for [`Oracle::verified`].
+/// A read of a whole partition, for [`Oracle::verified`].
 #[derive(Clone, Debug)]
 pub struct FullRead {
-    /// Its log start before the reading.
+    /// The log start offset before the read.
     pub log_start: u64,
-    /// Its high watermark before the reading.
+    /// The high watermark before the read.
     pub high_watermark: u64,
-    /// Everything from the log start on, in the order of the answers.
+    /// Everything from the log start on, in response order.
     pub reading: FetchedBatches,
-    /// The offset that the reading came to: the high watermark, unless something kept it.
+    /// The offset that the read reached: the high watermark, unless it failed.
     pub read_to: u64,
-    /// What the node says of it.
+    /// The partition's condition according to the node.
     pub health: Health,
-    /// What was known of it before it was asked: only that must be there.
+    /// The bounds known before the read began. Only records within them must be present.
     pub known: KnownBounds,
 }
 
 impl Oracle {
-    /// The judge of a node whose disk lies: of it less is promised.
+    /// An oracle for a node whose disk silently loses or misplaces writes. It checks fewer invariants.
     pub fn for_lying_disk() -> Oracle {
         let mut oracle = Oracle::default();
         oracle.findings.only(invariant::WITH_LYING_DISK);
         oracle
     }
 
-    /// The first promise that was broken.
+    /// The first violation.
     pub fn violation(&self) -> Option<&Violation> {
         self.findings.first()
     }
 
-    /// Takes note of something that only the caller can see.
+    /// Records a violation that the caller detected.
     pub fn report(&mut self, invariant: Invariant, what: String) {
         self.findings.report(invariant, what);
     }
 
-    /// A record's fate was told: it is acked, with its offset where that is known.
+    /// A record was acked, with its offset if the ack had one.
     pub fn acked(&mut self, id: RecordId, name: &str, number: u32, offset: Option<u64>, now: u64) {
         let Some(sent) = self.ledger.settle(id, now) else {
             return self
                 .findings
-                .report(Invariant::NoPhantomRecords, format!("{id} was acked and nobody sent it"));
+                .report(Invariant::NoPhantomRecords, format!("{id} was acked but never sent"));
         };
         let at = self.topics.candidates(name, number, sent.at, now);
         let key = match (sent.home, at.as_slice()) {
             (Some(home), _) => home,
             (None, [one]) => *one,
             (None, []) => {
-                let what = format!("{id} was acked by {name} {number}, and there was no such partition");
+                let what = format!("{id} was acked by {name}/{number}, which did not exist");
                 return self.findings.report(Invariant::TopicExistence, what);
             }
-            // Which life of the name has it will show when it is read.
+            // A later read will show which incarnation of the topic has the record.
             (None, _) => return,
         };
         let run = self.topics.run(key.topic);
@@ -111,29 +112,29 @@ impl Oracle {
         }
     }
 
-    /// The latest moment, on the clients' clock, at which anything was asked or sent.
+    /// The time of the latest request or send, on the clients' clock.
     pub fn latest(&self) -> u64 {
         self.topics.latest().max(self.ledger.latest())
     }
 
-    /// A record's fate was told: it failed. It may be in the log or not.
+    /// A record failed. It may or may not be in the log.
     pub fn failed(&mut self, id: RecordId, now: u64) {
         self.ledger.settle(id, now);
     }
 
-    /// A client core that had acks for everything before a record was told that something before it is missing. Only a
-    /// topic that may lose its acks may say so.
+    /// A producer got an out-of-order sequence error although all its earlier records were acked. Only a
+    /// topic that may lose acked records may return that.
     pub fn producer_forgotten(&mut self, id: RecordId, why: &str) {
         let Some(sent) = self.ledger.sent(id) else { return };
         if !self.topics.may_forget(&sent.topic) {
             self.findings.report(
                 Invariant::NoDuplicates,
-                format!("{} forgot the producer of {id}: {why}", sent.topic),
+                format!("{} lost the producer state for {id}: {why}", sent.topic),
             );
         }
     }
 
-    /// Batches of a partition came for a fetch from `wanted`.
+    /// Checks the batches returned by a fetch from offset `wanted`.
     pub fn fetched(
         &mut self,
         key: PartitionKey,
@@ -143,7 +144,7 @@ impl Oracle {
         now: u64,
     ) {
         if let Some(what) = &reading.broken {
-            let what = format!("{key} served broken bytes at {wanted}: {what}");
+            let what = format!("{key} served corrupt bytes at {wanted}: {what}");
             self.findings.report(Invariant::CorruptionNotServed, what);
         }
         offsets::dense(key, wanted, reading, &mut self.findings);
@@ -154,14 +155,14 @@ impl Oracle {
         }
     }
 
-    /// A record was seen at a place that is known for certain.
+    /// A record was read at a known partition and offset.
     fn seen(&mut self, key: PartitionKey, offset: u64, id: Option<RecordId>, now: u64) {
         let Some(id) = id else {
-            let what = format!("{key} has bytes at {offset} that no record has");
+            let what = format!("{key} has a value at {offset} that matches no record");
             return self.findings.report(Invariant::CorruptionNotServed, what);
         };
         let Some(sent) = self.ledger.sent(id).cloned() else {
-            let what = format!("{key} has {id} at {offset}, and nobody sent it");
+            let what = format!("{key} has {id} at {offset}, which was never sent");
             return self.findings.report(Invariant::NoPhantomRecords, what);
         };
         let run = self.topics.run(key.topic);
@@ -171,14 +172,14 @@ impl Oracle {
                 .report(Invariant::NoDataFromDeletedTopic, format!("{key} at {offset}: {what}"));
         }
         if !run.could_hold(sent.at, now) {
-            let what = format!("{key} shows {id} at {offset}, which was sent after it was gone");
+            let what = format!("{key} has {id} at {offset}, which was sent after the topic was deleted");
             return self.findings.report(Invariant::TopicExistence, what);
         }
         self.ledger.set_partition(id, key);
         self.topics.part_mut(key).place(offset, &sent, Evidence::Durable, &mut self.findings);
     }
 
-    /// A subscriber got a record.
+    /// A subscriber received a record.
     pub fn delivered(
         &mut self,
         reader: ReaderId,
@@ -198,7 +199,7 @@ impl Oracle {
         }
     }
 
-    /// The life of a name that a subscriber's record is of; none while more than one could be.
+    /// The topic incarnation that a delivered record belongs to; `None` while that is ambiguous.
     fn home_of_delivery(
         &mut self,
         reader: ReaderId,
@@ -212,7 +213,7 @@ impl Oracle {
         match sent {
             Some(SentRecord { home: Some(home), .. }) if of_reader.contains(home) => Some(*home),
             Some(SentRecord { home: Some(home), id, .. }) => {
-                let what = format!("a subscriber of {name} {number} got {id} of {home}");
+                let what = format!("a subscriber of {name}/{number} received {id} of {home}");
                 self.findings.report(Invariant::NoDataFromDeletedTopic, what);
                 None
             }
@@ -222,7 +223,8 @@ impl Oracle {
                 if let [one] = both.as_slice() {
                     return Some(*one);
                 }
-                // It was got in one of them; in which it was not skipped will not show, and a position may follow in both.
+                // The record came from one of these incarnations, and it will never be known which. Allow a
+                // gap and a commit in each.
                 for key in both {
                     self.readers.seek(reader, key);
                     if let Some(subscription) = self.readers.subscription(reader) {
@@ -231,18 +233,18 @@ impl Oracle {
                 }
                 None
             }
-            // Nobody's record: any place will do to say so.
+            // The record was never sent; any candidate will do for reporting that.
             None => of_reader.first().copied(),
         }
     }
 
-    /// A subscriber begins, under a name whose positions are kept or none.
+    /// A subscriber starts, with or without a subscription name.
     pub fn reader_begins(&mut self, subscription: Option<&str>, now: u64) -> ReaderId {
         let kept = subscription.map(|name| self.subscriptions.certain(name)).unwrap_or_default();
         self.readers.begin(subscription, kept, now)
     }
 
-    /// The partitions that a subscriber may mean by a name and a number.
+    /// The partitions that a subscriber may mean by a topic name and a number.
     pub fn reader_candidates(
         &self,
         reader: ReaderId,
@@ -253,7 +255,7 @@ impl Oracle {
         self.topics.candidates(name, number, self.readers.since(reader), now)
     }
 
-    /// A subscriber goes on somewhere else in a partition: what it gets next may be anything up to `bound`.
+    /// A subscriber seeks in a partition, so its next record may have any offset.
     pub fn reader_seeks(&mut self, reader: ReaderId, name: &str, number: u32, now: u64) {
         let since = self.readers.since(reader);
         for key in self.topics.candidates(name, number, since, now) {
@@ -261,7 +263,7 @@ impl Oracle {
         }
     }
 
-    /// A partition was read whole; each answer was told to [`Oracle::fetched`] before.
+    /// Checks a full read of a partition. Each response must have been passed to [`Oracle::fetched`] before.
     pub fn verified(&mut self, key: PartitionKey, whole: &FullRead) {
         order::of(key, &whole.reading.records, &self.ledger, &mut self.findings);
         let bounded = self.topics.run(key.topic).config.bounded;
@@ -270,15 +272,15 @@ impl Oracle {
         corruption::check(part, whole, &mut self.findings);
         commit::watermark(part, whole, &mut self.findings);
         acked::nothing_lost(part, whole, &mut self.findings);
-        // Over a disk that lies an offset may come to be another record's: then a reading has no history.
+        // With a lying disk an offset may be reused for another record, so earlier deliveries prove nothing.
         if self.findings.is_all() {
             offsets::no_gap_delivered(part, whole, &mut self.findings);
         }
         part.prune(whole.log_start);
     }
 
-    /// A partition was read whole that is not damaged, on a node whose clocks hold: so many bytes of batches are left of
-    /// it. Comes before [`Oracle::verified`].
+    /// Checks retention after a full read that returned `bytes` of batches, for an intact partition on a node
+    /// without clock faults. Call it before [`Oracle::verified`].
     pub fn retained(&mut self, key: PartitionKey, log_start: u64, bytes: u64, now: u64) {
         let run = self.topics.run(key.topic);
         if run.config.bounded {
@@ -288,8 +290,8 @@ impl Oracle {
         }
     }
 
-    /// The process is gone. A crash takes what was in memory: acks of quorum-memory that are younger than
-    /// `memory_bound`, or all of them when there is no bound to rely on.
+    /// The node's process is gone. A crash may lose `quorum-memory` acks younger than `memory_bound`, or all
+    /// of them if there is no reliable bound.
     pub fn process_gone(&mut self, crashed: bool, now: u64, memory_bound: Option<u64>) {
         if crashed {
             let safe_before = memory_bound.map_or(0, |bound| now.saturating_sub(bound));
@@ -297,7 +299,7 @@ impl Oracle {
         }
     }
 
-    /// What the node keeps of a subscription, by group.
+    /// Checks a subscription's committed offsets, given by Raft group.
     pub fn subscription_offsets_found(&mut self, subscription: &str, found: &[(u64, u64)], strict: bool) {
         let mut by_key = std::collections::BTreeMap::new();
         for (group, offset) in found {
@@ -305,7 +307,7 @@ impl Oracle {
                 Some(key) => drop(by_key.insert(key, *offset)),
                 None => {
                     let what =
-                        format!("{subscription} keeps a position of group {group}, which nobody knows");
+                        format!("{subscription} has a committed offset for the unknown Raft group {group}");
                     self.findings.report(Invariant::SubscriptionOffsetKept, what);
                 }
             }
@@ -316,22 +318,22 @@ impl Oracle {
         self.subscriptions.found(subscription, &by_key, strict, live, log_start, &mut self.findings);
     }
 
-    /// All topics of the node. `settled` says that nothing can be under way any more.
+    /// Checks the node's topic list. `settled` means that no request can still be in flight.
     pub fn listed(&mut self, listing: &[ListedTopic], settled: bool, now: u64) {
         self.topics.listed(listing, settled, now, &mut self.findings);
     }
 
-    /// A node has become ready.
+    /// Checks the cost of a completed recovery.
     pub fn recovered(&mut self, recovery: &Recovery) {
         bounded::recovery(recovery, &mut self.findings);
     }
 
-    /// A shard tells of its memory.
+    /// Checks a shard's reported memory use.
     pub fn memory_reported(&mut self, memory: &Memory) {
         bounded::memory(memory, &mut self.findings);
     }
 
-    /// A partition that is not damaged was asked to take a record after all faults had ended.
+    /// Checks the result of a write to an intact partition after all faults have ended.
     pub fn final_produce_result(&mut self, key: PartitionKey, refused: Option<String>) {
         liveness::check(key, refused, &mut self.findings);
     }

@@ -1,5 +1,5 @@
-//! Records of one producer lie in the order in which it sent them. A producer without idempotence may repeat what it
-//! has just sent, and one that has several batches in flight promises nothing.
+//! Invariant: a producer's records are stored in send order. A producer without idempotence may duplicate its
+//! last batch, and has no ordering guarantee with several batches in flight.
 
 use super::invariant::{Findings, Invariant};
 use super::ledger::{Ledger, ProducerKind};
@@ -7,11 +7,11 @@ use super::partition::PartitionKey;
 use crate::payload::{RecordId, SeenRecord};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Judges records in the order of their offsets.
+/// Checks records that are given in offset order.
 pub(super) fn of(key: PartitionKey, records: &[SeenRecord], ledger: &Ledger, findings: &mut Findings) {
     let mut newest: BTreeMap<u32, RecordId> = BTreeMap::new();
     let mut seen_before: BTreeSet<RecordId> = BTreeSet::new();
-    // A repeat is told from a disorder by its first copy, which must be in sight.
+    // Telling a duplicate from a reordering requires that its first copy is within the read.
     let from_the_start = records.first().is_some_and(|seen| seen.offset == 0);
     for seen in records {
         let Some(sent) = seen.id.and_then(|id| ledger.sent(id)) else { continue };
@@ -24,8 +24,8 @@ pub(super) fn of(key: PartitionKey, records: &[SeenRecord], ledger: &Ledger, fin
             _ => false,
         };
         if wrong {
-            let before = before.expect("something is before it");
-            let what = format!("{key} has {} at {} behind {before} of one producer", sent.id, seen.offset);
+            let before = before.expect("there is an earlier record");
+            let what = format!("{key} has {} at {} after {before} of the same producer", sent.id, seen.offset);
             return findings.report(Invariant::ProducerOrder, what);
         }
         seen_before.insert(sent.id);

@@ -1,4 +1,4 @@
-//! One partition as the oracle knows it: what lies where, and on what evidence. The promises judge it.
+//! The oracle's history of one partition: which record is at which offset, and the evidence for it.
 
 use super::invariant::{Findings, Invariant};
 use super::ledger::{ProducerKind, SentRecord};
@@ -7,10 +7,10 @@ use crate::payload::RecordId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// A partition of one life of a topic's name.
+/// A partition of one topic incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PartitionKey {
-    /// The topic.
+    /// The topic incarnation.
     pub topic: TopicKey,
     /// The partition's number.
     pub number: u32,
@@ -18,59 +18,59 @@ pub struct PartitionKey {
 
 impl fmt::Display for PartitionKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "partition {} of topic life {}", self.number, self.topic.0)
+        write!(f, "partition {} of topic incarnation {}", self.number, self.topic.0)
     }
 }
 
-/// Why it is known that a record lies somewhere.
+/// The evidence that a record is at an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Evidence {
-    /// Acked from memory, at this moment: a crash may take it back.
+    /// Acked from memory at this time: a crash may lose it.
     MemoryAck(u64),
     /// Acked durably, or read.
     Durable,
 }
 
-/// A record in its place.
+/// A record whose offset is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PlacedRecord {
-    /// Which.
+    /// The record.
     pub id: RecordId,
-    /// How that is known.
+    /// The evidence for its offset.
     pub evidence: Evidence,
 }
 
-/// What was known of a partition at some moment.
+/// A partition's known bounds at some moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KnownBounds {
-    /// The high watermark was at least here.
+    /// A lower bound of the high watermark.
     pub end: u64,
-    /// Behind the last record that was known to be there.
+    /// The offset after the last record known to be present.
     pub placed_to: u64,
-    /// Nothing else goes on meanwhile.
+    /// No other client is active during the read.
     pub quiet: bool,
 }
 
-/// What is known of a partition.
+/// Everything that is known about a partition.
 #[derive(Debug)]
 pub struct PartitionHistory {
-    /// Which.
+    /// The partition.
     pub key: PartitionKey,
-    /// What lies where; below the log start nothing is kept.
+    /// The records by offset, from the log start on.
     pub placed: BTreeMap<u64, PlacedRecord>,
-    /// Where the records of idempotent producers lie.
+    /// The offsets of the records of idempotent producers.
     pub place_of: BTreeMap<RecordId, u64>,
-    /// Acked, and nobody could say at which offset.
+    /// Records that were acked without an offset.
     pub somewhere: BTreeSet<RecordId>,
-    /// The high watermark is never below this again.
+    /// A lower bound of the high watermark from now on.
     pub end: u64,
-    /// The largest log start that was seen.
+    /// The highest log start offset observed.
     pub log_start: u64,
-    /// The largest that was asked for.
+    /// The highest log start offset requested.
     pub trim_requested: u64,
-    /// Offsets that a subscriber did not get, half open: the log start must have passed them.
+    /// Half-open offset ranges that a subscriber skipped. They must be below the log start.
     pub skipped: Vec<(u64, u64)>,
-    /// The node has said that it is damaged.
+    /// The node has reported the partition as corrupt.
     pub corrupt: bool,
 }
 
@@ -90,18 +90,18 @@ impl PartitionHistory {
         }
     }
 
-    /// What is known now, for a reading that begins now.
+    /// The current bounds, for a read that starts now.
     pub fn known(&self, quiet: bool) -> KnownBounds {
         let placed_to = self.placed.last_key_value().map_or(0, |(offset, _)| offset + 1);
         KnownBounds { end: self.end, placed_to, quiet }
     }
 
-    /// A record is known to lie at an offset.
+    /// Records that a record is at an offset.
     pub fn place(&mut self, offset: u64, sent: &SentRecord, evidence: Evidence, findings: &mut Findings) {
         let (key, id) = (self.key, sent.id);
         let placed = self.placed.entry(offset).or_insert(PlacedRecord { id, evidence });
         if placed.id != id {
-            let what = format!("{key} had {} at {offset} and has {id} there now", placed.id);
+            let what = format!("{key} had {} at {offset}, but has {id} there now", placed.id);
             return findings.report(Invariant::OffsetsAreStable, what);
         }
         if evidence == Evidence::Durable {
@@ -114,14 +114,14 @@ impl PartitionHistory {
         }
     }
 
-    /// A record is acked and nobody knows where it is.
+    /// Records an ack without an offset.
     pub fn acked_somewhere(&mut self, id: RecordId, evidence: Evidence) {
         if evidence == Evidence::Durable && !self.place_of.contains_key(&id) {
             self.somewhere.insert(id);
         }
     }
 
-    /// The process has crashed: acks from memory that are not older than `safe_before` may be taken back.
+    /// The process crashed: forgets records acked from memory at or after `safe_before`.
     pub fn crash(&mut self, safe_before: u64) {
         for placed in self.placed.values_mut() {
             if matches!(placed.evidence, Evidence::MemoryAck(at) if at < safe_before) {
@@ -133,7 +133,7 @@ impl PartitionHistory {
         self.end = self.end.max(end);
     }
 
-    /// Forgets what the log start has passed.
+    /// Forgets the records below the log start.
     pub fn prune(&mut self, log_start: u64) {
         self.log_start = self.log_start.max(log_start);
         self.placed = self.placed.split_off(&log_start);

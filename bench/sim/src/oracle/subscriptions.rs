@@ -1,5 +1,5 @@
-//! Positions: what a subscription keeps is what it asked for last, survives everything once it is acked, and is never
-//! ahead of what was delivered.
+//! Invariant: a subscription's committed offset is the one committed last, survives every fault once it is
+//! acked, and is never ahead of the delivered records.
 
 use super::invariant::{Findings, Invariant};
 use super::partition::PartitionKey;
@@ -8,17 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Default)]
 struct CommitHistory {
     acked: Option<u64>,
-    /// Asked and not acked since: any of them may be kept.
+    /// Offsets sent since the last ack: any of them may be stored.
     open: Vec<u64>,
-    /// Everything that was ever asked.
+    /// All offsets ever sent.
     all: BTreeSet<u64>,
-    /// The offset behind the last record that was delivered.
+    /// The offset after the last delivered record.
     delivered: u64,
-    /// A commit took a place that only the client core knows: anything that was delivered will do.
+    /// A commit had an offset that only the client core knows: any delivered offset is acceptable.
     loose: bool,
 }
 
-/// All subscriptions.
+/// The commit history of all native subscriptions.
 #[derive(Debug, Default)]
 pub struct SubscriptionOffsets(BTreeMap<String, BTreeMap<PartitionKey, CommitHistory>>);
 
@@ -33,20 +33,20 @@ impl SubscriptionOffsets {
         kept.delivered = kept.delivered.max(next);
     }
 
-    /// A commit is on its way that may name any place up to what was delivered, or none: the core was moving, or the
-    /// name has had several lives.
+    /// A commit is in flight that may contain any delivered offset, or none: the core was seeking, or the
+    /// topic has had several incarnations.
     pub fn requested_unknown(&mut self, subscription: &str, key: PartitionKey) {
         self.kept(subscription, key).loose = true;
     }
 
-    /// A commit is on its way.
+    /// A commit is in flight.
     pub fn requested(&mut self, subscription: &str, key: PartitionKey, offset: u64) {
         let kept = self.kept(subscription, key);
         kept.open.push(offset);
         kept.all.insert(offset);
     }
 
-    /// A commit of a known place is acked. All that was asked before it has ended.
+    /// A commit with a known offset was acked. All earlier commits have ended.
     pub fn acked(&mut self, subscription: &str, key: PartitionKey, offset: u64) {
         let kept = self.kept(subscription, key);
         kept.loose = false;
@@ -61,15 +61,15 @@ impl SubscriptionOffsets {
         self.0.keys().cloned().collect()
     }
 
-    /// What a subscription keeps for certain.
+    /// The subscription's offsets that are known for certain.
     pub(super) fn certain(&self, subscription: &str) -> BTreeMap<PartitionKey, u64> {
         let all = self.0.get(subscription).into_iter().flatten();
         let certain = all.filter(|(_, kept)| kept.open.is_empty() && !kept.loose);
         certain.filter_map(|(key, kept)| Some((*key, kept.acked?))).collect()
     }
 
-    /// What the node keeps. Without `strict`, requests of connections that are long gone may have been carried out
-    /// late, and any offset that was ever asked for will do.
+    /// Checks the offsets that the node returned. Without `strict`, requests from long-closed connections may
+    /// have taken effect late, so any offset ever sent is acceptable.
     pub(super) fn found(
         &mut self,
         subscription: &str,
@@ -85,7 +85,7 @@ impl SubscriptionOffsets {
             }
             let Some(position) = found.get(key).copied() else {
                 if let Some(acked) = kept.acked {
-                    let what = format!("{subscription} lost its position {acked} of {key}");
+                    let what = format!("{subscription} lost its committed offset {acked} of {key}");
                     findings.report(Invariant::SubscriptionOffsetKept, what);
                 }
                 continue;
@@ -99,17 +99,17 @@ impl SubscriptionOffsets {
             if !requested {
                 let (acked, open) = (kept.acked, &kept.open);
                 let what =
-                    format!("{subscription} is at {position} of {key}; {acked:?} was acked, {open:?} asked");
+                    format!("{subscription} is at {position} of {key}; {acked:?} was acked, {open:?} in flight");
                 findings.report(Invariant::SubscriptionOffsetKept, what);
             } else if position > bound {
-                let what = format!("{subscription} is at {position} of {key}, and {bound} was delivered");
+                let what = format!("{subscription} is at {position} of {key}, but only offsets below {bound} were delivered");
                 findings.report(Invariant::SubscriptionOffsetKept, what);
             }
             kept.acked = Some(position);
         }
         let unknown = found.iter().find(|(key, _)| !self.0[subscription].contains_key(key));
         if let Some((key, position)) = unknown {
-            let what = format!("{subscription} is at {position} of {key}, and nobody asked for that");
+            let what = format!("{subscription} is at {position} of {key}, which no client committed");
             findings.report(Invariant::SubscriptionOffsetKept, what);
         }
     }

@@ -1,63 +1,64 @@
-//! Topics, each life of a name on its own: asked for, live, dying, gone. Deleted ones do not come back.
+//! The oracle's topics, one entry per incarnation of a name, each of them requested, live, deleting or gone.
+//! A deleted topic must not come back.
 
 use super::invariant::{Findings, Invariant};
 use super::partition::{PartitionHistory, PartitionKey};
 use std::collections::BTreeMap;
 
-/// A life of a topic's name, never used again.
+/// The unique id of a topic incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicKey(pub u32);
 
-/// What a topic was made with, as far as the oracle must know.
+/// The parts of a topic's configuration that the oracle needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct TopicConfig {
-    /// How many partitions.
+    /// The number of partitions.
     pub partitions: u32,
-    /// Retention may move its log starts.
+    /// Retention may move the log start offsets.
     pub bounded: bool,
-    /// Acks come from memory.
+    /// The durability is `quorum-memory`.
     pub memory: bool,
-    /// Records carry the node's time.
+    /// Records get the node's append time as their timestamp.
     pub append_time: bool,
 }
 
-/// How far a topic is.
+/// The state of a topic incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopicState {
-    /// Asked for; it may be there or not.
+    /// Creation was requested; the topic may or may not exist.
     Requested,
-    /// It is there.
+    /// The topic exists.
     Live,
-    /// Its end was asked for; it may be there or not.
+    /// Deletion was requested; the topic may or may not exist.
     Deleting,
-    /// It is gone, or never came.
+    /// The topic was deleted, or never created.
     Gone,
 }
 
-/// One life.
+/// One incarnation of a topic name.
 #[derive(Debug)]
 pub struct TopicIncarnation {
-    /// Which.
+    /// The incarnation's id.
     pub key: TopicKey,
     /// The name.
     pub name: String,
-    /// What it was made with.
+    /// The configuration.
     pub config: TopicConfig,
-    /// How far it is.
+    /// The current state.
     pub state: TopicState,
-    /// When it was asked for.
+    /// When creation was requested.
     pub requested_at: u64,
-    /// When it was gone for certain.
+    /// When the topic was known to be gone.
     pub gone_at: Option<u64>,
-    /// Group and shard of each partition, once they are known.
+    /// The Raft group and shard of each partition, once known.
     pub raft_groups: Vec<(u64, u16)>,
-    /// Retention by time was asked for at some time.
+    /// Time-based retention was enabled at some point.
     pub timed: bool,
     parts: Vec<PartitionHistory>,
 }
 
 impl TopicIncarnation {
-    /// Whether something sent at `from` may have come here, up to `to`.
+    /// Whether the topic may have existed at some time between `from` and `to`.
     pub fn could_hold(&self, from: u64, to: u64) -> bool {
         self.requested_at <= to && self.gone_at.is_none_or(|gone| gone >= from)
     }
@@ -68,16 +69,16 @@ impl TopicIncarnation {
     }
 }
 
-/// A topic as the node lists it: name, and group and shard of each partition.
+/// A topic as the node lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedTopic {
-    /// Its name.
+    /// The topic's name.
     pub name: String,
-    /// Group and shard of each partition.
+    /// The Raft group and shard of each partition.
     pub raft_groups: Vec<(u64, u16)>,
 }
 
-/// All lives of all names.
+/// All incarnations of all topics.
 #[derive(Debug, Default)]
 pub struct Topics {
     runs: Vec<TopicIncarnation>,
@@ -85,7 +86,7 @@ pub struct Topics {
 }
 
 impl Topics {
-    /// Somebody asks for a topic.
+    /// A client is requesting the creation of a topic.
     pub fn requested(&mut self, name: &str, config: TopicConfig, now: u64) -> TopicKey {
         let key = TopicKey(self.runs.len() as u32);
         let part = |number| PartitionHistory::new(PartitionKey { topic: key, number });
@@ -107,37 +108,37 @@ impl Topics {
         self.runs.iter().map(|run| run.requested_at.max(run.gone_at.unwrap_or(0))).max().unwrap_or(0)
     }
 
-    /// The node has said that it is there.
+    /// The node confirmed the creation.
     pub fn created(&mut self, key: TopicKey) {
         self.run_mut(key).state = TopicState::Live;
     }
 
-    /// The node has refused to make it.
+    /// The node refused the creation.
     pub fn refused(&mut self, key: TopicKey, now: u64) {
         self.end(key, now);
     }
 
-    /// Somebody asks for its end.
+    /// A client is requesting the deletion.
     pub fn delete_requested(&mut self, key: TopicKey) {
         self.run_mut(key).state = TopicState::Deleting;
     }
 
-    /// The node has said that it is gone.
+    /// The node confirmed the deletion.
     pub fn deleted(&mut self, key: TopicKey, now: u64) {
         self.end(key, now);
     }
 
-    /// From now on retention may move its log starts.
+    /// From now on, retention may move the topic's log start offsets.
     pub fn bounded(&mut self, key: TopicKey) {
         self.run_mut(key).config.bounded = true;
     }
 
-    /// From now on retention may move its log starts by the records' age.
+    /// From now on, time-based retention may move the topic's log start offsets.
     pub fn timed(&mut self, key: TopicKey) {
         self.run_mut(key).timed = true;
     }
 
-    /// Somebody asks for a log start.
+    /// A client is requesting a new log start offset.
     pub fn trim_requested(&mut self, key: PartitionKey, to: u64) {
         let part = self.part_mut(key);
         part.trim_requested = part.trim_requested.max(to);
@@ -149,7 +150,7 @@ impl Topics {
         run.gone_at.get_or_insert(now);
     }
 
-    /// A life.
+    /// Looks an incarnation up.
     pub fn run(&self, key: TopicKey) -> &TopicIncarnation {
         &self.runs[key.0 as usize]
     }
@@ -158,7 +159,7 @@ impl Topics {
         &mut self.runs[key.0 as usize]
     }
 
-    /// A partition.
+    /// Looks a partition up.
     pub fn part(&self, key: PartitionKey) -> &PartitionHistory {
         &self.run(key.topic).parts[key.number as usize]
     }
@@ -171,33 +172,34 @@ impl Topics {
         self.runs.iter_mut().flat_map(|run| &mut run.parts)
     }
 
-    /// The partition of a group.
+    /// The partition of a Raft group.
     pub fn of_raft_group(&self, raft_group: u64) -> Option<PartitionKey> {
         self.by_raft_group.get(&raft_group).copied()
     }
 
-    /// All lives that are there for certain.
+    /// All topics that certainly exist.
     pub fn live(&self) -> impl Iterator<Item = &TopicIncarnation> {
         self.runs.iter().filter(|run| run.state == TopicState::Live)
     }
 
-    /// The life of a name that may be there now.
+    /// The incarnation of a name that may exist now.
     pub fn current(&self, name: &str) -> Option<&TopicIncarnation> {
         self.runs.iter().rev().find(|run| run.name == name && run.state != TopicState::Gone)
     }
 
-    /// Whether any life of a name had acks from memory.
+    /// Whether any incarnation of a name was `quorum-memory`.
     pub fn may_forget(&self, name: &str) -> bool {
         self.runs.iter().any(|run| run.name == name && run.config.memory)
     }
 
-    /// The most partitions that any life of a name had.
+    /// The highest partition count of any incarnation of a name.
     pub fn partitions_max(&self, name: &str) -> u32 {
         let named = self.runs.iter().filter(|run| run.name == name);
         named.map(|run| run.config.partitions).max().unwrap_or(0)
     }
 
-    /// The partitions of all lives of a name that something between two moments may have met.
+    /// The partition with this number in each incarnation of a name that may have existed between two
+    /// moments.
     pub fn candidates(&self, name: &str, number: u32, from: u64, to: u64) -> Vec<PartitionKey> {
         let fits = |run: &&TopicIncarnation| {
             run.name == name && run.could_hold(from, to) && (number as usize) < run.parts.len()
@@ -205,7 +207,7 @@ impl Topics {
         self.runs.iter().filter(fits).map(|run| PartitionKey { topic: run.key, number }).collect()
     }
 
-    /// Everything that the node lists. `settled`: nothing that was asked can be under way any more.
+    /// Checks the node's topic list. `settled` means that no request can still be in flight.
     pub(super) fn listed(
         &mut self,
         listing: &[ListedTopic],
@@ -220,7 +222,7 @@ impl Topics {
             match (state, listed.get(self.runs[at].name.as_str()).copied()) {
                 (TopicState::Gone, _) => {}
                 (TopicState::Live, None) => {
-                    let what = format!("topic {} is gone, and nobody deleted it", self.runs[at].name);
+                    let what = format!("topic {} is gone, but was never deleted", self.runs[at].name);
                     findings.report(Invariant::TopicExistence, what);
                 }
                 (TopicState::Deleting, None) => self.end(key, now),
@@ -231,7 +233,7 @@ impl Topics {
         }
         for one in listing {
             if self.current(&one.name).is_none() {
-                let what = format!("topic {} is there, and was deleted or never made", one.name);
+                let what = format!("topic {} exists, but was deleted or never created", one.name);
                 findings.report(Invariant::TopicExistence, what);
             }
         }
@@ -256,7 +258,7 @@ impl Topics {
             self.register_raft_groups(key, &raft_groups, findings);
         } else if run.raft_groups != found.raft_groups {
             let what = format!(
-                "topic {} had groups {:?} and has {:?}",
+                "topic {} had Raft groups {:?}, but has {:?} now",
                 run.name, run.raft_groups, found.raft_groups
             );
             findings.report(Invariant::TopicExistence, what);
@@ -271,7 +273,7 @@ impl Topics {
         for (number, raft_group) in raft_groups.iter().enumerate() {
             let own = PartitionKey { topic: key, number: number as u32 };
             if let Some(other) = self.by_raft_group.insert(*raft_group, own).filter(|other| *other != own) {
-                let what = format!("group {raft_group} of {own} was the group of {other}");
+                let what = format!("Raft group {raft_group} of {own} belonged to {other} before");
                 findings.report(Invariant::TopicExistence, what);
             }
         }

@@ -1,11 +1,11 @@
-//! The last things that happened, as lines for a person. Costs nothing when nobody listens.
+//! The event log: the most recent events as readable lines. It costs nothing while disabled.
 
 use std::collections::VecDeque;
 
-/// Lines that are kept.
+/// The number of lines kept.
 const LINES_MAX: usize = 80;
 
-/// A story.
+/// An event log.
 #[derive(Debug, Default)]
 pub struct EventLog {
     is_enabled: bool,
@@ -14,32 +14,32 @@ pub struct EventLog {
 }
 
 impl EventLog {
-    /// Nobody listens.
+    /// A disabled log.
     pub fn silent() -> EventLog {
         EventLog::default()
     }
 
-    /// Keeps the last lines.
+    /// A log that keeps the last lines.
     pub fn kept() -> EventLog {
         EventLog { is_enabled: true, ..EventLog::default() }
     }
 
-    /// Keeps the last lines, and prints all of them.
+    /// A log that keeps the last lines and prints all of them.
     pub fn verbose() -> EventLog {
         EventLog { is_enabled: true, verbose: true, ..EventLog::default() }
     }
 
-    /// Whether anybody listens.
+    /// Whether lines are kept.
     pub fn is_enabled(&self) -> bool {
         self.is_enabled
     }
 
-    /// Whether everything is printed.
+    /// Whether every line is printed.
     pub fn is_verbose(&self) -> bool {
         self.verbose
     }
 
-    /// Something happened at a moment, in nanoseconds.
+    /// Logs an event at a time in nanoseconds.
     #[allow(clippy::print_stdout)]
     pub fn log(&mut self, now: u64, what: impl FnOnce() -> String) {
         if !self.is_enabled {

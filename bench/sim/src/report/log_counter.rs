@@ -1,5 +1,5 @@
-//! What the node says in its log, counted by sentence: how often recovery took each of its ways, how often retention,
-//! deletion and the watch over free space did something. Only counts; the sentences are the node's own.
+//! Counts the node's log lines by message: how often recovery took each of its paths, and how often
+//! retention, deletion and the free space monitor acted.
 
 use super::Stats;
 use flumen_log::recovery_paths::TARGET as WAYS_TARGET;
@@ -14,7 +14,7 @@ thread_local! {
     static VERBOSE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs something and counts what is logged meanwhile; prints it too when somebody wants to hear everything.
+/// Runs a closure and counts what is logged meanwhile. In verbose mode the lines are printed too.
 pub(crate) fn counted<T>(verbose: bool, run: impl FnOnce() -> T) -> (T, Stats) {
     VERBOSE.set(verbose);
     WAYS.with(|ways| *ways.borrow_mut() = Stats::default());
@@ -61,16 +61,16 @@ impl Subscriber for Counter {
     fn exit(&self, _: &Id) {}
 }
 
-/// A sentence, and which of its counts and marks are set.
+/// A log line's message, and which of its marker fields are set.
 #[derive(Default)]
 struct LogLine {
     message: String,
-    /// All that it says beside that, for whoever listens.
+    /// The other fields, in verbose mode.
     fields: String,
     found: Vec<&'static str>,
 }
 
-/// Fields that tell one way from another.
+/// Fields that distinguish recovery paths with the same message.
 const MARKS: [&str; 3] = ["torn", "damage", "frames"];
 
 impl LogLine {

@@ -1,4 +1,4 @@
-//! What a run tells: counts, stories, and the smallest failing case. Decides nothing about right and wrong.
+//! Reporting: counters, the event log, and shrinking of failing seeds. Nothing here checks invariants.
 
 mod event_log;
 mod log_counter;

@@ -1,20 +1,21 @@
-//! The smallest case that still breaks the same promise: fewer steps, then fewer clients, then faults switched off one
-//! by one. Each try is a whole run of the same seed; there is a bound on tries.
+//! Shrinks a failing plan to the smallest one that violates the same invariant: fewer steps, incarnations and
+//! clients, then faults disabled one by one. Each attempt is a full run of the same seed, so their number is
+//! bounded.
 
 use crate::oracle::Invariant;
 use crate::plan::{Client, Plan};
 use crate::report::EventLog;
 use crate::run::{Verdict, run};
 
-/// Tries at most; each takes as long as the seed.
+/// The maximum number of attempts; each takes as long as the seed.
 const TRIES_MAX: usize = 60;
 
-/// The smallest case that was found.
+/// The smallest failing plan that was found.
 #[derive(Debug)]
 pub struct ShrinkResult {
-    /// Its verdict, with the story.
+    /// Its result, with the event log.
     pub verdict: Verdict,
-    /// How many runs that took.
+    /// The number of runs.
     pub tries: usize,
 }
 
@@ -25,7 +26,7 @@ struct Shrinker {
 }
 
 impl Shrinker {
-    /// Whether a plan breaks the same promise; then it is the best one.
+    /// Runs a plan, and keeps it as the best one if it violates the same invariant.
     fn fails(&mut self, plan: Plan) -> bool {
         if self.tries >= TRIES_MAX || plan == self.best {
             return false;
@@ -72,7 +73,7 @@ impl Shrinker {
     }
 }
 
-/// Shrinks a plan that broke a promise, and runs the result once more with its story.
+/// Shrinks a failing plan and reruns the result with the event log enabled.
 pub fn shrink(plan: &Plan, invariant: Invariant) -> ShrinkResult {
     let mut shrinker = Shrinker { invariant, best: plan.clone(), tries: 0 };
     shrinker.fewer_steps();

@@ -1,17 +1,17 @@
-//! Counts by name: what clients did, what broke, which ways recovery took.
+//! Named counters: client actions, faults, and the paths that recovery took.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// What begins with this is the largest of its values, not their sum.
-const MAX_PREFIX: &str = "most: ";
+/// Entries with this prefix hold a maximum instead of a sum.
+const MAX_PREFIX: &str = "max: ";
 
-/// Counts by name.
+/// Counters by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stats(BTreeMap<String, u64>);
 
 impl Stats {
-    /// Something happened so often.
+    /// Adds to a counter.
     pub fn count(&mut self, what: &str, times: u64) {
         if times == 0 {
             return;
@@ -22,13 +22,13 @@ impl Stats {
         }
     }
 
-    /// Something was at most so much. Its name begins with `MOST`, so that sums keep the largest.
+    /// Raises a maximum. Its name gets `MAX_PREFIX`, so that merging keeps the largest value.
     pub fn max(&mut self, what: &str, value: u64) {
         let max = self.0.entry(format!("{MAX_PREFIX}{what}")).or_default();
         *max = value.max(*max);
     }
 
-    /// Adds all of another's.
+    /// Merges other counters into these.
     pub fn add(&mut self, other: &Stats) {
         for (what, value) in &other.0 {
             match what.strip_prefix(MAX_PREFIX) {
@@ -38,12 +38,12 @@ impl Stats {
         }
     }
 
-    /// How often something happened.
+    /// The value of a counter.
     pub fn of(&self, what: &str) -> u64 {
         self.0.get(what).copied().unwrap_or(0)
     }
 
-    /// All that begins with a word, without it.
+    /// All counters with a prefix, with the prefix removed.
     pub fn with_prefix<'a>(&'a self, with: &'a str) -> impl Iterator<Item = (&'a str, u64)> + 'a {
         self.0.iter().filter_map(move |(what, times)| Some((what.strip_prefix(with)?, *times)))
     }

@@ -1,4 +1,5 @@
-//! The rates of a plan's faults. All bounded, so that a node survives them; each life draws how bad it gets.
+//! The rates of a plan's faults. All are bounded so that a node survives them, and each incarnation draws its
+//! own severity.
 
 use crate::chance::Chance;
 use crate::plan::Plan;
@@ -8,7 +9,7 @@ use flumen_io::mem::{
 };
 use std::time::Duration;
 
-/// What each fault of a plan makes happen, by the machine's names: one of them at least must.
+/// The counters that each fault of a plan is expected to raise, by the simulated machine's names.
 pub const FIRES: [(Fault, &[&str]); 10] = [
     (Fault::Kill, &["kill"]),
     (Fault::PowerLoss, &["power loss"]),
@@ -30,16 +31,16 @@ pub const FIRES: [(Fault, &[&str]); 10] = [
         ],
     ),
     (Fault::Clock, &["wall_jump", "late_timer", "core_stall", "late_message"]),
-    (Fault::BitRot, &["rot between lives"]),
+    (Fault::BitRot, &["bit rot between incarnations"]),
     (Fault::LyingDisk, &["lost_write", "misdirected_write", "vanished_name", "bad_sectors", "rot"]),
 ];
 
-/// Each kind of lie is told so often in a seed at most.
+/// The maximum number of occurrences per seed of each lying-disk fault.
 const LIES_MAX: u64 = 3;
 
-/// The faults of one life.
+/// The fault settings of one incarnation.
 pub fn of(plan: &Plan, rng: &mut Chance) -> Faults {
-    // Drawn for every fault, switched on or not, so that shrinking changes one thing at a time.
+    // Drawn whether or not a fault is enabled, so that shrinking changes one thing at a time.
     let severity = [1, 3, 10][rng.below(3) as usize];
     let slow_on = [None, Some("/journal/"), Some("/t/")][rng.below(3) as usize];
     Faults {
@@ -54,8 +55,8 @@ fn when(on: bool, rate: Rate) -> FileRate {
     if on { rate.into() } else { FileRate::default() }
 }
 
-/// Operations that are slow: a few of all, or many of those on one kind of file, so that what waits for them is long in
-/// coming while everything else goes on.
+/// Slow operations: either a few on all files, or many on one kind of file, so that whatever waits for those
+/// lags while everything else proceeds.
 fn slow(severity: u32, slow_on: Option<&str>) -> FileRate {
     match slow_on {
         None => Rate::per_million(4_000 * severity).into(),
@@ -69,7 +70,8 @@ fn disk(plan: &Plan, severity: u32, slow_on: Option<&str>) -> DiskFaults {
     let lies = plan.has(Fault::LyingDisk);
     DiskFaults {
         shaped_crashes: plan.has(Fault::PowerLoss),
-        // A life ends with the first failed write or flush; so few that most lives serve before that.
+        // An incarnation ends at the first failed write or fsync, so the rates are low enough that most serve
+        // requests first.
         read_error: when(errors, Rate::per_million(1_000 * severity)),
         write_error: when(errors, Rate::per_million(300 * severity)),
         page_cache: plan.seed % 2 == 1,
@@ -77,12 +79,12 @@ fn disk(plan: &Plan, severity: u32, slow_on: Option<&str>) -> DiskFaults {
         dir_flush_error: when(errors, Rate::per_million(20_000 * severity)),
         slow: if plan.has(Fault::SlowDisk) { slow(severity, slow_on) } else { FileRate::default() },
         slow_max: Duration::from_secs(1),
-        // A log that waits for a descriptor is slow, too, and nothing else.
+        // Running out of file descriptors must only slow the log down.
         exhausted_open: match plan.has(Fault::SlowDisk) {
             true => Rate::per_million(20_000 * severity).on(&["/t/", "/trash"]),
             false => FileRate::default(),
         },
-        // Lives are short: most that serve must meet a disk without room, and its return.
+        // Incarnations are short, and most should see the disk fill up and free up again.
         squeeze: if full {
             Frequency::every(Duration::from_millis(800) / severity)
         } else {
@@ -139,7 +141,7 @@ fn cores(severity: u32) -> CoreFaults {
     }
 }
 
-/// What happened, by name.
+/// The fault counts by name.
 pub fn counts(fired: &FaultCounts) -> impl Iterator<Item = (&'static str, u64)> + '_ {
     fired.iter().map(|(name, times)| (*name, *times))
 }

@@ -1,5 +1,4 @@
-//! One life of the node: started on the machine with the clients beside it, until they are done, it is killed, or it
-//! fails.
+//! One incarnation of the node: it runs with the clients until they finish, it is killed, or it fails.
 
 use super::{DATA, MEMORY_FLUSHED_WITHIN};
 use crate::oracle::{Invariant, Recovery};
@@ -21,57 +20,57 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// No life is longer, in simulated time: whoever hangs is seen.
+/// The maximum simulated duration of an incarnation, which detects hangs.
 const INCARNATION_MAX: Duration = Duration::from_secs(1800);
-/// A node is ready within this time when nothing keeps it.
+/// A node without faults is ready within this time.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
-/// A node that is told to end looks up so late, and has closed its connections then.
+/// A node notices a stop request and closes its connections within this time.
 const STOP_TIMEOUT: Duration = Duration::from_millis(200);
-/// Something turns in circles beyond this.
+/// More polls than this indicate a livelock.
 const POLLS_MAX: u64 = 200_000_000;
 
-/// When a process is killed.
+/// When the process is killed.
 #[derive(Clone, Debug)]
 pub(super) enum Kill {
-    /// After so many polls, whatever it does.
+    /// After this many polls.
     Polls(u64),
-    /// Soon after it has changed something on its disk.
+    /// Shortly after a matching disk change.
     Change(DiskTrigger),
 }
 
-/// What a life is like.
+/// The parameters of one incarnation.
 #[derive(Clone, Debug)]
 pub(super) struct Incarnation {
     pub(super) number: u64,
-    /// Without faults; everything heals.
+    /// The last incarnation has no faults, and everything must recover in it.
     pub(super) last: bool,
     pub(super) seed: u64,
     pub(super) kill: Option<Kill>,
     pub(super) leave: Leave,
-    /// Its faults end in the middle of it, and all must heal without a restart.
+    /// The faults end halfway, and everything must recover without a restart.
     pub(super) faults_end_midway: bool,
-    /// The node is told to end while its clients are at work.
+    /// The node is stopped while the clients are active.
     pub(super) under_load: bool,
-    /// It is killed while it does what the operator asks for.
+    /// The node is killed during a request of the operator.
     pub(super) killed_during_request: bool,
 }
 
-/// How it ended.
+/// How an incarnation ended.
 #[derive(Clone, Debug, Default)]
 pub(super) struct End {
     /// The process was killed.
     pub(super) crashed: bool,
-    /// The node gave up by itself.
+    /// The node exited with an error.
     pub(super) failed: bool,
-    /// It was ready.
+    /// The node became ready.
     pub(super) served: bool,
-    /// The clients' clock when the node failed, else at the end, or shortly before.
+    /// The clients' clock when the node failed, or else at or shortly before the end.
     pub(super) at: u64,
-    /// The same when its process was gone: a node that has failed still answers for a while.
+    /// The clients' clock when the process was gone: a node that has failed still responds for a while.
     pub(super) gone_at: u64,
 }
 
-/// What the node tells.
+/// Records the node's readiness and fatal error.
 #[derive(Default)]
 struct NodeObserver {
     ready: OnceLock<SocketAddr>,
@@ -113,7 +112,7 @@ fn config(plan: &Plan) -> NodeConfig {
     }
 }
 
-/// Lives it.
+/// Runs one incarnation.
 pub(super) fn run_incarnation(
     plan: &Plan,
     incarnation: &Incarnation,
@@ -150,12 +149,12 @@ pub(super) fn run_incarnation(
     }));
     shared.count("lives", 1);
     if let Err(error) = machine.run(all) {
-        shared.report(Invariant::NodeServes, format!("the machine: {error}"));
+        shared.report(Invariant::NodeServes, format!("the simulated machine failed: {error}"));
     }
     check(plan, incarnation, world, shared, &seen)
 }
 
-/// What the end of a life says.
+/// Checks how an incarnation ended.
 fn check(
     plan: &Plan,
     incarnation: &Incarnation,
@@ -163,31 +162,31 @@ fn check(
     shared: &Shared,
     seen: &NodeObserver,
 ) -> End {
-    let report = world.last_run().expect("it has just run");
+    let report = world.last_run().expect("the machine has just run");
     let stopped = report.outcome == Outcome::Stopped;
     let killed = stopped && report.elapsed < INCARNATION_MAX;
     let aimed = killed && matches!(incarnation.kill, Some(Kill::Change(_)));
-    shared.count("kills soon after a change of the disk", u64::from(aimed));
+    shared.count("kills shortly after a disk change", u64::from(aimed));
     let failed = seen.failed.get().cloned();
     let served = seen.ready.get().is_some();
     if let Some(error) = &failed {
-        shared.count(&format!("node ended by itself: {:?}", error.code), 1);
+        shared.count(&format!("node exited with an error: {:?}", error.code), 1);
         if !may_fail(plan, incarnation, error) {
-            let what = format!("the node failed in life {}: {:?} {error}", incarnation.number, error.code);
+            let what = format!("the node failed in incarnation {}: {:?} {error}", incarnation.number, error.code);
             shared.report(Invariant::NodeServes, what);
         }
     } else if stopped && !killed {
-        let what = format!("life {} did not end within {INCARNATION_MAX:?}", incarnation.number);
+        let what = format!("incarnation {} did not end within {INCARNATION_MAX:?}", incarnation.number);
         shared.report(Invariant::RecoversAfterFaults, what);
     }
     let in_recovery = killed && !served;
     shared.count("fault: kill before the node was ready", u64::from(in_recovery));
-    shared.count("lives that ended cleanly", u64::from(!stopped && failed.is_none()));
+    shared.count("incarnations that ended cleanly", u64::from(!stopped && failed.is_none()));
     let (at, gone_at) = (seen.at.load(Ordering::Relaxed), seen.gone_at.load(Ordering::Relaxed));
     End { crashed: stopped, failed: failed.is_some(), served, at, gone_at }
 }
 
-/// Whether a node may give up: its disk failed it, or its directory is damaged and it says so.
+/// Whether the node may exit with this error: its disk failed, or it reports a corrupt data directory.
 fn may_fail(plan: &Plan, incarnation: &Incarnation, error: &Error) -> bool {
     match plan.has_corruption() {
         true => matches!(error.code, Code::Corrupt | Code::LogFailed | Code::InvalidRequest),
@@ -195,15 +194,15 @@ fn may_fail(plan: &Plan, incarnation: &Incarnation, error: &Error) -> bool {
     }
 }
 
-/// Runs the clients of a life.
+/// Runs the clients and checks of one incarnation.
 struct Coordinator {
     shared: Shared,
     seen: Arc<NodeObserver>,
     clients: Clients,
     incarnation: Incarnation,
-    /// What was read from the disk before this life.
+    /// The bytes read from the disk before this incarnation.
     bytes_read: u64,
-    /// No fault is left.
+    /// No fault is active.
     faults_ended: Rc<Cell<bool>>,
 }
 
@@ -228,15 +227,15 @@ impl Coordinator {
         }
     }
 
-    /// All faults are over: everything must heal in time.
+    /// Checks that everything recovers in time after all faults have ended.
     async fn heal(&self, backend: &MemBackend, left: usize) {
         if left > 0 {
             let what =
-                format!("{left} producers still wait for their records' fate when all faults are over");
+                format!("{left} producers still wait for results after the last fault");
             self.shared.report(Invariant::RecoversAfterFaults, what);
         }
         verify::takes_records(backend, &self.shared).await;
-        // What was acked from memory is committed by then.
+        // Records acked from memory are committed by then.
         backend.sleep(MEMORY_FLUSHED_WITHIN).await;
         self.verify(backend, false).await;
         let corrupt = self.shared.lock().plan.has_corruption();
@@ -272,7 +271,7 @@ impl Coordinator {
         let unhindered = sim.plan.is_unhindered() || self.incarnation.last;
         sim.stats.max("percent of the journals read in a recovery", bytes_read * 100 / journal_bytes);
         if unhindered {
-            sim.stats.max("milliseconds of an unhindered recovery", took.as_millis() as u64);
+            sim.stats.max("milliseconds of a recovery without faults", took.as_millis() as u64);
         }
         sim.oracle.recovered(&Recovery { bytes_read, journal_bytes, took, unhindered });
     }
@@ -284,22 +283,23 @@ impl Coordinator {
     }
 
     async fn verify(&self, backend: &MemBackend, settled: bool) {
-        self.shared.log(backend.now().0, || "everything is being verified".to_string());
+        self.shared.log(backend.now().0, || "verifying everything".to_string());
         let verified = verify::everything(backend, &self.shared, settled).await;
         if let Err(verify::Unverified { why, is_corrupt }) = verified {
-            self.shared.count("verifications without an answer", 1);
-            self.shared.log(backend.now().0, || format!("the verification got no answer: {why}"));
-            // What a disk lies about may fail now and then; what has only rotted is served, or called damaged.
+            self.shared.count("verifications without a response", 1);
+            self.shared.log(backend.now().0, || format!("verification got no response: {why}"));
+            // With a lying disk, reads may fail intermittently. With bit rot alone, data is served or
+            // reported as corrupt.
             let plan = self.shared.lock().plan.clone();
             let is_excused = plan.has(Fault::LyingDisk) || is_corrupt && plan.has_corruption();
             if self.must_answer() && !is_excused && self.seen.failed.get().is_none() {
-                self.shared.report(Invariant::NodeServes, format!("a verification got no answer: {why}"));
+                self.shared.report(Invariant::NodeServes, format!("verification got no response: {why}"));
             }
         }
     }
 }
 
-/// Bytes of all files of the journals: they grow when a node dies again and again before it can free one.
+/// The total size of all journal files. It grows when a node crashes repeatedly before it can free a file.
 fn journal_bytes(backend: &MemBackend) -> u64 {
     let files = backend.world().files();
     files
@@ -309,7 +309,7 @@ fn journal_bytes(backend: &MemBackend) -> u64 {
         .sum()
 }
 
-/// Waits until half of the life's steps are taken.
+/// Waits until half of the incarnation's steps are taken.
 async fn half_time(backend: &MemBackend, shared: &Shared) {
     let half = shared.steps_left() / 2;
     while shared.steps_left() > half && !shared.is_over() {
@@ -317,26 +317,26 @@ async fn half_time(backend: &MemBackend, shared: &Shared) {
     }
 }
 
-/// Tells the node to end in the middle of everything. The clients go on until it is gone.
+/// Stops the node halfway. The clients continue until it is gone.
 async fn end_under_load(backend: MemBackend, shared: Shared, handle: Arc<Handle>) {
     half_time(&backend, &shared).await;
-    shared.log(backend.now().0, || "the node is told to end".to_string());
-    shared.count("nodes that were told to end under load", 1);
+    shared.log(backend.now().0, || "stopping the node".to_string());
+    shared.count("nodes stopped under load", 1);
     handle.stop();
     backend.sleep(STOP_TIMEOUT).await;
     shared.end_incarnation();
 }
 
-/// Ends all faults in the middle of a life.
+/// Ends all faults halfway through an incarnation.
 async fn end_faults(backend: MemBackend, shared: Shared, faults_ended: Rc<Cell<bool>>) {
     half_time(&backend, &shared).await;
     shared.log(backend.now().0, || "all faults end".to_string());
-    shared.count("lives whose faults ended in the middle", 1);
+    shared.count("incarnations whose faults ended halfway", 1);
     backend.world().set_faults(Faults::default());
     faults_ended.set(true);
 }
 
-/// Ends the life when the node fails, and keeps the time for whoever looks at it afterwards.
+/// Ends the incarnation when the node fails, and records the time for the checks afterwards.
 async fn watch(backend: MemBackend, shared: Shared, seen: Arc<NodeObserver>) {
     loop {
         let now = backend.now().0;
@@ -353,7 +353,8 @@ thread_local! {
     static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// Keeps what a panic says instead of printing it: a panic of the simulated process is a finding like any other.
+/// Captures panic messages instead of printing them: a panic of the simulated process is reported as a
+/// violation.
 pub fn quiet_panics() {
     std::panic::set_hook(Box::new(|panic| {
         let message = panic.to_string();
@@ -362,5 +363,5 @@ pub fn quiet_panics() {
 }
 
 pub(crate) fn take_panic() -> String {
-    PANIC.with(|kept| kept.borrow_mut().take()).unwrap_or_else(|| "a panic that says nothing".to_string())
+    PANIC.with(|kept| kept.borrow_mut().take()).unwrap_or_else(|| "a panic without a message".to_string())
 }

@@ -1,5 +1,6 @@
-//! One seed from an empty disk to the last check: lives of the node with kills, power losses, rot and restarts between
-//! them, clients that outlive them, and a last life without faults in which everything must heal.
+//! Runs one single-node seed, from an empty disk to the final checks. The node's incarnations are separated
+//! by kills, power losses, bit rot and restarts, and the clients outlive them. The last incarnation has no
+//! faults, and everything must recover in it.
 
 pub mod faults;
 mod incarnation;
@@ -22,33 +23,33 @@ use std::time::Duration;
 pub use incarnation::quiet_panics;
 pub(crate) use incarnation::take_panic;
 
-/// Where the simulated node keeps its data.
+/// The data directory of the simulated node.
 pub const DATA: &str = "/data";
-/// Acks from memory are flushed long before this, unless the disk is slow or timers are late.
+/// Records acked from memory are durable well within this time, unless the disk is slow or timers are late.
 const MEMORY_FLUSHED_WITHIN: Duration = Duration::from_secs(2);
-/// Bytes that rot between two lives, at most.
+/// The maximum number of bytes corrupted between two incarnations.
 const CORRUPT_BYTES_MAX: u64 = 4;
-/// Writes that a scratch goes over, at most.
+/// The maximum number of consecutive recent writes that are corrupted.
 const SCRATCHED_WRITES_MAX: u64 = 16;
 
-/// What came of a seed.
+/// The result of a seed.
 #[derive(Debug)]
 pub struct Verdict {
-    /// What was run.
+    /// The plan that was run.
     pub plan: Plan,
-    /// The first promise that was broken.
+    /// The first violation.
     pub violation: Option<Violation>,
-    /// What happened how often.
+    /// Event counts.
     pub stats: Stats,
-    /// A number over everything that happened: the same seed and plan give the same.
+    /// A hash of all events: the same seed and plan give the same hash.
     pub trace: u64,
-    /// Simulated events.
+    /// The number of simulated events.
     pub events: u64,
-    /// The last things that happened, when the story was kept.
+    /// The last events, if the event log was enabled.
     pub event_log: Vec<String>,
 }
 
-/// A seed under way.
+/// The state of a running seed.
 struct SeedRun {
     plan: Plan,
     world: MemWorld,
@@ -58,11 +59,11 @@ struct SeedRun {
     trace: u64,
     events: u64,
     served: bool,
-    /// The node refused to start because of damage, and said so.
+    /// The node refused to start and reported corruption.
     refused: bool,
 }
 
-/// Lives through a plan.
+/// Runs a plan.
 pub fn run(plan: &Plan, event_log: EventLog) -> Verdict {
     let shared = Shared::new(plan.clone(), event_log);
     let mut seed_run = SeedRun {
@@ -131,13 +132,13 @@ impl SeedRun {
         Incarnation { number, last, seed, kill, leave, faults_end_midway, under_load, killed_during_request }
     }
 
-    /// A change of the disk behind which the process dies: where one thing must be durable before another, a kill at any
-    /// poll hardly ever comes between the two.
+    /// Draws the disk change after which the process is killed. Where one write must be durable before
+    /// another, a kill at a random poll would rarely fall between the two.
     fn draw_trigger(&mut self) -> DiskTrigger {
         let file = self.rng.below(JOURNAL_FILES as u64);
         let (path, changes_max) = match self.rng.below(4) {
             0 => ("/journal/".to_string(), 1_000),
-            // The ring has come to this file: its headers, and the first writes behind them.
+            // The journal has wrapped around to this file: its headers, and the first writes after them.
             1 => (format!("/journal/J{file:04}"), 8),
             // Segments: written, flushed, deleted.
             _ => ("/t/".to_string(), 500),
@@ -148,7 +149,7 @@ impl SeedRun {
     fn run_incarnation(&mut self, incarnation: Incarnation) -> End {
         let faults = if incarnation.last { None } else { Some(faults::of(&self.plan, &mut self.rng)) };
         self.world.set_faults(faults.unwrap_or_default());
-        self.shared.log(0, || format!("life {} begins: {incarnation:?}", incarnation.number));
+        self.shared.log(0, || format!("incarnation {} begins: {incarnation:?}", incarnation.number));
         let mut end =
             incarnation::run_incarnation(&self.plan, &incarnation, &self.world, &self.shared, &self.clients);
         if let Some(report) = self.world.last_run() {
@@ -156,19 +157,19 @@ impl SeedRun {
             self.trace = (self.trace ^ report.trace).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(17);
         }
         self.served |= end.served;
-        // The life's clock was last looked at a moment before its end; what was asked since is younger.
+        // The incarnation's clock was last sampled shortly before its end; requests since then are later.
         end.at = end.at.max(self.shared.lock().oracle.latest());
         self.clients.collect_results(&self.shared, end.at);
         end
     }
 
-    /// What happens to a directory whose process is gone.
+    /// Applies power loss, checks and bit rot to the data directory while no process runs.
     fn between_incarnations(&mut self, end: &End, last: bool) {
         if last {
             return;
         }
         let mut crashed = end.crashed;
-        // The life's faults say what a power loss does; nobody else meets them.
+        // The incarnation's fault settings determine the effect of a power loss; they are cleared after it.
         if crashed
             && self.plan.has(Fault::PowerLoss)
             && (!self.plan.has(Fault::Kill) || self.rng.one_in(2, 3))
@@ -186,9 +187,9 @@ impl SeedRun {
         self.shared.lock().oracle.process_gone(crashed, end.at, bound);
         self.shared.lock().oracle.groups.process_gone(end.at.max(end.gone_at));
         let injects_bit_rot = !crashed && self.plan.has(Fault::BitRot);
-        // Whoever does not come back because of damage, and says so, will not come back after the next start either.
+        // A node that refuses to start because of corruption would refuse again at the next start.
         self.refused = end.failed && !end.served && self.plan.has_corruption();
-        self.shared.count("nodes that refused a damaged directory", u64::from(self.refused));
+        self.shared.count("nodes that refused a corrupt directory", u64::from(self.refused));
         if self.rng.one_in(1, 2) {
             self.check();
         }
@@ -197,7 +198,7 @@ impl SeedRun {
         }
     }
 
-    /// `check` on the directory: a crash is no damage.
+    /// Runs `flumen check` on the directory. A crash must not look like corruption.
     fn check(&mut self) {
         self.shared.count("checks", 1);
         let seed = self.rng.next();
@@ -205,10 +206,10 @@ impl SeedRun {
             Ok(report) => {
                 let whole = report.corruption.is_empty()
                     && report.partitions.iter().all(|partition| partition.corrupt.is_none());
-                self.shared.count("recovery: torn tails that check met", report.torn as u64);
+                self.shared.count("recovery: torn tails found by check", report.torn as u64);
                 if !whole && !self.plan.has_corruption() {
                     let what = format!(
-                        "check finds damage where none was done: {:?}; partitions: {:?}",
+                        "check reports corruption without a cause: {:?}; partitions: {:?}",
                         report.corruption, report.partitions
                     );
                     self.shared.report(Invariant::CorruptionReported, what);
@@ -222,7 +223,7 @@ impl SeedRun {
         }
     }
 
-    /// Single bytes go bad on the device.
+    /// Flips single bits on the device.
     fn inject_bit_rot(&mut self) {
         if self.rng.one_in(1, 2) {
             self.corrupt_recent_writes();
@@ -236,8 +237,8 @@ impl SeedRun {
         }
     }
 
-    /// A scratch over what was written last, which the journal has alone: a byte in each of a few writes that follow each
-    /// other in a file. The newest stays, or nothing would tell that they were there.
+    /// Corrupts recent data, which only the journal holds: one byte in each of a few consecutive writes to a
+    /// file. The newest write stays intact, because otherwise nothing would show that the others existed.
     fn corrupt_recent_writes(&mut self) {
         let written = self.world.written();
         let Some((path, _)) = self.rng.pick(&written) else { return };
@@ -254,21 +255,21 @@ impl SeedRun {
     fn flip_bit(&mut self, path: &Path, position: u64) {
         let mask = 1 << self.rng.below(8);
         if self.world.corrupt(path, position, mask).is_ok() {
-            self.shared.count("fault: rot between lives", 1);
-            self.shared.log(0, || format!("a byte of {} rots at {position}", path.display()));
+            self.shared.count("fault: bit rot between incarnations", 1);
+            self.shared.log(0, || format!("flipped a bit of {} at {position}", path.display()));
             if path.extension().is_some_and(|kind| kind == "log") && self.rng.one_in(1, 2) {
                 self.corrupt_index_entry(&path.with_extension("idx"), position);
             }
         }
     }
 
-    /// What proves a segment's damaged chunk goes bad too: its entry in the index (FORMAT-segments.md).
+    /// Also corrupts the index entry with the checksum of a corrupt segment chunk (FORMAT-segments.md).
     fn corrupt_index_entry(&mut self, index: &Path, position: u64) {
         let entry = (1 << 12) + (position >> 16) * 64;
         let place = entry + self.rng.below(64);
         if self.world.corrupt(index, place, 1).is_ok() {
-            self.shared.count("fault: rot of a chunk and its proof", 1);
-            self.shared.log(0, || format!("a byte of {} rots at {place}", index.display()));
+            self.shared.count("fault: bit rot in a chunk and its index entry", 1);
+            self.shared.log(0, || format!("flipped a bit of {} at {place}", index.display()));
         }
     }
 

@@ -1,5 +1,6 @@
-//! Runs one engine of the client core over simulated streams. The engine outlives a run of the machine, as a client
-//! outlives its node: what it had in flight is lost with its sockets, and it goes on by its own rules.
+//! Drives one engine of the client core over simulated streams. The engine outlives a run of the machine, as
+//! a real client outlives a node restart: requests in flight are lost with the sockets, and the engine
+//! recovers by its own logic.
 
 use super::{NATIVE, assert_no_protocol_violation, moment};
 use bytes::{Buf, Bytes, BytesMut};
@@ -15,16 +16,16 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// One read.
+/// The size of one read.
 const READ_BYTES: usize = 64 * 1024;
-/// One write takes at most so much out of the engine; the rest stays there, as it would in front of a full socket.
+/// The maximum size of one write. The rest stays in the engine, as it would with a full socket.
 const WRITE_BYTES_MAX: usize = 128 * 1024;
-/// No simulated node has more.
+/// No simulated node has more shards.
 const SHARDS_MAX: u16 = 4;
-/// Timers are no finer than this, as in the faces.
+/// The timer resolution, as in the async and blocking APIs.
 const SLEEP_MIN: Duration = Duration::from_millis(1);
 
-/// An engine and the sockets that it believes in.
+/// An engine and the sockets that it considers open.
 #[derive(Debug)]
 pub struct EngineState<E> {
     /// The engine.
@@ -43,17 +44,17 @@ impl<E> Clone for SharedEngine<E> {
 }
 
 impl<E> SharedEngine<E> {
-    /// Holds an engine that has no socket.
+    /// Wraps an engine that has no sockets.
     pub fn new(engine: E) -> SharedEngine<E> {
         SharedEngine(Arc::new(Mutex::new(EngineState { engine, sockets: BTreeSet::new() })))
     }
 
-    /// Puts another engine in its place, as a client that was started anew.
+    /// Replaces the engine, as if the client had restarted.
     pub fn renew(&self, engine: E) {
         *self.lock() = EngineState { engine, sockets: BTreeSet::new() };
     }
 
-    /// The engine.
+    /// Locks the engine.
     pub fn lock(&self) -> MutexGuard<'_, EngineState<E>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -69,13 +70,13 @@ struct Wire {
 impl Wire {
     fn end(&self) {
         self.over.set(true);
-        // A stream that is gone already has nothing to say to that.
+        // The error of a stream that is already closed is irrelevant.
         let _ = self.stream.shutdown(Shutdown::Both);
         self.queued.notify_one();
     }
 }
 
-/// An engine in one run of the machine.
+/// Drives an engine during one run of the machine.
 pub struct Driver<E: Engine> {
     backend: MemBackend,
     held: SharedEngine<E>,
@@ -91,7 +92,7 @@ fn gone() -> Error {
 }
 
 impl<E: Engine> Driver<E> {
-    /// Takes an engine over. The sockets of an earlier run are lost.
+    /// Starts driving an engine. The sockets of an earlier run are reported as lost.
     pub fn start(backend: &MemBackend, held: SharedEngine<E>) -> Rc<Driver<E>> {
         {
             let mut kept = held.lock();
@@ -113,19 +114,19 @@ impl<E: Engine> Driver<E> {
         driver
     }
 
-    /// Does something to the engine, and then everything that follows from it.
+    /// Calls `act` on the engine, then performs the resulting I/O.
     pub fn act<T>(self: &Rc<Self>, act: impl FnOnce(&mut E, flumen_client::core::moment::Moment) -> T) -> T {
         let result = act(&mut self.held.lock().engine, moment(&self.backend));
         self.go_on();
         result
     }
 
-    /// Waits until something has happened to the engine, or a time is over.
+    /// Waits until the engine's state may have changed, or the timeout expires.
     pub async fn wait_for_change(&self, within: Duration) {
         let _ = timeout(&self.backend, within, self.changed.notified()).await;
     }
 
-    /// Drops the sockets and the tasks, as a client that ends. The engine stays as it is.
+    /// Closes the sockets and ends the tasks, as when a client exits. The engine is unchanged.
     pub fn stop(&self) {
         self.over.set(true);
         let wires = std::mem::take(&mut *self.wires.borrow_mut());
@@ -168,7 +169,7 @@ impl<E: Engine> Driver<E> {
         }
     }
 
-    /// Keeps the time: steps the engine at its deadlines.
+    /// Steps the engine at its deadlines.
     async fn keep(self: Rc<Self>) {
         while !self.over.get() {
             self.armed.set(Some(Duration::ZERO));
@@ -186,7 +187,7 @@ impl<E: Engine> Driver<E> {
         }
     }
 
-    /// One connection from its opening to its end.
+    /// Runs one connection from connect to close.
     async fn connection(self: Rc<Self>, socket: SocketId) {
         let wait = self.held.lock().engine.session().settings().connect_timeout;
         let address = NATIVE.parse().expect("a constant address");
@@ -224,7 +225,7 @@ impl<E: Engine> Driver<E> {
         }
     }
 
-    /// Hands bytes to the engine. False when it has given the socket up.
+    /// Passes received bytes to the engine. Returns false if the engine has dropped the socket.
     fn take(&self, socket: SocketId, mut bytes: &[u8]) -> bool {
         let now = moment(&self.backend);
         let mut kept = self.held.lock();
@@ -269,7 +270,7 @@ impl<E: Engine> Driver<E> {
         }
     }
 
-    /// The socket could not be opened, or has ended.
+    /// Reports that the socket failed to connect or was closed.
     fn lost(self: &Rc<Self>, socket: SocketId, error: Error) {
         if let Some(wire) = self.wires.borrow_mut().remove(&socket) {
             wire.end();

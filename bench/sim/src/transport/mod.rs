@@ -1,5 +1,5 @@
-//! The shipped client cores on the simulated machine: what the tokio and blocking faces are on a real one. Moves bytes,
-//! keeps time, opens and closes sockets when the core says so; knows no protocol and retries nothing by itself.
+//! Transport for the shipped client cores on the simulated machine, in place of the async and blocking APIs.
+//! It moves bytes, runs timers, and opens and closes sockets when the core asks it to.
 
 mod driver;
 mod kafka;
@@ -18,12 +18,12 @@ use std::time::Duration;
 /// The address of the simulated node.
 pub const NATIVE: &str = "127.0.0.1:9644";
 
-/// The clients' clock: the machine's, which goes on from run to run.
+/// The clients' clock, which is the machine's and continues across runs.
 pub(crate) fn moment(backend: &MemBackend) -> Moment {
     Moment(Duration::from_nanos(backend.now().0))
 }
 
-/// The network loses bytes and changes none: nonsense from a server is a bug of the server's.
+/// The simulated network loses bytes but never changes them, so a protocol violation is a bug in the server.
 pub(crate) fn assert_no_protocol_violation(error: &Error) {
     assert!(!error.message.contains("does not keep to the protocol"), "{error}");
 }

@@ -1,5 +1,6 @@
-//! Asks a node single questions over the shipped connection core: topics, trims, fetches, descriptions. One question
-//! at a time on a connection per shard; it says what came of a question and never asks twice by itself.
+//! A minimal native protocol client over the shipped connection core, for single requests such as topic
+//! changes, trims and fetches. It has one connection per shard with one request in flight, and retries only
+//! when the caller asks for it.
 
 use super::{NATIVE, moment};
 use bytes::{Buf, Bytes, BytesMut};
@@ -13,24 +14,24 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// How long a question may take before its connection is given up.
+/// The connection is dropped if a request takes longer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// The wait between two tries of [`Asker::insist`].
+/// The delay between two attempts of [`NativeClient::request_with_retry`].
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
-/// What came of a question.
+/// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Response<T> {
-    /// The node's answer.
+    /// The node's reply.
     Ok(T),
-    /// The node's refusal: it has not done it.
+    /// The node's error: the request had no effect.
     Refused(Error),
-    /// The connection was lost, or never there: the node may have done it or not.
+    /// The connection failed or timed out: the request may or may not have taken effect.
     Lost,
 }
 
 impl<T> Response<T> {
-    /// The answer, when there is one.
+    /// The reply, if there is one.
     pub fn ok(self) -> Option<T> {
         match self {
             Response::Ok(reply) => Some(reply),
@@ -44,30 +45,30 @@ struct Link {
     connection: Connection,
 }
 
-/// The end of a connection, for whatever reason.
+/// The connection has failed, for any reason.
 struct Broken;
 
-/// Somebody who asks.
+/// The client.
 pub struct NativeClient {
     backend: MemBackend,
     name: String,
     links: BTreeMap<ShardId, Link>,
-    /// A node of a cluster, which is spoken with in the newest protocol.
+    /// The address of a cluster node, for which the newest protocol version is used.
     node: Option<SocketAddr>,
 }
 
 impl NativeClient {
-    /// Somebody who has not asked yet.
+    /// A client of the single node. It connects on first use.
     pub fn new(backend: &MemBackend, name: &str) -> NativeClient {
         NativeClient { backend: backend.clone(), name: name.to_string(), links: BTreeMap::new(), node: None }
     }
 
-    /// Somebody who asks one node of a cluster.
+    /// A client of one cluster node.
     pub fn at(backend: &MemBackend, name: &str, node: SocketAddr) -> NativeClient {
         NativeClient { node: Some(node), ..NativeClient::new(backend, name) }
     }
 
-    /// Asks once.
+    /// Sends a request once.
     pub async fn request<R: Request>(&mut self, shard: ShardId, request: &R) -> Response<R::Reply> {
         let send = |connection: &mut Connection| connection.send(request);
         match self.exchange(shard, send).await {
@@ -90,7 +91,7 @@ impl NativeClient {
         }
     }
 
-    /// Asks what may be asked twice until there is an answer, or a refusal that no time will change.
+    /// Retries an idempotent request until it gets a reply or a permanent error, or `within` expires.
     pub async fn request_with_retry<R: Request>(
         &mut self,
         shard: ShardId,
@@ -118,7 +119,8 @@ impl NativeClient {
         send: impl FnOnce(&mut Connection) -> flumen_model::Result<u32>,
     ) -> Result<Event, Broken> {
         let backend = self.backend.clone();
-        // A question that is given up leaves nothing behind that could be taken for the next one's answer.
+        // Take the connection out, so that a timeout drops it and a late response cannot be mistaken for the
+        // next one.
         let mut link = match self.links.remove(&shard) {
             Some(link) => link,
             None => timeout(&backend, REQUEST_TIMEOUT, self.open(shard)).await.map_err(|_| Broken)??,
@@ -143,7 +145,7 @@ impl NativeClient {
 }
 
 impl Link {
-    /// Writes what is queued, and waits for what comes.
+    /// Writes the queued bytes and waits for the next event.
     async fn event(&mut self) -> Result<Event, Broken> {
         let out = self.connection.outgoing();
         let mut slices = Vec::new();

@@ -1,4 +1,5 @@
-//! All clients of a seed. What they are outlives their node; what they do in one of its lives is one task each.
+//! All clients of a seed. Their state outlives the node; during each incarnation each client runs as one
+//! task.
 
 use super::fetcher::Fetcher;
 use super::kafka::{KafkaProducer, Member, Progress};
@@ -17,15 +18,15 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long clients have to end what is under way when a life ends in peace.
+/// The time that clients get to finish pending requests when an incarnation ends cleanly.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How clients leave.
+/// How the clients stop at the end of an incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Leave {
-    /// When everything that they sent has its fate.
+    /// After everything that they sent has a result.
     Settled,
-    /// In the middle of it.
+    /// With requests in flight.
     Abruptly,
 }
 
@@ -55,7 +56,7 @@ impl Clients {
         };
         let progress = Progress::default();
         for client in &plan.clients {
-            // A number is a client's, whoever else takes part.
+            // A client's number does not depend on which other clients take part.
             let place = crate::plan::CLIENTS.iter().position(|one| one == client);
             let number = place.expect("every client has its place in CLIENTS") as u32;
             match client {
@@ -77,15 +78,16 @@ impl Clients {
         clients
     }
 
-    /// Tells the oracle every fate that the clients had learnt when their node went.
+    /// Passes to the oracle all results that the clients had received when the node stopped.
     pub fn collect_results(&self, shared: &Shared, now: u64) {
         for producer in &self.producers {
             producer.collect_results(shared, now);
         }
     }
 
-    /// Lets all work until the steps of the life are taken. Returns how many had something left under way.
-    /// With `heals` no fault is left at the end, and readers must come to the end of everything.
+    /// Runs all clients until the incarnation's steps are used up. Returns the number of clients with pending
+    /// records. With `heals`, no fault remains at the end and consumers must reach the end of every
+    /// partition.
     pub async fn work(
         &self,
         backend: &MemBackend,

@@ -1,5 +1,5 @@
-//! A reader that asks instead of being pushed to: fetches anywhere, waits for more, looks records up by
-//! time, and sets positions by hand.
+//! A consumer that polls instead of subscribing: it fetches at random offsets, long-polls, looks offsets up
+//! by timestamp, and commits arbitrary offsets.
 
 use super::{PartitionRef, random_partition};
 use crate::chance::Chance;
@@ -13,10 +13,10 @@ use flumen_model::{Code, Offset, ShardId, UnixMillis};
 use flumen_wire::*;
 use std::time::Duration;
 
-/// The subscription whose positions are set by hand.
+/// The subscription for arbitrary commits.
 const BY_HAND: &str = "by-hand";
 
-/// A fetcher in one life of its node.
+/// The fetcher's task during one node incarnation.
 pub(crate) struct Fetcher {
     backend: MemBackend,
     shared: Shared,
@@ -76,7 +76,7 @@ impl Fetcher {
                 sim.stats.count("records fetched", reading.records.len() as u64);
                 sim.oracle.fetched(place.key, offset, reply.high_watermark.0, &reading, now);
                 sim.event_log.log(now, || {
-                    format!("{} {offset} is fetched: {} records", place.key, reading.records.len())
+                    format!("fetched {} at {offset}: {} records", place.key, reading.records.len())
                 });
                 Some(reading)
             }
@@ -88,13 +88,13 @@ impl Fetcher {
         }
     }
 
-    /// Puts a position anywhere, behind the one that is kept as well as ahead of it, for a subscription that nobody reads
-    /// under.
+    /// Commits a random offset, below or above the current one, to a subscription that no client consumes
+    /// from.
     async fn commit_by_hand(&mut self, place: &PartitionRef) {
         let to = {
             let mut sim = self.shared.lock();
             let to = self.rng.below(sim.oracle.topics.part(place.key).end + 1);
-            // Whoever sets it by hand may set it anywhere.
+            // A manual commit may name any offset, so count it as delivered.
             sim.oracle.subscriptions.delivered(BY_HAND, place.key, to);
             sim.oracle.subscriptions.requested(BY_HAND, place.key, to);
             to
@@ -107,20 +107,20 @@ impl Fetcher {
         };
         let request = CommitPositionsRequest { subscription: BY_HAND.into(), positions: vec![position] };
         if self.rpc.request(ShardId(0), &request).await.ok().is_some() {
-            self.shared.count("positions set by hand", 1);
+            self.shared.count("offsets committed manually", 1);
             self.shared.lock().oracle.subscriptions.acked(BY_HAND, place.key, to);
         }
     }
 
-    /// The first batch that has a record of a time or later: it has one, and what lies before it is older. The node
-    /// names the record itself.
+    /// Checks a lookup by timestamp: the batch at the returned offset has a record at or after that time, and
+    /// the record before the offset is older.
     async fn seek_by_time(&mut self, place: &PartitionRef) {
         let time = self.backend.wall_ms() - self.rng.skewed(1, 60_000) as i64;
         let before = self.shared.lock().oracle.topics.part(place.key).end;
         let request = ListOffsetsRequest { group: place.raft_group, of: OffsetOf::Time(UnixMillis(time)) };
         let Response::Ok(reply) = self.rpc.request(place.shard, &request).await else { return };
         self.shared.count("lookups by time", 1);
-        // What is not there was looked for in everything that was committed when it was asked.
+        // A lookup without a result has searched at least everything that was committed when it was sent.
         let offset = reply.offset.map_or(before, |offset| offset.0);
         if reply.offset.is_some()
             && let Some(batch) = self.fetch(place, offset, 1, 0).await
@@ -129,7 +129,7 @@ impl Fetcher {
         {
             let seen = batch.records.last();
             let what =
-                format!("{} names offset {offset} for {time}, and its batch is older: {seen:?}", place.key);
+                format!("{} returns offset {offset} for timestamp {time}, but that batch is older: {seen:?}", place.key);
             self.shared.report(Invariant::SeekByTime, what);
         }
         if offset > 0
@@ -137,13 +137,13 @@ impl Fetcher {
             && let Some(seen) = batch.records.iter().find(|seen| seen.offset == offset - 1)
             && seen.timestamp >= time
         {
-            let what = format!("{} names offset {offset} for {time}, and {seen:?} is before it", place.key);
+            let what = format!("{} returns offset {offset} for timestamp {time}, but the earlier {seen:?} matches too", place.key);
             self.shared.report(Invariant::SeekByTime, what);
         }
     }
 }
 
-/// Whether a refusal says that acked data is damaged.
+/// Whether an error reports that acked data is corrupt.
 pub(super) fn reports_corruption(code: Code) -> bool {
     code == Code::Corrupt
 }

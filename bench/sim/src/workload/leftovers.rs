@@ -1,5 +1,5 @@
-//! Looks at the node's directory itself: what a deleted topic had on disk must go, whoever was killed while it went. Reads
-//! names alone, never what is in files.
+//! Checks the node's data directory: the files of a deleted topic must disappear, even if the node was killed
+//! during the deletion. It reads only file names.
 
 use crate::oracle::{Invariant, RECOVERY_TIMEOUT};
 use crate::run::DATA;
@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Waits until no shard has files of topics that are gone.
+/// Waits until no shard has files of deleted topics.
 pub async fn are_deleted(backend: &MemBackend, shared: &Shared) {
     let mut rpc = NativeClient::new(backend, "sweeper");
     let request = MetadataRequest { topics: Vec::new() };

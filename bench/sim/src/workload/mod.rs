@@ -1,5 +1,5 @@
-//! What the clients do: each a stream of steps drawn from its own chance. They ask, send and read as programs would,
-//! and tell the oracle everything; they judge nothing.
+//! The single-node workload. Each client takes steps drawn from its own RNG stream, behaves like a real
+//! application, and reports what it observes to the oracle.
 
 mod clients;
 mod fetcher;
@@ -20,7 +20,7 @@ use flumen_client::Settings;
 use flumen_model::{RaftGroupId, ShardId};
 use std::time::Duration;
 
-/// A partition as a client chooses it.
+/// A partition with its Raft group and shard.
 #[derive(Clone, Debug)]
 pub(crate) struct PartitionRef {
     pub(crate) key: PartitionKey,
@@ -29,12 +29,12 @@ pub(crate) struct PartitionRef {
     pub(crate) shard: ShardId,
 }
 
-/// Whether hardly anybody writes to a topic: every third one lives from what was written long ago.
+/// Whether a topic is nearly idle. Every third one is, so that it depends on data written long ago.
 pub(crate) fn is_quiet(topic: TopicKey) -> bool {
     topic.0 % 3 == 2
 }
 
-/// All partitions of topics that are there for certain.
+/// All partitions of the topics that certainly exist.
 pub(crate) fn live_partitions(shared: &Shared) -> Vec<PartitionRef> {
     let sim = shared.lock();
     let mut live_partitions = Vec::new();
@@ -47,19 +47,19 @@ pub(crate) fn live_partitions(shared: &Shared) -> Vec<PartitionRef> {
     live_partitions
 }
 
-/// One of them.
+/// A random partition of a topic that certainly exists.
 pub(crate) fn random_partition(shared: &Shared, rng: &mut Chance) -> Option<PartitionRef> {
     let live_partitions = live_partitions(shared);
     rng.pick(&live_partitions).cloned()
 }
 
-/// How clients behave: as the defaults, with waits that fit simulated lives.
+/// The client settings: the defaults, with timeouts that fit simulated runs.
 pub(crate) fn settings(name: &str, seed: u64) -> Settings {
     Settings {
         client_id: name.to_string(),
         connect_timeout: Duration::from_secs(2),
         request_timeout: Duration::from_secs(4),
-        // Some give up while their node is away for a moment, and must not lose count over that.
+        // Some clients time out during a short outage, and must keep their sequence numbers consistent.
         delivery_timeout: Duration::from_secs([40, 40, 9, 4][(seed >> 17) as usize % 4]),
         backoff_min: Duration::from_millis(10),
         backoff_max: Duration::from_millis(500),

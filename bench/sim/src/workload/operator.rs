@@ -1,5 +1,5 @@
-//! The operator: makes, alters and deletes topics, often under a name that was just deleted, trims partitions, asks for
-//! everything's state. The only one who does, so that what the node lists can be judged.
+//! The operator: it creates, alters and deletes topics (often reusing a name that was just deleted), trims
+//! partitions, and queries status. No other client changes topics, so the node's topic list can be checked.
 
 use super::{random_partition, verify};
 use crate::chance::Chance;
@@ -12,13 +12,13 @@ use flumen_model::{Code, Error, Kind, Offset, ShardId};
 use flumen_wire::*;
 use std::time::Duration;
 
-/// Names are few, so that they come again.
+/// Few topic names, so that they are reused.
 const NAMES: u64 = 5;
 const PARTITIONS_MAX: u64 = 3;
-/// Topics that there should be before anything else is done.
+/// The number of topics to create before any other action.
 const TOPICS_MIN: usize = 2;
 
-/// An operator in one life of the node.
+/// The operator's task during one node incarnation.
 pub(crate) struct Operator {
     backend: MemBackend,
     shared: Shared,
@@ -30,14 +30,14 @@ fn pairs(settings: &[(&str, &str)]) -> Vec<(String, String)> {
     settings.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
 }
 
-/// A number of a status, by its name.
+/// Extracts a number from the status JSON by its key.
 fn number(json: &str, name: &str) -> Option<u64> {
     let (_, rest) = json.split_once(&format!("\"{name}\":"))?;
     let end = rest.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(rest.len());
     rest[..end].parse().ok()
 }
 
-/// Whether a refusal says for certain that nothing was done.
+/// Whether an error guarantees that the request had no effect.
 fn is_certain(error: &Error) -> bool {
     matches!(error.kind(), Kind::Invalid | Kind::Full)
 }
@@ -71,14 +71,14 @@ impl Operator {
         }
     }
 
-    /// Lets the node die, at times, while it does what is asked for next.
+    /// Sometimes schedules a kill of the node during the next request.
     fn maybe_kill_node(&mut self) {
         let polls = self.rng.skewed(1, 500);
         let soon = self.rng.one_in(1, 12);
         let mut sim = self.shared.lock();
         if sim.killed_during_request && !sim.kill_scheduled && soon {
             sim.kill_scheduled = true;
-            sim.stats.count("nodes killed while they were asked", 1);
+            sim.stats.count("nodes killed during a request", 1);
             self.backend.kill_after(polls);
         }
     }
@@ -113,14 +113,14 @@ impl Operator {
         };
         self.maybe_kill_node();
         let response = self.rpc.request(ShardId(0), &request).await;
-        self.log(|| format!("topic {name} is asked for with {config:?}: {response:?}"));
+        self.log(|| format!("create topic {name} with {config:?}: {response:?}"));
         match response {
-            Response::Ok(_) => self.shared.count("topics made", 1),
+            Response::Ok(_) => self.shared.count("topics created", 1),
             Response::Refused(error) if is_certain(&error) => {
                 self.shared.count(&format!("topics refused: {:?}", error.code), 1);
                 self.shared.lock().oracle.topics.refused(key, self.backend.now().0);
                 if error.code == Code::TopicExists {
-                    let what = format!("topic {name} is there, and was deleted or never made");
+                    let what = format!("topic {name} exists, but was deleted or never created");
                     self.shared.report(Invariant::TopicExistence, what);
                 }
             }
@@ -129,7 +129,7 @@ impl Operator {
         self.list().await;
     }
 
-    /// A name that is neither here nor there: ask again.
+    /// Resolves a topic whose existence is uncertain, by repeating the request or listing topics.
     async fn settle(&mut self, key: TopicKey, name: &str, state: TopicState) {
         match state {
             TopicState::Deleting => self.delete_run(key, name.to_string()).await,
@@ -156,7 +156,7 @@ impl Operator {
         self.shared.lock().oracle.topics.delete_requested(key);
         self.maybe_kill_node();
         let response = self.rpc.request(ShardId(0), &DeleteTopicRequest { name: name.clone() }).await;
-        self.log(|| format!("topic {name} is deleted: {response:?}"));
+        self.log(|| format!("delete topic {name}: {response:?}"));
         let now = self.backend.now().0;
         match response {
             Response::Ok(_) => {
@@ -166,7 +166,7 @@ impl Operator {
             }
             Response::Refused(error) if error.code == Code::UnknownTopic => {
                 if before == TopicState::Live {
-                    let what = format!("topic {name} is gone, and nobody deleted it");
+                    let what = format!("topic {name} is gone, but was never deleted");
                     self.shared.report(Invariant::TopicExistence, what);
                 }
                 self.shared.lock().oracle.topics.deleted(key, now);
@@ -192,7 +192,7 @@ impl Operator {
         }
         let request = AlterTopicRequest { name: place.topic.clone(), settings: pairs(&[change]) };
         let response = self.rpc.request(ShardId(0), &request).await;
-        self.log(|| format!("topic {} gets {change:?}: {response:?}", place.topic));
+        self.log(|| format!("alter topic {} with {change:?}: {response:?}", place.topic));
         if response.ok().is_some() {
             self.shared.count("topics altered", 1);
         }
@@ -210,7 +210,7 @@ impl Operator {
         let request = TrimRequest { group: place.raft_group, before_offset: Offset(to) };
         self.maybe_kill_node();
         let response = self.rpc.request(place.shard, &request).await;
-        self.log(|| format!("{} is trimmed to {to}: {response:?}", place.key));
+        self.log(|| format!("trim {} to {to}: {response:?}", place.key));
         if let Response::Ok(reply) = response {
             self.shared.count("trims", 1);
             if reply.log_start.0 < to {
@@ -220,7 +220,7 @@ impl Operator {
         }
     }
 
-    /// Looks at what people look at.
+    /// Sends a read-only request that an operator might send.
     async fn look(&mut self) {
         match self.rng.below(3) {
             0 => self.list().await,
@@ -236,7 +236,7 @@ impl Operator {
         };
         let Response::Ok(status) = self.rpc.request(shard, &StatusRequest {}).await else { return };
         let Some(cached_bytes) = number(&status.json, "cached_bytes") else { return };
-        // What the journal has and the segments have not stays in memory, however slow the disk is.
+        // Data that is in the journal but not yet in segments stays in memory, however slow the disk is.
         let beside = limits.in_flight_bytes_per_shard_max as u64 + limits.journal_bytes;
         let allowed_bytes = limits.cache_bytes as u64 + beside;
         let mut sim = self.shared.lock();

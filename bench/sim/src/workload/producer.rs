@@ -1,5 +1,6 @@
-//! A producer: bursts of records over the shipped producer core, from one small record to the batch limit. Every
-//! record is in the ledger before the core has it; its fate goes to the oracle when the core tells it.
+//! A producer that sends bursts of records through the shipped producer core, from one small record up to the
+//! batch limit. Each record enters the ledger before the core gets it, and its result goes to the oracle when
+//! the core reports it.
 
 use super::{is_quiet, settings};
 use crate::chance::Chance;
@@ -24,7 +25,7 @@ const BURST_MAX: u64 = 20;
 /// No record has this tag.
 const FLUSH_TAG: u64 = 0;
 
-/// A producer over all lives of its node.
+/// A producer's state across node incarnations.
 #[derive(Clone, Debug)]
 pub(crate) struct Producer {
     held: SharedEngine<ProducerEngine>,
@@ -62,7 +63,7 @@ impl Producer {
             buffer_bytes_max: 4 << 20,
         };
         let engine = ProducerEngine::new(settings("producer", rng.next()), producer);
-        let held = SharedEngine::new(engine.expect("settings that fit each other"));
+        let held = SharedEngine::new(engine.expect("the settings are consistent"));
         Producer { held, number, kind, acks, client }
     }
 
@@ -78,7 +79,7 @@ impl Producer {
     }
 }
 
-/// A producer in one life of its node.
+/// A producer's task during one node incarnation.
 pub(crate) struct ProducerTask {
     own: Producer,
     driver: Rc<Driver<ProducerEngine>>,
@@ -105,7 +106,7 @@ impl ProducerTask {
         }
     }
 
-    /// Waits until every record has its fate.
+    /// Waits until every record has a result.
     pub(crate) async fn finish(&mut self, within: Duration) -> usize {
         let until = self.backend.now().plus(within);
         self.driver.act(|engine, _| engine.flush(FLUSH_TAG));
@@ -124,7 +125,7 @@ impl ProducerTask {
 
     fn send_burst(&mut self) {
         if !self.driver.act(|engine, _| engine.has_room()) {
-            return self.shared.count("client waits for room", 1);
+            return self.shared.count("client waits for buffer space", 1);
         }
         let quiet_too = self.rng.one_in(1, 100);
         let names: Vec<(String, u32)> = {
@@ -192,17 +193,17 @@ impl ProducerTask {
         });
     }
 
-    /// Tells the oracle what became of records. True when a flush has ended.
+    /// Passes record results to the oracle. Returns true if a flush has completed.
     fn collect_results(&mut self) -> bool {
-        // Everything that has come is looked at first.
+        // Process all received responses first.
         self.driver.act(|_, _| ());
         self.own.collect_results(&self.shared, self.backend.now().0)
     }
 }
 
 impl Producer {
-    /// Tells the oracle the fates that the core has told. To be called before a crash counts: an ack that came before
-    /// it is one of before it.
+    /// Passes the core's results to the oracle. Call it before reporting a crash, so that earlier acks count
+    /// as before the crash.
     pub(crate) fn collect_results(&self, shared: &Shared, now: u64) -> bool {
         let mut kept = self.held.lock();
         let mut sim = shared.lock();
@@ -218,7 +219,7 @@ impl Producer {
 
     fn record_result(&self, sim: &mut Sim, id: RecordId, result: Result<RecordMetadata>, now: u64) {
         match result {
-            // Without acks nobody knows.
+            // With `acks=0` the outcome is unknown.
             Ok(_) if self.acks == Acks::None => sim.oracle.failed(id, now),
             Ok(place) => {
                 sim.stats.count("records acked", 1);
@@ -239,7 +240,7 @@ impl Producer {
     }
 }
 
-/// Enters a record of nobody's producer into the ledger, for a partition that is asked to take one.
+/// Adds a record that belongs to no producer to the ledger, for a one-off write to a partition.
 pub(super) fn one_record(shared: &Shared, now: u64, place: &super::PartitionRef) -> RecordId {
     const NOBODY: u32 = u32::MAX;
     let mut sim = shared.lock();

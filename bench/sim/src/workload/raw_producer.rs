@@ -1,6 +1,7 @@
-//! An idempotent producer without a client library. It numbers single records itself and sends each until its fate is
-//! known; it repeats what was acked long ago, also over restarts, and leaves gaps on purpose. It knows how each must be
-//! answered, and says when it was not. It never gives a number to two records.
+//! An idempotent producer that does not use the client library. It assigns sequence numbers to single records
+//! and retries each until it has a result. It also resends old acked records, even across restarts, and
+//! leaves sequence gaps on purpose, and checks each response. It never reuses a sequence number for another
+//! record.
 
 use super::producer::one_record;
 use super::{PartitionRef, is_quiet, live_partitions, random_partition};
@@ -19,7 +20,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// The producer over all lives of its node. The lock is never contended: everything runs on one thread.
+/// The producer's state across node incarnations. The lock is never contended: everything runs on one thread.
 #[derive(Clone, Debug)]
 pub(crate) struct RawProducer {
     number: u32,
@@ -32,19 +33,19 @@ struct ClientState {
     partitions: BTreeMap<PartitionKey, PartitionState>,
 }
 
-/// What it knows of a partition.
+/// The producer's state for one partition.
 #[derive(Clone, Debug, Default)]
 struct PartitionState {
     next_sequence: i32,
-    /// Sent, and without a fate.
+    /// The record that was sent and has no result yet.
     open: Option<SequencedRecord>,
-    /// The newest that was acked, and its offset.
+    /// The newest acked record and its offset.
     acked: Option<(SequencedRecord, u64)>,
-    /// A number may have been given that is not counted here: nothing more is sent.
+    /// The node may have accepted a sequence number that is not counted here, so nothing more is sent.
     over: bool,
 }
 
-/// A record with its number, as it was sent.
+/// A record as it was sent, with its sequence number.
 #[derive(Clone, Debug)]
 struct SequencedRecord {
     id: RecordId,
@@ -75,7 +76,7 @@ impl RawProducer {
     }
 }
 
-/// The producer in one life of its node.
+/// The producer's task during one node incarnation.
 pub(crate) struct RawProducerTask {
     own: RawProducer,
     backend: MemBackend,
@@ -86,7 +87,7 @@ pub(crate) struct RawProducerTask {
 
 impl RawProducerTask {
     pub(crate) async fn run(&mut self) {
-        // What a node knew of its producers it must know again.
+        // The node must have recovered its producer state.
         for place in live_partitions(&self.shared) {
             self.repeat(&place).await;
         }
@@ -105,12 +106,12 @@ impl RawProducerTask {
         }
     }
 
-    /// What a crash may take back has no numbers that could be counted on.
+    /// Skips `quorum-memory` topics, where a crash may roll sequence numbers back.
     fn is_mine(&self, place: &PartitionRef) -> bool {
         !is_quiet(place.key.topic) && !self.shared.lock().oracle.topics.run(place.key.topic).config.memory
     }
 
-    /// Sends the next record, or the one whose fate is open. True when it is acked.
+    /// Sends the next record, or retries the pending one. Returns true if it is acked.
     async fn send_next(&mut self, place: &PartitionRef) -> bool {
         let Some(identity) = self.identity().await else { return false };
         let mut partition_state = self.own.partition_state(place.key);
@@ -129,7 +130,7 @@ impl RawProducerTask {
                 let offset = reply.base_offset.0;
                 let now = self.backend.now().0;
                 self.shared.lock().oracle.acked(next.id, &place.topic, place.key.number, Some(offset), now);
-                self.shared.count("records acked by hand", 1);
+                self.shared.count("records acked for the raw producer", 1);
                 let next_sequence = partition_state.next_sequence + 1;
                 let acked = Some((next, offset));
                 self.own.keep(place.key, PartitionState { next_sequence, open: None, acked, over: false });
@@ -137,7 +138,7 @@ impl RawProducerTask {
             }
             Response::Refused(error) if error.code == Code::OutOfOrderSequence => {
                 let (key, sequence) = (place.key, partition_state.next_sequence);
-                let what = format!("{key} refuses sequence {sequence}, all before it are acked: {error}");
+                let what = format!("{key} refuses sequence {sequence}, although all earlier ones were acked: {error}");
                 self.shared.report(Invariant::NoDuplicates, what);
                 false
             }
@@ -145,7 +146,7 @@ impl RawProducerTask {
         }
     }
 
-    /// Sends the newest acked record once more: it has its offset.
+    /// Resends the newest acked record, which must get its original offset.
     async fn repeat(&mut self, place: &PartitionRef) {
         let Some((acked, offset)) = self.own.partition_state(place.key).acked else { return };
         let again = match self.rpc.produce(place.shard, place.raft_group, acked.batch).await {
@@ -155,15 +156,15 @@ impl RawProducerTask {
             Response::Refused(error) if error.code == Code::OutOfOrderSequence => Some(error.to_string()),
             Response::Refused(_) | Response::Lost => return,
         };
-        self.shared.count("records repeated by hand", 1);
+        self.shared.count("duplicates sent by the raw producer", 1);
         if let Some(again) = again {
             let what =
-                format!("{} has {} at {offset}, and answers its repeat with {again}", place.key, acked.id);
+                format!("{} has {} at {offset}, but responds to its duplicate with {again}", place.key, acked.id);
             self.shared.report(Invariant::NoDuplicates, what);
         }
     }
 
-    /// Leaves one number out, right behind an ack: the record must be refused.
+    /// Skips one sequence number right after an ack; the node must refuse the record.
     async fn leave_a_gap(&mut self, place: &PartitionRef) {
         if !self.send_next(place).await {
             return;
@@ -176,11 +177,11 @@ impl RawProducerTask {
         match self.rpc.produce(place.shard, place.raft_group, batch).await {
             Response::Ok(_) => {
                 let what =
-                    format!("{} takes sequence {sequence}, and the one before it is missing", place.key);
+                    format!("{} accepts sequence {sequence}, although the previous one is missing", place.key);
                 self.shared.report(Invariant::ProducerOrder, what);
             }
             Response::Refused(_) => self.shared.count("gaps refused", 1),
-            // It may come late, when the gap is filled.
+            // The record may arrive late, after the gap has been filled.
             Response::Lost => {
                 partition_state.over = true;
                 self.own.keep(place.key, partition_state);
@@ -222,7 +223,7 @@ impl RawProducerTask {
         (producer_id, producer_epoch): (ProducerId, i16),
         base_sequence: i32,
     ) -> Bytes {
-        let mut builder = BatchBuilder::new(1 << 16, Compression::None).expect("no codec is asked for");
+        let mut builder = BatchBuilder::new(1 << 16, Compression::None).expect("no codec is needed");
         builder.set_sequence(Sequence { producer_id, producer_epoch, base_sequence });
         let appended = builder.append(UnixMillis(self.backend.wall_ms()), None, Some(&value(id, 100)), &[]);
         appended.expect("a small record fits");

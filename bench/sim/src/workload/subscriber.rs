@@ -1,5 +1,5 @@
-//! A subscriber over the shipped subscriber core: push with credit, commits under a name, seeks without one. What the
-//! core hands out goes to the oracle before anything else.
+//! A subscriber over the shipped subscriber core, with credit-based push. A named one commits; an unnamed one
+//! seeks. Every delivered record goes to the oracle first.
 
 use super::settings;
 use crate::chance::Chance;
@@ -21,18 +21,18 @@ use std::time::Duration;
 
 const READS_MAX: u64 = 200;
 
-/// What a subscriber knows of itself, over all lives of its node.
+/// A subscriber's bookkeeping across node incarnations.
 #[derive(Debug, Default)]
 struct SubscriberState {
     reader: Option<ReaderId>,
     topics: BTreeSet<String>,
-    /// The commit under way, and what it asks for.
+    /// The commit in flight and its offsets.
     commit: Option<(CallId, Vec<(PartitionKey, u64)>)>,
-    /// A topic has ended: begin anew.
+    /// A topic was deleted, so the subscriber must restart.
     stale: bool,
 }
 
-/// A subscriber over all lives of its node.
+/// A subscriber's state across node incarnations.
 #[derive(Clone, Debug)]
 pub(crate) struct Subscriber {
     held: SharedEngine<SubscriberEngine>,
@@ -49,7 +49,7 @@ fn engine(name: Option<&str>, rng: &mut Chance) -> SubscriberEngine {
         credit_bytes: [2_000, 60_000, 1_000_000][rng.below(3) as usize],
     };
     let engine = SubscriberEngine::new(settings("subscriber", rng.next()), subscriber);
-    engine.expect("settings that fit each other")
+    engine.expect("the settings are consistent")
 }
 
 impl Subscriber {
@@ -79,7 +79,7 @@ impl Subscriber {
     }
 }
 
-/// A subscriber in one life of its node.
+/// A subscriber's task during one node incarnation.
 pub(crate) struct SubscriberTask {
     own: Subscriber,
     driver: Rc<Driver<SubscriberEngine>>,
@@ -94,7 +94,7 @@ impl SubscriberTask {
     }
 
     fn reader(&self) -> ReaderId {
-        self.state().reader.expect("it has begun to read")
+        self.state().reader.expect("reading has begun")
     }
 
     fn begin_reading(&self) {
@@ -125,7 +125,7 @@ impl SubscriberTask {
         }
     }
 
-    /// Waits until no commit is under way.
+    /// Waits until no commit is in flight.
     pub(crate) async fn finish(&mut self, within: Duration) {
         let until = self.backend.now().plus(within);
         while self.state().commit.is_some() && self.backend.now() < until && !self.shared.is_over() {
@@ -134,16 +134,17 @@ impl SubscriberTask {
         }
     }
 
-    /// Reads on until everything has come that is known to be there: when faults are over, nobody is left behind.
+    /// Consumes until all known records have arrived, which they must once faults have ended.
     pub(crate) async fn catch_up(&mut self, within: Duration) {
         let mut until = self.backend.now().plus(within);
         let mut behind = self.behind();
         while !behind.is_empty() && !self.shared.is_over() {
             if self.backend.now() >= until {
                 let (key, at, end) = behind[0];
-                let who = self.own.name.as_deref().unwrap_or("the wanderer");
+                let who = self.own.name.as_deref().unwrap_or("the seeker");
                 let what = format!(
-                    "{who} gets nothing more of {key}: it stands at {at:?}, and there is more up to {end}"
+                    "{who} receives nothing more from {key}: it is at {at:?}, but the partition ends \
+                     at {end}"
                 );
                 return self.shared.report(Invariant::RecoversAfterFaults, what);
             }
@@ -161,7 +162,7 @@ impl SubscriberTask {
         }
     }
 
-    /// Partitions of which something has not come: how far it has, and how far there is something.
+    /// The partitions with undelivered records, each with the subscriber's next offset and the end offset.
     fn behind(&self) -> Vec<(PartitionKey, Option<u64>, u64)> {
         let positions = self.driver.act(|engine, _| engine.positions());
         let sim = self.shared.lock();
@@ -196,13 +197,13 @@ impl SubscriberTask {
         }
     }
 
-    /// Ends the client and starts another under the same name. Not while a commit is under way: it could be carried
-    /// out behind the new one's back.
+    /// Replaces the client with a new one of the same name. Not while a commit is in flight, which could take
+    /// effect without the new client knowing.
     fn restart(&mut self) {
         if self.state().commit.is_some() {
             return;
         }
-        self.shared.count("subscribers begun", 1);
+        self.shared.count("subscriber restarts", 1);
         self.driver.stop();
         self.own.held.renew(engine(self.own.name.as_deref(), &mut self.rng));
         self.driver = Driver::start(&self.backend, self.own.held.clone());
@@ -299,7 +300,7 @@ impl SubscriberTask {
     }
 }
 
-/// Somebody who asks for positions to be kept.
+/// Reports the offsets of a commit to the oracle.
 struct CommitRecorder<'a> {
     shared: &'a Shared,
     own: &'a Subscriber,
@@ -308,7 +309,7 @@ struct CommitRecorder<'a> {
 }
 
 impl CommitRecorder<'_> {
-    /// Tells the oracle what a commit asks for, and returns what is known for certain to be asked.
+    /// Tells the oracle which offsets a commit contains, and returns those that are known exactly.
     fn record(
         &self,
         topics: &BTreeSet<String>,
@@ -326,7 +327,8 @@ impl CommitRecorder<'_> {
                         sim.oracle.subscriptions.requested(name, *key, offset.0);
                         requested.push((*key, offset.0));
                     }
-                    // The core is looking for its place, or the name has had several lives since it began.
+                    // The core is still resolving its offset, or the topic has had several incarnations since
+                    // the subscriber started.
                     (keys, _) => {
                         keys.iter().for_each(|key| sim.oracle.subscriptions.requested_unknown(name, *key));
                     }

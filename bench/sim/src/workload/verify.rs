@@ -1,5 +1,6 @@
-//! Reads everything that a node has and hands it to the oracle: topics, partitions from end to end, positions. Asks
-//! again where a fault came between; where nothing answers, nothing is judged, and the caller is told.
+//! Full verification of a node: it reads all topics, partitions and committed offsets and passes them to the
+//! oracle. Requests that hit a fault are retried. If the node never responds, nothing is checked and the
+//! caller gets an error.
 
 use super::{PartitionRef, fetcher::reports_corruption, live_partitions};
 use crate::oracle::{FullRead, Health, Invariant, KnownBounds, ListedTopic};
@@ -14,18 +15,18 @@ use flumen_model::{Code, Error, Offset, ShardId, UnixMillis};
 use flumen_wire::*;
 use std::time::Duration;
 
-/// How long an answer may take, all tries together.
+/// The timeout of a request, including all retries.
 const WITHIN: Duration = Duration::from_secs(30);
 const FETCH_BYTES: u32 = 512 * 1024;
-/// Retention may move a log start while it is read; it does so every few seconds at most.
+/// Retention may move the log start during a read, but at most every few seconds.
 const TRIES: usize = 5;
 
-/// What kept something from being verified.
+/// The reason why verification could not complete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unverified {
-    /// In words.
+    /// A description.
     pub why: String,
-    /// The node says that it is damaged.
+    /// The node reported corruption.
     pub is_corrupt: bool,
 }
 
@@ -41,15 +42,15 @@ fn unanswered<T>(what: &str, response: &Response<T>) -> Unverified {
             why: format!("{what}: {:?} {error}", error.code),
             is_corrupt: reports_corruption(error.code),
         },
-        _ => Unverified::new(format!("{what}: no answer within {WITHIN:?}")),
+        _ => Unverified::new(format!("{what}: no response within {WITHIN:?}")),
     }
 }
 
-/// Everything. `settled`: nothing that was asked before can be under way.
+/// Verifies everything. `settled` means that no earlier request can still be in flight.
 pub async fn everything(backend: &MemBackend, shared: &Shared, settled: bool) -> Result<(), Unverified> {
     let mut rpc = NativeClient::new(backend, "verifier");
     if !topics(&mut rpc, shared, backend.now().0, settled).await {
-        return Err(Unverified::new("the topics are not listed".to_string()));
+        return Err(Unverified::new("failed to list the topics".to_string()));
     }
     let mut first = None;
     for place in live_partitions(shared) {
@@ -66,7 +67,7 @@ pub async fn everything(backend: &MemBackend, shared: &Shared, settled: bool) ->
     committed(&mut rpc, backend, shared).await
 }
 
-/// All topics. False when there was no answer.
+/// Verifies the topic list. Returns false if there was no response.
 pub(super) async fn topics(rpc: &mut NativeClient, shared: &Shared, now: u64, settled: bool) -> bool {
     let request = MetadataRequest { topics: Vec::new() };
     let Response::Ok(reply) = rpc.request_with_retry(ShardId(0), &request, WITHIN).await else {
@@ -82,7 +83,7 @@ pub(super) async fn topics(rpc: &mut NativeClient, shared: &Shared, now: u64, se
     true
 }
 
-/// One partition from end to end. Tells what kept it from being read.
+/// Verifies one partition from start to end. Returns the reason if it could not be read.
 pub(super) async fn partition(
     rpc: &mut NativeClient,
     backend: &MemBackend,
@@ -110,13 +111,13 @@ pub(super) async fn partition(
     Some(Unverified::new(format!("the log start of {} moved {TRIES} times while it was read", place.key)))
 }
 
-/// Damage that nothing did is a loss under another name.
+/// Corruption reported without a disk fault is data loss under another name.
 fn check_corruption_has_cause(shared: &Shared, place: &PartitionRef, whole: &FullRead) {
     let causes = [Fault::BitRot, Fault::DiskErrors, Fault::LyingDisk];
     if let Health::Corrupt(said) = &whole.health
         && !causes.iter().any(|cause| shared.lock().plan.has(*cause))
     {
-        let what = format!("{} is called damaged, and nothing has damaged it: {said}", place.key);
+        let what = format!("{} is reported as corrupt, but no fault could have corrupted it: {said}", place.key);
         shared.report(Invariant::CorruptionReported, what);
     }
 }
@@ -132,10 +133,10 @@ async fn read_whole(
     let response = rpc.request_with_retry(place.shard, &request, WITHIN).await;
     let described = match response {
         Response::Ok(reply) => reply.groups[0].clone(),
-        other => return Err(unanswered("a partition is not described", &other)),
+        other => return Err(unanswered("failed to describe a partition", &other)),
     };
     if let Some(code) = described.error {
-        return Err(Unverified::new(format!("{} is not described: {code:?}", place.key)));
+        return Err(Unverified::new(format!("failed to describe {}: {code:?}", place.key)));
     }
     let health = match described.state {
         GroupState::Damaged => Health::Corrupt(format!("from {:?} on", described.damaged_from)),
@@ -176,7 +177,7 @@ async fn read_whole(
                 whole.health = Health::Unreadable(format!("{:?} {error}", error.code));
                 break;
             }
-            other => return Err(unanswered("a partition is not read", &other)),
+            other => return Err(unanswered("failed to read a partition", &other)),
         }
     }
     let mut sim = shared.lock();
@@ -208,23 +209,24 @@ fn add(
     let mut sim = shared.lock();
     sim.oracle.fetched(place.key, whole.read_to, reply.high_watermark.0, &reading, now);
     whole.read_to = reading.batches.last().map_or(whole.high_watermark, |batch| batch.1);
-    // The first batch may begin before the log start; what is there is nobody's business any more.
+    // The first batch may begin before the log start; ignore the records below it.
     reading.records.retain(|seen| seen.offset >= whole.log_start);
     whole.reading.records.append(&mut reading.records);
     whole.reading.batches.append(&mut reading.batches);
 }
 
-/// What a subscription keeps, by group.
+/// A subscription's committed offsets, by Raft group.
 async fn kept(rpc: &mut NativeClient, subscription: &str) -> Result<Vec<(u64, u64)>, Unverified> {
     let request = FetchPositionsRequest { subscription: subscription.to_string() };
     match rpc.request_with_retry(ShardId(0), &request, WITHIN).await {
         Response::Ok(reply) => Ok(reply.positions.iter().map(|one| (one.group.0, one.offset.0)).collect()),
         Response::Refused(error) if error.code == Code::UnknownSubscription => Ok(Vec::new()),
-        other => Err(unanswered("positions are not told", &other)),
+        other => Err(unanswered("failed to fetch committed offsets", &other)),
     }
 }
 
-/// Kafka's groups are subscriptions too: whatever face asks, they stand where their members committed.
+/// A consumer group is a subscription too: the native protocol must return the offsets that its members
+/// committed.
 async fn committed(rpc: &mut NativeClient, backend: &MemBackend, shared: &Shared) -> Result<(), Unverified> {
     let names = shared.lock().oracle.groups.names();
     for name in names {
@@ -246,7 +248,7 @@ async fn subscription_offsets(rpc: &mut NativeClient, shared: &Shared) -> Result
     Ok(())
 }
 
-/// Asks every partition that is not damaged to take a record.
+/// Writes one record to every partition that is not corrupt.
 pub async fn takes_records(backend: &MemBackend, shared: &Shared) {
     let mut rpc = NativeClient::new(backend, "healer");
     let until = backend.now().plus(crate::oracle::RECOVERY_TIMEOUT);
@@ -254,7 +256,7 @@ pub async fn takes_records(backend: &MemBackend, shared: &Shared) {
         if shared.lock().oracle.topics.part(place.key).corrupt {
             continue;
         }
-        let mut refused = Some("no answer".to_string());
+        let mut refused = Some("no response".to_string());
         while refused.is_some() && backend.now() < until {
             refused = take_one(&mut rpc, backend, shared, &place).await;
             if refused.is_some() {
@@ -262,7 +264,7 @@ pub async fn takes_records(backend: &MemBackend, shared: &Shared) {
             }
         }
         if refused.is_some() && shared.lock().plan.has_corruption() {
-            // Somebody may have met the damage only now.
+            // The node may have found the corruption only now.
             partition(&mut rpc, backend, shared, &place, false).await;
             if shared.lock().oracle.topics.part(place.key).corrupt {
                 continue;
@@ -279,7 +281,7 @@ async fn take_one(
     place: &PartitionRef,
 ) -> Option<String> {
     let id = super::producer::one_record(shared, backend.now().0, place);
-    let mut builder = BatchBuilder::new(1 << 16, Compression::None).expect("no codec is asked for");
+    let mut builder = BatchBuilder::new(1 << 16, Compression::None).expect("no codec is needed");
     let value = crate::payload::value(id, 100);
     let appended = builder.append(UnixMillis(backend.wall_ms()), None, Some(&value), &[]);
     appended.expect("a small record fits");
@@ -287,11 +289,11 @@ async fn take_one(
         Response::Ok(reply) => {
             let (now, offset) = (backend.now().0, reply.base_offset.0);
             let mut sim = shared.lock();
-            sim.stats.count("partitions that took a record at the end", 1);
+            sim.stats.count("partitions that accepted a record at the end", 1);
             sim.oracle.acked(id, &place.topic, place.key.number, Some(offset), now);
             None
         }
         Response::Refused(error) => Some(format!("{:?} {error}", error.code)),
-        Response::Lost => Some("no answer".to_string()),
+        Response::Lost => Some("no response".to_string()),
     }
 }

@@ -1,4 +1,5 @@
-//! Made-up histories of consumer groups: each broken promise is found, and what overlapped or had a cause is not.
+//! Tests of the oracle on hand-written consumer group histories: each violation is detected, and histories
+//! that overlap or a valid cause explains pass.
 
 use crate::{History, config, listed};
 use flumen_sim::oracle::{Credentials, Invariant, Oracle, PartitionName};
@@ -44,12 +45,12 @@ fn a_member_with_another_assignment_in_the_same_generation_is_found() {
     let mut oracle = Oracle::default();
     assign(&mut oracle, &of_static(1, "a"), &[0], 1);
     assign(&mut oracle, &of_static(1, "b"), &[0], 2);
-    assert_eq!(found(&oracle), None, "it came back under its name");
+    assert_eq!(found(&oracle), None, "the static member rejoined");
     assign(&mut oracle, &of_static(1, "c"), &[1], 3);
     assert_eq!(found(&oracle), Some(Invariant::OneOwnerPerGeneration));
 }
 
-/// A member is told of generation 1, something happens, and a commit of it that was asked for at `asked_at` is acked.
+/// A member joins generation 1, `happens` runs, and the member's commit sent at `requested_at` is acked.
 fn commits_after(happens: impl Fn(&mut Oracle), by: &Credentials, requested_at: u64) -> Option<Invariant> {
     let mut oracle = Oracle::default();
     assign(&mut oracle, by, &[0], 1);
@@ -60,7 +61,7 @@ fn commits_after(happens: impl Fn(&mut Oracle), by: &Credentials, requested_at: 
 }
 
 #[test]
-fn a_commit_of_somebody_who_is_no_member_any_more_is_found() {
+fn a_commit_of_a_former_member_is_found() {
     let (one, named) = (member(1, "a"), of_static(1, "a"));
     let next = |oracle: &mut Oracle| assign(oracle, &member(2, "b"), &[0], 10);
     let left = |oracle: &mut Oracle| oracle.groups.left(GROUP, "a", 10);
@@ -73,7 +74,7 @@ fn a_commit_of_somebody_who_is_no_member_any_more_is_found() {
         assert_eq!(
             commits_after(next, &one, requested_at),
             None,
-            "it was under way when the generation began"
+            "the commit was in flight when the generation began"
         );
     }
     let crashed = |oracle: &mut Oracle| {
@@ -83,10 +84,10 @@ fn a_commit_of_somebody_who_is_no_member_any_more_is_found() {
     assert_eq!(commits_after(crashed, &one, 11), None, "a leave is durable with the next generation");
 }
 
-/// The commits of a history: offset, asked, acked.
+/// A commit: offset, send time, ack time.
 type Committed = (u64, u64, Option<u64>);
 
-/// Somebody asks from 100 to 110 what is committed.
+/// Checks an offset fetch that is in flight from time 100 to 110.
 fn kept(commits: &[Committed], kept: Option<u64>) -> Option<Invariant> {
     let mut history = History::of(config());
     for (offset, requested_at, acked_at) in commits {
@@ -100,27 +101,27 @@ fn kept(commits: &[Committed], kept: Option<u64>) -> Option<Invariant> {
 }
 
 #[test]
-fn a_position_that_was_not_committed_last_is_found() {
+fn an_offset_that_was_not_committed_last_is_found() {
     let twice = [(5, 10, Some(11)), (9, 12, Some(13))];
     assert_eq!(kept(&twice, Some(9)), None);
     for wrong in [None, Some(5), Some(7)] {
         assert_eq!(kept(&twice, wrong), Some(Invariant::GroupOffsetKept), "{wrong:?}");
     }
-    assert_eq!(kept(&[(9, 10, Some(11)), (5, 12, Some(13))], Some(5)), None, "it was asked to go back");
+    assert_eq!(kept(&[(9, 10, Some(11)), (5, 12, Some(13))], Some(5)), None, "the client committed a lower offset");
 }
 
 #[test]
-fn positions_may_be_any_that_overlapping_commits_lead_to() {
+fn any_order_of_overlapping_commits_is_allowed() {
     for kept_now in [5, 9] {
         assert_eq!(kept(&[(5, 10, Some(20)), (9, 12, Some(13))], Some(kept_now)), None, "they overlapped");
         assert_eq!(kept(&[(5, 10, None), (9, 12, Some(13))], Some(kept_now)), None, "one may come late");
-        assert_eq!(kept(&[(5, 10, Some(20)), (9, 99, Some(105))], Some(kept_now)), None, "it was under way");
+        assert_eq!(kept(&[(5, 10, Some(20)), (9, 99, Some(105))], Some(kept_now)), None, "the commit was in flight");
     }
-    assert_eq!(kept(&[(5, 10, None)], None), None, "nobody said that it was done");
+    assert_eq!(kept(&[(5, 10, None)], None), None, "the commit was never acked");
 }
 
 #[test]
-fn positions_survive_a_crash_and_what_was_under_way_then_is_over() {
+fn offsets_survive_a_crash_and_commits_in_flight_end_with_it() {
     let mut history = History::of(config());
     let oracle = &mut history.oracle;
     let lost = oracle.groups.commits(GROUP, &[(part(0), 3)], 10);
@@ -135,7 +136,7 @@ fn positions_survive_a_crash_and_what_was_under_way_then_is_over() {
 }
 
 #[test]
-fn positions_of_a_topic_are_not_those_of_the_next_one_of_its_name() {
+fn a_recreated_topic_does_not_inherit_committed_offsets() {
     let mut history = History::of(config());
     let id = history.oracle.groups.commits(GROUP, &[(part(0), 5)], 10);
     history.oracle.committed(GROUP, id, &member(1, "a"), 10, 11);
@@ -149,7 +150,7 @@ fn positions_of_a_topic_are_not_those_of_the_next_one_of_its_name() {
     assert_eq!(found(&history.oracle), Some(Invariant::GroupOffsetKept));
 }
 
-/// Two members belong to generation 1 from 10 on; something happens, and the first is turned away at `now`.
+/// Two members are in generation 1 from time 10 on, `happens` runs, and the first is told to rejoin at `now`.
 fn told_to_rejoin(happens: impl FnOnce(&mut Oracle), now: u64) -> Option<Invariant> {
     let mut oracle = Oracle::default();
     let members = [member(1, "a"), of_static(1, "b")];
@@ -174,11 +175,11 @@ fn a_rebalance_without_a_cause_is_found() {
     assert_eq!(
         told_to_rejoin(restarts(800), 1_500),
         Some(Invariant::NoSpuriousRebalance),
-        "sessions begin anew"
+        "sessions restart with the node"
     );
-    assert_eq!(told_to_rejoin(restarts(800), 1_900), None, "nobody was heard of in time");
-    assert_eq!(told_to_rejoin(restarts(5_000), 5_100), None, "somebody had fallen silent before");
-    assert_eq!(told_to_rejoin(|_| (), 1_100), None, "somebody fell silent");
+    assert_eq!(told_to_rejoin(restarts(800), 1_900), None, "no member made contact in time");
+    assert_eq!(told_to_rejoin(restarts(5_000), 5_100), None, "a member had timed out before");
+    assert_eq!(told_to_rejoin(|_| (), 1_100), None, "a member timed out");
     let returns = |oracle: &mut Oracle| {
         oracle.groups.membership_request(GROUP, Some("static"));
         oracle.groups.membership_response(GROUP, Some("static"), Some(1));
@@ -186,12 +187,12 @@ fn a_rebalance_without_a_cause_is_found() {
     assert_eq!(
         told_to_rejoin(returns, 500),
         Some(Invariant::NoSpuriousRebalance),
-        "a static member is no newcomer"
+        "a returning static member is not a cause"
     );
 }
 
 #[test]
-fn whoever_joins_or_leaves_is_a_cause_from_then_on() {
+fn a_join_or_leave_is_a_cause_from_then_on() {
     let joins = |oracle: &mut Oracle| oracle.groups.membership_request(GROUP, None);
     let joined = |oracle: &mut Oracle| {
         oracle.groups.membership_request(GROUP, None);
@@ -207,20 +208,20 @@ fn whoever_joins_or_leaves_is_a_cause_from_then_on() {
         lost(oracle);
         oracle.groups.process_gone(20);
     };
-    assert_eq!(told_to_rejoin(lost_before, 500), None, "it may have been carried out, and be durable");
+    assert_eq!(told_to_rejoin(lost_before, 500), None, "the request may have taken effect durably");
     let restarts = |oracle: &mut Oracle| oracle.groups.process_gone(20);
     assert_eq!(
         told_to_rejoin(restarts, 500),
         Some(Invariant::NoSpuriousRebalance),
-        "that a node ended is no cause"
+        "a node restart is not a cause"
     );
 }
 
 #[test]
-fn a_group_that_does_not_settle_is_found() {
+fn a_group_that_does_not_stabilize_is_found() {
     let mut oracle = Oracle::default();
     oracle.final_progress(GROUP, None);
     assert_eq!(found(&oracle), None);
-    oracle.final_progress(GROUP, Some("nobody reads".to_string()));
+    oracle.final_progress(GROUP, Some("no member consumes".to_string()));
     assert_eq!(found(&oracle), Some(Invariant::GroupStabilizes));
 }

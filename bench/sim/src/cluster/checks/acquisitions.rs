@@ -1,24 +1,25 @@
-//! What became of each record of a queue's partition, as its workers saw it. Answers take time and get lost: a promise counts as
-//! broken only where no order of events in the node explains what was seen.
+//! The delivery history of each record in a queue partition, as the workers observed it. Responses can be
+//! delayed or lost, so an invariant counts as violated only if no order of events on the node explains the
+//! observations.
 
 use crate::oracle::{Invariant, Violation};
 use flumen_io::Mono;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A record as a worker got it.
+/// One delivery of a record to a worker.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::cluster) struct Delivery {
     pub(in crate::cluster) worker: u32,
     pub(in crate::cluster) offset: u64,
-    /// Its deliveries as they were told, this one counted.
+    /// The delivery count that the node reported, including this delivery.
     pub(in crate::cluster) count: u8,
-    /// The leader's term, when it is known to have been one from question to answer.
+    /// The leader's term, if it is known not to have changed between request and response.
     pub(in crate::cluster) term: Option<i32>,
     pub(in crate::cluster) requested_at: Mono,
 }
 
-/// What a worker says, by Kafka's numbers.
+/// An acknowledgement type, with Kafka's numbering.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cluster) enum AckType {
     Accept = 1,
@@ -29,28 +30,28 @@ pub(in crate::cluster) enum AckType {
 
 #[derive(Debug, Default)]
 struct Record {
-    /// Deliveries that came.
+    /// The number of deliveries that workers received.
     seen: u64,
-    /// Who has it, and until when at least.
+    /// The delivery that holds the record, and the earliest time at which its lock expires.
     held: Option<(Delivery, Mono)>,
-    /// Somebody has said so, and was not refused.
+    /// A worker sent this acknowledgement and it was not refused.
     may_be_accepted: bool,
     may_be_rejected: bool,
     acknowledged_at: Option<Mono>,
-    /// So many deliveries are counted for good, since then.
+    /// The delivery count that is known to be durable, and since when.
     counted: (u8, Mono),
 }
 
-/// See the head of this file.
+/// The acquisitions and acknowledgements of one queue partition.
 #[derive(Debug)]
 pub(in crate::cluster) struct Acquisitions {
     deliveries_max: u8,
     lock: Duration,
     acked: BTreeSet<u64>,
     records: BTreeMap<u64, Record>,
-    /// Fetches without an answer: each may have been a delivery.
+    /// Fetches without a response: each may have counted as a delivery.
     unanswered: u64,
-    /// The last first delivery, by worker and term.
+    /// The offset of the latest first delivery, by worker and term.
     firsts: BTreeMap<(u32, i32), u64>,
 }
 
@@ -79,45 +80,46 @@ impl Acquisitions {
         if record.acknowledged_at.is_some_and(|at| at < requested_at) {
             return broken(
                 Invariant::AcknowledgedNotRedelivered,
-                format!("{offset} was settled, and worker {worker} gets it"),
+                format!("offset {offset} was acknowledged, but is delivered to worker {worker} again"),
             );
         }
         if count > self.deliveries_max || (count <= record.counted.0 && record.counted.1 < requested_at) {
             let (counted, most) = (record.counted.0, self.deliveries_max);
             return broken(
                 Invariant::DeliveryLimit,
-                format!("{offset} comes as delivery {count} of {most}, after {counted}"),
+                format!("offset {offset} has delivery count {count} of {most}, after {counted}"),
             );
         }
         let Some(term) = term.filter(|_| now < until) else { return Ok(()) };
         if let Some((old, _)) = record.held.filter(|(old, until)| old.term == Some(term) && now < *until) {
             return broken(
                 Invariant::OneWorkerPerRecord,
-                format!("workers {} and {worker} have {offset} in term {term}", old.worker),
+                format!("workers {} and {worker} both hold offset {offset} in term {term}", old.worker),
             );
         }
         record.held = Some((new, until));
         match (count == 1).then(|| self.firsts.insert((worker, term), offset)).flatten() {
             Some(before) if before > offset => {
-                broken(Invariant::FirstDeliveriesInOrder, format!("{offset} comes first behind {before}"))
+                broken(Invariant::FirstDeliveriesInOrder, format!("offset {offset} is first delivered after {before}"))
             }
             _ => Ok(()),
         }
     }
 
-    /// A worker is about to speak of a record, or its connection to end: from now on others may have it.
+    /// A worker is about to acknowledge the record or to disconnect. From now on other workers may acquire
+    /// it.
     pub(in crate::cluster) fn released(&mut self, of: &Delivery) {
         self.records.entry(of.offset).or_default().held.take_if(|(held, _)| held.worker == of.worker);
     }
 
-    /// A worker has said something, and was not told that the record is not its own.
+    /// A worker sent an acknowledgement, and the node did not refuse it for lack of an acquisition.
     pub(in crate::cluster) fn acknowledge_sent(&mut self, of: &Delivery, ack_type: AckType) {
         let record = self.records.entry(of.offset).or_default();
         record.may_be_accepted |= ack_type == AckType::Accept;
         record.may_be_rejected |= ack_type == AckType::Reject;
     }
 
-    /// What it said at `said_at` is done.
+    /// The acknowledgement sent at `sent_at` succeeded.
     pub(in crate::cluster) fn acknowledge_succeeded(
         &mut self,
         of: &Delivery,
@@ -136,13 +138,15 @@ impl Acquisitions {
         }
     }
 
-    /// The leader that lent a record has settled something since: that it was lent is durable with that.
+    /// The leader that delivered the record has since committed an acknowledgement, which makes this delivery
+    /// durable too.
     pub(in crate::cluster) fn marked(&mut self, of: &Delivery, now: Mono) {
         let record = self.records.entry(of.offset).or_default();
         record.counted = record.counted.max((1, now));
     }
 
-    /// The queue is empty, no worker waits for an answer, and these offsets have dead letters.
+    /// Final check, when the queue is empty and no request is in flight. `dead_letters` are the offsets that
+    /// have a dead-letter record.
     pub(in crate::cluster) fn emptied(&self, dead_letters: &BTreeSet<u64>) -> Result<(), Violation> {
         let unseen = Record::default();
         for offset in self.acked.union(dead_letters) {
@@ -150,7 +154,7 @@ impl Acquisitions {
             if !dead_letters.contains(offset) && !record.may_be_accepted {
                 return broken(
                     Invariant::QueueLosesNothing,
-                    format!("{offset} is gone, not accepted and without a dead letter"),
+                    format!("offset {offset} is gone, but was neither accepted nor dead-lettered"),
                 );
             }
             let is_used_up = dead_letters.contains(offset) && !record.may_be_rejected;
@@ -158,7 +162,8 @@ impl Acquisitions {
             if u64::from(counted) > record.seen + self.unanswered {
                 let (seen, lost) = (record.seen, self.unanswered);
                 let what = format!(
-                    "{offset} has used {counted} deliveries: {seen} came, and {lost} answers were lost"
+                    "offset {offset} has used {counted} deliveries, but workers received {seen} and \
+                     {lost} responses were lost"
                 );
                 return broken(Invariant::DeliveryCountAccurate, what);
             }
@@ -188,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_delivery_breaks_a_promise_unless_something_explains_it() {
+    fn a_second_delivery_violates_an_invariant_unless_it_is_explained() {
         for (ack_type, second, now, invariant) in [
             (AckType::Accept, SECOND, 31, Some(Invariant::AcknowledgedNotRedelivered)),
             (AckType::Release, SECOND, 31, None),
@@ -209,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_gone_was_accepted_or_has_earned_its_dead_letter() {
+    fn a_removed_record_was_accepted_or_rightly_dead_lettered() {
         for (ack_type, dead_letter, invariant) in [
             (AckType::Accept, None, None),
             (AckType::Reject, Some(7), None),

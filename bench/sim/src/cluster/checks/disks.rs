@@ -1,5 +1,6 @@
-//! Which disks have a batch for good. Goes by the journals' frames (`engine/log/FORMAT.md`), for what is acked lies there first,
-//! or is referred to; and by the machine's own knowledge of what a power loss could still take.
+//! Tracks which disks hold a batch durably. It parses journal frames (`engine/log/FORMAT.md`), because an
+//! acked batch is first stored in the journal or referenced from it, and it checks with the simulated disk
+//! whether a power loss could still lose those bytes.
 
 use flumen_io::mem::MemWorld;
 use flumen_model::batch::BATCH_HEADER_BYTES;
@@ -12,13 +13,13 @@ const FRAME_HEAD_BYTES: usize = 64;
 const MAGIC: &[u8] = b"LF";
 const KIND_BATCH: u8 = 1;
 const KIND_REFERENCE: u8 = 12;
-/// Segment, position and length, in front of the head of a reference's batch.
+/// The size of segment, position and length, which precede the batch header in a reference frame.
 const SPOT_BYTES: usize = 16;
 
-/// A producer's id and the first sequence of a batch: no two batches share both, as each producer has one partition.
+/// Producer id and base sequence. Unique per batch, because each producer writes to one partition.
 pub(in crate::cluster) type BatchName = (i64, i32);
 
-/// What each machine's journals were given.
+/// The batches written to each machine's journals.
 #[derive(Debug, Default)]
 pub(in crate::cluster) struct Disks(BTreeMap<usize, JournalIndex>);
 
@@ -38,7 +39,8 @@ impl JournalIndex {
 }
 
 impl Disks {
-    /// Takes in what was written since the last look. A machine remembers its last few hundred writes: look often.
+    /// Indexes the writes since the last call. A machine remembers only its last few hundred writes, so call
+    /// this often.
     pub(in crate::cluster) fn look(&mut self, machine: usize, world: &MemWorld) {
         let index = self.0.entry(machine).or_default();
         let (writes, fresh) = world.written_since(index.writes);
@@ -49,7 +51,8 @@ impl Disks {
         }
     }
 
-    /// Reads a machine's journals whole: nobody is told of the writes that were under way when its process was killed.
+    /// Scans a machine's journals in full, because writes that were in flight when its process was killed are
+    /// not reported.
     pub(in crate::cluster) fn search(&mut self, machine: usize, world: &MemWorld) {
         let index = self.0.entry(machine).or_default();
         for (path, size) in world.files().into_iter().filter(|(path, _)| is_journal(path)) {
@@ -58,7 +61,7 @@ impl Disks {
         }
     }
 
-    /// Whether a machine has the batch, whatever happens to its power.
+    /// Whether the batch would survive a power loss on this machine.
     pub(in crate::cluster) fn has(&self, machine: usize, world: &MemWorld, name: BatchName) -> bool {
         let places = self.0.get(&machine).and_then(|index| index.places.get(&name));
         places.into_iter().flatten().any(|(path, place)| {
@@ -71,7 +74,8 @@ impl Disks {
     }
 }
 
-/// Whether a frame refers to blocks that a power loss could still take. Those that a trim has taken count as they did.
+/// Whether a frame references segment blocks that a power loss could still lose. Blocks that a trim has
+/// deleted count as durable.
 fn is_at_risk(world: &MemWorld, frame: &[u8]) -> bool {
     if frame[7] != KIND_REFERENCE {
         return false;
@@ -93,7 +97,7 @@ fn is_journal(path: &Path) -> bool {
     path.parent().is_some_and(|folder| folder.ends_with("journal"))
 }
 
-/// The batches in a write, with the places of their frames.
+/// The batches in a journal write, with the byte ranges of their frames.
 fn batches(write: &[u8]) -> impl Iterator<Item = (BatchName, Range<usize>)> + '_ {
     let mut at = 0;
     let frames = std::iter::from_fn(move || {

@@ -1,4 +1,5 @@
-//! What only several machines can break. Each judge takes facts and says what does not fit; it asks nobody.
+//! Checks of the invariants that involve several nodes. Each takes observations and reports violations; none
+//! sends requests.
 
 mod acquisitions;
 mod disks;

@@ -1,20 +1,21 @@
-//! All nodes have the same records, byte for byte, and none has let go of any that nobody asked it to delete. Looks at what
-//! lies on the disks when all nodes are gone.
+//! Replica comparison after all nodes have stopped: replicas must be identical byte for byte, and none may
+//! have deleted records without a request.
 
 use crate::oracle::Invariant;
 use flumen_model::batch::Batches;
 use flumen_node::simulated::Copy;
 
-/// A partition that every node must have.
+/// A partition that must exist on every one of its replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::cluster) struct ExpectedPartition {
     pub(in crate::cluster) topic: String,
     pub(in crate::cluster) number: u32,
-    /// The newest log start that anybody has asked for.
+    /// The highest log start offset that a client has requested.
     pub(in crate::cluster) trim_requested: u64,
 }
 
-/// Compares what the nodes' disks have, where that is to be known. Gives the bytes that at least two of them have.
+/// Compares the replicas on all disks whose contents are known. Returns the number of bytes that at least two
+/// replicas have.
 pub(in crate::cluster) fn check(
     copies: &[Option<Vec<Copy>>],
     wanted: &[ExpectedPartition],
@@ -25,7 +26,7 @@ pub(in crate::cluster) fn check(
     for ExpectedPartition { topic, number, trim_requested } in wanted {
         let mut seen: Vec<(usize, &Copy)> = Vec::new();
         let known = copies.iter().enumerate().filter_map(|(node, copies)| Some((node, copies.as_ref()?)));
-        // Where there are more nodes than copies, some have none.
+        // With more nodes than replicas, some nodes have no replica.
         let mut spare = copies.len() - replicas;
         for (node, copies) in known {
             let Some(copy) = copies.iter().find(|copy| is_it(copy, topic, *number)) else {
@@ -33,14 +34,14 @@ pub(in crate::cluster) fn check(
                     spare -= 1;
                     continue;
                 }
-                let what = format!("node {} has nothing of {topic} {number} any more", node + 1);
+                let what = format!("node {} has lost its replica of {topic}/{number}", node + 1);
                 findings(Invariant::NoUnrequestedDeletion, what);
                 continue;
             };
             if copy.log_start.0 > *trim_requested {
                 let (start, node) = (copy.log_start, node + 1);
                 let what =
-                    format!("{topic} {number} begins at {start} on node {node}, and nobody asked for that");
+                    format!("{topic}/{number} starts at {start} on node {node}, but no client deleted those records");
                 findings(Invariant::NoUnrequestedDeletion, what);
             }
             seen.push((node, copy));
@@ -54,7 +55,7 @@ pub(in crate::cluster) fn check(
             if first[..common] != second[..common] {
                 let offset = first_difference(first, second);
                 let what = format!(
-                    "{topic} {number} is not the same on nodes {} and {}, from offset {offset} on",
+                    "{topic}/{number} differs between nodes {} and {} from offset {offset} on",
                     one + 1,
                     other + 1
                 );
@@ -69,7 +70,7 @@ fn is_it(copy: &Copy, topic: &str, number: u32) -> bool {
     copy.topic == topic && copy.partition.0 == number
 }
 
-/// The batches from the one that has an offset.
+/// The batches starting with the one that contains offset `start`.
 fn from(batches: &[u8], start: u64) -> &[u8] {
     let before = Batches::new(batches).take_while(|batch| batch.next_offset().0 <= start);
     &batches[before.map(|batch| batch.bytes().len()).sum()..]

@@ -1,4 +1,5 @@
-//! A member of the queue's share group: takes records, and accepts, releases, rejects or renews them, falls silent or dies.
+//! A member of the queue's share group. It acquires records and accepts, releases, rejects or renews them,
+//! stalls, or disconnects.
 
 use super::{LOCK, QUEUE, Queue, partition_client};
 use crate::chance::Chance;
@@ -21,17 +22,17 @@ use std::time::Duration;
 
 const WAIT_MS: i32 = 200;
 
-/// See the head of this file.
+/// A queue worker.
 pub(super) struct Worker {
     queue: Rc<Queue>,
     number: u32,
     partition_client: PartitionClient,
     rng: Chance,
-    /// Of its next request; 0 without a session.
+    /// The share session epoch of the next request; 0 without a session.
     epoch: i32,
-    /// Each has a member id of its own.
+    /// The number of sessions so far; each has its own member id.
     sessions: u32,
-    /// In which the node led when the session began.
+    /// The leader's term when the session began.
     term: Option<i32>,
     held: Vec<Delivery>,
 }
@@ -82,7 +83,7 @@ impl Worker {
         self.queue.busy.update(|busy| busy - 1);
     }
 
-    /// Does all that there is to do now.
+    /// Accepts all available records.
     pub(super) async fn accept_all(&mut self) {
         self.acquire(100).await;
         while !self.held.is_empty() && !self.queue.context.observed.has_violation() {
@@ -91,7 +92,8 @@ impl Worker {
         }
     }
 
-    /// Takes records and dies; whether one of them comes to its successor, from the same leader and long before its time is over.
+    /// Acquires a record and disconnects. Returns whether the same leader redelivers it to a new session well
+    /// before its lock expires.
     pub(super) async fn redelivers_after_disconnect(&mut self) -> bool {
         self.acquire(1).await;
         let Some(had) = self.held.first().copied() else { return false };
@@ -119,7 +121,7 @@ impl Worker {
         self.partition_client.find_leader().await;
     }
 
-    /// The term in which the node says that it leads.
+    /// The current node's term, if it claims to be the leader.
     async fn term_now(&mut self) -> Option<i32> {
         self.partition_client
             .leader_in_metadata()
@@ -171,16 +173,16 @@ impl Worker {
                 };
                 queue
                     .context
-                    .log_verbose(|| format!("node {} lends {delivery:?}", self.partition_client.node() + 1));
+                    .log_verbose(|| format!("node {} delivers {delivery:?}", self.partition_client.node() + 1));
                 queue.check(queue.acquisitions.borrow_mut().delivered(delivery, self.now()));
                 self.held.push(delivery);
-                // Kafka's clients would call it a gap, and have it deleted.
+                // Kafka's clients would acknowledge this as a gap, and the record would be deleted.
                 if !Batches::new(&batches)
                     .any(|batch| (batch.base_offset().0..batch.next_offset().0).contains(&offset))
                 {
                     queue.context.report(
                         Invariant::QueueLosesNothing,
-                        format!("{QUEUE}: {offset} is lent without its record"),
+                        format!("{QUEUE}: offset {offset} is acquired, but its record is missing from the response"),
                     );
                 }
             }
@@ -190,7 +192,7 @@ impl Worker {
         }
     }
 
-    /// Says the same of its first records.
+    /// Acknowledges the first `count` held records with one type.
     async fn acknowledge(&mut self, count: usize, ack_type: AckType) {
         let (queue, sent_at, deliveries) = (self.queue.clone(), self.now(), self.held[..count].to_vec());
         if ack_type != AckType::Renew {

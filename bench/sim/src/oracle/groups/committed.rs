@@ -1,43 +1,43 @@
-//! A committed position is the one that was committed last: it survives every crash, and never moves by itself. Commits
-//! of several members may be under way at once, and some never get an answer; so a position is right when any order of
-//! what overlapped leads to it.
+//! Invariant: a consumer group's committed offset is the one committed last. It survives every crash and
+//! never changes by itself. Commits of several members may overlap, and some get no response, so an offset is
+//! correct if any order of the overlapping commits leads to it.
 
 use super::super::invariant::{Findings, Invariant};
 use super::super::partition::PartitionKey;
 use super::PartitionName;
 use std::collections::BTreeMap;
 
-/// No question for positions is under way for longer, in nanoseconds.
+/// The maximum time that an offset fetch is in flight, in nanoseconds.
 const REQUEST_DURATION_MAX: u64 = 60_000_000_000;
 
-/// A commit's name, never used again.
+/// A commit's unique id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CommitId(u64);
 
-/// One position of a commit.
+/// One partition's offset in a commit.
 #[derive(Debug)]
 struct Commit {
     id: CommitId,
     offset: u64,
     requested_at: u64,
-    /// When it was acked, and of which life of the topic, where that is certain.
+    /// The topic incarnation and the time of the ack, if the incarnation is certain.
     acked: Option<(PartitionKey, u64)>,
-    /// It has been carried out by then, or never is.
+    /// By this time the commit has taken effect, or it never will.
     over_at: Option<u64>,
 }
 
-/// A partition of one life of its topic's name.
+/// A partition of one topic incarnation.
 pub(super) struct Part {
     pub(super) key: PartitionKey,
     pub(super) name: PartitionName,
     pub(super) created_at: u64,
 }
 
-/// All commits of a group that a position may come from.
+/// All commits of a group that could explain a fetched offset.
 #[derive(Debug, Default)]
 pub(super) struct Commits {
     count: u64,
-    /// When anything was last asked or acked.
+    /// The time of the latest request or ack.
     latest: u64,
     of: BTreeMap<PartitionName, Vec<Commit>>,
 }
@@ -73,7 +73,8 @@ impl Commits {
         }
     }
 
-    /// Nothing that was asked is under way any more. The end of a process is known less exactly than its last answers.
+    /// Marks all commits as no longer in flight. The time of a process's death is known less precisely than
+    /// that of its last responses.
     pub(super) fn end_all(&mut self, now: u64) {
         let now = now.max(self.latest);
         for commit in self.of.values_mut().flatten() {
@@ -81,7 +82,7 @@ impl Commits {
         }
     }
 
-    /// What is committed for a partition was told, for a question that was under way in this window.
+    /// Checks the result of an offset fetch that was in flight during this window.
     pub(super) fn found(
         &self,
         group: &str,
@@ -112,13 +113,13 @@ impl Commits {
         if !fits {
             let wanted: Vec<_> = commits.iter().filter(may_be).map(|commit| commit.offset).collect();
             let what =
-                format!("{group} has {found:?} committed for {}; it may be one of {wanted:?}", part.key);
+                format!("{group} has {found:?} committed for {}; expected one of {wanted:?}", part.key);
             findings.report(Invariant::GroupOffsetKept, what);
         }
     }
 }
 
-/// Forgets what no question that is under way can be answered with.
+/// Drops commits that no offset fetch in flight can still return.
 fn forget(commits: &mut Vec<Commit>, before: u64) {
     let settled = commits.iter().filter(|commit| commit.acked.is_some_and(|(_, at)| at <= before));
     let newest = settled.map(|commit| commit.requested_at).max().unwrap_or(0);

@@ -1,27 +1,27 @@
-//! Whoever is no member any more commits nothing: neither in a generation that is over, nor under an id that a static
-//! member has given up, nor after a leave.
+//! Invariant: a former member cannot commit, whether its generation has ended, its static instance has a new
+//! member id, or it has left.
 
 use super::super::invariant::{Findings, Invariant};
 use super::Credentials;
 use std::collections::BTreeMap;
 
-/// Older generations are fenced by the ones that are kept.
+/// The generations that are kept fence all older ones.
 const GENERATIONS_KEPT: usize = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct Fences {
-    /// Since when a generation is known to have begun.
+    /// The time by which each generation is known to have begun.
     begun: BTreeMap<i32, u64>,
-    /// The ids under which static members were last assigned something.
+    /// The member id under which each static instance last received an assignment.
     holders: BTreeMap<String, String>,
-    /// Ids that a static member had before, and since when it has another.
+    /// Former member ids of static instances, with the time of their replacement.
     replaced: BTreeMap<String, u64>,
-    /// Ids that left. That is durable only with the next generation: a crash may bring them back.
+    /// Members that left. A leave is durable only with the next generation, so a crash may undo it.
     left: BTreeMap<String, u64>,
 }
 
 impl Fences {
-    /// A member has an assignment: that is durable.
+    /// Records an assignment, which is durable.
     pub(super) fn assigned(&mut self, to: &Credentials, now: u64) {
         self.begun.entry(to.generation).or_insert(now);
         while self.begun.len() > GENERATIONS_KEPT {
@@ -43,7 +43,7 @@ impl Fences {
         self.left.clear();
     }
 
-    /// A commit that was asked for at `asked_at` is acked.
+    /// Checks an acked commit that was sent at `requested_at`.
     pub(super) fn committed(
         &self,
         group: &str,
@@ -56,13 +56,13 @@ impl Fences {
         let why = if let Some((newer, _)) = newer {
             format!("generation {newer} had begun")
         } else if self.replaced.get(&by.member).is_some_and(is_before) {
-            "its static name had another member".to_string()
+            "its static instance had a new member id".to_string()
         } else if self.left.get(&by.member).is_some_and(is_before) {
             "it had left".to_string()
         } else {
             return;
         };
-        let what = format!("{by:?} committed positions of {group}, and {why}");
+        let what = format!("{by:?} committed offsets of {group}, although {why}");
         findings.report(Invariant::FormerMembersFenced, what);
     }
 }

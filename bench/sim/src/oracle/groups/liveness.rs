@@ -1,13 +1,13 @@
-//! When faults end, a group gets stable and reads everything to its end.
+//! Invariant: after faults end, a consumer group becomes stable and consumes everything.
 
 use super::super::invariant::{Findings, Invariant};
 
-/// What came of leaving a group alone; none when it has come to the end of everything.
+/// `left` describes what the group has not consumed; `None` if it has reached the end.
 pub(super) fn check(group: &str, left: Option<String>, findings: &mut Findings) {
     if let Some(left) = left {
         findings.report(
             Invariant::GroupStabilizes,
-            format!("{group} does not settle when all faults are over: {left}"),
+            format!("{group} does not stabilize after the last fault: {left}"),
         );
     }
 }

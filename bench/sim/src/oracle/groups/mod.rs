@@ -1,5 +1,5 @@
-//! Consumer groups as their members see them: who asked for what, who was told what. Each promise of groups has a file
-//! here. Nothing is known but what members tell; where several things may have happened, all of them are allowed.
+//! Consumer groups as their members observe them, with one file per invariant. The oracle knows only what
+//! members report, and allows every history that is consistent with those reports.
 
 mod committed;
 mod fenced;
@@ -16,22 +16,22 @@ use owner::Owners;
 use rebalances::RebalanceCauses;
 use std::collections::BTreeMap;
 
-/// A partition as groups name it, whatever life its topic's name is in.
+/// A partition by topic name and number, as groups refer to it, regardless of the topic's incarnation.
 pub type PartitionName = (String, u32);
 
-/// Who speaks for a member.
+/// The identity that a member sends with its requests.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Credentials {
-    /// The generation that it belongs to.
+    /// The generation id.
     pub generation: i32,
-    /// The id that the node gave it.
+    /// The member id.
     pub member: String,
-    /// The name of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<String>,
 }
 
 impl Credentials {
-    /// The member, however often its process was started anew: a static one is known by its name.
+    /// The member's identity across client restarts: the instance id if it is static, else the member id.
     pub fn who(&self) -> &str {
         self.instance.as_ref().unwrap_or(&self.member)
     }
@@ -59,12 +59,12 @@ impl Groups {
         self.0.keys().cloned().collect()
     }
 
-    /// A node begins to start: the sessions of its groups begin anew, later than now.
+    /// The node is starting: all sessions restart, no earlier than `now`.
     pub fn node_starts(&mut self, now: u64) {
         self.0.values_mut().for_each(|group| group.rebalances.node_starts(now));
     }
 
-    /// The process is gone, and with it everything that was under way.
+    /// The node's process is gone, and with it all requests in flight.
     pub fn process_gone(&mut self, now: u64) {
         for group in self.0.values_mut() {
             group.commits.end_all(now);
@@ -73,29 +73,29 @@ impl Groups {
         }
     }
 
-    /// Something is asked that may make the group rebalance: a join, or a member's leave. `returning` is the name of a
-    /// static member that joins without an id.
+    /// A join or leave is being sent, which may trigger a rebalance. `returning` is the instance id of a
+    /// static member that joins without a member id.
     pub fn membership_request(&mut self, group: &str, returning: Option<&str>) {
         self.group(group).rebalances.membership_request(returning);
     }
 
-    /// That has ended: with the generation that the member joined, or with anything else.
+    /// A join or leave has ended. `generation` is set if the member joined one.
     pub fn membership_response(&mut self, group: &str, returning: Option<&str>, generation: Option<i32>) {
         self.group(group).rebalances.membership_response(returning, generation);
     }
 
-    /// No answer came to a join or a leave: it may be carried out as long as the node lives.
+    /// A join or leave got no response: it may still take effect for as long as the node runs.
     pub fn membership_response_lost(&mut self, group: &str) {
         self.group(group).rebalances.membership_response_lost();
     }
 
-    /// A member left, and was told so.
+    /// A member's leave succeeded.
     pub fn left(&mut self, group: &str, member: &str, now: u64) {
         self.group(group).fences.left(member, now);
     }
 
-    /// The leader of a generation was told who belongs to it. Generations begin anew after a group that everybody had
-    /// left was deleted.
+    /// The group leader received the member list of a generation. Generation ids restart if the group was
+    /// deleted after all members had left.
     pub fn formed(
         &mut self,
         group: &str,
@@ -110,24 +110,25 @@ impl Groups {
         of.rebalances.formed(generation, members);
     }
 
-    /// A member asked something at `asked_at` that was granted as to a living one.
+    /// A request that a member sent at `requested_at` succeeded, which renewed its session.
     pub fn contact(&mut self, group: &str, by: &Credentials, requested_at: u64) {
         self.group(group).rebalances.contact(by, requested_at);
     }
 
-    /// Positions are to be committed.
+    /// A commit is being sent.
     pub fn commits(&mut self, group: &str, offsets: &[(PartitionName, u64)], now: u64) -> CommitId {
         self.group(group).commits.requested(offsets, now)
     }
 
-    /// The node refused to commit them.
+    /// The node refused a commit.
     pub fn commit_refused(&mut self, group: &str, id: CommitId) {
         self.group(group).commits.refused(id);
     }
 }
 
 impl Oracle {
-    /// A member was told its assignment, for a question of `asked_at`; its session lasts so many nanoseconds.
+    /// A member received its assignment for a request sent at `requested_at`. `session` is its session
+    /// timeout in nanoseconds.
     pub fn assigned(
         &mut self,
         group: &str,
@@ -142,12 +143,12 @@ impl Oracle {
         of.rebalances.assigned(to, requested_at, session);
     }
 
-    /// A living member was told that it must join again, or that it is none.
+    /// A live member was told to rejoin, or that it is unknown.
     pub fn told_to_rejoin(&mut self, group: &str, member: &Credentials, now: u64) {
         self.groups.group(group).rebalances.told_to_rejoin(group, member, now, &mut self.findings);
     }
 
-    /// Positions that were asked for at `asked_at` are committed.
+    /// A commit sent at `requested_at` was acked.
     pub fn committed(&mut self, group: &str, id: CommitId, by: &Credentials, requested_at: u64, now: u64) {
         let topics = &self.topics;
         let of = self.groups.group(group);
@@ -160,7 +161,8 @@ impl Oracle {
         });
     }
 
-    /// Somebody asked at `asked_at` what is committed for a partition, through whichever protocol.
+    /// Checks a committed offset that was fetched, through either protocol, by a request sent at
+    /// `requested_at`.
     pub fn committed_found(
         &mut self,
         group: &str,
@@ -177,7 +179,7 @@ impl Oracle {
         }
     }
 
-    /// What is committed for all partitions, by native group.
+    /// Checks the committed offsets of all partitions, given by Raft group.
     pub fn all_committed_found(&mut self, group: &str, found: &BTreeMap<u64, u64>, window: (u64, u64)) {
         let live = self.topics.live().flat_map(|run| run.keys().zip(&run.raft_groups));
         let parts: Vec<_> = live.map(|(key, (native, _))| (key, found.get(native).copied())).collect();
@@ -186,7 +188,7 @@ impl Oracle {
         }
     }
 
-    /// A group was left alone when all faults had ended; `left` says what it has not come to.
+    /// Checks a group's progress after all faults have ended. `left` describes what it has not consumed.
     pub fn final_progress(&mut self, group: &str, left: Option<String>) {
         liveness::check(group, left, &mut self.findings);
     }

@@ -1,13 +1,14 @@
-//! A partition has one owner in a generation, and a member one assignment, however often it asks.
+//! Invariant: within a generation, a partition has one owner and a member has one assignment, however often
+//! it syncs.
 
 use super::super::invariant::{Findings, Invariant};
 use super::{Credentials, PartitionName};
 use std::collections::BTreeMap;
 
-/// Older generations have nothing to say any more.
+/// Older generations are no longer checked.
 const GENERATIONS_KEPT: usize = 4;
 
-/// By generation: what its members were told.
+/// The members' assignments, by generation.
 #[derive(Debug, Default)]
 pub(super) struct Owners(BTreeMap<i32, BTreeMap<String, Vec<PartitionName>>>);
 
@@ -24,14 +25,15 @@ impl Owners {
         for (other, theirs) in response.iter() {
             if other == who && theirs != partitions {
                 let what = format!(
-                    "{who} of {group} had {theirs:?} in generation {generation} and has {partitions:?} now"
+                    "{who} of {group} had {theirs:?} in generation {generation}, but has {partitions:?} now"
                 );
                 findings.report(Invariant::OneOwnerPerGeneration, what);
             }
             let shared = theirs.iter().find(|one| other != who && partitions.contains(one));
             if let Some((topic, number)) = shared {
                 let what = format!(
-                    "{topic} {number} belongs to {other} and to {who} in generation {generation} of {group}"
+                    "{topic}/{number} is assigned to both {other} and {who} in generation {generation} \
+                     of {group}"
                 );
                 findings.report(Invariant::OneOwnerPerGeneration, what);
             }

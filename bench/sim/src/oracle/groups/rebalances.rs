@@ -1,14 +1,14 @@
-//! A group rebalances for a cause alone: somebody joins, leaves or falls silent. That its node was started anew is none,
-//! when all members are heard of again within their sessions.
+//! Invariant: a group rebalances only when a member joins, leaves or times out. A node restart is not a cause
+//! if all members make contact again within their session timeouts.
 
 use super::super::invariant::{Findings, Invariant};
 use super::Credentials;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A member of the newest generation.
+/// The last contact with a member of the newest generation.
 #[derive(Clone, Copy, Debug)]
 struct LastContact {
-    /// When it asked something that the node has heard since.
+    /// When the member sent its last successful request.
     at: u64,
     session: u64,
 }
@@ -16,15 +16,16 @@ struct LastContact {
 #[derive(Debug, Default)]
 pub(super) struct RebalanceCauses {
     generation: i32,
-    /// Who belongs to it, as its leader was told, and what each was last heard of once it had its assignment.
+    /// The members as reported to the group leader, each with its last contact since its assignment.
     members: BTreeMap<String, Option<LastContact>>,
-    /// Joins and leaves without an answer.
+    /// The number of joins and leaves in flight.
     open: u32,
-    /// Static members that come back under their names, which is no cause as long as they belong to the generation.
+    /// Static members that are rejoining under their instance ids, which is not a cause as long as they
+    /// belong to the generation.
     returning: BTreeSet<String>,
-    /// Something was asked since the generation began that may end it, now or later.
+    /// A request since the start of the generation may end it, now or later.
     may_rebalance: bool,
-    /// Joins and leaves that will get no answer may still be carried out.
+    /// Joins or leaves whose response was lost may still take effect.
     has_lost_response: bool,
     started_at: u64,
 }
@@ -34,8 +35,8 @@ impl RebalanceCauses {
         self.started_at = now;
     }
 
-    /// Whoever had fallen silent by then may be known as gone when the node comes back, and what was asked without an
-    /// answer may have been carried out and be durable.
+    /// A member that had timed out by now may be recorded as gone after the restart, and a request without a
+    /// response may have taken effect durably.
     pub(super) fn process_gone(&mut self, now: u64) {
         self.may_rebalance |= self.open > 0 || self.has_lost_response;
         self.may_rebalance |= !self.members.values().all(|last_contact| self.is_alive(last_contact, now));
@@ -54,7 +55,7 @@ impl RebalanceCauses {
         if !returning.is_some_and(|who| self.returning.remove(who)) {
             self.open = self.open.saturating_sub(1);
         }
-        // Whoever joined the generation that there is did not end it.
+        // A member that joined the current generation did not end it.
         self.may_rebalance |= generation != Some(self.generation);
     }
 
@@ -62,7 +63,7 @@ impl RebalanceCauses {
         self.has_lost_response = true;
     }
 
-    /// Whether this is another group of the same name: the old one had no living member any more.
+    /// Whether this is a new group with the same name: the old one had no live member left.
     pub(super) fn is_recreated(&self, generation: i32, now: u64) -> bool {
         let is_gone =
             |last_contact: &LastContact| now.saturating_sub(last_contact.at) >= last_contact.session;
@@ -107,12 +108,12 @@ impl RebalanceCauses {
             || !self.members.values().all(|last_contact| self.is_alive(last_contact, now));
         if !has_cause {
             let what =
-                format!("{member:?} of {group} must join again, and nobody joined, left or fell silent");
+                format!("{member:?} of {group} must rejoin, although no member joined, left or timed out");
             findings.report(Invariant::NoSpuriousRebalance, what);
         }
     }
 
-    /// Cores' clocks differ by far less than the tenth of a session.
+    /// The cores' clocks differ by far less than a tenth of the session timeout.
     fn is_alive(&self, last_contact: &Option<LastContact>, now: u64) -> bool {
         last_contact.is_some_and(|last_contact| {
             now.saturating_sub(last_contact.at.max(self.started_at)) < last_contact.session / 10 * 9

@@ -1,19 +1,19 @@
-//! Which version of each API a client speaks. As the clients' own tables, not as ours: what a node speaks beside them
-//! shows in the tests of its handlers.
+//! The API versions that each simulated Kafka client uses, taken from the real clients. The handlers' own
+//! tests cover the other versions that the node supports.
 
 use flumen_kafka::Api;
 use flumen_kafka::messages::ApiVersionsResponse;
 
-/// Whose versions a client speaks.
+/// The real client whose API versions are used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {
-    /// librdkafka 2.0, as Debian 12 has it: topics by name, positions of one group at a time.
+    /// librdkafka 2.0, as in Debian 12: topics by name, and offsets of one group per request.
     Librdkafka,
     /// The Java client 4.4: topics by id.
     Java,
 }
 
-/// The APIs that are asked, with the versions of librdkafka and of the Java client.
+/// The APIs in use, with the versions of librdkafka and of the Java client.
 const VERSIONS: [(Api, i16, i16); 18] = [
     (Api::Produce, 7, 13),
     (Api::Fetch, 11, 18),
@@ -31,26 +31,26 @@ const VERSIONS: [(Api, i16, i16); 18] = [
     (Api::DeleteTopics, 1, 6),
     (Api::DeleteRecords, 1, 2),
     (Api::IncrementalAlterConfigs, 1, 1),
-    // As both spoke them first.
+    // The first version that each client supported.
     (Api::ShareFetch, 1, 1),
     (Api::ShareAcknowledge, 1, 1),
 ];
 
 impl Dialect {
-    /// The version that it speaks of an API.
+    /// The version that this client uses for an API.
     ///
     /// # Panics
-    /// For an API that it never asks.
+    /// If the simulated clients never use that API.
     pub fn version(self, api: Api) -> i16 {
         let row = VERSIONS.iter().find(|(one, ..)| *one == api);
-        let (_, librdkafka, java) = row.unwrap_or_else(|| panic!("no client here asks {api:?}"));
+        let (_, librdkafka, java) = row.unwrap_or_else(|| panic!("no simulated client uses {api:?}"));
         match self {
             Dialect::Librdkafka => *librdkafka,
             Dialect::Java => *java,
         }
     }
 
-    /// The version of `ApiVersions` that it begins with.
+    /// The version of the first `ApiVersions` request.
     pub(super) fn opening(self) -> i16 {
         match self {
             Dialect::Librdkafka => 3,
@@ -65,7 +65,7 @@ impl Dialect {
         }
     }
 
-    /// A node that speaks less than a client needs is broken, not old.
+    /// Asserts that the node advertises every version that this client needs.
     pub(super) fn is_spoken_by(self, node: &ApiVersionsResponse) {
         for (api, ..) in VERSIONS {
             let (key, version) = (api.row().key, self.version(api));
@@ -73,7 +73,7 @@ impl Dialect {
                 .api_keys
                 .iter()
                 .any(|row| row.api_key == key && (row.min_version..=row.max_version).contains(&version));
-            assert!(spoken, "the node does not tell that it speaks {api:?} {version}");
+            assert!(spoken, "the node does not advertise {api:?} version {version}");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Asks a node as Kafka's clients do, over simulated streams and through the shipped codecs: one connection, requests one
-//! behind the other, answers in their order. It says what came of a question and never asks twice by itself.
+//! A minimal Kafka client over simulated streams and the shipped codecs: one connection, pipelined requests,
+//! responses in order. It never retries.
 
 mod dialect;
 
@@ -16,13 +16,13 @@ use flumen_kafka::{Api, Header, StrBytes, codes};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Where the simulated node speaks with Kafka's clients. With a broker for each core, these have the ports behind it.
+/// The single node's Kafka address. With one broker per core, the brokers use the following ports.
 pub const KAFKA: &str = "127.0.0.1:9092";
 
-/// How long a connection may take to open.
+/// The connect timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The end of a connection, for whatever reason.
+/// The connection has failed, for any reason.
 struct Broken;
 
 struct Link {
@@ -32,18 +32,18 @@ struct Link {
     correlation: i32,
 }
 
-/// Somebody who asks.
+/// The client.
 pub struct KafkaClient {
     backend: MemBackend,
     client: String,
-    /// Whose versions it speaks.
+    /// The real client whose API versions are used.
     pub dialect: Dialect,
     address: SocketAddr,
     link: Option<Link>,
 }
 
 impl KafkaClient {
-    /// Somebody who has not asked yet. `number` decides the broker, where there are several.
+    /// A client of the single node. `number` selects the broker if there are several.
     pub fn new(
         backend: &MemBackend,
         plan: &Plan,
@@ -57,24 +57,24 @@ impl KafkaClient {
         KafkaClient::at(backend, client, dialect, address)
     }
 
-    /// Somebody who asks whoever has this address.
+    /// A client of the broker at this address.
     pub fn at(backend: &MemBackend, client: &str, dialect: Dialect, address: SocketAddr) -> KafkaClient {
         KafkaClient { backend: backend.clone(), client: client.to_string(), dialect, address, link: None }
     }
 
-    /// From now on asks somebody else.
+    /// Sends further requests to this address.
     pub fn connect_to(&mut self, address: SocketAddr) {
         if std::mem::replace(&mut self.address, address) != address {
             self.link = None;
         }
     }
 
-    /// Ends its connection; the next question has a new one.
+    /// Closes the connection; the next request opens a new one.
     pub fn disconnect(&mut self) {
         self.link = None;
     }
 
-    /// Asks once. Without an answer the node may have done it or not.
+    /// Sends a request once. Without a response, it may or may not have taken effect.
     pub async fn request<A: Decodable>(
         &mut self,
         api: Api,
@@ -84,7 +84,7 @@ impl KafkaClient {
         self.pipeline(api, std::slice::from_ref(message), within).await.pop().flatten()
     }
 
-    /// Asks several times without waiting between, and tells the answers in that order.
+    /// Sends several requests without waiting in between, and returns the responses in order.
     pub async fn pipeline<Q: Encodable, A: Decodable>(
         &mut self,
         api: Api,
@@ -104,7 +104,7 @@ impl KafkaClient {
                 }
                 Ok(())
             };
-            // What is given up leaves nothing behind that could be taken for the next answer.
+            // A failed connection is dropped, so that a late response cannot be mistaken for the next one.
             if let Ok(Ok::<(), Broken>(())) = timeout(&self.backend, within, exchange).await {
                 self.link = Some(link);
             }
@@ -113,7 +113,8 @@ impl KafkaClient {
         responses
     }
 
-    /// Says what has no answer, and asks behind it whether the connection still lives.
+    /// Sends requests that have no response (`acks=0`), then an `ApiVersions` request to check that the
+    /// connection is alive.
     pub async fn send_without_response<Q: Encodable>(&mut self, api: Api, messages: &[Q], within: Duration) {
         let version = self.dialect.version(api);
         let Some(mut link) = self.take_link().await else { return };
@@ -145,8 +146,8 @@ impl KafkaClient {
 }
 
 impl Link {
-    /// Finds out what the node speaks. Whoever begins with a version that the node does not know goes on with one that it
-    /// names (KIP-511).
+    /// Negotiates API versions. If the node does not support the first `ApiVersions` version, the client
+    /// retries with one that it does (KIP-511).
     async fn negotiate_versions(&mut self, dialect: Dialect) -> Result<(), Broken> {
         let opening = dialect.opening();
         let newest = *Api::ApiVersions.row().versions.end();
@@ -185,12 +186,13 @@ impl Link {
         self.stream.write(vec![Bytes::from(bytes)]).await.0.map_err(|_| Broken)
     }
 
-    /// The network loses bytes and changes none: nonsense from a node is a bug of the node's.
+    /// The simulated network loses bytes but never changes them, so a malformed response is a bug in the
+    /// node.
     async fn response<A: Decodable>(&mut self, header: Header) -> Result<A, Broken> {
         loop {
             if let Some(response) = next_response(&mut self.received) {
                 let read = read_response(header, response);
-                return Ok(read.unwrap_or_else(|error| panic!("a Kafka client cannot read on: {error}")));
+                return Ok(read.unwrap_or_else(|error| panic!("failed to decode a Kafka response: {error}")));
             }
             let mut received = std::mem::take(&mut self.received);
             received.reserve(16 * 1024);

@@ -1,5 +1,5 @@
-//! A member of a consumer group: joins, reads what it is assigned, commits, tells that it lives. In some lives of its node
-//! it also dies, leaves, falls silent, or goes on speaking as somebody whom the group has dropped.
+//! A consumer group member: it joins, consumes its assignment, commits and heartbeats. In some incarnations
+//! it also crashes, leaves, stops heartbeating, or commits with stale credentials.
 
 use super::Catalog;
 use super::membership::Membership;
@@ -17,15 +17,15 @@ use std::time::Duration;
 
 /// The group of all members.
 pub(super) const GROUP: &str = "readers";
-/// A member is gone when it was not heard of for so long.
+/// The session timeout.
 pub(super) const SESSION: Duration = Duration::from_secs(3);
-/// Members tell that they live this often.
+/// The heartbeat interval.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(700);
 
-/// How far the group has read in this life of the node.
+/// How far the group has consumed during this node incarnation.
 pub(crate) type Progress = Arc<Mutex<BTreeMap<PartitionKey, u64>>>;
 
-/// A member over all lives of its node. The lock is never contended: everything runs on one thread.
+/// A member's state across node incarnations. The lock is never contended: everything runs on one thread.
 #[derive(Clone, Debug)]
 pub(crate) struct Member {
     pub(super) number: u32,
@@ -37,16 +37,17 @@ pub(crate) struct Member {
 
 #[derive(Debug, Default)]
 pub(super) struct ClientState {
-    /// The id that the node gave it; empty when it has none.
+    /// The member id from the coordinator; empty before the first join.
     pub(super) id: String,
-    /// What it is in the group, once it has its assignment.
+    /// The current membership, once the assignment has arrived.
     pub(super) membership: Option<Membership>,
-    /// Who it was, and what it would commit.
+    /// The previous credentials and offsets, for stale commits.
     former: Option<(Credentials, Vec<(PartitionName, u64)>)>,
 }
 
 impl Member {
-    /// The first speaks as librdkafka, the others as the Java client; the second one is static.
+    /// The first member uses librdkafka's API versions and the others the Java client's. The second member is
+    /// static.
     pub(crate) fn new(one: u8, number: u32, progress: &Progress) -> Member {
         Member {
             number,
@@ -82,21 +83,21 @@ impl Member {
     }
 }
 
-/// A member in one life of its node.
+/// A member's task during one node incarnation.
 pub(crate) struct MemberTask {
     pub(super) own: Member,
     pub(super) backend: MemBackend,
     pub(super) shared: Shared,
-    /// Joins and heartbeats have a connection of their own, as in all clients.
+    /// Group requests have their own connection, as in real clients.
     pub(super) coordinator: KafkaClient,
     pub(super) broker: KafkaClient,
     pub(super) session: FetchSession,
-    /// The most that it reads of a partition at once.
+    /// The fetch size limit per partition.
     pub(super) bytes_max: i32,
     pub(super) catalog: Catalog,
     next_heartbeat: u64,
     is_restless: bool,
-    /// It belongs to a generation of an earlier life, and has not been heard of since.
+    /// The member belongs to a generation from an earlier incarnation, and has not contacted the node since.
     pub(super) has_returned: bool,
     pub(super) rng: Chance,
 }
@@ -123,7 +124,7 @@ impl MemberTask {
         }
     }
 
-    /// Reads on until the group has come to the end of everything: when faults are over, it settles.
+    /// Consumes until the group has reached the end of every partition, which it must once faults have ended.
     pub(crate) async fn catch_up(&mut self, within: Duration) {
         let mut until = self.backend.now().plus(within);
         let mut behind = self.behind();
@@ -144,14 +145,14 @@ impl MemberTask {
                 (until, behind) = (self.backend.now().plus(within), now_behind);
             }
         }
-        self.shared.count("members that came to the end of everything", 1);
+        self.shared.count("members that reached the end of all partitions", 1);
     }
 
-    /// What the group has not come to, in words.
+    /// Describes what the group has not consumed yet.
     fn behind(&self) -> Vec<String> {
         let mut behind = Vec::new();
         if self.own.lock().membership.is_none() {
-            behind.push(format!("{} is no member", self.own.number));
+            behind.push(format!("client {} is not a member", self.own.number));
         }
         let read = self.own.progress.lock().unwrap_or_else(PoisonError::into_inner);
         let sim = self.shared.lock();
@@ -173,12 +174,12 @@ impl MemberTask {
         }
     }
 
-    /// Looks whether there are other partitions now; then they must be shared anew.
+    /// Refreshes the metadata, and rejoins if the set of partitions has changed.
     async fn watch(&mut self) {
         self.refresh_metadata().await;
         let seen = self.own.lock().membership.as_ref().map(|membership| membership.seen.clone());
         if seen.is_some_and(|seen| seen != self.catalog.in_words()) {
-            self.shared.count("members that saw other partitions", 1);
+            self.shared.count("members that saw the partitions change", 1);
             self.commit().await;
             self.join().await;
         }
@@ -190,7 +191,7 @@ impl MemberTask {
         }
     }
 
-    /// Is a member no more, and keeps its papers.
+    /// Ends the membership and keeps its credentials for stale commits.
     pub(super) fn end_membership(&mut self) {
         let mut kept = self.own.lock();
         if let Some(membership) = kept.membership.take() {
@@ -198,7 +199,7 @@ impl MemberTask {
         }
     }
 
-    /// Its process dies and is started anew, without a word to the group.
+    /// Simulates a crash and restart of the client, without LeaveGroup.
     fn die(&mut self) {
         self.shared.count("members that died", 1);
         self.end_membership();
@@ -211,7 +212,7 @@ impl MemberTask {
         self.backend.sleep(SESSION + Duration::from_millis(wait)).await;
     }
 
-    /// Commits as who it was.
+    /// Commits with the credentials of the previous membership.
     async fn commit_as_former_member(&mut self) {
         let former = self.own.lock().former.clone();
         let Some((by, offsets)) = former.filter(|(_, offsets)| !offsets.is_empty()) else { return };

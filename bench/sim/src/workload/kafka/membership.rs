@@ -1,5 +1,5 @@
-//! How a member joins its group, is assigned partitions, and leaves: the requests of Kafka's classic protocol in the order
-//! in which clients send them. A leader shares the partitions out, each time in another way.
+//! A member's side of Kafka's classic group protocol: join, sync, heartbeat and leave, in the order that real
+//! clients use. The group leader computes a different assignment each time.
 
 use super::member::{GROUP, MemberTask, SESSION};
 use super::{REQUEST_TIMEOUT, text, topic_name};
@@ -18,26 +18,26 @@ use flumen_model::Code;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long a rebalance waits for a member.
+/// The rebalance timeout.
 const REBALANCE: Duration = Duration::from_secs(2);
-/// A join waits for all members, and for those that are gone.
+/// A join waits for all members, including dead ones until they time out.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(12);
-/// The version of the consumer protocol that all members speak.
+/// The consumer protocol version of all members.
 const CONSUMER_VERSION: i16 = 1;
 
-/// What a member is in a generation of its group.
+/// A member's credentials and assignment in one generation.
 #[derive(Clone, Debug)]
 pub(super) struct Membership {
     pub(super) by: Credentials,
-    /// Its partitions, and where it reads next once it knows.
+    /// The assigned partitions, each with its next offset once that is known.
     pub(super) owned: BTreeMap<PartitionName, Option<u64>>,
-    /// The partitions that there were for whoever shared them out, in words. A static leader that comes back at once is
-    /// not asked to do it again, and may have missed some.
+    /// The partitions that the group leader saw when it made the assignment, as text. A static leader that
+    /// returns quickly is not asked to assign again, and may have missed new partitions.
     pub(super) seen: Bytes,
 }
 
 impl Membership {
-    /// How far it has read.
+    /// The next offset of each partition.
     pub(super) fn offsets(&self) -> Vec<(PartitionName, u64)> {
         self.owned.iter().filter_map(|(name, next)| Some((name.clone(), (*next)?))).collect()
     }
@@ -54,19 +54,20 @@ pub(crate) fn consumer(message: &impl Encodable) -> Bytes {
     out.freeze()
 }
 
-/// Whether somebody must ask for a new id: the group does not know the old one any more.
+/// Whether the code means that the coordinator no longer knows the member id, so that the client needs a new
+/// one.
 pub(crate) fn is_unknown_member(code: i16) -> bool {
     [Code::UnknownMember, Code::FencedInstance].iter().any(|known| known.kafka() == code)
 }
 
-/// Whether a member is turned away: it is none any more, or must join again.
+/// Whether the code means that the client is no longer a member or must rejoin.
 pub(crate) fn must_rejoin(code: i16) -> bool {
     is_unknown_member(code)
         || [Code::IllegalGeneration, Code::RebalanceInProgress].map(Code::kafka).contains(&code)
 }
 
 impl MemberTask {
-    /// Joins the group, or joins it again, and asks for its assignment.
+    /// Joins or rejoins the group and fetches the assignment.
     pub(super) async fn join(&mut self) {
         self.has_returned = false;
         self.end_membership();
@@ -80,7 +81,7 @@ impl MemberTask {
         let now = self.backend.now().0;
         self.shared.lock().event_log.log(now, || {
             let response = joined.as_ref().map(|joined| (joined.error_code, joined.generation_id));
-            format!("member {} asks {GROUP} to join: {response:?}", self.own.number)
+            format!("member {} sent JoinGroup for {GROUP}: {response:?}", self.own.number)
         });
         if let Some((joined, leads)) = self.note_joined(joined, returning) {
             self.own.lock().id = joined.member_id.to_string();
@@ -88,7 +89,8 @@ impl MemberTask {
         }
     }
 
-    /// Takes note of what came of a wish to join; gives the answer back when the member is in, and whether it leads.
+    /// Passes the outcome of a join to the oracle. On success, returns the response and whether this member
+    /// is the group leader.
     fn note_joined(
         &self,
         joined: Option<JoinGroupResponse>,
@@ -122,11 +124,12 @@ impl MemberTask {
         Some((joined, leads))
     }
 
-    /// Asks for membership; a new member is given an id first and joins with it (KIP-394).
+    /// Sends JoinGroup. A new member first receives an id and joins again with it (KIP-394).
     async fn request_join(&mut self) -> Option<JoinGroupResponse> {
         let mut topics: Vec<_> = self.catalog.names.iter().map(|(topic, _)| text(topic)).collect();
         topics.dedup();
-        // Who sees other partitions says something else, so that a group whose leader is away shares them anew too.
+        // Put the visible partitions into the subscription, so that a change triggers a rebalance even while
+        // the group leader is absent.
         let seen = Some(self.catalog.in_words());
         let subscription = ConsumerProtocolSubscription::default().with_topics(topics).with_user_data(seen);
         let protocol = JoinGroupRequestProtocol::default()
@@ -177,13 +180,13 @@ impl MemberTask {
         let now = self.backend.now().0;
         let mut sim = self.shared.lock();
         sim.stats.count("assignments", 1);
-        sim.event_log.log(now, || format!("{by:?} of {GROUP} has {partitions:?}"));
+        sim.event_log.log(now, || format!("{by:?} of {GROUP} is assigned {partitions:?}"));
         sim.oracle.assigned(GROUP, &by, &partitions, (requested_at, now), SESSION.as_nanos() as u64);
         let owned = partitions.into_iter().map(|name| (name, None)).collect();
         self.own.lock().membership = Some(Membership { by, owned, seen });
     }
 
-    /// Every partition for one member.
+    /// Assigns each partition to one member.
     fn assign_partitions(&mut self, joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
         let turn = self.rng.below(joined.members.len() as u64) as usize;
         let share = |(place, member): (usize, &join_group_response::JoinGroupResponseMember)| {
@@ -202,7 +205,7 @@ impl MemberTask {
         joined.members.iter().enumerate().map(share).collect()
     }
 
-    /// Tells the group that it lives.
+    /// Sends a heartbeat.
     pub(super) async fn heartbeat(&mut self) {
         let Some(by) = self.own.lock().membership.as_ref().map(|membership| membership.by.clone()) else {
             return;
@@ -218,7 +221,7 @@ impl MemberTask {
         self.handle_code(&by, response.error_code, requested_at);
     }
 
-    /// What the node says to a member of a generation.
+    /// Handles the error code of a heartbeat or a commit.
     pub(super) fn handle_code(&mut self, by: &Credentials, code: i16, requested_at: u64) {
         if code == codes::NONE {
             let mut sim = self.shared.lock();
@@ -230,7 +233,7 @@ impl MemberTask {
         if !must_rejoin(code) {
             return;
         }
-        self.shared.count(&format!("members turned away: {code}"), 1);
+        self.shared.count(&format!("members told to rejoin: {code}"), 1);
         let now = self.backend.now().0;
         self.shared.lock().oracle.told_to_rejoin(GROUP, by, now);
         self.end_membership();
@@ -239,7 +242,7 @@ impl MemberTask {
         }
     }
 
-    /// Leaves as clients do that are closed; static members never do.
+    /// Leaves the group, as a client does on close. Static members never leave.
     pub(super) async fn leave(&mut self) {
         if self.own.instance.is_some() {
             return;
@@ -272,7 +275,7 @@ impl MemberTask {
         }
     }
 
-    /// Every broker coordinates every group; a client asks all the same.
+    /// Every broker coordinates every group, but real clients send FindCoordinator anyway.
     async fn find_coordinator(&mut self) {
         let request = FindCoordinatorRequest::default();
         let request = match self.coordinator.dialect {
@@ -289,7 +292,8 @@ impl MemberTask {
     }
 }
 
-/// The partitions of an assignment, and which there were when it was made; nothing for whoever the leader left out.
+/// Decodes an assignment: the member's partitions, and all partitions that the leader saw. Empty if the
+/// leader left the member out.
 pub(crate) fn read_assignment(mut bytes: Bytes) -> (Vec<PartitionName>, Bytes) {
     if bytes.is_empty() {
         return Default::default();

@@ -1,5 +1,5 @@
-//! Clients that speak Kafka's protocol, on the topics that the native ones use too. What they see of a topic is told to
-//! the oracle only when it is certain which life of its name they saw.
+//! Kafka protocol clients, on the same topics as the native clients. They report to the oracle only when it
+//! is certain which incarnation of a topic they saw.
 
 mod member;
 mod membership;
@@ -23,27 +23,27 @@ use flumen_model::TopicId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long an answer may take that waits for nothing.
+/// The timeout of requests that do not wait on the server.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A partition as Kafka's metadata name it.
+/// A partition's oracle key and topic id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ResolvedPartition {
     key: PartitionKey,
     topic: TopicId,
 }
 
-/// All partitions that a node tells of.
+/// All partitions in the node's metadata.
 #[derive(Clone, Debug, Default)]
 struct Catalog {
-    /// What there is, by name.
+    /// All partitions by name.
     names: Vec<PartitionName>,
-    /// Where the life of the name is known for certain.
+    /// The partitions whose topic incarnation is certain.
     resolved_by_name: BTreeMap<PartitionName, ResolvedPartition>,
 }
 
 impl Catalog {
-    /// Asks for everything; creates nothing.
+    /// Fetches the metadata of all topics, without auto-creation.
     async fn fetch(rpc: &mut KafkaClient, backend: &MemBackend, shared: &Shared) -> Option<Catalog> {
         let requested_at = backend.now().0;
         let request = MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false);
@@ -66,7 +66,7 @@ impl Catalog {
         Some(catalog)
     }
 
-    /// What there is, in words.
+    /// The partition names as text.
     fn in_words(&self) -> Bytes {
         format!("{:?}", self.names).into()
     }
@@ -80,7 +80,7 @@ fn topic_name(name: &str) -> TopicName {
     TopicName(text(name))
 }
 
-/// What belongs to one topic, together, as requests have it.
+/// Groups consecutive partitions by topic, as requests need them.
 fn by_topic<T>(parts: &[(PartitionName, T)]) -> impl Iterator<Item = &[(PartitionName, T)]> {
     parts.chunk_by(|one, next| one.0.0 == next.0.0)
 }

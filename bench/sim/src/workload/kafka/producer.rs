@@ -1,6 +1,7 @@
-//! Producers as librdkafka and the Java client are: several requests in flight, each with batches for several partitions.
-//! The idempotent one names topics by id, numbers its batches, and sends each again until its fate is known, also over
-//! restarts. The plain one names topics and sends once; nobody knows what became of what it heard nothing of.
+//! Producers that behave like librdkafka and the Java client: several requests in flight, each with batches
+//! for several partitions. The idempotent one addresses topics by id and retries each batch until it has a
+//! result, even across restarts. The plain one addresses topics by name and sends once, so the outcome of a
+//! request without a response stays unknown.
 
 use super::{Catalog, REQUEST_TIMEOUT, ResolvedPartition, topic_name};
 use crate::chance::Chance;
@@ -25,17 +26,17 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Batches in flight to one partition, Kafka's.
+/// Kafka's limit on batches in flight per partition.
 const IN_FLIGHT_MAX: usize = 5;
 const RECORDS_MAX: u64 = 12;
 const SMALL_BYTES: u64 = 600;
 const LARGE_BYTES: u64 = 60_000;
-/// Kafka's `delivery.timeout.ms`, for simulated lives.
+/// Kafka's `delivery.timeout.ms`, in nanoseconds of simulated time.
 const GIVES_UP_AFTER: u64 = 40_000_000_000;
-/// Each identity is a producer of its own to the oracle.
+/// Each producer id gets its own producer number in the oracle, this far apart.
 const NUMBERS: u32 = 1_000;
 
-/// A producer over all lives of its node. The lock is never contended: everything runs on one thread.
+/// A producer's state across node incarnations. The lock is never contended: everything runs on one thread.
 #[derive(Clone, Debug)]
 pub(crate) struct KafkaProducer {
     number: u32,
@@ -46,12 +47,12 @@ pub(crate) struct KafkaProducer {
 #[derive(Debug, Default)]
 struct ClientState {
     identity: Option<(ProducerId, i16)>,
-    /// How many identities it had.
+    /// The number of producer ids used so far.
     identities: u32,
     partitions: BTreeMap<PartitionKey, PartitionState>,
 }
 
-/// What is on its way to a partition.
+/// The sequence number and pending batches of one partition.
 #[derive(Debug)]
 struct PartitionState {
     name: PartitionName,
@@ -60,7 +61,7 @@ struct PartitionState {
     open: VecDeque<PendingBatch>,
 }
 
-/// A batch whose fate is not known.
+/// A batch without a result yet.
 #[derive(Clone, Debug)]
 struct PendingBatch {
     key: PartitionKey,
@@ -95,7 +96,7 @@ impl KafkaProducer {
     }
 }
 
-/// A producer in one life of its node.
+/// A producer's task during one node incarnation.
 pub(crate) struct KafkaProducerTask {
     own: KafkaProducer,
     backend: MemBackend,
@@ -110,7 +111,8 @@ pub(crate) struct KafkaProducerTask {
 impl KafkaProducerTask {
     pub(crate) async fn run(&mut self) {
         if !self.own.is_idempotent {
-            // What its last life cut short it has sent already; the name may mean another topic by now.
+            // Batches left from the last incarnation were already sent once, and their topic may have been
+            // recreated since.
             self.give_up();
         }
         while self.shared.step() {
@@ -124,7 +126,7 @@ impl KafkaProducerTask {
         }
     }
 
-    /// Sends until every record has its fate. Returns whether some have none.
+    /// Retries until every record has a result. Returns 1 if some have none, else 0.
     pub(crate) async fn finish(&mut self, within: Duration) -> usize {
         let until = self.backend.now().plus(within);
         while self.has_open() && !self.shared.is_over() && self.backend.now() < until {
@@ -144,7 +146,7 @@ impl KafkaProducerTask {
         }
     }
 
-    /// Sends a few requests, one behind the other: first what is open, then something new.
+    /// Pipelines a few requests: retries first, then new batches.
     async fn round(&mut self, depth: usize, fresh: bool) {
         if self.own.is_idempotent && !self.has_identity().await {
             return;
@@ -173,7 +175,7 @@ impl KafkaProducerTask {
         self.give_up();
     }
 
-    /// The partitions that something shall be sent to.
+    /// Chooses the partitions for the next round.
     fn choose(&mut self, fresh: bool) -> BTreeSet<PartitionKey> {
         let mut kept = self.own.lock();
         let mut keys: BTreeSet<PartitionKey> = kept.partitions.keys().copied().collect();
@@ -185,7 +187,7 @@ impl KafkaProducerTask {
         for _ in 0..self.rng.between(1, 3) {
             let Some((name, resolved)) = self.rng.pick(&resolved_by_name) else { break };
             let may_forget = self.shared.lock().oracle.topics.run(resolved.key.topic).config.memory;
-            // What a crash may take back has no numbers that could be counted on.
+            // A crash may roll back the sequence numbers of a `quorum-memory` topic.
             if is_quiet(resolved.key.topic) || (self.own.is_idempotent && may_forget) {
                 continue;
             }
@@ -201,7 +203,7 @@ impl KafkaProducerTask {
         keys
     }
 
-    /// The batch of a partition that has its turn: one that is open, or else a new one.
+    /// A partition's batch for the request at index `turn`: a pending one, or else a new one.
     fn pending(
         &mut self,
         key: PartitionKey,
@@ -265,7 +267,7 @@ impl KafkaProducerTask {
 
     fn produce_request(&self, pending_batches: &[(PartitionName, PendingBatch)]) -> ProduceRequest {
         let kept = self.own.lock();
-        // Two lives of a name are two topics.
+        // Two incarnations of a name are two topics.
         let topics = pending_batches.chunk_by(|one, next| one.1.key.topic == next.1.key.topic).map(
             |pending_batches| {
                 let parts = pending_batches.iter().map(|((_, number), pending)| {
@@ -287,7 +289,7 @@ impl KafkaProducerTask {
             .with_topic_data(topics.collect())
     }
 
-    /// Takes in what became of a batch.
+    /// Handles the response for one batch.
     fn settle(
         &mut self,
         (topic, number): &PartitionName,
@@ -295,7 +297,7 @@ impl KafkaProducerTask {
         part: &PartitionProduceResponse,
     ) {
         const REPEATED: i16 = 46;
-        assert_eq!(part.index, *number as i32, "answers stand in the order of the request");
+        assert_eq!(part.index, *number as i32, "partitions are in request order");
         let own = self.own.clone();
         let mut kept = own.lock();
         let Some(partition_state) = kept.partitions.get_mut(&pending.key) else { return };
@@ -328,7 +330,8 @@ impl KafkaProducerTask {
         }
     }
 
-    /// Gives up what has no hope. An idempotent producer then goes on as another one: only so its numbers have no gap.
+    /// Fails batches that cannot succeed any more. An idempotent producer then takes a new producer id, to
+    /// avoid a sequence gap.
     fn give_up(&mut self) {
         let own = self.own.clone();
         let mut kept = own.lock();
@@ -351,7 +354,7 @@ impl KafkaProducerTask {
         });
         if gives_up && self.own.is_idempotent {
             (kept.identity, kept.identities) = (None, kept.identities + 1);
-            sim.stats.count("Kafka producers begun anew", 1);
+            sim.stats.count("Kafka producer ids renewed", 1);
         }
     }
 

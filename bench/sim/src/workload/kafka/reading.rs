@@ -1,5 +1,5 @@
-//! What a member does with its partitions: finds where the group stands, fetches on with long polls, commits. Every
-//! answer goes to the oracle before anything else.
+//! A member's consumption: it fetches committed offsets, long-polls for records, and commits. Every response
+//! goes to the oracle first.
 
 use super::member::{GROUP, MemberTask};
 use super::membership::{group_id, must_rejoin};
@@ -21,10 +21,10 @@ use flumen_model::Code;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-/// The special time of a log's start.
+/// The ListOffsets timestamp for the log start.
 const EARLIEST: i64 = -2;
 
-/// What an answer says of a partition, whichever way it names the topic.
+/// Takes a partition out of a fetch response, matching the topic by name or by id.
 fn take_part(
     response: &mut FetchResponse,
     name: &PartitionName,
@@ -41,7 +41,7 @@ fn take_part(
 }
 
 impl MemberTask {
-    /// Reads on in all partitions that it owns.
+    /// Fetches from all assigned partitions.
     pub(super) async fn read(&mut self) {
         self.find_start_offsets().await;
         let wanted: Vec<(PartitionName, (ResolvedPartition, u64))> = {
@@ -92,16 +92,16 @@ impl MemberTask {
         let Some(mut response) = response else { return };
         self.shared.count("fetches through Kafka", 1);
         if response.error_code != codes::NONE {
-            return self.shared.count("fetch sessions that began anew", 1);
+            return self.shared.count("fetch sessions reset", 1);
         }
         let mut passed = Vec::new();
         for (name, (resolved, next)) in wanted {
-            // In a session there is no word of what has nothing new.
+            // An incremental fetch omits partitions without changes.
             let Some(part) = take_part(&mut response, &name, resolved) else {
-                assert!(response.session_id != 0, "an answer without a session has everything");
+                assert!(response.session_id != 0, "a sessionless response has all partitions");
                 continue;
             };
-            // What is committed would lead there again.
+            // The committed offset would be out of range again, so reset to the log start.
             if part.error_code == Code::OffsetOutOfRange.kafka() {
                 passed.push((name.clone(), ()));
             }
@@ -122,7 +122,7 @@ impl MemberTask {
     ) {
         let now = self.backend.now().0;
         let mut sim = self.shared.lock();
-        // Whoever names a topic may be answered with another life of its name.
+        // A fetch by topic name may be served from another incarnation of the topic.
         let is_certain = self.broker.dialect == Dialect::Java
             || sim.oracle.topics.candidates(&name.0, name.1, requested_at, now) == [resolved.key];
         let reached = match part.error_code {
@@ -151,7 +151,7 @@ impl MemberTask {
         }
     }
 
-    /// Finds where the group stands in partitions that are new to it, or where these begin.
+    /// Finds the start offset of newly assigned partitions: the committed offset, or else the log start.
     async fn find_start_offsets(&mut self) {
         let of = |member: &MemberTask| {
             let kept = member.own.lock();
@@ -198,7 +198,7 @@ impl MemberTask {
         let Some(response): Option<OffsetFetchResponse> = response else { return };
         let code = response.groups.first().map_or(response.error_code, |group| group.error_code);
         if code != codes::NONE {
-            return self.shared.count(&format!("positions refused: {code}"), 1);
+            return self.shared.count(&format!("offset fetches refused: {code}"), 1);
         }
         let single = response.topics.iter().flat_map(|topic| &topic.partitions);
         let single = single.map(|part| (part.error_code, part.committed_offset));
@@ -242,7 +242,7 @@ impl MemberTask {
         }
     }
 
-    /// Commits how far it has read.
+    /// Commits the consumed offsets.
     pub(super) async fn commit(&mut self) {
         let of = self
             .own
@@ -257,7 +257,7 @@ impl MemberTask {
         }
     }
 
-    /// Commits in somebody's name. Returns the code of the answer, if there was one.
+    /// Commits with the given credentials. Returns the error code, if there was a response.
     pub(super) async fn commit_as(
         &mut self,
         by: &Credentials,
@@ -288,7 +288,7 @@ impl MemberTask {
             response.topics.iter().flat_map(|topic| &topic.partitions).map(|part| part.error_code);
         let codes: Vec<i16> = parts.by_ref().collect();
         let mut sim = self.shared.lock();
-        // A topic that is gone is refused by itself; what is left of such a commit may be kept or not.
+        // A deleted topic fails on its own; the rest of such a commit may or may not be stored.
         let refused = codes.iter().copied().find(|code| must_rejoin(*code));
         let code = refused.or_else(|| codes.iter().copied().find(|code| *code != codes::NONE));
         match code {

@@ -1,12 +1,12 @@
-//! A client's side of a fetch session (KIP-227), as the Java client keeps it: it names all that it wants once, then only
-//! what has changed, and begins anew after anything that is not an answer.
+//! The client side of a fetch session (KIP-227), as in the Java client: the first request lists all
+//! partitions, later ones only changes, and any failure starts a new session.
 
 use flumen_kafka::messages::fetch_request::{FetchPartition, ForgottenTopic};
 use flumen_kafka::messages::{FetchRequest, FetchResponse};
 use flumen_model::TopicId;
 use std::collections::BTreeMap;
 
-/// What the node was told.
+/// The session state that the node is known to have.
 #[derive(Debug, Default)]
 pub(super) struct FetchSession {
     id: i32,
@@ -15,7 +15,7 @@ pub(super) struct FetchSession {
 }
 
 impl FetchSession {
-    /// Leaves out of a request for everything what the node knows already.
+    /// Turns a full request into an incremental one.
     pub(super) fn shorten(&mut self, mut request: FetchRequest) -> FetchRequest {
         let named = request.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|part| ((TopicId(topic.topic_id), part.partition), part.clone()))
@@ -36,7 +36,7 @@ impl FetchSession {
         request.with_session_id(self.id).with_session_epoch(self.epoch)
     }
 
-    /// The answer came, or there was none.
+    /// Updates the session after a response, or after none.
     pub(super) fn on_response(&mut self, response: Option<&FetchResponse>) {
         match response.filter(|response| response.error_code == 0 && response.session_id != 0) {
             Some(response) => (self.id, self.epoch) = (response.session_id, self.epoch + 1),
