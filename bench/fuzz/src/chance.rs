@@ -1,4 +1,4 @@
-//! Chance from a seed: splitmix64 (Steele, Lea and Flood, 2014). Never from the machine.
+//! Seeded RNG: SplitMix64 (Steele, Lea and Flood, 2014). It uses no system entropy.
 
 /// A stream of numbers.
 #[derive(Clone, Debug)]

@@ -1,10 +1,10 @@
-//! Puts right the checksums of a changed input, so that what stands behind them is met too. It only ever touches
-//! checksums, and only where a field that is there asks for one.
+//! Checksum repair for mutated inputs, so that the fuzzer reaches the code behind the checksum test. Only
+//! checksum fields change, and only where the input is long enough to have them.
 
-/// Where a batch's CRC stands, and where what it covers begins (Kafka's record batch v2).
+/// The location of a batch's CRC, which covers everything after it (Kafka record batch v2).
 const BATCH_CRC: std::ops::Range<usize> = 17..21;
 
-/// A record batch: CRC-32C, big-endian, over all behind it. Only the first one's, to the end of its length.
+/// Fixes the big-endian CRC-32C of the first record batch, up to the batch's stated length.
 pub fn batch(input: &mut [u8]) {
     let Some(length) = input.get(8..12) else { return };
     let length = u32::from_be_bytes(length.try_into().expect("four bytes")) as usize;
@@ -15,7 +15,7 @@ pub fn batch(input: &mut [u8]) {
     }
 }
 
-/// Frames between nodes: CRC-32C, little-endian, over all behind it, to the end of each frame.
+/// Fixes the little-endian CRC-32C of each peer frame, which covers the rest of that frame.
 pub fn peer_frame(mut input: &mut [u8]) {
     while let Some(length) = input.first_chunk() {
         let length = u32::from_le_bytes(*length) as usize;
@@ -29,13 +29,13 @@ pub fn peer_frame(mut input: &mut [u8]) {
     }
 }
 
-/// A superblock: CRC-32C, little-endian, over the rest of its block.
+/// Fixes a superblock's little-endian CRC-32C, which covers the rest of its block.
 pub fn superblock(input: &mut [u8]) {
     front(input, 4096, 0);
 }
 
-/// A journal file: the CRC of both headers and of every frame that begins where a frame may begin. The seed of the
-/// frames is of a file header that is there, or of the one that the scan makes up.
+/// Fixes the CRCs of a journal file: both headers, and every frame that starts at a valid frame position. The
+/// frames' CRC seed comes from the file header.
 pub fn journal(input: &mut [u8]) {
     const BLOCK: usize = 4096;
     const FILE_HEADER: usize = 128;
@@ -52,7 +52,7 @@ pub fn journal(input: &mut [u8]) {
     }
 }
 
-/// Mends a frame and tells how long it is.
+/// Fixes a frame's CRCs and returns the frame's length.
 fn frame(bytes: &mut [u8], seed: u32) -> usize {
     let payload = u32::from_le_bytes(bytes[24..28].try_into().expect("four bytes")) as usize;
     let whole = payload.checked_add(64).filter(|whole| *whole <= bytes.len());
@@ -64,7 +64,7 @@ fn frame(bytes: &mut [u8], seed: u32) -> usize {
     whole.map_or(8, |whole| whole.next_multiple_of(8))
 }
 
-/// A CRC in the first four bytes over the rest of `len` bytes.
+/// Stores in the first four bytes the CRC of the rest of the first `len` bytes.
 fn front(bytes: &mut [u8], len: usize, seed: u32) {
     if let Some(covered) = bytes.get(4..len) {
         let crc = crc32c::crc32c_append(seed, covered);

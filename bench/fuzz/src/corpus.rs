@@ -1,21 +1,22 @@
-//! The corpus on disk: a folder per target, a file per input. Seeds are made by the real encoders; what begins with
-//! `found-` once broke something.
+//! The corpus on disk: one folder per target, one file per input. The real encoders generate the seeds. Files
+//! named `found-*` are regression inputs.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The folder of all corpora.
+/// The root folder of the corpus.
 pub fn folder() -> PathBuf {
-    // Cargo says where the crate lies now; a program that is run by itself looks where it was built.
+    // Cargo gives the crate's current location; a binary that is run directly falls back to its build
+    // location.
     let here = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into());
     Path::new(&here).join("corpus")
 }
 
-/// The inputs of a target with their file names, sorted by them. None when it has no folder.
+/// Loads a target's inputs with their file names, sorted by name. Empty if the target has no folder.
 ///
 /// # Errors
-/// What the filesystem says.
+/// Filesystem errors.
 pub fn load(target: &str) -> io::Result<Vec<(String, Vec<u8>)>> {
     let folder = folder().join(target);
     if !folder.exists() {
@@ -30,10 +31,10 @@ pub fn load(target: &str) -> io::Result<Vec<(String, Vec<u8>)>> {
     Ok(inputs)
 }
 
-/// Writes an input and tells where.
+/// Writes an input and returns its path.
 ///
 /// # Errors
-/// What the filesystem says.
+/// Filesystem errors.
 pub fn save(target: &str, name: &str, input: &[u8]) -> io::Result<PathBuf> {
     let folder = folder().join(target);
     fs::create_dir_all(&folder)?;

@@ -1,11 +1,11 @@
-//! Fuzzing: bytes of strangers against every parser, damaged files against every recovery. Stable Rust, one seed,
-//! the same run each time. A target may refuse, and must neither panic, nor take memory that only a length field
-//! promised, nor forget the time, nor show what was never written.
+//! Fuzzer for every parser of untrusted input, and for recovery from corrupt files. It runs on stable Rust
+//! and is deterministic for a given seed. A target may reject its input. It must not panic, hang, allocate
+//! memory on the word of a length field, or return data that was never written.
 //!
 //! - `cargo test -p flumen-fuzz` replays the corpus and tries a fixed number of inputs on each target.
-//! - `flumen-fuzz --seconds 600` goes on for longer; a finding is saved as `corpus/<target>/found-<crc>` and stays
-//!   there as a test once it is fixed.
-//! - `flumen-fuzz --make-corpus` writes the seeds again with the encoders of today, after a change of format.
+//! - `flumen-fuzz --seconds 600` runs longer. A failing input is saved as `corpus/<target>/found-<crc>` and
+//!   stays there as a regression test.
+//! - `flumen-fuzz --make-corpus` regenerates the seeds with the current encoders, after a format change.
 #![forbid(unsafe_code)]
 
 pub mod chance;

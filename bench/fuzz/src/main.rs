@@ -1,6 +1,6 @@
-//! `flumen-fuzz`: replays, fuzzes, and writes the seeds of the corpus. It decides nothing about the targets.
+//! The `flumen-fuzz` binary: replays the corpus, fuzzes, and regenerates the corpus seeds.
 #![forbid(unsafe_code)]
-// A tool for people: what it found goes to the terminal.
+// An interactive tool: results go to the terminal.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 use clap::Parser;
@@ -11,22 +11,22 @@ use std::io;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// Bytes of strangers and damaged files against every parser and every recovery.
+/// Fuzzes every parser with untrusted input, and recovery with corrupt files.
 #[derive(Parser)]
 struct Args {
-    /// Shows each target its whole corpus; the default.
+    /// Replay each target's whole corpus (the default).
     #[arg(long)]
     replay: bool,
-    /// Fuzzes for so long, the targets in turn.
+    /// Fuzz for this long, divided evenly among the targets.
     #[arg(long, value_name = "SECONDS")]
     seconds: Option<u64>,
-    /// Only this target; may be given again.
+    /// Run only this target; may be repeated.
     #[arg(long, value_name = "NAME")]
     target: Vec<String>,
-    /// Where chance begins: the same seed gives the same inputs.
+    /// The RNG seed: the same seed gives the same inputs.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Writes the seeds of the corpus again.
+    /// Regenerate the corpus seeds.
     #[arg(long)]
     make_corpus: bool,
 }
@@ -69,7 +69,7 @@ fn chosen(names: &[String]) -> io::Result<Vec<&'static Target>> {
     let known = || TARGETS.iter().map(|target| target.name).collect::<Vec<_>>().join(", ");
     let target = |name: &String| {
         by_name(name)
-            .ok_or_else(|| io::Error::other(format!("there is no target {name}; there are: {}", known())))
+            .ok_or_else(|| io::Error::other(format!("unknown target {name}; the targets are: {}", known())))
     };
     names.iter().map(target).collect()
 }

@@ -1,7 +1,7 @@
-//! Watches one input at a time: its memory, its time, and what it was when the target panicked or hung. A finding is
-//! saved before the panic goes on, so that it survives an abort.
+//! Monitor that enforces the memory and time limits on one input at a time, and saves the input if the target
+//! panics or hangs. The input is saved in the panic hook, so that it survives an abort.
 
-// On the way to a panic or an abort there is no other way to be heard.
+// stderr is the only channel left during a panic or an abort.
 #![allow(clippy::print_stderr)]
 
 use crate::corpus;
@@ -13,14 +13,14 @@ use std::time::{Duration, Instant};
 #[global_allocator]
 static MEMORY: PeakAlloc = PeakAlloc;
 
-/// No input may keep a target busy for longer, on the slowest machine.
+/// The time limit for one input, generous enough for the slowest machine.
 const TIME_MAX: Duration = Duration::from_secs(20);
 
-/// Memory is counted for the whole process: one input at a time.
+/// Serializes inputs, because memory is measured for the whole process.
 static TURN: Mutex<()> = Mutex::new(());
 static CURRENT: Mutex<Option<Current>> = Mutex::new(None);
 
-/// The input that a target is busy with.
+/// The input that a target is processing.
 struct Current {
     target: &'static str,
     input: Vec<u8>,
@@ -34,7 +34,7 @@ fn locked<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Runs a target on an input.
 ///
 /// # Panics
-/// When the target does, takes too long or takes too much memory. The input is saved.
+/// If the target panics or exceeds its time or memory limit. The input is saved first.
 pub fn watch(target: &'static Target, input: &[u8]) {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -62,7 +62,7 @@ fn save_on_panic() {
     }));
 }
 
-/// Nothing can stop a loop but the end of the process.
+/// Only aborting the process can stop an endless loop.
 fn end_on_hang() {
     loop {
         std::thread::sleep(Duration::from_secs(1));
@@ -76,7 +76,7 @@ fn end_on_hang() {
 
 fn save(Current { target, input, .. }: &Current) {
     match corpus::save(target, &format!("found-{:08x}", crc32c::crc32c(input)), input) {
-        Ok(path) => eprintln!("{target}: the input is saved as {}", path.display()),
-        Err(error) => eprintln!("{target}: the input cannot be saved ({error}): {input:02x?}"),
+        Ok(path) => eprintln!("{target}: saved the input as {}", path.display()),
+        Err(error) => eprintln!("{target}: failed to save the input ({error}): {input:02x?}"),
     }
 }

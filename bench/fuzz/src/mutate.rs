@@ -1,15 +1,14 @@
-//! Makes a new input from the ones that are known: flips, cuts, joins, and integers that parsers stumble over. It
-//! knows no format.
+//! Format-agnostic input mutation: bit flips, truncation, splicing and boundary integers.
 
 use crate::chance::Chance;
 
-/// No input grows beyond this.
+/// The maximum size of an input.
 pub const INPUT_BYTES_MAX: usize = 64 * 1024;
 
-/// A few changes of one input of the corpus. An empty corpus gives noise.
+/// Applies a few mutations to one corpus input. An empty corpus gives random bytes.
 pub fn mutated(corpus: &[Vec<u8>], rng: &mut Chance) -> Vec<u8> {
     let mut input = if corpus.is_empty() || rng.once_in(50) { noise(rng) } else { rng.of(corpus).clone() };
-    // Many small changes are like none: most inputs get few.
+    // Heavily mutated inputs are rejected early, so most inputs get few mutations.
     let changes = 1 << rng.below(5);
     for _ in 0..1 + rng.below(changes) {
         change(&mut input, corpus, rng);
@@ -41,13 +40,13 @@ fn flip(input: &mut [u8], rng: &mut Chance) {
     }
 }
 
-/// Writes an integer of 1, 2, 4 or 8 bytes over a field, of either byte order.
+/// Overwrites 1, 2, 4 or 8 bytes with an integer in either byte order.
 fn overwrite(input: &mut [u8], rng: &mut Chance) {
     let width = 1 << rng.below(4);
     if input.len() < width {
         return;
     }
-    // The front holds the lengths and versions.
+    // Favour the start of the input, which holds lengths and versions.
     let places = input.len() - width + 1;
     let places = if rng.once_in(2) { places.min(64) } else { places };
     let at = rng.below(places);
@@ -93,7 +92,7 @@ fn remove(input: &mut Vec<u8>, rng: &mut Chance) {
     input.drain(from..from + len);
 }
 
-/// The front of this and the back of another.
+/// Joins a prefix of this input and a suffix of another.
 fn splice(input: &mut Vec<u8>, corpus: &[Vec<u8>], rng: &mut Chance) {
     if corpus.is_empty() {
         return;

@@ -1,4 +1,4 @@
-//! Replaying and fuzzing: which target gets which input, and when it is enough.
+//! The replay and fuzz loops.
 
 use crate::chance::Chance;
 use crate::corpus;
@@ -8,16 +8,16 @@ use crate::targets::Target;
 use std::io;
 use std::time::{Duration, Instant};
 
-/// How long to go on.
+/// When to stop fuzzing.
 #[derive(Clone, Copy, Debug)]
 pub enum Until {
-    /// So many inputs.
+    /// After this many inputs.
     Inputs(u64),
-    /// So much time.
+    /// After this much time.
     Time(Duration),
 }
 
-/// Shows a target its whole corpus; tells how many inputs that were.
+/// Runs a target on its whole corpus and returns the number of inputs.
 ///
 /// # Errors
 /// The corpus cannot be read.
@@ -29,7 +29,8 @@ pub fn replay(target: &'static Target) -> io::Result<u64> {
     Ok(inputs.len() as u64)
 }
 
-/// Shows a target changed inputs of its corpus; tells how many. The same seed gives the same inputs.
+/// Runs a target on mutations of its corpus and returns the number of inputs. The same seed gives the same
+/// inputs.
 ///
 /// # Errors
 /// The corpus cannot be read.
@@ -44,7 +45,7 @@ pub fn fuzz(target: &'static Target, seed: u64, until: Until) -> io::Result<u64>
     };
     while continues(inputs) {
         let mut input = mutated(&corpus, &mut rng);
-        // Now and then a checksum stays wrong.
+        // Occasionally leave the checksums wrong.
         if !rng.once_in(8) {
             (target.fix_checksums)(&mut input);
         }

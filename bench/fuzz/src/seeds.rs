@@ -1,5 +1,5 @@
-//! The seeds of the corpus, made by the encoders that the product uses, so that they stay valid. Every one is
-//! small and says something that the others do not.
+//! The corpus seeds. The product's own encoders generate them, so they stay valid. Each is small and covers
+//! something that the others do not.
 
 mod clients;
 mod files;
@@ -7,10 +7,10 @@ mod kafka;
 mod machines;
 mod peers;
 
-/// An input by its target and its file name.
+/// A seed: target name, file name and input.
 pub type Seed = (&'static str, String, Vec<u8>);
 
-/// All seeds. The same ones each time.
+/// Generates all seeds, deterministically.
 pub fn all() -> Vec<Seed> {
     [clients::seeds(), kafka::seeds(), peers::seeds(), machines::seeds(), files::seeds()].concat()
 }

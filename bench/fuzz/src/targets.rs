@@ -1,4 +1,5 @@
-//! Every target by name. A new parser of outside bytes, or of a file that may be damaged, gets its row here.
+//! The table of fuzz targets. Every new parser of untrusted input, or of a file that may be corrupt, needs a
+//! row here.
 
 mod log;
 mod machines;
@@ -12,30 +13,30 @@ pub use recovery::{EDIT_BYTES, files as recovery_files};
 
 use crate::checksums;
 
-/// Something that must stand any bytes.
+/// Code that must handle arbitrary bytes.
 pub struct Target {
-    /// Its name, and its corpus folder's.
+    /// The name of the target and of its corpus folder.
     pub name: &'static str,
-    /// Runs it; panics when a promise is broken.
+    /// Runs the target; panics when an invariant is violated.
     pub run: fn(&[u8]),
-    /// Puts checksums right.
+    /// Repairs the checksums of a mutated input.
     pub fix_checksums: fn(&mut [u8]),
-    /// Memory that it may take for any input, in bytes. Beyond it, [`MEMORY_PER_BYTE`].
+    /// Bytes of memory allowed for any input, in addition to [`MEMORY_PER_BYTE`].
     memory_base: usize,
 }
 
-/// Memory that a target may take for each byte of input: what is decoded is larger than its bytes, by a factor.
+/// Memory allowed per byte of input: decoded values are larger than their encoding by a bounded factor.
 const MEMORY_PER_BYTE: usize = 64;
-/// What a parser may take for itself.
+/// The base allowance of a plain parser.
 const PARSER_MEMORY: usize = 256 * 1024;
-/// What opens compressed records takes windows and tables beside a bounded output: most for an old LZ4 frame, whose
-/// blocks have 8 MiB, and two are held.
+/// The base allowance of decompression, which needs windows and tables besides its bounded output. A legacy
+/// LZ4 frame needs most: it holds two blocks of 8 MiB.
 const CODEC_MEMORY: usize = 18 << 20;
-/// What runs a simulated machine, or places ten thousand partitions.
+/// The base allowance of a target that runs a simulated machine or places ten thousand partitions.
 const MACHINE_MEMORY: usize = 256 << 20;
 
 impl Target {
-    /// The most memory that an input of `len` bytes may make it take.
+    /// The memory limit for an input of `len` bytes.
     pub fn memory_max(&self, len: usize) -> usize {
         self.memory_base + len * MEMORY_PER_BYTE
     }
@@ -45,9 +46,9 @@ const fn target(name: &'static str, run: fn(&[u8])) -> Target {
     Target { name, run, fix_checksums: |_| (), memory_base: PARSER_MEMORY }
 }
 
-/// All of them.
+/// All targets.
 pub static TARGETS: &[Target] = &[
-    // Strangers.
+    // Untrusted clients.
     target("frame", flumen_wire::fuzz_targets::frame),
     target("request", flumen_wire::fuzz_targets::request),
     target("reply", flumen_wire::fuzz_targets::reply),
@@ -93,7 +94,7 @@ pub static TARGETS: &[Target] = &[
     Target { memory_base: MACHINE_MEMORY, ..target("recovery", recovery::recovery) },
 ];
 
-/// The target of a name.
+/// Looks a target up by name.
 pub fn by_name(name: &str) -> Option<&'static Target> {
     TARGETS.iter().find(|target| target.name == name)
 }

@@ -1,17 +1,16 @@
-//! Every target stands its corpus and a fixed number of changed inputs; the same ones each time. Memory is counted for
-//! the whole process, so this file has one test.
+//! Replays every target's corpus and a fixed sequence of mutated inputs.
 #![forbid(unsafe_code)]
 
 use flumen_fuzz::run::{Until, fuzz, replay};
 use flumen_fuzz::targets::TARGETS;
 
-/// Inputs of one target; those that run a simulated machine get fewer, and those that run a node on it very few.
+/// Inputs per target. Targets that run a simulated machine get fewer, and those that run a node very few.
 const INPUTS: u64 = 5_000;
 const INPUTS_OF_SLOW: u64 = 200;
 const INPUTS_OF_NODES: u64 = 20;
 
 #[test]
-fn every_target_stands_its_corpus_and_thousands_of_changed_inputs() {
+fn every_target_survives_its_corpus_and_mutated_inputs() {
     for target in TARGETS {
         let inputs = replay(target).expect("the corpus can be read");
         assert!(inputs > 0, "{} has a corpus", target.name);

@@ -1,4 +1,5 @@
-//! The corpus on disk belongs to targets, stays small, and is what the encoders write today.
+//! Checks that every corpus folder has a target, that the corpus stays small, and that its seeds match the
+//! current encoders.
 #![forbid(unsafe_code)]
 
 use flumen_fuzz::targets::TARGETS;
@@ -6,7 +7,7 @@ use flumen_fuzz::{corpus, seeds};
 use flumen_model::batch::Compression;
 use std::collections::BTreeSet;
 
-/// A checkout should not grow by what fuzzing feeds on.
+/// Keeps the corpus from bloating the repository.
 const CORPUS_BYTES_MAX: usize = 400 * 1024;
 
 #[test]
@@ -23,14 +24,14 @@ fn every_corpus_has_a_target_and_stays_small() {
 }
 
 #[test]
-fn the_seeds_are_what_the_encoders_write_today() {
+fn the_seeds_match_the_current_encoders() {
     let all = seeds::all();
-    // What a codec makes of some bytes may change with its release; that it is read is tested with the others.
+    // A codec's output may change between its releases. The replay test covers decoding of these seeds.
     let packed = |name: &str| Compression::ALL[1..].iter().any(|codec| codec.name() == name);
     for (target, name, input) in all.into_iter().filter(|(_, name, _)| !packed(name)) {
         let stored = corpus::load(target).expect("read").into_iter().find(|(stored, _)| *stored == name);
         let (_, stored) =
             stored.unwrap_or_else(|| panic!("{target}/{name} is missing: run flumen-fuzz --make-corpus"));
-        assert_eq!(stored, input, "{target}/{name} is of another format: run flumen-fuzz --make-corpus");
+        assert_eq!(stored, input, "{target}/{name} is out of date: run flumen-fuzz --make-corpus");
     }
 }

@@ -1,16 +1,16 @@
-//! Who may depend on whom. A crate stands on a floor of a storey, and every arrow runs down: to a lower storey, or
-//! to a lower floor of its own. Pure: edges in, sentences out.
+//! The allowed dependencies between crates. Each crate has a layer, and a tier within that layer. It may
+//! depend only on crates in a lower layer, or in a lower tier of its own layer.
 
 use std::fmt::{self, Display, Formatter};
 
-/// A crate's place. Places compare by height.
+/// A crate's layer and tier. Higher crates compare greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Rank {
     layer: u8,
     tier: u8,
 }
 
-/// A crate of ours and where it stands.
+/// A workspace crate with its rank and purpose.
 #[derive(Clone, Copy, Debug)]
 pub struct CrateEntry {
     /// The package's name.
@@ -23,49 +23,49 @@ const fn entry(name: &'static str, layer: u8, tier: u8, purpose: &'static str) -
     CrateEntry { name, rank: Rank { layer, tier }, purpose }
 }
 
-/// All crates of the house, from the roof down. A new crate gets its line here.
+/// All workspace crates, from the top layer down. Add a line for each new crate.
 pub const CRATES: &[CrateEntry] = &[
-    entry("flumen", 5, 0, "the one binary"),
-    entry("flumen-house", 4, 2, "these rules"),
-    entry("flumen-fuzz", 4, 2, "outside bytes"),
-    entry("flumen-sim", 4, 1, "whole nodes, simulated"),
-    entry("flumen-tuning", 4, 0, "the machine"),
-    entry("flumen-bench", 4, 0, "load and floors"),
-    entry("flumen-node", 3, 2, "one node, any host"),
+    entry("flumen", 5, 0, "the binary"),
+    entry("flumen-house", 4, 2, "these checks"),
+    entry("flumen-fuzz", 4, 2, "fuzzer"),
+    entry("flumen-sim", 4, 1, "simulator"),
+    entry("flumen-tuning", 4, 0, "machine tuning"),
+    entry("flumen-bench", 4, 0, "benchmarks"),
+    entry("flumen-node", 3, 2, "a node on any I/O backend"),
     entry("flumen-net", 3, 1, "connections"),
     entry("flumen-client", 3, 1, "the native client"),
-    entry("flumen-kafka-server", 3, 1, "Kafka's connections"),
-    entry("flumen-cores", 3, 0, "from core to core"),
-    entry("flumen-peers", 3, 0, "from node to node"),
+    entry("flumen-kafka-server", 3, 1, "Kafka server"),
+    entry("flumen-cores", 3, 0, "requests between cores"),
+    entry("flumen-peers", 3, 0, "connections between nodes"),
     entry("flumen-wire", 3, 0, "frames"),
-    entry("flumen-kafka", 3, 0, "Kafka's frames"),
+    entry("flumen-kafka", 3, 0, "Kafka codec"),
     entry("flumen-engine", 2, 3, "shards, partitions"),
     entry("flumen-log", 2, 2, "journal, segments"),
     entry("flumen-state", 2, 1, "pure state machines"),
-    entry("flumen-io", 2, 1, "the door to the machine"),
+    entry("flumen-io", 2, 1, "I/O backends"),
     entry("flumen-model", 2, 0, "ids, batches, limits"),
-    entry("flumen-replication", 1, 0, "Raft, nothing else"),
+    entry("flumen-replication", 1, 0, "Raft"),
 ];
 
-/// What kind of dependency an arrow is.
+/// The kind of a dependency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Built into the crate.
+    /// Linked into the crate.
     Normal,
-    /// Run when the crate is built.
+    /// Used by the build script.
     Build,
-    /// For its tests only.
+    /// Used by tests only.
     Dev,
 }
 
-/// One dependency of a crate of ours: on another of ours or on an outside package.
+/// A dependency of a workspace crate on another one or on an external package.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dependency {
-    /// Who depends.
+    /// The dependent crate.
     pub from: String,
-    /// On whom.
+    /// The package that it depends on.
     pub to: String,
-    /// For what.
+    /// The kind of dependency.
     pub kind: Kind,
 }
 
@@ -80,11 +80,11 @@ impl Display for Dependency {
     }
 }
 
-/// Arrows of tests that may run up, each with its reason.
+/// Dev-dependencies that may point upward, each with its reason.
 pub const UPWARD_DEV_DEPENDENCIES: &[(&str, &str, &str)] = &[];
 
-/// Crates of ours that only these may name outside tests: what reaches for the real machine or only measures must
-/// not slip under a node.
+/// Workspace crates that only the listed crates may depend on, outside tests. Code that touches the real
+/// machine or only measures must not become a dependency of the node.
 pub const RESTRICTED_CRATES: &[(&str, &[&str])] = &[
     ("flumen", &[]),
     ("flumen-bench", &["flumen"]),
@@ -92,7 +92,7 @@ pub const RESTRICTED_CRATES: &[(&str, &[&str])] = &[
     ("flumen-client", &["flumen", "flumen-bench", "flumen-sim"]),
 ];
 
-/// Outside packages that are a right, and who has it. Tests too ask here.
+/// External packages that only the listed crates may use, even in tests.
 pub const RESTRICTED_PACKAGES: &[(&str, &[&str])] = &[
     ("glommio", &["flumen-io"]),
     ("io-uring", &["flumen-io"]),
@@ -107,11 +107,11 @@ pub const RESTRICTED_PACKAGES: &[(&str, &[&str])] = &[
     ("rand", &["flumen-sim"]),
 ];
 
-/// Every rule that some arrow breaks, as a sentence that names the arrow; empty when all is well.
+/// Returns one message per violation, naming the dependency.
 pub fn violations(crates: &[String], dependencies: &[Dependency]) -> Vec<String> {
     let unlisted = crates.iter().filter(|name| rank(name).is_none());
     let unlisted = unlisted.map(|name| {
-        format!("{name} stands on no storey: give it a line in ROOMS (bench/house/src/storeys.rs)")
+        format!("{name} has no layer: add it to CRATES (bench/workspace-checks/src/layers.rs)")
     });
     unlisted.chain(dependencies.iter().filter_map(check)).collect()
 }
@@ -136,8 +136,8 @@ fn check_direction(dependency: &Dependency, from: Rank, to: Rank) -> Option<Stri
     if to < from || excused {
         return None;
     }
-    let how = if to.layer > from.layer { "runs up" } else { "runs sideways against the order of its storey" };
-    Some(format!("{dependency} {how}: storey {} to storey {}", from.layer, to.layer))
+    let how = if to.layer > from.layer { "points to a higher layer" } else { "points to the same or a higher tier" };
+    Some(format!("{dependency} {how}: layer {} to layer {}", from.layer, to.layer))
 }
 
 fn check_restricted_crate(dependency: &Dependency) -> Option<String> {
@@ -149,16 +149,16 @@ fn check_restricted_crate(dependency: &Dependency) -> Option<String> {
 fn check_restricted_package(dependency: &Dependency) -> Option<String> {
     let (_, owners) = RESTRICTED_PACKAGES.iter().find(|(name, _)| *name == dependency.to)?;
     let allowed = owners.contains(&dependency.from.as_str());
-    (!allowed).then(|| format!("{dependency}: the package {} is a right of {owners:?}", dependency.to))
+    (!allowed).then(|| format!("{dependency}: the package {} is reserved for {owners:?}", dependency.to))
 }
 
-/// The house as a drawing, for whoever broke a rule.
+/// A diagram of the layers, printed with a violation.
 pub fn diagram() -> String {
-    let mut out = String::from("arrows only run down, on one line not at all:\n");
+    let mut out = String::from("a crate may depend only on crates on lower lines:\n");
     let mut above = None;
     for chunk in CRATES.chunk_by(|one, other| one.rank == other.rank) {
         let Rank { layer, .. } = chunk[0].rank;
-        let label = if above == Some(layer) { String::new() } else { format!("storey {layer}") };
+        let label = if above == Some(layer) { String::new() } else { format!("layer {layer}") };
         let entries: Vec<_> =
             chunk.iter().map(|entry| format!("{} ({})", entry.name, entry.purpose)).collect();
         out += &format!("  {label:<9} {}\n", entries.join("   "));

@@ -1,6 +1,6 @@
-//! The rules of the house, as tests: arrows between crates only run down, rights stay in their rooms, every file
-//! says what it is. Here are the pure checkers, each over plain values; `tests/house` shows them the real tree.
-//! Nothing depends on this crate, and it changes nothing.
+//! Checks of the workspace's structure, run as tests: crates depend only on lower layers, I/O and `unsafe`
+//! stay in the crates that are allowed them, and every file has a head comment. This library has the
+//! checkers; the integration test applies them to the working tree. No crate depends on this one.
 #![forbid(unsafe_code)]
 
 pub mod layers;

@@ -1,12 +1,12 @@
-//! Just enough of Rust's lexing to tell code from comments and strings, and tests from the rest. It keeps every
-//! line where it was. It understands no grammar beyond that.
+//! A minimal Rust lexer that separates code from comments and strings, and tests from other code. It
+//! preserves line numbers and does not parse.
 
-/// One file, taken apart. Each part has the lines of the file; what belongs elsewhere is blank.
+/// A source file split by token kind. Each part has all lines of the file, with the other tokens blanked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Parts {
-    /// Code without comments; strings and characters are empty.
+    /// The code, with comments, strings and character literals blanked.
     pub code: String,
-    /// The text of the comments alone.
+    /// The comments only.
     pub comments: String,
 }
 
@@ -17,7 +17,7 @@ enum Part {
     Text,
 }
 
-/// Takes a file apart.
+/// Splits a file into code and comments.
 pub fn parts(text: &str) -> Parts {
     let chars: Vec<char> = text.chars().collect();
     let mut out = Parts { code: String::new(), comments: String::new() };
@@ -34,7 +34,7 @@ pub fn parts(text: &str) -> Parts {
     out
 }
 
-/// What begins here, and how long it is.
+/// The kind and length of the token at the start of `rest`.
 fn token(rest: &[char], before: Option<char>) -> (Part, usize) {
     match rest {
         ['/', '/', ..] => (Part::Comment, until(rest, |rest| rest[0] == '\n')),
@@ -65,7 +65,7 @@ fn block_comment(rest: &[char]) -> usize {
     rest.len()
 }
 
-/// A string from its opening quote to its closing one.
+/// The length of a quoted literal, including both quotes.
 fn quoted(rest: &[char], quote: char) -> usize {
     let mut at = 1;
     while at < rest.len() {
@@ -78,7 +78,7 @@ fn quoted(rest: &[char], quote: char) -> usize {
     rest.len()
 }
 
-/// A character, or a lifetime's tick, which is code.
+/// A character literal, or the apostrophe of a lifetime, which is code.
 fn character(rest: &[char]) -> (Part, usize) {
     match rest {
         ['\'', '\\', ..] | ['\'', _, '\'', ..] => (Part::Text, quoted(rest, '\'')),
@@ -86,7 +86,7 @@ fn character(rest: &[char]) -> (Part, usize) {
     }
 }
 
-/// Raw, byte and C strings, or a word that only begins like one.
+/// A raw, byte or C string, or an identifier that merely starts like one.
 fn prefixed(rest: &[char]) -> (Part, usize) {
     let letters = rest.iter().take_while(|char| matches!(char, 'r' | 'b' | 'c')).count();
     let hashes = rest[letters..].iter().take_while(|char| **char == '#').count();
@@ -111,7 +111,7 @@ fn is_word(char: char) -> bool {
     char.is_alphanumeric() || char == '_'
 }
 
-/// The words (names and keywords) of some code, each with its line, counted from 1.
+/// The identifiers and keywords in `code`, each with its 1-based line number.
 pub fn words(code: &str) -> impl Iterator<Item = (usize, &str)> {
     code.lines().enumerate().flat_map(|(line, text)| {
         let words = text.split(|char| !is_word(char)).filter(|word| !word.is_empty());
@@ -119,7 +119,7 @@ pub fn words(code: &str) -> impl Iterator<Item = (usize, &str)> {
     })
 }
 
-/// The code with every item behind `#[cfg(test)]` made blank.
+/// Blanks every item under `#[cfg(test)]`.
 pub fn without_tests(code: &str) -> String {
     const MARK: &str = "#[cfg(test)]";
     let mut out = String::with_capacity(code.len());
@@ -133,7 +133,7 @@ pub fn without_tests(code: &str) -> String {
     out + rest
 }
 
-/// The length of the item that begins here: to its semicolon, or to the end of its body.
+/// The length of the item at the start of `code`, up to its semicolon or the end of its body.
 fn item(code: &str) -> usize {
     let mut depth = 0;
     for (at, char) in code.char_indices() {
@@ -150,18 +150,18 @@ fn item(code: &str) -> usize {
     code.len()
 }
 
-/// A function by the line where it begins, with how many lines it has.
+/// A function's name, location and length.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Function {
-    /// Its name.
+    /// The function's name.
     pub name: String,
-    /// The line of `fn`, counted from 1.
+    /// The 1-based line of `fn`.
     pub line: usize,
-    /// From `fn` to its closing brace.
+    /// The number of lines from `fn` to the closing brace.
     pub lines: usize,
 }
 
-/// All functions that have a body, nested ones too.
+/// All functions that have a body, including nested ones.
 pub fn functions(code: &str) -> Vec<Function> {
     let mut found = Vec::new();
     let mut line = 1;

@@ -1,22 +1,23 @@
-//! The files of the project as they lie in the working tree. It reads; it judges nothing.
+//! Reads the project's files from the working tree.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Folders without a text of the project: what git and builds keep, and what fuzzing feeds on.
+/// Skipped folders: git's data, build output and the fuzz corpus.
 const NO_TEXTS: [&str; 3] = [".git", "target", "corpus"];
 
-/// A file with its text.
+/// A file and its contents.
 #[derive(Clone, Debug)]
 pub struct Source {
-    /// Relative to the project's root, with `/` between the parts.
+    /// The path from the project root, with `/` as separator.
     pub path: String,
-    /// The whole text.
+    /// The contents.
     pub text: String,
 }
 
 impl Source {
-    /// Whether the file is nothing but tests: a sibling, a folder of tests, or an integration test.
+    /// Whether the file holds only tests: a sibling test module, a file in a `tests` folder, or an
+    /// integration test.
     pub fn is_test(&self) -> bool {
         let file = self.path.rsplit('/').next().unwrap_or_default();
         self.path.contains("/tests/") || file == "tests.rs" || file.ends_with("_tests.rs")
@@ -25,9 +26,9 @@ impl Source {
 
 /// The project's root.
 pub fn root() -> PathBuf {
-    // Asked when it runs: a build may be older than the checkout that it is run for.
+    // Looked up at run time, because the binary may have been built in another checkout.
     let here = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into());
-    Path::new(&here).ancestors().nth(2).expect("this crate lies in bench/house").to_path_buf()
+    Path::new(&here).ancestors().nth(2).expect("this crate is two levels below the root").to_path_buf()
 }
 
 /// The names in the root folder, sorted.

@@ -1,4 +1,4 @@
-//! What comes from clients: record batches of every compression, a message of every kind.
+//! Seeds for native client traffic: record batches with every compression, and a message of every kind.
 
 use super::{Seed, seed};
 use bytes::{Bytes, BytesMut};
@@ -26,7 +26,7 @@ pub(super) fn seeds() -> Vec<Seed> {
 pub(super) fn batch(compression: Compression, records: u8, sequence: Option<Sequence>) -> Bytes {
     let mut builder = BatchBuilder::new(1 << 16, compression).expect("this build has all codecs");
     for number in 0..records {
-        // Records that repeat themselves get smaller, so that they are compressed.
+        // Repetitive records shrink, so the builder does compress them.
         let value = vec![b'a' + number; 40];
         let time = UnixMillis(1_700_000_000_000 + i64::from(number));
         builder
@@ -63,7 +63,7 @@ fn frames() -> Vec<Seed> {
     vec![seed("frame", "opening", both), seed("frame", "ping", &frame), seed("frame", "preface", PREFACE)]
 }
 
-/// Collects messages behind the byte that picks their kind.
+/// Collects messages, each prefixed with the byte that selects its kind.
 struct Messages(Vec<Seed>);
 
 impl Messages {

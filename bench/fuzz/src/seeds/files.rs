@@ -1,5 +1,5 @@
-//! Files: a journal file, a superblock, a partition's state and index, and edits for the recovery target. Written by
-//! the real writers on a simulated machine, whose chance is a seed too.
+//! Seeds for on-disk formats: a journal file, a superblock, a partition's segment state and index, and edits
+//! for the recovery target. The real writers produce them on a simulated machine with a fixed seed.
 
 use super::clients::batch;
 use super::{Seed, seed};
@@ -47,12 +47,12 @@ fn superblock() -> Seed {
     };
     on_core(&world, |backend| async move {
         backend.create_dir_all(Path::new("/data")).await.expect("made");
-        block.create(&backend, Path::new("/data")).await.expect("the disk is well");
+        block.create(&backend, Path::new("/data")).await.expect("the disk has no faults");
     });
     seed("superblock", "one", world.read_file("/data/super.A").expect("written"))
 }
 
-/// Nobody looks at a fresh journal.
+/// Ignores the scan of a freshly formatted journal.
 struct IgnoreFrames;
 
 impl ScanVisitor for IgnoreFrames {
@@ -76,18 +76,18 @@ fn journals() -> Vec<Seed> {
     let end = on_core(&world, |backend| async move {
         backend.create_dir_all(&spec.dir).await.expect("made");
         journal::format(&backend, &spec, |_, _| {}).await.expect("a fresh directory is formatted");
-        let report = journal::scan(&backend, &spec, &mut IgnoreFrames).await.expect("it is there");
+        let report = journal::scan(&backend, &spec, &mut IgnoreFrames).await.expect("the journal was just formatted");
         write_journal(&backend, spec, &report).await
     });
     let mut image = world.read_file(path).expect("written");
-    // Behind the last write is the noise of formatting; a block of it is enough.
+    // The formatting pattern follows the last write; one block of it is enough.
     image.truncate(end + BLOCK_BYTES);
     let mut torn = image.clone();
     torn[end - BLOCK_BYTES..end].fill(0);
     vec![seed("journal", "closed", &image), seed("journal", "torn", torn)]
 }
 
-/// Writes a frame of every kind; tells where the last write ends in the file.
+/// Writes a frame of every kind and returns the file position after the last write.
 async fn write_journal(backend: &MemBackend, spec: JournalSpec, report: &ScanReport) -> usize {
     const KINDS: [FrameKind; 9] = [
         FrameKind::Point,
@@ -100,9 +100,9 @@ async fn write_journal(backend: &MemBackend, spec: JournalSpec, report: &ScanRep
         FrameKind::Checkpoint,
         FrameKind::Reset,
     ];
-    let journal = Rc::new(Journal::open(backend, spec, report).await.expect("a fresh file is begun"));
+    let journal = Rc::new(Journal::open(backend, spec, report).await.expect("a fresh journal opens"));
     let (writing, (sender, ends)) = (journal.clone(), std::sync::mpsc::channel());
-    let on_durable = move |durable: journal::Durable| sender.send(durable.lsn_end).expect("somebody waits");
+    let on_durable = move |durable: journal::Durable| sender.send(durable.lsn_end).expect("the receiver is alive");
     let writer = backend.spawn(async move { writing.run_writer(on_durable).await });
     for (number, kinds) in KINDS.chunks(3).enumerate() {
         let frame = |kind: &FrameKind| Frame {
@@ -120,7 +120,7 @@ async fn write_journal(backend: &MemBackend, spec: JournalSpec, report: &ScanRep
     journal.close();
     writer.await.expect("nothing failed");
     let end = ends.try_iter().last().expect("something was written");
-    // The first file's positions begin where the journal begins.
+    // LSNs in the first file are relative to the start of the journal.
     (end.0 - ends_origin(report)) as usize
 }
 
@@ -138,7 +138,7 @@ fn segments() -> Vec<Seed> {
         for number in 0..60 {
             segments.push(stored(number));
             if number % 20 == 7 {
-                segments.flush(&backend, true, roll).await.expect("the disk is well");
+                segments.flush(&backend, true, roll).await.expect("the disk has no faults");
                 states.push(segments.state().encode());
             }
         }
@@ -147,7 +147,7 @@ fn segments() -> Vec<Seed> {
     });
     let mut seeds: Vec<_> =
         states.iter().enumerate().map(|(at, state)| seed("segment_state", format!("{at}"), state)).collect();
-    // The target takes each block for itself, under the first segment's name.
+    // The target parses each block separately, as if it belonged to the first segment.
     let index = names.iter().find(|path| path.extension().is_some_and(|kind| kind == "idx"));
     let index = world.read_file(index.expect("a segment was rolled")).expect("written");
     let blocks = index.chunks(BLOCK_BYTES).enumerate();
@@ -170,7 +170,7 @@ fn stored(number: u64) -> BatchRef {
     }
 }
 
-/// One edit in each file, and one list of several.
+/// One edit for each file, and one input with all edits.
 fn edits() -> Vec<Seed> {
     let edit = |file: usize, position: u32, run: u16| {
         let mut edit = vec![file as u8, 0x80];

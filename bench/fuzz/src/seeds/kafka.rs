@@ -1,4 +1,4 @@
-//! What Kafka's clients send: every API in its oldest and its newest version.
+//! Seeds for Kafka requests: every API in its oldest and newest version.
 
 use super::{Seed, seed};
 use flumen_kafka::examples::{example, frame};
@@ -10,7 +10,7 @@ pub(super) fn seeds() -> Vec<Seed> {
         let (first, last) = (*row.versions.start(), *row.versions.end());
         for version in [first, last] {
             let header = Header { api: row.api, version, correlation: 1 };
-            // What the targets pick API and version by.
+            // The targets select API and version by the first two bytes.
             let (picked, body) = ([place as u8, (version - first) as u8], example(header));
             let name = format!("{}-{version}", row.name);
             seeds.push(seed("kafka_request", &*name, [&picked, &body[..]].concat()));

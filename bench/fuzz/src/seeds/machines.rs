@@ -1,4 +1,4 @@
-//! Commands and snapshots of the state machines, and what a checkpoint keeps.
+//! Seeds for the replicated state machines: commands, snapshots and checkpoint state.
 
 use super::{Seed, seed};
 use crate::targets::{TOPIC_BITS, bootstrapped, cluster, members, single_node};
@@ -77,24 +77,24 @@ fn metadata() -> Vec<Seed> {
     let mut state = bootstrapped(single_node());
     seeds.push(seed("metadata_snapshot", "unborn", flumen_engine::metadata::Metadata::new().snapshot()));
     for (index, place) in [(3, 1), (4, 2)] {
-        state.apply(index, &commands[place].1.encode()).expect("it fits the state");
+        state.apply(index, &commands[place].1.encode()).expect("the command is valid in this state");
     }
     seeds.push(seed("metadata_snapshot", "tombstone", state.snapshot()));
     let mut state = bootstrapped(cluster());
     for (index, (_, command)) in (3..).zip(&commands[9..]) {
-        state.apply(index, &command.encode()).expect("it fits the state");
+        state.apply(index, &command.encode()).expect("the command is valid in this state");
     }
-    state.apply(20, &commands[2].1.encode()).expect("it fits the state");
+    state.apply(20, &commands[2].1.encode()).expect("the command is valid in this state");
     seeds.push(seed("metadata_snapshot", "cluster", state.snapshot()));
     seeds
 }
 
-/// A node joins, a partition moves there, and goes on.
+/// A node joins, and a partition is reassigned to it and then reassigned again.
 fn reassignments() -> Vec<Seed> {
     let mut state = bootstrapped(cluster());
     state
         .apply(3, &Command::FinalizeFeatures { features: FEATURE_REASSIGNMENTS }.encode())
-        .expect("it fits the state");
+        .expect("the command is valid in this state");
     let raft_group = state.view().partitions().next().expect("it has a topic").raft_group;
     let to = |nodes: [u32; 3]| {
         let places = nodes.into_iter().map(|node| (NodeId(node), ShardId(0))).collect();
@@ -115,7 +115,7 @@ fn reassignments() -> Vec<Seed> {
     let mut seeds = Vec::new();
     for (index, (name, command)) in (4..).zip(commands) {
         let bytes = command.encode();
-        state.apply(index, &bytes).expect("it fits the state");
+        state.apply(index, &bytes).expect("the command is valid in this state");
         seeds.push(seed("metadata_command", name, bytes));
     }
     seeds.push(seed("metadata_snapshot", "moves", state.snapshot()));
@@ -175,7 +175,7 @@ fn committed_offsets() -> Vec<Seed> {
     seeds
 }
 
-/// A consumer group with a static member and one without a name.
+/// A consumer group with one static and one dynamic member.
 fn generation() -> offsets::Command {
     let member = |id: &str, instance: Option<&str>| GroupMember {
         id: id.into(),

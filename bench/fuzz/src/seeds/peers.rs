@@ -1,5 +1,5 @@
-//! What nodes say to each other: every kind of message that a group of replicas comes to, of request and of answer; frames and
-//! greetings.
+//! Seeds for traffic between nodes: every kind of Raft message, RPC request and RPC response, plus peer
+//! frames and handshakes.
 
 use super::clients::batch;
 use super::{Seed, seed};
@@ -27,10 +27,10 @@ pub(super) fn seeds() -> Vec<Seed> {
     seeds
 }
 
-/// A request and an answer of each kind.
+/// A request and a response of each kind.
 fn requests() -> Vec<Seed> {
     let mut seeds: Vec<Seed> = Vec::new();
-    // Questions to consumer groups come one at a time: so many draws meet nearly all.
+    // Each sample has one consumer group request; this many samples cover nearly all kinds.
     for (request, response) in (0..20).flat_map(flumen_cores::fuzz_targets::samples) {
         for (target, frame) in [
             ("node_request", AnyRequest::encode(request, 7).expect("it is small")),
@@ -46,7 +46,7 @@ fn requests() -> Vec<Seed> {
     seeds
 }
 
-/// The bytes of its heads, counted, then its payloads.
+/// Encodes a message as its length-prefixed headers followed by its payloads.
 fn raft_message(message: &Message) -> Vec<u8> {
     let mut heads = BytesMut::new();
     message.encode(&mut heads);
@@ -54,8 +54,8 @@ fn raft_message(message: &Message) -> Vec<u8> {
     [&(heads.len() as u16).to_le_bytes()[..], &heads, &payloads.concat()].concat()
 }
 
-/// The longest message of each kind that three replicas say: two are born together, the third joins, and the leader hands
-/// over.
+/// The longest message of each kind that three replicas exchange: two bootstrap the Raft group, the third
+/// joins, and the leader transfers leadership.
 fn sample_messages() -> BTreeMap<String, Message> {
     let conf = Conf::of_voters([1, 2].map(ReplicaId));
     let bootstrap = Driver::bootstrap(SnapshotPoint { index: Index(1), term: Term(1), conf });
@@ -79,7 +79,7 @@ fn sample_messages() -> BTreeMap<String, Message> {
     longest_by_kind
 }
 
-/// Until nobody has anything to say.
+/// Delivers messages until none is left.
 fn deliver_all(group: &mut [Driver; 3], longest_by_kind: &mut BTreeMap<String, Message>) {
     loop {
         let mut messages = Vec::new();

@@ -1,4 +1,4 @@
-//! Files by themselves: one journal file, the two copies of a superblock.
+//! Targets for single files: one journal file, and the two copies of a superblock.
 
 use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
 use flumen_io::{Access, Buf, Durability, File, IoBackend, Machine};
@@ -11,7 +11,7 @@ use std::sync::mpsc;
 pub(super) fn journal(data: &[u8]) {
     let report = journal::fuzz_scan_file(data);
     for damage in &report.corruption {
-        assert!(damage.from < damage.to, "damage has a place: {damage:?}");
+        assert!(damage.from < damage.to, "a corrupt range is not empty: {damage:?}");
     }
 }
 
@@ -21,12 +21,12 @@ pub(crate) fn on_core<T: Send + 'static, F: Future<Output = T> + 'static>(
     main: impl FnOnce(MemBackend) -> F + Send + 'static,
 ) -> T {
     let (sender, receiver) = mpsc::channel();
-    let main = move |backend| async move { sender.send(main(backend).await).expect("somebody waits") };
+    let main = move |backend| async move { sender.send(main(backend).await).expect("the receiver is alive") };
     MemMachine::new(world.clone(), 1).run(vec![main]).expect("the run ends");
     receiver.try_recv().expect("the main returned")
 }
 
-/// Both copies of a superblock are these bytes; what is believed can be written and read again.
+/// Uses the input as both copies of a superblock. A superblock that loads must survive a store and a reload.
 pub(super) fn superblock(data: &[u8]) {
     let data = data.to_vec();
     on_core(&MemWorld::new(), |backend| async move {
@@ -39,13 +39,13 @@ pub(super) fn superblock(data: &[u8]) {
         assert!(block.reader_version_min <= FORMAT_VERSION, "a newer format is refused");
         assert_eq!(block.features & !FEATURES_KNOWN, 0, "unknown features are refused");
         if block.sequence < u64::MAX {
-            block.store(&backend, dir).await.expect("the disk is well");
+            block.store(&backend, dir).await.expect("the disk has no faults");
             assert_eq!(Superblock::load(&backend, dir).await, Ok(Some(block)));
         }
     });
 }
 
-/// Writes a file as long as `data`, but for a last block that is not whole.
+/// Writes `data` to a file, without its last block if that is partial.
 async fn put(backend: &MemBackend, path: &Path, data: &[u8]) {
     let file = backend.open(path, Access::WRITE).await.expect("opened");
     let whole = data.len() - data.len() % BLOCK_BYTES;

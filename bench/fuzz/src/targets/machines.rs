@@ -1,5 +1,5 @@
-//! What replicas agree on, as bytes: commands, snapshots, configurations. What is taken has one meaning and comes
-//! back the same; a command changes a state that can be saved and restored.
+//! Targets for replicated data: commands, snapshots and Raft configurations. An input that decodes must
+//! re-encode to the same bytes, and the state after a command must survive snapshot and restore.
 
 use bytes::{Bytes, BytesMut};
 use flumen_engine::metadata::{self, Init, Member, Metadata};
@@ -12,15 +12,15 @@ use flumen_model::{NodeId, Offset, RaftGroupId, UnixMillis};
 use flumen_replication::Conf;
 use uuid::Uuid;
 
-/// The topic that the commands of the corpus speak of.
+/// The topic that the corpus commands refer to.
 pub(crate) const TOPIC_BITS: u128 = 7;
 
-/// The birth of a node that is alone.
+/// The bootstrap command of a single node.
 pub(crate) fn single_node() -> Init {
     Init::fresh(Uuid::from_u128(1), Uuid::from_u128(2), 2, 0, UnixMillis(1))
 }
 
-/// The birth of three nodes.
+/// The bootstrap command of a three-node cluster.
 pub(crate) fn cluster() -> Init {
     Init::cluster(Uuid::from_u128(2), members(), UnixMillis(1))
 }
@@ -35,7 +35,7 @@ pub(crate) fn members() -> Vec<Member> {
     (1..=3).map(member).collect()
 }
 
-/// Metadata that were born, with one topic of three partitions.
+/// Bootstrapped metadata with one topic of three partitions.
 pub(crate) fn bootstrapped(init: Init) -> Metadata {
     let mut state = Metadata::new();
     let create = metadata::CreateTopic {
@@ -50,14 +50,14 @@ pub(crate) fn bootstrapped(init: Init) -> Metadata {
     for (index, command) in
         [metadata::Command::Init(init), metadata::Command::CreateTopic(create)].iter().enumerate()
     {
-        state.apply(index as u64 + 1, &command.encode()).expect("a fresh state takes it");
+        state.apply(index as u64 + 1, &command.encode()).expect("a fresh state accepts the command");
     }
     state
 }
 
 pub(super) fn metadata_command(data: &[u8]) {
     if let Ok(command) = metadata::Command::decode(data) {
-        assert_eq!(command.encode(), data, "a command has one form");
+        assert_eq!(command.encode(), data, "the encoding is canonical");
     }
     for init in [single_node(), cluster()] {
         let mut state = bootstrapped(init);
@@ -73,39 +73,40 @@ pub(super) fn metadata_command(data: &[u8]) {
     }
 }
 
-/// Version, shards, reserved and applied index: what even a refused command may change ends here.
+/// The length of the snapshot header (version, shards, reserved, applied index), which even a rejected
+/// command may change.
 const APPLIED_END: usize = 2 + 2 + 4 + 8;
 
 pub(super) fn metadata_snapshot(data: &[u8]) {
     if let Ok(state) = Metadata::restore(data) {
-        assert_eq!(state.snapshot(), data, "a state has one form");
+        assert_eq!(state.snapshot(), data, "the encoding is canonical");
     }
 }
 
 fn assert_round_trip(state: &Metadata) {
     let bytes = state.snapshot();
-    let again = Metadata::restore(&bytes).expect("what was saved is restored");
-    assert_eq!(again.snapshot(), bytes, "and is the same");
+    let again = Metadata::restore(&bytes).expect("a snapshot can be restored");
+    assert_eq!(again.snapshot(), bytes, "the restored state is equal");
 }
 
 pub(super) fn offsets_command(data: &[u8]) {
     if let Ok(command) = offsets::Command::decode(data) {
-        assert_eq!(command.encode(), data, "a command has one form");
+        assert_eq!(command.encode(), data, "the encoding is canonical");
     }
     let mut state = Offsets::new();
-    // What it did is the proposer's business; twice, for what only a second time can go wrong.
+    // The result is irrelevant here. Apply twice, to catch bugs that only a repeated command triggers.
     for index in 1..=2 {
         let _ = state.apply(index, data);
     }
     let bytes = state.snapshot();
-    let again = Offsets::restore(&bytes).expect("what was saved is restored");
-    assert_eq!(again.snapshot(), bytes, "and is the same");
-    assert_eq!(again.state_bytes(), state.state_bytes(), "its size is counted as it grows and as it is read");
+    let again = Offsets::restore(&bytes).expect("a snapshot can be restored");
+    assert_eq!(again.snapshot(), bytes, "the restored state is equal");
+    assert_eq!(again.state_bytes(), state.state_bytes(), "incremental and restored sizes agree");
 }
 
 pub(super) fn offsets_snapshot(data: &[u8]) {
     if let Ok(state) = Offsets::restore(data) {
-        assert_eq!(state.snapshot(), data, "a state has one form");
+        assert_eq!(state.snapshot(), data, "the encoding is canonical");
     }
 }
 
@@ -115,31 +116,31 @@ pub(super) fn producers(data: &[u8]) {
     assert!(table.len() <= PRODUCERS_MAX, "the table is bounded");
     let mut bytes = BytesMut::new();
     table.snapshot(&mut bytes);
-    assert!(data.ends_with(&bytes[6..]), "what is kept are the newest, as they were");
-    let again = Producers::restore(&bytes, PRODUCERS_MAX).expect("what was saved is restored");
-    assert!(again.describe().eq(table.describe()), "and is the same");
+    assert!(data.ends_with(&bytes[6..]), "the newest producers are kept unchanged");
+    let again = Producers::restore(&bytes, PRODUCERS_MAX).expect("a snapshot can be restored");
+    assert!(again.describe().eq(table.describe()), "the restored state is equal");
 }
 
 pub(super) fn share_command(data: &[u8]) {
     let Ok(Some(command)) = Command::decode(data) else { return };
-    assert_eq!(command.encode(), data, "a command has one form");
+    assert_eq!(command.encode(), data, "the encoding is canonical");
     let mut shares = Shares::default();
     let open = Command::Open { name: "jobs".into(), start: Offset(3), deletes_acknowledged: true };
     [&open, &command, &command].into_iter().for_each(|command| shares.apply(command));
-    let (_, again) = shares::split(&shares::join(Bytes::new(), &shares)).expect("what was saved is restored");
-    assert_eq!(again, shares, "and is the same");
+    let (_, again) = shares::split(&shares::join(Bytes::new(), &shares)).expect("a snapshot can be restored");
+    assert_eq!(again, shares, "the restored state is equal");
 }
 
 pub(super) fn partition_snapshot(data: &[u8]) {
     let data = Bytes::copy_from_slice(data);
     if let Ok((producers, shares)) = shares::split(&data) {
-        assert_eq!(shares::join(producers, &shares), data, "a state has one form");
+        assert_eq!(shares::join(producers, &shares), data, "the encoding is canonical");
     }
 }
 
 pub(super) fn raft_conf(data: &[u8]) {
     if let Ok(conf) = Conf::decode(data) {
-        assert_eq!(conf.encode(), data, "a configuration has one form");
+        assert_eq!(conf.encode(), data, "the encoding is canonical");
     }
 }
 
@@ -149,7 +150,7 @@ pub(super) fn group_state(data: &[u8]) {
         assert_eq!(
             RaftGroupState::decode(state.encode(), raft_group).as_ref(),
             Ok(&state),
-            "a state comes back"
+            "the state survives a round trip"
         );
     }
 }

@@ -1,5 +1,5 @@
-//! A whole node, and a stranger who speaks Kafka's protocol: what can be decoded reaches its handler. Somebody else must be
-//! served all the while.
+//! Target that sends mutated Kafka requests to a whole node, so that every request that decodes reaches its
+//! handler. A second client must still be served.
 
 use crate::chance::Chance;
 use crate::mutate::mutated;
@@ -19,14 +19,14 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// Requests of one input.
+/// The maximum number of requests in one input.
 const REQUESTS_MAX: usize = 4;
-/// So many forms of each are tried, which follow from the input: a node takes longer to start than to answer.
+/// Variants tried per request, derived from the input: starting a node costs more than serving a request.
 const VARIANTS: usize = 32;
-/// Some are asked to wait; whoever waits longer is left alone.
+/// Some requests are long polls; the client abandons a request after this time.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Where the node listens, once it does, or why it has ended.
+/// The node's Kafka address once it listens, or the error that stopped it.
 #[derive(Default)]
 struct StartObserver(OnceLock<Result<SocketAddr, Error>>);
 
@@ -42,8 +42,8 @@ impl Observer for StartObserver {
     }
 }
 
-/// Requests one behind the other on one connection: each is API, version, two bytes of length, and a body, which comes as
-/// it is and in other forms.
+/// Sends the input as consecutive requests on one connection. Each consists of API, version, a two-byte
+/// length and a body, which is sent both unchanged and mutated.
 pub(super) fn kafka_node(data: &[u8]) {
     let requests = requests(data);
     let mut machine = MemMachine::new(MemWorld::new(), 1);
@@ -52,25 +52,25 @@ pub(super) fn kafka_node(data: &[u8]) {
     let fuzzing_client = async move |backend: MemBackend| {
         let node = loop {
             match observer.0.get() {
-                Some(node) => break node.clone().expect("it starts"),
+                Some(node) => break node.clone().expect("the node starts"),
                 None => backend.sleep(Duration::from_millis(1)).await,
             }
         };
         let metadata = Header { api: Api::Metadata, version: 9, correlation: 1 };
         let probe = frame(metadata, &example(metadata));
-        let bystander = backend.connect(node).await.expect("it listens");
-        assert!(gets_response(&backend, &bystander, &probe).await, "the topics of the examples are made");
-        let mut stream = backend.connect(node).await.expect("it listens");
+        let bystander = backend.connect(node).await.expect("the node listens");
+        assert!(gets_response(&backend, &bystander, &probe).await, "the example topics are created");
+        let mut stream = backend.connect(node).await.expect("the node listens");
         for request in requests {
             if !gets_response(&backend, &stream, &request).await {
-                stream = backend.connect(node).await.expect("it listens still");
+                stream = backend.connect(node).await.expect("the node still listens");
             }
         }
-        assert!(gets_response(&backend, &bystander, &probe).await, "others are served");
+        assert!(gets_response(&backend, &bystander, &probe).await, "other clients are still served");
         handle.stop();
     };
     all.push(Box::new(move |backend| Box::pin(fuzzing_client(backend))));
-    machine.run(all).expect("the node ends when it is told to");
+    machine.run(all).expect("the node stops on request");
 }
 
 fn config() -> NodeConfig {
@@ -113,7 +113,7 @@ fn requests(mut data: &[u8]) -> Vec<Vec<u8>> {
     requests
 }
 
-/// Whether an answer comes before the connection ends or the patience.
+/// Whether a response arrives before the connection closes or the timeout expires.
 async fn gets_response(backend: &MemBackend, stream: &MemStream, request: &[u8]) -> bool {
     let response = async {
         stream.write(vec![request.to_vec().into()]).await.0.ok()?;

@@ -1,6 +1,6 @@
-//! Recovery of a whole shard from damaged files. The input is a list of edits; they are made on a directory that is
-//! always the same, and the recovery is held against what was written: nothing else is ever shown, and after one
-//! edit nothing is lost in silence.
+//! Target that recovers a whole shard from corrupt files. The input is a list of edits to a fixed data
+//! directory. Recovery must never return data that was not written, and after a single edit it must not lose
+//! data silently.
 
 mod base;
 
@@ -20,14 +20,14 @@ use std::rc::Rc;
 
 /// Bytes of one edit: file `u8`, mask `u8`, run `u16`, position `u32`, little-endian.
 pub const EDIT_BYTES: usize = 8;
-/// More edits than these are not made.
+/// Further edits are ignored.
 const EDITS_MAX: usize = 16;
 
 thread_local! {
     static BASE: Base = base::written();
 }
 
-/// The files that can be damaged, with their sizes; an edit's file is a place in this list.
+/// The files that can be corrupted, with their sizes. An edit names its file by an index into this list.
 pub fn files() -> Vec<(PathBuf, u64)> {
     BASE.with(|base| base.files.clone())
 }
@@ -45,12 +45,12 @@ impl Edit {
         let (path, size) = &files[usize::from(bytes[0]) % files.len()];
         let run = u64::from(u16::from_le_bytes([bytes[2], bytes[3]])) % BLOCK_BYTES as u64;
         let from = u64::from(u32::from_le_bytes([bytes[4], bytes[5], bytes[6], bytes[7]])) % size;
-        // One edit never reaches into a second block: a device breaks one at a time.
+        // An edit stays within one block: a device corrupts one block at a time.
         let block_end = (from + 1).next_multiple_of(BLOCK_BYTES as u64).min(*size);
         Edit { path: path.clone(), from, to: (from + run + 1).min(block_end), mask: bytes[1].max(1) }
     }
 
-    /// Makes the edit, or takes it back: twice is nothing.
+    /// Applies the edit. Applying it again undoes it.
     fn apply(&self, base: &Base) {
         for position in self.from..self.to {
             base.world.corrupt(&self.path, position, self.mask).expect("the file is there");
@@ -58,14 +58,14 @@ impl Edit {
     }
 }
 
-/// What recovery showed of one group.
+/// The recovered data of one Raft group.
 struct Recovered {
     batches: Vec<Bytes>,
-    /// It said that something is missing.
+    /// Recovery reported that data is missing.
     reports_loss: bool,
 }
 
-/// What recovery showed at all; `None` when it refused the directory with a clear error.
+/// The result of recovery; `None` if it rejected the directory with an error.
 type Outcome = Option<(BTreeMap<RaftGroupId, Recovered>, OrphanFrames, bool)>;
 
 pub(super) fn recovery(data: &[u8]) {
@@ -115,18 +115,18 @@ async fn read_all(backend: &MemBackend, log: &Rc<RaftGroupLog<MemBackend>>) -> R
 
 fn check(base: &Base, outcome: &Outcome, edits: usize) {
     let Some((groups, traces, corruption)) = outcome else {
-        assert!(edits > 0, "an unharmed directory is recovered");
+        assert!(edits > 0, "an intact directory is recovered");
         return;
     };
     for (raft_group, written) in &base.written {
         let recovered = groups.get(raft_group).map_or(&[][..], |recovered| &recovered.batches);
         assert!(
             recovered.iter().all(|batch| written.contains(batch)),
-            "group {raft_group} shows what was never written"
+            "Raft group {raft_group} has a batch that was never written"
         );
         assert!(
             recovered.is_sorted_by_key(|batch| written.iter().position(|one| one == batch)),
-            "in order, each once"
+            "batches are in order, without duplicates"
         );
         let group_reports_loss = groups
             .get(raft_group)
@@ -134,15 +134,15 @@ fn check(base: &Base, outcome: &Outcome, edits: usize) {
                 recovered.reports_loss
             });
         let reports_loss = *corruption || group_reports_loss;
-        // One broken block is always noticed; several may look like a write that a crash tore.
+        // One corrupt block is always detected; several may look like a write torn by a crash.
         let whole = recovered == written.as_slice();
         assert!(
             whole || (edits == 1 && reports_loss) || edits > 1,
-            "group {raft_group} lost acked records in silence"
+            "Raft group {raft_group} lost acked records silently"
         );
     }
     assert!(
         groups.keys().all(|raft_group| base.written.contains_key(raft_group) || edits > 0),
-        "no group from nowhere"
+        "recovery invented a Raft group"
     );
 }

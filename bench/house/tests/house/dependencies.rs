@@ -1,4 +1,4 @@
-//! Arrows between crates only run down.
+//! Checks that crates depend only on lower layers.
 
 use cargo_metadata::{DependencyKind, MetadataCommand, Package};
 use flumen_house::layers::{CRATES, Dependency, Kind, diagram, violations};
@@ -24,7 +24,7 @@ fn dependencies(package: &Package) -> Vec<Dependency> {
         to: to.name.clone(),
         kind: kind(to.kind),
     };
-    // A crate names itself to give its tests a feature.
+    // A crate depends on itself to enable a feature in its tests.
     let others = package.dependencies.iter().filter(|dependency| dependency.name != package.name.as_str());
     others.map(arrow).collect()
 }
@@ -38,19 +38,19 @@ fn dependency(from: &str, to: &str, kind: Kind) -> Dependency {
 }
 
 #[test]
-fn arrows_between_crates_only_run_down() {
+fn crates_depend_only_on_lower_layers() {
     let packages = packages();
     let dependencies: Vec<_> = packages.iter().flat_map(dependencies).collect();
     assert!(
         dependencies.contains(&dependency("flumen-engine", "flumen-log", Kind::Normal)),
-        "the arrows were found"
+        "the dependencies were found"
     );
     let violations = violations(&names(&packages), &dependencies);
     assert!(violations.is_empty(), "{}\n{}", violations.join("\n"), diagram());
 }
 
 #[test]
-fn replication_depends_on_no_crate_of_ours_and_none_depends_on_the_binary() {
+fn replication_depends_on_no_workspace_crate_and_no_crate_on_the_binary() {
     let packages = packages();
     let ours = names(&packages);
     for dependency in packages.iter().flat_map(dependencies) {
@@ -60,7 +60,7 @@ fn replication_depends_on_no_crate_of_ours_and_none_depends_on_the_binary() {
 }
 
 #[test]
-fn crates_of_ours_come_by_path_and_outside_packages_from_the_registry() {
+fn workspace_crates_come_by_path_and_other_packages_from_the_registry() {
     let packages = packages();
     let ours = names(&packages);
     for package in &packages {
@@ -68,7 +68,7 @@ fn crates_of_ours_come_by_path_and_outside_packages_from_the_registry() {
             assert_eq!(
                 dependency.path.is_some(),
                 ours.contains(&dependency.name),
-                "{} takes {} from an unexpected place",
+                "{} takes {} from an unexpected source",
                 package.name,
                 dependency.name
             );
@@ -77,7 +77,7 @@ fn crates_of_ours_come_by_path_and_outside_packages_from_the_registry() {
 }
 
 #[test]
-fn a_planted_arrow_that_runs_up_is_found_and_named() {
+fn a_forbidden_dependency_is_reported_by_name() {
     let ours: Vec<_> = CRATES.iter().map(|entry| entry.name.to_string()).collect();
     let bad = [
         dependency("flumen-replication", "flumen-model", Kind::Normal),
@@ -100,7 +100,7 @@ fn a_planted_arrow_that_runs_up_is_found_and_named() {
 }
 
 #[test]
-fn arrows_that_run_down_and_tests_that_look_around_are_fine() {
+fn downward_dependencies_and_restricted_crates_in_tests_are_allowed() {
     let ours: Vec<_> = CRATES.iter().map(|entry| entry.name.to_string()).collect();
     let good = [
         dependency("flumen", "flumen-bench", Kind::Normal),
@@ -114,13 +114,13 @@ fn arrows_that_run_down_and_tests_that_look_around_are_fine() {
 }
 
 #[test]
-fn a_crate_without_a_storey_is_found() {
+fn a_crate_without_a_layer_is_reported() {
     let violations = violations(&["flumen-attic".to_string()], &[]);
     assert!(violations.len() == 1 && violations[0].contains("flumen-attic"), "{violations:?}");
 }
 
 #[test]
-fn the_drawing_shows_every_room_once() {
+fn the_diagram_shows_every_crate_once() {
     let diagram = diagram();
     for entry in CRATES {
         assert_eq!(diagram.matches(&format!("{} (", entry.name)).count(), 1, "{}", entry.name);

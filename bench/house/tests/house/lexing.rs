@@ -1,4 +1,4 @@
-//! The small lexer that the other rules stand on.
+//! Tests of the lexer that the other checks use.
 
 use flumen_house::rust_text::{functions, parts, without_tests, words};
 
@@ -7,7 +7,7 @@ fn code_words(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn comments_and_strings_are_no_code() {
+fn comments_and_strings_are_not_code() {
     let text = r####"
         let a = "unsafe \" unsafe"; // unsafe
         /* unsafe /* unsafe */ unsafe */ let b = r#"unsafe " unsafe"#;
@@ -16,7 +16,7 @@ fn comments_and_strings_are_no_code() {
     "####;
     let words = code_words(text);
     assert!(!words.iter().any(|word| word == "unsafe"), "{words:?}");
-    assert_eq!(words.last().map(String::as_str), Some("real"), "nothing behind a string is lost");
+    assert_eq!(words.last().map(String::as_str), Some("real"), "code after a string is kept");
     assert_eq!(parts(text).comments.matches("unsafe").count(), 4);
 }
 
@@ -27,7 +27,7 @@ fn lifetimes_and_words_that_begin_like_strings_are_code() {
 }
 
 #[test]
-fn every_line_stays_where_it_was() {
+fn line_numbers_are_preserved() {
     let text = "a\n/* b\nc */ d \"e\nf\" g\n// h\ni";
     let parts = parts(text);
     assert_eq!(parts.code.lines().count(), text.lines().count());
@@ -37,7 +37,7 @@ fn every_line_stays_where_it_was() {
 }
 
 #[test]
-fn tests_inside_a_file_are_not_its_code() {
+fn inline_tests_are_blanked() {
     let code =
         "one();\n#[cfg(test)]\nmod tests;\ntwo();\n#[cfg(test)]\nmod more {\n    fn x() { y() }\n}\nthree();";
     let rest = without_tests(code);

@@ -1,5 +1,5 @@
-//! The rules of the house against the real tree. A failure names the place and the rule; nothing here is changed to
-//! make a failure go away without a reason written beside it.
+//! The workspace checks, applied to the working tree. A failure names the location and the rule. Write the
+//! reason beside any exception that you add.
 #![forbid(unsafe_code)]
 
 mod dependencies;

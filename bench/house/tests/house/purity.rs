@@ -1,9 +1,10 @@
-//! The pure rooms have no clock, no chance, no file, no socket and no thread: all of it comes in as arguments.
+//! Checks that the pure crates use no clock, entropy, file, socket or thread, and that the node uses them
+//! only through the I/O traits.
 
 use crate::{assert_no_findings, rust};
 use flumen_house::rust_text::{without_tests, words};
 
-/// Folders in which nothing but values is handled.
+/// Folders with pure code: time and randomness are passed in as arguments.
 const PURE: [&str; 6] = [
     "replication/src/",
     "engine/model/src/",
@@ -13,7 +14,7 @@ const PURE: [&str; 6] = [
     "net/client/src/core/",
 ];
 
-/// Folders that reach the machine through the host seam alone.
+/// Folders that may do I/O only through the I/O traits.
 const THROUGH_IO_TRAITS: [&str; 7] = [
     "engine/src/",
     "engine/log/src/",
@@ -24,7 +25,8 @@ const THROUGH_IO_TRAITS: [&str; 7] = [
     "net/node/src/",
 ];
 
-/// Names that stand for the machine. As whole words, so that no path and no renaming hides them.
+/// Identifiers that imply direct access to the machine. Matched as whole words, so that a path or an alias
+/// cannot hide them.
 const MACHINE: [&str; 17] = [
     "Instant",
     "SystemTime",
@@ -45,7 +47,7 @@ const MACHINE: [&str; 17] = [
     "RwLock",
 ];
 
-/// Beyond them, in pure rooms: even the seam.
+/// Also banned in pure code: the I/O traits and `async`.
 const IO_TRAITS: [&str; 2] = ["flumen_io", "async"];
 
 fn findings(folders: &[&str], banned: &[&str]) -> Vec<String> {
@@ -62,17 +64,17 @@ fn findings(folders: &[&str], banned: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn pure_rooms_know_no_machine_and_never_wait() {
+fn pure_crates_do_no_io_and_never_wait() {
     assert_no_findings("not pure", findings(&PURE, &[MACHINE.as_slice(), &IO_TRAITS].concat()));
 }
 
 #[test]
-fn a_node_reaches_the_machine_through_the_host_seam_alone() {
-    assert_no_findings("past the host seam", findings(&THROUGH_IO_TRAITS, &MACHINE));
+fn a_node_does_io_only_through_the_io_traits() {
+    assert_no_findings("bypasses the I/O traits", findings(&THROUGH_IO_TRAITS, &MACHINE));
 }
 
 #[test]
-fn every_room_under_these_rules_is_there() {
+fn every_listed_folder_exists() {
     let sources = rust();
     for folder in PURE.iter().chain(&THROUGH_IO_TRAITS) {
         assert!(

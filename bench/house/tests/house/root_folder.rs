@@ -1,4 +1,4 @@
-//! What stands in the root folder, and what no text of the project says.
+//! Checks of the root folder's entries, and that no file names a path on a developer's machine.
 
 use crate::assert_no_findings;
 use flumen_house::tree;
@@ -16,24 +16,24 @@ const ROOT_ENTRIES: [&str; 11] = [
     "systemd",
     "tuning",
 ];
-/// What a build leaves, ignored by git.
+/// Build output, ignored by git.
 const LEFT_BY_BUILDS: [&str; 1] = ["target"];
 
 #[test]
-fn the_root_folder_holds_the_storeys_the_manifests_and_dot_files_only() {
+fn the_root_folder_has_only_the_listed_entries_and_dot_files() {
     let fits = |name: &String| {
         name.starts_with('.')
             || ROOT_ENTRIES.contains(&name.as_str())
             || LEFT_BY_BUILDS.contains(&name.as_str())
     };
     assert_no_findings(
-        "not on the shelf",
+        "unexpected entry in the root folder",
         tree::top_level(&tree::root()).into_iter().filter(|name| !fits(name)).collect(),
     );
 }
 
 #[test]
-fn no_text_names_a_folder_of_somebodys_machine() {
+fn no_file_names_a_path_on_a_developers_machine() {
     let homes = ["work", "root", "home"].map(|folder| format!("/{folder}/"));
     let texts = [".rs", ".toml", ".md", ".service", ".conf", ".lock", ".yml", "run", "LICENSE"];
     let finding = |source: tree::Source| {
@@ -46,7 +46,7 @@ fn no_text_names_a_folder_of_somebodys_machine() {
             .map(move |(at, line)| format!("{path}:{at}: {}", line.trim()))
     };
     assert_no_findings(
-        "a path of one machine",
+        "a machine-specific path",
         tree::files(&tree::root(), &texts).into_iter().flat_map(finding).collect(),
     );
 }

@@ -1,24 +1,24 @@
-//! What every source file keeps: it says what it is, it has the rights of its room, it is not too long.
+//! Checks of every source file: head comment, use of `unsafe` and runtimes, and length.
 
 use crate::{assert_no_findings, rust};
 use flumen_house::rust_text::{functions, without_tests, words};
 
-/// Where `unsafe` may stand beside `engine/io`, each with its reason.
+/// Files outside `engine/io` that may use `unsafe`, each with its reason.
 const UNSAFE: [(&str, &str); 4] = [
     ("bench/src/sys.rs", "the harness pins threads and waits finer than a clock tick, outside any node"),
     ("replication/tests/memory.rs", "a counting allocator measures what a replica takes"),
     ("net/node/tests/memory.rs", "a counting allocator measures what a record takes"),
-    ("net/node/tests/common/live.rs", "a counting allocator measures what a stranger makes a node take"),
+    ("net/node/tests/common/live.rs", "a counting allocator measures what an untrusted client can make a node allocate"),
 ];
 
-/// The runtimes' names.
+/// The crate names of the async runtimes.
 const RUNTIMES: [&str; 2] = ["glommio", "io_uring"];
 
-/// The longest file, and the length that is noted in the output of these tests.
+/// The maximum file length, and the length above which the test prints a note.
 const FILE_LINES_MAX: usize = 700;
 const FILE_LINES_NOTED: usize = 500;
 
-/// The longest function outside tests. It only ever sinks.
+/// The maximum function length outside tests. Never raise it.
 const FUNCTION_LINES_MAX: usize = 80;
 
 fn is_io_crate(path: &str) -> bool {
@@ -30,10 +30,10 @@ fn may_be_unsafe(path: &str) -> bool {
 }
 
 #[test]
-fn every_file_says_what_it_is() {
+fn every_file_has_a_head_comment() {
     let silent = |text: &str| !text.starts_with("//! ");
     assert_no_findings(
-        "a file opens with `//!`: what this room is and what it must never do",
+        "a file must start with a `//!` comment that says what it is",
         rust()
             .into_iter()
             .filter(|(source, _)| silent(&source.text))
@@ -43,7 +43,7 @@ fn every_file_says_what_it_is() {
 }
 
 #[test]
-fn unsafe_and_runtimes_stay_behind_the_door_of_engine_io() {
+fn unsafe_and_runtimes_stay_in_engine_io() {
     let mut findings = Vec::new();
     for (source, parts) in rust() {
         let lines: Vec<&str> = parts.code.lines().collect();
@@ -61,16 +61,16 @@ fn unsafe_and_runtimes_stay_behind_the_door_of_engine_io() {
             }
         }
     }
-    assert_no_findings("only engine/io names a runtime or holds unsafe", findings);
+    assert_no_findings("only engine/io may name a runtime or use unsafe", findings);
 }
 
-/// A path or an import; a function may be called like a runtime.
+/// Matches only a path or an import, because a function may share a runtime's name.
 fn names_a_crate(line: &str, word: &str) -> bool {
     line.contains(&format!("{word}::")) || line.trim_start().starts_with("use ")
 }
 
 #[test]
-fn only_the_binary_and_the_floors_pick_a_real_host() {
+fn only_the_binary_and_the_benchmarks_name_a_real_io_backend() {
     const BACKENDS: [&str; 8] = [
         "glommio_host",
         "GlommioHost",
@@ -88,7 +88,7 @@ fn only_the_binary_and_the_floors_pick_a_real_host() {
         let found = words(&parts.code).filter(|(_, word)| BACKENDS.contains(word));
         findings.extend(found.map(|(line, word)| format!("{}:{line}: {word}", source.path)));
     }
-    assert_no_findings("a node is generic over its host", findings);
+    assert_no_findings("a node must be generic over its I/O backend", findings);
 }
 
 #[test]
@@ -112,16 +112,16 @@ fn every_unsafe_says_why_it_is_sound() {
             }
         }
     }
-    assert_no_findings("unsafe has a SAFETY comment within six lines above", findings);
+    assert_no_findings("unsafe needs a SAFETY comment within the six lines above", findings);
 }
 
 #[test]
-fn every_crate_but_the_door_forbids_unsafe() {
+fn every_crate_except_engine_io_forbids_unsafe() {
     let root = |path: &str| {
         path.ends_with("src/lib.rs") || path.ends_with("src/main.rs") || path.contains("src/bin/")
     };
     let excused = |path: &str| path == "engine/io/src/lib.rs";
-    // A crate with a listed exception denies instead, so that the one file can allow it.
+    // A crate with a listed exception uses `deny`, so that the one file can allow it.
     let denies = |path: &str| path == "bench/src/lib.rs";
     let mut findings = Vec::new();
     for (source, parts) in rust().into_iter().filter(|(source, _)| root(&source.path)) {
@@ -130,11 +130,11 @@ fn every_crate_but_the_door_forbids_unsafe() {
             findings.push(format!("{} has no {wanted}", source.path));
         }
     }
-    assert_no_findings("unsafe is shut out crate by crate", findings);
+    assert_no_findings("every crate must forbid unsafe code", findings);
 }
 
 #[test]
-fn nothing_is_left_for_later() {
+fn no_todo_markers_are_left() {
     let mut findings = Vec::new();
     for (source, parts) in rust() {
         let macros = ["todo", "unimplemented"].map(|name| format!("{name}!"));
@@ -160,7 +160,7 @@ fn files_stay_short() {
         if lines > FILE_LINES_MAX {
             long.push(format!("{} has {lines} lines", source.path));
         } else if lines > FILE_LINES_NOTED && !source.is_test() {
-            println!("note: {} has {lines} lines; one noun is rarely over {FILE_LINES_NOTED}", source.path);
+            println!("note: {} has {lines} lines; a file with one job is rarely over {FILE_LINES_NOTED}", source.path);
         }
     }
     assert_no_findings(&format!("over {FILE_LINES_MAX} lines"), long);

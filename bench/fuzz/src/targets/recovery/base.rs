@@ -1,5 +1,6 @@
-//! The directory that the recovery target damages: a shard with a few groups, written through the real log on a
-//! simulated machine. Some of it is in segments, some in the journal only, and all of it was acked.
+//! The data directory that the recovery target corrupts: one shard with a few Raft groups, written through
+//! the real log on a simulated machine. Some records are in segments, some only in the journal, and all were
+//! acked.
 
 use crate::targets::log::on_core;
 use bytes::Bytes;
@@ -19,12 +20,12 @@ use std::time::Duration;
 use uuid::Uuid;
 
 pub(super) const REPLICA: ReplicaId = ReplicaId(17);
-/// Value bytes of each group's records: large, middling, tiny.
+/// The record value size of each Raft group: large, medium, tiny.
 const GROUPS: [(RaftGroupId, usize); 3] =
     [(RaftGroupId(16), 9000), (RaftGroupId(17), 3000), (RaftGroupId(18), 40)];
 const BATCHES: u64 = 40;
 
-/// A closed directory and what was acked into it.
+/// A closed data directory and the batches that were acked in it.
 pub(super) struct Base {
     pub(super) world: MemWorld,
     pub(super) spec: ShardLogSpec,
@@ -49,7 +50,7 @@ impl Replay for NoMachine {
     }
 }
 
-/// Counts what became durable.
+/// Counts the writes that became durable.
 #[derive(Default)]
 struct DurableCounter {
     readys: Cell<u64>,
@@ -91,7 +92,7 @@ pub(super) fn written() -> Base {
 
 async fn write(backend: &MemBackend, spec: ShardLogSpec) -> BTreeMap<RaftGroupId, Vec<Bytes>> {
     journal::format(backend, &spec.journal_spec(), |_, _| {}).await.expect("a fresh directory is formatted");
-    let log = recover(backend, spec, &mut NoMachine).await.expect("nothing is there yet").log;
+    let log = recover(backend, spec, &mut NoMachine).await.expect("an empty journal recovers").log;
     let counter = Rc::new(DurableCounter::default());
     let events: Rc<dyn LogEvents> = counter.clone();
     let (writing, of_writer) = (log.clone(), events.clone());
@@ -110,9 +111,9 @@ async fn write(backend: &MemBackend, spec: ShardLogSpec) -> BTreeMap<RaftGroupId
             log.apply(group_log, &entry(number, batches.last().expect("just appended").clone()));
         }
         if number == BATCHES / 2 {
-            // The first group's records go to its segments, the second's stay in the journal.
-            log.checkpoint(&logs[0], &*events).await.expect("the disk is well");
-            log.checkpoint(&logs[2], &*events).await.expect("the disk is well");
+            // Flush the first and third Raft group to segments; the second one's records stay in the journal.
+            log.checkpoint(&logs[0], &*events).await.expect("the disk has no faults");
+            log.checkpoint(&logs[2], &*events).await.expect("the disk has no faults");
         }
     }
     log.close();
@@ -130,7 +131,7 @@ fn entry(number: u64, data: Bytes) -> Entry {
     Entry { index: Index(number + 2), term: Term(1), kind: EntryKind::Batch, data }
 }
 
-/// Appends the group's batch of a number: one record.
+/// Appends the batch with this number, which holds one record.
 fn append(
     log: &ShardLog<MemBackend>,
     group: &RaftGroupLog<MemBackend>,
@@ -145,7 +146,7 @@ fn append(
     assign(&mut batch, Offset(number), 1);
     let batch = Bytes::from(batch);
     let entry = entry(number, batch.clone());
-    // Raft learns with the next append that this one is committed; the last says so of itself.
+    // As in Raft, the next append carries this entry's commit index. The last entry carries its own.
     let commit = if number + 1 == BATCHES { entry.index } else { Index(entry.index.0 - 1) };
     let hard_state = Some(HardState { term: Term(1), vote: REPLICA, commit });
     log.write(
