@@ -1,5 +1,5 @@
-//! One simulated core's door: turns the seam's calls into operations on the world that complete in simulated
-//! time. Nothing real is touched.
+//! The I/O backend of one simulated core. It turns calls of the I/O traits into operations on the world that
+//! complete in simulated time, and does no real I/O.
 
 use super::channel::{MemReceiver, MemRxHalf, MemSender, MemTxHalf};
 use super::clock::CoreClock;
@@ -25,11 +25,11 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-/// What a buffer holds that the caller wanted to fill.
+/// The initial contents of a buffer that the caller has promised to fill.
 const STALE_BYTE: u8 = 0xa5;
-/// Names are looked up and changed in about this time.
+/// The base latency of path lookups and directory changes.
 const NAME_NANOS: u64 = 20_000;
-/// A flush takes about this time.
+/// The base latency of an fsync.
 pub(super) const FLUSH_NANOS: u64 = 60_000;
 
 pub(super) struct Inner {
@@ -39,7 +39,7 @@ pub(super) struct Inner {
     clock: CoreClock,
 }
 
-/// The host of a simulated core.
+/// The I/O backend of a simulated core.
 #[derive(Clone)]
 pub struct MemBackend(pub(super) Rc<Inner>);
 
@@ -49,13 +49,13 @@ impl MemBackend {
         MemBackend(Rc::new(Inner { process, world, core, clock }))
     }
 
-    /// Kills the process, all its cores at once, after so many more polls: for a moment that only the one who is in it
-    /// knows.
+    /// Kills the whole process after this many more polls, for moments that only code inside the process can
+    /// identify.
     pub fn kill_after(&self, polls: u64) {
         self.0.process.kill_after(polls);
     }
 
-    /// The world that this core lives in: to change its faults while a run goes on.
+    /// This core's world, for changing its faults during a run.
     pub fn world(&self) -> MemWorld {
         self.0.world.clone()
     }
@@ -68,12 +68,12 @@ impl MemBackend {
         RefCell::borrow_mut(&self.0.world.0.net)
     }
 
-    /// The disk is asked for a change, which may set a kill off.
+    /// Reports a disk change, which may fire a trigger.
     pub(super) fn changes(&self, target: Target<'_>) {
         self.0.process.changes(|| self.disk().target_path(target));
     }
 
-    /// An operation on the disk that takes effect when it completes, waited for or not.
+    /// A disk operation that takes effect when it completes, even if its future is dropped.
     pub(super) fn disk_op<T: 'static>(
         &self,
         target: Target<'_>,
@@ -86,7 +86,7 @@ impl MemBackend {
         self.0.process.complete_after(delay, move || effect(&mut backend.disk()))
     }
 
-    /// There and back, for a connection.
+    /// Performs the round trip of a connect.
     async fn reach(&self, address: SocketAddr) -> io::Result<End> {
         let process = &self.0.process;
         let there = self.net().delay();
@@ -144,7 +144,7 @@ impl MemBackend {
     }
 }
 
-/// How late a timer fires, in nanoseconds.
+/// Draws how late a timer fires, in nanoseconds.
 fn timer_lateness(injector: &FaultInjector) -> u64 {
     let rate = injector.faults().clock.late_timer;
     if !injector.draws(Fault::LateTimer, rate) {

@@ -1,5 +1,5 @@
-//! Channels between simulated cores: bounded, ordered, connected from both sides before either may use them.
-//! Values may be late, never lost and never out of order.
+//! Channels between simulated cores. They are bounded and ordered, and both halves must connect before either
+//! can be used. Values may be delayed, but are never lost or reordered.
 
 use super::injector::Fault;
 use super::process::Process;
@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 struct State<T> {
-    /// With the moment at which each arrives.
+    /// Each value with its arrival time.
     queue: VecDeque<(u64, T)>,
     last_arrival: u64,
     capacity: usize,
@@ -32,7 +32,7 @@ impl<T> State<T> {
     }
 }
 
-/// Halves travel between cores and must be `Send`, hence the lock, which is never contended.
+/// The halves move between cores and must be `Send`, hence the lock, which is never contended.
 struct Channel<T>(Arc<Mutex<State<T>>>);
 
 impl<T> Clone for Channel<T> {
@@ -43,10 +43,10 @@ impl<T> Clone for Channel<T> {
 
 impl<T> Channel<T> {
     fn state(&self) -> MutexGuard<'_, State<T>> {
-        self.0.lock().expect("nobody panics under this lock")
+        self.0.lock().expect("the lock is not poisoned")
     }
 
-    /// Changes the state and wakes everybody who waits on it.
+    /// Changes the state and wakes all waiters.
     fn change<R>(&self, change: impl FnOnce(&mut State<T>) -> R) -> R {
         let (result, wakers) = {
             let mut state = self.state();
@@ -68,7 +68,7 @@ impl<T> Channel<T> {
     }
 }
 
-/// Counts as one of the senders while it lives.
+/// Counts as a sender until it is dropped.
 struct Tx<T>(Channel<T>);
 
 impl<T> Clone for Tx<T> {
@@ -84,7 +84,7 @@ impl<T> Drop for Tx<T> {
     }
 }
 
-/// The receiver is there while this lives.
+/// Marks the receiver as gone when it is dropped.
 struct Rx<T>(Channel<T>);
 
 impl<T> Drop for Rx<T> {
@@ -97,10 +97,10 @@ impl<T> Drop for Rx<T> {
     }
 }
 
-/// A sender on its way to its core.
+/// A sending half that is not yet connected on its core.
 pub struct MemTxHalf<T>(Tx<T>);
 
-/// A receiver on its way to its core.
+/// A receiving half that is not yet connected on its core.
 pub struct MemRxHalf<T>(Rx<T>);
 
 /// The sending end.
@@ -147,7 +147,7 @@ impl<T> MemRxHalf<T> {
     }
 }
 
-/// How late a value is, in nanoseconds.
+/// Draws the delay of a message, in nanoseconds.
 fn lateness(process: &Process) -> u64 {
     let injector = &process.injector;
     let rate = injector.faults().cores.late_message;
@@ -166,7 +166,7 @@ impl<T: Send + 'static> MemSender<T> {
         let arrives = {
             let mut state = self.tx.0.state();
             let arrives = state.last_arrival.max(now.saturating_add(late));
-            // Whoever comes behind a late one arrives with it, at the moment that is in the list already.
+            // A value behind a delayed one arrives together with it, and that wake-up is already scheduled.
             let is_new = arrives > now && arrives > state.last_arrival;
             state.last_arrival = arrives;
             is_new.then_some(arrives)
@@ -185,7 +185,7 @@ impl<T: Send + 'static> Sender<T> for MemSender<T> {
         if state.receiver_gone {
             return Err(TrySend::Closed(value));
         }
-        // A refusal wakes nobody, else senders that wait would wake each other for ever.
+        // A failed send wakes no task; otherwise blocked senders would wake each other forever.
         if state.queue.len() >= state.capacity {
             return Err(TrySend::Full(value));
         }

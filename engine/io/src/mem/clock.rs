@@ -1,5 +1,5 @@
-//! The clocks of the simulated machine: a wall clock that may jump, and each core's own monotonic clock that may
-//! be ahead and drift. Reads the one simulated time that the executor keeps; never moves it.
+//! The clocks of the simulated machine: a wall clock that may jump, and a monotonic clock per core that may
+//! be offset and drift. Both derive from the executor's simulated time and never advance it.
 
 use super::injector::{Fault, FaultInjector};
 use std::cell::Cell;
@@ -7,20 +7,20 @@ use std::cell::Cell;
 /// The wall clock of the first simulated boot: 2025-01-01.
 const WALL_START_MS: i64 = 1_735_689_600_000;
 const MILLION: i128 = 1_000_000;
-/// Faster or slower than this would be another machine.
+/// The maximum drift; more would be unrealistic.
 const DRIFT_PPM_MAX: u32 = 500_000;
 
-/// The wall clock of the machine, which lives over its runs.
+/// The machine's wall clock, which persists across runs.
 #[derive(Debug, Default)]
 pub(super) struct WallClock {
     error_ms: Cell<i64>,
     drift_ppm: Cell<i64>,
-    /// Since when it drifts.
+    /// The time at which the drift began.
     drifts_since: Cell<u64>,
 }
 
 impl WallClock {
-    /// Milliseconds since the Unix epoch, as far as this clock knows. Jumps when it is time to.
+    /// Milliseconds since the Unix epoch according to this clock. Performs a jump if one is due.
     pub(super) fn read(&self, injector: &FaultInjector) -> i64 {
         let jump = injector.faults().clock.wall_jump;
         if injector.is_due(Fault::WallJump, jump) {
@@ -38,7 +38,7 @@ impl WallClock {
         (nanos / MILLION / MILLION) as i64
     }
 
-    /// Sets it wrong by so much from now on, and wronger as time goes by.
+    /// Sets the clock's offset and drift from now on.
     pub(super) fn set(&self, now: u64, error_ms: i64, drift_ppm: i64) {
         self.error_ms.set(error_ms);
         self.drift_ppm.set(drift_ppm);
@@ -63,7 +63,8 @@ pub(super) struct CoreClock {
 }
 
 impl CoreClock {
-    /// Draws how far a core's clock is off, when a run begins, on a machine whose clocks are all ahead by `uptime`.
+    /// Draws a core's offset and drift at the start of a run. All clocks of the machine are also ahead by
+    /// `uptime`.
     pub(super) fn draw(injector: &FaultInjector, core: usize, uptime: u64) -> CoreClock {
         let (ahead_max, drift_max) = {
             let faults = injector.faults();
@@ -82,14 +83,14 @@ impl CoreClock {
         clock
     }
 
-    /// What the clock shows at a moment of the simulated time. Never less than before.
+    /// The clock's reading at a simulated time. It never decreases.
     pub(super) fn read(&self, now: u64) -> u64 {
         let passed = now.saturating_sub(self.start);
         let drift = i128::from(passed) * i128::from(self.drift_ppm) / MILLION;
         (i128::from(now) + i128::from(self.ahead) + drift).clamp(0, i128::from(u64::MAX)) as u64
     }
 
-    /// How long of the simulated time a wait of this clock takes: never so short that the clock shows less.
+    /// Converts a wait on this clock to simulated time, rounding up so that a timer never fires early.
     pub(super) fn simulated(&self, wait: u64) -> u64 {
         if self.drift_ppm == 0 {
             return wait;
@@ -104,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_drifting_clock_never_goes_back_and_never_shows_less_than_a_timer_waited() {
+    fn a_drifting_clock_is_monotonic_and_its_timers_are_never_early() {
         for drift_ppm in [-500_000, -333, -1, 0, 1, 77, 500_000] {
             let clock = CoreClock { start: 1000, ahead: 77, drift_ppm };
             let mut before = 0;

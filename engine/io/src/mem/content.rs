@@ -1,5 +1,6 @@
-//! The bytes of one simulated file, as the device has them (durable) and as a reader sees them (live). Sectors
-//! of 512 bytes are atomic, as on the device; nothing larger is. Knows no names and no time.
+//! The contents of one simulated file, both as stored on the device (durable) and as a reader sees them
+//! (live). Sectors of 512 bytes are atomic, as on a real device; nothing larger is. This module knows neither
+//! file names nor time.
 
 mod crash;
 
@@ -8,22 +9,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
 
-/// What a device writes whole or not at all.
+/// The unit that a device writes atomically.
 pub(super) const SECTOR_BYTES: usize = 512;
 const PAGE_BYTES: usize = 4096;
 const SECTORS_PER_PAGE: u64 = (PAGE_BYTES / SECTOR_BYTES) as u64;
 
 type Sector = [u8; SECTOR_BYTES];
-/// Copies of a disk share what neither of them has written since.
+/// Copies of a disk share pages until one of them writes.
 type Page = Rc<[u8; PAGE_BYTES]>;
 
-/// Never covered by a flush: written before a flush that failed.
+/// The write number of data that no flush will ever cover, because it was written before a failed flush.
 const LOST: u64 = u64::MAX;
 
-/// Versions of a sector that are not durable, oldest first, with the number of the write that brought each.
+/// The versions of a sector that are not durable, oldest first, each with the number of its write.
 type Versions = Vec<(u64, Piece)>;
 
-/// A sector of a write; all sectors of a write share its bytes.
+/// One sector of a write. All sectors of a write share its buffer.
 #[derive(Clone, Debug)]
 struct Piece {
     write: Rc<[u8]>,
@@ -45,17 +46,18 @@ impl Piece {
 pub(super) struct Content {
     live_size: u64,
     durable_size: u64,
-    /// What is durable; a missing page is zeros.
+    /// The durable pages; a missing page is zeros.
     durable: BTreeMap<u64, Page>,
     volatile: BTreeMap<u64, Versions>,
-    /// The lowest size since the last durable one; durable sectors from here on read as zeros.
+    /// The smallest size since the last durable one. Durable sectors from there on read as zeros.
     cut_to: Option<u64>,
     flushes_in_flight: usize,
-    /// How many versions of a sector that is not durable are kept for a power loss; the last always.
+    /// The number of non-durable versions kept per sector for a power loss to choose from. The last is always
+    /// kept.
     versions_max: usize,
     /// Sectors that cannot be read before they are written again.
     bad: BTreeSet<u64>,
-    /// Which blocks take up space, one bit each.
+    /// A bitmap of the blocks that occupy space.
     allocated: Vec<u64>,
 }
 
@@ -64,12 +66,12 @@ impl Content {
         self.live_size
     }
 
-    /// Bytes of space that the file takes.
+    /// The space that the file occupies, in bytes.
     pub(super) fn allocated_bytes(&self) -> u64 {
         self.allocated.iter().map(|word| u64::from(word.count_ones())).sum::<u64>() * PAGE_BYTES as u64
     }
 
-    /// Bytes of space that a write or reservation would take on top.
+    /// The additional space that a write or an allocation would occupy.
     pub(super) fn missing_bytes(&self, position: u64, len: u64) -> u64 {
         pages(position, len).filter(|page| !self.is_allocated(*page)).count() as u64 * PAGE_BYTES as u64
     }
@@ -127,8 +129,8 @@ impl Content {
         }
     }
 
-    /// Whether a part of a page is already what the device has, and nothing newer lies over it. Makes writing
-    /// zeros ahead free.
+    /// Whether the device already holds these bytes, with no newer version over them. This makes pre-zeroing
+    /// a file free.
     fn is_same_durable(&self, at: u64, part: &[u8]) -> bool {
         let first = at / SECTOR_BYTES as u64;
         let sectors = (part.len() / SECTOR_BYTES) as u64;
@@ -145,7 +147,7 @@ impl Content {
         }
     }
 
-    /// Writes a whole durable page over which nothing newer lies, at once: what journals do all the time.
+    /// Fast path for the journal's writes: replaces a whole durable page that has no newer version over it.
     fn overwrite_page(&mut self, at: u64, part: &[u8]) -> bool {
         let Ok(bytes) = <&[u8; PAGE_BYTES]>::try_from(part) else { return false };
         let first = at / SECTOR_BYTES as u64;
@@ -177,7 +179,8 @@ impl Content {
 
     fn write_volatile(&mut self, sector: u64, piece: Piece, seq: u64) {
         let versions = self.volatile.entry(sector).or_default();
-        // Which older version a flush in flight will want is not known here: then all stay.
+        // It is not known here which older version a flush in flight will need, so all are kept during a
+        // flush.
         if self.flushes_in_flight == 0 {
             let kept = self.versions_max.saturating_sub(1);
             versions.drain(..versions.len().saturating_sub(kept));
@@ -205,7 +208,7 @@ impl Content {
         }
     }
 
-    /// What a reader sees, at most to the end of the file.
+    /// Reads the live bytes, up to the end of the file.
     pub(super) fn read(&self, position: u64, len: usize) -> Vec<u8> {
         let len = (self.live_size.saturating_sub(position)).min(len as u64) as usize;
         let mut bytes = self.read_durable(position, len);
@@ -237,7 +240,7 @@ impl Content {
         bytes
     }
 
-    /// Reserves space and grows the size; contents are zeros.
+    /// Allocates space and grows the file with zeros.
     pub(super) fn allocate(&mut self, position: u64, len: u64) {
         self.allocate_space(position, len);
         self.live_size = self.live_size.max(position + len);
@@ -279,12 +282,13 @@ impl Content {
         self.cut_to = None;
     }
 
-    /// A flush begins: from here to its end, older versions of rewritten sectors are kept.
+    /// Starts a flush. Until it ends, older versions of rewritten sectors are kept.
     pub(super) fn begin_flush(&mut self) {
         self.flushes_in_flight += 1;
     }
 
-    /// A flush ends: what was written up to number `seq` is durable, or is never sure to be if it failed.
+    /// Ends a flush. On success, writes up to number `seq` are durable. On failure, no later flush covers
+    /// them.
     pub(super) fn end_flush(&mut self, seq: u64, size: u64, success: bool) {
         self.flushes_in_flight -= 1;
         if !success {
@@ -309,12 +313,12 @@ impl Content {
         self.volatile = newer;
     }
 
-    /// A write through the page cache whose flush failed: readers see it, and no later flush covers it.
+    /// A buffered write whose flush failed: readers see it, but no later flush covers it.
     pub(super) fn write_to_cache_only(&mut self, position: u64, bytes: &[u8]) {
         self.write(position, bytes, LOST, false);
     }
 
-    /// Forgets what failed flushes left in the page cache.
+    /// Drops the data that failed flushes left in the page cache.
     pub(super) fn drop_cache(&mut self) {
         self.volatile.retain(|_, versions| {
             versions.retain(|(number, _)| *number != LOST);
@@ -322,12 +326,12 @@ impl Content {
         });
     }
 
-    /// A process that flushed is gone.
+    /// Abandons a flush whose process has died.
     pub(super) fn abandon_flush(&mut self) {
         self.flushes_in_flight -= 1;
     }
 
-    /// Whether these bytes, as a reader sees them, are there after any power loss.
+    /// Whether these live bytes would survive any power loss.
     pub(super) fn is_durable(&self, range: &Range<u64>) -> bool {
         let len = range.end.saturating_sub(range.start) as usize;
         range.end <= self.live_size.min(self.durable_size)
@@ -335,12 +339,12 @@ impl Content {
             && self.volatile.range(sectors(range.start, len)).next().is_none()
     }
 
-    /// Every process that flushed is gone.
+    /// Abandons all flushes, because their processes have died.
     pub(super) fn abandon_flushes(&mut self) {
         self.flushes_in_flight = 0;
     }
 
-    /// Keeps so many versions of each sector that is not durable, for a power loss to choose from.
+    /// Sets the number of non-durable versions kept per sector for a power loss to choose from.
     pub(super) fn set_versions_max(&mut self, versions_max: usize) {
         self.versions_max = versions_max;
     }
@@ -350,7 +354,7 @@ impl Content {
         self.bad.extend(sector..sector + sectors);
     }
 
-    /// Whether the range touches a sector that cannot be read.
+    /// Whether the range includes an unreadable sector.
     pub(super) fn is_bad(&self, position: u64, len: usize) -> bool {
         !self.bad.is_empty() && self.bad.range(sectors(position, len)).next().is_some()
     }
@@ -362,21 +366,21 @@ impl Content {
         }
     }
 
-    /// The first page from `page` on, else the first of all, that holds durable bytes within the file.
+    /// The first page with durable data within the file, searching from `page` and wrapping around.
     pub(super) fn durable_page(&self, page: u64) -> Option<u64> {
         let pages = self.live_size.min(self.durable_size).div_ceil(PAGE_BYTES as u64);
         let from = |first: u64| self.durable.range(first..pages.max(first)).next();
         from(page).or_else(|| from(0)).map(|(page, _)| *page)
     }
 
-    /// Flips the bits of `mask` in one durable byte; what is not durable stays as it is.
+    /// Flips the bits of `mask` in one durable byte. Non-durable versions are unchanged.
     pub(super) fn flip_durable_bits(&mut self, position: u64, mask: u8) {
         if let Some(page) = self.durable.get_mut(&(position / PAGE_BYTES as u64)) {
             Rc::make_mut(page)[(position % PAGE_BYTES as u64) as usize] ^= mask;
         }
     }
 
-    /// Flips the bits of `mask` in one byte, on the device and in what lies over it.
+    /// Flips the bits of `mask` in one byte, on the device and in all non-durable versions.
     pub(super) fn corrupt(&mut self, position: u64, mask: u8) {
         let offset = (position % SECTOR_BYTES as u64) as usize;
         let sector = position / SECTOR_BYTES as u64;
@@ -394,7 +398,7 @@ impl Content {
         }
     }
 
-    /// Cuts the file, durably.
+    /// Truncates the file durably.
     pub(super) fn cut(&mut self, len: u64) {
         self.truncate(len, 0);
         self.commit_cut();

@@ -1,5 +1,5 @@
-//! The contents of a simulated file against a plain model: live bytes exactly, and after a crash each sector
-//! one of the values that it may have.
+//! Property tests of simulated file contents against a simple model: live bytes must match exactly, and after
+//! a crash each sector must hold one of its allowed values.
 
 use super::content::{Content, SECTOR_BYTES, Shape};
 use super::rng::Rng;
@@ -159,7 +159,7 @@ proptest! {
     }
 
     #[test]
-    fn a_flush_makes_everything_before_it_certain(
+    fn a_flush_makes_all_earlier_writes_durable(
         steps in proptest::collection::vec(step(), 1..20),
         after in proptest::collection::vec((0..SECTORS, 1u8..), 0..5),
         seed: u64,
@@ -190,6 +190,6 @@ proptest! {
             model.write(sector, 1, byte, false);
         }
         let crashed_size = check_crash(content, &model, seed)?;
-        prop_assert!(crashed_size >= size, "the size was certain too");
+        prop_assert!(crashed_size >= size, "the size was durable too");
     }
 }

@@ -1,5 +1,5 @@
-//! Files that cannot be opened for want of a descriptor: by chance, or because a test allows no more. Nothing is done
-//! then, and the next try may succeed.
+//! File descriptor exhaustion (`EMFILE`), either as a random fault or from a limit that a test sets. The
+//! failed operation has no effect, and a retry may succeed.
 
 use super::disk::Disk;
 use super::world::MemWorld;
@@ -7,7 +7,7 @@ use std::io;
 use std::path::Path;
 
 impl Disk {
-    /// To be called by whatever opens a file or directory, before it does anything.
+    /// Every operation that opens a file or directory calls this first.
     pub(super) fn take_descriptor(&self, path: &Path) -> io::Result<()> {
         match self.open_fails(path) || self.open.values().sum::<usize>() >= self.descriptors_max {
             true => Err(io::Error::from_raw_os_error(libc::EMFILE)),
@@ -17,12 +17,13 @@ impl Disk {
 }
 
 impl MemWorld {
-    /// Allows so many open files; beyond them nothing can be opened, and no directory listed or flushed.
+    /// Limits the number of open files. At the limit, no file can be opened and no directory listed or
+    /// synced.
     pub fn set_descriptors_max(&self, max: usize) {
         self.0.disk.borrow_mut().descriptors_max = max;
     }
 
-    /// Files that are open now.
+    /// The number of open files.
     pub fn descriptors(&self) -> usize {
         self.0.disk.borrow().open.values().sum()
     }
@@ -40,7 +41,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_descriptor_nothing_is_opened_listed_or_flushed_and_all_else_goes_on() {
+    fn without_a_free_descriptor_only_open_list_and_sync_dir_fail() {
         let world = MemWorld::new();
         let main = |backend: MemBackend| async move {
             let (root, new) = (Path::new("/"), Path::new("/new"));
@@ -48,7 +49,7 @@ mod tests {
             backend.world().set_descriptors_max(1);
             assert!(is_refused(backend.open(new, Access::WRITE).await));
             assert!(is_refused(backend.list_dir(root).await) && is_refused(backend.sync_dir(root).await));
-            assert!(backend.path_kind(new).await.is_err(), "nothing was made");
+            assert!(backend.path_kind(new).await.is_err(), "no file was created");
             backend.rename(Path::new("/held"), new).await.unwrap();
             drop(held);
             assert_eq!(backend.world().descriptors(), 0);

@@ -1,5 +1,5 @@
-//! The simulated disk: names, contents, space, operations in flight and the faults that a test asked for. It
-//! says what an operation does and how long it takes; the host says when. Knows no tasks.
+//! The simulated disk: names, contents, space, operations in flight, and failures scripted by a test. It
+//! determines the effect and the latency of each operation; the backend schedules them.
 
 use super::content::{Content, Loss, SECTOR_BYTES, Shape};
 use super::disk_faults::{Target, WriteDestination};
@@ -14,9 +14,9 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// What the disk says when nobody limits it.
+/// The capacity reported when no limit is set.
 const UNLIMITED_BYTES: u64 = 1 << 40;
-/// How many writes it remembers.
+/// The number of recent writes that are remembered.
 const WRITES_REMEMBERED: usize = 256;
 
 /// The kinds of operation that a test can make fail.
@@ -26,11 +26,11 @@ pub enum DiskOp {
     Read,
     /// [`crate::File::write_at`].
     Write,
-    /// [`crate::File::sync_data`], and the flush of a directory.
+    /// [`crate::File::sync_data`], and the fsync of a directory.
     Sync,
 }
 
-/// A fault that a test asked for.
+/// A failure that a test has scripted.
 #[derive(Debug)]
 struct ScriptedFailure {
     op: DiskOp,
@@ -47,7 +47,7 @@ pub(super) struct InFlight {
 }
 
 impl InFlight {
-    /// Whether other bytes are in this range when it is done, or broken off.
+    /// Whether this write changes any byte in the range, if it completes or is torn.
     fn changes(&self, content: &Content, range: &Range<u64>) -> bool {
         let from = range.start.max(self.position);
         let to = range.end.min(self.position + self.bytes.len() as u64);
@@ -57,11 +57,11 @@ impl InFlight {
     }
 }
 
-/// A write that has begun; the disk keeps its bytes until [`Disk::finish_write`].
+/// A write in flight. The disk keeps its bytes until [`Disk::finish_write`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WriteId(u64);
 
-/// What a flush covers: fixed when it begins.
+/// The data that a flush covers, fixed when it starts.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Flush {
     inode: Inode,
@@ -69,7 +69,7 @@ pub(super) struct Flush {
     size: u64,
 }
 
-/// How many descriptors each process has of each file.
+/// The number of open descriptors per file and process.
 type Descriptors = BTreeMap<(Inode, ProcessId), usize>;
 
 fn is_open(open: &Descriptors, inode: Inode) -> bool {
@@ -86,20 +86,20 @@ pub(super) struct Disk {
     pub(super) descriptors_max: usize,
     locks: BTreeMap<PathBuf, ProcessId>,
     in_flight: BTreeMap<WriteId, InFlight>,
-    /// Flushes that are not done, by their number.
+    /// Flushes in flight, by number.
     flushing: BTreeMap<u64, (ProcessId, Inode)>,
-    /// Until when nothing that begins gets done.
+    /// No new operation completes before this time.
     pub(super) hangs_until: u64,
     scripted: Vec<ScriptedFailure>,
     space_limit: Option<u64>,
-    /// A lower limit, drawn by chance.
+    /// A temporarily lower space limit, drawn as a fault.
     pub(super) squeeze: Option<u64>,
     pub(super) versions_max: usize,
     seq: u64,
     bytes_read: u64,
-    /// Where it wrote last.
+    /// The most recent writes.
     written: VecDeque<(Inode, Range<u64>)>,
-    /// Writes since it was made.
+    /// The total number of writes.
     writes: u64,
 }
 
@@ -139,7 +139,7 @@ impl Disk {
         &mut self.tree
     }
 
-    /// How long an operation that begins now takes, in nanoseconds: a base and the transfer, at about 2 GB/s.
+    /// The latency of an operation that starts now, in nanoseconds: a base plus the transfer at about 2 GB/s.
     pub(super) fn delay(&mut self, target: Target<'_>, base_nanos: u64, bytes: usize) -> u64 {
         self.pass_time();
         let hangs = self.hangs_until.saturating_sub(self.injector.now());
@@ -174,14 +174,14 @@ impl Disk {
         }
     }
 
-    /// Forgets what [`Disk::sweep`] would, if there is anything.
+    /// Calls [`Disk::sweep`] if any file has been unlinked.
     fn forget_unknown(&mut self) {
         if self.tree.has_nameless() {
             self.sweep();
         }
     }
 
-    /// Forgets the contents that no name and no descriptor leads to, not even after a crash.
+    /// Drops the contents that no name or descriptor refers to, even after a crash.
     fn sweep(&mut self) {
         let known = self.tree.known();
         let in_flight: Vec<Inode> = self.in_flight.values().map(|write| write.inode).collect();
@@ -210,7 +210,7 @@ impl Disk {
         Space { free: limit.saturating_sub(self.used()), total }
     }
 
-    /// Bytes that files with a name or a descriptor take.
+    /// The space used by files that have a name or a descriptor.
     pub(super) fn used(&self) -> u64 {
         let counts = |inode: &Inode| self.tree.is_linked(*inode) || is_open(&self.open, *inode);
         self.files.iter().filter(|(i, _)| counts(i)).map(|(_, f)| f.allocated_bytes()).sum()
@@ -232,7 +232,7 @@ impl Disk {
         self.seq
     }
 
-    /// Writes a line of the story about a file, if anybody wants one.
+    /// Adds a line about a file to the event log, if that is enabled.
     fn log_event(&self, inode: Inode, what: impl FnOnce() -> String) {
         self.injector.log_event(|| {
             let path = self.tree.path_of(inode);
@@ -241,7 +241,7 @@ impl Disk {
         });
     }
 
-    /// Takes the fault that the next such operation on this file meets, if a test set one.
+    /// Consumes the scripted failure for this operation on this file, if there is one.
     fn take_scripted(&mut self, op: DiskOp, path: impl FnOnce(&Tree) -> Option<PathBuf>) -> bool {
         if !self.scripted.iter().any(|scripted| scripted.op == op) {
             return false;
@@ -253,7 +253,7 @@ impl Disk {
         place.map(|place| self.scripted.remove(place)).is_some()
     }
 
-    /// Hands a write to the device. From here on a crash may keep any of its sectors.
+    /// Submits a write to the device. From now on a crash may keep any of its sectors.
     pub(super) fn begin_write(
         &mut self,
         inode: Inode,
@@ -271,7 +271,7 @@ impl Disk {
         id
     }
 
-    /// The device has done the write. Gives the bytes back.
+    /// Completes a write and returns its buffer.
     pub(super) fn finish_write(&mut self, id: WriteId) -> (io::Result<()>, Vec<u8>) {
         let write = self.in_flight.remove(&id).expect("finished once");
         let inode = write.inode;
@@ -314,18 +314,18 @@ impl Disk {
         self.writes += 1;
     }
 
-    /// Where it wrote last, the newest first, in files that still have a name; of so many writes at most.
+    /// The last `max` writes, newest first, omitting files that have been unlinked.
     pub(super) fn written(&self, max: usize) -> Vec<(PathBuf, Range<u64>)> {
         let named = |(inode, place): &(Inode, Range<u64>)| Some((self.tree.path_of(*inode)?, place.clone()));
         self.written.iter().rev().take(max).filter_map(named).collect()
     }
 
-    /// Writes since it was made.
+    /// The total number of writes.
     pub(super) fn writes(&self) -> u64 {
         self.writes
     }
 
-    /// A write that broke off: each sector by its own chance, none of them durable.
+    /// A torn write: each sector is written or not at random, and none is durable.
     fn write_some(&mut self, write: &InFlight) {
         let seq = self.next_seq();
         let mut written = 0;
@@ -394,11 +394,11 @@ impl Disk {
 
     pub(super) fn truncate(&mut self, inode: Inode, len: u64) {
         let seq = self.next_seq();
-        self.log_event(inode, || format!("cut to {len}"));
+        self.log_event(inode, || format!("truncate to {len}"));
         self.content(inode).truncate(len, seq);
     }
 
-    /// Locks a file, which is created when missing.
+    /// Locks a file, creating it if necessary.
     pub(super) fn lock(&mut self, path: &Path, owner: ProcessId) -> io::Result<()> {
         let inode = self.open(path, Access::WRITE, owner)?;
         self.close(inode, owner);
@@ -415,8 +415,8 @@ impl Disk {
         }
     }
 
-    /// A process is gone: descriptors and locks with it, and each sector of a write in flight reaches the device
-    /// or not.
+    /// Releases a dead process's descriptors and locks. Each sector of its writes in flight reaches the
+    /// device or not, at random.
     pub(super) fn process_gone(&mut self, process: ProcessId) {
         let writes: Vec<_> = self.in_flight.extract_if(.., |_, write| write.owner == process).collect();
         writes.iter().for_each(|(_, write)| self.write_some(write));
@@ -428,7 +428,7 @@ impl Disk {
         self.forget_unknown();
     }
 
-    /// Power loss.
+    /// Simulates a power loss.
     pub(super) fn crash(&mut self, rng: &mut Rng) {
         let shaped = self.injector.faults().disk.shaped_crashes;
         let shape = if shaped { Shape::draw(rng, self.seq) } else { Shape::EachSector };
@@ -446,7 +446,7 @@ impl Disk {
         self.sweep();
     }
 
-    /// Whether these bytes of a file, as a reader sees them now, are there after any power loss.
+    /// Whether these live bytes of a file would survive any power loss.
     pub(super) fn is_durable(&self, path: &Path, range: &Range<u64>) -> io::Result<bool> {
         let Node::File(inode) = self.tree.find(path)? else { return Err(io::ErrorKind::IsADirectory.into()) };
         let content = &self.files[&inode];
@@ -456,7 +456,7 @@ impl Disk {
             && !in_flight.any(|write| write.changes(content, range)))
     }
 
-    /// Another disk with the same files. What is in flight is not on it.
+    /// A new disk with the same files, without the operations in flight.
     pub(super) fn copy(&self, rng: Rng, injector: Rc<FaultInjector>) -> Disk {
         let mut copy = Disk::new(rng, injector);
         (copy.tree, copy.files, copy.seq) = (self.tree.clone(), self.files.clone(), self.seq);
@@ -464,7 +464,7 @@ impl Disk {
         copy
     }
 
-    /// Bytes that were read since the disk was made.
+    /// The total number of bytes read.
     pub(super) fn bytes_read(&self) -> u64 {
         self.bytes_read
     }

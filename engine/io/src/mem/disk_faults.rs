@@ -1,5 +1,5 @@
-//! The faults of the simulated disk that are drawn from the seed: whether an operation meets one, and the harm
-//! that it does. The disk asks at each operation; what a test asked for by name is the disk's own business.
+//! The random faults of the simulated disk: whether an operation hits one, and its effect. The disk consults
+//! this module on each operation, and handles scripted failures itself.
 
 use super::content::SECTOR_BYTES;
 use super::disk::{Disk, InFlight};
@@ -9,21 +9,21 @@ use super::names::{Inode, Node};
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::path::{Path, PathBuf};
 
-/// How many versions of a sector are kept for shaped crashes.
+/// The number of versions kept per sector for shaped crashes.
 const VERSIONS_MAX: usize = 8;
-/// How many sectors go bad at once at most.
+/// The maximum number of sectors that go bad at once.
 const BAD_SECTORS_MAX: u64 = 8;
-/// How many bits that rotted while nobody looked are seen to flip at one operation; the rest at the next.
+/// The maximum number of overdue bit flips applied at one operation; the rest follow at the next.
 const BIT_FLIPS_PER_OP_MAX: u64 = 16;
 
-/// What an operation works on.
+/// The file or path that an operation works on.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Target<'a> {
     File(Inode),
     Path(&'a Path),
 }
 
-/// Where a write goes in truth.
+/// Where a write actually goes.
 pub(super) enum WriteDestination {
     AsRequested,
     Nowhere,
@@ -38,7 +38,7 @@ impl Disk {
         }
     }
 
-    /// Whether an operation meets this fault; then the path that it works on.
+    /// Draws whether an operation hits this fault, and if so returns the operation's path.
     pub(super) fn draw_fault(
         &self,
         fault: Fault,
@@ -53,7 +53,7 @@ impl Disk {
         self.target_path(target).filter(|path| matches_any(path, paths))
     }
 
-    /// How much longer than usual an operation takes, in nanoseconds.
+    /// Draws the extra latency of an operation, in nanoseconds.
     pub(super) fn slowness(&self, target: Target<'_>) -> u64 {
         let Some(path) = self.draw_fault(Fault::Slow, |disk| &disk.slow, target) else { return 0 };
         let nanos = self.injector.tail_nanos(Fault::Slow, self.injector.faults().disk.slow_max);
@@ -62,7 +62,7 @@ impl Disk {
         nanos
     }
 
-    /// Does what time has brought: rot, and a change of the free space.
+    /// Applies the time-driven faults that are due: bit rot, and changes of the free space.
     pub(super) fn pass_time(&mut self) {
         let (bit_rot, squeeze) = {
             let faults = self.injector.faults();
@@ -76,7 +76,7 @@ impl Disk {
         }
     }
 
-    /// New faults are in force.
+    /// Applies new fault settings.
     pub(super) fn faults_changed(&mut self) {
         let faults = self.injector.faults();
         if faults.disk.squeeze.every.is_zero() {
@@ -104,7 +104,7 @@ impl Disk {
         });
     }
 
-    /// Flips one bit of one durable sector of one file, if there is any that may be hit.
+    /// Flips one bit in a durable sector of an eligible file, if there is one.
     fn flip_random_bit(&mut self) {
         let paths = self.injector.faults().disk.bit_rot_paths.clone();
         let mut files = self.tree.files();
@@ -129,7 +129,8 @@ impl Disk {
         self.injector.record_corruption(Fault::BitRot, path, position, 1);
     }
 
-    /// Where a write lands. Only one within the file may go astray, so that sizes stay true.
+    /// Draws where a write goes. Only a write within the file's size may be lost or misdirected, so that
+    /// sizes stay correct.
     pub(super) fn write_destination(&mut self, write: &InFlight) -> WriteDestination {
         let len = write.bytes.len() as u64;
         if write.position + len > self.size(write.inode) {
@@ -171,7 +172,8 @@ impl Disk {
         Some(WriteDestination::At(inode, position))
     }
 
-    /// The same file as often as another of its directory, if that one holds so many bytes.
+    /// Picks the target of a misdirected write: with equal probability the same file, or a large enough file
+    /// in the same directory.
     fn victim(&mut self, inode: Inode, path: &Path, len: u64) -> Option<(PathBuf, Inode)> {
         let same = (path.to_owned(), inode);
         if self.injector.coin(Fault::MisdirectedWrite) {
@@ -191,7 +193,7 @@ impl Disk {
         Some(others.into_iter().nth(place).unwrap_or(same))
     }
 
-    /// Whether a read fails; it may spoil what it reads for all that follow.
+    /// Whether a read fails. It may also make its sectors unreadable for later reads.
     pub(super) fn read_fails(&mut self, inode: Inode, position: u64, len: usize) -> bool {
         let target = Target::File(inode);
         if let Some(path) = self.draw_fault(Fault::BadSectors, |disk| &disk.bad_sectors, target) {
@@ -225,7 +227,7 @@ impl Disk {
         self.injector.record_corruption(Fault::BadSectors, path, at, bytes);
     }
 
-    /// Whether an open finds no descriptor.
+    /// Whether an open fails with `EMFILE`.
     pub(super) fn open_fails(&self, path: &Path) -> bool {
         let failed = self.draw_fault(Fault::ExhaustedOpen, |disk| &disk.exhausted_open, Target::Path(path));
         if let Some(path) = &failed {
@@ -258,7 +260,7 @@ impl Disk {
         failed.is_some()
     }
 
-    /// After a power loss: durable names that are gone all the same.
+    /// Drops durable directory entries after a power loss, as a fault.
     pub(super) fn lose_names(&mut self) {
         let FileRate { rate, paths } = self.injector.faults().disk.vanished_name.clone();
         for (path, inode) in self.tree.files() {

@@ -1,11 +1,11 @@
-//! The story of a run: its last events as readable lines, for a seed that failed. Kept only when somebody asked
-//! for it; decides nothing and is no part of the trace.
+//! The event log of a run: its last events as readable lines, for debugging a failed seed. It is kept only on
+//! request, and affects neither the run nor its trace.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::fmt::Display;
 
-/// How many lines are kept, unless somebody wants more.
+/// The default number of lines kept.
 const LINES_MAX: usize = 400;
 
 /// The last lines.
@@ -27,7 +27,7 @@ impl EventLog {
         self.lines_max.set(lines);
     }
 
-    /// Adds a line, if anybody wants one.
+    /// Adds a line, if the log is enabled.
     pub(super) fn log_event<T: Display>(&self, now: u64, actor: &str, what: impl FnOnce() -> T) {
         if self.on.get() {
             self.add(now, actor.to_owned(), what());
@@ -42,7 +42,7 @@ impl EventLog {
         self.on.get()
     }
 
-    /// Adds a line about what somebody did, at a simulated time in nanoseconds.
+    /// Adds a line about an actor's event at a simulated time in nanoseconds.
     pub(super) fn add(&self, now: u64, actor: String, what: impl Display) {
         let line = format!("{:>6}.{:09} {actor:<8} {what}", now / 1_000_000_000, now % 1_000_000_000);
         let mut lines = self.lines.borrow_mut();

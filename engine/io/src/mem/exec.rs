@@ -1,6 +1,6 @@
-//! The simulated executor: all tasks of all cores of all processes on one thread. The seed chooses who runs next; time
-//! stands still while somebody is ready, but for a few hundred nanoseconds a poll, and then jumps to the next event.
-//! Knows nothing of disks or networks, reads no clock.
+//! The simulated executor: it runs all tasks of all cores and processes on one thread. The seed chooses which
+//! ready task runs next. While tasks are ready, time advances only by a few hundred nanoseconds per poll;
+//! then it jumps to the next event. It knows nothing of disks or networks and reads no real clock.
 
 use super::process::{Process, ProcessId};
 use super::rng::Rng;
@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 
-/// What a poll costs in simulated nanoseconds, so that a loop that only yields still sees time pass.
+/// The simulated cost of a poll in nanoseconds, so that time passes even in a loop that only yields.
 const POLL_NANOS: (u64, u64) = (100, 900);
 
 pub(super) type TaskId = u64;
@@ -37,7 +37,7 @@ impl Wake for TaskWaker {
 
     fn wake_by_ref(self: &Arc<Self>) {
         if !self.queued.swap(true, Ordering::Relaxed) {
-            self.ready.lock().expect("nobody panics under this lock").push(self.id);
+            self.ready.lock().expect("the lock is not poisoned").push(self.id);
         }
     }
 }
@@ -57,15 +57,15 @@ pub(super) enum Effect {
 }
 
 struct Event {
-    /// Goes with this process; without one it happens whoever is gone.
+    /// The event is cancelled when this process dies. Without an owner it always fires.
     owner: Option<ProcessId>,
     effect: Effect,
 }
 
-/// A place in the list of events: when, and in which order at the same moment.
+/// An event's key: its time, and its order among events at that time.
 pub(super) type EventKey = (u64, u64);
 
-/// When and why a run ends before its mains do.
+/// The limits that end a run before its mains return.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Bounds {
     pub(super) stop_at: Option<u64>,
@@ -78,11 +78,11 @@ pub(super) struct Bounds {
 pub enum Outcome {
     /// Every main returned.
     Finished,
-    /// The stop that the test had set was reached: everything in memory is gone.
+    /// The test's stop condition was reached; all memory state is lost.
     Stopped,
-    /// Nothing was ready, no event was due and mains were not done. These tasks wait.
+    /// No task was ready and no event pending, but the mains had not returned. Lists the waiting tasks.
     Deadlock(Vec<String>),
-    /// The budget of polls was used up. These tasks were ready.
+    /// The poll budget was used up. Lists the ready tasks.
     OutOfBudget(Vec<String>),
 }
 
@@ -127,7 +127,7 @@ impl Exec {
         self.polls.get()
     }
 
-    /// Polls, and events that came due: operations of the disk done, bytes arrived, timers.
+    /// The number of polls plus fired events (disk completions, arriving bytes, timers).
     pub(super) fn events(&self) -> u64 {
         self.polls.get() + self.events_fired.get()
     }
@@ -136,12 +136,12 @@ impl Exec {
         self.rng.borrow_mut().next()
     }
 
-    /// A number that no other process of this run has.
+    /// A process id that is unique within this run.
     pub(super) fn next_process(&self) -> ProcessId {
         self.next_process.replace(self.next_process.get() + 1)
     }
 
-    /// Adds a task of a process that is there.
+    /// Adds a task of a live process.
     pub(super) fn add_task(&self, process: Rc<Process>, core: usize, name: &'static str, future: TaskFuture) {
         if self.over.get() {
             return;
@@ -154,7 +154,7 @@ impl Exec {
         self.tasks.borrow_mut().insert(id, Task { process, core, name, future: Some(future), waker });
     }
 
-    /// Something happens after `delay_nanos` of simulated time, unless its owner is gone by then.
+    /// Schedules an event after `delay_nanos` of simulated time. It is cancelled if its owner dies first.
     pub(super) fn add_event(&self, owner: Option<ProcessId>, delay_nanos: u64, effect: Effect) -> EventKey {
         let key = (self.time.get().saturating_add(delay_nanos), self.next_event.get());
         self.next_event.set(key.1 + 1);
@@ -167,13 +167,13 @@ impl Exec {
         drop(event);
     }
 
-    /// Lets tasks run that were ready and had to wait.
+    /// Makes deferred tasks ready again.
     pub(super) fn make_ready(&self, tasks: Vec<TaskId>) {
-        self.ready.lock().expect("nobody panics under this lock").extend(tasks);
+        self.ready.lock().expect("the lock is not poisoned").extend(tasks);
     }
 
-    /// Runs until the mains of the first process are done or something else ends it; then drops every task, in order of
-    /// birth.
+    /// Runs until the first process's mains return or a limit is reached, then drops all tasks in spawn
+    /// order.
     pub(super) fn run(&self, first: &Process, bounds: Bounds) -> Outcome {
         let guard = ClearOnDrop(self);
         let outcome = self.run_loop(first, bounds);
@@ -229,7 +229,7 @@ impl Exec {
         true
     }
 
-    /// Jumps to the next event, but not past the moment of the stop.
+    /// Advances time to the next event, but not past the stop time.
     fn jump(&self, stop_at: Option<u64>) -> bool {
         let Some(next) = self.events.borrow().keys().next().map(|key| key.0) else { return false };
         self.time.set(next.min(stop_at.unwrap_or(u64::MAX)).max(self.time.get()));
@@ -237,7 +237,7 @@ impl Exec {
     }
 
     fn pick_ready(&self) -> Option<TaskId> {
-        let mut ready = self.ready.lock().expect("nobody panics under this lock");
+        let mut ready = self.ready.lock().expect("the lock is not poisoned");
         if ready.is_empty() {
             return None;
         }
@@ -245,9 +245,9 @@ impl Exec {
         Some(ready.swap_remove(place))
     }
 
-    /// Polls a task, unless it is over or has to wait. Gives its process.
+    /// Polls a task, unless it has finished or is deferred. Returns its process.
     fn poll(&self, id: TaskId) -> Option<Rc<Process>> {
-        // A task may be woken after its end; then there is nothing to do.
+        // A task may be woken after it has finished.
         let (process, core) =
             self.tasks.borrow().get(&id).map(|task| (Rc::clone(&task.process), task.core))?;
         if process.defers(core, id) {
@@ -294,7 +294,7 @@ impl Exec {
             .collect()
     }
 
-    /// The memory of a process is gone: drops its events, and its tasks in order of birth.
+    /// Drops a dead process's events, and its tasks in spawn order.
     pub(super) fn forget(&self, process: ProcessId) {
         let events: Vec<_> =
             self.events.borrow_mut().extract_if(.., |_, event| event.owner == Some(process)).collect();
@@ -304,7 +304,7 @@ impl Exec {
         drop(tasks);
     }
 
-    /// All memory is gone: drops events and tasks. What they spawn or start meanwhile is not run.
+    /// Drops all events and tasks. Anything that their destructors spawn or schedule never runs.
     fn clear(&self) {
         self.over.set(true);
         let events = std::mem::take(&mut *self.events.borrow_mut());
@@ -317,7 +317,8 @@ impl Exec {
     }
 }
 
-/// Clears on every way out, a panic of a task included: tasks hold the executor, and would keep it for ever.
+/// Clears the executor on every exit path, including a task's panic: tasks hold the executor and would leak
+/// it.
 struct ClearOnDrop<'a>(&'a Exec);
 
 impl Drop for ClearOnDrop<'_> {

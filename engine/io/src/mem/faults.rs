@@ -1,41 +1,40 @@
-//! What may go wrong in a simulated machine, and how often: plain data, all off by default. Every draw comes from
-//! the seed of the run, in streams that nothing else draws from, so that a fault that is off changes nothing.
-//! Decides nothing itself.
+//! The fault settings of a simulated machine: plain data, all off by default. Each fault draws from its own
+//! stream of the run's seed, so a disabled fault does not affect the run.
 
 use std::time::Duration;
 
-/// How often something befalls an operation, and how often at most.
+/// The probability that an operation hits a fault, and a limit on the total.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rate {
-    /// Of a million operations, so many are hit. Zero is never, a million always.
+    /// Faults per million operations. Zero is never, a million is always.
     pub per_million: u32,
-    /// At most so many in the life of the world; `None` is no bound.
+    /// The maximum number of faults over the world's lifetime; `None` is unlimited.
     pub max: Option<u64>,
 }
 
 impl Rate {
-    /// Hits so many of a million, without a bound.
+    /// A rate per million operations, without a limit.
     pub fn per_million(per_million: u32) -> Rate {
         Rate { per_million, max: None }
     }
 
-    /// Hits at most so many in the life of the world.
+    /// Limits the number of faults over the world's lifetime.
     pub fn at_most(self, max: u64) -> Rate {
         Rate { max: Some(max), ..self }
     }
 
-    /// Hits only files whose path contains one of these.
+    /// Restricts the fault to files whose path contains one of these.
     pub fn on(self, paths: &[&str]) -> FileRate {
         FileRate { rate: self, paths: paths.iter().map(|path| (*path).to_owned()).collect() }
     }
 }
 
-/// How often something befalls an operation on files, and on which.
+/// A fault rate for file operations, and the files that it applies to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileRate {
-    /// How often, counted over the operations on the files that `paths` names.
+    /// The rate, over the operations on matching files.
     pub rate: Rate,
-    /// Hits only files whose path contains one of these; empty is every file.
+    /// Only files whose path contains one of these are affected; empty matches all files.
     pub paths: Vec<String>,
 }
 
@@ -45,165 +44,164 @@ impl From<Rate> for FileRate {
     }
 }
 
-/// How often something happens as simulated time goes by.
+/// The frequency of a time-driven fault.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Frequency {
-    /// The mean time between two; zero is never. Each wait is drawn from nothing to twice as long.
+    /// The mean interval; zero is never. Each interval is drawn uniformly between zero and twice the mean.
     pub every: Duration,
-    /// At most so many in the life of the world; `None` is no bound.
+    /// The maximum number of faults over the world's lifetime; `None` is unlimited.
     pub max: Option<u64>,
 }
 
 impl Frequency {
-    /// Once in `every` on average, without a bound.
+    /// Once per `every` on average, without a limit.
     pub fn every(every: Duration) -> Frequency {
         Frequency { every, max: None }
     }
 
-    /// At most so many in the life of the world.
+    /// Limits the number of faults over the world's lifetime.
     pub fn at_most(self, max: u64) -> Frequency {
         Frequency { max: Some(max), ..self }
     }
 }
 
-/// Everything that may go wrong. [`Faults::default`] is a machine without faults; given to
-/// [`super::MemWorld::set_faults`] while a run goes on, it begins the healing.
+/// All fault settings. [`Faults::default`] has no faults; passing it to [`super::MemWorld::set_faults`]
+/// during a run ends them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Faults {
-    /// Of the disk.
+    /// Disk faults.
     pub disk: DiskFaults,
-    /// Of the network.
+    /// Network faults.
     pub net: NetFaults,
-    /// Of the clocks.
+    /// Clock faults.
     pub clock: ClockFaults,
-    /// Of the cores.
+    /// Core faults.
     pub cores: CoreFaults,
 }
 
-/// What may go wrong with the disk. What a power loss may do by itself, tearing at sectors and forgetting what
-/// was not flushed, needs no fault.
+/// Disk faults. A power loss always may tear writes at sector boundaries and lose unflushed data; that needs
+/// no setting.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DiskFaults {
-    /// Each power loss draws its own shape: every sector by itself (as without this), whole writes kept or lost
-    /// in any order, everything up to some write and nothing after, all, nothing. And a sector that was written
-    /// several times while not durable may come back in any of its versions.
+    /// Each power loss draws what it keeps: each sector independently (the default), whole writes in any
+    /// order, a prefix of the writes, everything, or nothing. A sector that was written several times without
+    /// a flush may come back in any of its versions.
     pub shaped_crashes: bool,
-    /// A power loss forgets a durable name of a file. Counted over the names at each power loss. Lasting.
+    /// A power loss drops a durable directory entry of a file. Drawn per file at each power loss. Permanent.
     pub vanished_name: FileRate,
-    /// A write is acknowledged and lands whole at another block of the same file, or of another file in the same
-    /// directory; what it should have written stays as it was. Never grows a file. Lasting.
+    /// A write is acknowledged but lands whole at another block of the same file, or of another file in the
+    /// same directory; its target stays unchanged. It never grows a file. Permanent.
     pub misdirected_write: FileRate,
-    /// A write is acknowledged and never happens. Lasting.
+    /// A write is acknowledged but never performed. Permanent.
     pub lost_write: FileRate,
-    /// Bits of durable sectors flip, one at a time. Lasting.
+    /// Single bits in durable sectors flip. Permanent.
     pub bit_rot: Frequency,
-    /// Rot hits only files whose path contains one of these; empty is every file.
+    /// Bit rot affects only files whose path contains one of these; empty matches all files.
     pub bit_rot_paths: Vec<String>,
     /// A read fails with `EIO`; the next may succeed.
     pub read_error: FileRate,
-    /// Up to 8 sectors under a read go bad: every read that touches them fails with `EIO` until they are written
-    /// again. Lasting.
+    /// Up to 8 sectors under a read go bad: every read of them fails with `EIO` until they are rewritten.
+    /// Permanent.
     pub bad_sectors: FileRate,
-    /// A write fails with `EIO` after some of its sectors were written, none of them durable.
+    /// A write fails with `EIO` after some of its sectors were written, none of them durably.
     pub write_error: FileRate,
-    /// The filesystem has no direct I/O, so a durable write that fails is a failed flush: all of it stays readable until
-    /// [`crate::File::drop_cache`], and no later flush makes it durable.
+    /// The filesystem has no direct I/O, so a failed durable write is a failed fsync: its data stays readable
+    /// until [`crate::File::drop_cache`], and no later fsync makes it durable.
     pub page_cache: bool,
-    /// A flush of a file fails with `EIO`. What it should have covered is never sure to be durable, though a later
-    /// flush may succeed and lies (Linux marks the pages clean).
+    /// A file's fsync fails with `EIO`. The data that it should have covered is never guaranteed to be
+    /// durable, even if a later fsync succeeds (Linux marks the pages clean).
     pub flush_error: FileRate,
-    /// A file cannot be opened, nor a directory listed or flushed, for want of a descriptor (`EMFILE`). Nothing was changed,
-    /// and the next try may succeed.
+    /// Opening a file, or listing or syncing a directory, fails with `EMFILE`. Nothing changes, and a retry
+    /// may succeed.
     pub exhausted_open: FileRate,
-    /// A flush of a directory fails with `EIO`: its names are not sure before a later one succeeds.
+    /// A directory's fsync fails with `EIO`. Its entries are not durable until a later one succeeds.
     pub dir_flush_error: FileRate,
-    /// An operation takes much longer.
+    /// An operation has high latency.
     pub slow: FileRate,
-    /// How much longer at most; the time is drawn with a heavy tail from 1 ms on.
+    /// The maximum extra latency, drawn with a heavy tail from 1 ms up.
     pub slow_max: Duration,
-    /// The free space changes: by turns it shrinks to at most [`DiskFaults::squeeze_free_most`] and comes back.
+    /// The free space alternately shrinks to at most [`DiskFaults::squeeze_free_max`] and returns.
     pub squeeze: Frequency,
-    /// How many bytes stay free at most when the space shrinks; drawn from zero to this.
+    /// The free space while it is shrunk is drawn between zero and this many bytes.
     pub squeeze_free_max: u64,
 }
 
-/// What may go wrong with connections. Each connection draws its luck when it is made: only those that are hit
-/// can meet any of these later, so that a run is never all dead.
+/// Network faults. Each connection draws at creation whether it is exposed to faults at all, so that some
+/// connections always work.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NetFaults {
-    /// Of a million connections, so many can be hit.
+    /// Exposed connections per million.
     pub hit_per_million: u32,
-    /// Hits only connections to these ports; empty is every port.
+    /// Only connections to these ports are exposed; empty matches all ports.
     pub ports: Vec<u16>,
-    /// A connect that can be hit is refused.
+    /// An exposed connect is refused.
     pub refused_connect: Rate,
-    /// A connect that can be hit ends with `TimedOut` after [`NetFaults::connect_timeout`].
+    /// An exposed connect fails with `TimedOut` after [`NetFaults::connect_timeout`].
     pub lost_connect: Rate,
-    /// How long a connect that nobody answers takes to fail; zero is 5 s.
+    /// The timeout of an unanswered connect; zero means 5 s.
     pub connect_timeout: Duration,
-    /// A send arrives late, and so does everything behind it in the same direction.
+    /// A send is delayed, and with it everything after it in the same direction.
     pub stall: Rate,
-    /// How late at most; drawn with a heavy tail from 1 ms on.
+    /// The maximum delay, drawn with a heavy tail from 1 ms up.
     pub stall_max: Duration,
-    /// At a send, both ends are reset, and the bytes on their way are lost.
+    /// At a send, both ends are reset and the bytes in flight are lost.
     pub reset: Rate,
-    /// In the middle of a send, both ends are reset: its beginning arrives, the rest never does.
+    /// Both ends are reset in the middle of a send: only a prefix of it arrives.
     pub broken_send: Rate,
-    /// At a send, the direction ends behind it: the peer reads the end, the sender can write no more, the other
-    /// direction goes on.
+    /// One direction closes after a send: the peer reads EOF and the sender can no longer write. The other
+    /// direction stays open.
     pub half_close: Rate,
-    /// From a send on, one direction brings nothing: neither bytes nor the end nor a reset. The sender can write
-    /// until the buffers are full. Ends when this is set to zero: then what was held arrives.
+    /// From a send on, one direction delivers nothing: no bytes, EOF or reset. The sender can write until the
+    /// buffers are full. Setting the rate to zero ends the cut, and the held data arrives.
     pub one_way_cut: Rate,
-    /// Like a cut, of both directions.
+    /// Like `one_way_cut`, in both directions.
     pub black_hole: Rate,
-    /// Like a black hole, for ever: no healing ends it.
+    /// Like `black_hole`, but permanent: clearing the faults does not end it.
     pub dead: Rate,
 }
 
-/// What may go wrong with clocks and timers.
+/// Clock and timer faults.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClockFaults {
     /// The wall clock jumps, forward or back.
     pub wall_jump: Frequency,
-    /// How far the wall clock is wrong at most, and so the longest jump is twice that; drawn with a heavy tail
-    /// from 1 ms on.
+    /// The maximum wall clock error, drawn with a heavy tail from 1 ms up. The longest jump is twice that.
     pub wall_error_max: Duration,
-    /// Each core's own monotonic clock is ahead by a constant that is drawn from zero to this when a run begins.
-    /// Kinder machines have one clock for all cores ([`crate::Mono`]): use it to find who counts on that.
+    /// Each core's monotonic clock is ahead by a constant between zero and this, drawn at the start of a run.
+    /// Real machines usually have one clock for all cores ([`crate::Mono`]); this finds code that relies on
+    /// that.
     pub core_ahead_max: Duration,
-    /// Each core's own monotonic clock, and its timers with it, is faster or slower by a constant that is drawn up
-    /// to so many parts in a million when a run begins; at most 500,000.
+    /// Each core's monotonic clock and timers drift by up to this many parts per million (at most 500,000),
+    /// drawn at the start of a run.
     pub core_drift_ppm_max: u32,
     /// A timer fires late.
     pub late_timer: Rate,
-    /// How late at most; drawn with a heavy tail from 1 ms on.
+    /// The maximum delay, drawn with a heavy tail from 1 ms up.
     pub late_timer_max: Duration,
 }
 
-/// What may go wrong with cores.
+/// Core faults.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CoreFaults {
-    /// Before a poll, its core stalls: none of its tasks runs while the others go on. Counted over polls.
+    /// A core stalls before a poll: none of its tasks runs while the other cores continue. Drawn per poll.
     pub stall: Rate,
-    /// For how long at most; drawn with a heavy tail from 1 ms on.
+    /// The maximum stall, drawn with a heavy tail from 1 ms up.
     pub stall_max: Duration,
-    /// A message to another core arrives late, and so does everything behind it in the same channel.
+    /// A message to another core is delayed, and with it everything after it in the same channel.
     pub late_message: Rate,
-    /// How late at most; drawn with a heavy tail from 1 ms on.
+    /// The maximum delay, drawn with a heavy tail from 1 ms up.
     pub late_message_max: Duration,
 }
 
-/// Lasting harm that a fault did to what is stored: whoever checks a run may excuse what was lost by this, and
-/// nothing else.
+/// Permanent corruption of stored data by a fault. A checker may excuse losses in this range, and no others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Corruption {
-    /// Which fault did it, by its name in [`super::FaultCounts`].
+    /// The fault's name in [`super::FaultCounts`].
     pub fault: &'static str,
-    /// The file, by the name that it had at that time.
+    /// The file's path at that time.
     pub path: std::path::PathBuf,
-    /// The first byte that was hit.
+    /// The first affected byte.
     pub position: u64,
-    /// How many bytes were hit.
+    /// The number of affected bytes.
     pub len: u64,
 }

@@ -1,5 +1,5 @@
-//! Files and buffers of the simulated host. Checks what the seam demands of a direct file, as strictly as a
-//! real device would.
+//! Files and buffers of the simulated backend. They enforce the direct I/O rules of the I/O traits as
+//! strictly as a real device.
 
 use super::backend::{FLUSH_NANOS, MemBackend};
 use super::disk_faults::Target;
@@ -17,7 +17,7 @@ const WRITE_NANOS: u64 = 40_000;
 const DURABLE_WRITE_NANOS: u64 = 80_000;
 const META_NANOS: u64 = 30_000;
 
-/// A buffer of the simulated host.
+/// A buffer of the simulated backend.
 pub struct MemBuf(Vec<u8>);
 
 impl MemBuf {
@@ -48,7 +48,7 @@ impl Drop for Open {
     }
 }
 
-/// A file of the simulated host.
+/// A file of the simulated backend.
 #[derive(Clone)]
 pub struct MemFile(Rc<Open>);
 
@@ -73,7 +73,7 @@ impl MemFile {
         backend.changes(Target::File(self.0.inode));
         let len = buf.0.len();
         let id = backend.disk().begin_write(self.0.inode, position, buf.0, durable, backend.0.process.id);
-        // The descriptor stays open until the operation is done, whoever still waits for it.
+        // The descriptor stays open until the operation completes, even if the caller drops the future.
         let open = Rc::clone(&self.0);
         let nanos = if durable { DURABLE_WRITE_NANOS } else { WRITE_NANOS };
         Ok(backend.disk_op(Target::File(self.0.inode), nanos, len, move |disk| {

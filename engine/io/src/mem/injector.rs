@@ -1,5 +1,5 @@
-//! Chance and its book: draws the faults of a simulated machine from the seed, each kind in a stream of its own,
-//! counts what it let happen and keeps the story. Does no harm itself: disk, network, clocks and cores do.
+//! The fault injector: it draws a simulated machine's faults from the seed, with one RNG stream per kind,
+//! counts them, and writes the event log. The disk, network, clocks and cores apply the effects.
 
 use super::event_log::EventLog;
 use super::faults::{Corruption, Faults, Frequency, Rate};
@@ -12,18 +12,18 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How often each fault happened since the world was made, by name; those that never happened too.
+/// How often each fault has occurred since the world was created, by name, including zero counts.
 pub type FaultCounts = BTreeMap<&'static str, u64>;
 
-/// Says whether lasting harm may be done to `len` bytes of a file at a position.
+/// Decides whether `len` bytes of a file at a position may be permanently corrupted.
 pub type CorruptionHook = Box<dyn FnMut(&Path, u64, u64) -> bool>;
 
-/// The shortest time of a heavy-tailed draw.
+/// The minimum duration of a heavy-tailed draw.
 const TAIL_FROM_NANOS: u64 = 1_000_000;
 /// Fault streams are salted with this and the number of the fault.
 const FAULT_SALT: u64 = 100;
 
-/// What can happen.
+/// The kinds of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(usize)]
 pub(super) enum Fault {
@@ -106,7 +106,7 @@ impl Fault {
     }
 }
 
-/// A fault's stream, how often it happened, and when it is due if time brings it.
+/// A fault's RNG stream, its count and, for time-driven faults, when it is next due.
 #[derive(Debug)]
 struct FaultStream {
     rng: Rng,
@@ -114,21 +114,21 @@ struct FaultStream {
     due: Option<u64>,
 }
 
-/// The chance of one world. Disk, network, cores and hosts share it.
+/// The fault injector of one world, shared by its disk, network, cores and backends.
 pub(super) struct FaultInjector {
     faults: RefCell<Faults>,
     streams: RefCell<Vec<FaultStream>>,
     corruptions: RefCell<Vec<Corruption>>,
     may_corrupt: RefCell<Option<CorruptionHook>>,
     trace: RefCell<Rc<Trace>>,
-    /// One for all machines of a run.
+    /// The simulated time, shared by all machines of a run.
     now: Rc<Cell<u64>>,
-    /// Since when faults come with time: the beginning of the run or of these faults.
+    /// The origin for time-driven faults: the start of the run or of the current settings.
     since: Cell<u64>,
     pub(super) event_log: Rc<EventLog>,
-    /// Whose task runs: the process and the core; `None` is the machine itself.
+    /// The process and core of the running task; `None` for the machine itself.
     acting: RefCell<Option<(Rc<str>, usize)>>,
-    /// Which machine it is, in trace and story; 0 and no name when there is only one.
+    /// The machine's index and name for the trace and the event log; 0 and empty for a single machine.
     machine: (u64, String),
 }
 
@@ -145,7 +145,7 @@ impl std::fmt::Debug for FaultInjector {
 }
 
 impl FaultInjector {
-    /// The fate of a machine that shares time and story with others.
+    /// The injector of a machine that shares time and the event log with others.
     pub(super) fn of_machine(
         machine: (u64, String),
         now: Rc<Cell<u64>>,
@@ -176,7 +176,7 @@ impl FaultInjector {
         }
     }
 
-    /// A run begins at a moment: draws from its seed, and goes into its trace.
+    /// Starts a run at time `now`, with its seed and its trace.
     pub(super) fn begin_run(&self, seed: u64, now: u64, trace: Rc<Trace>) {
         self.reseed(seed);
         self.now.set(now);
@@ -184,7 +184,7 @@ impl FaultInjector {
         *self.trace.borrow_mut() = trace;
     }
 
-    /// A power loss begins, with a seed of its own.
+    /// Reseeds for a power loss, which has its own seed.
     pub(super) fn begin_crash(&self, seed: u64) {
         self.reseed(seed);
     }
@@ -212,7 +212,7 @@ impl FaultInjector {
         *self.may_corrupt.borrow_mut() = hook;
     }
 
-    /// Whether an operation meets this fault. Says nothing to anybody: see [`Fate::happened`].
+    /// Draws whether an operation hits this fault. It records nothing: see [`FaultInjector::record`].
     pub(super) fn draws(&self, fault: Fault, rate: Rate) -> bool {
         if rate.per_million == 0 {
             return false;
@@ -222,7 +222,7 @@ impl FaultInjector {
             && rate.max.is_none_or(|max| stream.occurrences < max)
     }
 
-    /// Whether the fault is due by the time that has passed; what was missed before is not made up for.
+    /// Whether a time-driven fault is due. Missed occurrences are skipped.
     pub(super) fn is_due(&self, fault: Fault, frequency: Frequency) -> bool {
         let is_due = self.times_due(fault, frequency, 1) == 1;
         if is_due && let Some(due) = &mut self.streams.borrow_mut()[fault as usize].due {
@@ -231,7 +231,7 @@ impl FaultInjector {
         is_due
     }
 
-    /// How often the fault is due by the time that has passed, `most` times at most; the rest stays due.
+    /// How many occurrences of a time-driven fault are due, up to `max`. The rest stay due.
     pub(super) fn times_due(&self, fault: Fault, frequency: Frequency, max: u64) -> u64 {
         if frequency.every.is_zero() {
             return 0;
@@ -250,17 +250,17 @@ impl FaultInjector {
         times
     }
 
-    /// A number under `end` from the fault's own stream.
+    /// A number below `end` from the fault's own stream.
     pub(super) fn below(&self, fault: Fault, end: u64) -> u64 {
         self.streams.borrow_mut()[fault as usize].rng.below(end)
     }
 
-    /// Heads or tails from the fault's own stream.
+    /// A random boolean from the fault's own stream.
     pub(super) fn coin(&self, fault: Fault) -> bool {
         self.below(fault, 2) == 1
     }
 
-    /// A time with a heavy tail in nanoseconds: each doubling from 1 ms to `most` is as likely as any other.
+    /// A heavy-tailed duration in nanoseconds: each doubling from 1 ms to `max` is equally likely.
     pub(super) fn tail_nanos(&self, fault: Fault, max: Duration) -> u64 {
         let max = max.as_nanos().min(u128::from(u64::MAX / 4)) as u64;
         if max <= TAIL_FROM_NANOS {
@@ -271,26 +271,26 @@ impl FaultInjector {
         low + self.below(fault, (max - low).min(low) + 1)
     }
 
-    /// A fault happened: counts it, and tells trace and story.
+    /// Records a fault in the counts, the trace and the event log.
     pub(super) fn record<T: Display>(&self, fault: Fault, detail: u64, what: impl FnOnce() -> T) {
         self.streams.borrow_mut()[fault as usize].occurrences += 1;
         self.trace.borrow().event(EventKind::Fault, self.machine.0 << 32 | fault as u64, detail);
         self.log_event(|| format!("FAULT {}: {}", fault.name(), what()));
     }
 
-    /// Counts what is no fault that was drawn, but what a power loss or a kill may do anyway.
+    /// Counts an effect that was not drawn as a fault, but that any power loss or kill may have.
     pub(super) fn count(&self, fault: Fault, times: u64) {
         self.streams.borrow_mut()[fault as usize].occurrences += times;
     }
 
-    /// Writes a line of the story, if anybody wants one.
+    /// Adds a line to the event log, if that is enabled.
     pub(super) fn log_event<T: Display>(&self, what: impl FnOnce() -> T) {
         if self.event_log.is_on() {
             self.event_log.add(self.now.get(), self.actor(), what());
         }
     }
 
-    /// Whose task runs from now on.
+    /// Sets the process and core of the running task.
     pub(super) fn set_acting(&self, acting: Option<(&Rc<str>, usize)>) {
         *self.acting.borrow_mut() = acting.map(|(process, core)| (Rc::clone(process), core));
     }
@@ -307,12 +307,12 @@ impl FaultInjector {
         }
     }
 
-    /// Whether the simulator lets these bytes be harmed for good.
+    /// Whether the corruption hook allows these bytes to be permanently corrupted.
     pub(super) fn may_corrupt(&self, path: &Path, position: u64, len: u64) -> bool {
         self.may_corrupt.borrow_mut().as_mut().is_none_or(|hook| hook(path, position, len))
     }
 
-    /// Writes down lasting harm.
+    /// Records a permanent corruption.
     pub(super) fn record_corruption(&self, fault: Fault, path: PathBuf, position: u64, len: u64) {
         self.corruptions.borrow_mut().push(Corruption { fault: fault.name(), path, position, len });
     }
@@ -326,12 +326,12 @@ impl FaultInjector {
     }
 }
 
-/// A core of a process, for a person.
+/// A readable name for a core of a process.
 pub(super) fn core_name(process: &str, core: usize) -> String {
     if process.is_empty() { format!("core {core}") } else { format!("{process} core {core}") }
 }
 
-/// Whether one of `paths` is in `path`; none of them is all.
+/// Whether `path` contains one of `paths`. An empty list matches every path.
 pub(super) fn matches_any(path: &Path, paths: &[String]) -> bool {
     if paths.is_empty() {
         return true;

@@ -1,4 +1,4 @@
-//! The simulated machine: several cores on one thread, run by a seed over a [`MemWorld`].
+//! The simulated machine: several cores on one thread, scheduled by a seed, over a [`MemWorld`].
 
 use super::backend::MemBackend;
 use super::channel::{MemRxHalf, MemTxHalf, channel};
@@ -14,7 +14,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// What passes between two runs, so that wall clocks and monotonic ones move on.
+/// The simulated time between two runs, so that wall and monotonic clocks advance.
 pub(super) const REBOOT_NANOS: u64 = 1_000_000_000;
 
 /// One run of the simulated machine.
@@ -27,30 +27,30 @@ pub struct MemMachine {
 }
 
 impl MemMachine {
-    /// A machine over `world`, every choice of which comes from `seed`.
+    /// A machine over `world` whose random choices all come from `seed`.
     pub fn new(world: MemWorld, seed: u64) -> MemMachine {
         MemMachine { world, seed, stop_after: None, bounds: Bounds::default(), trigger: None }
     }
 
-    /// Kills the process after so much simulated time: all tasks are dropped, memory is gone, the world stays.
+    /// Kills the process after this much simulated time. All tasks are dropped; the world persists.
     pub fn stop_after(mut self, time: Duration) -> MemMachine {
         self.stop_after = Some(time);
         self
     }
 
-    /// Kills the process after so many polls.
+    /// Kills the process after this many polls.
     pub fn stop_after_polls(mut self, polls: u64) -> MemMachine {
         self.bounds.stop_after_polls = Some(polls);
         self
     }
 
-    /// Kills the process soon after a certain change of its disk, if it comes to that.
+    /// Kills the process shortly after a matching disk change, if it makes one.
     pub fn stop_at_change(mut self, trigger: DiskTrigger) -> MemMachine {
         self.trigger = Some(trigger);
         self
     }
 
-    /// Fails the run after so many polls: something turns in circles.
+    /// Fails the run after this many polls, to detect livelocks.
     pub fn poll_budget(mut self, polls: u64) -> MemMachine {
         self.bounds.poll_budget = Some(polls);
         self
@@ -64,8 +64,8 @@ impl Machine for MemMachine {
         channel(capacity)
     }
 
-    /// Ends well when the mains return and when the test's stop is reached (see [`MemWorld::last_run`]); fails
-    /// on a deadlock, naming the tasks that wait, and on a used up budget.
+    /// Succeeds when the mains return or the test's stop condition is reached (see [`MemWorld::last_run`]).
+    /// Fails on a deadlock, naming the waiting tasks, and when the poll budget is used up.
     fn run<M, F>(self, mains: Vec<M>) -> io::Result<()>
     where
         M: FnOnce(MemBackend) -> F + Send + 'static,
@@ -96,7 +96,7 @@ impl Machine for MemMachine {
     }
 }
 
-/// Gives each core of a process its main.
+/// Spawns one main per core of a process.
 pub(super) fn add_mains<M, F>(process: &Rc<Process>, world: &MemWorld, mains: Vec<M>)
 where
     M: FnOnce(MemBackend) -> F + 'static,
@@ -109,7 +109,7 @@ where
     }
 }
 
-/// What a run's end says to a test.
+/// Converts a run's outcome to a result for the test.
 pub(super) fn verdict(outcome: Outcome, polls: u64) -> io::Result<()> {
     match outcome {
         Outcome::Finished | Outcome::Stopped => Ok(()),

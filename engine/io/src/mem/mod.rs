@@ -1,7 +1,8 @@
-//! A machine in memory, or several: disk, network, clock and scheduler from one seed, on one thread. It behaves like the
-//! real host as far as the seam promises anything, and is free where it promises nothing. Never touches the
-//! real machine; same world, same seed, same run. [`MemMachine`] runs one machine until it ends; in a [`MemCluster`]
-//! machines and processes come and go while others run.
+//! The in-memory I/O backend: one or several machines whose disks, network, clocks and scheduler are
+//! simulated from one seed on one thread. It behaves like a real backend wherever the I/O traits give a
+//! guarantee, and varies randomly where they give none. It does no real I/O, and the same world and seed give
+//! the same run. [`MemMachine`] runs one machine to completion; in a [`MemCluster`], machines and processes
+//! start and stop while others run.
 
 #![forbid(unsafe_code)]
 

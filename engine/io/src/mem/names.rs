@@ -1,6 +1,6 @@
-//! The directory tree of the simulated disk: what processes see now, and what is durable. A change of names
-//! (create, rename, unlink) is durable only after its directory was synced; a crash keeps or loses each change
-//! whole, by its own chance. Knows inode numbers, not contents.
+//! The directory tree of the simulated disk, both live and durable. A create, rename or unlink is durable
+//! only after its directory is synced; a crash keeps or loses each unsynced change as a whole, at random. It
+//! knows inode numbers, not contents.
 
 use super::rng::Rng;
 use crate::traits::PathKind;
@@ -13,7 +13,7 @@ pub(super) type Inode = u64;
 
 const ROOT: Inode = 0;
 
-/// What a name leads to.
+/// The target of a directory entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Node {
     File(Inode),
@@ -30,7 +30,7 @@ impl Node {
 
 type Names = BTreeMap<OsString, Node>;
 
-/// One name's new meaning; `None` is no meaning.
+/// The new target of one directory entry; `None` removes the entry.
 #[derive(Clone, Debug)]
 struct NameUpdate {
     directory: Inode,
@@ -38,7 +38,7 @@ struct NameUpdate {
     node: Option<Node>,
 }
 
-/// What one call changed, kept or lost as a whole, like a journaled filesystem does.
+/// The updates of one call, kept or lost atomically as in a journaling filesystem.
 #[derive(Clone, Debug)]
 struct Change {
     number: u64,
@@ -48,11 +48,12 @@ struct Change {
 #[derive(Clone, Debug)]
 pub(super) struct Tree {
     live: BTreeMap<Inode, Names>,
-    /// Where each inode is now: every one has one name at most.
+    /// The current directory and name of each inode. There are no hard links.
     place: BTreeMap<Inode, (Inode, OsString)>,
-    /// Files that have lost their name, but may get it back by a crash.
+    /// Unlinked files, which a crash may link again.
     nameless: BTreeSet<Inode>,
-    /// With the number of the change that made each, so that an older one applied later changes nothing.
+    /// Each durable entry with the number of its change, so that applying an older change later has no
+    /// effect.
     durable: BTreeMap<(Inode, OsString), (u64, Option<Node>)>,
     pending: Vec<Change>,
     next_inode: Inode,
@@ -137,7 +138,7 @@ impl Tree {
         self.next_change += 1;
     }
 
-    /// Creates an empty file whose name was free.
+    /// Creates an empty file under an unused name.
     pub(super) fn create_file(&mut self, path: &Path) -> io::Result<Inode> {
         let (directory, name) = self.split(path)?;
         let inode = self.new_inode();
@@ -237,7 +238,7 @@ impl Tree {
         files
     }
 
-    /// The path that a file has now.
+    /// The current path of a file.
     pub(super) fn path_of(&self, inode: Inode) -> Option<PathBuf> {
         let mut names = Vec::new();
         let mut at = inode;
@@ -259,7 +260,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Whether a path leads to what it leads to now after any power loss.
+    /// Whether the path would resolve to the same inode after any power loss.
     pub(super) fn is_durable(&self, path: &Path) -> bool {
         let mut directory = ROOT;
         for name in path.iter().skip_while(|name| *name == "/") {
@@ -287,7 +288,7 @@ impl Tree {
         }
     }
 
-    /// A durable name of a file is gone, though nobody removed it.
+    /// Drops a durable directory entry, as a fault.
     pub(super) fn lose(&mut self, path: &Path) {
         let Ok((directory, name)) = self.split(path) else { return };
         self.durable.remove(&(directory, name.to_owned()));
@@ -297,7 +298,8 @@ impl Tree {
         }
     }
 
-    /// Power loss: what was synced stays, every other change is kept or lost. Gives how many were lost.
+    /// Simulates a power loss: synced changes stay, and each other change is kept or lost. Returns the number
+    /// lost.
     pub(super) fn crash(&mut self, rng: &mut Rng) -> u64 {
         let pending = std::mem::take(&mut self.pending);
         let changes = pending.len();
@@ -344,7 +346,7 @@ impl Tree {
         self.live.retain(|inode, _| reached.contains(inode));
     }
 
-    /// Every inode that a name leads to, now or after some crash.
+    /// Every inode that has a name now or could have one after a crash.
     pub(super) fn known(&self) -> BTreeSet<Inode> {
         let live = self.live.values().flat_map(|names| names.values().copied());
         let durable = self.durable.values().filter_map(|(_, node)| *node);
@@ -352,17 +354,17 @@ impl Tree {
         live.chain(durable).chain(pending).map(Node::inode).collect()
     }
 
-    /// Whether a name leads to the inode now.
+    /// Whether the inode has a name now.
     pub(super) fn is_linked(&self, inode: Inode) -> bool {
         self.place.contains_key(&inode)
     }
 
-    /// Whether files have lost their names since somebody asked which of them are gone for good.
+    /// Whether any unlinked file has not been swept yet.
     pub(super) fn has_nameless(&self) -> bool {
         !self.nameless.is_empty()
     }
 
-    /// Forgets the nameless that nothing leads to any more.
+    /// Forgets the unlinked files whose contents have been dropped.
     pub(super) fn forget_nameless(&mut self, is_there: impl Fn(Inode) -> bool) {
         self.nameless.retain(|inode| is_there(*inode));
     }

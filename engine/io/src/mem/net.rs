@@ -1,6 +1,5 @@
-//! A machine's network: the addresses that somebody listens on, how long bytes travel, and what befalls
-//! connections by chance. What a connection is, and what a mishap does to it, is the pipe's business; what lies between
-//! two machines is the wire's.
+//! A machine's network: listening addresses, latency, and the drawing of connection faults. `pipe` implements
+//! connections and the effects of faults; the cluster's `wire` implements the links between machines.
 
 use super::faults::{NetFaults, Rate};
 use super::injector::{Fault, FaultInjector};
@@ -14,31 +13,31 @@ use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Connections that wait to be accepted, like the real host's backlog.
+/// The accept backlog, as in the real backends.
 const BACKLOG: usize = 4096;
 const FIRST_EPHEMERAL_PORT: u16 = 32_768;
-/// How long bytes travel, in nanoseconds.
+/// The range of one-way latency, in nanoseconds.
 const DELAY_NANOS: (u64, u64) = (10_000, 60_000);
-/// How long a lost connect takes to fail, unless the faults say otherwise.
+/// The default timeout of a lost connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct Net {
     rng: Rng,
     injector: Rc<FaultInjector>,
-    /// Who listens, and what waits to be accepted.
+    /// Each listener's process and accept queue.
     listeners: BTreeMap<SocketAddr, (ProcessId, LocalQueue<End>)>,
     next_port: u16,
     connections: u64,
-    /// What was cut, and by which fault; only those that heal.
+    /// The pipes that are cut temporarily, each with the fault that cut it.
     cut: Vec<(Fault, PipeHandle)>,
 }
 
-/// What befalls a connect.
+/// A fault of a connect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ConnectFault {
     Refused,
-    /// Nobody answers for so long.
+    /// The connect gets no response and times out after this long.
     Lost(Duration),
 }
 
@@ -60,7 +59,7 @@ impl Net {
         self.cut.clear();
     }
 
-    /// New faults are in force: cuts whose chance is zero now are mended.
+    /// Applies new fault settings: cuts whose rate is now zero end.
     pub(super) fn faults_changed(&mut self) {
         let (one_way, both) = {
             let faults = self.injector.faults();
@@ -74,19 +73,19 @@ impl Net {
         }
     }
 
-    /// Draws the luck of a connection that is about to be made.
+    /// Draws whether a new connection is exposed to faults.
     pub(super) fn exposure(&mut self, server: SocketAddr) -> Exposure {
         self.connections += 1;
         let draw = self.injector.below(Fault::HitConnection, 1_000_000) as u32;
         let exposure = Exposure { id: self.connections, draw, port: server.port() };
         if is_hit(&self.injector.faults().net, exposure) {
             let id = exposure.id;
-            self.injector.record(Fault::HitConnection, id, || format!("connection {id} can be hit"));
+            self.injector.record(Fault::HitConnection, id, || format!("connection {id} is exposed to faults"));
         }
         exposure
     }
 
-    /// Whether one that can be hit is, by this chance.
+    /// Draws whether this fault hits the connection, which must be exposed.
     fn triggers(&self, fault: Fault, exposure: Exposure, rate: impl FnOnce(&NetFaults) -> Rate) -> bool {
         let faults = self.injector.faults();
         let triggers = is_hit(&faults.net, exposure) && self.injector.draws(fault, rate(&faults.net));
@@ -96,13 +95,13 @@ impl Net {
         triggers
     }
 
-    /// How long a connect waits for an answer.
+    /// The timeout of an unanswered connect.
     pub(super) fn connect_timeout(&self) -> Duration {
         let timeout = self.injector.faults().net.connect_timeout;
         if timeout.is_zero() { CONNECT_TIMEOUT } else { timeout }
     }
 
-    /// What befalls a connect, if anything.
+    /// Draws the fault of a connect, if any.
     pub(super) fn connect_fault(&self, exposure: Exposure) -> Option<ConnectFault> {
         if self.triggers(Fault::RefusedConnect, exposure, |net| net.refused_connect) {
             return Some(ConnectFault::Refused);
@@ -113,7 +112,7 @@ impl Net {
         None
     }
 
-    /// What befalls a send of so many bytes, if anything, and by which fault.
+    /// Draws the fault of a send of `len` bytes, if any, with its effect.
     pub(super) fn send_fault(&self, end: &End, len: usize) -> Option<(Fault, SendFault)> {
         let exposure = end.exposure();
         if !is_hit(&self.injector.faults().net, exposure) || end.is_cut() {
@@ -147,25 +146,25 @@ impl Net {
         None
     }
 
-    /// Remembers a cut, to be mended if its fault heals.
+    /// Remembers a cut, so that it can end when its fault is disabled.
     pub(super) fn was_cut(&mut self, fault: Fault, pipe: PipeHandle) {
         if fault != Fault::Dead {
             self.cut.push((fault, pipe));
         }
     }
 
-    /// How long something travels, in nanoseconds.
+    /// Draws a one-way latency, in nanoseconds.
     pub(super) fn delay(&mut self) -> u64 {
         self.rng.between(DELAY_NANOS.0, DELAY_NANOS.1)
     }
 
-    /// How much longer it travels on this way.
+    /// Draws the extra latency of a route.
     pub(super) fn extra_delay(&mut self, route: Route) -> u64 {
         let spread = if route.spread_nanos == 0 { 0 } else { self.rng.below(route.spread_nanos + 1) };
         route.delay_nanos + spread
     }
 
-    /// How much of what is there a read brings: often all, sometimes less, at times a single byte.
+    /// Draws how many of the available bytes a read returns: usually all, sometimes fewer, occasionally one.
     pub(super) fn fragment(&mut self, there: usize) -> usize {
         match self.rng.below(8) {
             0 => 1,
@@ -180,7 +179,7 @@ impl Net {
         port
     }
 
-    /// Begins to listen; port 0 asks for a free one. Gives the address and the queue of connections.
+    /// Starts listening; port 0 picks a free port. Returns the address and the accept queue.
     pub(super) fn listen(
         &mut self,
         mut address: SocketAddr,
@@ -203,7 +202,7 @@ impl Net {
         Ok((address, queue))
     }
 
-    /// Stops listening; connections that nobody accepted are reset.
+    /// Stops listening. Connections that were not accepted are reset.
     pub(super) fn unlisten(&mut self, address: SocketAddr) -> Vec<End> {
         let Some((_, queue)) = self.listeners.remove(&address) else { return Vec::new() };
         queue.close();
@@ -216,13 +215,13 @@ impl Net {
         self.accept_connect(client, server, exposure).map(|(end, _)| end)
     }
 
-    /// The address that the next connect comes from.
+    /// The source address of the next connect.
     pub(super) fn client_address(&mut self, ip: IpAddr) -> SocketAddr {
         SocketAddr::new(ip, self.ephemeral_port())
     }
 
-    /// Takes a connect, or refuses it. The connection stands before it is accepted. Gives the client's end, and who
-    /// has the other one.
+    /// Queues a connection for the listener, or refuses it. The connection is established before it is
+    /// accepted. Returns the client's end and the server's process.
     pub(super) fn accept_connect(
         &mut self,
         client: SocketAddr,
@@ -241,7 +240,7 @@ impl Net {
         }
     }
 
-    /// A process is gone: it does not listen any more. Gives what nobody accepted.
+    /// Closes the listeners of a dead process, and returns the connections that were not accepted.
     pub(super) fn process_gone(&mut self, process: ProcessId) -> Vec<End> {
         let is_its =
             |(address, (owner, _)): (&SocketAddr, &(ProcessId, _))| (*owner == process).then_some(*address);
@@ -250,7 +249,7 @@ impl Net {
     }
 }
 
-/// Whether a connection can be hit at all.
+/// Whether a connection is exposed to faults.
 fn is_hit(faults: &NetFaults, exposure: Exposure) -> bool {
     exposure.draw < faults.hit_per_million
         && (faults.ports.is_empty() || faults.ports.contains(&exposure.port))

@@ -1,6 +1,6 @@
-//! One connection of the simulated network: two ordered byte pipes with bounded buffers. A pipe breaks bytes up
-//! as it likes, never reorders them, and loses them only with the whole connection. What befalls a connection is
-//! drawn elsewhere; here is what it does to both ends.
+//! One connection of the simulated network: two ordered byte pipes with bounded buffers. A pipe fragments
+//! bytes arbitrarily, never reorders them, and loses them only with the whole connection. Faults are drawn
+//! elsewhere; this module applies their effects to both ends.
 
 use super::net::Net;
 use bytes::{Bytes, BytesMut};
@@ -10,9 +10,9 @@ use std::net::{Shutdown, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::{Context, Poll, Waker};
 
-/// What one direction of a connection holds before its writer waits.
+/// The buffer size of one direction; beyond it the writer waits.
 const PIPE_BYTES: usize = 256 * 1024;
-/// When something arrives that is held back.
+/// The arrival time of bytes that are held back.
 const NEVER: u64 = u64::MAX;
 
 /// One direction of a connection.
@@ -22,47 +22,47 @@ pub(super) struct PipeState {
     bytes: usize,
     last_arrival: u64,
     ended: bool,
-    /// The reader wants no more: it is gone or has shut down.
+    /// The reader has closed or shut down its side.
     refused: bool,
     reset: bool,
-    /// It ended in the middle of a send: behind what is there comes a reset.
+    /// The connection broke in the middle of a send: a reset follows the buffered bytes.
     broken: bool,
-    /// While anything holds it, it brings neither bytes nor news.
+    /// While any [`Hold`] is set, the pipe delivers no bytes, EOF or reset.
     held: [bool; 3],
-    /// A machine at one end has started anew and knows nothing of it.
+    /// The machine at one end has rebooted and no longer knows the connection.
     forgotten: bool,
     route: Route,
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
 
-/// A pipe that both ends hold. Streams travel between cores and must be `Send`, hence the lock, which is never
+/// A pipe that both ends share. Streams move between cores and must be `Send`, hence the lock, which is never
 /// contended.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pipe(Arc<Mutex<PipeState>>);
 
-/// What holds a pipe.
+/// A reason why a pipe delivers nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Hold {
-    /// A fault that was drawn.
+    /// A random network fault.
     Fault,
-    /// What lies between two machines.
+    /// A cut link between two machines.
     Wire,
-    /// A machine that is off.
+    /// A machine without power.
     Power,
 }
 
-/// What a way between two machines adds to a pipe.
+/// The latency and bandwidth that a link between two machines adds to a pipe.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Route {
     pub(super) delay_nanos: u64,
-    /// At most so much more, drawn for each send.
+    /// The maximum random jitter, drawn for each send.
     pub(super) spread_nanos: u64,
-    /// Zero is no time at all.
+    /// The transfer time; zero is unlimited bandwidth.
     pub(super) nanos_per_kib: u64,
 }
 
-/// A pipe as others than its ends see it: there as long as an end holds it.
+/// A weak handle to a pipe, valid as long as one of its ends exists.
 #[derive(Clone, Debug)]
 pub(super) struct PipeHandle(Weak<Mutex<PipeState>>);
 
@@ -79,7 +79,7 @@ impl PipeHandle {
         self.pipe().into_iter().for_each(|pipe| pipe.state().held[hold as usize] = true);
     }
 
-    /// When nothing else holds it, what was held back arrives.
+    /// Clears a hold. If it was the last one, the held data arrives.
     pub(super) fn release(&self, hold: Hold) {
         self.pipe().into_iter().for_each(|pipe| pipe.set(|state| state.release(hold)));
     }
@@ -88,12 +88,12 @@ impl PipeHandle {
         self.pipe().into_iter().for_each(|pipe| pipe.state().route = route);
     }
 
-    /// Whether a machine at one end has started anew, and knows nothing of it.
+    /// Sets whether the machine at one end has rebooted and no longer knows the connection.
     pub(super) fn set_forgotten(&self, is_forgotten: bool) {
         self.pipe().into_iter().for_each(|pipe| pipe.state().forgotten = is_forgotten);
     }
 
-    /// Whether the reader's machine, which is back, would answer with a reset.
+    /// Whether the reader's machine has rebooted and would respond with a reset.
     pub(super) fn is_forgotten(&self) -> bool {
         self.pipe().is_some_and(|pipe| pipe.is_forgotten())
     }
@@ -103,14 +103,14 @@ impl PipeHandle {
         self.pipe().is_some_and(|pipe| pipe.state().last_arrival == NEVER)
     }
 
-    /// Both ends learn of it, and what was on its way is lost.
+    /// Resets the pipe: both ends see the reset, and the bytes in flight are lost.
     pub(super) fn reset(&self) {
         self.pipe().into_iter().for_each(|pipe| pipe.reset());
     }
 }
 
-/// Closes an end as the kernel does: unread bytes reset the connection, else the peer reads what was sent and then the
-/// end.
+/// Closes an end as the kernel does: unread bytes reset the connection; otherwise the peer reads the sent
+/// bytes and then EOF.
 pub(super) fn close(tx: &PipeHandle, rx: &PipeHandle) {
     let (Some(tx), Some(rx)) = (tx.pipe(), rx.pipe()) else { return };
     close_pipes(&tx, &rx);
@@ -149,7 +149,7 @@ impl PipeState {
 
 impl Pipe {
     fn state(&self) -> MutexGuard<'_, PipeState> {
-        self.0.lock().expect("nobody panics under this lock")
+        self.0.lock().expect("the lock is not poisoned")
     }
 
     fn wake_both(&self) {
@@ -169,7 +169,7 @@ impl Pipe {
         self.state().is_held()
     }
 
-    /// Whether nothing but a machine that is back holds it, and knows nothing of it.
+    /// Whether the only hold is the power loss of a machine that has since rebooted.
     fn is_forgotten(&self) -> bool {
         let state = self.state();
         state.forgotten && state.held == [false, false, true]
@@ -184,7 +184,7 @@ impl Pipe {
         self.handle()
     }
 
-    /// Both ends learn of it, and what was on its way is lost.
+    /// Resets the pipe: both ends see the reset, and the bytes in flight are lost.
     fn reset(&self) {
         self.set(|state| {
             state.reset = true;
@@ -199,43 +199,43 @@ impl Pipe {
     }
 }
 
-/// Which connection this is, and how lucky.
+/// A connection's identity, and the draw that decides whether it is exposed to faults.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Exposure {
-    /// Counted from the first of the run.
+    /// The connection's number within the run.
     pub(super) id: u64,
-    /// Of a million; the connections that can be hit are those with the lowest.
+    /// A number below a million. Connections with the lowest draws are exposed.
     pub(super) draw: u32,
     /// The server's port.
     pub(super) port: u16,
 }
 
-/// What a write got rid of: how many bytes, and when they arrive, if they do.
+/// The result of a send: the number of bytes accepted, and their arrival time unless they are held back.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sent {
     pub(super) bytes: usize,
     pub(super) arrives: Option<u64>,
 }
 
-/// What the network does to a send.
+/// The effect of a fault on a send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SendFault {
-    /// It takes so many nanoseconds longer.
+    /// The send is delayed by this many nanoseconds.
     Stall(u64),
     /// Both ends are reset.
     Reset,
-    /// So many bytes of it arrive, then both ends are reset.
+    /// This many bytes arrive, then both ends are reset.
     Break(usize),
-    /// The direction ends behind it.
+    /// The direction closes after the send.
     HalfClose,
-    /// The direction brings nothing any more.
+    /// The direction stops delivering.
     Cut,
-    /// Neither direction brings anything any more.
+    /// Both directions stop delivering.
     CutBoth,
 }
 
-/// One end of a connection. Dropping it closes it as the kernel does: unread bytes reset the connection, else
-/// the peer reads what was sent and then the end.
+/// One end of a connection. Dropping it closes it as the kernel does: unread bytes reset the connection;
+/// otherwise the peer reads the sent bytes and then EOF.
 #[derive(Debug)]
 pub(super) struct End {
     tx: Pipe,
@@ -260,17 +260,18 @@ impl End {
         self.exposure
     }
 
-    /// Whether a direction is cut already: nothing worse can come.
+    /// Whether a direction is already cut, in which case no further fault is drawn.
     pub(super) fn is_cut(&self) -> bool {
         self.tx.is_held() || self.rx.is_held()
     }
 
-    /// What it sends through, and what it reads from.
+    /// The sending pipe and the receiving pipe.
     pub(super) fn pipes(&self) -> (PipeHandle, PipeHandle) {
         (self.tx.handle(), self.rx.handle())
     }
 
-    /// Why nothing can be sent. What the peer did is not known here while nothing comes from it.
+    /// The error of a send, if it must fail. A close or reset by the peer is invisible while the receiving
+    /// direction is held.
     fn cannot_send(&self) -> Option<io::Error> {
         let is_deaf = self.rx.is_held();
         let pipe = self.tx.state();
@@ -281,7 +282,7 @@ impl End {
         is_over.then(|| io::ErrorKind::BrokenPipe.into())
     }
 
-    /// Sends some of `chunk`, or waits for room.
+    /// Sends a prefix of `chunk`, or waits for buffer space.
     pub(super) fn poll_send(
         &self,
         net: &mut Net,
@@ -331,7 +332,7 @@ impl End {
         Poll::Ready(Ok(Sent { bytes, arrives: (arrives != NEVER).then_some(arrives) }))
     }
 
-    /// Puts bytes on their way; gives the moment when they arrive.
+    /// Queues bytes and returns their arrival time.
     fn push(&self, bytes: Bytes, earliest: u64) -> u64 {
         let mut pipe = self.tx.state();
         let transfer = pipe.route.nanos_per_kib * bytes.len() as u64 / 1024;
@@ -342,7 +343,7 @@ impl End {
         arrives
     }
 
-    /// Called when bytes arrive.
+    /// Returns the action that wakes the reader when bytes arrive.
     pub(super) fn reader_wake(&self) -> impl FnOnce() + 'static {
         let pipe = self.tx.clone();
         move || {
@@ -351,7 +352,7 @@ impl End {
         }
     }
 
-    /// Appends what has arrived to `buf`, at most up to its capacity; 0 is the end.
+    /// Appends the bytes that have arrived to `buf`, up to its capacity. Returns 0 at EOF.
     pub(super) fn poll_receive(
         &self,
         net: &mut Net,
@@ -397,7 +398,7 @@ impl End {
     }
 }
 
-/// Moves `wanted` bytes that are there to the reader.
+/// Moves `wanted` available bytes to the reader.
 fn take(pipe: &mut PipeState, wanted: usize, buf: &mut BytesMut) {
     let mut left = wanted;
     while left > 0 {

@@ -1,5 +1,5 @@
-//! A process of the simulated executor: its cores' tasks, timers and operations come and go with it. Says when it stands
-//! still and when it ends; what its machine does then is the machine's business.
+//! A process of the simulated executor. It owns the tasks, timers and operations of its cores, and tracks
+//! when it is paused and when it ends. Its machine does the cleanup.
 
 use super::exec::{Effect, EventKey, Exec, TaskId};
 use super::injector::{Fault, FaultInjector, core_name};
@@ -14,10 +14,10 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
-/// Counted from the first of a run.
+/// A process's number within a run.
 pub(super) type ProcessId = u64;
 
-/// In the trace, beside the ways to end.
+/// Trace codes, distinct from the values of [`Exit`].
 const PAUSED: u64 = 10;
 const RESUMED: u64 = 11;
 
@@ -26,11 +26,11 @@ const RESUMED: u64 = 11;
 pub enum Exit {
     /// Every main returned.
     Done,
-    /// It was killed, or its machine lost its power.
+    /// It was killed, or its machine lost power.
     Killed,
 }
 
-/// What is done at a moment that an [`Aim`] names.
+/// The action of a [`DiskTrigger`].
 type Act = Box<dyn FnOnce()>;
 
 pub(super) struct Process {
@@ -38,19 +38,19 @@ pub(super) struct Process {
     pub(super) injector: Rc<FaultInjector>,
     pub(super) trace: Rc<Trace>,
     pub(super) id: ProcessId,
-    /// Its name in the story; none when it is the only one.
+    /// The name in the event log; empty for the only process of a single machine.
     name: Rc<str>,
     polls: Cell<u64>,
     mains_left: Cell<usize>,
-    /// It is killed at this poll of its own.
+    /// The process is killed when its poll count reaches this.
     killed_at: Cell<Option<u64>>,
-    /// What waits for a change of the disk; without an act it is a kill.
+    /// Pending disk triggers. One without an action kills the process.
     triggers: RefCell<Vec<(DiskTrigger, Option<Act>)>>,
-    /// What is done at which of its polls.
+    /// Scheduled actions, each with the poll count at which it runs.
     acts: RefCell<Vec<(u64, Act)>>,
-    /// The cores that stall, each with its tasks that are ready meanwhile.
+    /// The stalled cores, each with its deferred ready tasks.
     stalled: RefCell<BTreeMap<usize, Vec<TaskId>>>,
-    /// While it is paused, its tasks that are ready.
+    /// While the process is paused, its deferred ready tasks.
     paused: RefCell<Option<Vec<TaskId>>>,
     exit: Cell<Option<Exit>>,
     clean_up: Cell<Option<Box<dyn FnOnce()>>>,
@@ -58,7 +58,7 @@ pub(super) struct Process {
 }
 
 impl Process {
-    /// A process of a machine with this fate.
+    /// A process on the machine with this fault injector.
     pub(super) fn new(exec: &Rc<Exec>, injector: &Rc<FaultInjector>, name: &str) -> Rc<Process> {
         Rc::new(Process {
             exec: Rc::clone(exec),
@@ -79,7 +79,7 @@ impl Process {
         })
     }
 
-    /// What the machine does when the process is gone.
+    /// Sets the machine's cleanup for when the process ends.
     pub(super) fn set_clean_up(&self, clean_up: impl FnOnce() + 'static) {
         self.clean_up.set(Some(Box::new(clean_up)));
     }
@@ -92,17 +92,17 @@ impl Process {
         self.exec.entropy()
     }
 
-    /// Kills the process after so many more polls of its own.
+    /// Kills the process after this many more of its own polls.
     pub(super) fn kill_after(&self, polls: u64) {
         self.killed_at.set(Some(self.polls.get() + polls));
     }
 
-    /// Waits for a change of the disk, then acts; without an act it kills the process.
+    /// Adds a disk trigger. Without an action, it kills the process.
     pub(super) fn add_trigger(&self, trigger: DiskTrigger, act: Option<Act>) {
         self.triggers.borrow_mut().push((trigger, act));
     }
 
-    /// The disk is asked for a change of this file or name.
+    /// Reports a change of this file or directory entry to the triggers.
     pub(super) fn changes(&self, path: impl FnOnce() -> Option<PathBuf>) {
         let mut triggers = self.triggers.borrow_mut();
         if triggers.is_empty() {
@@ -143,14 +143,14 @@ impl Process {
         OpWait(op)
     }
 
-    /// Runs `act` after `delay_nanos` of simulated time, whoever waits for it or not.
+    /// Runs `act` after `delay_nanos` of simulated time, unless the process has died.
     pub(super) fn act_after(&self, delay_nanos: u64, act: impl FnOnce() + 'static) {
         if self.exit.get().is_none() {
             self.exec.add_event(Some(self.id), delay_nanos, Effect::Act(Box::new(act)));
         }
     }
 
-    /// The same, even when the process is gone by then.
+    /// Runs `act` after `delay_nanos`, even if the process has died.
     pub(super) fn act_even_if_dead(&self, delay_nanos: u64, act: impl FnOnce() + 'static) {
         self.exec.add_event(None, delay_nanos, Effect::Act(Box::new(act)));
     }
@@ -164,7 +164,7 @@ impl Process {
         self.exec.cancel(key);
     }
 
-    /// An operation that takes effect and completes after `delay_nanos`, waited for or not.
+    /// An operation that takes effect and completes after `delay_nanos`, even if its future is dropped.
     pub(super) fn complete_after<T: 'static>(
         &self,
         delay_nanos: u64,
@@ -185,12 +185,12 @@ impl Process {
         self.injector.set_acting(None);
     }
 
-    /// Who a core is, for a person.
+    /// A readable name for a core.
     pub(super) fn core_name(&self, core: usize) -> String {
         core_name(&self.name, core)
     }
 
-    /// Puts a ready task aside when the process is paused, or when its core stalls or begins to.
+    /// Defers a ready task if the process is paused, or if its core is stalled or stalls now.
     pub(super) fn defers(self: &Rc<Process>, core: usize, task: TaskId) -> bool {
         if let Some(deferred) = &mut *self.paused.borrow_mut() {
             deferred.push(task);
@@ -218,7 +218,7 @@ impl Process {
         true
     }
 
-    /// Its tasks stand still; what they asked the machine for goes on, and so does time.
+    /// Pauses the tasks. Their I/O continues, and so does time.
     pub(super) fn pause(&self) {
         self.log_event("is paused");
         self.trace.event(EventKind::Process, self.id, PAUSED);
@@ -226,7 +226,7 @@ impl Process {
     }
 
     pub(super) fn resume(&self) {
-        self.log_event("goes on");
+        self.log_event("resumes");
         self.trace.event(EventKind::Process, self.id, RESUMED);
         let deferred = self.paused.borrow_mut().take();
         self.exec.make_ready(deferred.unwrap_or_default());
@@ -240,7 +240,8 @@ impl Process {
         self.killed_at.get().is_some_and(|polls| self.polls.get() >= polls)
     }
 
-    /// Looked at after each of its polls: does what is due, and ends when it is done or to be killed.
+    /// Called after each poll of the process: runs the actions that are due, and ends the process if it is
+    /// done or due to be killed.
     pub(super) fn end_if_over(&self) {
         if !self.acts.borrow().is_empty() {
             let polls = self.polls.get();
@@ -254,12 +255,12 @@ impl Process {
         }
     }
 
-    /// Writes a line of the story about it, if anybody wants one.
+    /// Adds a line about the process to the event log, if that is enabled.
     pub(super) fn log_event(&self, what: &str) {
         self.injector.log_event(|| format!("process {} {what}", self.name));
     }
 
-    /// Everything in its memory is gone at once.
+    /// Ends the process and drops all its memory state at once.
     pub(super) fn end(&self, exit: Exit) {
         if self.exit.get().is_some() {
             return;
@@ -280,7 +281,7 @@ impl Process {
         self.exit.get()
     }
 
-    /// Waits for its end.
+    /// Waits for the process to end.
     pub(super) async fn ended(&self) -> Exit {
         poll_fn(|cx| match self.exit.get() {
             Some(exit) => Poll::Ready(exit),

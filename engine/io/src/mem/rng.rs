@@ -1,5 +1,5 @@
-//! Chance from a seed: SplitMix64 (Steele, Lea, Flood, 2014). Small and the same on every machine. Never for
-//! secrets.
+//! Seeded RNG: SplitMix64 (Steele, Lea, Flood, 2014). It gives the same stream on every platform. Not
+//! cryptographic.
 
 /// A stream of numbers that its seed decides.
 #[derive(Clone, Debug)]

@@ -1,4 +1,4 @@
-//! Listeners and streams of the simulated host.
+//! Listeners and streams of the simulated backend.
 
 use super::backend::MemBackend;
 use super::pipe::{End, Sent};
@@ -13,7 +13,7 @@ use std::io;
 use std::net::{Shutdown, SocketAddr};
 use std::rc::Rc;
 
-/// A listening socket of the simulated host.
+/// A listening socket of the simulated backend.
 pub struct MemListener {
     backend: MemBackend,
     address: SocketAddr,
@@ -55,10 +55,10 @@ impl Drop for MemListener {
     }
 }
 
-/// A stream of the simulated host on its way to another core.
+/// A stream of the simulated backend that is being moved to another core.
 pub struct MemParts(pub(super) End);
 
-/// A connected stream of the simulated host.
+/// A connected stream of the simulated backend.
 pub struct MemStream {
     backend: MemBackend,
     end: End,
@@ -75,7 +75,7 @@ impl MemStream {
         &self.backend.0.process
     }
 
-    /// Writes a line of the story about this connection, if anybody wants one.
+    /// Adds a line about this connection to the event log, if that is enabled.
     fn log_event(&self, what: impl FnOnce() -> String) {
         let (id, peer) = (self.end.exposure().id, self.end.peer());
         self.process().injector.log_event(|| format!("connection {id} with {peer}: {}", what()));
@@ -105,7 +105,7 @@ impl Stream for MemStream {
     type Parts = MemParts;
 
     async fn read(&self, mut buf: BytesMut) -> (io::Result<Read>, BytesMut) {
-        assert!(buf.capacity() > buf.len(), "a read needs room: reserve before it");
+        assert!(buf.capacity() > buf.len(), "a read needs spare capacity: reserve it first");
         let _only = crate::check::ExclusiveUse::acquire(&self.reading, "two reads at once on one stream");
         let received = poll_fn(|cx| {
             let now = self.process().now().0;
@@ -113,7 +113,7 @@ impl Stream for MemStream {
         })
         .await;
         self.log_event(|| match &received {
-            Ok(0) => "reads the end".to_owned(),
+            Ok(0) => "reads EOF".to_owned(),
             Ok(bytes) => format!("reads {bytes} bytes"),
             Err(e) => format!("reads an error: {e}"),
         });
@@ -133,7 +133,7 @@ impl Stream for MemStream {
         let result = self.send_all(&slices).await;
         unfinished.disarm();
         if let Err(e) = &result {
-            self.log_event(|| format!("cannot write: {e}"));
+            self.log_event(|| format!("failed to write: {e}"));
         }
         slices.clear();
         (result, slices)

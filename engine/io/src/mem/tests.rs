@@ -1,5 +1,5 @@
-//! Tests of the simulated machine itself: the same seed runs the same, kills and crashes lose what they may
-//! and nothing else, faults come where they were asked for.
+//! Tests of the simulated machine: determinism, what kills and crashes may and may not lose, and scripted
+//! failures.
 
 use super::{DiskOp, DiskTrigger, MemBackend, MemMachine, MemWorld, Outcome};
 use crate::local::join2;
@@ -28,7 +28,7 @@ async fn write(backend: &MemBackend, file: &super::MemFile, block: u64, byte: u8
     file.write_at(buf, block * BLOCK, how).await.0.unwrap();
 }
 
-/// A bit of everything, on two cores.
+/// The trace of a mixed workload on two cores.
 fn busy_trace(seed: u64) -> u64 {
     let world = MemWorld::new();
     let main = |backend: MemBackend| async move {
@@ -117,7 +117,7 @@ fn a_crash_keeps_or_loses_each_volatile_sector_by_itself() {
 }
 
 #[test]
-fn a_new_file_is_sure_only_after_its_directory_was_synced() {
+fn a_new_file_is_durable_only_after_its_directory_was_synced() {
     let survives = |seed, sync: bool| {
         let world = MemWorld::new();
         run(&world, seed, move |backend| async move {
@@ -176,7 +176,7 @@ fn a_synced_rename_is_not_undone_by_an_older_change_of_the_same_name() {
 }
 
 #[test]
-fn the_seed_decides_who_runs_first() {
+fn the_seed_decides_which_task_runs_first() {
     let first = |seed| {
         let (world, first) = (MemWorld::new(), Arc::new(AtomicU64::new(0)));
         let main = |n| {
@@ -278,7 +278,7 @@ fn what_a_failed_flush_should_have_covered_is_not_saved_by_the_next() {
 }
 
 #[test]
-fn damage_is_seen_by_the_next_reader() {
+fn corruption_is_seen_by_the_next_reader() {
     let world = MemWorld::new();
     run(&world, 1, |backend| async move {
         let file = backend.open(Path::new("/f"), Access::DURABLE).await.unwrap();
@@ -299,7 +299,7 @@ fn damage_is_seen_by_the_next_reader() {
 }
 
 #[test]
-fn a_deadlock_is_an_error_that_names_who_waits() {
+fn a_deadlock_is_an_error_that_names_the_waiting_tasks() {
     async fn waits_for_ever() {
         pending::<()>().await;
     }
@@ -373,7 +373,7 @@ fn time_jumps_to_the_next_timer_and_moves_on_over_runs() {
 }
 
 #[test]
-fn an_aimed_kill_comes_behind_its_change_and_never_without_it() {
+fn a_triggered_kill_follows_its_change_and_never_comes_without_it() {
     let changes = |backend: MemBackend| async move {
         let log = backend.open(Path::new("/log"), Access::DURABLE).await.unwrap();
         let other = backend.open(Path::new("/other"), Access::DURABLE).await.unwrap();

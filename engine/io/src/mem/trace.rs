@@ -1,11 +1,11 @@
-//! The trace of a run, as one number: same seed, same number. Only sums up; decides nothing.
+//! The trace of a run: a hash of all its events, equal for equal seeds. It does not affect the run.
 
 use std::cell::Cell;
 
-/// How much of an operation's bytes goes into the trace; enough to tell two runs apart.
+/// The number of an operation's bytes that are hashed; enough to tell two runs apart.
 const BYTES_TRACED_MAX: usize = 4096;
 
-/// What kind of thing happened.
+/// The kinds of traced event.
 #[derive(Clone, Copy, Debug)]
 #[repr(u64)]
 pub(super) enum EventKind {
@@ -22,7 +22,7 @@ pub(super) enum EventKind {
     Wire,
 }
 
-/// A running hash (multiply and rotate, not cryptographic) over what happened, in order.
+/// A running hash (multiply and rotate, not cryptographic) of the events in order.
 #[derive(Debug)]
 pub(super) struct Trace(Cell<u64>);
 
@@ -43,7 +43,7 @@ impl Trace {
         self.0.set(hash);
     }
 
-    /// Adds bytes, by their length and their beginning.
+    /// Adds the length and a prefix of `bytes`.
     pub(super) fn bytes(&self, kind: EventKind, bytes: &[u8]) {
         let traced = &bytes[..bytes.len().min(BYTES_TRACED_MAX)];
         let sum = traced.chunks(8).fold(0u64, |hash, chunk| {
@@ -54,7 +54,7 @@ impl Trace {
         self.event(kind, bytes.len() as u64, sum);
     }
 
-    /// The number so far.
+    /// The current hash.
     pub(super) fn value(&self) -> u64 {
         self.0.get()
     }

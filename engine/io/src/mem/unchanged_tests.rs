@@ -1,5 +1,5 @@
-//! Runs without faults are what they were before there were faults: their traces and what a power loss leaves,
-//! as numbers. A change here changes every seed that anybody wrote down.
+//! Golden traces and post-crash disk hashes of runs without faults. A change here invalidates every recorded
+//! seed.
 
 use super::{DiskOp, MemBackend, MemMachine, MemWorld};
 use crate::local::join2;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
-/// A bit of everything on one core: files of both kinds of durability, names, errors, sockets, timers.
+/// A mixed workload on one core: durable and volatile writes, renames, errors, sockets and timers.
 async fn workload(backend: MemBackend) {
     let dir = PathBuf::from(format!("/data/core-{:02}", backend.core().0));
     backend.create_dir_all(&dir).await.unwrap();
@@ -56,7 +56,7 @@ fn fold(hash: u64, bytes: &[u8]) -> u64 {
     bytes.iter().fold(hash, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01B3))
 }
 
-/// Everything on the disk, as one number.
+/// A hash of the whole disk.
 pub(super) fn disk_hash(world: &MemWorld) -> u64 {
     world.files().iter().fold(0xCBF2_9CE4_8422_2325, |hash, (path, size)| {
         let hash = fold(hash, path.as_os_str().as_encoded_bytes());
@@ -65,8 +65,8 @@ pub(super) fn disk_hash(world: &MemWorld) -> u64 {
     })
 }
 
-/// Two cores that live side by side and talk, are stopped, lose their power, and live again. Gives the trace of
-/// each run and what was on the disk after the power loss.
+/// Runs two communicating cores three times, with a power loss after each run. Returns each run's trace and
+/// the disk hash after its power loss.
 pub(super) fn three_runs(world: &MemWorld, seed: u64) -> Vec<u64> {
     world.fail_next(DiskOp::Write, "log");
     world.fail_next(DiskOp::Sync, "log");
@@ -113,7 +113,7 @@ pub(super) fn three_runs(world: &MemWorld, seed: u64) -> Vec<u64> {
     prints
 }
 
-/// What [`lives`] gave for the seeds 0 to 4 when the simulated machine had no faults yet.
+/// The golden results of [`three_runs`] for seeds 0 to 4.
 const BEFORE: [[u64; 6]; 5] = [
     [
         0xbbcc4725a63c5d4d,
@@ -158,7 +158,7 @@ const BEFORE: [[u64; 6]; 5] = [
 ];
 
 #[test]
-fn runs_without_faults_are_what_they_were() {
+fn runs_without_faults_have_the_golden_hashes() {
     for (seed, before) in BEFORE.iter().enumerate() {
         assert_eq!(three_runs(&MemWorld::new(), seed as u64), before, "seed {seed}");
     }

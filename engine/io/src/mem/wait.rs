@@ -1,4 +1,4 @@
-//! Waiting in simulated time: for an operation or a task of another, and for a moment.
+//! Futures that wait in simulated time: for an operation, for a task, or for a deadline.
 
 use super::exec::EventKey;
 use super::process::Process;
@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-/// The place where an operation leaves its result.
+/// The slot in which an operation stores its result.
 pub(super) struct Op<T> {
     result: RefCell<Option<T>>,
     waiter: RefCell<Option<Waker>>,
@@ -30,7 +30,7 @@ impl<T> Op<T> {
     }
 }
 
-/// Waits for an operation or a task. Dropping it drops only the wait.
+/// Waits for an operation or a task. Dropping it does not cancel the operation.
 pub(super) struct OpWait<T>(pub(super) Rc<Op<T>>);
 
 impl<T> Future for OpWait<T> {
@@ -45,7 +45,7 @@ impl<T> Future for OpWait<T> {
     }
 }
 
-/// Waits until a moment.
+/// Waits until a deadline.
 pub(super) struct Sleep {
     process: Rc<Process>,
     until: u64,
@@ -53,7 +53,7 @@ pub(super) struct Sleep {
 }
 
 impl Sleep {
-    /// Waits so many nanoseconds of simulated time from now on.
+    /// Waits for this many nanoseconds of simulated time.
     pub(super) fn new(process: Rc<Process>, nanos: u64) -> Sleep {
         let until = process.now().0.saturating_add(nanos);
         Sleep { process, until, event: None }

@@ -1,5 +1,5 @@
-//! What outlives a run of the simulated machine: disk, network and the running of time. Tests reach in here to
-//! crash, damage, fill and look at the disk between runs or while one goes on.
+//! The state that outlives a run of the simulated machine: disk, network and time. Tests use it to crash,
+//! corrupt, fill and inspect the disk, between runs or during one.
 
 use super::clock::WallClock;
 use super::cluster::Attachment;
@@ -18,26 +18,26 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Salts: scheduler, disk, network and crashes draw from streams of their own.
+/// Salts that give scheduler, disk, network and crashes their own RNG streams.
 pub(super) const SCHEDULER_SALT: u64 = 1;
 const DISK_SALT: u64 = 2;
 const NET_SALT: u64 = 3;
 const CRASH_SALT: u64 = 4;
-/// How far the monotonic clocks of a machine of a cluster are ahead at most: a day.
+/// The maximum offset of a cluster machine's monotonic clocks: one day.
 const UPTIME_NANOS_MAX: u64 = 86_400_000_000_000;
 
-/// How the last run went.
+/// The result of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunReport {
     /// Why it ended.
     pub outcome: Outcome,
-    /// Polls of tasks.
+    /// The number of task polls.
     pub polls: u64,
-    /// Polls, and events that came due: operations of the disk done, bytes arrived, timers.
+    /// The number of polls plus fired events (disk completions, arriving bytes, timers).
     pub events: u64,
     /// Simulated time that passed.
     pub elapsed: Duration,
-    /// A hash over everything that happened, in order. Same seed, same hash.
+    /// A hash of all events in order. The same seed gives the same hash.
     pub trace: u64,
 }
 
@@ -47,9 +47,9 @@ pub(super) struct Inner {
     pub(super) injector: Rc<FaultInjector>,
     pub(super) clock: Cell<u64>,
     pub(super) wall: WallClock,
-    /// How far its monotonic clocks are ahead of the simulated time: each machine counts from a moment of its own.
+    /// The offset of the monotonic clocks from simulated time: each machine has its own origin.
     pub(super) uptime: Cell<u64>,
-    /// Where it stands among others.
+    /// The machine's attachment to a cluster, if it is in one.
     pub(super) attachment: Option<Attachment>,
     last_run: RefCell<Option<RunReport>>,
 }
@@ -65,7 +65,7 @@ impl Default for MemWorld {
 }
 
 impl MemWorld {
-    /// An empty disk, nobody on the network.
+    /// A world with an empty disk and no listeners.
     pub fn new() -> MemWorld {
         MemWorld::of(Rc::default(), None)
     }
@@ -105,25 +105,25 @@ impl MemWorld {
         self.0.last_run.borrow().clone()
     }
 
-    /// Power loss, between two runs: every sector and every change of names that is not durable is kept or
-    /// lost, each by a chance of its own, from `seed`.
+    /// Simulates a power loss between two runs. Each sector and directory change that is not durable is kept
+    /// or lost at random, from `seed`.
     pub fn crash(&self, seed: u64) {
         self.0.injector.begin_crash(seed);
         self.0.disk.borrow_mut().crash(&mut Rng::new(seed, CRASH_SALT));
     }
 
-    /// A machine of a cluster is turned on.
+    /// Powers a cluster machine on.
     pub(super) fn boot(&self) {
         self.0.uptime.set(self.0.injector.below(Fault::CoreClock, UPTIME_NANOS_MAX));
     }
 
-    /// Power loss in the middle of a run, when its processes are gone.
+    /// Simulates a power loss during a run, after the machine's processes have ended.
     pub(super) fn lose_power(&self) {
         let seed = self.0.injector.below(Fault::Crash, u64::MAX);
         self.0.disk.borrow_mut().crash(&mut Rng::new(seed, CRASH_SALT));
     }
 
-    /// An empty disk takes the place of the old one, when its processes are gone.
+    /// Replaces the disk with an empty one, after the machine's processes have ended.
     pub(super) fn replace_disk(&self) {
         let seed = self.0.injector.below(Fault::Crash, u64::MAX);
         let mut disk = Disk::new(Rng::new(seed, DISK_SALT), Rc::clone(&self.0.injector));
@@ -132,74 +132,74 @@ impl MemWorld {
         self.0.injector.log_event(|| "has an empty disk");
     }
 
-    /// Frees what is on the disk, for good. A killed process has dropped its tasks, but what points at each other in its
-    /// memory stays, and would keep the disk with it.
+    /// Permanently frees the disk's contents. A killed process has dropped its tasks, but reference cycles in
+    /// its memory remain and would keep the disk alive.
     pub fn release_memory(self) {
         *self.0.disk.borrow_mut() = Disk::new(Rng::new(0, DISK_SALT), Rc::clone(&self.0.injector));
     }
 
-    /// What may go wrong from now on, while a run goes on too. Counts and bounds go on; what is broken stays so,
-    /// but for cut connections and black holes whose chance is zero now: they heal. A core's clock changes only
-    /// when a run begins.
+    /// Replaces the fault settings, even during a run. Counts and limits carry over. Existing effects
+    /// persist, except that cuts and black holes end if their rate is now zero. A core's clock changes only
+    /// at the start of a run.
     pub fn set_faults(&self, faults: Faults) {
         self.0.injector.set_faults(faults);
         self.0.disk.borrow_mut().faults_changed();
         self.0.net.borrow_mut().faults_changed();
     }
 
-    /// How often each fault happened since the world was made.
+    /// How often each fault has occurred since the world was created.
     pub fn fault_counts(&self) -> FaultCounts {
         self.0.injector.counts()
     }
 
-    /// The lasting harm that faults have done to what is stored, in order. Harm that a test did itself, and what
-    /// a power loss may forget, are not in it.
+    /// The permanent corruptions caused by faults, in order. It excludes corruption by the test itself and
+    /// the normal losses of a power loss.
     pub fn corruptions(&self) -> Vec<Corruption> {
         self.0.injector.corruptions()
     }
 
-    /// Asks `hook` before each lasting harm (file, position, length; for a name that would vanish the whole
-    /// file): when it says no, nothing happens. `None` lets everything happen.
+    /// Calls `hook` before each permanent corruption, with file, position and length (the whole file for a
+    /// vanishing name). If it returns false, the fault is skipped. `None` allows everything.
     pub fn set_corruption_hook(&self, hook: Option<CorruptionHook>) {
         self.0.injector.set_corruption_hook(hook);
     }
 
-    /// Begins or ends to keep the story: the last 400 events as readable lines.
+    /// Enables or disables the event log: the last 400 events as readable lines.
     pub fn set_event_log(&self, on: bool) {
         self.0.injector.event_log.set(on);
     }
 
-    /// Takes the lines of the story.
+    /// Takes the lines of the event log.
     pub fn take_event_log(&self) -> Vec<String> {
         self.0.injector.event_log.take()
     }
 
-    /// Bytes that were read from the disk since the world was made.
+    /// The bytes read from the disk since the world was created.
     pub fn bytes_read(&self) -> u64 {
         self.0.disk.borrow().bytes_read()
     }
 
-    /// Bounds the disk to so many bytes in all; beyond it writes fail with `ENOSPC`.
+    /// Limits the disk's total size; beyond it, writes fail with `ENOSPC`.
     pub fn set_space_limit(&self, bytes: Option<u64>) {
         self.0.disk.borrow_mut().set_space_limit(bytes);
     }
 
-    /// Leaves so many bytes free from now on; beyond them writes fail with `ENOSPC`. `None` is room for everything.
+    /// Leaves this many bytes free; beyond them, writes fail with `ENOSPC`. `None` removes the limit.
     pub fn set_free_space(&self, free: Option<u64>) {
         let mut disk = self.0.disk.borrow_mut();
         let limit = free.map(|free| disk.used().saturating_add(free));
         disk.set_space_limit(limit);
     }
 
-    /// For so long, nothing that the disk is asked for from now on gets done; then all of it.
+    /// Hangs the disk: operations submitted from now on complete only after `time`.
     pub fn hang_disk(&self, time: Duration) {
         let until = self.0.injector.now().saturating_add(time.as_nanos() as u64);
         self.0.disk.borrow_mut().hangs_until = until;
         self.0.injector.log_event(|| format!("the disk hangs for {} ms", time.as_millis()));
     }
 
-    /// Sets the wall clock wrong by so many milliseconds; from then on it is faster or slower by so many parts in a
-    /// million. [`Faults`] has its jumps by chance.
+    /// Sets the wall clock's error in milliseconds and its drift in parts per million. For random jumps, see
+    /// [`Faults`].
     pub fn set_wall_clock(&self, error_ms: i64, drift_ppm: i64) {
         self.0.wall.set(self.0.injector.now(), error_ms, drift_ppm);
         self.0
@@ -207,8 +207,9 @@ impl MemWorld {
             .log_event(|| format!("the wall clock is wrong by {error_ms} ms and drifts {drift_ppm} ppm"));
     }
 
-    /// Makes the next operation of this kind on a file whose path contains `pattern` fail with `EIO`. A failed
-    /// write has written some of its sectors; what a failed flush should have covered is never durable.
+    /// Makes the next operation of this kind on a file whose path contains `pattern` fail with `EIO`. A
+    /// failed write has written some of its sectors; the data that a failed fsync should have covered never
+    /// becomes durable.
     pub fn fail_next(&self, op: DiskOp, pattern: &str) {
         self.0.disk.borrow_mut().fail_next(op, pattern);
     }
@@ -219,7 +220,7 @@ impl MemWorld {
         Ok(())
     }
 
-    /// Cuts a file to `len` bytes, durably.
+    /// Truncates a file to `len` bytes, durably.
     pub fn cut(&self, path: impl AsRef<Path>, len: u64) -> io::Result<()> {
         self.0.disk.borrow_mut().by_path(path.as_ref())?.cut(len);
         Ok(())
@@ -238,14 +239,14 @@ impl MemWorld {
         Ok(disk.by_path(path.as_ref())?.read(range.start, (range.end - range.start) as usize))
     }
 
-    /// Whether these bytes of a file, as a reader sees them now, and its name are there after any power loss. A fault
-    /// may harm them all the same.
+    /// Whether these live bytes of a file, and its name, would survive any power loss. A fault may still
+    /// corrupt them.
     pub fn is_durable(&self, path: impl AsRef<Path>, range: Range<u64>) -> io::Result<bool> {
         self.0.disk.borrow().is_durable(path.as_ref(), &range)
     }
 
-    /// A machine of its own, without faults, with a copy of this disk as it is now: for whoever wants to know what would
-    /// be found if this one died here. What is in flight is not on it.
+    /// A separate fault-free world with a copy of this disk, without the operations in flight. It shows what
+    /// recovery would find if the process died now.
     pub fn copy(&self) -> MemWorld {
         let copy = MemWorld::new();
         copy.0.clock.set(self.0.injector.now());
@@ -254,18 +255,18 @@ impl MemWorld {
         copy
     }
 
-    /// Where the last few hundred writes went, the newest first: file and bytes.
+    /// The file and byte range of the last few hundred writes, newest first.
     pub fn written(&self) -> Vec<(PathBuf, Range<u64>)> {
         self.0.disk.borrow().written(usize::MAX)
     }
 
-    /// The same since there were `seen` writes in all, and how many there are now: for whoever looks again and again.
+    /// The current total of writes, and the writes since the total was `seen`. For callers that poll.
     pub fn written_since(&self, seen: u64) -> (u64, Vec<(PathBuf, Range<u64>)>) {
         let disk = self.0.disk.borrow();
         (disk.writes(), disk.written(disk.writes().saturating_sub(seen) as usize))
     }
 
-    /// Puts a copy of another machine's disk in the place of its own, before anything runs.
+    /// Replaces the disk with a copy of another world's, before anything runs.
     pub fn copy_disk_from(&self, other: &MemWorld) {
         let copy = other.0.disk.borrow().copy(Rng::new(0, DISK_SALT), Rc::clone(&self.0.injector));
         *self.0.disk.borrow_mut() = copy;

@@ -1,4 +1,4 @@
-//! A machine of a cluster and the processes on it, as the script has them in hand.
+//! The script's handles to a cluster machine and its processes.
 
 use super::MemCluster;
 use crate::mem::backend::MemBackend;
@@ -39,16 +39,17 @@ impl ClusterMachine {
         SocketAddr::new(self.ip(), port)
     }
 
-    /// Its disk, clocks and faults: to look at and to change at any moment.
+    /// Its disk, clocks and faults, which can be inspected and changed at any time.
     pub fn world(&self) -> &MemWorld {
         &self.world
     }
 
-    /// Starts a process, and the machine if it is off. `mains` gets the machine to make channels with, and gives a main for
-    /// each core; the process ends when all have returned, with whatever still runs in it.
+    /// Starts a process, and powers the machine on if it is off. `mains` gets the machine for creating
+    /// channels, and returns one main per core. When all mains have returned, the process ends with all its
+    /// remaining tasks.
     ///
     /// # Panics
-    /// When no run of the cluster goes on.
+    /// If the cluster is not running.
     pub fn start<M, F>(&self, mains: impl FnOnce(&mut MemMachine) -> Vec<M>) -> MemProcess
     where
         M: FnOnce(MemBackend) -> F + 'static,
@@ -80,15 +81,17 @@ impl ClusterMachine {
         MemProcess(process)
     }
 
-    /// Cuts the power: its processes are gone, each sector and name that is not durable is kept or lost by chance, and its
-    /// peers hear nothing, not even a reset. The next [`ClusterMachine::start`] turns it on again.
+    /// Cuts the power. All processes die, each sector and directory entry that is not durable is kept or lost
+    /// at random, and peers receive nothing, not even a reset. The next [`ClusterMachine::start`] powers the
+    /// machine on again.
     pub fn cut_power(&self) {
         self.cluster.0.wire.power_lost(self.number);
         self.kill_all();
         self.world.lose_power();
     }
 
-    /// Puts an empty disk in the place of the old one. The machine is off meanwhile, as with [`ClusterMachine::cut_power`].
+    /// Replaces the disk with an empty one. The machine is powered off, as with
+    /// [`ClusterMachine::cut_power`].
     pub fn replace_disk(&self) {
         self.cluster.0.wire.power_lost(self.number);
         self.kill_all();
@@ -111,25 +114,26 @@ impl ClusterMachine {
 pub struct MemProcess(Rc<Process>);
 
 impl MemProcess {
-    /// Kills it at once, as `kill -9` does: its memory is gone, the kernel keeps what it has written and closes its sockets.
-    /// Peers read a reset where bytes were left unread, else what was sent and then the end.
+    /// Kills the process, like `kill -9`: its memory is lost, and the kernel keeps its writes and closes its
+    /// sockets. Peers get a reset if the process left bytes unread, and otherwise the sent bytes followed by
+    /// EOF.
     pub fn kill(&self) {
         self.0.end(Exit::Killed);
     }
 
-    /// Kills it soon after a certain change of its disk, if it comes to that.
+    /// Kills the process shortly after a matching disk change, if it makes one.
     pub fn kill_at_change(&self, trigger: DiskTrigger) {
         self.0.add_trigger(trigger, None);
     }
 
-    /// Acts soon after a certain change of its disk, if it comes to that while the process is there: cuts a link, takes the
+    /// Calls `act` shortly after a matching disk change of this process, for example to cut a link or the
     /// power.
     pub fn at_change(&self, trigger: DiskTrigger, act: impl FnOnce() + 'static) {
         self.0.add_trigger(trigger, Some(Box::new(act)));
     }
 
-    /// Its tasks and timers stand still, as with `SIGSTOP`. The kernel goes on: operations are done, bytes and connections
-    /// are taken, and the clocks run.
+    /// Pauses its tasks and timers, like `SIGSTOP`. The kernel continues: I/O completes, bytes and
+    /// connections are accepted, and clocks advance.
     pub fn pause(&self) {
         self.0.pause();
     }
@@ -139,12 +143,12 @@ impl MemProcess {
         self.0.resume();
     }
 
-    /// How it ended; none while it is there.
+    /// How the process ended; `None` while it runs.
     pub fn exit(&self) -> Option<Exit> {
         self.0.exit()
     }
 
-    /// Waits for its end.
+    /// Waits for the process to end.
     pub async fn ended(&self) -> Exit {
         self.0.ended().await
     }

@@ -1,6 +1,6 @@
-//! Several simulated machines in one time: each has a disk, a network, clocks and faults of its own; processes come and go
-//! on them while the others run. A script beside them, with clients of its own, starts, kills, cuts and judges. One seed
-//! decides everything.
+//! A cluster of simulated machines that share one simulated time. Each has its own disk, network, clocks and
+//! faults, and processes start and end on it while the others run. A script on a separate machine runs the
+//! clients, injects faults and checks the results. One seed determines everything.
 
 mod machine;
 #[cfg(test)]
@@ -29,21 +29,21 @@ use std::rc::Rc;
 use std::time::Duration;
 use wire::Wire;
 
-/// Each machine's chance comes from a stream of its own.
+/// Each machine draws from its own RNG stream.
 const MACHINE_SALT: u64 = 1000;
-/// Where the script is; an address that is kept for examples.
+/// The address of the script's machine, from the range reserved for documentation.
 const OUTSIDE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
-/// Lines of the story for each machine.
+/// Event log lines per machine.
 const EVENT_LOG_LINES: usize = 400;
-/// How often a condition is looked at.
+/// The interval at which a condition is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// What there is while a run goes on.
+/// The state of the current run.
 struct Run {
     exec: Rc<Exec>,
     seed: u64,
     script: Rc<Process>,
-    /// Each with its machine.
+    /// Each process with its machine's index.
     processes: Vec<(usize, Rc<Process>)>,
 }
 
@@ -57,11 +57,11 @@ struct Inner {
     last_run: RefCell<Option<RunReport>>,
 }
 
-/// Polls after which a run is taken for one that never ends, unless another budget is set. Nodes beat for ever, and a test that waits
-/// for what never comes would, too.
+/// The default poll budget, after which a run counts as endless. Nodes send heartbeats forever, so a test
+/// that waits for an event that never comes would not deadlock.
 const POLLS_MAX: u64 = 1_000_000_000;
 
-/// Machines on one wire. Clones share them.
+/// Machines on one network. Clones share them.
 #[derive(Clone)]
 pub struct MemCluster(Rc<Inner>);
 
@@ -72,7 +72,7 @@ impl Default for MemCluster {
 }
 
 impl MemCluster {
-    /// Nothing but the machine that the script runs on.
+    /// A cluster with only the script's machine.
     pub fn new() -> MemCluster {
         let cluster = MemCluster(Rc::new(Inner {
             time: Rc::default(),
@@ -87,12 +87,12 @@ impl MemCluster {
         cluster
     }
 
-    /// The machine that the script runs on, and with it the clients that it starts: for links and faults.
+    /// The machine of the script and its clients, for setting links and faults.
     pub fn outside(&self) -> ClusterMachine {
         ClusterMachine::new(self, 0, "outside", self.world(0))
     }
 
-    /// Adds a machine with an empty disk. It is on, and nothing runs on it.
+    /// Adds a machine with an empty disk. It is powered on and has no process.
     pub fn machine(&self, name: &str, ip: IpAddr) -> ClusterMachine {
         let number = self.0.machines.borrow().len();
         let is_taken = (0..number).any(|other| self.0.wire.ip(other) == ip);
@@ -115,11 +115,11 @@ impl MemCluster {
         self.0.machines.borrow()[machine].clone()
     }
 
-    /// Runs `script` on a host outside of the machines, until it returns; then everything that still runs is killed. It
-    /// begins with nothing running: the script starts what it needs. Disks and time go on in the next run.
+    /// Runs `script` on its own machine until it returns, then kills all remaining processes. A run starts
+    /// without processes: the script starts those that it needs. Disks and time carry over to the next run.
     ///
     /// # Errors
-    /// When everybody waits for ever, and when the budget of polls is used up: it names the tasks.
+    /// On a deadlock, or when the poll budget is used up. The error names the tasks.
     ///
     /// # Panics
     /// With the first panic of any task.
@@ -160,13 +160,12 @@ impl MemCluster {
         self.0.last_run.borrow().clone()
     }
 
-    /// Fails later runs after so many polls: something turns in circles.
+    /// Makes later runs fail after this many polls, to detect livelocks.
     pub fn set_poll_budget(&self, polls: Option<u64>) {
         self.0.poll_budget.set(polls);
     }
 
-    /// From now on the way from one machine to another is like this, for open connections too. A machine always reaches
-    /// itself.
+    /// Sets the link from one machine to another, for open connections too. A machine always reaches itself.
     pub fn set_link(&self, from: &ClusterMachine, to: &ClusterMachine, link: Link) {
         assert!(from.number != to.number, "{} reaches itself without a link", from.name());
         if let Some(run) = &*self.0.run.borrow() {
@@ -190,7 +189,7 @@ impl MemCluster {
         others.map(|other| self.known(other)).for_each(|other| self.set_links(machine, &other, Link::CUT));
     }
 
-    /// Makes every link good again.
+    /// Restores every link to the default.
     pub fn heal_links(&self) {
         let count = self.0.machines.borrow().len();
         for (from, to) in (0..count).flat_map(|from| (0..count).map(move |to| (from, to))) {
@@ -205,7 +204,7 @@ impl MemCluster {
         ClusterMachine::new(self, machine, world.0.injector.machine_name(), world.clone())
     }
 
-    /// Resets every open connection between two machines, in the middle of whatever they say.
+    /// Resets every open connection between two machines, even in the middle of a message.
     pub fn reset_connections(&self, a: &ClusterMachine, b: &ClusterMachine) {
         self.0
             .event_log
@@ -213,8 +212,8 @@ impl MemCluster {
         self.0.wire.reset(a.number, b.number);
     }
 
-    /// Waits until a condition holds, at most so long; false when it still does not. It is looked at each millisecond of
-    /// simulated time: for an exact moment there is [`MemProcess::at_change`].
+    /// Waits until a condition holds; returns false after `limit`. The condition is polled every simulated
+    /// millisecond. To act at an exact moment, use [`MemProcess::at_change`].
     pub async fn until(&self, limit: Duration, mut is_so: impl FnMut() -> bool) -> bool {
         let script = Rc::clone(&self.0.run.borrow().as_ref().expect("called from a script").script);
         let end = script.now().0.saturating_add(limit.as_nanos() as u64);
@@ -227,7 +226,7 @@ impl MemCluster {
         true
     }
 
-    /// How often each fault happened, on all machines.
+    /// How often each fault has occurred, summed over all machines.
     pub fn fault_counts(&self) -> FaultCounts {
         let mut all = FaultCounts::new();
         for world in &*self.0.machines.borrow() {
@@ -239,24 +238,24 @@ impl MemCluster {
         all
     }
 
-    /// Begins or ends to keep the story of all machines: the last events as readable lines, which name machine, process
-    /// and core.
+    /// Enables or disables the event log of all machines: the last events as readable lines that name
+    /// machine, process and core.
     pub fn set_event_log(&self, on: bool) {
         self.0.event_log.set(on);
     }
 
-    /// Takes the lines of the story.
+    /// Takes the lines of the event log.
     pub fn take_event_log(&self) -> Vec<String> {
         self.0.event_log.take()
     }
 
-    /// Frees what is on the disks, for good: see [`MemWorld::scrap`].
+    /// Permanently frees the disks' contents: see [`MemWorld::release_memory`].
     pub fn release_memory(self) {
         self.0.machines.take().into_iter().for_each(MemWorld::release_memory);
     }
 }
 
-/// A machine takes part in a run.
+/// Prepares a machine for a run.
 fn begin(world: &MemWorld, number: usize, seed: u64, trace: &Rc<Trace>) {
     let own_seed = Rng::new(seed, MACHINE_SALT + number as u64).next();
     world.begin_run(own_seed, world.0.injector.now(), Rc::clone(trace));

@@ -1,5 +1,5 @@
-//! What lies between machines: who is where, what each way does to what travels on it, and every connection, so that a
-//! cut, a dead process or a lost power reaches those that are open. Draws nothing; mishaps by chance are the business of
+//! The network between machines: their addresses, the state of each link, and all open connections, so that a
+//! cut, a killed process or a power loss affects them. It draws no random numbers; random faults belong to
 //! each machine's own network.
 
 use crate::mem::net::Net;
@@ -14,29 +14,29 @@ use std::net::{IpAddr, SocketAddr};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-/// How long a connect that nobody answers waits before it tries again; then twice as long, and so on.
+/// The first retry delay of an unanswered connect. It doubles with each retry.
 const RETRY_NANOS: u64 = 1_000_000_000;
-/// When so many connections are known, those that are over are forgotten.
+/// Closed connections are pruned whenever the list reaches a multiple of this length.
 const CONNECTIONS_KEPT: usize = 256;
 
-/// The way from one machine to another, in that direction alone. [`Link::default`] is a good one.
+/// The link from one machine to another, in that direction only. [`Link::default`] is a healthy link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Link {
-    /// Nothing comes through: neither bytes nor the end of a connection nor a reset. A sender can write until the buffers
-    /// are full, a connect waits for an answer. When it ends, what was held arrives.
+    /// Nothing gets through: no bytes, EOF or reset. A sender can write until the buffers are full, and a
+    /// connect waits. When the cut ends, the held data arrives.
     pub cut: bool,
     /// Connects are refused.
     pub refuses: bool,
-    /// Everything takes so much longer.
+    /// Extra latency.
     pub delay: Duration,
-    /// And up to so much more, drawn for each send; what is behind it in the connection waits for it.
+    /// The maximum random jitter on top, drawn for each send. Later bytes on the connection wait behind it.
     pub spread: Duration,
-    /// So many bytes a second for each connection; zero is no bound.
+    /// The bandwidth per connection; zero is unlimited.
     pub bytes_per_second: u64,
 }
 
 impl Link {
-    /// One that brings nothing.
+    /// A link that delivers nothing.
     pub const CUT: Link = Link {
         cut: true,
         refuses: false,
@@ -65,7 +65,7 @@ struct MachineEntry {
     is_on: Cell<bool>,
 }
 
-/// Who holds an end of a connection.
+/// The owner of one end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Endpoint {
     machine: usize,
@@ -78,7 +78,7 @@ struct Connection {
     /// From the client to the server.
     up: PipeHandle,
     down: PipeHandle,
-    /// The machine that was lost under it.
+    /// The machine that lost power while the connection was open.
     lost: Option<usize>,
 }
 
@@ -93,7 +93,7 @@ impl Connection {
         self.down.reset();
     }
 
-    /// Whether somebody waits for an answer of a machine that is back and knows nothing of it.
+    /// Whether a peer has sent data to a machine that has rebooted and no longer knows the connection.
     fn is_refused(&self) -> bool {
         let to_lost = if self.lost == Some(self.client.machine) { &self.down } else { &self.up };
         self.up.is_forgotten() && self.down.is_forgotten() && to_lost.is_waiting()
@@ -108,7 +108,7 @@ pub(super) struct Wire {
 }
 
 impl Wire {
-    /// Takes the next machine.
+    /// Adds the next machine.
     pub(super) fn join(&self, ip: IpAddr, world: Weak<World>) {
         self.machines.borrow_mut().push(MachineEntry { ip, world, is_on: Cell::new(true) });
     }
@@ -121,7 +121,7 @@ impl Wire {
         self.links.borrow().get(&(from, to)).copied().unwrap_or_default()
     }
 
-    /// From now on the way from one machine to another is like this, for open connections too.
+    /// Sets the link from one machine to another, for open connections too.
     pub(super) fn set_link(&self, from: usize, to: usize, link: Link) {
         self.links.borrow_mut().insert((from, to), link);
         for connection in &*self.connections.borrow() {
@@ -134,14 +134,14 @@ impl Wire {
         self.refuse_forgotten();
     }
 
-    /// Resets every connection between two machines, whatever is on its way.
+    /// Resets every connection between two machines, dropping the data in flight.
     pub(super) fn reset(&self, a: usize, b: usize) {
         let connections = self.connections.borrow();
         let open = connections.iter().filter(|connection| connection.lost.is_none());
         open.filter(|connection| connection.is_between(a, b)).for_each(Connection::reset);
     }
 
-    /// Whom a connect reaches.
+    /// The machine that a connect to `ip` reaches.
     fn server(&self, client: usize, ip: IpAddr) -> Option<usize> {
         if ip.is_loopback() || ip.is_unspecified() {
             return Some(client);
@@ -149,7 +149,7 @@ impl Wire {
         self.machines.borrow().iter().position(|entry| entry.ip == ip)
     }
 
-    /// How much longer than usual a connect takes, there and back.
+    /// The extra round-trip time of a connect.
     fn extra_delay(&self, client: usize, ip: IpAddr) -> u64 {
         let delay = |from, to| self.link(from, to).delay.as_nanos() as u64;
         match self.server(client, ip) {
@@ -158,7 +158,7 @@ impl Wire {
         }
     }
 
-    /// Connects, or is refused; none when nobody answers.
+    /// Connects or is refused; `None` if the server is unreachable.
     fn connect(&self, client: Endpoint, address: SocketAddr, exposure: Exposure) -> Option<io::Result<End>> {
         let machine = self.server(client.machine, address.ip())?;
         let (there, back) = (self.link(client.machine, machine), self.link(machine, client.machine));
@@ -195,7 +195,7 @@ impl Wire {
         connections.push(connection);
     }
 
-    /// A process is gone; what it forgot to close is closed.
+    /// Closes the connections that a dead process left open.
     pub(super) fn process_gone(&self, process: ProcessId) {
         for connection in &*self.connections.borrow() {
             if connection.client.process == process {
@@ -207,7 +207,7 @@ impl Wire {
         }
     }
 
-    /// A machine is off: its peers hear nothing more.
+    /// Powers a machine off: its peers receive nothing more.
     pub(super) fn power_lost(&self, machine: usize) {
         self.machines.borrow()[machine].is_on.set(false);
         for connection in &mut *self.connections.borrow_mut() {
@@ -221,7 +221,8 @@ impl Wire {
         }
     }
 
-    /// A machine is on; true when it was off. Whoever still sends to what it was gets a reset.
+    /// Powers a machine on, and returns true if it was off. A peer that sends on a connection from before
+    /// gets a reset.
     pub(super) fn power_on(&self, machine: usize) -> bool {
         let was_off = !self.machines.borrow()[machine].is_on.replace(true);
         if was_off {
@@ -241,20 +242,20 @@ impl Wire {
     }
 }
 
-/// Where a machine stands.
+/// A machine's attachment to the cluster network.
 pub(in crate::mem) struct Attachment {
     pub(super) wire: Rc<Wire>,
     pub(super) machine: usize,
 }
 
 impl Attachment {
-    /// Refuses an address that is another machine's.
+    /// Rejects an address that belongs to another machine.
     pub(in crate::mem) fn check_own(&self, ip: IpAddr) -> io::Result<()> {
         let is_own = ip.is_loopback() || ip.is_unspecified() || ip == self.wire.ip(self.machine);
         if is_own { Ok(()) } else { Err(io::ErrorKind::AddrNotAvailable.into()) }
     }
 
-    /// Connects to whatever machine has the address; tries again while nobody answers, until `limit` is over.
+    /// Connects to the machine with this address, retrying while it is unreachable until `limit` expires.
     pub(in crate::mem) async fn dial(
         &self,
         process: &Rc<Process>,

@@ -1,16 +1,16 @@
-//! Power loss, for one file: which versions of its sectors that are not durable the device turns out to have.
-//! Knows no names; the shape of the loss is the same for every file of a disk.
+//! The effect of a power loss on one file: which of the non-durable sector versions the device ends up with.
+//! All files of a disk get the same shape of loss.
 
 use super::{Content, LOST, PAGE_BYTES, SECTOR_BYTES, Versions};
 use crate::mem::rng::Rng;
 use std::collections::BTreeSet;
 
-/// What a power loss keeps of the writes that are not durable.
+/// Which non-durable writes a power loss keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::mem) enum Shape {
-    /// Each sector by its own chance, in any of its versions.
+    /// Each sector independently, in any of its versions.
     EachSector,
-    /// Each write as a whole, by a chance that comes from this number and the write's.
+    /// Each write as a whole, decided by this salt and the write's number.
     WholeWrites(u64),
     /// Every write up to this number, none after it.
     UpTo(u64),
@@ -32,7 +32,7 @@ impl Shape {
         }
     }
 
-    /// Which of a sector's versions is kept; past the last is none of them.
+    /// The index of the sector version that is kept; `versions.len()` means none.
     fn choose(self, versions: &Versions, rng: &mut Rng) -> usize {
         let len = versions.len();
         let last_kept = |kept: &dyn Fn(u64) -> bool| {
@@ -57,14 +57,14 @@ impl Shape {
     }
 }
 
-/// What a power loss did to one file.
+/// The effects of a power loss on one file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::mem) struct Loss {
-    /// Writes of which some sectors were kept and others lost.
+    /// The number of writes that were kept in part.
     pub(in crate::mem) torn: u64,
     /// Whether a later write was kept while an earlier one was lost.
     pub(in crate::mem) reordered: bool,
-    /// Sectors that came back in a version that was not the last.
+    /// The number of sectors that kept a version other than the last.
     pub(in crate::mem) old_versions: u64,
 }
 
@@ -98,8 +98,8 @@ impl Tally {
 }
 
 impl Content {
-    /// Power loss: what is not durable is kept or lost by the shape; so are a growth and a cut of the size, and
-    /// with a lost cut everything written behind it.
+    /// Simulates a power loss. The shape decides whether non-durable data, growth and truncation are kept. If
+    /// a truncation is lost, so is everything written beyond it since.
     pub(in crate::mem) fn crash(&mut self, rng: &mut Rng, shape: Shape) -> Loss {
         self.abandon_flushes();
         if let Some(cut) = self.cut_to {

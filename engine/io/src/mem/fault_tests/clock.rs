@@ -1,4 +1,4 @@
-//! Faults of clocks and timers: what jumps, what drifts, what is late, and what never happens all the same.
+//! Tests of clock and timer faults: jumps, drift and late timers, and the guarantees that hold despite them.
 
 use super::{ALWAYS, run, world};
 use crate::IoBackend;
@@ -56,9 +56,9 @@ fn each_core_has_a_clock_of_its_own_whose_timers_are_never_early() {
     let apart = spread(&|(start, _)| start.0);
     assert!((100_000..=51_000_000).contains(&apart), "{apart} ns apart at the start");
     assert_eq!(world.fault_counts()["core_clock"], 3);
-    // Each waited the same by its own clock, so by the true time they did not end together.
+    // Each core waited equally long by its own clock, so they did not finish together in simulated time.
     let elapsed = world.last_run().unwrap().elapsed;
-    assert!(elapsed > Duration::from_millis(1_000_010), "somebody's clock was slow: {elapsed:?}");
+    assert!(elapsed > Duration::from_millis(1_000_010), "one core's clock was slow: {elapsed:?}");
 }
 
 #[test]

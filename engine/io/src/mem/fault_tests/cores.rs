@@ -1,5 +1,5 @@
-//! Faults of cores: one stalls while the others go on, messages are late and in order, and a machine that is
-//! killed again and again while it recovers keeps what was sure.
+//! Tests of core faults: stalls, delayed but ordered messages, and repeated kills during recovery, which must
+//! not lose durable data.
 
 use super::{ALWAYS, BLOCK, world, write};
 use crate::mem::{Faults, MemBackend, MemMachine, Outcome};
@@ -37,7 +37,7 @@ fn a_core_that_stalls_runs_nothing_while_the_others_go_on() {
                 let gap = backend.now().since(start);
                 longest = longest.max(gap);
                 if me == 0 && gap > Duration::from_millis(50) {
-                    // Our other task stood still, too; the other core did not.
+                    // This core's other task stalled too; the other core did not.
                     assert!(turns[0].load(Ordering::Relaxed) - before <= 2);
                     frozen += u64::from(turns[1 - me].load(Ordering::Relaxed) - other > 20);
                 }
@@ -87,7 +87,7 @@ fn late_messages_stay_in_order_and_none_is_lost() {
 }
 
 #[test]
-fn a_stalled_machine_heals_and_a_stall_of_everybody_ends() {
+fn a_stall_of_all_cores_ends() {
     let world = world(|faults| {
         faults.cores.stall = ALWAYS.at_most(2);
         faults.cores.stall_max = Duration::from_secs(3);
@@ -101,7 +101,7 @@ fn a_stalled_machine_heals_and_a_stall_of_everybody_ends() {
     assert!(world.fault_counts()["core_stall"] >= 1);
 }
 
-/// Reads what is there, as a recovery does, and goes on behind it; tells how far it was sure.
+/// Reads the existing blocks as a recovery would, appends after them, and records how many are durable.
 async fn recover_and_append(backend: MemBackend, sure: Arc<[AtomicU64; 2]>) {
     let me = backend.core().0;
     let path = format!("/log-{me}");
@@ -124,7 +124,7 @@ async fn recover_and_append(backend: MemBackend, sure: Arc<[AtomicU64; 2]>) {
 }
 
 #[test]
-fn killing_all_cores_with_power_loss_again_and_again_while_they_recover_loses_nothing_sure() {
+fn repeated_power_loss_during_recovery_loses_nothing_durable() {
     for seed in 0..8 {
         let world = world(|faults| {
             faults.disk.shaped_crashes = true;
@@ -138,7 +138,7 @@ fn killing_all_cores_with_power_loss_again_and_again_while_they_recover_loses_no
         };
         let mut round = 0;
         loop {
-            // Longer and longer, or it would never be done.
+            // Each round gets more polls, or the run would never finish.
             let polls = 3 + (seed * 37 + round * 61) % 400 + round * 30;
             let machine = MemMachine::new(world.clone(), seed * 1000 + round).stop_after_polls(polls);
             machine.run(vec![main(), main()]).unwrap();

@@ -1,4 +1,4 @@
-//! Faults of the disk: errors, lies, rot, slowness and what a power loss may do on top.
+//! Tests of disk faults: I/O errors, lost and misdirected writes, bit rot, latency, and shaped power losses.
 
 use super::{ALWAYS, BLOCK, always, errno, filled, half, open, run, world, write};
 use crate::mem::{Faults, Frequency, MemWorld, Rate};
@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 #[test]
-fn a_read_error_passes_and_hits_only_the_named_files() {
+fn a_read_error_is_transient_and_hits_only_the_named_files() {
     let world = world(|faults| faults.disk.read_error = Rate::per_million(300_000).on(&["log"]));
     filled(&world, "/log", 1);
     filled(&world, "/other", 1);
@@ -99,7 +99,7 @@ fn a_failed_write_has_written_some_sectors_and_none_durably() {
 }
 
 #[test]
-fn a_flush_that_failed_is_not_mended_by_the_next_that_lies() {
+fn a_successful_fsync_does_not_repair_an_earlier_failed_one() {
     let lost = (0..40).filter(|seed| {
         let world = world(|faults| faults.disk.flush_error = ALWAYS.at_most(1).on(&["f"]));
         run(&world, *seed, |backend| async move {
@@ -119,7 +119,7 @@ fn a_flush_that_failed_is_not_mended_by_the_next_that_lies() {
 }
 
 #[test]
-fn a_failed_flush_of_a_directory_leaves_its_names_unsure_until_one_succeeds() {
+fn after_a_failed_directory_fsync_entries_are_volatile_until_one_succeeds() {
     let gone = |again: bool| {
         (0..40).filter(move |seed| {
             let world = world(|faults| faults.disk.dir_flush_error = ALWAYS.at_most(1).into());
@@ -140,7 +140,7 @@ fn a_failed_flush_of_a_directory_leaves_its_names_unsure_until_one_succeeds() {
 }
 
 #[test]
-fn a_misdirected_write_lands_whole_somewhere_else_and_is_told() {
+fn a_misdirected_write_lands_whole_elsewhere_and_is_recorded() {
     let (mut same, mut other) = (0, 0);
     for seed in 0..40 {
         let world = world(|faults| faults.disk.misdirected_write = ALWAYS.at_most(1).on(&["/J"]));
@@ -164,7 +164,7 @@ fn a_misdirected_write_lands_whole_somewhere_else_and_is_told() {
                 let here = corruptions[1].path == Path::new(path) && n == at;
                 let missing = path == "/J0" && corruptions[0].position == n as u64 * BLOCK;
                 let asked = path == "/J0" && n < 3;
-                // A victim that is written later holds what was asked of it.
+                // A victim block that is written later holds the intended data.
                 let full = here || (asked && !missing);
                 let byte = if full { 77 } else { n as u8 + 1 };
                 assert!(block.iter().all(|b| *b == byte), "seed {seed}: block {n} of {path}");
@@ -191,7 +191,7 @@ fn a_lost_write_is_acked_and_never_happens() {
 }
 
 #[test]
-fn rot_flips_single_durable_bits_of_the_named_files_as_time_goes_by() {
+fn bit_rot_flips_single_durable_bits_of_the_named_files_over_time() {
     let world = world(|faults| {
         faults.disk.bit_rot = Frequency::every(Duration::from_secs(10)).at_most(20);
         faults.disk.bit_rot_paths = vec!["/log".into()];
@@ -225,7 +225,7 @@ fn rot_flips_single_durable_bits_of_the_named_files_as_time_goes_by() {
 }
 
 #[test]
-fn the_simulator_decides_what_may_be_harmed_for_good() {
+fn the_hook_decides_what_may_be_corrupted() {
     let world = world(|faults| {
         faults.disk.lost_write = always();
         faults.disk.misdirected_write = always();
@@ -286,7 +286,7 @@ fn a_slow_operation_takes_its_time_and_others_overtake_it() {
     });
 }
 
-/// What a power loss leaves of three writes to the same block and one to the next, none of them flushed.
+/// The file after a power loss, following three unflushed writes to one block and one to the next.
 fn left_after_crash(shaped: bool, seed: u64) -> (Vec<u8>, MemWorld) {
     let world = world(|faults| faults.disk.shaped_crashes = shaped);
     filled(&world, "/f", 2);
@@ -337,7 +337,7 @@ fn a_later_write_may_be_kept_while_an_earlier_one_of_the_file_is_lost() {
 }
 
 #[test]
-fn a_durable_name_may_vanish_at_a_power_loss_and_no_oftener_than_allowed() {
+fn a_durable_name_may_vanish_at_a_power_loss_within_the_limit() {
     let world = world(|faults| faults.disk.vanished_name = half_at_max_two());
     for path in ["/a-log", "/b-log", "/c-log", "/d-log", "/other"] {
         filled(&world, path, 1);
@@ -362,7 +362,7 @@ fn half_at_max_two() -> crate::mem::FileRate {
 }
 
 #[test]
-fn healing_ends_the_errors() {
+fn clearing_the_faults_ends_the_errors() {
     let world = world(|faults| {
         faults.disk.read_error = always();
         faults.disk.write_error = always();

@@ -1,5 +1,5 @@
-//! Whole mixes of faults: the same seed and the same faults are the same run, over power losses too; the story
-//! tells of it; a fault that is off draws nothing.
+//! Tests of fault mixes: the same seed and settings give the same run, even across power losses; the event
+//! log reports the faults; a disabled fault draws nothing.
 
 use super::{ALWAYS, BLOCK, always, filled, open, run, world, write};
 use crate::local::{join2, timeout};
@@ -60,7 +60,7 @@ fn everything(faults: &mut Faults) {
     cores(faults);
 }
 
-/// Files and connections, come what may.
+/// Uses files and connections, ignoring all errors.
 async fn ignore_errors_workload(backend: MemBackend) {
     let path = PathBuf::from(format!("/log-{}", backend.core().0));
     let address = ([127, 0, 0, 1], 9000 + backend.core().0 as u16).into();
@@ -106,7 +106,7 @@ async fn ignore_errors_workload(backend: MemBackend) {
     }
 }
 
-/// Three runs with power losses between; gives the traces, what is on the disk, and what happened.
+/// Three runs with power losses in between. Returns their traces and disk hashes, and the world.
 fn run_three_times(seed: u64, set: fn(&mut Faults)) -> (Vec<u64>, MemWorld) {
     let world = world(set);
     let mut prints = Vec::new();
@@ -136,13 +136,13 @@ fn the_same_seed_and_the_same_faults_are_the_same_run() {
     }
 }
 
-/// One number that every build must give: change it when a fault draws or does otherwise, and know that every
-/// seed that somebody wrote down has changed with it.
+/// A golden value for all builds. Update it when a fault's draws or effects change, which also invalidates
+/// every recorded seed.
 #[test]
-fn every_build_runs_a_mix_alike() {
+fn a_mix_of_faults_has_the_golden_hash() {
     let (prints, world) = run_three_times(7, everything);
     let mut counts = world.fault_counts();
-    // It is newer than the number, and off here.
+    // This fault is newer than the golden value, and disabled here.
     assert_eq!(counts.remove("broken_send"), Some(0));
     let all = prints.into_iter().chain(counts.into_values()).fold(0u64, |sum, n| sum.rotate_left(7) ^ n);
     assert_eq!(all, 0xad81_318a_8ebb_1f2c, "{all:#x}");
@@ -156,7 +156,7 @@ fn a_mix_of_everything_fires_everything() {
             *sum.entry(name).or_default() += count;
         }
     }
-    // Nobody sends between cores or minds a failed open here; see the tests of cores and disk.
+    // This workload sends nothing between cores and ignores failed opens; see the core and disk tests.
     let elsewhere = ["late_message", "exhausted_open", "broken_send"];
     let never: Vec<_> = sum.iter().filter(|(name, n)| **n == 0 && !elsewhere.contains(name)).collect();
     assert!(never.is_empty(), "{never:?} of {sum:?}");
@@ -184,12 +184,12 @@ fn faults_that_never_hit_leave_trace_and_disk_as_they_were() {
     for seed in 0..3 {
         let quiet = three_runs(&MemWorld::new(), seed);
         assert_eq!(quiet, three_runs(&world(bounds_only), seed));
-        assert_eq!(quiet, three_runs(&world(elsewhere), seed), "what is drawn and spared moves nothing");
+        assert_eq!(quiet, three_runs(&world(elsewhere), seed), "draws that do not hit leave the run unchanged");
     }
 }
 
 #[test]
-fn one_fault_more_does_not_move_the_draws_of_another() {
+fn enabling_one_fault_does_not_shift_the_draws_of_another() {
     let failed = |set: fn(&mut Faults)| {
         let world = world(set);
         filled(&world, "/f", 1);
@@ -217,7 +217,7 @@ fn one_fault_more_does_not_move_the_draws_of_another() {
 }
 
 #[test]
-fn the_story_tells_what_happened_and_changes_nothing() {
+fn the_event_log_reports_events_and_does_not_affect_the_run() {
     let world = world(|faults| faults.disk.flush_error = ALWAYS.at_most(1).into());
     world.set_event_log(true);
     let main = |backend: MemBackend| async move {
@@ -246,7 +246,7 @@ fn the_story_tells_what_happened_and_changes_nothing() {
 }
 
 #[test]
-fn the_story_keeps_the_last_four_hundred_lines() {
+fn the_event_log_keeps_the_last_four_hundred_lines() {
     let world = MemWorld::new();
     world.set_event_log(true);
     run(&world, 1, |backend| async move {

@@ -1,5 +1,5 @@
-//! Every fault of the simulated machine, seen through the seam as a node would see it: what it does, what it
-//! leaves alone, and that it is counted. Never looks into the machine.
+//! Tests of every fault of the simulated machine, through the I/O traits as a node would see it: its effect,
+//! what it leaves unchanged, and that it is counted.
 
 mod clock;
 mod cores;
@@ -16,14 +16,14 @@ use std::io;
 use std::path::Path;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
-/// Hits everything.
+/// A rate that hits every operation.
 const ALWAYS: Rate = Rate { per_million: 1_000_000, max: None };
 
 fn always() -> FileRate {
     ALWAYS.into()
 }
 
-/// Hits half of everything.
+/// A rate that hits half of the operations.
 fn half() -> FileRate {
     Rate::per_million(500_000).into()
 }
@@ -63,7 +63,7 @@ pub(in crate::mem) async fn write(
     file.write_at(buf, block * BLOCK, how).await.0
 }
 
-/// A file of so many blocks, each full of its number and one, without any fault.
+/// Creates a file without faults, in which block `n` is filled with `n + 1`.
 fn filled(world: &MemWorld, path: &'static str, blocks: u64) {
     let before = world.0.injector.faults().clone();
     world.set_faults(Faults::default());

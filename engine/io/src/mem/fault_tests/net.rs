@@ -1,4 +1,5 @@
-//! Faults of connections: what both ends see of each, that others are spared, and what healing brings back.
+//! Tests of network faults: what both ends observe, that other connections are unaffected, and what arrives
+//! when the fault ends.
 
 use super::{ALWAYS, run, world};
 use crate::local::{join2, timeout};
@@ -11,7 +12,7 @@ use std::time::Duration;
 
 const PORT: u16 = 9092;
 
-/// A world in which every connection can be hit.
+/// A world in which every connection is exposed to faults.
 fn net(set: impl FnOnce(&mut NetFaults)) -> MemWorld {
     world(|faults| {
         faults.net.hit_per_million = 1_000_000;
@@ -29,7 +30,7 @@ pub(in crate::mem) async fn send(stream: &MemStream, bytes: &'static [u8]) -> io
     stream.write(vec![Bytes::from_static(bytes)]).await.0
 }
 
-/// Reads until it has so many bytes, the end, or an error.
+/// Reads until `len` bytes, EOF or an error.
 pub(in crate::mem) async fn receive(stream: &MemStream, len: usize) -> io::Result<Vec<u8>> {
     let mut buf = BytesMut::with_capacity(len);
     while buf.len() < len {
@@ -145,7 +146,7 @@ fn after_a_half_close_the_other_direction_goes_on() {
 }
 
 #[test]
-fn a_one_way_cut_brings_nothing_until_it_heals() {
+fn a_one_way_cut_delivers_nothing_until_it_ends() {
     let world = net(|net| net.one_way_cut = ALWAYS.at_most(1));
     run(&world, 1, |backend| async move {
         let (near, far) = pair(&backend).await;
@@ -154,7 +155,7 @@ fn a_one_way_cut_brings_nothing_until_it_heals() {
         send(&far, b"heard").await.unwrap();
         assert_eq!(receive(&near, 5).await.unwrap(), b"heard");
         near.shutdown(std::net::Shutdown::Write).unwrap();
-        assert!(receives_nothing(&backend, &far).await, "neither bytes nor the end");
+        assert!(receives_nothing(&backend, &far).await, "neither bytes nor EOF");
         backend.world().set_faults(Faults::default());
         assert_eq!(receive(&far, 100).await.unwrap(), b"held back");
     });
@@ -162,7 +163,7 @@ fn a_one_way_cut_brings_nothing_until_it_heals() {
 }
 
 #[test]
-fn a_black_hole_takes_bytes_until_the_buffers_are_full_and_tells_nobody() {
+fn a_black_hole_silently_takes_bytes_until_the_buffers_are_full() {
     let world = net(|net| net.black_hole = ALWAYS.at_most(1));
     run(&world, 1, |backend| async move {
         let (near, far) = pair(&backend).await;
@@ -188,7 +189,7 @@ fn a_black_hole_takes_bytes_until_the_buffers_are_full_and_tells_nobody() {
 }
 
 #[test]
-fn in_a_black_hole_nobody_learns_that_the_peer_is_gone() {
+fn a_black_hole_hides_that_the_peer_has_closed() {
     let world = net(|net| net.black_hole = ALWAYS.at_most(1));
     run(&world, 1, |backend| async move {
         let (near, far) = pair(&backend).await;
@@ -202,7 +203,7 @@ fn in_a_black_hole_nobody_learns_that_the_peer_is_gone() {
 }
 
 #[test]
-fn a_dead_connection_stays_dead_after_the_healing() {
+fn a_dead_connection_stays_dead_after_the_faults_end() {
     let world = net(|net| net.dead = ALWAYS.at_most(1));
     run(&world, 1, |backend| async move {
         let (near, far) = pair(&backend).await;
@@ -216,7 +217,7 @@ fn a_dead_connection_stays_dead_after_the_healing() {
 }
 
 #[test]
-fn connects_are_refused_or_lost_by_chance() {
+fn connects_are_refused_or_lost_at_random() {
     let world = net(|net| {
         net.refused_connect = Rate::per_million(300_000);
         net.lost_connect = Rate::per_million(300_000);
@@ -246,7 +247,7 @@ fn connects_are_refused_or_lost_by_chance() {
     });
 }
 
-/// How many of 40 connections to this port come to harm.
+/// The number of 40 connections to this port that are reset.
 fn connections_reset(net: impl Fn(&mut NetFaults)) -> usize {
     let world = super::world(|faults| {
         faults.net.reset = ALWAYS;
@@ -259,7 +260,7 @@ fn connections_reset(net: impl Fn(&mut NetFaults)) -> usize {
             let (near, far) = (near.unwrap(), far.unwrap());
             if send(&near, b"first").await.is_ok() {
                 receive(&far, 5).await.unwrap();
-                // Whoever was spared once is spared for ever.
+                // A connection that is not exposed never is.
                 for _ in 0..20 {
                     send(&near, b"x").await.unwrap();
                     receive(&far, 1).await.unwrap();
@@ -273,7 +274,7 @@ fn connections_reset(net: impl Fn(&mut NetFaults)) -> usize {
 }
 
 #[test]
-fn connections_draw_their_luck_when_they_are_made_and_ports_can_be_spared() {
+fn exposure_is_drawn_at_connect_and_can_be_limited_to_ports() {
     assert!((8..32).contains(&connections_reset(|net| net.hit_per_million = 500_000)));
     assert_eq!(connections_reset(|net| net.hit_per_million = 0), 0);
     let on = |port: u16| {

@@ -1,4 +1,5 @@
-//! Space that comes and goes: writes that need more fail, rewriting goes on, and all is well when it is back.
+//! Tests of a temporarily full disk: writes that need space fail, overwrites succeed, and everything works
+//! again afterwards.
 
 use super::{BLOCK, errno, open, run, world, write};
 use crate::mem::{Faults, Frequency};
@@ -7,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 #[test]
-fn space_shrinks_and_comes_back_by_chance() {
+fn free_space_shrinks_and_returns_at_random() {
     let world = world(|faults| {
         faults.disk.squeeze = Frequency::every(Duration::from_secs(1));
         faults.disk.squeeze_free_max = 3 * BLOCK;
@@ -34,7 +35,7 @@ fn space_shrinks_and_comes_back_by_chance() {
 }
 
 #[test]
-fn a_squeeze_lets_written_blocks_be_rewritten_and_ends_with_the_healing() {
+fn a_full_disk_allows_overwrites_and_ends_with_the_faults() {
     let world = world(|faults| faults.disk.squeeze = Frequency::every(Duration::from_millis(1)).at_most(1));
     run(&world, 4, |backend| async move {
         let file = open(&backend, "/f").await;

@@ -1,4 +1,4 @@
-//! Disks and clocks of one machine that go wrong while the others are well, and what a judge can ask a disk at any moment.
+//! Tests of disk and clock faults on one machine of a cluster, and of the durability query that checkers use.
 
 use super::{BLOCK, ms, open, start, three, write};
 use crate::mem::{Exit, MemBackend, MemCluster, MemMachine, MemWorld};
@@ -100,17 +100,17 @@ fn each_machine_has_clocks_of_its_own() {
             assert_eq!((passed(0), passed(1)), (1_000_000, 1_001_000));
             assert!(
                 passed(2).abs_diff(1_000_000) > 100,
-                "its timers drift, so that it sleeps too long or not long enough"
+                "its timers drift, so it sleeps too long or too briefly"
             );
             assert!(read[1].2 - read[0].2 > 1_004_000, "a's wall clock is 5 s late");
-            assert!(read[1].0.0.abs_diff(read[0].0.0) > 10_000_000_000_000, "they count from other moments");
+            assert!(read[1].0.0.abs_diff(read[0].0.0) > 10_000_000_000_000, "the monotonic clocks have different origins");
             assert!(read.iter().all(|(_, slept, ..)| *slept >= Duration::from_secs(1000)));
             drop(backend);
         })
         .unwrap();
 }
 
-/// Whether a power loss at this moment leaves a block as it is, whatever it does to the rest.
+/// Whether a block survives a power loss at this moment, over many seeds.
 fn survives(world: &MemWorld, path: &str, block: u64) -> bool {
     let range = || block * BLOCK..(block + 1) * BLOCK;
     let now = world.read_range(path, range()).unwrap();
@@ -122,7 +122,7 @@ fn survives(world: &MemWorld, path: &str, block: u64) -> bool {
 }
 
 #[test]
-fn what_is_being_overwritten_with_other_bytes_is_not_durable() {
+fn a_block_being_overwritten_with_other_bytes_is_not_durable() {
     let main = |backend: MemBackend| async move {
         let file = open(&backend, "/f").await;
         write(&backend, &file, 0, 1, Durability::Durable).await.unwrap();
@@ -141,7 +141,7 @@ fn what_is_being_overwritten_with_other_bytes_is_not_durable() {
 }
 
 #[test]
-fn durable_is_what_every_power_loss_leaves() {
+fn durable_blocks_survive_every_power_loss() {
     let (mut sure, mut lost) = (0, 0);
     for seed in 0..12 {
         let world = MemWorld::new();

@@ -1,6 +1,6 @@
-//! The shape of a test with several machines: a node on each of three, clients outside of them, troubles drawn from the
-//! seed, judges that look at the disks at the moment of an ack, then healing and a bound on how long it may take. The node is
-//! a tiny server; for a real one `start` gets `flumen_node::simulated::mains`.
+//! A template for multi-machine tests: a node on each of three machines, clients outside them, seeded faults,
+//! a durability check at each ack, and a time limit for recovery after the faults. The node here is a tiny
+//! server; for a real one, pass `flumen_node::simulated::mains` to `start`.
 
 use super::{BLOCK, PORT, ms, open, receive, start, three, write};
 use crate::local::timeout;
@@ -14,10 +14,10 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long a machine may need, from the end of all troubles to its next ack.
+/// The time allowed from the end of all faults to a machine's next ack.
 const RECOVERY_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Keeps each byte that it is sent in a block of its own, and sends it back when it is durable.
+/// Stores each received byte in its own block, and echoes it once it is durable.
 async fn node(backend: MemBackend) {
     let file = open(&backend, "/log").await;
     let listener = backend.listen(([0, 0, 0, 0], PORT).into()).await.unwrap();
@@ -35,7 +35,7 @@ async fn serve(backend: MemBackend, file: MemFile, stream: MemStream) {
     }
 }
 
-/// A machine, what runs on it now, and what its client was promised.
+/// A machine, its current process, and the last byte that it acked.
 struct Node {
     machine: ClusterMachine,
     process: RefCell<MemProcess>,
@@ -43,7 +43,7 @@ struct Node {
 }
 
 impl Node {
-    /// The judge of a single ack: it looks at the disk at this very moment.
+    /// Checks that an acked byte is durable at this moment.
     fn check_ack(&self, byte: u8) {
         let (disk, at) = (self.machine.world(), u64::from(byte) * BLOCK);
         let name = self.machine.name();
@@ -55,7 +55,7 @@ impl Node {
     }
 }
 
-/// Sends one byte after the other, each until it is acked, over as many connections as it takes.
+/// Sends one byte at a time and retries each until it is acked, reconnecting as needed.
 async fn client(backend: MemBackend, node: Rc<Node>) {
     while node.acked.get() < u8::MAX {
         let Ok(stream) = backend.connect(node.machine.address(PORT)).await else {
@@ -78,7 +78,7 @@ async fn ask(stream: &MemStream, byte: u8) -> io::Result<bool> {
     Ok(receive(stream, 1).await? == [byte])
 }
 
-/// One trouble, drawn from the seed.
+/// Injects one random fault.
 fn inject_fault(backend: &MemBackend, cluster: &MemCluster, nodes: &[Rc<Node>]) {
     let draw = |end: usize| (backend.entropy() % end as u64) as usize;
     let place = draw(nodes.len());
@@ -111,7 +111,7 @@ fn inject_fault(backend: &MemBackend, cluster: &MemCluster, nodes: &[Rc<Node>]) 
     }
 }
 
-/// Starts the node again whenever it is gone, on the same disk.
+/// Restarts the node on the same disk whenever it exits.
 async fn keep_running(backend: MemBackend, node: Rc<Node>) {
     loop {
         let process = node.process.borrow().clone();
@@ -121,7 +121,7 @@ async fn keep_running(backend: MemBackend, node: Rc<Node>) {
     }
 }
 
-/// Ends all troubles.
+/// Ends all faults.
 fn heal(cluster: &MemCluster, nodes: &[Rc<Node>]) {
     cluster.heal_links();
     for node in nodes {
@@ -150,14 +150,14 @@ async fn script(backend: MemBackend, cluster: MemCluster, machines: [ClusterMach
         || nodes.iter().zip(before).all(|(node, before)| node.acked.get() > before.min(u8::MAX - 1));
     assert!(
         cluster.until(RECOVERY_TIME_MAX, is_well).await,
-        "somebody is not well after {RECOVERY_TIME_MAX:?}"
+        "a node has not recovered after {RECOVERY_TIME_MAX:?}"
     );
     for node in &nodes {
         (1..=node.acked.get()).for_each(|byte| node.check_ack(byte));
     }
 }
 
-/// When a judge panics: which seed it was, and what happened last.
+/// Prints the seed and the last events if a check panics.
 struct PrintLogOnPanic {
     seed: u64,
     cluster: MemCluster,
@@ -172,7 +172,7 @@ impl Drop for PrintLogOnPanic {
 }
 
 #[test]
-fn three_machines_keep_what_they_acked_and_heal() {
+fn three_machines_keep_acked_data_and_recover() {
     for seed in 0..100 {
         let cluster = MemCluster::new();
         cluster.set_event_log(true);

@@ -1,5 +1,5 @@
-//! Machines beside each other, seen through the seam: what one suffers, what its peers see of it, and that the others are
-//! well. `example.rs` is the one to copy.
+//! Tests of the simulated cluster through the I/O traits: the effect of each fault on one machine, what its
+//! peers observe, and that the others are unaffected. Copy `example.rs` to start a new test.
 
 mod disks;
 mod example;
@@ -37,7 +37,7 @@ fn start<F: Future<Output = ()> + 'static>(
     machine.start(|_| vec![main])
 }
 
-/// Sends back whatever comes, to everybody.
+/// An echo server.
 async fn echo(backend: MemBackend) {
     let listener = backend.listen(([0, 0, 0, 0], PORT).into()).await.unwrap();
     while let Ok(stream) = listener.accept().await {
@@ -51,7 +51,7 @@ async fn echo(backend: MemBackend) {
     }
 }
 
-/// Whether a stream says nothing for a minute.
+/// Whether a stream receives nothing for a minute.
 async fn is_silent(backend: &MemBackend, stream: &MemStream) -> bool {
     crate::local::timeout(backend, Duration::from_secs(60), receive(stream, 1)).await.is_err()
 }

@@ -1,4 +1,4 @@
-//! Processes that are killed, paused and started again, and machines that lose their power, while others go on.
+//! Tests of killing, pausing and restarting processes, and of power loss, while other machines keep running.
 
 use super::{BLOCK, PORT, echo, is_silent, ms, open, receive, send, start, three, write};
 use crate::mem::{DiskTrigger, Exit, MemBackend, MemCluster, MemFile, MemListener, MemStream};
@@ -11,7 +11,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 #[test]
-fn a_killed_process_leaves_its_disk_and_its_ports_and_its_peers_learn_of_it() {
+fn a_killed_process_keeps_its_writes_frees_its_ports_and_closes_its_connections() {
     let cluster = MemCluster::new();
     let [a, b, _] = three(&cluster);
     let script = cluster.clone();
@@ -35,7 +35,7 @@ fn a_killed_process_leaves_its_disk_and_its_ports_and_its_peers_learn_of_it() {
             backend.sleep(ms(10)).await;
             first.kill();
             assert_eq!((first.exit(), first.ended().await), (Some(Exit::Killed), Exit::Killed));
-            assert_eq!(receive(&quiet, 1).await.unwrap(), b"", "the end");
+            assert_eq!(receive(&quiet, 1).await.unwrap(), b"", "EOF");
             assert_eq!(receive(&unread, 1).await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
             let refused = backend.connect(a.address(PORT)).await.err().map(|e| e.kind());
             assert_eq!(refused, Some(io::ErrorKind::ConnectionRefused));
@@ -75,11 +75,11 @@ fn what_a_process_sent_before_it_was_killed_arrives() {
         .unwrap();
 }
 
-/// Things that are never dropped, since they hold themselves.
+/// A reference cycle that is never dropped.
 type Kept = RefCell<Vec<(MemStream, MemFile, MemListener, Rc<dyn Any>)>>;
 
 #[test]
-fn what_points_at_itself_in_a_dead_process_does_not_keep_its_connections_open() {
+fn a_reference_cycle_in_a_dead_process_does_not_keep_its_connections_open() {
     let cluster = MemCluster::new();
     let [a, _, _] = three(&cluster);
     cluster
@@ -132,7 +132,7 @@ fn each_process_counts_its_cores_from_0_and_ends_with_its_mains() {
 }
 
 #[test]
-fn a_paused_process_stands_still_while_its_kernel_goes_on() {
+fn a_paused_process_runs_no_task_while_its_kernel_continues() {
     let cluster = MemCluster::new();
     let [a, _, _] = three(&cluster);
     cluster
@@ -169,14 +169,14 @@ fn a_paused_process_stands_still_while_its_kernel_goes_on() {
             backend.sleep(ms(20)).await;
             assert!(
                 ticks.get() > before + 10 && ticks.get() < before + 100,
-                "missed ticks are not made up for"
+                "missed ticks are skipped"
             );
         })
         .unwrap();
 }
 
 #[test]
-fn one_machine_loses_its_power_and_what_was_not_durable_while_the_others_keep_everything() {
+fn a_power_loss_loses_volatile_data_on_that_machine_only() {
     let mut lost = 0;
     for seed in 0..20 {
         let cluster = MemCluster::new();
@@ -204,7 +204,7 @@ fn one_machine_loses_its_power_and_what_was_not_durable_while_the_others_keep_ev
 }
 
 #[test]
-fn peers_hear_nothing_of_a_machine_without_power_and_a_reset_when_it_is_back() {
+fn peers_of_a_machine_without_power_get_silence_and_a_reset_after_its_reboot() {
     let cluster = MemCluster::new();
     let [a, _, _] = three(&cluster);
     cluster
@@ -222,7 +222,7 @@ fn peers_hear_nothing_of_a_machine_without_power_and_a_reset_when_it_is_back() {
             start(&a, echo);
             backend.sleep(ms(10)).await;
             assert_eq!(receive(&busy, 1).await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
-            assert!(is_silent(&backend, &idle).await, "who says nothing is told nothing");
+            assert!(is_silent(&backend, &idle).await, "an idle connection gets no reset");
             assert_eq!(send(&idle, b"hello?").await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
             assert_eq!(receive(&idle, 1).await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
             let new = connect().await.unwrap();
@@ -233,7 +233,7 @@ fn peers_hear_nothing_of_a_machine_without_power_and_a_reset_when_it_is_back() {
 }
 
 #[test]
-fn aims_hit_behind_the_change_that_they_name() {
+fn triggers_fire_after_the_change_that_they_name() {
     let cluster = MemCluster::new();
     let [a, b, c] = three(&cluster);
     let disks = [a.world().clone(), b.world().clone(), c.world().clone()];

@@ -1,4 +1,4 @@
-//! Runs as a whole: one seed is one run, the story names everybody, and who does nothing costs nothing.
+//! Tests of whole cluster runs: determinism, the event log, and the cost of idle machines.
 
 use super::{PORT, echo, ms, receive, send, start, three};
 use crate::local::{join2, timeout};
@@ -11,7 +11,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Some life on three machines, with kills and faults by chance.
+/// The trace of a run on three machines with kills and random faults.
 fn trace(seed: u64) -> u64 {
     let cluster = MemCluster::new();
     let machines = three(&cluster);
@@ -55,7 +55,7 @@ fn one_seed_gives_one_trace() {
 }
 
 #[test]
-fn the_story_names_machine_process_and_core() {
+fn the_event_log_names_machine_process_and_core() {
     let cluster = MemCluster::new();
     let [a, b, _] = three(&cluster);
     cluster.set_event_log(true);
@@ -88,7 +88,7 @@ fn the_story_names_machine_process_and_core() {
 
 type Main = Box<dyn FnOnce(MemBackend) -> Pin<Box<dyn Future<Output = ()>>>>;
 
-/// Three cores that listen and tell the next one once a second that they are there.
+/// Three cores that listen and send the next core one message per second.
 fn idle(machine: &mut MemMachine) -> Vec<Main> {
     let (senders, mut receivers): (Vec<_>, Vec<_>) = (0..3).map(|_| machine.channel::<u64>(4)).unzip();
     receivers.rotate_left(1);
@@ -128,7 +128,7 @@ fn machines_that_are_idle_cost_no_more_than_their_timers() {
 }
 
 #[test]
-fn a_script_that_waits_for_nothing_is_told_who_waits() {
+fn a_deadlock_or_livelock_is_an_error_that_names_the_tasks() {
     let cluster = MemCluster::new();
     let [a, _, _] = three(&cluster);
     let error = cluster.run(1, move |_| async move {
@@ -147,7 +147,7 @@ fn a_script_that_waits_for_nothing_is_told_who_waits() {
 }
 
 #[test]
-fn disks_and_time_go_on_in_the_next_run() {
+fn disks_and_time_carry_over_to_the_next_run() {
     let cluster = MemCluster::new();
     let [a, _, _] = three(&cluster);
     let mut walls = Vec::new();

@@ -1,4 +1,4 @@
-//! What lies between machines: addresses, cuts, slow ways, resets.
+//! Tests of the network between machines: addresses, cuts, slow links and resets.
 
 use super::{PORT, echo, is_silent, ms, receive, send, start, three};
 use crate::mem::{Link, MemBackend, MemCluster, MemStream};
@@ -17,7 +17,7 @@ async fn answers(stream: &MemStream) -> bool {
 }
 
 #[test]
-fn a_machine_is_reached_by_its_own_address_alone() {
+fn a_machine_is_reached_only_by_its_own_address() {
     let cluster = MemCluster::new();
     let [a, b, c] = three(&cluster);
     cluster
@@ -76,7 +76,7 @@ fn a_one_way_cut_holds_one_direction_until_it_is_healed_and_others_go_on() {
                 assert_eq!(
                     receive(&stream, 5).await.unwrap(),
                     b"there",
-                    "it came there, and its answer was held"
+                    "the request arrived, and its response was held"
                 );
                 cut.set_link(&from_a, &b, Link::CUT);
                 send(&stream, b"later").await.unwrap();
@@ -90,7 +90,7 @@ fn a_one_way_cut_holds_one_direction_until_it_is_healed_and_others_go_on() {
 }
 
 #[test]
-fn a_connect_into_a_cut_waits_for_the_healing_or_times_out() {
+fn a_connect_over_a_cut_link_waits_for_its_repair_or_times_out() {
     let cluster = MemCluster::new();
     let [a, _, _] = three(&cluster);
     let wire = cluster.clone();
@@ -113,7 +113,7 @@ fn a_connect_into_a_cut_waits_for_the_healing_or_times_out() {
 }
 
 #[test]
-fn a_slow_way_delays_what_it_brings_and_keeps_its_order() {
+fn a_slow_link_delays_bytes_and_keeps_their_order() {
     let cluster = MemCluster::new();
     let [a, b, _] = three(&cluster);
     let wire = cluster.clone();
@@ -169,7 +169,7 @@ fn a_reset_between_two_machines_spares_all_others() {
 }
 
 #[test]
-fn a_listener_that_closes_resets_nobody_on_another_machine() {
+fn closing_a_listener_does_not_affect_another_machine() {
     let cluster = MemCluster::new();
     let [a, b, _] = three(&cluster);
     cluster
