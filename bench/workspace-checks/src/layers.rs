@@ -26,7 +26,7 @@ const fn entry(name: &'static str, layer: u8, tier: u8, purpose: &'static str) -
 /// All workspace crates, from the top layer down. Add a line for each new crate.
 pub const CRATES: &[CrateEntry] = &[
     entry("flumen", 5, 0, "the binary"),
-    entry("flumen-house", 4, 2, "these checks"),
+    entry("flumen-workspace-checks", 4, 2, "these checks"),
     entry("flumen-fuzz", 4, 2, "fuzzer"),
     entry("flumen-sim", 4, 1, "simulator"),
     entry("flumen-tuning", 4, 0, "machine tuning"),

@@ -1,7 +1,7 @@
 //! Checks of the root folder's entries, and that no file names a path on a developer's machine.
 
 use crate::assert_no_findings;
-use flumen_house::tree;
+use flumen_workspace_checks::tree;
 
 const ROOT_ENTRIES: [&str; 11] = [
     "Cargo.lock",

@@ -2,7 +2,7 @@
 //! only through the I/O traits.
 
 use crate::{assert_no_findings, rust};
-use flumen_house::rust_text::{without_tests, words};
+use flumen_workspace_checks::rust_text::{without_tests, words};
 
 /// Folders with pure code: time and randomness are passed in as arguments.
 const PURE: [&str; 6] = [

@@ -1,7 +1,7 @@
 //! Checks of every source file: head comment, use of `unsafe` and runtimes, and length.
 
 use crate::{assert_no_findings, rust};
-use flumen_house::rust_text::{functions, without_tests, words};
+use flumen_workspace_checks::rust_text::{functions, without_tests, words};
 
 /// Files outside `engine/io` that may use `unsafe`, each with its reason.
 const UNSAFE: [(&str, &str); 4] = [

@@ -8,8 +8,8 @@ mod purity;
 mod root_folder;
 mod sources;
 
-use flumen_house::rust_text::{Parts, parts};
-use flumen_house::tree::{self, Source};
+use flumen_workspace_checks::rust_text::{Parts, parts};
+use flumen_workspace_checks::tree::{self, Source};
 
 /// Every Rust source with its parts.
 fn rust() -> Vec<(Source, Parts)> {

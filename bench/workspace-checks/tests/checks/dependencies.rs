@@ -1,8 +1,8 @@
 //! Checks that crates depend only on lower layers.
 
 use cargo_metadata::{DependencyKind, MetadataCommand, Package};
-use flumen_house::layers::{CRATES, Dependency, Kind, diagram, violations};
-use flumen_house::tree;
+use flumen_workspace_checks::layers::{CRATES, Dependency, Kind, diagram, violations};
+use flumen_workspace_checks::tree;
 
 fn packages() -> Vec<Package> {
     let metadata = MetadataCommand::new()
@@ -19,14 +19,14 @@ fn dependencies(package: &Package) -> Vec<Dependency> {
         DependencyKind::Build => Kind::Build,
         _ => Kind::Normal,
     };
-    let arrow = |to: &cargo_metadata::Dependency| Dependency {
+    let edge = |to: &cargo_metadata::Dependency| Dependency {
         from: package.name.to_string(),
         to: to.name.clone(),
         kind: kind(to.kind),
     };
     // A crate depends on itself to enable a feature in its tests.
     let others = package.dependencies.iter().filter(|dependency| dependency.name != package.name.as_str());
-    others.map(arrow).collect()
+    others.map(edge).collect()
 }
 
 fn names(packages: &[Package]) -> Vec<String> {

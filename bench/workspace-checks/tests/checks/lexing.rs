@@ -1,6 +1,6 @@
 //! Tests of the lexer that the other checks use.
 
-use flumen_house::rust_text::{functions, parts, without_tests, words};
+use flumen_workspace_checks::rust_text::{functions, parts, without_tests, words};
 
 fn code_words(text: &str) -> Vec<String> {
     words(&parts(text).code).map(|(_, word)| word.to_string()).collect()
