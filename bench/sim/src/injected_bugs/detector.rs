@@ -79,7 +79,7 @@ impl<'a> Detector<'a> {
         };
         let built = self.base(bug.run).and_then(|base| {
             self.scratch.inject(&[bug])?;
-            Ok((base, self.scratch.build(bug.run, "planted")?))
+            Ok((base, self.scratch.build(bug.run, "with-bug")?))
         });
         outcome.took.0 = began.elapsed();
         let searched =
@@ -133,8 +133,8 @@ impl<'a> Detector<'a> {
 pub fn arguments(run: Simulator, seeds: (u64, u64), steps: u64) -> Vec<String> {
     let seeds = format!("{}..{}", seeds.0, seeds.1);
     let rest = match run {
-        Simulator::Sim => vec!["--hunt".to_string(), "--steps".to_string(), steps.to_string()],
-        Simulator::Cluster => vec!["--hunt".to_string(), "--cluster".to_string()],
+        Simulator::Sim => vec!["--search".to_string(), "--steps".to_string(), steps.to_string()],
+        Simulator::Cluster => vec!["--search".to_string(), "--cluster".to_string()],
         Simulator::Raft => vec!["--keep-going".to_string(), "--hashes".to_string()],
     };
     ["--seeds".to_string(), seeds].into_iter().chain(rest).collect()

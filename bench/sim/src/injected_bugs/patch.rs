@@ -29,7 +29,7 @@ impl Simulator {
     /// a single package would resolve other features and could not reuse the artifacts.
     pub fn target(self) -> [&'static str; 3] {
         match self {
-            Simulator::Sim | Simulator::Cluster => ["--workspace", "--bin", "flumen-planted"],
+            Simulator::Sim | Simulator::Cluster => ["--workspace", "--bin", "flumen-injected-bugs"],
             Simulator::Raft => ["--workspace", "--example", "ring"],
         }
     }
@@ -37,7 +37,7 @@ impl Simulator {
     /// The path of the binary, relative to the profile's output folder.
     pub fn binary(self) -> &'static str {
         match self {
-            Simulator::Sim | Simulator::Cluster => "flumen-planted",
+            Simulator::Sim | Simulator::Cluster => "flumen-injected-bugs",
             Simulator::Raft => "examples/ring",
         }
     }
@@ -86,7 +86,7 @@ impl InjectedBug {
         Ok(InjectedBug {
             name: name.to_string(),
             mistake: needed("mistake:")?,
-            invariants: words(needed("promise:")?),
+            invariants: words(needed("invariant:")?),
             run: Simulator::named(&run)
                 .ok_or_else(|| format!("{name}: `run:` is sim, cluster or ring, not {run:?}"))?,
             scenarios: head("scenario:").map(words).unwrap_or_default(),
@@ -163,7 +163,7 @@ mod tests {
 
     const PATCH: &str = "\
 # mistake: it counts one too many
-# promise: Order, NoPanic
+# invariant: ProducerOrder, NoPanic
 # run: sim
 # scenario: power torn
 --- a/one.rs
@@ -199,7 +199,7 @@ mod tests {
         let bug = InjectedBug::parse("01-count", PATCH).expect("the patch is valid");
         assert!(bug.apply(|_| Some("something else\n".into())).is_err());
         assert!(bug.apply(|_| None).is_err());
-        assert!(InjectedBug::parse("bad", "# mistake: x\n# promise: y\n# run: z\n").is_err());
+        assert!(InjectedBug::parse("bad", "# mistake: x\n# invariant: y\n# run: z\n").is_err());
         assert!(InjectedBug::parse("bad", "# mistake: x\n# run: sim\n").is_err());
     }
 }

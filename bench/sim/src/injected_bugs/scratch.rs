@@ -10,7 +10,7 @@ use std::process::{Command, Output};
 /// The copy builds with the release profile, so that it can reuse the release artifacts of dependencies.
 const RELEASE: &str = "release";
 /// The overrides of the release profile for the copy, relative to the root.
-const PROFILE: &str = "bench/sim/planted/profile.toml";
+const PROFILE: &str = "bench/sim/injected-bugs/profile.toml";
 
 /// A copy of the sources.
 pub struct Scratch {
@@ -27,7 +27,7 @@ impl Scratch {
     pub fn beside_builds() -> Result<PathBuf, String> {
         let binary = std::env::current_exe().ok();
         let builds = binary.as_deref().and_then(|binary| binary.ancestors().nth(2));
-        Ok(builds.ok_or("pass --scratch to choose a build folder")?.join("planted-faults"))
+        Ok(builds.ok_or("pass --scratch to choose a build folder")?.join("injected-bugs"))
     }
 
     /// Copies the sources at `root` into `folder`. Files that are already up to date are not touched.
