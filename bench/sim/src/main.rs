@@ -296,7 +296,10 @@ fn main() -> ExitCode {
     if let [nodes, partitions] = args.scale[..] {
         let began = Instant::now();
         let report = move |line| {
-            println!("[after {:6.1} s of CPU time] {line}", core_time().unwrap_or(began.elapsed()).as_secs_f64())
+            println!(
+                "[after {:6.1} s of CPU time] {line}",
+                core_time().unwrap_or(began.elapsed()).as_secs_f64()
+            )
         };
         let ran = flumen_sim::cluster::scale::run(
             nodes.clamp(4, flumen_model::node::limits::NODES_MAX),

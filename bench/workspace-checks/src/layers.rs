@@ -110,9 +110,8 @@ pub const RESTRICTED_PACKAGES: &[(&str, &[&str])] = &[
 /// Returns one message per violation, naming the dependency.
 pub fn violations(crates: &[String], dependencies: &[Dependency]) -> Vec<String> {
     let unlisted = crates.iter().filter(|name| rank(name).is_none());
-    let unlisted = unlisted.map(|name| {
-        format!("{name} has no layer: add it to CRATES (bench/workspace-checks/src/layers.rs)")
-    });
+    let unlisted = unlisted
+        .map(|name| format!("{name} has no layer: add it to CRATES (bench/workspace-checks/src/layers.rs)"));
     unlisted.chain(dependencies.iter().filter_map(check)).collect()
 }
 
@@ -136,7 +135,11 @@ fn check_direction(dependency: &Dependency, from: Rank, to: Rank) -> Option<Stri
     if to < from || excused {
         return None;
     }
-    let how = if to.layer > from.layer { "points to a higher layer" } else { "points to the same or a higher tier" };
+    let how = if to.layer > from.layer {
+        "points to a higher layer"
+    } else {
+        "points to the same or a higher tier"
+    };
     Some(format!("{dependency} {how}: layer {} to layer {}", from.layer, to.layer))
 }
 

@@ -76,7 +76,8 @@ fn journals() -> Vec<Seed> {
     let end = on_core(&world, |backend| async move {
         backend.create_dir_all(&spec.dir).await.expect("made");
         journal::format(&backend, &spec, |_, _| {}).await.expect("a fresh directory is formatted");
-        let report = journal::scan(&backend, &spec, &mut IgnoreFrames).await.expect("the journal was just formatted");
+        let report =
+            journal::scan(&backend, &spec, &mut IgnoreFrames).await.expect("the journal was just formatted");
         write_journal(&backend, spec, &report).await
     });
     let mut image = world.read_file(path).expect("written");
@@ -102,7 +103,8 @@ async fn write_journal(backend: &MemBackend, spec: JournalSpec, report: &ScanRep
     ];
     let journal = Rc::new(Journal::open(backend, spec, report).await.expect("a fresh journal opens"));
     let (writing, (sender, ends)) = (journal.clone(), std::sync::mpsc::channel());
-    let on_durable = move |durable: journal::Durable| sender.send(durable.lsn_end).expect("the receiver is alive");
+    let on_durable =
+        move |durable: journal::Durable| sender.send(durable.lsn_end).expect("the receiver is alive");
     let writer = backend.spawn(async move { writing.run_writer(on_durable).await });
     for (number, kinds) in KINDS.chunks(3).enumerate() {
         let frame = |kind: &FrameKind| Frame {

@@ -73,7 +73,9 @@ fn run(args: &Args) -> Result<usize, String> {
     let tests = evaluate::measure_coverage(&programs, scratch.folder(), longest, &|test, stays| {
         bar.set_message(test.to_string());
         if !stays {
-            bar.suspend(|| println!("skipped because it is slow or fails under coverage measurement: {test}"));
+            bar.suspend(|| {
+                println!("skipped because it is slow or fails under coverage measurement: {test}")
+            });
         }
     })?;
     let mut done: BTreeMap<usize, Verdict> = BTreeMap::new();

@@ -310,7 +310,9 @@ impl ClusterContext {
         if self.leader.replace(acked.node) != acked.node {
             self.log(|| format!("node {} acks {TOPIC}/{}", acked.node + 1, acked.part));
         }
-        self.log_verbose(|| format!("{:?} are acked at {TOPIC}/{} offset {:?}", acked.ids, acked.part, acked.base));
+        self.log_verbose(|| {
+            format!("{:?} are acked at {TOPIC}/{} offset {:?}", acked.ids, acked.part, acked.base)
+        });
         self.count("records acked", acked.ids.len() as u64);
         for (place, id) in (0..).zip(&acked.ids) {
             let offset = acked.base.map(|base| base + place);

@@ -319,11 +319,15 @@ impl fmt::Display for FaultDescription<'_> {
             FaultKind::NewDisk => {
                 write!(f, "node {at} loses its disk and gets an empty one, {duration:?} later")
             }
-            FaultKind::Isolate => write!(f, "node {at} is cut off from all nodes and clients for {duration:?}"),
+            FaultKind::Isolate => {
+                write!(f, "node {at} is cut off from all nodes and clients for {duration:?}")
+            }
             FaultKind::CutFromPeers => {
                 write!(f, "node {at} reaches clients and no other node for {duration:?}")
             }
-            FaultKind::DropInbound => write!(f, "node {at} receives nothing from other nodes for {duration:?}"),
+            FaultKind::DropInbound => {
+                write!(f, "node {at} receives nothing from other nodes for {duration:?}")
+            }
             FaultKind::DropOutbound => {
                 write!(f, "other nodes receive nothing from node {at} for {duration:?}")
             }
@@ -343,7 +347,9 @@ impl fmt::Display for FaultDescription<'_> {
                     fault.wall_error_ms(self.1)
                 )
             }
-            FaultKind::Jitter => write!(f, "timers and cores of node {at} are intermittently late for {duration:?}"),
+            FaultKind::Jitter => {
+                write!(f, "timers and cores of node {at} are intermittently late for {duration:?}")
+            }
         }
     }
 }

@@ -227,7 +227,8 @@ impl Member {
         if self.context.plan.sync_with_members {
             self.context.mark_sync_point();
         }
-        self.context.log_verbose(|| format!("{by:?} of {GROUP} is assigned {owned:?} by node {}", self.at + 1));
+        self.context
+            .log_verbose(|| format!("{by:?} of {GROUP} is assigned {owned:?} by node {}", self.at + 1));
         let session = (SESSION - DEPOSED_COORDINATOR_GRACE).as_nanos() as u64;
         self.context.observed.oracle.borrow_mut().assigned(GROUP, &by, &owned, (requested_at, now), session);
         self.membership = Some(Membership { by, owned });

@@ -159,8 +159,10 @@ impl Operator {
                 break;
             }
             if is_first && tries == 0 {
-                let what =
-                    format!("node {} refuses to create topic {name}, which does not exist: {code}", self.at + 1);
+                let what = format!(
+                    "node {} refuses to create topic {name}, which does not exist: {code}",
+                    self.at + 1
+                );
                 return self.context.report(Invariant::TopicExistence, what);
             }
             self.context.backend.sleep(RETRY_BACKOFF).await;

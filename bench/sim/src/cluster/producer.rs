@@ -212,7 +212,8 @@ impl Producer {
     }
 
     fn pack(&mut self) -> PendingBatch {
-        let (producer_id, producer_epoch) = self.identity.expect("the producer id is obtained before the first send");
+        let (producer_id, producer_epoch) =
+            self.identity.expect("the producer id is obtained before the first send");
         let mut builder = BatchBuilder::new(1 << 20, Compression::None).expect("no codec is needed");
         let sequence = self.next_sequence;
         builder.set_sequence(Sequence { producer_id, producer_epoch, base_sequence: sequence });

@@ -93,7 +93,8 @@ impl Queue {
             let _: CreateTopicsResponse = partition_client.request(Api::CreateTopics, &request).await?;
             verify::topics(context, partition_client.node()).await.ok()?.remove(QUEUE)
         };
-        let id = request_with_retry(context, QUEUE, (Invariant::NodeServes, "is not created"), create).await?;
+        let id =
+            request_with_retry(context, QUEUE, (Invariant::NodeServes, "is not created"), create).await?;
         let acquisitions = RefCell::new(Acquisitions::new(DELIVERIES_MAX, LOCK));
         let queue =
             Rc::new(Queue { context: context.clone(), id, acquisitions, busy: Cell::new(workers + 1) });
@@ -152,7 +153,10 @@ impl Queue {
         request_with_retry(
             context,
             QUEUE,
-            (Invariant::RecoversAfterFaults, "does not promptly release the records of a disconnected worker"),
+            (
+                Invariant::RecoversAfterFaults,
+                "does not promptly release the records of a disconnected worker",
+            ),
             hand_on,
         )
         .await;

@@ -38,7 +38,9 @@ impl ResumeFile {
         }
         // A line without a newline was being written when the run was killed.
         let whole = &text[..text.rfind('\n').map_or(0, |end| end + 1)];
-        let other = || io::Error::other(format!("the file does not belong to a run with {about}; choose another file"));
+        let other = || {
+            io::Error::other(format!("the file does not belong to a run with {about}; choose another file"))
+        };
         let resumed = ResumeFile::parse(whole, &head).ok_or_else(other)?;
         file.set_len(whole.len() as u64)?;
         Ok(ResumeFile { file: Some(file), ..resumed })

@@ -129,7 +129,10 @@ fn live(plan: &ClusterPlan, cluster: &MemCluster, machines: &[ClusterMachine], o
         run_script(&context).await;
     };
     if let Err(error) = cluster.run(seed, script) {
-        observed.oracle.borrow_mut().report(Invariant::NodeServes, format!("the simulated machines failed: {error}"));
+        observed
+            .oracle
+            .borrow_mut()
+            .report(Invariant::NodeServes, format!("the simulated machines failed: {error}"));
     }
 }
 

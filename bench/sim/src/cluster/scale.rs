@@ -113,7 +113,10 @@ async fn count_heartbeats(
     report("counting for a second".to_owned());
     backend.sleep(Duration::from_secs(1) - POLL_INTERVAL).await;
     let sent = look(backend, handles).await.1 - before;
-    report(format!("{when}: {} heartbeats and responses per second from each node", sent / handles.len() as u64));
+    report(format!(
+        "{when}: {} heartbeats and responses per second from each node",
+        sent / handles.len() as u64
+    ));
 }
 
 /// The size of a metadata snapshot with the same topics.

@@ -31,7 +31,10 @@ pub(super) async fn all_are_served(context: &Rc<ClusterContext>, clients: &[Rc<P
         let why: Vec<_> = waiting.map(|client| client.refusal.borrow().clone()).collect();
         context.report(
             Invariant::RecoversAfterFaults,
-            format!("{RECOVERY_TIMEOUT:?} after the last fault, {} clients are not served: {why:?}", why.len()),
+            format!(
+                "{RECOVERY_TIMEOUT:?} after the last fault, {} clients are not served: {why:?}",
+                why.len()
+            ),
         );
     }
     let took = Duration::from_nanos(context.backend.now().0 - healed_at).as_millis() as u64;

@@ -53,9 +53,8 @@ impl<'a> Detector<'a> {
             return Ok(base.clone());
         }
         let base = match run {
-            Simulator::Sim | Simulator::Cluster => {
-                std::env::current_exe().map_err(|error| format!("failed to find the current executable: {error}"))?
-            }
+            Simulator::Sim | Simulator::Cluster => std::env::current_exe()
+                .map_err(|error| format!("failed to find the current executable: {error}"))?,
             Simulator::Raft => {
                 self.scratch.inject(&[])?;
                 self.scratch.build(run, "base")?

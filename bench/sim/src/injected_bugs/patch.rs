@@ -78,7 +78,8 @@ impl InjectedBug {
             let mut values = lines.filter_map(|line| line.trim_start_matches('#').trim().strip_prefix(key));
             values.next().map(|value| value.trim().to_string())
         };
-        let needed = |key: &str| head(key).ok_or_else(|| format!("{name}: the header has no line `# {key} ...`"));
+        let needed =
+            |key: &str| head(key).ok_or_else(|| format!("{name}: the header has no line `# {key} ...`"));
         let words = |value: String| {
             value.split([',', ' ']).filter(|word| !word.is_empty()).map(str::to_string).collect()
         };

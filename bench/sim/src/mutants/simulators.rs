@@ -47,7 +47,11 @@ impl Simulators {
         let raft = is_raft.then_some((Simulator::Raft, &self.raft, self.seeds * RAFT_SEEDS));
         for (run, simulator, last) in raft.into_iter().chain([(Simulator::Sim, &self.nodes, self.seeds)]) {
             let mut command = Command::new("sh");
-            command.args(["-c", &format!("ulimit -c 0 && ulimit -v {MEMORY_KIB} && exec \"$@\""), "simulator"]);
+            command.args([
+                "-c",
+                &format!("ulimit -c 0 && ulimit -v {MEMORY_KIB} && exec \"$@\""),
+                "simulator",
+            ]);
             command.arg(simulator).args(arguments(run, (1, last), self.steps));
             command.env(switch::ON, number.to_string());
             if let Some((seed, found)) = watch(command, run, (1, last), SEED_TIMEOUT, &|_| {})? {

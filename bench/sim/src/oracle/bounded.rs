@@ -40,8 +40,10 @@ pub(super) fn recovery(recovery: &Recovery, findings: &mut Findings) {
         findings.report(Invariant::BoundedResources, what);
     }
     if unhindered && took > RECOVERS_WITHIN {
-        findings
-            .report(Invariant::BoundedResources, format!("a recovery took {took:?} without any fault to slow it"));
+        findings.report(
+            Invariant::BoundedResources,
+            format!("a recovery took {took:?} without any fault to slow it"),
+        );
     }
 }
 

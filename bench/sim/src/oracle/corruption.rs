@@ -29,8 +29,10 @@ pub(super) fn check(part: &mut PartitionHistory, whole: &FullRead, findings: &mu
     match &whole.health {
         Health::Corrupt(_) => part.corrupt = true,
         Health::Unreadable(why) => {
-            let what =
-                format!("{} cannot be read at {}, but is not reported as corrupt: {why}", part.key, whole.read_to);
+            let what = format!(
+                "{} cannot be read at {}, but is not reported as corrupt: {why}",
+                part.key, whole.read_to
+            );
             findings.report(Invariant::CorruptionReported, what);
         }
         Health::Intact if whole.read_to < whole.high_watermark => {

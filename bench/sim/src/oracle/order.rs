@@ -25,7 +25,8 @@ pub(super) fn of(key: PartitionKey, records: &[SeenRecord], ledger: &Ledger, fin
         };
         if wrong {
             let before = before.expect("there is an earlier record");
-            let what = format!("{key} has {} at {} after {before} of the same producer", sent.id, seen.offset);
+            let what =
+                format!("{key} has {} at {} after {before} of the same producer", sent.id, seen.offset);
             return findings.report(Invariant::ProducerOrder, what);
         }
         seen_before.insert(sent.id);

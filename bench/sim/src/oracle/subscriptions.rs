@@ -98,11 +98,14 @@ impl SubscriptionOffsets {
             let bound = kept.delivered.max(log_start(*key));
             if !requested {
                 let (acked, open) = (kept.acked, &kept.open);
-                let what =
-                    format!("{subscription} is at {position} of {key}; {acked:?} was acked, {open:?} in flight");
+                let what = format!(
+                    "{subscription} is at {position} of {key}; {acked:?} was acked, {open:?} in flight"
+                );
                 findings.report(Invariant::SubscriptionOffsetKept, what);
             } else if position > bound {
-                let what = format!("{subscription} is at {position} of {key}, but only offsets below {bound} were delivered");
+                let what = format!(
+                    "{subscription} is at {position} of {key}, but only offsets below {bound} were delivered"
+                );
                 findings.report(Invariant::SubscriptionOffsetKept, what);
             }
             kept.acked = Some(position);

@@ -172,7 +172,8 @@ fn check(
     if let Some(error) = &failed {
         shared.count(&format!("node exited with an error: {:?}", error.code), 1);
         if !may_fail(plan, incarnation, error) {
-            let what = format!("the node failed in incarnation {}: {:?} {error}", incarnation.number, error.code);
+            let what =
+                format!("the node failed in incarnation {}: {:?} {error}", incarnation.number, error.code);
             shared.report(Invariant::NodeServes, what);
         }
     } else if stopped && !killed {
@@ -230,8 +231,7 @@ impl Coordinator {
     /// Checks that everything recovers in time after all faults have ended.
     async fn heal(&self, backend: &MemBackend, left: usize) {
         if left > 0 {
-            let what =
-                format!("{left} producers still wait for results after the last fault");
+            let what = format!("{left} producers still wait for results after the last fault");
             self.shared.report(Invariant::RecoversAfterFaults, what);
         }
         verify::takes_records(backend, &self.shared).await;

@@ -128,8 +128,10 @@ impl Fetcher {
             && batch.records.iter().all(|seen| seen.timestamp < time)
         {
             let seen = batch.records.last();
-            let what =
-                format!("{} returns offset {offset} for timestamp {time}, but that batch is older: {seen:?}", place.key);
+            let what = format!(
+                "{} returns offset {offset} for timestamp {time}, but that batch is older: {seen:?}",
+                place.key
+            );
             self.shared.report(Invariant::SeekByTime, what);
         }
         if offset > 0
@@ -137,7 +139,10 @@ impl Fetcher {
             && let Some(seen) = batch.records.iter().find(|seen| seen.offset == offset - 1)
             && seen.timestamp >= time
         {
-            let what = format!("{} returns offset {offset} for timestamp {time}, but the earlier {seen:?} matches too", place.key);
+            let what = format!(
+                "{} returns offset {offset} for timestamp {time}, but the earlier {seen:?} matches too",
+                place.key
+            );
             self.shared.report(Invariant::SeekByTime, what);
         }
     }

@@ -138,7 +138,9 @@ impl RawProducerTask {
             }
             Response::Refused(error) if error.code == Code::OutOfOrderSequence => {
                 let (key, sequence) = (place.key, partition_state.next_sequence);
-                let what = format!("{key} refuses sequence {sequence}, although all earlier ones were acked: {error}");
+                let what = format!(
+                    "{key} refuses sequence {sequence}, although all earlier ones were acked: {error}"
+                );
                 self.shared.report(Invariant::NoDuplicates, what);
                 false
             }
@@ -158,8 +160,10 @@ impl RawProducerTask {
         };
         self.shared.count("duplicates sent by the raw producer", 1);
         if let Some(again) = again {
-            let what =
-                format!("{} has {} at {offset}, but responds to its duplicate with {again}", place.key, acked.id);
+            let what = format!(
+                "{} has {} at {offset}, but responds to its duplicate with {again}",
+                place.key, acked.id
+            );
             self.shared.report(Invariant::NoDuplicates, what);
         }
     }
@@ -176,8 +180,10 @@ impl RawProducerTask {
         let batch = self.batch(id, identity, sequence);
         match self.rpc.produce(place.shard, place.raft_group, batch).await {
             Response::Ok(_) => {
-                let what =
-                    format!("{} accepts sequence {sequence}, although the previous one is missing", place.key);
+                let what = format!(
+                    "{} accepts sequence {sequence}, although the previous one is missing",
+                    place.key
+                );
                 self.shared.report(Invariant::ProducerOrder, what);
             }
             Response::Refused(_) => self.shared.count("gaps refused", 1),

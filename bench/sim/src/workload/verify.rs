@@ -117,7 +117,8 @@ fn check_corruption_has_cause(shared: &Shared, place: &PartitionRef, whole: &Ful
     if let Health::Corrupt(said) = &whole.health
         && !causes.iter().any(|cause| shared.lock().plan.has(*cause))
     {
-        let what = format!("{} is reported as corrupt, but no fault could have corrupted it: {said}", place.key);
+        let what =
+            format!("{} is reported as corrupt, but no fault could have corrupted it: {said}", place.key);
         shared.report(Invariant::CorruptionReported, what);
     }
 }

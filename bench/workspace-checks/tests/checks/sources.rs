@@ -8,7 +8,10 @@ const UNSAFE: [(&str, &str); 4] = [
     ("bench/src/sys.rs", "the harness pins threads and waits finer than a clock tick, outside any node"),
     ("replication/tests/memory.rs", "a counting allocator measures what a replica takes"),
     ("net/node/tests/memory.rs", "a counting allocator measures what a record takes"),
-    ("net/node/tests/common/live.rs", "a counting allocator measures what an untrusted client can make a node allocate"),
+    (
+        "net/node/tests/common/live.rs",
+        "a counting allocator measures what an untrusted client can make a node allocate",
+    ),
 ];
 
 /// The crate names of the async runtimes.
@@ -160,7 +163,10 @@ fn files_stay_short() {
         if lines > FILE_LINES_MAX {
             long.push(format!("{} has {lines} lines", source.path));
         } else if lines > FILE_LINES_NOTED && !source.is_test() {
-            println!("note: {} has {lines} lines; a file with one job is rarely over {FILE_LINES_NOTED}", source.path);
+            println!(
+                "note: {} has {lines} lines; a file with one job is rarely over {FILE_LINES_NOTED}",
+                source.path
+            );
         }
     }
     assert_no_findings(&format!("over {FILE_LINES_MAX} lines"), long);

@@ -80,7 +80,8 @@ impl Net {
         let exposure = Exposure { id: self.connections, draw, port: server.port() };
         if is_hit(&self.injector.faults().net, exposure) {
             let id = exposure.id;
-            self.injector.record(Fault::HitConnection, id, || format!("connection {id} is exposed to faults"));
+            self.injector
+                .record(Fault::HitConnection, id, || format!("connection {id} is exposed to faults"));
         }
         exposure
     }

@@ -99,9 +99,10 @@ impl Acquisitions {
         }
         record.held = Some((new, until));
         match (count == 1).then(|| self.firsts.insert((worker, term), offset)).flatten() {
-            Some(before) if before > offset => {
-                broken(Invariant::FirstDeliveriesInOrder, format!("offset {offset} is first delivered after {before}"))
-            }
+            Some(before) if before > offset => broken(
+                Invariant::FirstDeliveriesInOrder,
+                format!("offset {offset} is first delivered after {before}"),
+            ),
             _ => Ok(()),
         }
     }

@@ -40,8 +40,9 @@ pub(in crate::cluster) fn check(
             };
             if copy.log_start.0 > *trim_requested {
                 let (start, node) = (copy.log_start, node + 1);
-                let what =
-                    format!("{topic}/{number} starts at {start} on node {node}, but no client deleted those records");
+                let what = format!(
+                    "{topic}/{number} starts at {start} on node {node}, but no client deleted those records"
+                );
                 findings(Invariant::NoUnrequestedDeletion, what);
             }
             seen.push((node, copy));

@@ -171,9 +171,9 @@ impl Worker {
                     term,
                     requested_at,
                 };
-                queue
-                    .context
-                    .log_verbose(|| format!("node {} delivers {delivery:?}", self.partition_client.node() + 1));
+                queue.context.log_verbose(|| {
+                    format!("node {} delivers {delivery:?}", self.partition_client.node() + 1)
+                });
                 queue.check(queue.acquisitions.borrow_mut().delivered(delivery, self.now()));
                 self.held.push(delivery);
                 // Kafka's clients would acknowledge this as a gap, and the record would be deleted.

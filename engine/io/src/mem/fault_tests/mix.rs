@@ -184,7 +184,11 @@ fn faults_that_never_hit_leave_trace_and_disk_as_they_were() {
     for seed in 0..3 {
         let quiet = three_runs(&MemWorld::new(), seed);
         assert_eq!(quiet, three_runs(&world(bounds_only), seed));
-        assert_eq!(quiet, three_runs(&world(elsewhere), seed), "draws that do not hit leave the run unchanged");
+        assert_eq!(
+            quiet,
+            three_runs(&world(elsewhere), seed),
+            "draws that do not hit leave the run unchanged"
+        );
     }
 }
 

@@ -103,7 +103,10 @@ fn each_machine_has_clocks_of_its_own() {
                 "its timers drift, so it sleeps too long or too briefly"
             );
             assert!(read[1].2 - read[0].2 > 1_004_000, "a's wall clock is 5 s late");
-            assert!(read[1].0.0.abs_diff(read[0].0.0) > 10_000_000_000_000, "the monotonic clocks have different origins");
+            assert!(
+                read[1].0.0.abs_diff(read[0].0.0) > 10_000_000_000_000,
+                "the monotonic clocks have different origins"
+            );
             assert!(read.iter().all(|(_, slept, ..)| *slept >= Duration::from_secs(1000)));
             drop(backend);
         })

@@ -167,10 +167,7 @@ fn a_paused_process_runs_no_task_while_its_kernel_continues() {
             assert_eq!(receive(&open, 5).await.unwrap(), b"taken");
             assert_eq!(receive(&new, 3).await.unwrap(), b"too");
             backend.sleep(ms(20)).await;
-            assert!(
-                ticks.get() > before + 10 && ticks.get() < before + 100,
-                "missed ticks are skipped"
-            );
+            assert!(ticks.get() > before + 10 && ticks.get() < before + 100, "missed ticks are skipped");
         })
         .unwrap();
 }

@@ -1,6 +1,5 @@
 //! Tests of the oracle on hand-written histories: each violation is detected under the right invariant, and
 //! valid histories pass.
-#![forbid(unsafe_code)]
 
 use flumen_sim::oracle::{
     FullRead, Health, Invariant, KnownBounds, ListedTopic, Memory, Oracle, PartitionKey, ProducerKind,
@@ -9,7 +8,6 @@ use flumen_sim::oracle::{
 use flumen_sim::payload::{FetchedBatches, RecordId, SeenRecord};
 use std::time::Duration;
 
-#[path = "oracle/groups.rs"]
 mod groups;
 
 const PRODUCER: u32 = 1;

@@ -1,6 +1,5 @@
 //! Fixed seeds of every single-node scenario, regression seeds, and a determinism check. Debug builds take
 //! fewer steps, to stay fast.
-#![forbid(unsafe_code)]
 
 use flumen_sim::plan::Plan;
 use flumen_sim::report::EventLog;

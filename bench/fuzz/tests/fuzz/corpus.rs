@@ -1,5 +1,4 @@
 //! Replays every target's corpus and a fixed sequence of mutated inputs.
-#![forbid(unsafe_code)]
 
 use flumen_fuzz::run::{Until, fuzz, replay};
 use flumen_fuzz::targets::TARGETS;
@@ -11,6 +10,7 @@ const INPUTS_OF_NODES: u64 = 20;
 
 #[test]
 fn every_target_survives_its_corpus_and_mutated_inputs() {
+    let _serial = crate::serial();
     for target in TARGETS {
         let inputs = replay(target).expect("the corpus can be read");
         assert!(inputs > 0, "{} has a corpus", target.name);

@@ -1,6 +1,5 @@
 //! Checks that every corpus folder has a target, that the corpus stays small, and that its seeds match the
 //! current encoders.
-#![forbid(unsafe_code)]
 
 use flumen_fuzz::targets::TARGETS;
 use flumen_fuzz::{corpus, seeds};
@@ -12,6 +11,7 @@ const CORPUS_BYTES_MAX: usize = 400 * 1024;
 
 #[test]
 fn every_corpus_has_a_target_and_stays_small() {
+    let _serial = crate::serial();
     let targets: BTreeSet<_> = TARGETS.iter().map(|target| target.name.to_string()).collect();
     let folders = std::fs::read_dir(corpus::folder()).expect("the corpus is there");
     let mut bytes = 0;
@@ -25,6 +25,7 @@ fn every_corpus_has_a_target_and_stays_small() {
 
 #[test]
 fn the_seeds_match_the_current_encoders() {
+    let _serial = crate::serial();
     let all = seeds::all();
     // A codec's output may change between its releases. The replay test covers decoding of these seeds.
     let packed = |name: &str| Compression::ALL[1..].iter().any(|codec| codec.name() == name);

@@ -1,7 +1,7 @@
 //! Tests of the oracle on hand-written consumer group histories: each violation is detected, and histories
 //! that overlap or a valid cause explains pass.
 
-use crate::{History, config, listed};
+use super::{History, config, listed};
 use flumen_sim::oracle::{Credentials, Invariant, Oracle, PartitionName};
 
 const GROUP: &str = "g";
@@ -107,7 +107,11 @@ fn an_offset_that_was_not_committed_last_is_found() {
     for wrong in [None, Some(5), Some(7)] {
         assert_eq!(kept(&twice, wrong), Some(Invariant::GroupOffsetKept), "{wrong:?}");
     }
-    assert_eq!(kept(&[(9, 10, Some(11)), (5, 12, Some(13))], Some(5)), None, "the client committed a lower offset");
+    assert_eq!(
+        kept(&[(9, 10, Some(11)), (5, 12, Some(13))], Some(5)),
+        None,
+        "the client committed a lower offset"
+    );
 }
 
 #[test]
@@ -115,7 +119,11 @@ fn any_order_of_overlapping_commits_is_allowed() {
     for kept_now in [5, 9] {
         assert_eq!(kept(&[(5, 10, Some(20)), (9, 12, Some(13))], Some(kept_now)), None, "they overlapped");
         assert_eq!(kept(&[(5, 10, None), (9, 12, Some(13))], Some(kept_now)), None, "one may come late");
-        assert_eq!(kept(&[(5, 10, Some(20)), (9, 99, Some(105))], Some(kept_now)), None, "the commit was in flight");
+        assert_eq!(
+            kept(&[(5, 10, Some(20)), (9, 99, Some(105))], Some(kept_now)),
+            None,
+            "the commit was in flight"
+        );
     }
     assert_eq!(kept(&[(5, 10, None)], None), None, "the commit was never acked");
 }

@@ -1,6 +1,5 @@
 //! Seeds in which the node intermittently runs out of file descriptors: all invariants must hold, and the
 //! node must not exit.
-#![forbid(unsafe_code)]
 
 use flumen_sim::plan::Plan;
 use flumen_sim::report::EventLog;

@@ -1,5 +1,4 @@
 //! Fixed seeds of every cluster scenario, and a determinism check.
-#![forbid(unsafe_code)]
 
 use flumen_sim::cluster::plan::{ClusterPlan, ClusterScenario, OUTAGE_MAX};
 use flumen_sim::cluster::run::{ClusterVerdict, run};

@@ -1,0 +1,8 @@
+//! The simulator's integration tests, in one binary so that the node is compiled and linked once.
+
+#![forbid(unsafe_code)]
+
+mod cluster;
+mod descriptors;
+mod oracle;
+mod single_node;
