@@ -1,27 +1,27 @@
-//! Addresses for processes that this program starts. On 127.0.0.1 the kernel may give a free port to any client's
-//! connection before its process listens there, or while it is started again; so each run has a loopback address of its
-//! own, where no connection begins.
+//! Listen addresses for the processes that the benchmark starts. On 127.0.0.1 the kernel may hand a free port
+//! to an outgoing connection before the process binds it, or while the process restarts. Each run therefore
+//! uses its own loopback address, from which no connection originates.
 
 use crate::error::failed;
 use flumen_model::error::Result;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
-/// The loopback address of this process: one of 2^22 beside 127.0.0.1, as there can be so many processes.
+/// This process's loopback address: one of 2^22 other than 127.0.0.1, one per possible process id.
 fn own() -> Ipv4Addr {
     let [_, high, middle, low] = std::process::id().to_be_bytes();
     Ipv4Addr::new(127, 64 | high & 0x3f, middle, low)
 }
 
-/// Listens on a port of its own.
+/// Listens on a free port.
 pub(crate) fn listen() -> Result<TcpListener> {
-    TcpListener::bind((own(), 0)).map_err(|error| failed("cannot find a free port", error))
+    TcpListener::bind((own(), 0)).map_err(|error| failed("failed to find a free port", error))
 }
 
-/// So many addresses that nobody listens on, and nobody will but whom they are given to.
+/// Returns `count` unused addresses that no other process will take.
 pub(crate) fn free(count: usize) -> Result<Vec<SocketAddr>> {
     let held = (0..count).map(|_| listen()).collect::<Result<Vec<_>>>()?;
     let address = |listener: &TcpListener| {
-        listener.local_addr().map_err(|error| failed("cannot ask for a listener's port", error))
+        listener.local_addr().map_err(|error| failed("failed to read a listener's port", error))
     };
     held.iter().map(address).collect()
 }

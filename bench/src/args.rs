@@ -1,17 +1,17 @@
-//! The words of `flumen bench`: verbs and their settings. Values only; it must never open or measure anything.
+//! Command-line arguments of `flumen bench`. This module only parses values; it opens and measures nothing.
 
 use clap::{Args, Subcommand};
 use flumen_model::units;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Measure this machine and the product on it, side by side.
+/// Benchmark Flumen against baselines of this machine.
 #[derive(Args, Clone, Debug)]
 pub struct BenchArgs {
-    /// What to measure.
+    /// The benchmark to run.
     #[command(subcommand)]
     pub verb: BenchCommand,
-    /// How to run and where the report goes.
+    /// Options shared by all benchmarks.
     #[command(flatten)]
     pub common: Common,
 }
@@ -21,104 +21,111 @@ fn journal_mib(text: &str) -> Result<u32, &'static str> {
     mib.map(|mib| mib as u32).ok_or("must be from 64MiB to 1TiB")
 }
 
-/// Settings of every verb.
+/// Options shared by all benchmarks.
 #[derive(Args, Clone, Debug)]
 pub struct Common {
     /// Write the report as JSON to this file.
     #[arg(long, value_name = "FILE", global = true)]
     pub json: Option<PathBuf>,
-    /// Write the report as a page with percentile plots to this file; it needs nothing else to be read.
+    /// Write the report to this file as a self-contained HTML page with latency plots.
     #[arg(long, value_name = "FILE", global = true)]
     pub html: Option<PathBuf>,
-    /// Print the report as JSON instead of tables, and nothing else.
+    /// Print only the JSON report, instead of tables.
     #[arg(long, global = true)]
     pub json_only: bool,
-    /// Interleaved rounds. A limit is only claimed over 9 or more.
+    /// Number of interleaved rounds. A target counts as met or missed only with 9 or more.
     #[arg(long, value_name = "N", default_value_t = 9, value_parser = clap::value_parser!(u16).range(1..), global = true)]
     pub rounds: u16,
-    /// Seconds that each part of a round is measured.
+    /// Measurement time of each part in each round, in seconds.
     #[arg(long, value_name = "S", default_value = "2", value_parser = seconds, global = true)]
     pub seconds: Duration,
-    /// Directory for the files of the floors: on the disk that is meant. They are removed afterwards.
+    /// Directory for temporary files, on the disk to measure. The files are removed afterwards.
     #[arg(long, value_name = "DIR", default_value = ".", global = true)]
     pub dir: PathBuf,
-    /// The journal of the node that is started, in MiB: small enough to go round while it is measured, so that every
-    /// figure has the journal's whole life in it. Low rates need a smaller one, or more seconds.
+    /// Journal size of the benchmark's node, in MiB. It should be small enough to wrap around during the run,
+    /// so that results include checkpoints and file reuse. Low rates need a smaller journal or a longer run.
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = journal_mib, global = true)]
     pub journal_mib: u32,
-    /// The CPUs of server and client, as `0,1` or `2-3`; the first two that are allowed when not given.
+    /// CPUs for the server and the client, such as `0,1` or `2-3`. Default: the first two allowed CPUs.
     #[arg(long, value_name = "LIST", default_value = "", value_parser = cpus, global = true)]
     pub cpus: CpuList,
-    /// The address of a running node to load; one is started when not given.
+    /// Address of a running node to benchmark. Default: start a node.
     #[arg(long, value_name = "ADDR", global = true)]
     pub server: Option<String>,
-    /// Only these parts, beside the floors and the part that the bench is about: `large,loopback`.
+    /// Run only these parts, such as `large,loopback`. The baselines and the benchmark's main part always
+    /// run.
     #[arg(long, value_name = "PARTS", value_delimiter = ',', global = true)]
     pub only: Vec<String>,
-    /// The host to measure, or several side by side, as `ring,glommio`: the limits are about the first one, the parts
-    /// of the others end in their names. The one that nodes use when not given; for `hosts` all.
+    /// The I/O backend to measure, or several to compare, such as `ring,glommio`. Targets apply to the first;
+    /// the other backends' parts get their name as a suffix. Default: the backend that nodes use, or all for
+    /// `backends`.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',', global = true)]
     pub host: Vec<String>,
 }
 
 impl Common {
-    /// Whether one of these parts is to be measured.
+    /// Whether any of these parts is selected.
     pub fn wants(&self, parts: &[&str]) -> bool {
         self.only.is_empty() || self.only.iter().any(|wanted| parts.contains(&wanted.as_str()))
     }
 }
 
-/// What to measure.
+/// The benchmarks.
 #[derive(Subcommand, Clone, Debug, PartialEq, Eq)]
 pub enum BenchCommand {
-    /// The least that round trips, durable writes, acks and streams of bytes cost on this machine.
+    /// Measure the machine without Flumen: round trips, durable writes, minimal servers and bandwidth.
     Floor {
-        /// In their place: long runs of records that are written twice, and once.
+        /// Instead, compare writing large batches twice (journal and segment) with writing them once.
         #[arg(long)]
         runs: bool,
     },
-    /// The hosts that a node can run on, side by side: floors, acks, throughput, what a node costs, busy and idle.
+    /// Compare the I/O backends: baselines, latency, throughput, and resource use when busy and idle.
     Hosts,
-    /// A durable ack with one request in flight, beside the floors.
+    /// Measure produce latency with one request in flight.
     Ack,
-    /// The most that a node takes: pipelined singles, batches with a subscriber, large appends, many partitions.
+    /// Measure maximum throughput: pipelined records, batches with a consumer, large batches, many
+    /// partitions.
     Load,
-    /// Catching up from segments, producers beside a reader, delivery at the tail.
+    /// Measure catch-up reads from disk, their effect on producers, and end-to-end latency.
     Read,
-    /// From kill -9 to the first ack: with a full journal, ten times the data, many partitions.
+    /// Measure the time from kill -9 to the first ack: with a full journal, ten times the data, and many
+    /// partitions.
     Restart,
-    /// Time and memory at a hundredth, a tenth and all of: 10,000 partitions, 1,000 connections that write, and 100 GB that are
-    /// written, restarted over and read. Neither may grow faster than the work.
+    /// Check that time and memory scale linearly, at 1 %, 10 % and 100 % of three workloads: 10,000
+    /// partitions, 1,000 producing connections, and 100 GB that is written, recovered and read.
     #[command(after_help = "\
 Examples:
   flumen bench growth --rounds 3 --html growth.html
   flumen bench growth --rounds 1 --only stored --gigabytes 20")]
     Growth {
-        /// The most that is stored.
+        /// The largest amount of stored data, in GB.
         #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
         gigabytes: u32,
     },
-    /// A steady open load for minutes: the far percentiles and the longest stalls with their causes.
+    /// Apply a constant request rate for minutes, and report tail latency and the longest stalls with their
+    /// causes.
     Soak {
-        /// How long.
+        /// Duration of the run.
         #[arg(value_name = "MINUTES", value_parser = minutes)]
         minutes: u32,
-        /// Requests a second, of one record of 256 bytes each.
+        /// Requests per second, each with one 256-byte record.
         #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
         rate: u32,
     },
-    /// A durable ack of three nodes, beside a bare leader with two bare followers; the same with one slow follower, and
-    /// with one that is filled, beside a move to a fourth node and beside a backup; and how long the partitions of a leader
-    /// that is killed take no records.
+    /// Measure produce latency on three nodes against a minimal replicated baseline: when healthy, with a
+    /// slow follower, and during catch-up, reassignment and backup. Also measures failover time.
     #[command(after_help = "\
 Examples:
   flumen bench replicated --journal-mib 64
   flumen bench replicated --journal-mib 64 --only all_well,one_slow")]
     Replicated,
-    /// Three nodes under load that are killed, stopped, cut off from each other, and left without room: every record acked is
-    /// there once and in order, on all of them. Each round is one fault, with --seconds of load around it: eleven rounds try
-    /// every fault once in a minute or two. Filling a disk takes root; else it is left out. --only names the faults, and the
-    /// same --seed brings the same faults and moments again.
+    /// Inject faults into three nodes under load, and verify that every acknowledged record is on all nodes,
+    /// once and in order.
+    ///
+    /// The faults are kills, pauses, network partitions and a full disk (which needs root, and is skipped
+    /// otherwise). Each round injects one fault, with --seconds of load around it. Eleven rounds try every
+    /// fault once, in a minute or two. --only selects faults, and the same --seed repeats the same faults and
+    /// timings.
     #[command(after_help = "\
 Examples:
   flumen bench cluster --rounds 11
@@ -127,20 +134,20 @@ Examples:
   flumen bench cluster --only kill_leader,isolate --seed 7
   flumen bench cluster --previous /opt/flumen-1/flumen --only upgrade --rounds 2")]
     Cluster {
-        /// Draws the faults and their moments; another one each time when not given.
+        /// Seed for the faults and their timing. Default: a new seed for each run.
         #[arg(long, value_name = "N")]
         seed: Option<u64>,
-        /// The program of an earlier release. The nodes begin with it; the fault upgrade takes them to this one under load, one
-        /// after the other, and one of them back and forth.
+        /// Binary of an earlier release, with which the nodes start. The `upgrade` fault then does a rolling
+        /// upgrade to this release under load, and rolls one node back and forward again.
         #[arg(long, value_name = "FILE")]
         previous: Option<PathBuf>,
-        /// Begins with one node. Five join, a round each; then nodes join, leave, drain and die.
+        /// Start with one node. Five more join, one per round; then nodes join, leave, drain and die.
         #[arg(long, conflicts_with = "previous")]
         grow: bool,
     },
 }
 
-/// CPUs by number, as given.
+/// A list of CPU numbers, in the given order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CpuList(pub Vec<usize>);
 
@@ -149,10 +156,10 @@ fn seconds(text: &str) -> Result<Duration, String> {
         .parse()
         .ok()
         .or(units::millis(text).map(|ms| ms as f64 / 1000.0))
-        .ok_or_else(|| format!("'{text}' is no number of seconds"))?;
+        .ok_or_else(|| format!("'{text}' is not a number of seconds"))?;
     match seconds {
         0.01..=3600.0 => Ok(Duration::from_secs_f64(seconds)),
-        _ => Err("a part runs 0.01 to 3600 seconds".into()),
+        _ => Err("must be from 0.01 to 3600 seconds".into()),
     }
 }
 
@@ -160,7 +167,7 @@ fn minutes(text: &str) -> Result<u32, String> {
     let minutes = text.parse().ok().or(units::millis(text).and_then(|ms| (ms / 60_000).try_into().ok()));
     minutes
         .filter(|minutes| (1..=10_080).contains(minutes))
-        .ok_or_else(|| "a soak runs 1 minute to 7d".into())
+        .ok_or_else(|| "must be from 1 minute to 7d".into())
 }
 
 fn cpus(text: &str) -> Result<CpuList, String> {
@@ -168,7 +175,7 @@ fn cpus(text: &str) -> Result<CpuList, String> {
     for item in text.split(',').filter(|item| !item.is_empty()) {
         let (first, last) = item.split_once('-').unwrap_or((item, item));
         let number = |text: &str| {
-            text.trim().parse::<u16>().map_err(|_| format!("'{item}' is no CPU or range of CPUs"))
+            text.trim().parse::<u16>().map_err(|_| format!("'{item}' is not a CPU or a range of CPUs"))
         };
         cpus.extend((number(first)?..=number(last)?).map(usize::from));
     }
@@ -191,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_may_stand_before_or_behind_the_verb() {
+    fn options_are_accepted_before_and_after_the_subcommand() {
         for line in
             ["floor --rounds 3 --seconds 0.5 --cpus 1,3-4", "--rounds 3 --seconds 0.5 --cpus 1,3-4 floor"]
         {
@@ -203,13 +210,13 @@ mod tests {
     }
 
     #[test]
-    fn without_settings_a_limit_can_be_claimed() {
+    fn the_default_rounds_are_enough_for_a_verdict() {
         let args = parse("floor").unwrap();
         assert_eq!(usize::from(args.common.rounds), crate::measure::claim::ROUNDS_MIN);
     }
 
     #[test]
-    fn nonsense_is_refused_before_anything_runs() {
+    fn invalid_arguments_are_rejected() {
         for line in ["floor --rounds 0", "floor --seconds nan", "floor --seconds -1", "floor --cpus a", "fly"]
         {
             assert!(parse(line).is_err(), "{line}");

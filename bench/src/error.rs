@@ -1,11 +1,11 @@
-//! Turns what the machine says into the house's errors: a sentence that says what was tried, with a code. It must
-//! never swallow the machine's own words.
+//! Conversion of I/O errors into Flumen errors, with a code and a description of the failed action. The
+//! operating system's message is always kept.
 
 use flumen_model::error::{Code, Error};
 use std::fmt::Display;
 use std::io;
 
-/// An error of something that the machine refused.
+/// Wraps an I/O error, prefixed with `what`.
 pub(crate) fn failed(what: impl Display, error: io::Error) -> Error {
     let code = match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Code::DiskFull,

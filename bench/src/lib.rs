@@ -1,6 +1,6 @@
-//! Floors, loads and reports: what the machine can do, what the product does on it, and the two side by side. The
-//! verbs of `flumen bench` stand here as a library; the binary brings the hosts. Outside a node, so it may use
-//! clocks, threads and blocking calls; it must never be used by one.
+//! The library behind `flumen bench`: baselines of the machine, load generators for Flumen, and reports that
+//! compare them. The binary supplies the I/O backends. This crate runs outside a node, so it may use clocks,
+//! threads and blocking calls; a node must never use it.
 #![deny(unsafe_code)]
 
 mod address;

@@ -1,49 +1,49 @@
-//! Limits: what a part's figure is held against, round by round. A limit knows parts by name; it must never look
-//! at anything but the rounds of one run.
+//! Performance targets, which compare a part's result with a threshold round by round. A target refers to
+//! parts by name, and uses only the rounds of one run.
 
 use crate::measure::figures::Figure;
 use crate::measure::{Claim, RoundStats, Sense, Series};
 
-/// What a figure is divided by before it is held against the limit.
+/// The divisor of a result before it is compared with the threshold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Base {
-    /// Nothing: the limit is absolute.
+    /// None: the threshold is absolute.
     One,
-    /// The same figure of another part in the same round.
+    /// The same metric of another part in the same round.
     Part(&'static str),
-    /// The same figure of the same part on the host that is measured beside.
+    /// The same metric of the same part on the other backend.
     OtherBackend,
-    /// The same as of a part, divided by the bytes that the disk wrote for each payload byte of the judged part.
+    /// Like `Part`, divided by the write amplification of the judged part.
     PartByAmplification(&'static str),
 }
 
-/// A limit on one figure of one part.
+/// A target for one metric of one part.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Limit {
     /// The part that is judged.
     pub part: &'static str,
-    /// Which of its figures.
+    /// The metric.
     pub figure: Figure,
-    /// Which side is good.
+    /// Whether the threshold is an upper or a lower bound.
     pub sense: Sense,
-    /// The limit.
+    /// The threshold.
     pub limit: f64,
-    /// What it is a multiple of: the least of these in each round.
+    /// The divisors. The smallest one in each round applies.
     pub bases: Vec<Base>,
 }
 
 impl Limit {
-    /// `part`'s figure may be at most `limit` times that of `base`.
+    /// `part`'s metric must be at most `limit` times that of `base`.
     pub fn at_most(part: &'static str, figure: Figure, limit: f64, base: &'static str) -> Limit {
         Limit { part, figure, sense: Sense::AtMost, limit, bases: vec![Base::Part(base)] }
     }
 
-    /// `part`'s figure must be at least `limit` times the least of `bases`.
+    /// `part`'s metric must be at least `limit` times the smallest of `bases`.
     pub fn at_least(part: &'static str, figure: Figure, limit: f64, bases: Vec<Base>) -> Limit {
         Limit { part, figure, sense: Sense::AtLeast, limit, bases }
     }
 
-    /// `part`'s figure itself may be at most `limit`.
+    /// `part`'s metric must be at most `limit`.
     pub fn most(part: &'static str, figure: Figure, limit: f64) -> Limit {
         Limit { part, figure, sense: Sense::AtMost, limit, bases: vec![Base::One] }
     }
@@ -62,7 +62,7 @@ impl Limit {
         Some(claim.over(part.journal()))
     }
 
-    /// What is held against the limit, round by round, on a host beside or on the one that is judged (no name).
+    /// The value to compare in each round, on the named backend, or on the primary one if the name is empty.
     fn ratios(&self, all: &[Series], backend: &str) -> Option<Vec<f64>> {
         let part = find_on(all, self.part, backend)?;
         let bases =
@@ -94,11 +94,12 @@ impl Limit {
 }
 
 impl Base {
-    /// The rounds that it means: none where it needs none, `None` where they are missing.
+    /// The series that this divisor refers to: `Some(None)` if it needs none, and `None` if that series did
+    /// not run.
     fn series<'a>(&self, all: &'a [Series], judged: &str, backend: &str) -> Option<Option<&'a Series>> {
         match self {
             Base::One => Some(None),
-            // Some floors are measured on each host, others once for all.
+            // Some baselines are measured per backend, and others once.
             Base::Part(name) | Base::PartByAmplification(name) => {
                 find_on(all, name, backend).or_else(|| find(all, name)).map(Some)
             }
@@ -119,12 +120,12 @@ impl Base {
     }
 }
 
-/// A series' figure in a round; 0 when there is none.
+/// A series' metric in one round, or 0 if it has none.
 fn value_of(series: &Series, round: usize, figure: Figure) -> f64 {
     series.samples.get(round).map_or(0.0, |sample| sample.figures().get(figure))
 }
 
-/// The host beside on which a series has measured this part.
+/// The backend's name, if `series` measured `part` on a secondary backend.
 fn beside<'a>(series: &'a Series, part: &str) -> Option<&'a str> {
     series.name.strip_prefix(part)?.strip_prefix('.')
 }

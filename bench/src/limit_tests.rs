@@ -1,10 +1,10 @@
-//! What limits and their judgement promise.
+//! Tests of targets and their verdicts.
 
 use super::*;
 use crate::measure::{JournalTurns, Sample, Verdict};
 use std::time::Duration;
 
-/// One series with a number of bytes a second for each round.
+/// A series with the given bytes per second in each round.
 fn series(name: &str, bytes: &[u64]) -> Series {
     let sample = |bytes: &u64| Sample { bytes: *bytes, elapsed: Duration::from_secs(1), ..Sample::default() };
     Series { name: name.into(), about: String::new(), samples: bytes.iter().map(sample).collect() }
@@ -60,7 +60,7 @@ fn a_limit_on_a_part_that_did_not_run_claims_nothing() {
 }
 
 #[test]
-fn a_claim_tells_the_same_of_the_host_beside_against_its_own_floor() {
+fn another_backend_is_compared_with_its_own_baseline() {
     let all = [
         series("part", &[50; 9]),
         series("part.other", &[80; 9]),

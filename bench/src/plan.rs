@@ -1,5 +1,5 @@
-//! A run from its plan to its document: set the stage, run the parts in rounds, judge the claims, profile what was
-//! missed. Every verb runs through here, so that none measures otherwise than another.
+//! The execution of a benchmark plan: prepares the testbed, runs the parts in rounds, judges the targets, and
+//! profiles the parts that missed one. The subcommands share this path so that they all measure the same way.
 
 use crate::args::Common;
 use crate::baseline::scratch::ScratchDir;
@@ -18,44 +18,46 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Others' share of the CPUs above which the figures say little.
+/// Above this CPU share of other processes, results are unreliable.
 const BUSY_SHARE: f64 = 0.3;
 
-/// What a verb wants to run. Parts are found by their names.
+/// What a subcommand runs. Parts are referenced by name.
 pub struct Plan {
-    /// The bench's name: `floor`.
+    /// The benchmark's name, such as `ack`.
     pub bench: &'static str,
-    /// What an answer promises.
+    /// What an ack guarantees.
     pub durability: String,
     /// The parts.
     pub parts: Vec<Box<dyn Part>>,
-    /// The part that the bench is about.
+    /// The name of the main part.
     pub result: String,
-    /// The blocking floor's part.
+    /// The name of the blocking baseline's part.
     pub baseline: String,
-    /// The host floor's part.
+    /// The name of the backend baseline's part.
     pub backend_baseline: String,
-    /// The limits.
+    /// The targets.
     pub limits: Vec<Limit>,
 }
 
 impl Plan {
-    /// Drops the parts that were not asked for; no names ask for all. What every document holds stays.
+    /// Drops the parts that are not in `names`, unless `names` is empty. The main part and the baselines
+    /// always stay.
     fn keep_only(&mut self, names: &[String]) -> Result<()> {
         if names.is_empty() {
             return Ok(());
         }
-        // A part is meant on every host that is measured.
+        // A name selects the part on every backend.
         let is = |part: &dyn Part, name: &str| {
             part.name().strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
         };
         let unknown = |name: &&String| self.parts.iter().all(|part| !is(part.as_ref(), name));
         if let Some(unknown) = names.iter().find(unknown) {
-            // Some parts are only made when they are asked for; each of these has a limit.
+            // Some parts are only created when selected. Each of those has a target, so list the targets'
+            // parts too.
             let of_limits = self.limits.iter().map(|limit| limit.part);
             let parts: BTreeSet<&str> = self.parts.iter().map(|part| part.name()).chain(of_limits).collect();
             let parts = Vec::from_iter(parts).join(", ");
-            let text = format!("bench {} has no part '{unknown}'; there are: {parts}", self.bench);
+            let text = format!("bench {} has no part '{unknown}'; available parts: {parts}", self.bench);
             return Err(Error::new(Code::InvalidSetting, text));
         }
         let always = [&self.result, &self.baseline, &self.backend_baseline];
@@ -64,13 +66,13 @@ impl Plan {
     }
 }
 
-/// The ground of a run: the stage, the chosen host, the machine's facts.
+/// The environment of a run: the testbed, the selected backends and the machine's description.
 pub struct Environment {
-    /// Where the parts play.
+    /// The testbed.
     pub testbed: Arc<Testbed>,
-    /// The host that is measured.
+    /// The primary I/O backend.
     pub backend: BackendEntry,
-    /// Others that are measured beside it.
+    /// Backends that are measured for comparison.
     pub other_backends: Vec<BackendEntry>,
     /// The machine.
     pub facts: MachineInfo,
@@ -78,12 +80,12 @@ pub struct Environment {
 }
 
 impl Environment {
-    /// Chooses host and CPUs and writes the files of the floors.
+    /// Selects backends and CPUs, and writes the baselines' files.
     pub fn prepare(common: &Common, backends: &[BackendEntry]) -> Result<Environment> {
         let (backend, other_backends) = choose(backends, &common.host)?;
         let pins = Pins::choose(&common.cpus.0)?;
         let cpus =
-            crate::sys::allowed_cpus().map_err(|e| failed("cannot ask which CPUs are allowed", e))?.len();
+            crate::sys::allowed_cpus().map_err(|e| failed("failed to read the CPU affinity", e))?.len();
         let facts = MachineInfo::read(&common.dir, cpus);
         let device = (!facts.device.is_empty()).then(|| facts.device.clone());
         ScratchDir::go_with_signals(&common.dir)?;
@@ -94,18 +96,18 @@ impl Environment {
 }
 
 impl Environment {
-    /// What the names of a host's parts end in: nothing for the one that is measured, else its name.
+    /// The suffix of a backend's part names: empty for the primary backend, otherwise a dot and its name.
     pub fn suffix(&self, backend: &BackendEntry) -> String {
         if backend.name() == self.backend.name() { String::new() } else { format!(".{}", backend.name()) }
     }
 }
 
-/// The host that is measured, and those beside it; without names the default alone.
+/// Returns the primary backend and the others. Without names, it selects only the default.
 fn choose(backends: &[BackendEntry], wanted: &[String]) -> Result<(BackendEntry, Vec<BackendEntry>)> {
     let find = |name: &String| {
         backends.iter().find(|backend| backend.name() == name).cloned().ok_or_else(|| {
             let names = backends.iter().map(BackendEntry::name).collect::<Vec<_>>().join(", ");
-            Error::new(Code::InvalidSetting, format!("there is no host '{name}' here; there are: {names}"))
+            Error::new(Code::InvalidSetting, format!("unknown I/O backend '{name}'; available backends: {names}"))
         })
     };
     let mut chosen = wanted.iter().map(find).collect::<Result<Vec<_>>>()?;
@@ -113,13 +115,13 @@ fn choose(backends: &[BackendEntry], wanted: &[String]) -> Result<(BackendEntry,
         chosen.extend(backends.first().cloned());
     }
     if chosen.is_empty() {
-        return Err(Error::new(Code::Unsupported, "no host can run on this machine: see `flumen start`"));
+        return Err(Error::new(Code::Unsupported, "no I/O backend can run on this machine; see `flumen start`"));
     }
     let backend = chosen.remove(0);
     Ok((backend, chosen))
 }
 
-/// Runs a plan and writes its document.
+/// Runs a plan and returns its report.
 pub fn execute(mut plan: Plan, environment: &Environment, common: &Common) -> Result<Document> {
     let rounds = usize::from(common.rounds);
     plan.keep_only(&common.only)?;
@@ -164,7 +166,7 @@ fn configuration(environment: &Environment, common: &Common) -> BTreeMap<String,
     .into()
 }
 
-/// What a reader must know before believing the figures.
+/// Warnings about the validity of the results.
 fn notes(document: &Document, all: &[Series], environment: &Environment) -> Vec<String> {
     let mut notes = Vec::new();
     let shares =
@@ -172,22 +174,23 @@ fn notes(document: &Document, all: &[Series], environment: &Environment) -> Vec<
     if let Some(busy) = RoundStats::of(shares).filter(|share| share.median > BUSY_SHARE) {
         let (median, max) = (busy.median * 100.0, busy.max * 100.0);
         notes.push(format!(
-            "the machine was busy with other work ({median:.0} % of its CPU in the median part, {max:.0} % in the \
-             busiest): compare ratios within a round, not times"
+            "other processes used {median:.0} % of the CPU in the median part and {max:.0} % in the \
+             busiest; compare ratios within a round, not absolute times"
         ));
     }
     if environment.testbed.pins.server == environment.testbed.pins.client {
-        notes.push("server and client shared one CPU: round trips are shorter than between two".to_owned());
+        notes.push("the server and the client shared one CPU, so round trips are shorter than between two".to_owned());
     }
     if document.rounds < ROUNDS_MIN && !document.claims.is_empty() {
         let rounds = plural(document.rounds as u64, "round");
-        notes.push(format!("{rounds}: a limit is only claimed over {ROUNDS_MIN} or more"));
+        notes.push(format!("{rounds}: a verdict needs {ROUNDS_MIN} or more"));
     }
     let empty = |part: &&PartReport| part.journal.is_some_and(|journal| journal.turns < TURNS_MIN);
     let parts: Vec<&str> = document.parts.iter().filter(empty).map(|part| part.name.as_str()).collect();
     if !parts.is_empty() {
         notes.push(format!(
-            "the journal went round less than {TURNS_MIN} times under {}: such a run proves nothing, measure longer",
+            "the journal wrapped fewer than {TURNS_MIN} times during {}, so the result is not \
+             representative; measure longer",
             parts.join(", ")
         ));
     }

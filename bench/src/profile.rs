@@ -1,5 +1,5 @@
-//! Where the time goes in a part that missed its limit: one more run of it under the kernel's profiler, where that
-//! is installed. It must never run beside a measured round.
+//! CPU profiles of parts that missed their target, from one extra run under `perf` if it is installed.
+//! Profiling never overlaps a measured round.
 
 use crate::baseline::Testbed;
 use crate::measure::Part;
@@ -8,21 +8,21 @@ use serde::{Deserialize, Serialize};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// Samples a second and thread: a prime, so as not to march in step with timers.
+/// Samples per second and thread. A prime avoids synchronizing with timers.
 const HERTZ: &str = "997";
-/// Lines of a profile that are kept: what is below them is noise.
+/// Number of profile lines to keep. The rest is noise.
 const LINES_MAX: usize = 40;
 
-/// Where the time went in one part.
+/// The CPU profile of one part.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Profile {
     /// The part.
     pub part: String,
-    /// The hottest functions, one a line; or why there is no profile.
+    /// The hottest functions, one per line, or the reason why there is no profile.
     pub text: String,
 }
 
-/// Runs `part` once more for `length` and says where the time went, in this process and those watched.
+/// Runs `part` once more for `length`, and profiles this process and the part's processes.
 pub fn of(part: &mut dyn Part, testbed: &Testbed, length: Duration) -> Result<Profile> {
     let data = testbed.path().join("perf.data");
     let pids = part.pids().into_iter().chain([std::process::id()]);
@@ -58,7 +58,7 @@ fn report(data: &std::path::Path) -> String {
     hottest(&output)
 }
 
-/// The lines of a report that tell something.
+/// The top lines of a `perf report`, without comments.
 fn hottest(report: &str) -> String {
     let lines = report.lines().map(str::trim_end).filter(|line| !line.is_empty() && !line.starts_with('#'));
     let kept: Vec<&str> = lines.take(LINES_MAX).collect();

@@ -1,4 +1,5 @@
-//! From the words of `flumen bench` to its exit code: runs the verb, prints and writes the report.
+//! The entry point of `flumen bench`: runs the subcommand, prints and writes the report, and returns the exit
+//! code.
 
 use crate::args::{BenchArgs, BenchCommand, Common};
 use crate::baseline::BackendEntry;
@@ -17,19 +18,19 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// A claimed limit was missed.
+/// A target was missed.
 const MISSED: u8 = 1;
 /// The run itself failed.
 const FAILED: u8 = 2;
 
-/// What the binary brings: it alone knows the hosts, and how to start a node and reach it.
+/// Provided by the binary, which alone knows the I/O backends and how to start a node.
 #[derive(Clone)]
 pub struct Launchers {
-    /// The hosts that a node can run on, the default first.
+    /// The available I/O backends, the default first.
     pub backends: Vec<BackendEntry>,
-    /// Where nodes come from; without them only the floors can be measured.
+    /// Starts single nodes. Without it, only the baselines can be measured.
     pub nodes: Option<Arc<dyn Nodes>>,
-    /// The same for nodes that form a cluster.
+    /// Starts the nodes of a cluster.
     pub members: Option<Arc<dyn Members>>,
 }
 
@@ -44,12 +45,12 @@ impl Launchers {
 }
 
 fn starts_none() -> Error {
-    let text = "this program can measure floors but start no node: use the full flumen binary";
+    let text = "this program can measure baselines but cannot start nodes; use the full flumen binary";
     Error::new(Code::Unsupported, text)
 }
 
-/// Runs a verb. The code is 0 when every claim holds and nothing is wrong,
-/// 1 when a claim is missed or there are anomalies, 2 when the run failed; a sentence on standard error says why.
+/// Runs a subcommand. The exit code is 0 on success, 1 if a target was missed or there were anomalies, and 2
+/// if the run failed, with the reason on standard error.
 pub fn run(args: &BenchArgs, launchers: &Launchers) -> ExitCode {
     let holds = match args.verb {
         BenchCommand::Cluster { seed, grow: true, .. } => {
@@ -69,14 +70,14 @@ pub fn run(args: &BenchArgs, launchers: &Launchers) -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(MISSED),
         Err(error) => {
-            // A closed standard error leaves the code.
+            // If standard error is closed, the exit code still reports the failure.
             let _ = writeln!(io::stderr(), "flumen bench: {error}");
             ExitCode::from(FAILED)
         }
     }
 }
 
-/// Runs a cluster through faults and prints what came of it; whether all was well.
+/// Runs `bench cluster` and prints its report. Returns whether there were no anomalies.
 fn run_cluster(
     common: &Common,
     seed: Option<u64>,
@@ -91,7 +92,7 @@ fn run_cluster(
     Ok(report.is_clean())
 }
 
-/// Runs works at three sizes and prints how time and memory grow; whether no faster than the work.
+/// Runs `bench growth` and prints its report. Returns whether everything scaled at most linearly.
 fn run_growth(common: &Common, gigabytes: u32, launchers: &Launchers) -> Result<bool> {
     let report = growth::run(
         &Environment::prepare(common, &launchers.backends)?,
@@ -105,7 +106,7 @@ fn run_growth(common: &Common, gigabytes: u32, launchers: &Launchers) -> Result<
     Ok(report.holds())
 }
 
-/// Runs a verb that measures and returns its document.
+/// Runs a measuring subcommand and returns its report data.
 pub fn run_benchmark(args: &BenchArgs, launchers: &Launchers) -> Result<Document> {
     let common = match args.verb {
         BenchCommand::Soak { .. } => Common { rounds: 1, ..args.common.clone() },
@@ -115,7 +116,7 @@ pub fn run_benchmark(args: &BenchArgs, launchers: &Launchers) -> Result<Document
         }
         _ => args.common.clone(),
     };
-    let waiting = Progress::waiting("writing files, starting what is to be measured", common.json_only);
+    let waiting = Progress::waiting("writing scratch files and starting nodes", common.json_only);
     let environment = Environment::prepare(&common, &launchers.backends)?;
     let plan = match args.verb {
         BenchCommand::Floor { runs: false } => subcommands::baseline::plan(&environment),
@@ -134,16 +135,16 @@ pub fn run_benchmark(args: &BenchArgs, launchers: &Launchers) -> Result<Document
         BenchCommand::Cluster { .. } | BenchCommand::Growth { .. } => {
             return Err(Error::new(
                 Code::Unsupported,
-                "bench cluster and bench growth have reports of their own, and no such document",
+                "bench cluster and bench growth have their own report formats",
             ));
         }
     };
-    // Its ticking thread must not run beside what is measured.
+    // The spinner's thread must not run during measurements.
     drop(waiting);
     execute(plan, &environment, &common)
 }
 
-/// Prints the report and writes the files that were asked for.
+/// Prints the report and writes the requested files.
 pub fn deliver(document: &Document, common: &Common) -> Result<()> {
     print(if common.json_only { document.json() + "\n" } else { table::text(document) })?;
     if let Some(file) = &common.json {
@@ -156,10 +157,10 @@ pub fn deliver(document: &Document, common: &Common) -> Result<()> {
 }
 
 fn print(text: String) -> Result<()> {
-    io::stdout().write_all(text.as_bytes()).map_err(|e| failed("cannot print the report", e))
+    io::stdout().write_all(text.as_bytes()).map_err(|e| failed("failed to print the report", e))
 }
 
 fn write(file: &Path, text: &str) -> Result<()> {
     std::fs::write(file, text)
-        .map_err(|e| failed(format!("cannot write the report to {}", file.display()), e))
+        .map_err(|e| failed(format!("failed to write the report to {}", file.display()), e))
 }

@@ -1,5 +1,5 @@
-//! The few system calls that the standard library does not offer: pinning, waiting for a socket with a timer finer than
-//! a clock tick, letting a process stand still and reading its CPU time. The only room of this crate with `unsafe`; it must never grow logic.
+//! System calls that the standard library lacks: CPU pinning, polling with sub-tick timeouts, pausing a
+//! process and reading its CPU time. This is the crate's only module with `unsafe`, so keep logic out of it.
 #![allow(unsafe_code)]
 
 use std::fs::{self, File};
@@ -9,7 +9,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::Duration;
 
-/// CPUs that a mask can name; the kernel's own `CONFIG_NR_CPUS` is at most 8,192 on x86-64.
+/// The number of CPUs in an affinity mask. The kernel's `CONFIG_NR_CPUS` is at most 8,192 on x86-64.
 const CPUS_MAX: usize = 8192;
 
 /// Pins a thread or process (`0` is the calling thread) to `cpus`.
@@ -36,15 +36,16 @@ pub(crate) fn allowed_cpus() -> io::Result<Vec<usize>> {
     Ok((0..CPUS_MAX).filter(|cpu| mask[cpu / 64] >> (cpu % 64) & 1 == 1).collect())
 }
 
-/// Lets this thread's timers fire to the microsecond; the default slack of 50 µs is as long as a round trip.
+/// Makes this thread's timers accurate to a microsecond. The default slack of 50 µs is as long as a round
+/// trip.
 pub(crate) fn reduce_timer_slack() -> io::Result<()> {
     // SAFETY: PR_SET_TIMERSLACK takes one number and touches no memory of ours.
     let code = unsafe { libc::prctl(libc::PR_SET_TIMERSLACK, 1 as libc::c_ulong) };
     if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Lets the process that `command` starts die with the thread that starts it, however that ends: a node that stays
-/// behind would spin beside the next run.
+/// Makes the process that `command` starts die with the starting thread, however that exits. A leftover node
+/// would disturb the next run.
 pub(crate) fn die_with_parent(command: &mut Command) {
     let die = || {
         // SAFETY: PR_SET_PDEATHSIG takes one number and touches no memory of ours.
@@ -55,14 +56,14 @@ pub(crate) fn die_with_parent(command: &mut Command) {
     unsafe { command.pre_exec(die) };
 }
 
-/// Gives the calling thread, and what it starts from now on, mounts of its own: what it mounts nobody else sees.
+/// Moves the calling thread, and everything that it starts later, to a new mount namespace.
 pub(crate) fn unshare_mounts() -> io::Result<()> {
     // SAFETY: unshare takes one number and touches no memory of ours.
     let code = unsafe { libc::unshare(libc::CLONE_NEWNS) };
     if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Takes blocks of the disk for a part of a file, without writing to them.
+/// Allocates disk blocks for a range of a file without writing them.
 pub(crate) fn allocate(file: &File, at: u64, bytes: u64) -> io::Result<()> {
     // SAFETY: fallocate takes numbers and touches no memory of ours; the descriptor is open as long as it is borrowed.
     let code = unsafe { libc::fallocate(file.as_raw_fd(), 0, at as i64, bytes as i64) };
@@ -80,12 +81,12 @@ pub(crate) fn pin_threads(pid: u32, cpus: &[usize]) -> io::Result<()> {
     Ok(())
 }
 
-/// Lets a process that this program started stand still, or go on.
+/// Pauses or resumes a process that this program started.
 pub(crate) fn set_paused(pid: u32, paused: bool) -> io::Result<()> {
     signal(pid, if paused { libc::SIGSTOP } else { libc::SIGCONT })
 }
 
-/// Tells a process that this program started to end by itself.
+/// Sends SIGTERM to a process that this program started.
 pub(crate) fn terminate(pid: u32) -> io::Result<()> {
     signal(pid, libc::SIGTERM)
 }
@@ -96,13 +97,13 @@ fn signal(pid: u32, signal: i32) -> io::Result<()> {
     if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// CPU time of all threads of a process, those that have ended included, to the nanosecond.
+/// The CPU time of all threads of a process, including exited ones, in nanosecond resolution.
 pub(crate) fn cpu_time(pid: u32) -> io::Result<Duration> {
     let mut clock = 0;
     // SAFETY: the call only writes to the variable whose address it gets, which outlives it.
     match unsafe { libc::clock_getcpuclockid(pid as i32, &raw mut clock) } {
         0 => clock_time(clock),
-        _ => Err(io::Error::other(format!("the CPU time of process {pid} cannot be read"))),
+        _ => Err(io::Error::other(format!("failed to read the CPU time of process {pid}"))),
     }
 }
 
@@ -130,8 +131,7 @@ pub(crate) fn free_bytes(dir: &std::path::Path) -> io::Result<u64> {
     if failed { Err(io::Error::last_os_error()) } else { Ok(facts.f_bavail * facts.f_frsize) }
 }
 
-/// Raises this process's limit of descriptors as far as it goes, also for the processes that it starts. Says how many
-/// that are.
+/// Raises the open file limit of this process and its children to the hard limit, and returns it.
 pub(crate) fn raise_open_files_limit() -> io::Result<u64> {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: the calls write to and read from `limit` alone, which outlives them.
@@ -144,14 +144,13 @@ pub(crate) fn raise_open_files_limit() -> io::Result<u64> {
     if failed { Err(io::Error::last_os_error()) } else { Ok(limit.rlim_cur) }
 }
 
-/// Waits until `socket` has bytes to read, or (when `writable` is asked for too) takes bytes again, or is closed, or
-/// `wait` is over.
+/// Waits until `socket` is readable, writable (if `writable` is set) or closed, or until `wait` has passed.
 pub(crate) fn wait_ready(socket: &impl AsFd, writable: bool, wait: Duration) -> io::Result<()> {
     let events = if writable { libc::POLLIN | libc::POLLOUT } else { libc::POLLIN };
     poll(&mut [entry(socket, events)], wait)
 }
 
-/// Waits until one of `sockets` has bytes to read or is closed, or `wait` is over.
+/// Waits until one of `sockets` is readable or closed, or until `wait` has passed.
 pub(crate) fn wait_any<'a, S: AsFd + 'a>(
     sockets: impl Iterator<Item = &'a S>,
     wait: Duration,
@@ -160,7 +159,7 @@ pub(crate) fn wait_any<'a, S: AsFd + 'a>(
     poll(&mut entries, wait)
 }
 
-/// Waits like [`wait_any`], and tells which of them it was.
+/// Like [`wait_any`], but returns which sockets are ready.
 pub(crate) fn wait_which<const N: usize>(sockets: &[impl AsFd; N], wait: Duration) -> io::Result<[bool; N]> {
     let mut entries = sockets.each_ref().map(|socket| entry(socket, libc::POLLIN));
     poll(&mut entries, wait)?;
@@ -214,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_stands_still_uses_no_time() {
+    fn a_paused_process_uses_no_cpu_time() {
         let mut child = Command::new("sh").args(["-c", "while :; do :; done"]).spawn().unwrap();
         let used = || cpu_time(child.id()).unwrap();
         while used() < Duration::from_millis(20) {}

@@ -1,5 +1,4 @@
-//! A buffer that starts at a whole block in memory, as direct I/O asks. It must never move after its offset was
-//! taken.
+//! A block-aligned buffer for direct I/O. Its allocation must not move once the aligned offset is computed.
 
 use flumen_model::node::limits::BLOCK_BYTES;
 
@@ -11,7 +10,7 @@ pub struct Aligned {
 }
 
 impl Aligned {
-    /// `len` bytes (a whole number of blocks), filled with bytes that no disk can squeeze.
+    /// Allocates `len` bytes (a whole number of blocks) of incompressible data.
     pub fn noise(len: usize) -> Aligned {
         assert!(len.is_multiple_of(BLOCK_BYTES), "direct I/O moves whole blocks");
         let bytes = vec![0; len + BLOCK_BYTES].into_boxed_slice();
@@ -33,7 +32,7 @@ impl Aligned {
         &self.bytes[self.start..self.start + self.len]
     }
 
-    /// The bytes, to fill.
+    /// The bytes, mutably.
     pub fn bytes_mut(&mut self) -> &mut [u8] {
         &mut self.bytes[self.start..self.start + self.len]
     }

@@ -1,5 +1,6 @@
-//! The host floors (c) and (d): the same as the blocking floor, on the host that the node uses, with none of our
-//! engine; one in flight, or a window with its writes gathered. It must never name a host: the binary brings them.
+//! The backend baselines: the blocking baseline's workload on a node's I/O backend, without the engine. They
+//! run with one request in flight, or pipelined with group commit. The binary supplies the backends, so this
+//! module names none.
 
 use super::backend_server::{BackendServer, ServerEvent};
 use super::client::{PipelinedClient, ping};
@@ -21,18 +22,18 @@ use std::time::Duration;
 type Run = dyn Fn(&Placement, BackendServer) -> io::Result<()> + Send + Sync;
 type Relay = dyn Fn(&Placement, Duration) -> io::Result<Histogram> + Send + Sync;
 
-/// Where a host is to run, and how.
+/// Where and how a backend runs.
 #[derive(Clone, Debug)]
 pub struct Placement {
     /// The CPU of each core.
     pub cpus: Vec<usize>,
-    /// Whether an idle core spins as a node's does; else it sleeps at once.
+    /// Whether an idle core spins as a node's does, instead of sleeping at once.
     pub spins: bool,
-    /// A writable directory on the disk that is meant; it holds the file that will be written.
+    /// A writable directory on the disk under test, which holds the file to write.
     pub dir: PathBuf,
 }
 
-/// One of the hosts that a node can run on: a name, and ways to run the floors on its cores.
+/// An I/O backend: its name, and functions that run the baselines on it.
 #[derive(Clone)]
 pub struct BackendEntry {
     name: &'static str,
@@ -41,7 +42,7 @@ pub struct BackendEntry {
 }
 
 impl BackendEntry {
-    /// A host by name. `make` builds a machine at the place it is given.
+    /// Creates an entry. `make` builds a machine with the given placement.
     pub fn new<M, Make>(name: &'static str, make: Make) -> BackendEntry
     where
         M: Machine,
@@ -56,13 +57,13 @@ impl BackendEntry {
         BackendEntry { name, run: Arc::new(run), relay: Arc::new(relay) }
     }
 
-    /// Its name: `glommio`.
+    /// The backend's name, such as `glommio`.
     pub fn name(&self) -> &'static str {
         self.name
     }
 }
 
-/// What the server does for a request, and how many are in flight.
+/// What the server does per request, and how many requests are in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shape {
     RoundTrip,
@@ -70,7 +71,7 @@ enum Shape {
     Pipelined,
 }
 
-/// A host under one of the floors.
+/// The part that measures one baseline on one backend.
 pub struct BackendBaseline {
     testbed: Arc<Testbed>,
     backend: BackendEntry,
@@ -80,30 +81,30 @@ pub struct BackendBaseline {
 }
 
 impl BackendBaseline {
-    /// Request and answer, nothing between, one in flight.
+    /// A plain round trip, with one request in flight.
     pub fn round_trip(testbed: &Arc<Testbed>, backend: &BackendEntry) -> BackendBaseline {
         BackendBaseline::new(
             testbed,
             backend,
             Shape::RoundTrip,
             "host_round_trip",
-            "256 B request, answer; one in flight",
+            "256 B request, response; one in flight",
         )
     }
 
-    /// Request, durable 4 KiB write, answer, one in flight: (c).
+    /// A round trip with a durable 4 KiB write, with one request in flight.
     pub fn one_in_flight(testbed: &Arc<Testbed>, backend: &BackendEntry) -> BackendBaseline {
-        let about = "256 B request, durable 4 KiB write, answer; one in flight";
+        let about = "256 B request, durable 4 KiB write, response; one in flight";
         BackendBaseline::new(testbed, backend, Shape::OneInFlight, "host_floor", about)
     }
 
-    /// 256 in flight on one connection, writes gathered: (d).
+    /// 256 requests in flight on one connection, with group commit.
     pub fn pipelined(testbed: &Arc<Testbed>, backend: &BackendEntry) -> BackendBaseline {
-        let about = "256 B requests, durable writes gathered, one at a time; 256 in flight on one connection";
+        let about = "256 B requests, group commit with one write at a time; 256 in flight on one connection";
         BackendBaseline::new(testbed, backend, Shape::Pipelined, "host_floor_pipelined", about)
     }
 
-    /// The same under a longer name, for runs with several hosts.
+    /// Appends `suffix` to the part's name, for runs with several backends.
     pub fn ending_in(mut self, suffix: &str) -> BackendBaseline {
         self.name += suffix;
         self
@@ -116,7 +117,7 @@ impl BackendBaseline {
         name: &str,
         about: &str,
     ) -> BackendBaseline {
-        let about = format!("{} host, none of the engine: {about}", backend.name);
+        let about = format!("{} backend without the engine: {about}", backend.name);
         BackendBaseline {
             testbed: testbed.clone(),
             backend: backend.clone(),
@@ -138,11 +139,11 @@ impl BackendBaseline {
         match server.received.recv() {
             Ok(ServerEvent::Listening(address)) => {
                 let stream = TcpStream::connect(address).and_then(|s| s.set_nodelay(true).map(|()| s));
-                let stream = stream.map_err(|e| failed(format!("cannot connect to {address}"), e))?;
+                let stream = stream.map_err(|e| failed(format!("failed to connect to {address}"), e))?;
                 Ok((server, stream))
             }
             Ok(ServerEvent::Ended(ended)) => Err(server.fault(ended.err())),
-            // The thread ended without a word: its machine did not start.
+            // The thread exited without an event, so the backend did not start.
             Err(mpsc::RecvError) => Err(server.end().err().unwrap_or_else(silent)),
         }
     }
@@ -174,7 +175,7 @@ impl Part for BackendBaseline {
                 client.join().expect("a panic of the client ends the run")
             })
         });
-        // A server that failed explains the client's broken connection.
+        // Report the server's error first, because it explains the client's broken connection.
         server.end()?;
         let sample = sample?;
         debug_assert_eq!(sample.bytes, sample.records * REQUEST_BYTES as u64);
@@ -190,25 +191,25 @@ struct Server {
 }
 
 impl Server {
-    /// Waits for its end, which follows the client's.
+    /// Waits for the server to exit, which it does after the client disconnects.
     fn end(self) -> Result<()> {
-        let ended = self.thread.join().expect("a panic of the host ends the run");
+        let ended = self.thread.join().expect("a panic of the backend ends the run");
         let backend = self.backend;
-        ended.map_err(|e| failed(format!("the {backend} host did not start"), e))?;
+        ended.map_err(|e| failed(format!("failed to start the {backend} backend"), e))?;
         match self.received.try_iter().last() {
             Some(ServerEvent::Ended(ended)) => {
-                ended.map_err(|e| failed(format!("the server on the {backend} host failed"), e))
+                ended.map_err(|e| failed(format!("the server on the {backend} backend failed"), e))
             }
             _ => Ok(()),
         }
     }
 
     fn fault(&self, error: Option<io::Error>) -> Error {
-        let what = format!("the server on the {} host failed", self.backend);
+        let what = format!("the server on the {} backend failed", self.backend);
         error.map_or_else(silent, |e| failed(what, e))
     }
 }
 
 fn silent() -> Error {
-    Error::new(Code::Closed, "the host ended before it served")
+    Error::new(Code::Closed, "the backend exited before it was ready")
 }

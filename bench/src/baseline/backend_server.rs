@@ -1,6 +1,6 @@
-//! The server of the host floors, on any host of the seam: reads requests, writes them durably (one write in flight;
-//! what arrives meanwhile is gathered into the next), answers in order. The least that a node could do on this
-//! host; it must never grow anything of an engine.
+//! The server of the backend baselines. It reads requests, writes them durably with group commit (one write
+//! in flight), and responds in order. This is the minimum that a node must do on a backend, so it must not
+//! gain any engine features.
 
 use super::scratch::Ring;
 use super::{REQUEST_BYTES, RESPONSE_BYTES};
@@ -15,26 +15,27 @@ use std::pin::{Pin, pin};
 use std::sync::mpsc;
 use std::task::Poll;
 
-/// Bytes read at once: a whole window of the pipelined floor.
+/// The read buffer size, which holds a whole window of the pipelined baseline.
 const READ_BYTES: usize = 64 * 1024;
-/// Requests answered by one write at most: as many as one disk write holds.
+/// The most requests that fit in one disk write.
 const REQUESTS_MAX: usize = WRITE_GROUP_BYTES_MAX / REQUEST_BYTES;
 
 static RESPONSES: [u8; REQUESTS_MAX * RESPONSE_BYTES] = [0; REQUESTS_MAX * RESPONSE_BYTES];
 
-/// What the server tells the thread that started it.
+/// An event that the server sends to the thread that started it.
 #[derive(Debug)]
 pub(crate) enum ServerEvent {
-    /// It listens here.
+    /// The server listens on this address.
     Listening(SocketAddr),
-    /// It is done.
+    /// The server has exited.
     Ended(io::Result<()>),
 }
 
 /// One run of the server: serves one connection until the client closes it.
 #[derive(Debug)]
 pub struct BackendServer {
-    /// The written file behind durable writes; `None` answers at once: the host's round trip.
+    /// The preallocated file for durable writes. With `None` the server responds at once, which measures the
+    /// round trip.
     pub(crate) file: Option<PathBuf>,
     pub(crate) events: mpsc::Sender<ServerEvent>,
 }
@@ -43,7 +44,7 @@ impl BackendServer {
     /// The main future of the server's core.
     pub async fn main<B: IoBackend>(self, backend: B) {
         let ended = self.serve(&backend).await;
-        // Nobody listens any more when the client failed first.
+        // The receiver is gone if the client failed first.
         let _ = self.events.send(ServerEvent::Ended(ended));
     }
 
@@ -63,7 +64,8 @@ impl BackendServer {
     }
 }
 
-/// The file that writes go round in, and its buffers: one of each size, taken while a write is in flight.
+/// The file that is written as a ring, and one reusable buffer of each size. A buffer is absent while its
+/// write is in flight.
 struct Journal<B: IoBackend> {
     backend: B,
     file: B::File,
@@ -80,7 +82,8 @@ impl<B: IoBackend> Journal<B> {
         Ok(Journal { backend: backend.clone(), file, ring, buffers })
     }
 
-    /// Takes whole requests off `pending` and packs them into a buffer. Says how many there are and where they go.
+    /// Moves whole requests from `pending` into a buffer. Returns their count, the buffer and its file
+    /// position.
     fn pack(&mut self, pending: &mut BytesMut) -> (usize, B::Buf, u64) {
         let requests = (pending.len() / REQUEST_BYTES).min(REQUESTS_MAX);
         let bytes = requests * REQUEST_BYTES;
@@ -99,13 +102,13 @@ impl<B: IoBackend> Journal<B> {
     }
 }
 
-/// What ended first.
+/// The operation that completed first.
 enum First<W, R> {
     Written(W),
     Read(R),
 }
 
-/// Waits for the write or the read. The write is asked first: an answer is owed for it.
+/// Waits for the write or the read. The write is polled first, because responses depend on it.
 async fn first<W: Future, R: Future>(
     mut write: Pin<&mut W>,
     mut read: Pin<&mut R>,
@@ -119,7 +122,7 @@ async fn first<W: Future, R: Future>(
     .await
 }
 
-/// Serves with durable writes. The read stays in flight across writes, so that nothing it took is lost.
+/// Serves with durable writes. The read stays in flight across writes, so that no received bytes are lost.
 async fn durable<B: IoBackend>(stream: &B::Stream, mut disk: Journal<B>) -> io::Result<()> {
     let mut pending = BytesMut::with_capacity(READ_BYTES);
     let mut read = pin!(stream.read(BytesMut::with_capacity(READ_BYTES)));
@@ -171,7 +174,7 @@ async fn echo(stream: &impl Stream) -> io::Result<()> {
     }
 }
 
-/// Moves what came behind what is pending. Says whether more may come.
+/// Appends the received bytes to `pending`. Returns whether the stream is still open.
 fn append_received(
     outcome: io::Result<Read>,
     received: &mut BytesMut,

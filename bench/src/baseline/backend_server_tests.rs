@@ -1,5 +1,5 @@
-//! What the host floor's server promises, on the machine in memory: nothing lost, in order, durable before the
-//! answer, however the requests are cut and whenever the power goes.
+//! Tests of the backend baseline's server on the simulated machine. Requests are written once, in order and
+//! durably before their response, under any fragmentation and power loss.
 
 use super::*;
 use flumen_io::Machine;
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 type Main = Box<dyn FnOnce(MemBackend) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
-/// Larger than all writes of a test together, so that the ring does not come round.
+/// Larger than all writes of a test, so that the ring does not wrap.
 const FILE_BYTES: u64 = 8 << 20;
 const FILE: &str = "/data/journal";
 
@@ -47,7 +47,7 @@ fn tags(world: &MemWorld) -> Vec<u64> {
     world.read_file(FILE).unwrap().chunks(REQUEST_BYTES).map(tag).filter(|tag| *tag > 0).collect()
 }
 
-/// Sends `requests` cut into pieces and counts the answers.
+/// Sends `requests` in fragments and counts the responses.
 async fn client(
     backend: MemBackend,
     words: mpsc::Receiver<ServerEvent>,
@@ -70,7 +70,7 @@ async fn client(
         if !piece.is_empty() {
             stream.write(vec![piece]).await.0.unwrap();
         }
-        // Of less than a whole request there comes no answer to wait for.
+        // A partial request has no response to wait for.
         let sent = requests as usize * REQUEST_BYTES - rest.len();
         if sent / REQUEST_BYTES * RESPONSE_BYTES > answered {
             let (read, came) = stream.read(BytesMut::with_capacity(4096)).await;
@@ -84,7 +84,7 @@ async fn client(
     assert!(read.unwrap() == Read::End && came.is_empty(), "as many answers as requests");
 }
 
-/// Serves one client on `machine`; returns how many answers it got.
+/// Serves one client on `machine`, and returns the number of responses that it got.
 fn serve(machine: MemMachine, requests: u64, cuts: Vec<usize>) -> u64 {
     let (words, heard) = mpsc::channel();
     let responses = Arc::new(AtomicUsize::new(0));
@@ -110,7 +110,7 @@ proptest! {
     }
 
     #[test]
-    fn what_was_answered_survives_a_power_loss_at_any_moment(
+    fn acknowledged_requests_survive_a_power_loss_at_any_time(
         seed: u64,
         polls in 20..600u64,
         cuts in proptest::collection::vec(100..2_000usize, 1..20),
@@ -125,7 +125,7 @@ proptest! {
 }
 
 #[test]
-fn what_arrives_during_a_write_is_gathered_into_the_next() {
+fn requests_that_arrive_during_a_write_share_the_next_one() {
     let world = world(7);
     serve(MemMachine::new(world.clone(), 7), 1_000, vec![64 * 1024]);
     let file = world.read_file(FILE).unwrap();

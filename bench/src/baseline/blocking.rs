@@ -1,5 +1,5 @@
-//! The floor (b): a bare blocking server that reads a request, does something (a durable write, or nothing for the
-//! raw round trip), answers. Its one client has one request in flight. It must never do anything else.
+//! The blocking baseline: a minimal server that reads a request, optionally writes it durably, and responds.
+//! Its single client has one request in flight. It must do nothing else.
 
 use super::aligned::Aligned;
 use super::client::ping;
@@ -18,26 +18,26 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The raw loopback round trip, or with a durable write before the answer: the floor.
+/// The part that measures the blocking baseline, with or without the durable write.
 pub struct Blocking {
     testbed: Arc<Testbed>,
     durable: bool,
 }
 
 impl Blocking {
-    /// Request and answer, nothing between.
+    /// A plain round trip.
     pub fn round_trip(testbed: &Arc<Testbed>) -> Blocking {
         Blocking { testbed: testbed.clone(), durable: false }
     }
 
-    /// Request, durable 4 KiB write, answer.
+    /// A round trip with a durable 4 KiB write before the response.
     pub fn durable(testbed: &Arc<Testbed>) -> Blocking {
         Blocking { testbed: testbed.clone(), durable: true }
     }
 
     fn serve(&self, stream: TcpStream) -> Result<ServerUse> {
         if !self.durable {
-            return serve(stream, |_| Ok(())).map_err(|e| failed("the round trip's server failed", e));
+            return serve(stream, |_| Ok(())).map_err(|e| failed("the round-trip server failed", e));
         }
         serve_durably(stream, self.testbed.small(), self.testbed.sizes.small)
     }
@@ -50,8 +50,8 @@ impl Part for Blocking {
 
     fn about(&self) -> &str {
         match self.durable {
-            true => "blocking server: 256 B request, durable 4 KiB write, answer; one in flight",
-            false => "blocking server: 256 B request, answer; one in flight",
+            true => "blocking server: 256 B request, durable 4 KiB write, response; one in flight",
+            false => "blocking server: 256 B request, response; one in flight",
         }
     }
 
@@ -64,7 +64,7 @@ impl Part for Blocking {
     }
 }
 
-/// Writes each request into a file of so many bytes before it is answered, until the client closes.
+/// Writes each request durably to a file of `bytes` before responding, until the client disconnects.
 pub(super) fn serve_durably(stream: impl Read + Write, path: &Path, bytes: u64) -> Result<ServerUse> {
     let file = open_durable(path)?;
     let mut block = Aligned::noise(BLOCK_BYTES);
@@ -73,10 +73,11 @@ pub(super) fn serve_durably(stream: impl Read + Write, path: &Path, bytes: u64) 
         block.bytes_mut()[..REQUEST_BYTES].copy_from_slice(request);
         file.write_all_at(block.bytes(), ring.take(BLOCK_BYTES as u64))
     };
-    serve(stream, write).map_err(|e| failed("the floor's server failed", e))
+    serve(stream, write).map_err(|e| failed("the baseline server failed", e))
 }
 
-/// Answers requests until the client closes. Says what this thread used: the least that an ack can cost.
+/// Serves requests until the client disconnects. Returns this thread's CPU use, which is the minimum cost of
+/// an ack.
 fn serve(
     mut stream: impl Read + Write,
     mut work: impl FnMut(&[u8; REQUEST_BYTES]) -> io::Result<()>,

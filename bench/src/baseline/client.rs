@@ -1,5 +1,5 @@
-//! The clients of the floor servers: one request in flight with blocking calls, or many through a target. They must
-//! never do more for one floor than for another.
+//! The clients of the baseline servers: a blocking one with one request in flight, and a pipelined one that
+//! implements `Target`. They must treat all baselines the same.
 
 use super::testbed::warm_up;
 use super::{REQUEST_BYTES, RESPONSE_BYTES};
@@ -12,14 +12,14 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-/// Answers read at once; more than are ever in flight.
+/// The read buffer size, which holds more responses than are ever in flight.
 const READ_BYTES: usize = 64 * 1024;
-/// A server that answers nothing for this long is dead.
+/// A server that does not respond for this long is considered dead.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One request in flight for about `length`, with blocking calls.
 pub fn ping(mut stream: TcpStream, length: Duration) -> Result<Sample> {
-    stream.set_read_timeout(Some(TIMEOUT)).map_err(|e| failed("cannot set a socket's timeout", e))?;
+    stream.set_read_timeout(Some(TIMEOUT)).map_err(|e| failed("failed to set a socket timeout", e))?;
     let (request, mut response) = ([7; REQUEST_BYTES], [0; RESPONSE_BYTES]);
     let mut sample = Sample::default();
     let start = Instant::now() + warm_up(length);
@@ -27,7 +27,7 @@ pub fn ping(mut stream: TcpStream, length: Duration) -> Result<Sample> {
     let mut sent = Instant::now();
     while sent < end {
         let asked = stream.write_all(&request).and_then(|()| stream.read_exact(&mut response));
-        asked.map_err(|e| failed("the server did not answer", e))?;
+        asked.map_err(|e| failed("the server did not respond", e))?;
         let now = Instant::now();
         if sent >= start {
             sample.latencies.record(now - sent);
@@ -40,24 +40,25 @@ pub fn ping(mut stream: TcpStream, length: Duration) -> Result<Sample> {
     Ok(sample)
 }
 
-/// A floor server as a target: requests are gathered and sent at the next poll, answers come in their order.
+/// A pipelined client of a baseline server. Requests are buffered until the next poll, and responses arrive
+/// in order.
 pub struct PipelinedClient {
     stream: TcpStream,
     out: Vec<u8>,
     sent: usize,
-    /// The oldest request without an answer.
+    /// The oldest request without a response.
     oldest: u64,
-    /// Requests taken.
+    /// Requests accepted so far.
     taken: u64,
     responses: Box<[u8]>,
-    /// Bytes of an answer that came in part.
+    /// Bytes received of an incomplete response.
     partial: usize,
 }
 
 impl PipelinedClient {
-    /// Over a connected stream.
+    /// Wraps a connected stream.
     pub fn new(stream: TcpStream) -> Result<PipelinedClient> {
-        stream.set_nonblocking(true).map_err(|e| failed("cannot make a socket non-blocking", e))?;
+        stream.set_nonblocking(true).map_err(|e| failed("failed to make a socket non-blocking", e))?;
         let responses = vec![0; READ_BYTES].into_boxed_slice();
         Ok(PipelinedClient {
             stream,
@@ -83,7 +84,7 @@ impl PipelinedClient {
         Ok(())
     }
 
-    /// Reads what is there; says how many answers were completed.
+    /// Reads the available bytes and returns the number of completed responses.
     fn read_responses(&mut self) -> io::Result<u64> {
         match self.stream.read(&mut self.responses) {
             Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
@@ -121,9 +122,9 @@ impl Target for PipelinedClient {
     }
 
     fn poll(&mut self, wait: Duration, done: &mut Vec<u64>) -> Result<()> {
-        let responses = self.wait_for_responses(wait).map_err(|e| failed("the server did not answer", e))?;
+        let responses = self.wait_for_responses(wait).map_err(|e| failed("the server did not respond", e))?;
         if self.oldest + responses > self.taken {
-            return Err(Error::new(Code::Closed, "the server answered more than it was asked"));
+            return Err(Error::new(Code::Closed, "the server sent more responses than requests"));
         }
         done.extend(self.oldest..self.oldest + responses);
         self.oldest += responses;
@@ -145,7 +146,7 @@ mod tests {
     use crate::baseline::testbed::loopback_pair;
 
     #[test]
-    fn answers_cut_anywhere_are_counted_once() {
+    fn fragmented_responses_are_counted_once() {
         let (mut server, client) = loopback_pair().unwrap();
         let mut pipe = PipelinedClient::new(client).unwrap();
         let mut done = Vec::new();
@@ -160,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_closes_or_says_too_much_is_an_error() {
+    fn a_closed_connection_or_an_extra_response_is_an_error() {
         let (mut server, client) = loopback_pair().unwrap();
         let mut pipe = PipelinedClient::new(client).unwrap();
         server.write_all(&[0; RESPONSE_BYTES]).unwrap();

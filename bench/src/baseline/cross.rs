@@ -1,5 +1,5 @@
-//! A message to another core and back, on a host of the seam: what every hop between cores costs at least. It must
-//! never carry anything but the message.
+//! The cross-core baseline: a round trip of an empty message between two cores of an I/O backend. It is the
+//! minimum cost of any hop between cores.
 
 use super::backend::{BackendEntry, Placement};
 use super::testbed::{Testbed, warm_up};
@@ -14,12 +14,12 @@ use std::pin::Pin;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-/// Messages that a channel holds: there is one at a time.
+/// The channel capacity. Only one message is in flight.
 const CAPACITY: usize = 4;
 
 type Main<B> = Box<dyn FnOnce(B) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
-/// Round trips between two cores of a host.
+/// The part that measures round trips between two cores.
 pub struct CrossCore {
     testbed: Arc<Testbed>,
     backend: BackendEntry,
@@ -29,8 +29,8 @@ pub struct CrossCore {
 }
 
 impl CrossCore {
-    /// Both cores spin while they wait, as a node's on CPUs of their own do; or each sleeps at once. The name ends in
-    /// `suffix`.
+    /// With `spins`, idle cores spin, as a node's do on dedicated CPUs; otherwise they sleep at once. The
+    /// part's name ends in `suffix`.
     pub fn new(testbed: &Arc<Testbed>, backend: &BackendEntry, spins: bool, suffix: &str) -> CrossCore {
         let (name, how) = if spins { ("cross_core", "spin") } else { ("cross_core_parked", "sleep") };
         CrossCore {
@@ -39,7 +39,7 @@ impl CrossCore {
             spins,
             name: format!("{name}{suffix}"),
             about: format!(
-                "{} host: a message to another core and back; cores that wait {how}",
+                "{} backend: round trip of a message between two cores; idle cores {how}",
                 backend.name()
             ),
         }
@@ -64,14 +64,14 @@ impl Part for CrossCore {
         };
         self.testbed.counted(&[], || {
             let latencies = (self.backend.relay)(&place, length).map_err(|e| {
-                failed(format!("two cores of the {} host cannot talk", self.backend.name()), e)
+                failed(format!("failed to exchange messages between two cores of the {} backend", self.backend.name()), e)
             })?;
             Ok(Sample { records: latencies.count(), elapsed: length, latencies, ..Sample::default() })
         })
     }
 }
 
-/// Sends a message there and back for about `length`, and tells how long each took.
+/// Sends a message back and forth for about `length`, and returns the round-trip times.
 pub(super) fn relay<M: Machine>(mut machine: M, length: Duration) -> io::Result<Histogram> {
     let (there, arriving) = machine.channel::<()>(CAPACITY);
     let (back, returning) = machine.channel::<()>(CAPACITY);
@@ -90,7 +90,7 @@ pub(super) fn relay<M: Machine>(mut machine: M, length: Duration) -> io::Result<
                 }
                 sent = now;
             }
-            // Whoever asked waits for the machine's end.
+            // The receiver is read after the machine has stopped.
             let _ = result_sender.send(latencies);
         })
     });
@@ -101,7 +101,7 @@ pub(super) fn relay<M: Machine>(mut machine: M, length: Duration) -> io::Result<
         })
     });
     machine.run(vec![sender_main, echo_main])?;
-    result_receiver.recv().map_err(|_| io::Error::other("a core ended before it had told anything"))
+    result_receiver.recv().map_err(|_| io::Error::other("a core exited without a result"))
 }
 
 #[cfg(test)]

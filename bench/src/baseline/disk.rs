@@ -1,5 +1,6 @@
-//! The raw disk: durable 4 KiB writes one at a time, and sequential durable writes and direct reads at the depth at
-//! which a device gives all it has. Blocking calls on written blocks; it must never go through the page cache.
+//! The disk baselines: single durable 4 KiB writes, and sequential durable writes and direct reads at a queue
+//! depth that saturates the device. They use blocking calls on previously written blocks, and bypass the page
+//! cache.
 
 use super::aligned::Aligned;
 use super::scratch::{Ring, open_durable, open_read};
@@ -13,10 +14,10 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// One sequential read: what a node's catch-up reads ask for.
+/// The size of a sequential read, the same as a node's catch-up reads.
 const READ_BYTES: usize = 128 * 1024;
 
-/// One way to use the disk.
+/// One disk access pattern.
 pub struct Disk {
     testbed: Arc<Testbed>,
     name: &'static str,
@@ -33,7 +34,7 @@ impl Disk {
         Disk { testbed: testbed.clone(), name: "write_4k", about, write: true, bytes: BLOCK_BYTES, depth: 1 }
     }
 
-    /// Durable writes of the largest write group, one at a time: what one journal can do at most.
+    /// Durable writes of the largest journal write, one at a time: the upper bound for one journal.
     pub fn writes(testbed: &Arc<Testbed>) -> Disk {
         let about = "pwrite of 1 MiB, O_DIRECT and O_DSYNC, written blocks; one at a time";
         Disk {
@@ -46,7 +47,7 @@ impl Disk {
         }
     }
 
-    /// The same with four in flight: what the device can do at most.
+    /// The same with four in flight: the upper bound for the device.
     pub fn deep_writes(testbed: &Arc<Testbed>) -> Disk {
         let about = "pwrite of 1 MiB, O_DIRECT and O_DSYNC, written blocks; four at a time";
         Disk {
@@ -72,7 +73,7 @@ impl Disk {
         }
     }
 
-    /// One of the threads: goes round in its own share of the file until the time is over.
+    /// Runs one thread, which cycles through its own share of the file until the time is up.
     fn one(&self, lane: usize, start: Instant, length: Duration) -> Result<Sample> {
         let small = self.bytes == BLOCK_BYTES;
         let (path, size) = match small {
@@ -91,7 +92,7 @@ impl Disk {
             }
         };
         let sample = repeat(start, length, operation);
-        sample.map_err(|e| failed(format!("the disk failed under {}", path.display()), e))
+        sample.map_err(|e| failed(format!("disk I/O failed on {}", path.display()), e))
     }
 }
 
@@ -126,7 +127,7 @@ impl Part for Disk {
     }
 }
 
-/// Does one operation after the other; counts those that began between `start` and its end.
+/// Repeats `operation`, and measures the calls that begin within `length` after `start`.
 fn repeat(
     start: Instant,
     length: Duration,

@@ -1,4 +1,5 @@
-//! Every floor runs on the real machine and brings what its kind must: latencies for requests, bytes for streams.
+//! Tests that every baseline runs on the real machine, and yields latencies for requests or bytes for
+//! streams.
 
 use super::backend::BackendBaseline;
 use super::blocking::Blocking;
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 const SHORT: Duration = Duration::from_millis(50);
 
-/// A stage on the disk of the sources: a memory filesystem may refuse direct I/O.
+/// A testbed on the source tree's disk, because a memory filesystem may reject direct I/O.
 fn testbed() -> (tempfile::TempDir, Arc<Testbed>) {
     let dir = tempfile::tempdir_in(".").unwrap();
     let testbed = Testbed::build(dir.path(), Pins::choose(&[]).unwrap(), None, FileSizes::TINY).unwrap();
@@ -31,7 +32,7 @@ fn glommio() -> BackendEntry {
 }
 
 fn brings_latencies(mut part: impl Part) {
-    // A disk that is busy with others may bring nothing in a moment.
+    // A busy disk may complete nothing in a short run, so retry with longer ones.
     let lengths = [SHORT, 20 * SHORT, 1000 * SHORT];
     let sample = lengths.into_iter().map(|length| part.run(length).unwrap());
     let sample = sample.into_iter().find(|sample| sample.latencies.count() > 0).unwrap();
@@ -42,7 +43,7 @@ fn brings_latencies(mut part: impl Part) {
 }
 
 #[test]
-fn blocking_floors_bring_latencies() {
+fn blocking_baselines_yield_latencies() {
     let (_dir, testbed) = testbed();
     brings_latencies(Blocking::round_trip(&testbed));
     brings_latencies(Blocking::durable(&testbed));
@@ -50,7 +51,7 @@ fn blocking_floors_bring_latencies() {
 }
 
 #[test]
-fn the_raw_disk_brings_latencies_and_bytes() {
+fn the_disk_baselines_yield_latencies_and_bytes() {
     let (_dir, testbed) = testbed();
     for disk in [Disk::small_writes, Disk::writes, Disk::deep_writes, Disk::reads] {
         brings_latencies(disk(&testbed));
@@ -58,7 +59,7 @@ fn the_raw_disk_brings_latencies_and_bytes() {
 }
 
 #[test]
-fn runs_bring_bytes_in_every_way_and_leave_no_file() {
+fn every_write_strategy_yields_bytes_and_leaves_no_file() {
     let (_dir, testbed) = testbed();
     for way in [WriteStrategy::Twice, WriteStrategy::Fresh, WriteStrategy::Reserved, WriteStrategy::Recycled]
     {
@@ -69,14 +70,14 @@ fn runs_bring_bytes_in_every_way_and_leave_no_file() {
 }
 
 #[test]
-fn the_loopback_brings_bytes_without_latencies() {
+fn loopback_yields_bytes_without_latencies() {
     let (_dir, testbed) = testbed();
     let sample = Loopback::bandwidth(&testbed).run(SHORT).unwrap();
     assert!(sample.bytes > 1 << 20 && sample.latencies.count() == 0);
 }
 
 #[test]
-fn host_floors_bring_latencies_again_and_again() {
+fn backend_baselines_yield_latencies_repeatedly() {
     let (_dir, testbed) = testbed();
     for shape in [BackendBaseline::round_trip, BackendBaseline::one_in_flight, BackendBaseline::pipelined] {
         for _ in 0..2 {
@@ -86,7 +87,7 @@ fn host_floors_bring_latencies_again_and_again() {
 }
 
 #[test]
-fn a_host_that_cannot_start_says_why() {
+fn a_backend_that_fails_to_start_reports_the_cause() {
     let (_dir, testbed) = testbed();
     let broken = BackendEntry::new("broken", |_| -> std::io::Result<GlommioMachine> {
         Err(std::io::Error::new(std::io::ErrorKind::Unsupported, "no rings here"))

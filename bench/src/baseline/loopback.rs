@@ -1,5 +1,5 @@
-//! Loopback bandwidth: one side sends as fast as it can, the other throws away what comes. Nobody on this machine
-//! can move bytes from a client faster; it must never look at them.
+//! The loopback bandwidth baseline: one side sends at full speed, and the other discards the bytes unread. It
+//! is the upper bound for any client on this machine.
 
 use super::testbed::{Testbed, both, loopback_pair, warm_up};
 use crate::error::failed;
@@ -10,10 +10,10 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// One write: large enough that calls do not count, small enough for the cache.
+/// The write size: large enough to amortize system calls, and small enough for the CPU cache.
 const WRITE_BYTES: usize = 256 * 1024;
 
-/// The stream of bytes.
+/// The part that measures loopback bandwidth.
 pub struct Loopback {
     testbed: Arc<Testbed>,
 }

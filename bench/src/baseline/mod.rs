@@ -1,5 +1,5 @@
-//! Floors: the least that a durable ack, a stream of bytes or a round trip can cost on this machine, measured with
-//! blocking calls and with the node's host but none of its engine. It must never use anything of log or net.
+//! Baselines: the minimum cost of a durable ack, a byte stream or a round trip on this machine. They use
+//! blocking calls or a node's I/O backend, and must not use the log or network crates.
 
 pub mod aligned;
 pub mod backend;
@@ -17,11 +17,11 @@ pub mod testbed;
 pub use backend::{BackendEntry, Placement};
 pub use testbed::{FileSizes, Pins, Testbed};
 
-/// Payload of a request, as in every figure of the house.
+/// The request payload size, the same in all benchmarks.
 pub const REQUEST_BYTES: usize = 256;
-/// An answer: an offset, a correlation id and a little more.
+/// The response size: an offset, a correlation id and a little more.
 pub const RESPONSE_BYTES: usize = 32;
-/// Requests in flight of the pipelined floor.
+/// Requests in flight in the pipelined baseline.
 pub const WINDOW: u64 = 256;
 
 #[cfg(test)]

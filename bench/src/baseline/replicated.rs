@@ -1,5 +1,6 @@
-//! The floor of a replicated ack: a bare leader passes a request on to two bare followers, each of the three writes it durably,
-//! and the leader answers when two of them have. Blocking calls, a thread for each disk; it must never do anything else.
+//! The replicated baseline: a minimal leader forwards each request to two minimal followers, all three write
+//! it durably, and the leader responds after two writes. It uses blocking calls and one thread per disk, and
+//! must do nothing else.
 
 use super::blocking::serve_durably;
 use super::client::ping;
@@ -21,35 +22,35 @@ use std::time::{Duration, Instant};
 
 const DISKS: usize = 3;
 const MAJORITY: usize = 2;
-/// Between two looks at disks that all say nothing.
+/// The poll timeout while no disk has responded.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// See the head of this file.
+/// The part that measures the replicated baseline.
 pub struct Replicated {
     name: &'static str,
     testbed: Arc<Testbed>,
-    /// Behind the leader's disk and those of its followers.
+    /// The files of the leader and of its two followers.
     files: [PathBuf; DISKS],
 }
 
 impl Replicated {
-    /// With files of its own.
+    /// Creates the part and its files.
     pub fn new(testbed: &Arc<Testbed>) -> Result<Replicated> {
         let file = |name| testbed.written(name);
         let files = [file("leader")?, file("follower-1")?, file("follower-2")?];
         Ok(Replicated { name: "replicated_floor", testbed: testbed.clone(), files })
     }
 
-    /// The same as another part, with the same files.
+    /// A second part with another name that uses the same files.
     pub fn with_name(&self, name: &'static str) -> Replicated {
         Replicated { name, testbed: self.testbed.clone(), files: self.files.clone() }
     }
 
-    /// Leader and client as in the other floors; the followers share the client's CPU.
+    /// The leader and the client are pinned as in the other baselines. The followers share the client's CPU.
     fn measure(&self, length: Duration) -> Result<Sample> {
         let (pins, bytes, [own, first, second]) = (self.testbed.pins, self.testbed.sizes.small, &self.files);
         let (leader, client) = loopback_pair()?;
-        let (to_own, at_own) = UnixStream::pair().map_err(|e| failed("cannot open a pair of sockets", e))?;
+        let (to_own, at_own) = UnixStream::pair().map_err(|e| failed("failed to open a socket pair", e))?;
         let (at_first, to_first) = loopback_pair()?;
         let (at_second, to_second) = loopback_pair()?;
         let disks = [OwnedFd::from(to_first), to_second.into(), to_own.into()].map(File::from);
@@ -60,13 +61,14 @@ impl Replicated {
                 on_cpu(scope, pins.client, move || serve_durably(at_second, second, bytes)),
             ];
             let leader = on_cpu(scope, pins.server, move || {
-                lead(leader, &disks).map_err(|e| failed("the floor's leader failed", e))
+                lead(leader, &disks).map_err(|e| failed("the baseline leader failed", e))
             });
             let client = on_cpu(scope, pins.client, move || ping(client, length));
             let sample = client.join().expect("a panic of the client ends the run");
             let mut server = leader.join().expect("a panic of the leader ends the run");
             for writer in writers {
-                // A disk that failed explains the leader's broken connection, and that the client's.
+                // Report errors in causal order: a disk's failure breaks the leader's connection, which
+                // breaks the client's.
                 let written = writer.join().expect("a panic of a disk's thread ends the run")?;
                 server = server.map(|server| ServerUse { cpu: server.cpu + written.cpu, ..server });
             }
@@ -81,7 +83,8 @@ impl Part for Replicated {
     }
 
     fn about(&self) -> &str {
-        "blocking leader and two followers: 256 B request, a durable 4 KiB write on each, answer at two of three; one in flight"
+        "blocking leader and two followers: 256 B request, a durable 4 KiB write on each, response \
+         after two of three; one in flight"
     }
 
     fn run(&mut self, length: Duration) -> Result<Sample> {
@@ -89,10 +92,11 @@ impl Part for Replicated {
     }
 }
 
-/// Answers requests until the client closes: each when most disks have it, and all before it.
+/// Serves requests until the client disconnects. Responds once a majority of the disks has the request and
+/// all earlier ones.
 fn lead(mut client: TcpStream, disks: &[File; DISKS]) -> io::Result<ServerUse> {
     let mut request = [0; REQUEST_BYTES];
-    // What each disk has yet to answer, in bytes.
+    // The response bytes outstanding from each disk.
     let mut owed = [0; DISKS];
     let (began, cpu) = (Instant::now(), sys::thread_cpu_time()?);
     let mut acks = 0;
@@ -109,13 +113,13 @@ fn lead(mut client: TcpStream, disks: &[File; DISKS]) -> io::Result<ServerUse> {
         client.write_all(&[0; RESPONSE_BYTES])?;
         acks += 1;
     }
-    // Who closes a connection with something unread in it breaks it for the other side.
+    // Closing a socket with unread data resets it for the peer, so drain all responses.
     wait_for_acks(disks, &mut owed, DISKS)?;
     let cpu = sys::thread_cpu_time()?.saturating_sub(cpu);
     Ok(ServerUse { elapsed: began.elapsed(), cpu, acks, ..ServerUse::default() })
 }
 
-/// Waits until so many disks owe nothing.
+/// Waits until `wanted` disks have no outstanding responses.
 fn wait_for_acks(disks: &[File; DISKS], owed: &mut [usize; DISKS], wanted: usize) -> io::Result<()> {
     let mut responses = [0; 64 * RESPONSE_BYTES];
     while owed.iter().filter(|owed| **owed == 0).count() < wanted {
@@ -135,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_waits_for_two_disks_and_for_no_third_however_late_it_is() {
+    fn a_response_waits_for_two_disks_but_not_the_third() {
         let (at_leader, client) = loopback_pair().unwrap();
         let pairs = [(); DISKS].map(|()| UnixStream::pair().unwrap());
         let mut disks = pairs.each_ref().map(|(disk, _)| disk.try_clone().unwrap());
@@ -158,7 +162,7 @@ mod tests {
         assert!(answers_within(long));
         (&client).write_all(&[2; REQUEST_BYTES]).unwrap();
         written(0);
-        // The third disk's late answer is about the first request.
+        // The third disk's late response is for the first request.
         written(2);
         assert!(!answers_within(moment), "only one disk has the second request");
         written(2);

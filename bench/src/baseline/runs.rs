@@ -1,5 +1,6 @@
-//! Long runs of records on the raw disk, made durable in two ways: twice, in a journal and soon after in a segment;
-//! or once, in the segment, with a block in the journal that refers to it. It says what writing once gains on a disk.
+//! The journal bypass baseline: writes large batches to the raw disk either twice (journal, then segment) or
+//! once (segment, plus a reference block in the journal). It shows what bypassing the journal gains on a
+//! disk.
 
 use super::aligned::Aligned;
 use super::scratch::{Ring, create_direct, open_durable};
@@ -15,20 +16,20 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How a run becomes durable.
+/// How a batch becomes durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteStrategy {
-    /// In the journal; the segments have space reserved, and are flushed in the end.
+    /// In the journal, and again in preallocated segments that are fsynced at the end.
     Twice,
     /// Once, in a file that grows.
     Fresh,
-    /// Once, in space that is reserved.
+    /// Once, in preallocated space.
     Reserved,
     /// Once, in blocks that were written before.
     Recycled,
 }
 
-/// See the head of this file.
+/// The part that measures one write strategy.
 pub struct Runs {
     testbed: Arc<Testbed>,
     name: String,
@@ -39,7 +40,8 @@ pub struct Runs {
 }
 
 impl Runs {
-    /// Runs of one size for so many partitions at once; named as `recycled_1024k_x8`.
+    /// Writes runs of `run_bytes` to `partitions` partitions concurrently. The part's name is like
+    /// `recycled_1024k_x8`.
     pub fn new(testbed: &Arc<Testbed>, strategy: WriteStrategy, run_bytes: usize, partitions: usize) -> Runs {
         let (kib, how) = (run_bytes >> 10, format!("{strategy:?}").to_lowercase());
         let goes = match strategy {
@@ -58,13 +60,14 @@ impl Runs {
         self.testbed.sizes.large / self.partitions as u64
     }
 
-    /// A partition's segment, and where it begins in the file. A new one has no name, and goes when it is closed.
+    /// Opens a partition's segment and returns it with its start position. A new file is unlinked, so it
+    /// disappears when closed.
     fn segment(&self, partition: usize) -> Result<(File, u64)> {
         if self.strategy == WriteStrategy::Recycled {
             return Ok((open_durable(self.testbed.large())?, self.share() * partition as u64));
         }
         let path = self.testbed.path().join("segment");
-        let at = |error| failed(format!("cannot make {}", path.display()), error);
+        let at = |error| failed(format!("failed to create {}", path.display()), error);
         let file = create_direct(&path, self.strategy != WriteStrategy::Twice).map_err(at)?;
         std::fs::remove_file(&path).map_err(at)?;
         if self.strategy != WriteStrategy::Fresh {
@@ -74,7 +77,7 @@ impl Runs {
         Ok((file, 0))
     }
 
-    /// Writes one partition's share; where it is written once, each run with its block in the journal.
+    /// Writes one partition's share. With journal bypass, each run also writes one block to the journal.
     fn write_segment(&self, (file, start): &(File, u64), journal: &File, run: &Aligned) -> io::Result<()> {
         let mut ring = Ring::new(self.testbed.sizes.small);
         for at in (0..self.share()).step_by(self.run_bytes) {
@@ -86,7 +89,7 @@ impl Runs {
         file.sync_data()
     }
 
-    /// Writes all shares to the journal, as much at once as has gathered.
+    /// Writes all shares to the journal with group commit.
     fn write_journal(&self, journal: &File, run: &Aligned) -> io::Result<()> {
         let group = (self.run_bytes * self.partitions).min(WRITE_GROUP_BYTES_MAX);
         (0..self.testbed.sizes.large)
@@ -94,13 +97,13 @@ impl Runs {
             .try_for_each(|at| journal.write_all_at(&run.bytes()[..group], at))
     }
 
-    /// How long it takes to write the stage's large file's worth.
+    /// Measures the time to write as many bytes as the testbed's large file has.
     fn pass(&self, run: &Aligned) -> Result<Duration> {
         let (testbed, is_twice) = (&self.testbed, self.strategy == WriteStrategy::Twice);
         let journal = &open_durable(if is_twice { testbed.large() } else { testbed.small() })?;
         let segments =
             (0..self.partitions).map(|partition| self.segment(partition)).collect::<Result<Vec<_>>>()?;
-        let (began, at) = (Instant::now(), |error| failed("the disk failed", error));
+        let (began, at) = (Instant::now(), |error| failed("disk I/O failed", error));
         std::thread::scope(|scope| {
             let write = |segment| {
                 on_cpu(scope, testbed.pins.server, move || {

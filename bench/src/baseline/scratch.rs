@@ -1,6 +1,6 @@
-//! The files that floors write to: a directory of the run's own that goes with it, and files written once from end
-//! to end, since a fresh or merely reserved block costs up to twice as much. It must never touch a file that it
-//! did not create.
+//! Scratch files for the baselines, in a per-run directory that is removed afterwards. Files are written in
+//! full beforehand, because writing to a new or merely preallocated block costs up to twice as much. This
+//! module touches only files that it created.
 
 use super::aligned::Aligned;
 use crate::error::failed;
@@ -12,31 +12,31 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::thread;
 
-/// One step of writing a file ahead.
+/// The write size when a file is prefilled.
 const STEP_BYTES: usize = 1 << 20;
 
-/// A directory that is removed with all it holds when this is dropped.
+/// A directory that is removed recursively on drop.
 pub struct ScratchDir(PathBuf);
 
 impl ScratchDir {
     /// A new directory inside `parent`, which is created when missing.
     pub fn create(parent: &Path) -> Result<ScratchDir> {
         let path = ScratchDir::path_in(parent);
-        let at = |e| failed(format!("cannot create {} (choose another --dir)", path.display()), e);
+        let at = |e| failed(format!("failed to create {} (choose another --dir)", path.display()), e);
         fs::create_dir_all(parent).map_err(at)?;
         fs::create_dir(&path).map_err(at)?;
         Ok(ScratchDir(path))
     }
 
-    /// Lets the directory inside `parent` go when a signal ends this process, too. For processes that leave signals
-    /// alone: from now on they end it here.
+    /// Removes the directory inside `parent` on SIGINT or SIGTERM, and then exits by that signal. Only for
+    /// processes without their own signal handlers.
     pub fn go_with_signals(parent: &Path) -> Result<()> {
         let path = ScratchDir::path_in(parent);
-        let at = |e| failed("signals cannot be handled", e);
+        let at = |e| failed("failed to install signal handlers", e);
         let mut signals = Signals::new([SIGINT, SIGTERM]).map_err(at)?;
         let watch = move || {
             if let Some(signal) = signals.forever().next() {
-                // Others go on making files in it: what came too late for one try goes with the next.
+                // Other threads may still be creating files, so retry.
                 (0..100).find(|_| fs::remove_dir_all(&path).is_ok() || !path.exists());
                 let _ = signal_hook::low_level::emulate_default_handler(signal);
             }
@@ -48,12 +48,12 @@ impl ScratchDir {
         parent.join(format!("flumen-bench-{}", std::process::id()))
     }
 
-    /// Where it is.
+    /// The directory's path.
     pub fn path(&self) -> &Path {
         &self.0
     }
 
-    /// Leaves the directory to whoever wants to look at it, and tells where it is.
+    /// Keeps the directory for inspection and returns its path.
     pub fn keep(self) -> PathBuf {
         let path = self.0.clone();
         std::mem::forget(self);
@@ -63,7 +63,7 @@ impl ScratchDir {
     /// Writes a file of `bytes` from end to end and makes it durable. Returns its path.
     pub fn written(&self, name: &str, bytes: u64) -> Result<PathBuf> {
         let path = self.0.join(name);
-        let at = |e| failed(format!("cannot write {bytes} bytes to {}", path.display()), e);
+        let at = |e| failed(format!("failed to write {bytes} bytes to {}", path.display()), e);
         let file = direct(&path, true, 0).map_err(at)?;
         let step = Aligned::noise(STEP_BYTES);
         assert!(bytes.is_multiple_of(STEP_BYTES as u64), "scratch files are whole steps");
@@ -77,24 +77,24 @@ impl ScratchDir {
 
 impl Drop for ScratchDir {
     fn drop(&mut self) {
-        // A directory that cannot be removed is no reason to lose the figures.
+        // A failed removal must not discard the results.
         let _ = fs::remove_dir_all(&self.0);
     }
 }
 
 /// Opens a written file for durable direct writes.
 pub fn open_durable(path: &Path) -> Result<File> {
-    direct(path, false, libc::O_DSYNC).map_err(|e| failed(format!("cannot open {}", path.display()), e))
+    direct(path, false, libc::O_DSYNC).map_err(|e| failed(format!("failed to open {}", path.display()), e))
 }
 
-/// Makes a file for direct writes, of which each may be durable.
+/// Creates a file for direct writes, with `O_DSYNC` if `is_durable`.
 pub fn create_direct(path: &Path, is_durable: bool) -> std::io::Result<File> {
     direct(path, true, if is_durable { libc::O_DSYNC } else { 0 })
 }
 
 /// Opens a written file for direct reads.
 pub fn open_read(path: &Path) -> Result<File> {
-    direct(path, false, 0).map_err(|e| failed(format!("cannot open {}", path.display()), e))
+    direct(path, false, 0).map_err(|e| failed(format!("failed to open {}", path.display()), e))
 }
 
 fn direct(path: &Path, create: bool, flags: i32) -> std::io::Result<File> {
@@ -106,7 +106,7 @@ fn direct(path: &Path, create: bool, flags: i32) -> std::io::Result<File> {
         .open(path)
 }
 
-/// Goes round in a file, as a journal does.
+/// A write position that wraps around in a file, like a journal's.
 #[derive(Clone, Copy, Debug)]
 pub struct Ring {
     next: u64,
@@ -114,12 +114,12 @@ pub struct Ring {
 }
 
 impl Ring {
-    /// Over a file of `bytes`.
+    /// For a file of `bytes`.
     pub fn new(bytes: u64) -> Ring {
         Ring { next: 0, bytes }
     }
 
-    /// Where the next `len` bytes go; never over the end.
+    /// Returns the position of the next `len` bytes, wrapping around instead of passing the end.
     pub fn take(&mut self, len: u64) -> u64 {
         assert!(len <= self.bytes, "a write fits the file");
         let position = if self.next + len > self.bytes { 0 } else { self.next };
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scratch_directory_goes_with_all_it_holds() {
+    fn a_scratch_directory_is_removed_with_its_contents() {
         let parent = tempfile::tempdir_in(".").unwrap();
         let scratch = ScratchDir::create(parent.path()).unwrap();
         let file = scratch.written("a", 1 << 20).unwrap();

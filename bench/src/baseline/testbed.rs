@@ -1,5 +1,5 @@
-//! The stage of a run: which CPU serves and which one asks, the scratch files, what is counted. Every part plays on
-//! the same stage, so that no part is pinned otherwise than another; nothing here may differ between parts.
+//! The testbed of a run: the server's and the client's CPU, the scratch files and the resource accounting.
+//! All parts share one testbed, so that they run under identical conditions.
 
 use super::scratch::ScratchDir;
 use crate::error::failed;
@@ -11,23 +11,24 @@ use std::path::{Path, PathBuf};
 use std::thread::{Scope, ScopedJoinHandle};
 use std::time::Duration;
 
-/// Bytes of the files that the floors go round in: whole MiB.
+/// The sizes of the baselines' scratch files, in whole MiB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileSizes {
-    /// Behind small durable writes.
+    /// The file for small durable writes.
     pub small: u64,
-    /// Behind sequential writes and reads.
+    /// The file for sequential writes and reads.
     pub large: u64,
 }
 
 impl FileSizes {
-    /// For figures: more than a disk's own cache of mappings holds.
+    /// For measurements: larger than a disk's internal mapping cache.
     pub const FULL: FileSizes = FileSizes { small: 64 << 20, large: 256 << 20 };
     /// For tests of the parts themselves.
     pub const TINY: FileSizes = FileSizes { small: 1 << 20, large: 8 << 20 };
 }
 
-/// Which CPUs the two sides run on. Left to the scheduler both may share one, and a round trip takes a third.
+/// The CPUs of the server and the client. Without pinning they may share one, which cuts a round trip to a
+/// third.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pins {
     /// The server's CPU.
@@ -36,11 +37,11 @@ pub struct Pins {
     pub client: usize,
 }
 
-/// Where all parts of a run play.
+/// The environment shared by all parts of a run.
 pub struct Testbed {
     /// The CPUs.
     pub pins: Pins,
-    /// What is counted beside the times.
+    /// The resource accounting.
     pub watch: Watch,
     /// How large the files are.
     pub sizes: FileSizes,
@@ -53,9 +54,9 @@ pub struct Testbed {
 impl Pins {
     /// The first two CPUs of `wanted`, or of those this process may use. With one CPU both sides share it.
     pub fn choose(wanted: &[usize]) -> Result<Pins> {
-        let allowed = sys::allowed_cpus().map_err(|e| failed("cannot ask which CPUs are allowed", e))?;
+        let allowed = sys::allowed_cpus().map_err(|e| failed("failed to read the CPU affinity", e))?;
         if let Some(cpu) = wanted.iter().find(|cpu| !allowed.contains(cpu)) {
-            let text = format!("CPU {cpu} is not allowed to this process; allowed are {allowed:?}");
+            let text = format!("this process may not use CPU {cpu}; the CPUs allowed are {allowed:?}");
             return Err(Error::new(Code::InvalidSetting, text));
         }
         let cpus = if wanted.is_empty() { &allowed } else { wanted };
@@ -66,7 +67,7 @@ impl Pins {
 }
 
 impl Testbed {
-    /// Builds the stage in a directory of its own under `dir`.
+    /// Creates the testbed in a new directory under `dir`.
     pub fn build(dir: &Path, pins: Pins, device: Option<String>, sizes: FileSizes) -> Result<Testbed> {
         let scratch = ScratchDir::create(dir)?;
         let small = scratch.written("small", sizes.small)?;
@@ -85,7 +86,7 @@ impl Testbed {
         &self.large
     }
 
-    /// Another one like it, which must not be there yet.
+    /// Writes a new file of the small size.
     pub fn written(&self, name: &str) -> Result<PathBuf> {
         self.scratch.written(name, self.sizes.small)
     }
@@ -95,7 +96,7 @@ impl Testbed {
         self.scratch.path()
     }
 
-    /// Runs `work` and adds what it cost to its sample: this process and `pids`.
+    /// Runs `work`, and adds the resource use of this process and `pids` to its sample.
     pub fn counted(&self, pids: &[u32], work: impl FnOnce() -> Result<Sample>) -> Result<Sample> {
         let reading = self.watch.start(pids);
         let mut sample = work()?;
@@ -105,26 +106,26 @@ impl Testbed {
     }
 }
 
-/// How long a part of `length` runs before anything is counted.
+/// The warm-up time of a part of `length`.
 pub(crate) fn warm_up(length: Duration) -> Duration {
     (length / 10).min(Duration::from_millis(200))
 }
 
-/// A thread on one CPU, with fine timers. `what` names it in its errors.
+/// Runs `work` on a thread that is pinned to `cpu` and has minimal timer slack.
 pub(crate) fn on_cpu<'s, 'e, T: Send + 's>(
     scope: &'s Scope<'s, 'e>,
     cpu: usize,
     work: impl FnOnce() -> Result<T> + Send + 's,
 ) -> ScopedJoinHandle<'s, Result<T>> {
     scope.spawn(move || {
-        sys::pin(0, &[cpu]).map_err(|e| failed(format!("cannot pin a thread to CPU {cpu}"), e))?;
-        sys::reduce_timer_slack().map_err(|e| failed("cannot set a thread's timer slack", e))?;
+        sys::pin(0, &[cpu]).map_err(|e| failed(format!("failed to pin a thread to CPU {cpu}"), e))?;
+        sys::reduce_timer_slack().map_err(|e| failed("failed to set a thread's timer slack", e))?;
         work()
     })
 }
 
-/// The two ends of a loopback connection with Nagle's algorithm off: the server's and the client's. An end that is
-/// dropped ends the other one too, so no side can wait for ever.
+/// Returns the server and client ends of a loopback connection with Nagle's algorithm off. Dropping one end
+/// closes the other, so neither side waits forever.
 pub(crate) fn loopback_pair() -> Result<(TcpStream, TcpStream)> {
     let pair = || {
         let listener = TcpListener::bind(("127.0.0.1", 0))?;
@@ -134,11 +135,11 @@ pub(crate) fn loopback_pair() -> Result<(TcpStream, TcpStream)> {
         server.set_nodelay(true)?;
         Ok((server, client))
     };
-    pair().map_err(|e| failed("cannot open a loopback connection", e))
+    pair().map_err(|e| failed("failed to open a loopback connection", e))
 }
 
-/// Runs a server and a client, each on its CPU, and returns what both brought. The error of the side that failed
-/// first in the chain is told: a client whose server failed only sees a closed connection.
+/// Runs a server and a client, each on its CPU, and returns both results. The server's error takes
+/// precedence, because its client only sees a closed connection.
 pub(crate) fn both<S: Send, C: Send>(
     pins: Pins,
     server: impl FnOnce() -> Result<S> + Send,
@@ -173,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn the_servers_error_is_told_before_the_clients() {
+    fn the_server_error_takes_precedence() {
         let pins = Pins::choose(&[]).unwrap();
         let fail = |what: &'static str| move || Err::<(), _>(Error::new(Code::Closed, what));
         assert_eq!(both(pins, fail("server"), fail("client")).unwrap_err().message, "server");

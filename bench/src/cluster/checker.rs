@@ -1,5 +1,5 @@
-//! The checker: takes the history of a run, event by event, and finds each broken promise. It keeps 8 bytes for each
-//! record and a few numbers for each writer, however long a run is. Pure: no clock, no socket.
+//! The history checker: consumes the events of a run and finds violated invariants. It keeps 8 bytes per
+//! record and a few numbers per writer, however long the run is. It uses no clock or socket.
 
 use super::findings::{Anomaly, Findings, Kind};
 use super::record_id::RecordId;
@@ -7,57 +7,58 @@ use super::spans::Spans;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Between two offsets whose time is kept, in milliseconds.
+/// Minimum interval between the offsets whose time is recorded, in milliseconds.
 const TIMES_APART_MS: u32 = 100;
 
-/// Who reads.
+/// The source of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Reader {
-    /// From the first record on, while others are written.
+    /// A Kafka consumer that reads from the first record while the load runs.
     Tail,
-    /// The same, pushed by our own protocol.
+    /// The same with a native subscriber.
     Subscriber,
-    /// Everything, when all is written.
+    /// A Kafka consumer that reads everything after the load has ended.
     Fresh,
-    /// What a stopped node has on its disk.
+    /// The data directory of a stopped node.
     Disk(u32),
 }
 
 impl Reader {
     fn name(self) -> String {
         match self {
-            Reader::Tail => "the reader beside the load".to_owned(),
+            Reader::Tail => "the tailing consumer".to_owned(),
             Reader::Subscriber => "the subscriber".to_owned(),
-            Reader::Fresh => "the reader behind the load".to_owned(),
+            Reader::Fresh => "the final consumer".to_owned(),
             Reader::Disk(node) => format!("the disk of node {node}"),
         }
     }
 }
 
-/// What happened.
+/// An event in the history of a run.
 #[derive(Clone, Debug)]
 pub(super) enum Event {
-    /// Somebody begins to write to a partition. Writers are counted from 0.
+    /// A writer starts on a partition. Writers are numbered from 0.
     Began { writer: u32, partition: usize },
-    /// All numbers below this may be on their way.
+    /// All record numbers below `below` may be in flight.
     Sent { writer: u32, below: u32 },
-    /// Records are acked, from this offset on. A repeat may be known to be there, but not where.
+    /// Records were acknowledged, starting at `offset`. The offset of a retried batch may be unknown.
     Acked { writer: u32, numbers: Range<u32>, offset: Option<u64> },
-    /// The writer was told that a record is not in the log, and goes on without it.
+    /// The writer learned that a record was not stored, and continues without it.
     Refused { writer: u32, number: u32 },
-    /// A record was read, as far as it is one of ours.
+    /// A record was read. `mark` is `None` if the record is not one of the benchmark's.
     Read { by: Reader, partition: usize, offset: u64, mark: Option<RecordId> },
-    /// A reader has come to the end.
+    /// A reader reached the end of the partition.
     AtEnd { by: Reader, partition: usize },
-    /// A reader was told that there is no such offset as the one it has come to.
+    /// A reader got an out-of-range error for its next offset.
     OutOfRange { by: Reader, partition: usize },
-    /// Where a leader says that the log ends. It was known to reach to `known` when that was asked.
+    /// A leader reported the log end offset `reported`. The log was known to reach `known` when the request
+    /// was sent.
     End { partition: usize, known: u64, reported: u64 },
-    /// A consumer group wants to keep a position; it may come to that.
+    /// The consumer group sent an offset commit, which may or may not succeed.
     Committing { partition: usize, position: u64 },
-    /// It is kept.
+    /// The commit succeeded.
     Committed { partition: usize, position: u64 },
-    /// What the group is told to go on from.
+    /// The coordinator returned the group's committed offset.
     OffsetFetched { partition: usize, reported: u64 },
 }
 
@@ -71,9 +72,9 @@ struct Writer {
 #[derive(Default)]
 struct Partition {
     name: String,
-    /// What an ack or a reader said stands at each offset.
+    /// The record at each offset, according to an ack or a reader.
     known: Vec<Option<RecordId>>,
-    /// Some offsets with the time when they became known.
+    /// A sample of offsets with the time at which they became known.
     times: Vec<(u64, u32)>,
     committing: u64,
     committed: u64,
@@ -86,7 +87,7 @@ struct Reading {
     seen: BTreeMap<u32, Spans>,
 }
 
-/// See the head of this file.
+/// Checks the history of a run.
 pub(super) struct Checker {
     partitions: Vec<Partition>,
     writers: Vec<Writer>,
@@ -97,7 +98,7 @@ pub(super) struct Checker {
 }
 
 impl Checker {
-    /// Over these partitions.
+    /// Creates a checker for the named partitions.
     pub(super) fn new(names: impl IntoIterator<Item = String>) -> Checker {
         let partition = |name| Partition { name, ..Partition::default() };
         Checker {
@@ -114,7 +115,7 @@ impl Checker {
         &self.findings
     }
 
-    /// Records acked, and positions committed.
+    /// The numbers of acknowledged records and of offset commits.
     pub(super) fn counts(&self) -> (u64, u64) {
         (self.acked, self.commits)
     }
@@ -124,22 +125,22 @@ impl Checker {
         self.writers.len() as u32
     }
 
-    /// Behind the last offset that an ack or a reader told of.
+    /// The offset after the last one that an ack or a reader reported.
     pub(super) fn end(&self, partition: usize) -> u64 {
         self.partitions[partition].known.len() as u64
     }
 
-    /// How far a reader has come.
+    /// A reader's next offset.
     pub(super) fn position(&self, by: Reader, partition: usize) -> u64 {
         self.readings.get(&(by, partition)).map_or(0, |reading| reading.next_offset)
     }
 
-    /// Lets a reader begin anew.
+    /// Resets a reader to the start.
     pub(super) fn forget(&mut self, by: Reader) {
         self.readings.retain(|(reader, _), _| *reader != by);
     }
 
-    /// Takes what happened at a time of the run.
+    /// Records an event that happened `at_ms` into the run.
     pub(super) fn record(&mut self, at_ms: u32, event: Event) {
         match event {
             Event::Began { writer, partition } => {
@@ -157,11 +158,11 @@ impl Checker {
             Event::OutOfRange { by, partition } => {
                 let offset = self.position(by, partition);
                 let what =
-                    format!("{} has come to offset {offset}, and is told that there is none", by.name());
+                    format!("{} got an out-of-range error at offset {offset}", by.name());
                 self.add_anomaly(at_ms, Kind::RanBack, partition, offset, what);
             }
             Event::End { partition, known, reported } if reported < known => {
-                let what = format!("the log ended at {known} and is said to end at {reported}");
+                let what = format!("the log end offset went back from {known} to {reported}");
                 self.add_anomaly(at_ms, Kind::RanBack, partition, reported, what);
             }
             Event::End { .. } => {}
@@ -179,7 +180,7 @@ impl Checker {
         }
     }
 
-    /// Something else went wrong at a place.
+    /// Records an anomaly that was detected outside the checker.
     pub(super) fn report_anomaly(&mut self, at_ms: u32, kind: Kind, place: &str, what: String) {
         self.findings.add(at_ms.into(), Anomaly { kind, place: place.to_owned(), what, at_ms });
     }
@@ -199,7 +200,7 @@ impl Checker {
         }
     }
 
-    /// An offset that was acked or read once holds the same record for ever.
+    /// Records which record is at an offset. Once acknowledged or read, that must never change.
     fn learn(&mut self, at_ms: u32, partition: usize, offset: u64, mark: RecordId, from: &str) {
         let part = &mut self.partitions[partition];
         let at = offset as usize;
@@ -211,7 +212,7 @@ impl Checker {
         }
         match part.known[at] {
             Some(known) if known != mark => {
-                let what = format!("offset {offset} had {} and has {} by {from}", name(known), name(mark));
+                let what = format!("offset {offset} had {}, but has {} according to {from}", name(known), name(mark));
                 let at_ms = part.known_at(offset).unwrap_or(at_ms);
                 self.add_anomaly(at_ms, Kind::Differs, partition, offset, what);
             }
@@ -224,7 +225,7 @@ impl Checker {
         let expected = std::mem::replace(&mut reading.next_offset, offset + 1);
         if offset != expected {
             let kind = if offset < expected { Kind::RanBack } else { Kind::Hole };
-            let what = format!("{} got offset {offset} where {expected} comes next", by.name());
+            let what = format!("{} got offset {offset} instead of {expected}", by.name());
             self.add_anomaly(at_ms, kind, partition, expected, what);
         }
         let is_sent = |mark: &RecordId| {
@@ -232,8 +233,8 @@ impl Checker {
             writer.is_some_and(|writer| writer.partition == partition && mark.number < writer.sent)
         };
         let Some(mark) = mark.filter(is_sent) else {
-            let is = mark.map_or("a record that is none of ours".to_owned(), name);
-            let what = format!("{} has {is} at offset {offset}, which nobody sent there", by.name());
+            let is = mark.map_or("an unknown record".to_owned(), name);
+            let what = format!("{} has {is} at offset {offset}, which no writer sent to this partition", by.name());
             return self.add_anomaly(at_ms, Kind::Phantom, partition, offset, what);
         };
         self.learn(at_ms, partition, offset, mark, &by.name());
@@ -243,15 +244,15 @@ impl Checker {
         seen.add(mark.number..mark.number + 1);
         if is_again || mark.number < end {
             let (kind, how) = match is_again {
-                true => (Kind::Duplicate, "once more".to_owned()),
-                false => (Kind::Reordered, format!("behind record {}", end - 1)),
+                true => (Kind::Duplicate, "again".to_owned()),
+                false => (Kind::Reordered, format!("after record {}", end - 1)),
             };
             let what = format!("{} has {} {how}, at offset {offset}", by.name(), name(mark));
             self.add_anomaly(at_ms, kind, partition, offset, what);
         }
     }
 
-    /// A reader has seen all there is: what is missing?
+    /// Finds the records that are missing after a reader has reached the end.
     fn check_missing(&mut self, at_ms: u32, by: Reader, partition: usize) {
         let reading = self.readings.remove(&(by, partition)).unwrap_or_default();
         let mut missing = Vec::new();
@@ -278,23 +279,23 @@ impl Checker {
             let at = offset.map_or(String::new(), |offset| format!(", once at offset {offset}"));
             let what = match kind {
                 Kind::Lost => format!("{what}, acked{at}, is gone: {} does not have it", by.name()),
-                _ => format!("{what}, never acked, is missing in front of later ones: {} saw it", by.name()),
+                _ => format!("{what}, never acked, is missing before later records of its writer, according to {}", by.name()),
             };
             let key = u64::from(writer) << 32 | u64::from(numbers.start);
             self.add_anomaly(known_at.unwrap_or(at_ms), kind, partition, key, what);
         }
-        // Whoever asks still learns how far it came.
+        // Keep the reader's state, so that its position can still be queried.
         self.readings.insert((by, partition), reading);
     }
 
     fn check_committed_offset(&mut self, at_ms: u32, partition: usize, reported: u64) {
         let Partition { committing, committed, .. } = self.partitions[partition];
         if reported < committed {
-            let what = format!("the group had committed {committed}, and goes on from {reported}");
+            let what = format!("the committed offset went back from {committed} to {reported}");
             self.add_anomaly(at_ms, Kind::RanBack, partition, committed, what);
         } else if reported > committing {
             let what =
-                format!("the group goes on from {reported}, and nobody committed more than {committing}");
+                format!("the committed offset is {reported}, but the highest commit was {committing}");
             self.add_anomaly(at_ms, Kind::Phantom, partition, reported, what);
         }
     }

@@ -1,11 +1,13 @@
-//! A whole history passes; with any single fault planted into it, that fault is found and nothing else is.
+//! Tests of the history checker. A correct history passes, and each injected anomaly is found without false
+//! positives.
 
 use super::*;
 use Event::*;
 
 const AT_END: [Reader; 4] = [Reader::Fresh, Reader::Disk(1), Reader::Disk(2), Reader::Disk(3)];
 
-/// What a partition holds at the end: two writers' records in turns, and what a third one had not heard of when it died.
+/// The final log: alternating records of two writers, then unacknowledged records of a third writer that
+/// died.
 fn log() -> Vec<RecordId> {
     let of = |writer: u32, numbers: Range<u32>| numbers.map(move |number| RecordId { writer, number });
     [of(0, 0..5), of(1, 0..5), of(0, 5..10), of(1, 5..10), of(2, 0..3)].into_iter().flatten().collect()
@@ -21,7 +23,7 @@ fn read(by: Reader, log: &[RecordId]) -> Vec<Event> {
     log.iter().enumerate().map(read).collect()
 }
 
-/// A run as it should be: written, read meanwhile, and read by everybody in the end.
+/// A correct run: written, read concurrently, and read by all readers at the end.
 fn history() -> Vec<Event> {
     let acked = |writer, numbers, offset| Acked { writer, numbers, offset };
     let mut history: Vec<_> = (0..3).map(|writer| Began { writer, partition: 0 }).collect();
@@ -47,7 +49,7 @@ fn judge(history: Vec<Event>) -> Vec<Kind> {
     checker.findings().kept().iter().map(|anomaly| anomaly.kind).collect()
 }
 
-/// The history with another log in the end, for everybody or for one.
+/// The history in which the readers `who` see a modified final log.
 fn with_log(who: &[Reader], change: impl Fn(&mut Vec<RecordId>)) -> Vec<Event> {
     let is_theirs = |event: &Event| matches!(event, Read { by, .. } | AtEnd { by, .. } if who.contains(by));
     let mut changed = log();
@@ -60,7 +62,8 @@ fn with_log(who: &[Reader], change: impl Fn(&mut Vec<RecordId>)) -> Vec<Event> {
     history
 }
 
-/// Without what acks and the reader beside the load knew: only the log itself can show the fault.
+/// The history without ack offsets or the tailing consumer, so that only the final log can reveal the
+/// anomaly.
 fn with_log_alone(change: impl Fn(&mut Vec<RecordId>)) -> Vec<Event> {
     let nowhere = |event| match event {
         Acked { writer, numbers, .. } => Some(Acked { writer, numbers, offset: None }),
@@ -71,10 +74,10 @@ fn with_log_alone(change: impl Fn(&mut Vec<RecordId>)) -> Vec<Event> {
 }
 
 #[test]
-fn a_history_as_it_should_be_has_no_anomaly() {
+fn a_correct_history_has_no_anomaly() {
     assert_eq!(judge(history()), []);
     assert_eq!(judge(with_log_alone(|_| {})), []);
-    // What was never acked may as well not be there.
+    // Unacknowledged records may be missing.
     assert_eq!(judge(with_log(&AT_END, |log| log.truncate(20))), []);
 }
 
@@ -100,7 +103,7 @@ fn records_that_changed_places_are_reordered() {
 }
 
 #[test]
-fn what_nobody_sent_is_a_phantom() {
+fn a_record_that_was_never_sent_is_a_phantom() {
     for (writer, number) in [(0, 10), (3, 0)] {
         assert_eq!(judge(with_log_alone(|log| log.push(RecordId { writer, number }))), [Kind::Phantom]);
     }
@@ -121,15 +124,15 @@ fn a_record_of_another_partition_is_a_phantom() {
 
 #[test]
 fn replicas_with_other_records_at_an_offset_differ() {
-    // Each order is a right one, but they are not the same.
+    // Both orders are valid, but they differ.
     let found = judge(with_log(&[Reader::Disk(3)], |log| log.swap(4, 5)));
     assert_eq!(found, [Kind::Differs, Kind::Differs]);
 }
 
 #[test]
-fn what_a_reader_saw_before_it_was_cut_off_the_log_differs() {
+fn a_record_that_was_read_and_then_truncated_differs() {
     let mut seen = history();
-    // The reader beside the load goes on, and sees a record at the end that gives way to others there.
+    // The tailing consumer sees a last record that is later replaced.
     let more = log().into_iter().take(20).skip(12).chain([RecordId { writer: 2, number: 5 }]);
     let more = (12..).zip(more).map(|(offset, mark)| Read {
         by: Reader::Tail,
@@ -152,7 +155,7 @@ fn a_refused_first_batch_whose_second_was_taken_is_skipped() {
 }
 
 #[test]
-fn offsets_that_run_back_are_found_wherever_they_are_told() {
+fn offsets_that_go_backward_are_found_in_every_event() {
     let plant = |event| judge(history().into_iter().chain([event]).collect());
     assert_eq!(plant(OffsetFetched { partition: 0, reported: 11 }), [Kind::RanBack]);
     assert_eq!(plant(OffsetFetched { partition: 0, reported: 16 }), [Kind::Phantom]);

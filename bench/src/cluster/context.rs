@@ -1,4 +1,4 @@
-//! What everybody in a run shares: its clock, who leads which partition, what is known, and what happened when.
+//! The state shared by all tasks of a cluster run: clock, partition leaders, checker and action log.
 
 use super::checker::{Checker, Event};
 use super::findings::Kind;
@@ -10,29 +10,29 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// What is written, and how often.
+/// The topics and the write rate of a run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Workload {
     /// Topics with their partitions.
     pub(super) topics: &'static [(&'static str, i32)],
-    /// Writers of each partition at a time.
+    /// Concurrent Kafka writers per partition.
     pub(super) writers: usize,
-    /// The same for our own protocol; with any there is a subscriber too.
+    /// Concurrent native writers per partition. If there are any, a native subscriber runs too.
     pub(super) native_writers: usize,
-    /// Between two bursts of batches of a writer.
+    /// The interval between a writer's bursts of batches.
     pub(super) burst_every: Duration,
 }
 
-/// How far a run is.
+/// The phase of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
     /// Records are written.
     Load,
     /// Writers wait for their last acks.
     Finish,
-    /// All is written: readers come to the end.
+    /// All records are written, and readers read to the end.
     Read,
-    /// Nobody goes on.
+    /// All clients stop.
     Over,
 }
 
@@ -43,15 +43,15 @@ pub(super) struct TopicPartition {
     pub(super) number: i32,
 }
 
-/// See the head of this file.
+/// The shared state of a run.
 pub(super) struct RunContext {
     began: Instant,
     pub(super) workload: Workload,
-    /// Where each node's Kafka clients are served.
+    /// Each node's Kafka address.
     pub(super) nodes: Vec<SocketAddr>,
-    /// Where each serves native ones.
+    /// Each node's native protocol address.
     pub(super) natives: Vec<SocketAddr>,
-    /// All partitions; everybody names them by their places here.
+    /// All partitions. Other code refers to them by their index here.
     pub(super) partitions: Vec<TopicPartition>,
     pub(super) phase: watch::Sender<Phase>,
     pub(super) routes: watch::Sender<Routes>,
@@ -93,38 +93,38 @@ impl RunContext {
     }
 
     pub(super) fn checker(&self) -> MutexGuard<'_, Checker> {
-        self.checker.lock().expect("whoever held it has not failed")
+        self.checker.lock().expect("the lock is not poisoned")
     }
 
     pub(super) fn pauses(&self) -> MutexGuard<'_, Pauses> {
-        self.pauses.lock().expect("whoever held it has not failed")
+        self.pauses.lock().expect("the lock is not poisoned")
     }
 
-    /// Tells the checker what happened.
+    /// Passes an event to the checker.
     pub(super) fn record(&self, event: Event) {
         self.checker().record(self.now(), event);
     }
 
-    /// Tells the checker what else went wrong.
+    /// Reports an anomaly to the checker.
     pub(super) fn report_anomaly(&self, kind: Kind, place: &str, what: String) {
         self.checker().report_anomaly(self.now(), kind, place, what);
     }
 
-    /// A connection that breaks is no anomaly; an answer that cannot be read is one.
+    /// Reports a malformed response as an anomaly. A broken connection is not one.
     pub(super) fn check_io_error(&self, node: usize, error: &io::Error) {
         if error.kind() == io::ErrorKind::InvalidData {
             self.report_anomaly(Kind::Nonsense, &format!("node {}", node + 1), error.to_string());
         }
     }
 
-    /// Notes what was done to the nodes, for whoever looks at an anomaly later.
+    /// Logs an action on the nodes, as evidence for later anomalies.
     pub(super) fn log_action(&self, what: String) {
-        self.actions.lock().expect("nobody fails while it is held").push((self.now(), what));
+        self.actions.lock().expect("the lock is not poisoned").push((self.now(), what));
     }
 
-    /// What was done so far, and when.
+    /// The actions so far, with their times.
     pub(super) fn actions(&self) -> Vec<(u32, String)> {
-        self.actions.lock().expect("nobody fails while it is held").clone()
+        self.actions.lock().expect("the lock is not poisoned").clone()
     }
 }
 

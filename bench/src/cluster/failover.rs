@@ -1,5 +1,6 @@
-//! A leader of many partitions dies under load: how long until each of those takes records again. Every round has a cluster of
-//! its own, so that none works beside what else is measured.
+//! The failover benchmark: kills the leader of many partitions under load, and measures how long each takes
+//! to accept writes again. Every round starts its own cluster, so that no nodes run while other parts are
+//! measured.
 
 use super::chance::Chance;
 use super::context::{Phase, RunContext, Workload};
@@ -14,7 +15,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const PARTITIONS: i32 = 100;
-/// Some hundred batches a second: what is measured is no full machine.
+/// A few hundred batches per second, so that the machine is not saturated.
 const WORKLOAD: Workload = Workload {
     topics: &[("failover", PARTITIONS)],
     writers: 1,
@@ -22,7 +23,7 @@ const WORKLOAD: Workload = Workload {
     burst_every: Duration::from_millis(500),
 };
 
-/// See the head of this file.
+/// The part that measures failover time.
 pub(crate) struct Failover {
     testbed: Arc<Testbed>,
     members: Arc<dyn Members>,
@@ -33,7 +34,8 @@ pub(crate) struct Failover {
 impl Failover {
     pub(crate) fn new(testbed: &Arc<Testbed>, members: &Arc<dyn Members>) -> Failover {
         let about = format!(
-            "kill -9 of a node that leads a third of {PARTITIONS} partitions under load, until each of those acks again"
+            "kill -9 of a node that leads a third of {PARTITIONS} partitions under load; time until \
+             each of them acks again"
         );
         Failover { testbed: testbed.clone(), members: members.clone(), about, rng: Chance::new(1) }
     }
@@ -65,13 +67,13 @@ impl Part for Failover {
     fn run(&mut self, length: Duration) -> Result<Sample> {
         let dir = self.testbed.path().join("failover");
         let ran = self.fail_over(&dir, length);
-        // A later round begins anew; what cannot be removed fails there.
+        // The next round needs an empty directory, and fails if this removal did.
         let _ = fs::remove_dir_all(&dir);
         ran
     }
 }
 
-/// Lets the load go on for a while, then kills whoever leads a partition.
+/// Runs the load for `calm`, then kills the partition's leader.
 fn kill_leader(
     injector: &mut FaultInjector,
     context: &RunContext,

@@ -1,5 +1,5 @@
-//! What is done to the nodes while they are loaded, and how. Which node, when and for how long is drawn. A new fault gets
-//! a name in the table and its arm in [`Conductor::strike`].
+//! Fault injection for a cluster under load. The node, the time and the duration of each fault are random. A
+//! new fault needs an entry in the table and an arm in [`FaultInjector::inject`].
 
 use super::chance::Chance;
 use super::context::{Phase, RunContext};
@@ -18,19 +18,19 @@ const MAJORITY: usize = 2;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// An election takes one to two seconds.
 const LONGER_THAN_AN_ELECTION: Duration = Duration::from_millis(2500);
-/// All has to be well within this time once all nodes run and reach each other.
+/// The cluster must be healthy within this time once all nodes run and are connected.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 macro_rules! faults {
     ($($(#[$doc:meta])* $name:ident = $text:literal;)*) => {
-        /// Something that can happen to nodes.
+        /// A fault that can be injected.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub(super) enum Fault { $($(#[$doc])* $name,)* }
 
         impl Fault {
             const ALL: &[Fault] = &[$(Fault::$name,)*];
 
-            /// Its name for people, in reports and in `--only`.
+            /// The name used in reports and in `--only`.
             pub(super) fn name(self) -> &'static str {
                 match self { $(Fault::$name => $text,)* }
             }
@@ -43,54 +43,54 @@ faults! {
     KillLeader = "kill_leader";
     /// kill -9 of another node.
     KillFollower = "kill_follower";
-    /// kill -9 of a leader and another node: nobody can write.
+    /// kill -9 of a leader and one other node, which leaves no majority.
     KillTwo = "kill_two";
     /// kill -9 of all nodes.
     KillAll = "kill_all";
-    /// A leader stands still for longer than an election takes, and goes on as if nothing had been.
+    /// A leader is paused for longer than an election takes, and then resumed.
     Pause = "pause";
-    /// A leader does not reach another node, which reaches it.
+    /// A one-way network partition from a leader to another node.
     CutOneWay = "cut_one_way";
-    /// Two nodes do not reach each other.
+    /// A network partition between two nodes.
     Cut = "cut";
-    /// A leader and the other two do not reach each other.
+    /// A network partition between a leader and both other nodes.
     Isolate = "isolate";
-    /// All nodes one after the other end as they are told to, and come back.
+    /// A rolling restart with SIGTERM.
     Rolling = "rolling";
-    /// Somebody else takes all that is left of a node's disk, and gives it back later.
+    /// Another file fills a node's disk, and is deleted later.
     Fill = "fill";
-    /// kill -9 of a node whose disk is lost with it: it comes back with an empty one.
+    /// kill -9 of a node, which restarts with an empty disk.
     Wipe = "wipe";
-    /// All nodes go from an earlier release to this one.
+    /// A rolling upgrade from an earlier release to this one.
     Upgrade = "upgrade";
-    /// The way back to the earlier release is closed.
+    /// Finalizes the upgrade, which prevents a downgrade.
     Finalize = "finalize";
-    /// A machine joins with an empty directory, and takes its share.
+    /// A machine joins with an empty directory and receives its share of replicas.
     Join = "join";
     /// A node is removed.
     Leave = "leave";
-    /// kill -9 of a node for good: the others make its replicas anew.
+    /// kill -9 of a node that never returns, so its replicas are re-replicated.
     Die = "die";
-    /// A node is drained, with kill -9 of any node on the way, and gets its share back.
+    /// A node is drained and undrained, with kill -9 of a random node in between.
     Drain = "drain";
 }
 
 impl Fault {
-    /// Why it cannot befall a cluster of this origin.
+    /// The reason why this fault does not apply to a cluster of this origin, if any.
     fn unavailable_because(self, origin: Origin<'_>) -> Option<&'static str> {
         match (self, origin) {
-            (Fault::Finalize, _) => Some("ends each run with 'upgrade': name that"),
+            (Fault::Finalize, _) => Some("runs at the end of 'upgrade'; select that fault instead"),
             (Fault::Upgrade, Origin::Formed | Origin::Alone) => {
-                Some("needs the program of an earlier release: name it with --previous")
+                Some("needs the binary of an earlier release; pass it with --previous")
             }
             (_, Origin::Alone) => {
-                (self < Fault::Join).then_some("is for three nodes that stay: leave --grow out")
+                (self < Fault::Join).then_some("needs a fixed cluster of three nodes; omit --grow")
             }
-            _ => (self >= Fault::Join).then_some("is for a cluster that changes its shape: say --grow"),
+            _ => (self >= Fault::Join).then_some("needs a cluster whose membership changes; pass --grow"),
         }
     }
 
-    /// Those of these names; without names all that there can be.
+    /// The faults with these names, or all applicable faults if `names` is empty.
     pub(super) fn named(names: &[String], origin: Origin<'_>) -> Result<Vec<Fault>> {
         let find = |name: &String| {
             let names = || Fault::ALL.iter().map(|fault| fault.name()).collect::<Vec<_>>().join(", ");
@@ -99,7 +99,7 @@ impl Fault {
                 return Err(Error::new(Code::InvalidSetting, format!("'{name}' {why}")));
             }
             found.ok_or_else(|| {
-                let text = format!("bench cluster knows no fault '{name}'; there are: {}", names());
+                let text = format!("bench cluster has no fault '{name}'; available faults: {}", names());
                 Error::new(Code::InvalidSetting, text)
             })
         };
@@ -113,18 +113,18 @@ impl Fault {
     }
 }
 
-/// Breaks nodes and heals them.
+/// Injects faults into the nodes and heals them.
 pub(super) struct FaultInjector {
     pub(super) fleet: Fleet,
     pub(super) proxies: PeerProxies,
     pub(super) context: Arc<RunContext>,
     pub(super) rng: Chance,
-    /// The disk that can be filled, below one of the nodes; it has to outlive them.
+    /// The disk that can be filled, used by one node. It must outlive the nodes.
     pub(super) disk: Option<SmallDisk>,
 }
 
 impl FaultInjector {
-    /// One fault: how long writes stopped, and everything as before at the end.
+    /// Injects one fault, waits for the cluster to recover, and reports how long writes stopped.
     pub(super) fn round(&mut self, fault: Fault, calm: Duration) -> Result<Round> {
         let before = self.rng.between(calm / 4, calm);
         self.wait(before)?;
@@ -152,15 +152,15 @@ impl FaultInjector {
             Fault::KillAll => self.kill(&[leader, other, third], short, "all nodes"),
             Fault::Pause => self.pause(leader, long, &leads),
             Fault::CutOneWay => {
-                self.cut(vec![(leader, other)], long, &format!("{leads}, does not reach node {}", other + 1))
+                self.cut(vec![(leader, other)], long, &format!("{leads}, cannot reach node {}", other + 1))
             }
             Fault::Cut => {
                 let cuts = vec![(leader, other), (other, leader)];
-                self.cut(cuts, long, &format!("{leads}, and node {} do not reach each other", other + 1))
+                self.cut(cuts, long, &format!("{leads}, and node {} cannot reach each other", other + 1))
             }
             Fault::Isolate => {
                 let cuts = vec![(leader, other), (other, leader), (leader, third), (third, leader)];
-                self.cut(cuts, long, &format!("{leads}, and the others do not reach each other"))
+                self.cut(cuts, long, &format!("{leads}, is isolated from the other nodes"))
             }
             Fault::Rolling => self.rolling_restart(),
             Fault::Fill => self.fill(long),
@@ -182,7 +182,7 @@ impl FaultInjector {
         Ok(format!("kill -9 of {subject}; started again after {}", seconds(down)))
     }
 
-    /// Starts nodes and waits until they serve.
+    /// Starts nodes and waits until they are ready.
     pub(super) fn start(&mut self, nodes: &[usize]) -> Result<()> {
         nodes.iter().try_for_each(|node| self.fleet.start(*node))?;
         if nodes.len() >= MAJORITY {
@@ -192,7 +192,7 @@ impl FaultInjector {
         self.context.log_action(format!("start of node {}", names.join(", ")));
         for node in nodes {
             self.fleet.wait_ready(*node)?;
-            self.context.log_action(format!("node {} serves", node + 1));
+            self.context.log_action(format!("node {} is ready", node + 1));
         }
         Ok(())
     }
@@ -203,7 +203,7 @@ impl FaultInjector {
         let waited = self.wait(still);
         self.fleet.set_paused(node, false)?;
         self.context.log_action(format!("SIGCONT for node {}", node + 1));
-        waited.map(|()| format!("{subject}, stood still for {}", seconds(still)))
+        waited.map(|()| format!("{subject}, was paused for {}", seconds(still)))
     }
 
     fn cut(&mut self, cuts: Vec<(usize, usize)>, closed: Duration, what: &str) -> Result<String> {
@@ -211,7 +211,7 @@ impl FaultInjector {
         self.proxies.cut(cuts);
         let waited = self.wait(closed);
         self.proxies.cut(Vec::new());
-        self.context.log_action("all nodes reach each other".to_owned());
+        self.context.log_action("all nodes are connected again".to_owned());
         waited.map(|()| format!("{what} for {}", seconds(closed)))
     }
 
@@ -222,18 +222,19 @@ impl FaultInjector {
             self.start(&[node])?;
             self.wait_until_healthy()?;
         }
-        Ok("all nodes ended as they were told to and came back, one after the other".to_owned())
+        Ok("rolling restart of all nodes with SIGTERM".to_owned())
     }
 
-    /// The others go on, whether the node only stands there with its full disk or even starts on it.
+    /// Fills one node's disk. The other nodes must keep working, whether that node keeps running or restarts
+    /// on the full disk.
     fn fill(&mut self, full: Duration) -> Result<String> {
-        let disk = self.disk.take().expect("without such a disk the fault is left out");
+        let disk = self.disk.take().expect("the fault is skipped without a small disk");
         let (node, subject) = (disk.node, format!("the disk of node {}", disk.node + 1));
         let filled = self.hold_full(&disk, full);
-        // The nodes that still run need it, whatever was found.
+        // Running nodes still use the disk, even if the check failed.
         self.disk = Some(disk);
         let how = filled?;
-        self.context.log_action(format!("{subject} has room again"));
+        self.context.log_action(format!("{subject} has free space again"));
         self.wait_until_caught_up(node)?;
         Ok(format!("{subject} was full for {}{how}", seconds(full)))
     }
@@ -251,14 +252,14 @@ impl FaultInjector {
         }
         self.wait(full)?;
         self.wait_while(|this| {
-            // What the node leads may wait for room.
+            // Partitions that this node leads may wait for free space.
             let leads = |at: &usize| this.context.leader(*at) == Some(node);
             let silent = this.context.pauses().silent_since(since).find(|at| !leads(at))?;
             Some(format!("no record was acked in {}", this.context.partitions[silent].name()))
         })?;
         self.wait_while(|this| match NodeStatus::fetch(&this.fleet.natives(), node) {
             Ok(NodeStatus { is_full: true, .. }) => None,
-            _ => Some(format!("the disk of node {} is full, and it did not say so", node + 1)),
+            _ => Some(format!("node {} did not report its full disk", node + 1)),
         })?;
         disk.free()?;
         Ok(if is_killed { ", and it was killed and started meanwhile" } else { "" })
@@ -271,18 +272,18 @@ impl FaultInjector {
         self.fleet.wipe(node)?;
         self.wait(down)?;
         self.start(&[node])?;
-        // Until then another lost disk would be one too many.
+        // Until the node has caught up, losing another disk would lose data.
         self.wait_until_caught_up(node)?;
         Ok(format!("kill -9 of {subject}, which lost its disk; started again after {}", seconds(down)))
     }
 
-    /// Lets the load go on for a while. No node may end meanwhile.
+    /// Lets the load run for `time`. Fails if a node exits meanwhile.
     pub(super) fn wait(&mut self, time: Duration) -> Result<()> {
         let until = Instant::now() + time;
         loop {
             self.fleet.check_alive()?;
             if self.context.is(Phase::Over) {
-                return Err(Error::new(Code::LogFailed, "the load has ended before it was told to"));
+                return Err(Error::new(Code::LogFailed, "the load ended unexpectedly"));
             }
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {
@@ -292,16 +293,16 @@ impl FaultInjector {
         }
     }
 
-    /// Every partition has to take records again, and every node to name all others to its clients.
+    /// Waits until every partition accepts writes and every node lists all brokers in its metadata.
     pub(super) fn wait_until_healthy(&mut self) -> Result<()> {
         self.wait_for_acks()?;
         self.wait_while(|this| {
             let unaware = this.context.routes.borrow().node_with_stale_brokers(&this.fleet.running())?;
-            Some(format!("node {} does not name all nodes to its clients", unaware + 1))
+            Some(format!("node {} does not list all brokers in its metadata", unaware + 1))
         })
     }
 
-    /// Every partition has to take records from now on.
+    /// Waits for a new ack in every partition.
     pub(super) fn wait_for_acks(&mut self) -> Result<()> {
         let since = self.context.now();
         self.wait_while(|this| {
@@ -310,32 +311,32 @@ impl FaultInjector {
         })
     }
 
-    /// Others have to lead what a dead node has led.
+    /// Waits until other nodes lead all partitions of the dead node.
     pub(super) fn wait_for_new_leaders(&mut self, without: usize) -> Result<()> {
         self.wait_while(|this| {
             let mut places = this.context.partitions.iter().enumerate();
             let (_, orphan) = places.find(|(at, _)| this.context.leader(*at) == Some(without))?;
-            Some(format!("nobody but the dead node leads {}", orphan.name()))
+            Some(format!("the dead node is still the leader of {}", orphan.name()))
         })
     }
 
-    /// A node has to have room, and everything that the others have.
+    /// Waits until the node has free space and has caught up.
     fn wait_until_caught_up(&mut self, node: usize) -> Result<()> {
         self.wait_while(|this| match NodeStatus::fetch(&this.fleet.natives(), node) {
             Ok(NodeStatus { is_full: false, is_behind: false, .. }) => None,
-            Ok(NodeStatus { is_full: true, .. }) => Some(format!("node {} takes no records", node + 1)),
-            Ok(_) => Some(format!("node {} lacks what the others have", node + 1)),
-            Err(error) => Some(format!("a node does not say how it is: {error}")),
+            Ok(NodeStatus { is_full: true, .. }) => Some(format!("node {} rejects writes", node + 1)),
+            Ok(_) => Some(format!("node {} has not caught up", node + 1)),
+            Err(error) => Some(format!("failed to get a node's status: {error}")),
         })
     }
 
-    /// Waits while something is wrong, which may not last.
+    /// Waits while `wrong` reports a problem, and fails with that problem after the timeout.
     pub(super) fn wait_while(&mut self, wrong: impl Fn(&FaultInjector) -> Option<String>) -> Result<()> {
         let deadline = Instant::now() + TIMEOUT;
         while let Some(what) = wrong(self) {
             if Instant::now() > deadline {
                 let text =
-                    format!("{what} for {} s, with most nodes running and connected", TIMEOUT.as_secs());
+                    format!("{what} for {} s, although a majority of the nodes is running and connected", TIMEOUT.as_secs());
                 return Err(Error::new(Code::Timeout, text));
             }
             self.wait(POLL_INTERVAL)?;

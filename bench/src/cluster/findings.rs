@@ -1,53 +1,54 @@
-//! What went wrong: each anomaly once, with what there is to say about it. Pure.
+//! The anomalies of a cluster run, deduplicated and with their evidence. Does no I/O.
 
 use serde::Serialize;
 use std::collections::BTreeSet;
 
-/// Anomalies that are kept with their evidence; more are only counted.
+/// Number of anomalies kept with their evidence. Further ones are only counted.
 const KEPT_MAX: usize = 100;
 
-/// What kind of promise was broken.
+/// The invariant that was violated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    /// An acked record is not there.
+    /// An acknowledged record is missing.
     Lost,
-    /// A record is there twice.
+    /// A record appears twice.
     Duplicate,
-    /// A record stands behind a later one of its producer.
+    /// A record appears after a later record of the same producer.
     Reordered,
-    /// A record that was never acked is missing in front of others of its idempotent producer.
+    /// An unacknowledged record is missing, although later records of its idempotent producer are present.
     Skipped,
-    /// A record that nobody sent.
+    /// A record that no producer sent.
     Phantom,
-    /// Two records were seen at one offset.
+    /// Two different records were seen at one offset.
     Differs,
     /// Offsets without a record.
     Hole,
-    /// Offsets that were there, read or committed, and are not any more.
+    /// An offset that was reported, read or committed went backward.
     RanBack,
-    /// A producer that kept every rule was refused for good.
+    /// A correct producer got a non-retriable error.
     Refused,
-    /// A node does not have what the others have.
+    /// A replica did not catch up.
     Behind,
-    /// Something does not go on although a majority of nodes runs.
+    /// Progress stopped although a majority of the nodes is running.
     Stuck,
-    /// A node ended, or did not start, by itself.
+    /// A node exited unexpectedly or failed to start.
     Fell,
-    /// An answer that no client can read.
+    /// A malformed response.
     Nonsense,
 }
 
-/// One broken promise.
+/// One violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Anomaly {
-    /// Which promise.
+    /// The invariant.
     pub kind: Kind,
     /// Topic and partition, or a node.
     pub place: String,
-    /// What was seen, for a person.
+    /// A human-readable description.
     pub what: String,
-    /// When the record came to be known, or else when this was seen, in milliseconds of the run.
+    /// Milliseconds into the run at which the record became known, or otherwise at which the anomaly was
+    /// seen.
     pub at_ms: u32,
 }
 
@@ -60,7 +61,8 @@ pub(super) struct Findings {
 }
 
 impl Findings {
-    /// Notes an anomaly. Several readers see the same one: `key` tells it from others of its kind and place.
+    /// Records an anomaly. Several readers can see the same one, so `key` identifies it within its kind and
+    /// place.
     pub(super) fn add(&mut self, key: u64, anomaly: Anomaly) {
         if self.kept.len() == KEPT_MAX {
             self.count += 1;
@@ -70,12 +72,12 @@ impl Findings {
         }
     }
 
-    /// How many there are.
+    /// The total number of anomalies.
     pub(super) fn count(&self) -> u64 {
         self.count
     }
 
-    /// The first of them.
+    /// The first anomalies.
     pub(super) fn kept(&self) -> &[Anomaly] {
         &self.kept
     }

@@ -1,5 +1,5 @@
-//! The nodes as processes of their own: started, killed, stopped for a while, told to end, started again. Only what was
-//! started here is ever signalled, by its id, and nothing outlives this.
+//! The node processes of a cluster run: start, kill, pause, terminate and restart. Signals go only to
+//! processes started here, by pid, and no process outlives the fleet.
 
 use super::releases::{Release, with_program};
 use super::{Member, Members};
@@ -17,7 +17,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long a node may take until it serves, or until it has ended.
+/// Timeout for a node to become ready or to exit.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -32,58 +32,58 @@ struct Node {
     running: Option<Running>,
 }
 
-/// All nodes, by their places from 0.
+/// All nodes, indexed from 0.
 pub(super) struct Fleet {
     members: Arc<dyn Members>,
-    /// The program of an earlier release.
+    /// The binary of an earlier release.
     earlier: Option<PathBuf>,
     nodes: Vec<Node>,
 }
 
 impl Fleet {
-    /// Nodes that begin with the program of an earlier release, if there is one.
+    /// Creates the fleet. The nodes start with the earlier release's binary, if one is given.
     pub(super) fn new(members: Arc<dyn Members>, all: Vec<Member>, earlier: Option<&Path>) -> Fleet {
         let release = if earlier.is_some() { Release::Earlier } else { Release::Current };
         let nodes = all.into_iter().map(|member| Node { member, release, running: None }).collect();
         Fleet { members, earlier: earlier.map(Path::to_path_buf), nodes }
     }
 
-    /// What a node runs.
+    /// The release that a node runs.
     pub(super) fn release(&self, node: usize) -> Release {
         self.nodes[node].release
     }
 
-    /// What a node runs from its next start on.
+    /// Sets the release that a node runs from its next start.
     pub(super) fn set_release(&mut self, node: usize, release: Release) {
         self.nodes[node].release = release;
     }
 
-    /// Where a node keeps its data.
+    /// A node's data directory.
     pub(super) fn data(&self, node: usize) -> &PathBuf {
         &self.nodes[node].member.data
     }
 
-    /// Those that run.
+    /// The indexes of the running nodes.
     pub(super) fn running(&self) -> Vec<usize> {
         (0..self.nodes.len()).filter(|node| self.nodes[*node].running.is_some()).collect()
     }
 
-    /// Has a node join those that run, with an empty directory, from its next start on.
+    /// Configures a node to join the running nodes with an empty directory at its next start.
     pub(super) fn prepare_join(&mut self, node: usize) -> Result<()> {
         self.nodes[node].member.join =
             self.running().iter().map(|other| self.nodes[*other].member.peer).collect();
         if self.data(node).exists() { self.wipe(node) } else { Ok(()) }
     }
 
-    /// Waits until a node has ended by itself, as it should, and has said why.
+    /// Waits until a node exits on its own with `why` in its log.
     pub(super) fn wait_for_exit_with(&mut self, node: usize, why: &str) -> Result<()> {
         match self.wait_ended(node) {
             Err(ended) if self.nodes[node].running.is_none() && ended.message.contains(why) => Ok(()),
-            _ => Err(self.failure(node, format!("should have ended with the words '{why}'"))),
+            _ => Err(self.failure(node, format!("should have exited with the message '{why}'"))),
         }
     }
 
-    /// Where the nodes serve native clients, whom they tell how they are.
+    /// The nodes' native protocol addresses, which also serve status requests.
     pub(super) fn natives(&self) -> Vec<SocketAddr> {
         self.nodes.iter().map(|node| node.member.native).collect()
     }
@@ -92,9 +92,9 @@ impl Fleet {
         self.nodes[node].member.data.with_extension("log")
     }
 
-    /// Starts a node, and does not wait for it: nodes may need each other before they serve.
+    /// Starts a node without waiting for it, because nodes may need each other to become ready.
     pub(super) fn start(&mut self, node: usize) -> Result<()> {
-        let at = |error| failed(format!("node {} cannot be started", node + 1), error);
+        let at = |error| failed(format!("failed to start node {}", node + 1), error);
         let member = &self.nodes[node].member;
         fs::create_dir_all(&member.data).map_err(at)?;
         let log = OpenOptions::new().create(true).append(true).open(self.log(node)).map_err(at)?;
@@ -110,7 +110,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// Waits until a node serves.
+    /// Waits until a node is ready.
     pub(super) fn wait_ready(&mut self, node: usize) -> Result<()> {
         let deadline = Instant::now() + TIMEOUT;
         while Instant::now() < deadline {
@@ -120,10 +120,10 @@ impl Fleet {
             }
             self.check_alive()?;
         }
-        Err(self.failure(node, format!("does not serve after {} s", TIMEOUT.as_secs())))
+        Err(self.failure(node, format!("is not ready after {} s", TIMEOUT.as_secs())))
     }
 
-    /// Fails when a node has ended that nobody told to.
+    /// Fails if a node has exited unexpectedly.
     pub(super) fn check_alive(&mut self) -> Result<()> {
         for node in 0..self.nodes.len() {
             let running = self.nodes[node].running.as_mut();
@@ -131,7 +131,7 @@ impl Fleet {
             if let Some(ended) = ended {
                 self.nodes[node].running = None;
                 let how = ended.map_or_else(|error| error.to_string(), |status| status.to_string());
-                return Err(self.failure(node, format!("ended by itself ({how})")));
+                return Err(self.failure(node, format!("exited unexpectedly ({how})")));
             }
         }
         Ok(())
@@ -142,14 +142,14 @@ impl Fleet {
         Error::new(Code::Closed, format!("node {} {how}; its log ends with:\n{log}", node + 1))
     }
 
-    /// kill -9, and the end of the process.
+    /// Sends SIGKILL and waits for the process to exit.
     pub(super) fn kill(&mut self, node: usize) -> Result<()> {
         let Some(Running { mut child, .. }) = self.nodes[node].running.take() else { return Ok(()) };
         let killed = child.kill().and_then(|()| child.wait());
-        killed.map(drop).map_err(|error| failed(format!("node {} cannot be killed", node + 1), error))
+        killed.map(drop).map_err(|error| failed(format!("failed to kill node {}", node + 1), error))
     }
 
-    /// Takes everything that a killed node had on its disk.
+    /// Deletes the contents of a killed node's data directory.
     pub(super) fn wipe(&self, node: usize) -> Result<()> {
         let remove = |entry: std::io::Result<fs::DirEntry>| {
             let entry = entry?;
@@ -159,27 +159,27 @@ impl Fleet {
             }
         };
         let wiped = fs::read_dir(self.data(node)).and_then(|mut entries| entries.try_for_each(remove));
-        wiped.map_err(|error| failed(format!("the disk of node {} cannot be wiped", node + 1), error))
+        wiped.map_err(|error| failed(format!("failed to wipe the disk of node {}", node + 1), error))
     }
 
-    /// The process of a node that runs.
+    /// The pid of a running node.
     pub(super) fn pid(&self, node: usize) -> Option<u32> {
         self.nodes[node].running.as_ref().map(|running| running.child.id())
     }
 
-    /// Lets a node stand still, or go on.
+    /// Pauses or resumes a node.
     pub(super) fn set_paused(&self, node: usize, paused: bool) -> Result<()> {
         let Some(running) = &self.nodes[node].running else { return Ok(()) };
         sys::set_paused(running.child.id(), paused)
-            .map_err(|error| failed(format!("node {} cannot be signalled", node + 1), error))
+            .map_err(|error| failed(format!("failed to signal node {}", node + 1), error))
     }
 
-    /// Tells nodes to end, all at once, and waits for them. They have to end well.
+    /// Sends SIGTERM to all given nodes and waits for them. Each must exit successfully.
     pub(super) fn terminate(&mut self, nodes: &[usize]) -> Result<()> {
         for &node in nodes {
             let Some(running) = &self.nodes[node].running else { continue };
             sys::terminate(running.child.id())
-                .map_err(|error| failed(format!("node {} cannot be signalled", node + 1), error))?;
+                .map_err(|error| failed(format!("failed to signal node {}", node + 1), error))?;
         }
         nodes.iter().try_for_each(|node| self.wait_ended(*node))
     }
@@ -193,18 +193,18 @@ impl Fleet {
                 Ok(Some(status)) if status.success() => return Ok(()),
                 ended => {
                     let how = ended.map_or_else(|error| error.to_string(), how_ended);
-                    return Err(self.failure(node, format!("was told to end, and did so with {how}")));
+                    return Err(self.failure(node, format!("exited with {how} after SIGTERM")));
                 }
             }
         }
         self.nodes[node].running = Some(running);
-        Err(self.failure(node, format!("was told to end, and still runs after {} s", TIMEOUT.as_secs())))
+        Err(self.failure(node, format!("is still running {} s after SIGTERM", TIMEOUT.as_secs())))
     }
 }
 
 impl Drop for Fleet {
     fn drop(&mut self) {
-        // Whatever cannot be killed dies with this program.
+        // A process that cannot be killed here dies with its parent.
         (0..self.nodes.len()).for_each(|node| drop(self.kill(node)));
     }
 }
@@ -213,13 +213,13 @@ fn how_ended(status: Option<ExitStatus>) -> String {
     status.map_or(String::new(), |status| status.to_string())
 }
 
-/// Reads everything that a node prints, so that it never waits for a reader, and tells of its first line.
+/// Drains a node's standard output so that it never blocks, and signals its `ready` line.
 fn ready_line(printed: ChildStdout) -> Receiver<()> {
     let (sender, receiver) = channel();
     thread::spawn(move || {
         for line in BufReader::new(printed).lines().map_while(std::io::Result::ok) {
             if line.starts_with("ready ") {
-                // Nobody may wait any more.
+                // The receiver may be gone.
                 let _ = sender.send(());
             }
         }

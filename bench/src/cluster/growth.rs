@@ -1,5 +1,6 @@
-//! A cluster that begins as one node and never keeps its shape: machines join, are drained, leave and die, and come back empty as
-//! new nodes. A machine keeps its place and its addresses; the cluster gives it another number each time.
+//! Membership changes for `bench cluster --grow`. The cluster starts with one node; machines join, drain,
+//! leave and die, and return empty as new nodes. A machine keeps its index and addresses, but gets a new node
+//! id each time.
 
 use super::faults::FaultInjector;
 use super::{Member, NODES, SHARDS, layout, node_status};
@@ -13,18 +14,18 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 const MACHINES: usize = 6;
-/// So long a cluster may be without a controller, and take to remove a node.
+/// How long a cluster may lack a controller, or take to remove a node.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// All machines; the first one begins the cluster.
+/// All machines. The first one bootstraps the cluster.
 pub(super) fn machines(dir: &Path) -> Result<Vec<Member>> {
     let alone =
         |member| Member { form: Vec::new(), join: Vec::new(), settings: &["replace_after_ms=5s"], ..member };
     Ok(layout::members(dir, SHARDS, MACHINES)?.into_iter().map(alone).collect())
 }
 
-/// Asks one node after the other, until one answers.
+/// Sends the request to each node in turn until one responds.
 pub(super) fn call_any_node<R: Request>(nodes: &[SocketAddr], request: &R) -> Result<R::Reply> {
     let (deadline, mut nodes) = (Instant::now() + TIMEOUT, nodes.iter().cycle());
     loop {
@@ -52,7 +53,7 @@ impl FaultInjector {
         admin_operation(&self.natives(), given)
     }
 
-    /// The number that a machine has now.
+    /// A machine's current node id.
     fn number(&self, machine: usize) -> Result<NodeId> {
         let native = self.context.natives[machine];
         let shards = node_status::shards(native)?;
@@ -64,7 +65,7 @@ impl FaultInjector {
             .ok_or_else(|| Error::new(Code::Timeout, format!("the cluster does not know of {native}")))
     }
 
-    /// Where all partitions are, in the order of the scene.
+    /// The replicas of all partitions, in the order of the run's partition list.
     fn replicas(&self) -> Result<Vec<PartitionReplicas>> {
         let of = |(topic, _): &(&str, i32)| {
             Ok(call_any_node(&self.natives(), &ReplicasRequest { topic: (*topic).to_owned() })?.partitions)
@@ -72,7 +73,7 @@ impl FaultInjector {
         Ok(self.context.workload.topics.iter().map(of).collect::<Result<Vec<_>>>()?.concat())
     }
 
-    /// For each partition, the machines that must have it.
+    /// For each partition, the machines that must have a replica.
     pub(super) fn holders(&self) -> Result<Vec<Vec<usize>>> {
         let running = self.fleet.running();
         if running.len() <= NODES {
@@ -93,7 +94,7 @@ impl FaultInjector {
         self.replicas()?.into_iter().map(machines).collect()
     }
 
-    /// Waits until nothing moves, and a node has nothing any more.
+    /// Waits until no reassignment is in progress and the node `empty` has no replicas.
     fn wait_until_balanced(&mut self, empty: Option<NodeId>) -> Result<()> {
         self.wait_while(|this| {
             std::thread::sleep(RETRY_DELAY);
@@ -108,7 +109,7 @@ impl FaultInjector {
                     && progress.waiting == 0
                     && progress.leaving.is_empty()
             });
-            (!is_still).then(|| format!("the moves did not end ({said:?})"))
+            (!is_still).then(|| format!("the reassignments did not finish ({said:?})"))
         })
     }
 
@@ -117,7 +118,7 @@ impl FaultInjector {
         running[self.rng.below(running.len())]
     }
 
-    /// A machine that three others can do without, and its number.
+    /// Picks a machine that can leave while three others remain, and returns it with its node id.
     fn spare(&mut self) -> Result<(usize, NodeId)> {
         while self.fleet.running().len() <= NODES {
             self.join()?;
@@ -135,7 +136,7 @@ impl FaultInjector {
         self.start(&[machine])?;
         self.wait_until_balanced(None)?;
         Ok(format!(
-            "machine {} joined as node {}, beside {}",
+            "machine {} joined as node {} (nodes before: {})",
             machine + 1,
             self.number(machine)?,
             running.len()
@@ -148,17 +149,17 @@ impl FaultInjector {
         self.admin_operation(Order::Remove(node, false))?;
         self.fleet.wait_for_exit_with(machine, "was removed")?;
         self.wait_until_balanced(Some(node))?;
-        Ok(format!("node {node} was emptied and left"))
+        Ok(format!("node {node} was drained and removed"))
     }
 
     pub(super) fn die(&mut self) -> Result<String> {
         let (machine, node) = self.spare()?;
-        self.context.log_action(format!("kill -9 of node {node} on machine {}, for good", machine + 1));
+        self.context.log_action(format!("kill -9 of node {node} on machine {}, permanently", machine + 1));
         self.fleet.kill(machine)?;
         self.wait_until_balanced(Some(node))?;
         self.admin_operation(Order::Remove(node, false))?;
         self.wait_until_balanced(Some(node))?;
-        Ok(format!("kill -9 of node {node} for good: its replicas were made anew"))
+        Ok(format!("kill -9 of node {node}, permanently; its replicas were re-replicated"))
     }
 
     pub(super) fn drain(&mut self, down: Duration) -> Result<String> {
@@ -170,6 +171,6 @@ impl FaultInjector {
         self.wait_until_balanced(Some(node))?;
         self.admin_operation(Order::Undrain(node))?;
         self.wait_until_balanced(None)?;
-        Ok(format!("node {node} was drained and got its share back; meanwhile {meanwhile}"))
+        Ok(format!("node {node} was drained and undrained; meanwhile {meanwhile}"))
     }
 }

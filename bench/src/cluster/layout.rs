@@ -1,4 +1,4 @@
-//! Where the nodes of a cluster live: directories and addresses of their own, and the ways between them.
+//! The layout of a benchmark cluster: each node's directory and addresses, and the proxies between the nodes.
 
 use super::proxy::PeerProxies;
 use super::{Member, NODES};
@@ -11,7 +11,8 @@ use std::path::Path;
 /// Listeners of a node: native, Kafka, peers.
 const LISTENERS: usize = 3;
 
-/// So many nodes that reach each other where they listen. The first three form a cluster, which the others join.
+/// Configures `count` nodes that connect to each other directly. The first three bootstrap the cluster, and
+/// the others join it.
 pub(super) fn members(dir: &Path, shards: u16, count: usize) -> Result<Vec<Member>> {
     let addresses = address::free(count * LISTENERS)?;
     let own = || (1..).zip(addresses.chunks(LISTENERS));
@@ -30,11 +31,11 @@ pub(super) fn members(dir: &Path, shards: u16, count: usize) -> Result<Vec<Membe
     Ok(own().map(member).collect())
 }
 
-/// Lets them reach each other over ways that can be cut and slowed.
+/// Routes the nodes' peer traffic through proxies that can block or delay it.
 pub(super) fn connect(all: &mut [Member]) -> Result<PeerProxies> {
     let listeners = all.iter().map(|_| address::listen()).collect::<Result<Vec<_>>>()?;
     let reached = listeners.iter().map(|listener| listener.local_addr()).collect::<std::io::Result<Vec<_>>>();
-    let reached = reached.map_err(|error| failed("cannot ask for a listener's port", error))?;
+    let reached = reached.map_err(|error| failed("failed to read a listener's port", error))?;
     let form: Vec<(u32, SocketAddr)> = (1..).zip(reached).collect();
     all.iter_mut().for_each(|member| member.form = form.clone());
     PeerProxies::open(listeners.into_iter().zip(all.iter().map(|member| member.peer)).collect())

@@ -1,5 +1,5 @@
-//! A connection to a node as Kafka's clients have it: requests one behind the other, answers in their order. It retries
-//! nothing and decides nothing.
+//! A minimal Kafka protocol connection: pipelined requests with responses in order. It does not retry or
+//! interpret responses.
 
 use bytes::BytesMut;
 use flumen_kafka::client::{Decodable, Encodable, next_response, read_response, request};
@@ -12,10 +12,10 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 const CLIENT: &str = "flumen-bench";
-/// How long a connection may take to open, and a small question to be answered.
+/// Timeout for connecting and for small requests.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The versions that are spoken: all name topics by their names.
+/// The API versions in use. All of them identify topics by name.
 fn version(api: Api) -> i16 {
     match api {
         Api::Produce => 9,
@@ -26,7 +26,7 @@ fn version(api: Api) -> i16 {
     }
 }
 
-/// See the head of this file.
+/// One connection to a node.
 pub(super) struct Link {
     stream: TcpStream,
     received: BytesMut,
@@ -40,7 +40,7 @@ impl Link {
         Ok(Link { stream, received: BytesMut::new(), correlation_id: 0 })
     }
 
-    /// Sends a question, without waiting for its answer.
+    /// Sends a request without waiting for its response.
     pub(super) async fn send(&mut self, api: Api, question: &impl Encodable) -> io::Result<Header> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let header = Header { api, version: version(api), correlation: self.correlation_id };
@@ -48,7 +48,7 @@ impl Link {
         Ok(header)
     }
 
-    /// The answer to the oldest question without one. Whoever stops waiting may ask for it again.
+    /// Receives the response to the oldest outstanding request. Cancel-safe.
     pub(super) async fn receive<A: Decodable>(&mut self, header: Header) -> io::Result<A> {
         loop {
             if let Some(answer) = next_response(&mut self.received) {
@@ -62,7 +62,7 @@ impl Link {
     }
 }
 
-/// Connections to all nodes, for small questions. One that failed is opened anew with the next question.
+/// Connections to all nodes, for small requests. A failed connection is reopened by the next request.
 pub(super) struct Links {
     addresses: Vec<SocketAddr>,
     links: Vec<Option<Link>>,
@@ -73,7 +73,7 @@ impl Links {
         Links { addresses: addresses.to_vec(), links: addresses.iter().map(|_| None).collect() }
     }
 
-    /// Asks a node and waits for its answer.
+    /// Sends a request to a node and waits for the response.
     pub(super) async fn call<A: Decodable>(
         &mut self,
         node: usize,

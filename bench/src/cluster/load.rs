@@ -1,5 +1,5 @@
-//! The clients of a run, all on one thread: they load the cluster until they are told to finish, then read everything
-//! once more from the start.
+//! The clients of a cluster run, all on one thread. They load the cluster until told to finish, then read
+//! everything again from the start.
 
 use super::chance::Chance;
 use super::checker::Reader;
@@ -19,7 +19,7 @@ use tokio::runtime::Builder;
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{Instant, sleep};
 
-/// How long a healthy cluster may take for what is left to do.
+/// How long a healthy cluster may take to finish the remaining work.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 const TOPIC_ALREADY_EXISTS: i16 = 36;
@@ -29,7 +29,7 @@ const SEGMENT_BYTES: &str = "1048576";
 /// Runs all clients until the run is over.
 pub(super) fn run(context: &Arc<RunContext>, rng: Chance) -> Result<()> {
     let runtime = Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| failed("no runtime for the clients", error))?;
+    let runtime = runtime.map_err(|error| failed("failed to create the clients' runtime", error))?;
     let played = LocalSet::new().block_on(&runtime, play(context, rng));
     context.phase.send_replace(Phase::Over);
     played
@@ -59,22 +59,22 @@ async fn play(context: &Arc<RunContext>, mut rng: Chance) -> Result<()> {
         readers.spawn_local(native::read(context.clone(), rng.fork()));
     }
     writers.spawn_local(offsets::commit_loop(context.clone(), rng.fork()));
-    // Whoever fails meanwhile ends the run.
+    // A reader that fails during the load ends the run.
     let mut phase = context.phase.subscribe();
     tokio::select! {
         _ = phase.wait_for(|phase| *phase > Phase::Load) => {}
         failed = first_failure(&mut readers) => return Err(failed),
     }
-    finish(context, writers, "writers wait for their acks").await?;
+    finish(context, writers, "writers have been waiting for acks").await?;
     if context.is(Phase::Finish) {
         context.phase.send_replace(Phase::Read);
     }
-    finish(context, readers, "readers beside the load do not come to the end").await?;
+    finish(context, readers, "tailing consumers have not reached the end").await?;
     let each = 0..context.partitions.len();
     let fresh = each.clone().map(|partition| reader::read(context.clone(), partition, Reader::Fresh));
-    finish(context, all(fresh), "readers behind the load do not come to the end").await?;
+    finish(context, all(fresh), "final consumers have not reached the end").await?;
     let seals = each.map(|partition| writer::seal(context.clone(), partition, rng.fork()));
-    finish(context, all(seals), "the last records are not acked").await
+    finish(context, all(seals), "the last records have not been acked").await
 }
 
 fn all(tasks: impl Iterator<Item = impl Future<Output = ()> + 'static>) -> JoinSet<()> {
@@ -83,7 +83,7 @@ fn all(tasks: impl Iterator<Item = impl Future<Output = ()> + 'static>) -> JoinS
     set
 }
 
-/// Waits for the first task that fails; those that end well are no news.
+/// Waits for the first task that fails, ignoring those that succeed.
 async fn first_failure(tasks: &mut JoinSet<()>) -> Error {
     loop {
         match tasks.join_next().await {
@@ -95,10 +95,11 @@ async fn first_failure(tasks: &mut JoinSet<()>) -> Error {
 }
 
 fn client_failed(error: &tokio::task::JoinError) -> Error {
-    Error::new(Code::LogFailed, format!("a client of the bench failed: {error}"))
+    Error::new(Code::LogFailed, format!("a benchmark client failed: {error}"))
 }
 
-/// Waits until all tasks have ended, or the run is over. A cluster with all of its nodes that keeps them from it is stuck.
+/// Waits until all tasks have finished or the run is over. If they time out while all nodes run, the cluster
+/// is reported as stuck.
 async fn finish(context: &RunContext, mut tasks: JoinSet<()>, stuck: &str) -> Result<()> {
     let mut phase = context.phase.subscribe();
     let wait = async {
@@ -135,7 +136,7 @@ async fn create_topics(context: &RunContext) -> Result<()> {
     let topics = context.workload.topics.iter().map(topic).collect();
     let request = CreateTopicsRequest::default().with_topics(topics).with_timeout_ms(1000);
     let (mut links, began) = (Links::new(&context.nodes), Instant::now());
-    let mut last = "no node answered".to_owned();
+    let mut last = "no node responded".to_owned();
     for node in (0..context.nodes.len()).cycle() {
         if context.routes.borrow().all_have_leaders() {
             return Ok(());
@@ -151,12 +152,12 @@ async fn create_topics(context: &RunContext) -> Result<()> {
                     .find(|topic| ![0, TOPIC_ALREADY_EXISTS].contains(&topic.error_code));
                 last = refused.map_or("some partition has no leader".to_owned(), |topic| {
                     let why = topic.error_message.as_ref().map_or("", |why| why.as_str());
-                    format!("node {} says error {}: {why}", node + 1, topic.error_code)
+                    format!("node {} returned error {}: {why}", node + 1, topic.error_code)
                 });
             }
             Err(error) => last = format!("node {}: {error}", node + 1),
         }
         sleep(RETRY_DELAY).await;
     }
-    Err(Error::new(Code::NotReady, format!("the topics cannot be created: {last}")))
+    Err(Error::new(Code::NotReady, format!("failed to create the topics: {last}")))
 }

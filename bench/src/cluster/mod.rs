@@ -1,13 +1,13 @@
-//! `flumen bench cluster`: three nodes as real processes under a load of Kafka's protocol and ours, real faults, and a checker
-//! that says `0 anomalies` or shows the evidence.
+//! `flumen bench cluster`: fault injection against three real node processes, under a load of Kafka and
+//! native clients. A checker reports `0 anomalies` or shows the evidence.
 //!
 //! ```text
-//!  conductor ── kill, stop, end, start ──► nodes 1 2 3 ◄── ways that can be cut ──► each other
-//!      │ phase                                 ▲
-//!      └──► clients: writers, readers, a group ┘ ── what was sent, acked, read ──► ledger ──► anomalies
+//!  injector ── kill, pause, terminate, start ──► nodes 1 2 3 ◄── proxies that can block ──► each other
+//!      │ phase                                       ▲
+//!      └──► clients: writers, readers, a group ──────┘ ── sent, acked, read ──► checker ──► anomalies
 //! ```
-//! Replicas are compared on disk: in the end the nodes are stopped, and every batch of each is read and held against what
-//! was acked and read before. No leadership has to move for that, and no node can answer for another.
+//! Replicas are compared on disk. At the end the nodes are stopped, and every batch on each is compared with
+//! what was acknowledged and read. That needs no leadership changes, and no node can respond for another.
 
 mod chance;
 mod checker;
@@ -67,58 +67,58 @@ const WORKLOAD: Workload = Workload {
 };
 /// Shards of each node.
 const SHARDS: u16 = 2;
-/// How often a replica that is behind may be looked at again, and what it is given to catch up each time.
+/// How many times a lagging replica is compared, and how long it gets to catch up in between.
 const ATTEMPTS_MAX: usize = 5;
 const CATCH_UP: Duration = Duration::from_secs(3);
 
 /// One node of a cluster.
 #[derive(Clone, Debug)]
 pub struct Member {
-    /// Its number, from 1: in the cluster that it forms, or else that of its machine.
+    /// Its node id (from 1) if it is an initial member; otherwise its machine's number.
     pub number: u32,
-    /// Where it keeps its data; empty at first.
+    /// Its data directory, initially empty.
     pub data: PathBuf,
-    /// Where it serves native clients.
+    /// Its native protocol listener.
     pub native: SocketAddr,
-    /// Where it serves Kafka's.
+    /// Its Kafka listener.
     pub kafka: SocketAddr,
-    /// Where it listens for the other nodes, which do not reach it there.
+    /// Its peer listener. Other nodes may connect through a proxy instead.
     pub peer: SocketAddr,
-    /// Where the nodes reach each other, by their numbers; none of one that begins alone, or joins.
+    /// The initial cluster members, as node id and peer address. Empty for a node that starts alone or joins.
     pub form: Vec<(u32, SocketAddr)>,
-    /// Nodes of the cluster that it joins.
+    /// Peer addresses of the cluster that it joins.
     pub join: Vec<SocketAddr>,
-    /// Keys of its configuration, each with `=` and a value.
+    /// Extra settings, each as `key=value`.
     pub settings: &'static [&'static str],
     /// How many shards it has.
     pub shards: u16,
 }
 
-/// What the binary brings: how a node is started, and how its directory is read.
+/// Provided by the binary: starts a node and reads its data directory.
 pub trait Members: Send + Sync {
     /// The command that starts a node.
     fn start(&self, member: &Member) -> Command;
 
-    /// Hands out all batches in a stopped node's directory that are known to be committed: topic, partition, and a run of
-    /// whole batches, in the order of the offsets.
+    /// Passes all committed batches in a stopped node's directory to `take`, in offset order: topic,
+    /// partition and a run of whole batches.
     fn read(&self, data: &Path, take: &mut dyn FnMut(&str, u32, &[u8])) -> Result<()>;
 }
 
-/// What a cluster begins as.
+/// How a cluster starts.
 #[derive(Clone, Copy, Debug)]
 pub enum Origin<'a> {
     /// Three nodes.
     Formed,
-    /// Three nodes with the program of an earlier release.
+    /// Three nodes that run the binary of an earlier release.
     Earlier(&'a Path),
     /// One node; others join, leave and die.
     Alone,
 }
 
-/// Runs a cluster through so many faults and tells what came of it.
+/// Runs a cluster through one fault per round and returns the report.
 pub fn run(common: &Common, seed: u64, origin: Origin<'_>, members: &Arc<dyn Members>) -> Result<Report> {
     if common.html.is_some() || common.server.is_some() {
-        let text = "bench cluster starts its own nodes and writes no page: leave --html and --server out";
+        let text = "bench cluster starts its own nodes and has no HTML report; omit --html and --server";
         return Err(Error::new(Code::InvalidSetting, text));
     }
     let mut faults = Fault::named(&common.only, origin)?;
@@ -135,19 +135,19 @@ pub fn run(common: &Common, seed: u64, origin: Origin<'_>, members: &Arc<dyn Mem
         None
     });
     if faults.is_empty() {
-        return Err(Error::new(Code::Unsupported, format!("nothing to do: {}", report.left_out.join(", "))));
+        return Err(Error::new(Code::Unsupported, format!("no fault to inject: {}", report.left_out.join(", "))));
     }
     let (context, mut injector) = set_up(dir.path(), (members, origin), WORKLOAD, &mut rng)?;
     injector.disk = disk;
     let load = begin_load(&context, rng.fork())?;
     let played = inject_faults(&mut injector, &faults, common, &progress, &mut report);
     progress.says("reading everything".to_owned());
-    // After a failure nobody goes on; else everything is written, and read twice.
+    // After a failure the clients stop at once. Otherwise they finish writing and read everything again.
     context.phase.send_replace(if played.is_ok() { Phase::Finish } else { Phase::Over });
     let loaded = wait_for(load, &mut injector);
     let played = loaded.and(played).and_then(|()| compare_replicas(&mut injector, members, &progress));
     if let Err(error) = played {
-        // What the nodes did is an anomaly; a run that could not be made is an error.
+        // A node's misbehavior is an anomaly. A failure of the benchmark itself is an error.
         let kind = match error.code {
             Code::Closed => Kind::Fell,
             Code::Timeout => Kind::Stuck,
@@ -164,7 +164,7 @@ pub fn run(common: &Common, seed: u64, origin: Origin<'_>, members: &Arc<dyn Mem
     Ok(report)
 }
 
-/// A disk for one of the nodes when one shall be filled; where none can be had, that fault is left out.
+/// Mounts a small disk for one node if the disk-full fault is selected. If that fails, the fault is skipped.
 fn small_disk(dir: &Path, faults: &mut Vec<Fault>, rng: &mut Chance) -> Result<Option<SmallDisk>> {
     let node = rng.below(NODES);
     if !faults.contains(&Fault::Fill) {
@@ -174,7 +174,7 @@ fn small_disk(dir: &Path, faults: &mut Vec<Fault>, rng: &mut Chance) -> Result<O
     disk.map(Some).inspect_err(|_| faults.retain(|fault| *fault != Fault::Fill))
 }
 
-/// Starts the nodes, and the ways between them.
+/// Starts the nodes and the proxies between them.
 fn set_up(
     dir: &Path,
     (members, origin): (&Arc<dyn Members>, Origin<'_>),
@@ -196,14 +196,14 @@ fn set_up(
     Ok((context, injector))
 }
 
-/// Lets the clients begin, on a thread of their own.
+/// Starts the clients on their own thread.
 fn begin_load(context: &Arc<RunContext>, rng: Chance) -> Result<JoinHandle<Result<()>>> {
     let context = context.clone();
     let clients = thread::Builder::new().name("clients".into());
-    clients.spawn(move || load::run(&context, rng)).map_err(|e| failed("no thread for clients", e))
+    clients.spawn(move || load::run(&context, rng)).map_err(|e| failed("failed to start the clients' thread", e))
 }
 
-/// All faults once in any order, then again, for as many rounds as are wanted.
+/// Injects all faults once in random order, and repeats until the requested number of rounds is reached.
 fn inject_faults(
     injector: &mut FaultInjector,
     faults: &[Fault],
@@ -211,7 +211,7 @@ fn inject_faults(
     progress: &Progress,
     report: &mut Report,
 ) -> Result<()> {
-    // The first records wait for the topics.
+    // Wait for the topics and their first records.
     injector.wait_until_healthy()?;
     let mut deck = vec![Fault::Join; injector.context.nodes.len() - injector.fleet.running().len()];
     for round in 0..usize::from(common.rounds) {
@@ -232,7 +232,7 @@ fn inject_faults(
     Ok(())
 }
 
-/// Waits until the clients have ended. A node that falls meanwhile ends them.
+/// Waits until the clients have finished. If a node exits meanwhile, they are stopped.
 fn wait_for(load: JoinHandle<Result<()>>, injector: &mut FaultInjector) -> Result<()> {
     let mut fell = Ok(());
     while !load.is_finished() {
@@ -246,11 +246,11 @@ fn wait_for(load: JoinHandle<Result<()>>, injector: &mut FaultInjector) -> Resul
     }
     let ended = load.join();
     ended
-        .unwrap_or_else(|_| Err(Error::new(Code::LogFailed, "the clients of the bench have failed")))
+        .unwrap_or_else(|_| Err(Error::new(Code::LogFailed, "the benchmark's clients panicked")))
         .and(fell)
 }
 
-/// Stops all nodes and reads what each has on its disk. One that is behind may catch up.
+/// Stops all nodes and checks the records on each disk. Lagging replicas get several chances to catch up.
 fn compare_replicas(
     injector: &mut FaultInjector,
     members: &Arc<dyn Members>,
@@ -306,5 +306,5 @@ fn compare_replicas(
         injector.start(&all)?;
         thread::sleep(CATCH_UP);
     }
-    unreachable!("the last look ends it")
+    unreachable!("the last attempt returns")
 }

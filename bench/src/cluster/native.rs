@@ -1,5 +1,6 @@
-//! Producers and a subscriber of our own protocol beside Kafka's, in the same partitions: the client as anybody has it. It finds
-//! leaders and sends again by itself, so whatever it fails with is an anomaly, but for a full disk.
+//! Native producers and a native subscriber, which share the partitions with the Kafka clients. They use the
+//! shipped client, which finds leaders and retries by itself, so any error other than a full disk is an
+//! anomaly.
 
 use super::chance::Chance;
 use super::checker::{Event, Reader};
@@ -16,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// Records without an ack that a writer goes on with.
+/// Maximum number of unacknowledged records per writer.
 const OPEN_MAX: usize = 100;
 const BURST_MAX: usize = 20;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -24,7 +25,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 fn client(context: &RunContext, rng: &mut Chance) -> Client {
     let servers = context.natives.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let servers: Servers = servers.parse().expect("addresses are servers");
-    // A node that says nothing is given up as soon as Kafka's writers do.
+    // Time out an unresponsive node as quickly as the Kafka writers do.
     let settings = Settings {
         request_timeout: Duration::from_secs(3),
         seed: rng.below(usize::MAX) as u64,
@@ -33,9 +34,10 @@ fn client(context: &RunContext, rng: &mut Chance) -> Client {
     Client::of_servers(servers, settings)
 }
 
-/// Waits until every node knows the topics: this client takes the first one's word that there is none.
+/// Waits until every node knows the topics, because the client fails as soon as one node reports an unknown
+/// topic.
 pub(super) async fn wait_for_topics(context: &RunContext) {
-    // Others join later.
+    // Skip the nodes that have not started yet.
     for node in context.natives.iter().filter(|node| std::net::TcpStream::connect(node).is_ok()) {
         let client = Client::new(&node.to_string(), Settings::default());
         for (topic, _) in context.workload.topics {
@@ -53,7 +55,7 @@ async fn knows(client: &Client, topic: &str) -> bool {
     }
 }
 
-/// Writes to a partition until the load is over, as one producer after another.
+/// Writes to a partition until the load is over, with a series of producers.
 pub(super) async fn write(context: Arc<RunContext>, partition: usize, mut rng: Chance) {
     let client = client(&context, &mut rng);
     while context.is(Phase::Load) {
@@ -65,7 +67,7 @@ pub(super) async fn write(context: Arc<RunContext>, partition: usize, mut rng: C
             Err(error) => {
                 return context.report_anomaly(
                     Kind::Refused,
-                    "a producer of our own protocol",
+                    "a native producer",
                     error.to_string(),
                 );
             }
@@ -79,7 +81,7 @@ struct Writer<'a> {
     id: u32,
     producer: Producer,
     next_number: u32,
-    /// Records without an ack, in their order.
+    /// Unacknowledged records, in send order.
     open: VecDeque<(u32, Delivery)>,
 }
 
@@ -92,7 +94,7 @@ impl<'a> Writer<'a> {
         Writer { context, partition, id, producer, next_number: 0, open: VecDeque::new() }
     }
 
-    /// Writes so many bursts and waits for their acks; now and then it goes without waiting.
+    /// Writes `bursts` bursts and waits for their acks. Sometimes it exits without waiting.
     async fn run(mut self, mut bursts: usize, rng: &mut Chance) {
         let (mut next_burst, mut phase) = (Instant::now(), self.context.phase.subscribe());
         loop {
@@ -138,14 +140,14 @@ impl<'a> Writer<'a> {
                 self.context.record(Event::Acked { writer, numbers: number..number + 1, offset });
                 true
             }
-            // Kafka's producers try again by themselves; ours leave it to whoever sent it.
+            // Kafka producers retry on a full disk. The native producer returns the error to the caller.
             Err(error) if error.code == Code::DiskFull => {
                 self.context.record(Event::Refused { writer: self.id, number });
                 true
             }
             Err(error) => {
                 let what =
-                    format!("writer {} of our own protocol is told for record {number}: {error}", self.id);
+                    format!("native writer {} got an error for record {number}: {error}", self.id);
                 self.context.report_anomaly(Kind::Refused, &place, what);
                 false
             }
@@ -153,7 +155,7 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Reads all partitions from their first records on, until all is written and read.
+/// Reads all partitions from the start until everything is written and read.
 pub(super) async fn read(context: Arc<RunContext>, mut rng: Chance) {
     let by = Reader::Subscriber;
     let settings = SubscriberSettings { out_of_range: OutOfRange::Error, ..SubscriberSettings::default() };

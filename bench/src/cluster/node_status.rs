@@ -1,4 +1,4 @@
-//! What the nodes say of themselves and each other: whose disk is full, and who lacks what the others have.
+//! A node's health, derived from the status of all nodes: whether its disk is full and whether it lags.
 
 use flumen_client::blocking::RawConnection;
 use flumen_model::ShardId;
@@ -7,22 +7,22 @@ use flumen_wire::StatusRequest;
 use serde_json::Value;
 use std::net::SocketAddr;
 
-/// Entries that a replica may lack under load without being behind: what is under way in half a second.
+/// Entries that a replica may lack under load without counting as lagging: half a second's worth.
 const IN_FLIGHT_ENTRIES: u64 = 100;
 
-/// One node, by its own word and that of the leaders.
+/// The status of one node, according to itself and to the leaders.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct NodeStatus {
-    /// It takes no records for want of room.
+    /// It rejects writes because its disk is full.
     pub(super) is_full: bool,
-    /// It lacks records that others have.
+    /// It lacks records that other nodes have.
     pub(super) is_behind: bool,
-    /// It fetches them from their segments.
+    /// It is backfilling them from the other nodes' segments.
     pub(super) is_catching_up: bool,
 }
 
 impl NodeStatus {
-    /// Asks all nodes about one of them, by its place from 0.
+    /// Queries all nodes about the node with index `node`.
     pub(super) fn fetch(nodes: &[SocketAddr], node: usize) -> Result<NodeStatus> {
         let mut status = NodeStatus::default();
         for (at, address) in nodes.iter().enumerate() {
@@ -31,7 +31,7 @@ impl NodeStatus {
         Ok(status)
     }
 
-    /// Adds what a shard of the node `by` says.
+    /// Merges the status that one shard of node `by` reported.
     fn add(&mut self, shard: &Value, by: usize, node: usize) {
         let number = |value: &Value| value.as_u64().unwrap_or(0);
         let cluster = &shard["cluster"];
@@ -51,7 +51,7 @@ pub(super) fn shards(address: SocketAddr) -> Result<Vec<Value>> {
         let mut connection = RawConnection::connect(address, Some(ShardId(shard)))?;
         let said = connection.call(&StatusRequest {})?.json;
         let read = serde_json::from_str(&said);
-        let read = read.map_err(|_| Error::new(Code::InvalidRequest, "a node's state is no JSON"));
+        let read = read.map_err(|_| Error::new(Code::InvalidRequest, "a node's status is not valid JSON"));
         Ok((connection.hello().shards, read?))
     };
     let (shards, first) = shard(0)?;
@@ -65,7 +65,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_node_is_full_by_its_own_word_and_behind_by_anybodys() {
+    fn only_the_node_reports_its_full_disk_but_any_node_reports_its_lag() {
         let said = |by, state| {
             let mut status = NodeStatus::default();
             status.add(&state, by, 1);

@@ -1,5 +1,5 @@
-//! A consumer group that commits how far its reader has come, asks for it again, and asks the leaders where their logs
-//! end. None of these may ever run back, whichever node answers.
+//! A consumer group client that commits the reader's offset, fetches it back, and queries the log end
+//! offsets. None of these may go backward, whichever node responds.
 
 use super::chance::Chance;
 use super::checker::{Event, Reader};
@@ -21,7 +21,7 @@ use tokio::time::sleep;
 
 const GROUP: StrBytes = StrBytes::from_static_str("readers");
 const RETRY_DELAY: Duration = Duration::from_millis(20);
-/// The time that stands for the end of a log.
+/// The ListOffsets timestamp that requests the log end offset.
 const LATEST: i64 = -1;
 
 struct Member {
@@ -30,14 +30,15 @@ struct Member {
     coordinator: Option<usize>,
 }
 
-/// Commits and asks until the load is over.
+/// Commits and verifies offsets until the load is over.
 pub(super) async fn commit_loop(context: Arc<RunContext>, mut rng: Chance) {
     let mut member =
         Member { links: Links::new(&context.nodes), context: context.clone(), coordinator: None };
     for partition in (0..context.partitions.len()).cycle() {
         let position = context.checker().position(Reader::Tail, partition);
         context.record(Event::Committing { partition, position });
-        // The same again until it is kept: a position that was left in doubt could come true behind a later one.
+        // Retry the same commit until it succeeds, because a commit with an unknown outcome could be applied
+        // after a later one.
         while !member.commit(partition, position, &mut rng).await {
             if !context.is(Phase::Load) {
                 return;
@@ -87,7 +88,7 @@ impl Member {
         let response = self.check_response(node, response).filter(|response| response.error_code == 0);
         let returned = response.and_then(|response| {
             let part = response.topics.first().and_then(|topic| topic.partitions.first());
-            // Without a position there is -1: all the way back.
+            // A missing committed offset is -1, which counts as a reset to 0.
             part.filter(|part| part.error_code == 0).map(|part| part.committed_offset.max(0) as u64)
         });
         self.keep_coordinator_if(returned.is_some());
@@ -106,7 +107,7 @@ impl Member {
         (part.error_code == 0).then_some(part.offset.max(0) as u64)
     }
 
-    /// The node that coordinates the group, by the word of any.
+    /// Finds the group coordinator through a random node.
     async fn find_coordinator(&mut self, rng: &mut Chance) -> Option<usize> {
         if self.coordinator.is_none() {
             let node = rng.below(self.context.nodes.len());
@@ -120,7 +121,7 @@ impl Member {
         self.coordinator
     }
 
-    /// Whoever is not served looks for the coordinator again.
+    /// Forgets the coordinator after a failed request, so that the next request looks it up again.
     fn keep_coordinator_if(&mut self, is_served: bool) -> bool {
         if !is_served {
             self.coordinator = None;

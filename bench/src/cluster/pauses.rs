@@ -1,6 +1,7 @@
-//! For how long writes stopped: the longest wait for an ack in any partition, while a majority of the nodes was there. Pure.
+//! Write unavailability: the longest gap between acks in each partition while a majority of the nodes was
+//! running. Does no I/O.
 
-/// Acks by partition.
+/// The ack times of each partition.
 #[derive(Debug)]
 pub(super) struct Pauses {
     last_ack_ms: Vec<u32>,
@@ -13,25 +14,26 @@ impl Pauses {
         Pauses { last_ack_ms: vec![0; partitions], longest_ms: vec![0; partitions], counted_from_ms: 0 }
     }
 
-    /// An ack came.
+    /// Records an ack.
     pub(super) fn acked(&mut self, partition: usize, now_ms: u32) {
         let last = std::mem::replace(&mut self.last_ack_ms[partition], now_ms);
         let pause = now_ms.saturating_sub(last.max(self.counted_from_ms));
         self.longest_ms[partition] = self.longest_ms[partition].max(pause);
     }
 
-    /// Only from here on a silence counts: what was too few nodes is a majority again, or a leader dies now.
+    /// Counts gaps only from `now_ms` on, because a majority has just returned or a leader is about to be
+    /// killed.
     pub(super) fn count_from(&mut self, now_ms: u32) {
         self.counted_from_ms = now_ms;
     }
 
-    /// By partition, the longest silence that ended since this was asked last.
+    /// For each partition, the longest gap that ended since the last call.
     pub(super) fn take_each(&mut self) -> Vec<u32> {
         let none = vec![0; self.longest_ms.len()];
         std::mem::replace(&mut self.longest_ms, none)
     }
 
-    /// The longest of them all.
+    /// The longest gap of any partition since the last call.
     pub(super) fn take_longest(&mut self) -> u32 {
         self.take_each().into_iter().max().unwrap_or(0)
     }
@@ -48,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_silence_of_any_partition_counts_while_a_majority_is_there() {
+    fn the_longest_gap_counts_only_while_a_majority_runs() {
         let mut pauses = Pauses::new(2);
         (100..=200).step_by(10).for_each(|now| pauses.acked(0, now));
         pauses.acked(1, 200);
@@ -58,7 +60,7 @@ mod tests {
         assert_eq!(pauses.silent_since(1200).collect::<Vec<_>>(), [0]);
         pauses.acked(0, 1250);
         assert_eq!((pauses.silent_since(1200).count(), pauses.take_each()), (0, vec![1040, 1100]));
-        // Two of three are gone from 1300 to 5000.
+        // Two of three nodes are down from 1300 to 5000.
         pauses.count_from(5000);
         pauses.acked(0, 5400);
         assert_eq!((pauses.take_longest(), pauses.take_longest()), (400, 0));

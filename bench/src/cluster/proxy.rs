@@ -1,6 +1,7 @@
-//! The ways between the nodes, each of which can be cut: peers reach a node through a proxy of the bench's, which knows by
-//! the greeting who calls (`net/peers/FORMAT.md`). What is on a cut way waits and arrives later, as over a network that
-//! loses packets. On a thread of its own, so that nothing else slows the nodes down.
+//! TCP proxies between the nodes, for network partitions. Peers connect to a node through its proxy, which
+//! identifies the caller from the greeting (`net/peers/FORMAT.md`). Data on a blocked link is delayed rather
+//! than dropped, as with TCP over packet loss. The proxies run on their own thread so that other work does
+//! not slow the nodes.
 
 use crate::error::failed;
 use flumen_model::error::Result;
@@ -16,31 +17,32 @@ use tokio::runtime::Builder;
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
-/// What a caller says first, and where its node's number stands in it.
+/// The size of the caller's greeting, and the offset of the node id in it.
 const GREETING_BYTES: usize = 112;
 const NODE_AT: usize = 64;
 const PIECE_BYTES: usize = 64 * 1024;
-/// How often it is looked whether a node that has ended is back.
+/// How often a proxy checks whether its node is listening again.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Ways that are cut: from a node, to a node, both by their places from 0.
+/// Blocked links as (from, to) node indexes.
 type Cuts = Vec<(usize, usize)>;
 
-/// How the ways are now.
+/// The current faults of the links.
 #[derive(Clone, Debug, Default)]
 struct State {
     cuts: Cuts,
-    /// What this node says is so much late, a piece at a time: as if each durable write took it so much longer.
+    /// A node whose outgoing data is delayed, chunk by chunk, as if each of its durable writes took that much
+    /// longer.
     late: Option<(usize, Duration)>,
 }
 
-/// All ways. The proxies end with this.
+/// Handle to all proxies. Dropping it stops them.
 pub(super) struct PeerProxies(watch::Sender<State>);
 
 impl PeerProxies {
-    /// Opens the way to each node: where its peers call, and where it listens.
+    /// Starts one proxy per node, given the proxy's listener and the node's peer address.
     pub(super) fn open(listeners: Vec<(std::net::TcpListener, SocketAddr)>) -> Result<PeerProxies> {
-        let at = |error| failed("the nodes cannot be connected", error);
+        let at = |error| failed("failed to start the peer proxies", error);
         let (proxies, state) = watch::channel(State::default());
         listeners.iter().try_for_each(|(listener, _)| listener.set_nonblocking(true)).map_err(at)?;
         let runtime = Builder::new_current_thread().enable_all().build().map_err(at)?;
@@ -57,12 +59,12 @@ impl PeerProxies {
         Ok(PeerProxies(proxies))
     }
 
-    /// Cuts these ways, and no others.
+    /// Blocks exactly these links.
     pub(super) fn cut(&self, cuts: Cuts) {
         self.0.send_modify(|state| state.cuts = cuts);
     }
 
-    /// Has a node be late with all that it says, and no other.
+    /// Delays all data from one node, or from none.
     pub(super) fn slow_down(&self, late: Option<(usize, Duration)>) {
         self.0.send_modify(|state| state.late = late);
     }
@@ -79,13 +81,14 @@ async fn accept_loop(
     loop {
         tokio::select! {
             accepted = listener.accept() => {
-                // A caller that is gone already is no reason to end.
+                // A failed accept does not stop the proxy.
                 if let Ok((caller, _)) = accepted {
                     tokio::spawn(proxy_connection(caller, (node, listens), proxies.clone(), gone.clone()));
                 }
             }
             () = gone.notified() => {
-                // Where a process has ended nothing listens, and its peers go by that.
+                // Peers detect a dead process by refused connections, so stop listening while the node is
+                // down.
                 drop(listener);
                 listener = when_back(at, listens).await;
             }
@@ -93,7 +96,7 @@ async fn accept_loop(
     }
 }
 
-/// The door to a node, as soon as that listens again.
+/// Waits until the node listens again, then rebinds the proxy's listener.
 async fn when_back(at: SocketAddr, listens: SocketAddr) -> TcpListener {
     loop {
         if TcpStream::connect(listens).await.is_ok()
@@ -114,9 +117,9 @@ async fn proxy_connection(
     let mut greeting = [0; GREETING_BYTES];
     caller.read_exact(&mut greeting).await?;
     let number = greeting[NODE_AT..].first_chunk().map_or(0, |number| u32::from_le_bytes(*number));
-    // Whoever has no number yet is on no way that could be cut.
+    // A caller without a node id matches no blocked link.
     let from = (number as usize).wrapping_sub(1);
-    // Without a way back there is no connection either.
+    // Opening a connection needs both directions.
     wait_until_open(&mut proxies, from, to).await?;
     wait_until_open(&mut proxies, to, from).await?;
     let called = TcpStream::connect(listens).await;
@@ -131,7 +134,7 @@ async fn proxy_connection(
     }
 }
 
-/// Passes on what one side says, until it hangs up.
+/// Forwards one direction of a connection until it closes.
 async fn forward(
     mut source: OwnedReadHalf,
     mut destination: OwnedWriteHalf,
@@ -165,11 +168,11 @@ mod tests {
     use std::io::{Read, Write};
     use std::time::Instant;
 
-    /// Node 1 calls node 2; gives both ends.
+    /// Connects node 1 to node 2 and returns both ends.
     fn connected() -> (PeerProxies, std::net::TcpStream, std::net::TcpStream) {
         let (listener, node) = (address::listen().unwrap(), address::listen().unwrap());
         let at = listener.local_addr().unwrap();
-        // Nobody calls node 1.
+        // Node 1 receives no connections.
         let nobody = address::listen().unwrap();
         let proxies = PeerProxies::open(vec![(nobody, at), (listener, node.local_addr().unwrap())]).unwrap();
         let mut caller = std::net::TcpStream::connect(at).unwrap();
@@ -187,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_way_holds_back_what_is_said_until_it_is_open_and_the_other_way_goes_on() {
+    fn a_blocked_link_delays_data_in_one_direction_only() {
         let (proxies, mut caller, mut called) = connected();
         proxies.cut(vec![(0, 1)]);
         caller.write_all(b"hello").unwrap();
@@ -196,7 +199,7 @@ mod tests {
         caller.read_exact(&mut heard).unwrap();
         assert_eq!(&heard, b"there");
         called.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
-        assert!(called.read_exact(&mut heard).is_err(), "the way is cut");
+        assert!(called.read_exact(&mut heard).is_err(), "the link is blocked");
         called.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
         proxies.cut(Vec::new());
         called.read_exact(&mut heard).unwrap();
@@ -204,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_slow_node_says_is_late_and_what_it_hears_is_not() {
+    fn a_slow_node_delays_only_its_outgoing_data() {
         const LATE: Duration = Duration::from_millis(50);
         let (proxies, mut caller, mut called) = connected();
         proxies.slow_down(Some((0, LATE)));
@@ -220,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_listens_where_a_node_has_ended_until_it_is_back() {
+    fn the_proxy_refuses_connections_while_its_node_is_down() {
         let (listener, node) = (address::listen().unwrap(), address::listen().unwrap());
         let (at, listens) = (listener.local_addr().unwrap(), node.local_addr().unwrap());
         let _proxies = PeerProxies::open(vec![(listener, listens)]).unwrap();
@@ -243,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_hangs_up_is_gone_for_the_other_side_too() {
+    fn a_close_is_forwarded() {
         let (_proxies, caller, mut called) = connected();
         drop(caller);
         called.set_read_timeout(None).unwrap();

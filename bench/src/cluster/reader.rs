@@ -1,4 +1,5 @@
-//! Readers: each takes a partition from its first record on, from whoever leads it, and tells the checker every record.
+//! Kafka consumers for a cluster run. Each reads one partition from the start, follows its leader, and
+//! reports every record to the checker.
 
 use super::checker::{Event, Reader};
 use super::context::{Phase, RunContext};
@@ -17,7 +18,7 @@ use tokio::time::{sleep, timeout};
 
 const WAIT_MS: i32 = 200;
 const FETCH_BYTES: i32 = 1 << 20;
-/// A node that says nothing for so long is asked again over another connection.
+/// After this long without a response, the fetch is retried on a new connection.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 const OFFSET_OUT_OF_RANGE: i16 = 1;
@@ -47,7 +48,7 @@ fn is_at_end(context: &RunContext, partition: usize, by: Reader) -> bool {
         || (context.is(Phase::Read) && checker.position(by, partition) >= checker.end(partition))
 }
 
-/// Ends when the node refuses, and when another one leads.
+/// Fetches from one node until it returns an error or leadership changes.
 async fn fetch_from(
     context: &RunContext,
     mut link: Link,
@@ -57,7 +58,7 @@ async fn fetch_from(
     let place = context.partitions[partition];
     while !is_at_end(context, partition, by) && context.leader(partition) == Some(node) {
         let from = context.checker().position(by, partition);
-        // No epoch is named: an old leader has to know by itself that it is one.
+        // Send no leader epoch, so that a deposed leader has to detect that by itself.
         let part = FetchPartition::default()
             .with_partition(place.number)
             .with_fetch_offset(from as i64)
@@ -93,7 +94,7 @@ async fn fetch_from(
     Ok(())
 }
 
-/// Tells the checker of the records from an offset on. A batch may begin before it.
+/// Reports the records at or after `from` to the checker. The first batch may start earlier.
 pub(super) fn record_batches(
     context: &RunContext,
     (partition, by): (usize, Reader),
@@ -117,7 +118,7 @@ pub(super) fn record_batches(
             }
         }
         if next < batch.next_offset().0 {
-            let what = format!("the batch at offset {} is damaged", batch.base_offset());
+            let what = format!("the batch at offset {} is corrupt", batch.base_offset());
             checker.report_anomaly(now, Kind::Nonsense, &context.partitions[partition].name(), what);
         }
     }

@@ -1,10 +1,10 @@
-//! What a record of this bench says of itself: who wrote it, its number, and a checksum over all of it. Pure.
+//! The self-describing payload of a benchmark record: its writer, its number and a checksum. Does no I/O.
 
-/// Bytes in front of the filling: writer and number.
+/// Bytes before the padding: writer and number.
 const HEAD_BYTES: usize = 8;
 const CHECKSUM_BYTES: usize = 4;
 
-/// A record's name: its writer, and its number among those of this writer.
+/// A record's identity: its writer, and its sequence number within that writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct RecordId {
     pub(super) writer: u32,
@@ -12,7 +12,7 @@ pub(super) struct RecordId {
 }
 
 impl RecordId {
-    /// The value of the record, with so many bytes of filling.
+    /// Encodes the record's value, with `filling_bytes` of padding.
     pub(super) fn value(self, filling_bytes: usize) -> Vec<u8> {
         let mut value = Vec::with_capacity(HEAD_BYTES + filling_bytes + CHECKSUM_BYTES);
         value.extend_from_slice(&self.writer.to_le_bytes());
@@ -23,7 +23,7 @@ impl RecordId {
         value
     }
 
-    /// The name of a record that was read; none when nobody here can have written it so.
+    /// Decodes a record's value. Returns `None` if the benchmark cannot have written it.
     pub(super) fn read(value: &[u8]) -> Option<RecordId> {
         let (content, checksum) = value.split_last_chunk::<CHECKSUM_BYTES>()?;
         let (writer, rest) = content.split_first_chunk::<4>()?;
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_is_known_by_its_value_and_any_changed_bit_makes_it_a_strangers() {
+    fn any_flipped_bit_invalidates_a_record() {
         let mark = RecordId { writer: 3, number: 70_000 };
         let value = mark.value(5);
         assert_eq!(RecordId::read(&value), Some(mark));

@@ -1,5 +1,6 @@
-//! Two releases in one cluster: nodes end as they are told to, and come back over the same directories with the other program.
-//! Nothing is asked for here that the earlier one cannot read, so there is a way back until it is closed by an order.
+//! Mixed-version faults: nodes stop with SIGTERM and restart on the same directories with the other release's
+//! binary. The load uses no feature that the earlier release lacks, so downgrades work until the cluster is
+//! finalized.
 
 use super::NODES;
 use super::faults::FaultInjector;
@@ -11,12 +12,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// What a node runs.
+/// The release that a node runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Release {
-    /// The program of an earlier release.
+    /// The binary of an earlier release.
     Earlier,
-    /// This program.
+    /// This binary.
     Current,
 }
 
@@ -24,17 +25,17 @@ impl Release {
     fn name(self) -> &'static str {
         match self {
             Release::Earlier => "the earlier release",
-            Release::Current => "today's release",
+            Release::Current => "the current release",
         }
     }
 }
 
-/// The program of an earlier release, as a path that is no command of the shell's.
+/// Canonicalizes the path of an earlier release's binary, so that it is not looked up in `PATH`.
 pub(super) fn program(file: &Path) -> Result<PathBuf> {
-    fs::canonicalize(file).map_err(|error| failed(format!("there is no program {}", file.display()), error))
+    fs::canonicalize(file).map_err(|error| failed(format!("failed to find the binary {}", file.display()), error))
 }
 
-/// The same command for another program: it has had these words since it first formed clusters.
+/// The same command with another binary. The arguments must be ones that every release with clusters accepts.
 pub(super) fn with_program(program: &Path, command: &Command) -> Command {
     let mut other = Command::new(program);
     other.args(command.get_args());
@@ -42,13 +43,13 @@ pub(super) fn with_program(program: &Path, command: &Command) -> Command {
 }
 
 impl FaultInjector {
-    /// All nodes go from the earlier release to today's, one after the other. The first one goes back once, and while both
-    /// releases are there any node is killed.
+    /// Does a rolling upgrade. The first node is rolled back once, and a random node is killed while both
+    /// releases are running.
     pub(super) fn upgrade(&mut self, down: Duration) -> Result<String> {
         let order = self.rng.shuffled((0..NODES).collect());
         let [first, second, third] = order[..] else { unreachable!("there are three nodes") };
         for node in order {
-            // After another such round.
+            // Undo a previous upgrade round.
             self.change(node, Release::Earlier)?;
         }
         self.change(first, Release::Current)?;
@@ -60,13 +61,14 @@ impl FaultInjector {
         self.change(first, Release::Current)?;
         self.change(third, Release::Current)?;
         Ok(format!(
-            "all nodes were upgraded, one after the other; node {} went back once, and node {} was killed between",
+            "rolling upgrade of all nodes; node {} was rolled back once, and node {} was killed in between",
             first + 1,
             killed + 1
         ))
     }
 
-    /// While a node of the earlier release is there, nothing is turned on that it cannot read. Then everything is, and it is refused.
+    /// Checks that finalization is rejected while a node runs the earlier release, and that the earlier
+    /// release cannot start after finalization.
     pub(super) fn finalize(&mut self) -> Result<String> {
         (1..NODES).try_for_each(|node| self.change(node, Release::Current))?;
         self.change(0, Release::Earlier)?;
@@ -84,14 +86,15 @@ impl FaultInjector {
         self.fleet.set_release(0, Release::Earlier);
         match (is_held, self.start(&[0])) {
             (false, started) => {
-                started.map(|()| "the cluster was finalized: both releases read the same".to_owned())
+                started.map(|()| "the cluster was finalized; both releases support the same features".to_owned())
             }
             (true, Ok(())) => {
-                Err(Error::new(Code::Closed, "the earlier release opens a directory that was finalized"))
+                Err(Error::new(Code::Closed, "the earlier release opened a finalized directory"))
             }
             (true, Err(_)) => {
                 self.change(0, Release::Current)?;
-                Ok("finalize was refused beside the earlier release and granted without it, which is refused since".to_owned())
+                Ok("finalize was rejected while the earlier release ran and succeeded afterwards; the \
+                     earlier release no longer starts".to_owned())
             }
         }
     }
@@ -101,7 +104,7 @@ impl FaultInjector {
             return Ok(());
         }
         self.context.log_action(format!(
-            "SIGTERM for node {}, which comes back with {}",
+            "SIGTERM for node {}, which restarts with {}",
             node + 1,
             to.name()
         ));
@@ -118,7 +121,7 @@ mod tests {
     use std::ffi::OsStr;
 
     #[test]
-    fn another_program_is_started_with_the_same_words() {
+    fn another_binary_gets_the_same_arguments() {
         let mut today = Command::new("/today/flumen");
         today.args(["start", "--form", "1=a:1"]);
         let earlier = with_program(Path::new("/earlier/flumen"), &today);

@@ -1,5 +1,5 @@
-//! What came of a run: its faults with how long writes stopped after each, and its anomalies with the evidence. Its field
-//! names are read by other programs: they must never change meaning.
+//! The report of a cluster run: its faults, how long writes stopped after each, and its anomalies with
+//! evidence. Other programs read the JSON field names, so their meaning must never change.
 
 use super::context::RunContext;
 use super::findings::Anomaly;
@@ -14,7 +14,7 @@ use std::fmt::Write;
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// What was done to the nodes so shortly before or after an anomaly may have to do with it.
+/// Actions within this time of an anomaly are shown as its possible causes.
 const AROUND_MS: u32 = 5000;
 
 /// One fault.
@@ -24,7 +24,7 @@ pub struct Round {
     pub at_ms: u32,
     /// Its name.
     pub fault: &'static str,
-    /// What was done to whom.
+    /// A description of the fault and the affected nodes.
     pub what: String,
     /// The longest time without an ack in any partition while a majority of nodes ran.
     pub stopped_ms: u32,
@@ -38,10 +38,10 @@ impl Round {
     }
 }
 
-/// How long writes stopped after the faults of a kind.
+/// How long writes stopped after the faults of one kind.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Stopped {
-    /// How many there were.
+    /// The number of such faults.
     pub rounds: usize,
     /// The median.
     pub median_ms: f64,
@@ -56,9 +56,9 @@ pub struct Report {
     pub bench: &'static str,
     /// When it started: `2026-11-22T08:15:00Z`.
     pub started: String,
-    /// Draws the same faults and moments again.
+    /// The seed that reproduces the faults and their timing.
     pub seed: u64,
-    /// Faults that this machine does not let be tried, and why.
+    /// Faults that were skipped on this machine, with the reasons.
     pub left_out: Vec<String>,
     /// The faults in their order.
     pub rounds: Vec<Round>,
@@ -66,25 +66,25 @@ pub struct Report {
     pub stopped: BTreeMap<&'static str, Stopped>,
     /// Records that were acked.
     pub records_acked: u64,
-    /// Positions that a consumer group committed.
+    /// Offset commits that succeeded.
     pub positions_committed: u64,
-    /// All anomalies; the first of them follow.
+    /// The total number of anomalies.
     pub anomalies: u64,
-    /// The first anomalies with what there is to say about them.
+    /// The first anomalies, with their evidence.
     pub evidence: Vec<Evidence>,
-    /// Where directories and logs of the nodes were left, if there is something to look at.
+    /// Where the nodes' directories and logs were kept, if there were anomalies.
     pub kept: Option<PathBuf>,
     /// The machine.
     pub machine: MachineInfo,
 }
 
-/// An anomaly, and what was done to the nodes around that time.
+/// An anomaly, and the actions on the nodes around that time.
 #[derive(Clone, Debug, Serialize)]
 pub struct Evidence {
     /// The anomaly.
     #[serde(flatten)]
     pub anomaly: Anomaly,
-    /// Times in milliseconds of the run, with what was done.
+    /// The actions, each with its time in milliseconds into the run.
     pub around: Vec<(u32, String)>,
 }
 
@@ -107,7 +107,7 @@ impl Report {
         }
     }
 
-    /// Takes what the checker found.
+    /// Fills in the checker's results.
     pub(super) fn judge(&mut self, context: &RunContext) {
         for round in &self.rounds {
             let same = self.rounds.iter().filter(|one| one.fault == round.fault);
@@ -129,7 +129,7 @@ impl Report {
         self.evidence = checker.findings().kept().iter().map(evidence).collect();
     }
 
-    /// Whether every promise was kept.
+    /// Whether the run had no anomalies.
     pub fn is_clean(&self) -> bool {
         self.anomalies == 0
     }

@@ -1,5 +1,5 @@
-//! Who leads which partition: what the nodes say, as soon as they say it. A client that follows this notices a new leader
-//! even while the old one neither answers nor hangs up.
+//! Partition leaders, tracked by polling every node for metadata. A client that follows them notices a new
+//! leader even while the old one neither responds nor closes its connection.
 
 use super::context::{Phase, RunContext};
 use super::link::Links;
@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// How often each node is asked.
+/// How often each node is polled.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The leaders, by partition, and how many nodes each node names.
+/// The leader of each partition, and the number of brokers that each node lists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Routes {
     leaders: Vec<Option<Leader>>,
@@ -42,12 +42,12 @@ impl Routes {
         self.leaders.iter().all(Option::is_some)
     }
 
-    /// A node that does not name all nodes to its clients.
+    /// A running node whose metadata does not list all running nodes.
     pub(super) fn node_with_stale_brokers(&self, running: &[usize]) -> Option<usize> {
         running.iter().copied().find(|node| self.named[*node] < running.len())
     }
 
-    /// Takes what a node says; an older epoch than what is known is old news. Tells whether anything is new.
+    /// Applies a node's metadata, ignoring leaders with an older epoch. Returns whether anything changed.
     fn update(&mut self, context: &RunContext, node: usize, response: &MetadataResponse) -> bool {
         let address = |id| {
             let broker = response.brokers.iter().find(|broker| broker.node_id == id)?;
@@ -77,7 +77,7 @@ impl Routes {
     }
 }
 
-/// The question who leads the partitions of topics.
+/// Builds the Metadata request for these topics.
 fn metadata_request(topics: impl Iterator<Item = &'static str>) -> MetadataRequest {
     let named =
         |topic| MetadataRequestTopic::default().with_name(Some(TopicName(StrBytes::from_static_str(topic))));
@@ -85,16 +85,16 @@ fn metadata_request(topics: impl Iterator<Item = &'static str>) -> MetadataReque
     request.with_allow_auto_topic_creation(false)
 }
 
-/// The node that leads a topic's first partition, by the word of any; none while nobody does.
+/// The leader of a topic's first partition according to the first node, if it has one.
 pub(super) async fn leader_of(links: &mut Links, topic: &'static str) -> io::Result<Option<usize>> {
     let request = metadata_request(std::iter::once(topic));
     let response: MetadataResponse = links.call(0, Api::Metadata, &request).await?;
     let first = response.topics.first().and_then(|topic| topic.partitions.first());
-    // A node's number is its broker's.
+    // A node's broker id is its node id.
     Ok(first.and_then(|first| usize::try_from(first.leader_id.0 - 1).ok()))
 }
 
-/// Asks a node again and again, until the run is over.
+/// Polls one node until the run is over.
 pub(super) async fn follow(context: Arc<RunContext>, node: usize) {
     let request = metadata_request(context.workload.topics.iter().map(|(topic, _)| *topic));
     let mut links = Links::new(&context.nodes);

@@ -1,5 +1,5 @@
-//! A disk for one node that can be filled: a filesystem in a file, mounted where nobody but this program and its nodes sees
-//! it. With the last of them the mount is gone, however they end. Needs root and mkfs.ext4.
+//! A disk for one node that can be filled: a loop-mounted ext4 image in a private mount namespace. The mount
+//! disappears with the last process that uses it, however that exits. Needs root and mkfs.ext4.
 
 use crate::error::failed;
 use crate::sys;
@@ -9,27 +9,28 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// More than a day's run writes. The file has holes: what nobody writes takes no room.
+/// More than a day-long run writes. The image is sparse, so unwritten blocks take no space.
 const DISK_BYTES: u64 = 16 << 30;
-/// The ballast is made in pieces of at most this.
+/// The ballast file is allocated in pieces of at most this size.
 const PIECE_BYTES: u64 = 1 << 30;
 const BLOCK_BYTES: u64 = 4096;
 
-/// See the head of this file. Only what is started after it, by the thread that made it, sees it.
+/// A mounted disk image. It is visible only to the thread that mounted it, and to what that thread starts
+/// afterwards.
 pub(super) struct SmallDisk {
     at: PathBuf,
-    /// The node that lives there.
+    /// The node that uses the disk.
     pub(super) node: usize,
 }
 
 impl SmallDisk {
-    /// Makes a node's disk, mounted where the node keeps its data.
+    /// Creates the disk and mounts it at the node's data directory.
     pub(super) fn mount(at: &Path, node: usize) -> Result<SmallDisk> {
         let image = at.with_extension("ext4");
         let made = File::create_new(&image).and_then(|file| file.set_len(DISK_BYTES));
-        made.and_then(|()| fs::create_dir(at)).map_err(|error| failed("no file for a small disk", error))?;
-        sys::unshare_mounts().map_err(|error| failed("mounting a small disk takes root", error))?;
-        // What is mounted here shall not show elsewhere.
+        made.and_then(|()| fs::create_dir(at)).map_err(|error| failed("failed to create the disk image", error))?;
+        sys::unshare_mounts().map_err(|error| failed("failed to create a mount namespace, which needs root", error))?;
+        // Keep these mounts from propagating to other namespaces.
         run("mount", &["--make-rprivate".as_ref(), "/".as_ref()])?;
         run("mkfs.ext4", &["-q".as_ref(), "-m0".as_ref(), "-Tlargefile".as_ref(), image.as_ref()])?;
         run("mount", &["-o".as_ref(), "loop".as_ref(), image.as_ref(), at.as_ref()])?;
@@ -40,9 +41,9 @@ impl SmallDisk {
         self.at.join(".ballast")
     }
 
-    /// Takes every block that is left.
+    /// Allocates all remaining blocks.
     pub(super) fn fill(&self) -> Result<()> {
-        let at = |error| failed("the small disk cannot be filled", error);
+        let at = |error| failed("failed to fill the small disk", error);
         let file = File::create(self.ballast()).map_err(at)?;
         let (mut end, mut piece) = (0, PIECE_BYTES);
         while piece >= BLOCK_BYTES {
@@ -55,22 +56,22 @@ impl SmallDisk {
         Ok(())
     }
 
-    /// Gives the room back.
+    /// Frees the space again.
     pub(super) fn free(&self) -> Result<()> {
-        fs::remove_file(self.ballast()).map_err(|error| failed("the small disk cannot be emptied", error))
+        fs::remove_file(self.ballast()).map_err(|error| failed("failed to free the small disk", error))
     }
 }
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // What cannot be taken down now goes with this program.
+        // If this fails, the mount disappears when the process exits.
         let _ = run("umount", &[self.at.as_ref()]);
     }
 }
 
 fn run(program: &str, words: &[&OsStr]) -> Result<()> {
     let output = Command::new(program).args(words).stdin(Stdio::null()).output();
-    let output = output.map_err(|error| failed(format!("{program} cannot be started"), error))?;
+    let output = output.map_err(|error| failed(format!("failed to start {program}"), error))?;
     match output.status.success() {
         true => Ok(()),
         false => {

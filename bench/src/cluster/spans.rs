@@ -1,4 +1,4 @@
-//! A set of numbers as the few ranges that it usually is. Pure.
+//! A set of numbers stored as ranges, of which there are usually few.
 
 use std::ops::Range;
 
@@ -28,18 +28,18 @@ impl Spans {
         self.0.get(at).is_some_and(|one| one.start <= number)
     }
 
-    /// Behind the highest number.
+    /// One past the highest number.
     pub(super) fn end(&self) -> u32 {
         self.0.last().map_or(0, |last| last.end)
     }
 
-    /// What lies within `all` of these numbers.
+    /// The ranges of the set that intersect `all`, clipped to it.
     pub(super) fn within(&self, all: Range<u32>) -> impl Iterator<Item = Range<u32>> {
         let cut = move |one: &Range<u32>| one.start.max(all.start)..one.end.min(all.end);
         self.0.iter().map(cut).filter(|one| !one.is_empty())
     }
 
-    /// What is missing of `0..end`.
+    /// The ranges of `0..end` that are not in the set.
     pub(super) fn gaps(&self, end: u32) -> Vec<Range<u32>> {
         let starts = std::iter::once(0).chain(self.0.iter().map(|one| one.end));
         let ends = self.0.iter().map(|one| one.start).chain([end]);

@@ -1,5 +1,5 @@
-//! Three nodes as one subject of a load, which goes to whoever leads its topic. The leader has the server's CPU for itself; its
-//! followers share the client's, as those of the floor do.
+//! A three-node cluster as a benchmark subject. Each load goes to the leader of its topic. The leader has the
+//! server's CPU to itself, and the followers share the client's CPU, as in the replicated baseline.
 
 use super::fleet::Fleet;
 use super::link::Links;
@@ -25,35 +25,35 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::runtime::Builder;
 
-/// A leader is known soon, unless the machine has much else to do.
+/// Generous, because a busy machine can delay an election.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// What a move that was taken back has copied must be gone before the next part.
+/// Time for the data of a cancelled reassignment to be deleted before the next part.
 const DELETED_WITHIN: Duration = Duration::from_secs(1);
 
-/// What there is beside the three.
+/// What the cluster has in addition to its three nodes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Setup {
     Plain,
-    /// Ways between them that can be slowed.
+    /// Proxies between the nodes that can add latency.
     WithProxies,
-    /// A node that has joined.
+    /// A fourth node that has joined.
     WithFourth,
 }
 
-/// See the head of this file.
+/// A running three-node cluster.
 pub(crate) struct ThreeNodes {
     nodes: Vec<NativeNode>,
     kafka: Vec<SocketAddr>,
     pids: Vec<u32>,
     pins: Pins,
-    /// Where the nodes reach each other over ways that can be slowed.
+    /// The proxies between the nodes, if there are any.
     proxies: Option<PeerProxies>,
     fleet: Mutex<Fleet>,
 }
 
 impl ThreeNodes {
-    /// Starts three nodes with directories in `dir`, and waits until they serve.
+    /// Starts three nodes with directories in `dir`, and waits until they are ready.
     pub(crate) fn start(
         dir: &Path,
         members: &Arc<dyn Members>,
@@ -62,7 +62,7 @@ impl ThreeNodes {
     ) -> Result<Arc<ThreeNodes>> {
         let count = NODES + usize::from(setup == Setup::WithFourth);
         let mut all = layout::members(dir, 1, count)?;
-        // A load stays with the leader that it has found.
+        // A load does not follow leader changes, so disable balancing.
         all.iter_mut().for_each(|member| member.settings = &["auto_balance=false"]);
         let proxies = if setup == Setup::WithProxies { Some(layout::connect(&mut all)?) } else { None };
         let (kafka, native): (Vec<_>, Vec<_>) = all.iter().map(|one| (one.kafka, one.native)).unzip();
@@ -74,11 +74,11 @@ impl ThreeNodes {
         Ok(Arc::new(ThreeNodes { nodes, kafka, pids, pins, proxies, fleet: Mutex::new(fleet) }))
     }
 
-    /// The node that leads the load's topic, which is created when missing.
+    /// The leader of the load's topic, which is created if it is missing.
     fn leader(&self, load: &Load) -> Result<usize> {
-        // Any node creates it, and waits until it has a leader.
+        // Any node can create the topic. This waits until it has a leader.
         drop(self.nodes[0].producer(load)?);
-        let at = |error| failed("the nodes do not say who leads", error);
+        let at = |error| failed("failed to look up the leader", error);
         let runtime = Builder::new_current_thread().enable_all().build().map_err(at)?;
         let deadline = Instant::now() + TIMEOUT;
         loop {
@@ -86,22 +86,22 @@ impl ThreeNodes {
                 Ok(Some(leader)) => return Ok(leader),
                 answer if Instant::now() > deadline => {
                     answer.map_err(at)?;
-                    return Err(Error::new(Code::NotReady, format!("nobody leads '{}'", load.topic)));
+                    return Err(Error::new(Code::NotReady, format!("topic '{}' has no leader", load.topic)));
                 }
                 _ => std::thread::sleep(POLL_INTERVAL),
             }
         }
     }
 
-    /// Lets a follower of the load's topic take so much longer for each durable write; none lets all be as they are.
+    /// Adds `late` to each durable write of one follower of the load's topic. `None` removes the delay.
     fn slow_down(&self, load: &Load, late: Option<Duration>) -> Result<()> {
         let follower = (self.leader(load)? + 1) % NODES;
-        let proxies = self.proxies.as_ref().expect("only nodes with ways between them are slowed");
+        let proxies = self.proxies.as_ref().expect("only a cluster with proxies can be slowed");
         proxies.slow_down(late.map(|late| (follower, late)));
         Ok(())
     }
 
-    /// A part that runs while a follower of the load's topic is so much late.
+    /// Wraps a part so that it runs while one follower of the load's topic is delayed by `late`.
     pub(crate) fn with_slow_follower(
         self: Arc<Self>,
         part: Box<dyn Part>,
@@ -115,8 +115,8 @@ impl ThreeNodes {
         }))
     }
 
-    /// A part that runs while a follower of both topics is filled: it has stood still while more of `load` came than a cache
-    /// holds, and than it can fetch in the part's time.
+    /// Wraps a part so that it runs while a follower of both topics catches up. The follower is first paused
+    /// until it has missed more of `load` than the cache holds, and more than it can fetch during the part.
     pub(crate) fn during_catch_up(
         self: Arc<Self>,
         part: Box<dyn Part>,
@@ -138,23 +138,24 @@ impl ThreeNodes {
             let missed = run_count(producer.as_mut(), load.in_flight.into(), requests);
             fleet.set_paused(follower, false).and(missed)?;
             let is_catching_up = || Ok(NodeStatus::fetch(&fleet.natives(), follower)?.is_catching_up);
-            wait_until("the follower begins to fetch what it has missed", is_catching_up)?;
+            wait_until("the follower starts to catch up", is_catching_up)?;
             let sample = part.run(length)?;
             if !is_catching_up()? {
                 return Err(Error::new(
                     Code::Timeout,
-                    "the follower was whole before the measurement ended: run it again",
+                    "the follower caught up before the measurement ended; run it again",
                 ));
             }
-            wait_until("the follower is whole again", || {
+            wait_until("the follower has caught up", || {
                 is_catching_up().map(|is_catching_up| !is_catching_up)
             })
             .map(|()| sample)
         }))
     }
 
-    /// A part that runs while a replica of the topic of `load` moves to the node that has none; then the move is taken back. With
-    /// `counts_moved` it gives the bytes that were copied meanwhile, in the place of its own figures.
+    /// Wraps a part so that it runs while a replica of `load`'s topic is reassigned to the spare node; the
+    /// reassignment is then cancelled. With `counts_moved`, the sample is the bytes copied meanwhile instead
+    /// of the part's own results.
     pub(crate) fn during_reassignment(
         self: Arc<Self>,
         part: Box<dyn Part>,
@@ -174,21 +175,22 @@ impl ThreeNodes {
             let to = placed[..NODES - 1].iter().map(|(node, _)| *node).chain(free).map(|node| (node, None));
             growth::admin_operation(&nodes, Order::Move(raft_group, to.collect()))?;
             let left = || Ok(growth::admin_operation(&nodes, Order::Look)?.bytes_left);
-            // The controller counts a few times a second: a figure is fresh when it has just changed.
+            // The controller updates its count a few times per second, so a value is current right after it
+            // changes.
             let fresh = || {
                 let old = left()?;
-                wait_until("more is copied", || left().map(|now| now != old || now == 0))?;
+                wait_until("the reassignment makes progress", || left().map(|now| now != old || now == 0))?;
                 Ok((left()?, Instant::now()))
             };
             let ((before, began), sample, (after, ended)) = (fresh()?, part.run(length)?, fresh()?);
             growth::admin_operation(&nodes, Order::Move(raft_group, Vec::new()))?;
-            wait_until("the move is taken back", || {
+            wait_until("the reassignment is cancelled", || {
                 Ok(growth::admin_operation(&nodes, Order::Look)?.moving.is_empty())
             })?;
             std::thread::sleep(DELETED_WITHIN);
             match (after, counts_moved) {
                 (0, _) => {
-                    Err(Error::new(Code::Timeout, "the move was over before the measurement: run it again"))
+                    Err(Error::new(Code::Timeout, "the reassignment finished before the measurement ended; run it again"))
                 }
                 (_, true) => Ok(Sample {
                     bytes: before.saturating_sub(after),
@@ -200,10 +202,10 @@ impl ThreeNodes {
         }))
     }
 
-    /// A part that runs while `flumen backup` copies into a directory.
+    /// Wraps a part so that it runs during a `flumen backup` into `dir`.
     pub(crate) fn during_backup(self: Arc<Self>, part: Box<dyn Part>, dir: PathBuf) -> Box<dyn Part> {
         Box::new(RunAs::new(part, move |part, length| {
-            let at = |error| failed("the backup cannot be run", error);
+            let at = |error| failed("failed to run the backup", error);
             let server = self.fleet.lock().unwrap_or_else(PoisonError::into_inner).natives()[0].to_string();
             let mut command = std::process::Command::new(std::env::current_exe().map_err(at)?);
             let mut backup = command.args(["backup", "--server", &server]).arg(&dir).spawn().map_err(at)?;
@@ -218,13 +220,13 @@ impl ThreeNodes {
             match ended.map_err(at)? {
                 None => sample,
                 Some(_) => {
-                    Err(Error::new(Code::Timeout, "the backup was over before the measurement: run it again"))
+                    Err(Error::new(Code::Timeout, "the backup finished before the measurement ended; run it again"))
                 }
             }
         }))
     }
 
-    /// Gives the topic of a load more than can be moved within a part's time.
+    /// Writes more to the load's topic than a reassignment can copy during one part.
     pub(crate) fn preload(&self, load: &Load, length: Duration) -> Result<()> {
         let mut producer = self.producer(load)?;
         let bytes = Limits::production().catch_up_bytes_per_second * (2 * length.as_secs() + 6);
@@ -239,7 +241,7 @@ fn wait_until(what: &str, is_so: impl Fn() -> Result<bool>) -> Result<()> {
         if Instant::now() > deadline {
             return Err(Error::new(
                 Code::Timeout,
-                format!("it takes over {TIMEOUT:?} until {what}: use a quieter machine"),
+                format!("timed out after {TIMEOUT:?} waiting until {what}; use a less busy machine"),
             ));
         }
         std::thread::sleep(POLL_INTERVAL);
@@ -260,7 +262,7 @@ impl Node for ThreeNodes {
         let leader = self.leader(load)?;
         for (node, pid) in self.pids.iter().enumerate() {
             let cpu = if node == leader { self.pins.server } else { self.pins.client };
-            sys::pin_threads(*pid, &[cpu]).map_err(|error| failed("cannot pin a node", error))?;
+            sys::pin_threads(*pid, &[cpu]).map_err(|error| failed("failed to pin a node to its CPU", error))?;
         }
         self.nodes[leader].producer(load)
     }
@@ -272,7 +274,7 @@ impl Node for ThreeNodes {
     fn counters(&self) -> Result<ServerCounters> {
         let mut all = ServerCounters::default();
         for (node, pid) in self.nodes.iter().zip(&self.pids) {
-            let cpu = sys::cpu_time(*pid).map_err(|e| failed("cannot ask what a node uses", e))?;
+            let cpu = sys::cpu_time(*pid).map_err(|e| failed("failed to read a node's CPU time", e))?;
             all += ServerCounters { cpu, resident_bytes: resident_bytes(*pid), ..node.counters()? };
         }
         Ok(all)
@@ -282,7 +284,7 @@ impl Node for ThreeNodes {
         self.nodes[0].idle_connections(connections)
     }
 
-    /// They go on: after a while without each other they would choose other leaders.
+    /// Does nothing, because paused nodes would elect new leaders.
     fn set_paused(&self, _: bool) -> Result<()> {
         Ok(())
     }

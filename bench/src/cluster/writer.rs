@@ -1,5 +1,5 @@
-//! Idempotent producers: several batches in flight, acks=all, each batch sent again until it is acked. Now and then one
-//! dies with what it had under way, and another takes its place.
+//! Idempotent Kafka producers for a cluster run: `acks=all`, several batches in flight, each retried until it
+//! is acknowledged. Occasionally one dies with batches in flight, and a new one replaces it.
 
 use super::chance::Chance;
 use super::checker::Event;
@@ -22,22 +22,22 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// As many as Kafka's producers have.
+/// The same limit as Kafka's idempotent producers.
 const IN_FLIGHT_MAX: usize = 5;
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// After something failed.
+/// The delay after a failure.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// A node that says nothing for so long is asked again over another connection.
+/// After this long without a response, the batches are retried on a new connection.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const TIMEOUT_MS: i32 = 5000;
 
-/// Errors that a producer sends its batch again for.
+/// Retriable error codes.
 const RETRIED: [i16; 10] = [3, 5, 6, 7, 15, 16, 19, 20, 56, 89];
 const OUT_OF_ORDER_SEQUENCE: i16 = 45;
-/// The batch is in the log, and was appended so long ago that its offset is not known any more.
+/// The batch is in the log, but was appended so long ago that its offset is no longer known.
 const DUPLICATE_SEQUENCE: i16 = 46;
 
-/// Writes to a partition until the load is over, as one producer after another.
+/// Writes to a partition until the load is over, with a series of producers.
 pub(super) async fn write(context: Arc<RunContext>, partition: usize, mut rng: Chance) {
     let mut links = Links::new(&context.nodes);
     while context.is(Phase::Load) {
@@ -52,8 +52,8 @@ pub(super) async fn write(context: Arc<RunContext>, partition: usize, mut rng: C
     }
 }
 
-/// Writes a few records more that nobody counts on. A replica notes with its next write what is committed: behind these
-/// its disk shows that of all others.
+/// Writes a few extra records that the checker does not require. A replica persists the commit index with its
+/// next write, so after these, its disk shows all earlier records as committed.
 pub(super) async fn seal(context: Arc<RunContext>, partition: usize, mut rng: Chance) {
     let mut links = Links::new(&context.nodes);
     loop {
@@ -70,7 +70,7 @@ pub(super) async fn seal(context: Arc<RunContext>, partition: usize, mut rng: Ch
     }
 }
 
-/// An id for a producer, from any node.
+/// Requests a producer id from a node.
 async fn new_producer(context: &RunContext, links: &mut Links, node: usize) -> Option<ProducerId> {
     let request = InitProducerIdRequest::default()
         .with_transactional_id(None)
@@ -96,10 +96,10 @@ struct Writer {
     id: u32,
     producer: ProducerId,
     next_number: u32,
-    /// Bursts that it has yet to write before it ends.
+    /// Bursts left to write.
     bursts: usize,
     next_burst: Instant,
-    /// Batches without an ack, in their order.
+    /// Unacknowledged batches, in send order.
     open: VecDeque<Batch>,
     is_seal: bool,
     is_dead: bool,
@@ -127,7 +127,7 @@ impl Writer {
         }
     }
 
-    /// Writes until there is nothing more to do, wherever the partition's leader is.
+    /// Writes until it is done, following the partition's leader.
     async fn run(&mut self, rng: &mut Chance) {
         while !self.is_done() {
             if let Some(node) = self.context.leader(self.partition) {
@@ -147,13 +147,13 @@ impl Writer {
         self.bursts > 0 && self.context.is(Phase::Load)
     }
 
-    /// One that dies leaves open what is open, and so do all when the run is over.
+    /// A writer that dies abandons its unacknowledged batches, as do all writers when the run is over.
     fn is_done(&self) -> bool {
         self.is_dead || self.context.is(Phase::Over) || (self.open.is_empty() && !self.has_more())
     }
 
-    /// Everything that is open goes first, in its order. Ends when the node refuses something, after the answers to the
-    /// rest, and when another node leads.
+    /// Produces to one node, resending the unacknowledged batches first. Returns when leadership changes, or
+    /// after an error once the remaining responses have arrived.
     async fn produce_to(&mut self, mut link: Link, node: usize, rng: &mut Chance) -> io::Result<()> {
         let (mut in_flight, mut is_refused) = (VecDeque::new(), false);
         for batch in &self.open {
@@ -170,14 +170,14 @@ impl Writer {
             if has_capacity && self.next_burst <= Instant::now() {
                 self.bursts -= 1;
                 self.next_burst = Instant::now() + self.context.workload.burst_every;
-                // What was said before a pause of our own is no silence.
+                // Time without a request in flight does not count toward the response timeout.
                 last_response = if in_flight.is_empty() { Instant::now() } else { last_response };
                 for _ in 0..1 + rng.below(IN_FLIGHT_MAX - self.open.len()) {
                     self.add_batch(rng);
                     let batch = self.open.back().expect("it was just added");
                     in_flight.push_back((self.send(&mut link, batch).await?, batch.numbers.start));
                 }
-                // It is killed with all of this under way.
+                // Simulate a crash with these batches in flight.
                 self.is_dead = self.bursts == 0 && rng.below(2) == 0;
                 if self.is_dead {
                     return Ok(());
@@ -230,7 +230,8 @@ impl Writer {
         link.send(Api::Produce, &request).await
     }
 
-    /// Takes the answer to the batch that begins with this number; whether it is in the log.
+    /// Handles the response to the batch that starts with record `first`. Returns whether the batch is in the
+    /// log.
     fn judge(&mut self, first: u32, response: &ProduceResponse) -> bool {
         let partition_response =
             response.responses.first().and_then(|topic| topic.partition_responses.first());
@@ -239,7 +240,7 @@ impl Writer {
             self.context.report_anomaly(
                 Kind::Nonsense,
                 &place,
-                "the answer to a batch does not name its partition".to_owned(),
+                "a produce response does not contain its partition".to_owned(),
             );
             return false;
         };
@@ -255,12 +256,13 @@ impl Writer {
                 return true;
             }
             code if RETRIED.contains(&code) => {}
-            // What came before it was refused, and is sent again first.
+            // An earlier batch failed and is resent first.
             OUT_OF_ORDER_SEQUENCE if !is_oldest => {}
             code => {
                 let place = self.context.partitions[self.partition].name();
                 let what = format!(
-                    "writer {} is told error {code} for its batch from record {first} on, the oldest without an ack: {}",
+                    "writer {} got error {code} for its oldest unacknowledged batch, which starts at \
+                     record {first}: {}",
                     self.id,
                     partition_response
                         .error_message

@@ -1,9 +1,9 @@
-//! Time since the start of a run, as the drivers see it. Tests bring a clock of their own, so that none depends on
-//! how busy the machine is.
+//! The load generators' clock: time since the start of a run. Tests use a fake clock, so that they do not
+//! depend on the machine's load.
 
 use std::time::{Duration, Instant};
 
-/// A clock that only runs forward.
+/// A monotonic clock.
 pub(super) trait Clock {
     /// The time since it started.
     fn now(&mut self) -> Duration;
@@ -25,7 +25,7 @@ impl Clock for Wall {
     }
 }
 
-/// A clock of a test: a microsecond passes whenever it is read, more when somebody says so.
+/// A fake clock for tests. It advances by a microsecond on each read, and further on request.
 #[cfg(test)]
 #[derive(Clone, Default)]
 pub(super) struct Fake(std::rc::Rc<std::cell::Cell<Duration>>);

@@ -1,6 +1,6 @@
-//! Closed load: a fixed number of requests in flight, a new one when one is done. Says the most a target can do,
-//! and with one in flight the time of a single request. It must never be used to tell latency under a given load:
-//! a slow target slows the load down.
+//! The closed-loop load generator: keeps a fixed number of requests in flight. It measures maximum throughput
+//! or, with one in flight, the latency of a single request. Do not use it for latency at a given rate,
+//! because a slow target slows the load.
 
 use super::clock::{Clock, Wall};
 use super::target::{SendOutcome, Target};
@@ -10,23 +10,23 @@ use flumen_model::error::{Code, Error, Result};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Slices of a part's throughput over time.
+/// Number of time slices in a part's throughput timeline.
 const SLICES: usize = 20;
-/// No answer for this long means that the target is dead.
+/// A target that does not respond for this long is considered dead.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A closed load.
+/// The parameters of a closed-loop load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClosedLoop {
     /// Requests in flight.
     pub window: u64,
-    /// How long before anything is counted.
+    /// The warm-up time, which is not measured.
     pub warm_up: Duration,
-    /// How long is counted.
+    /// The measured time.
     pub length: Duration,
 }
 
-/// When each request in flight was sent, by its number.
+/// The send time of each request in flight, by id.
 #[derive(Default)]
 struct InFlight {
     first: u64,
@@ -40,10 +40,10 @@ impl InFlight {
         self.count += 1;
     }
 
-    /// When `id` was sent; forgets it.
+    /// Removes request `id` and returns its send time.
     fn take(&mut self, id: u64) -> Duration {
         let at = (id - self.first) as usize;
-        let sent = self.sent[at].take().expect("a target says once that a request is done");
+        let sent = self.sent[at].take().expect("a target completes each request once");
         while self.sent.front().is_some_and(Option::is_none) {
             self.sent.pop_front();
             self.first += 1;
@@ -53,13 +53,13 @@ impl InFlight {
     }
 }
 
-/// Presses `target` and returns what it did. Waits in the end for all that is in flight, so that the target can be
-/// used again.
+/// Runs the load on `target` and returns the measurements. Waits for all requests in flight at the end, so
+/// that the target can be reused.
 pub fn run_closed(target: &mut (impl Target + ?Sized), load: ClosedLoop) -> Result<Sample> {
     run(target, load, &mut Wall::start())
 }
 
-/// Sends so many requests, `window` in flight, and waits for all; nothing is measured.
+/// Sends `requests` requests with `window` in flight and waits for all of them, without measuring.
 pub fn run_count(target: &mut (impl Target + ?Sized), window: u64, requests: u64) -> Result<()> {
     let (mut sent, mut ended) = (0, 0);
     let mut done = Vec::with_capacity(window as usize);
@@ -110,14 +110,14 @@ fn run(target: &mut (impl Target + ?Sized), load: ClosedLoop, clock: &mut impl C
     Ok(sample)
 }
 
-/// A poll that brought nothing for all of its patience means a dead target.
+/// Fails if a poll returned nothing for the whole timeout.
 pub(super) fn alive(done: usize, waited: Duration) -> Result<()> {
     if done > 0 || waited < TIMEOUT {
         return Ok(());
     }
     Err(Error::new(
         Code::Timeout,
-        format!("the server did not answer for {} s: see its log", TIMEOUT.as_secs()),
+        format!("the server did not respond for {} s; see its log", TIMEOUT.as_secs()),
     ))
 }
 
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
     use crate::drive::clock::Fake;
 
-    /// Answers what is in flight, newest first, one at every poll, which takes 10 µs.
+    /// Completes the newest request in flight on each poll, which takes 10 µs.
     #[derive(Default)]
     struct Backwards {
         clock: Fake,
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn the_window_is_never_passed_and_nothing_stays_in_flight() {
+    fn the_window_is_never_exceeded_and_is_drained_at_the_end() {
         let mut target = Backwards::default();
         let sample = press(&mut target).unwrap();
         assert_eq!(target.most, 8);
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_is_an_error_and_not_a_hang() {
+    fn an_unresponsive_target_times_out() {
         assert_eq!(alive(0, TIMEOUT).unwrap_err().code, Code::Timeout);
         assert!(alive(0, TIMEOUT / 2).is_ok() && alive(1, TIMEOUT).is_ok());
     }

@@ -1,5 +1,5 @@
-//! Load: what a target is, and the two ways to press it. Open (by due time) tells latency under a given load;
-//! closed (a window) tells the most it can do. It must never know what the target is.
+//! Load generators and the target trait that they drive. The open-loop generator measures latency at a given
+//! rate, and the closed-loop generator measures maximum throughput. Neither knows what the target is.
 
 mod clock;
 pub mod closed;

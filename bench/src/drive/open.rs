@@ -1,6 +1,6 @@
-//! Open load: requests are due at fixed times, whatever the target does, and latency counts from the due time. A
-//! target that stalls is charged for every request that came due meanwhile (no coordinated omission). It must
-//! never skip or delay a due time to spare the target.
+//! The open-loop load generator: requests are due at fixed times, and latency is measured from the due time.
+//! A stall therefore counts for every request that came due during it (no coordinated omission). Due times
+//! are never skipped or delayed.
 
 use super::clock::{Clock, Wall};
 use super::closed::alive;
@@ -10,34 +10,34 @@ use crate::measure::{Sample, Stalls};
 use flumen_model::error::{Code, Error, Result};
 use std::time::Duration;
 
-/// Near a due time the driver polls without waiting: waking up takes a sleeping core this long.
+/// Within this time of a due time the generator spins, because waking a sleeping core takes this long.
 const SPIN: Duration = Duration::from_micros(80);
-/// The longest wait while something is in flight; also how long the end of a run waits for it.
+/// Timeout for requests in flight, also at the end of a run.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// An open load.
+/// The parameters of an open-loop load.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct OpenLoop {
-    /// Requests a second.
+    /// Requests per second.
     pub rate: f64,
-    /// How long before anything is counted.
+    /// The warm-up time, which is not measured.
     pub warm_up: Duration,
-    /// How long is counted, by due time.
+    /// The measured time, by due time.
     pub length: Duration,
-    /// Slices of the throughput over time.
+    /// Number of time slices in the throughput timeline.
     pub slices: usize,
     /// How many of the longest stalls to keep.
     pub stalls: usize,
 }
 
-/// What an open load brought.
+/// The result of an open-loop run.
 #[derive(Clone, Debug)]
 pub struct OpenLoopRun {
     /// Latencies from the due time, and counts.
     pub sample: Sample,
-    /// The longest waits.
+    /// The longest stalls.
     pub stalls: Stalls,
-    /// How far the driver itself fell behind at worst: a target without room, or no CPU.
+    /// How far the generator itself fell behind at worst, because the target was full or it had no CPU.
     pub behind_max: Duration,
 }
 
@@ -53,14 +53,14 @@ impl Schedule {
     }
 }
 
-/// Presses `target` by due times. Ends when all that came due within the length is done.
+/// Runs the load on `target`. Returns when all requests that were due within the run have completed.
 pub fn run_open(target: &mut (impl Target + ?Sized), load: OpenLoop) -> Result<OpenLoopRun> {
     run(target, load, &mut Wall::start())
 }
 
 fn run(target: &mut (impl Target + ?Sized), load: OpenLoop, clock: &mut impl Clock) -> Result<OpenLoopRun> {
     if !(load.rate.is_finite() && load.rate > 0.0) {
-        return Err(Error::new(Code::InvalidSetting, format!("a rate of {} a second is no load", load.rate)));
+        return Err(Error::new(Code::InvalidSetting, format!("invalid rate of {} requests per second", load.rate)));
     }
     let schedule = Schedule { rate: load.rate };
     let until = load.warm_up + load.length;
@@ -92,7 +92,7 @@ fn run(target: &mut (impl Target + ?Sized), load: OpenLoop, clock: &mut impl Clo
     Ok(tally.finish(now))
 }
 
-/// Counts what is done.
+/// Accumulates completed requests.
 struct Tally {
     load: OpenLoop,
     schedule: Schedule,
@@ -125,7 +125,7 @@ impl Tally {
         self.timeline.add(now - self.load.warm_up, target.records_per_request());
     }
 
-    /// The time of the load is its length, or longer when the target did not keep up.
+    /// The elapsed time is the load's length, or longer if the target did not keep up.
     fn finish(mut self, now: Duration) -> OpenLoopRun {
         self.sample.elapsed = now.saturating_sub(self.load.warm_up).max(self.load.length);
         self.sample.timeline = self.timeline.into_counts();

@@ -1,9 +1,9 @@
-//! What the open load promises, on a clock of its own: no test here depends on real time.
+//! Tests of the open-loop load generator, on a fake clock.
 
 use super::*;
 use crate::drive::clock::Fake;
 
-/// Serves one request at a time, each for `service`, and stands still from `stall.0` for `stall.1`.
+/// Serves one request at a time, each in `service`, and stalls at `stall.0` for `stall.1`.
 struct Server {
     clock: Fake,
     service: Duration,
@@ -90,7 +90,7 @@ fn a_stall_is_charged_to_every_request_that_came_due_in_it() {
 }
 
 #[test]
-fn a_target_without_room_is_charged_for_the_wait() {
+fn waiting_for_a_full_target_counts_as_latency() {
     let mut server = Server::new(&Fake::default(), Duration::from_millis(2));
     server.room = 1;
     let (run, _) = press(server, LOAD);
@@ -108,7 +108,7 @@ fn the_warm_up_is_sent_but_not_counted() {
 }
 
 #[test]
-fn a_rate_of_nothing_is_refused() {
+fn an_invalid_rate_is_rejected() {
     let clock = Fake::default();
     for rate in [0.0, -1.0, f64::NAN, f64::INFINITY] {
         let mut server = Server::new(&clock, Duration::ZERO);

@@ -1,4 +1,4 @@
-//! How many records were done in each slice of a run, to see a load that sags. It must never cost an allocation
+//! Completed records per time slice of a run, which shows throughput that drops over time. Does not allocate
 //! per record.
 
 use std::time::Duration;
@@ -11,14 +11,14 @@ pub struct Timeline {
 }
 
 impl Timeline {
-    /// For a run of about `length`, in `slices` equal slices. What comes later than the run counts in the last.
+    /// Divides a run of `length` into `slices` equal slices. Later completions count in the last slice.
     pub fn new(length: Duration, slices: usize) -> Timeline {
         assert!(slices > 0, "a timeline has slices");
         let slice = (length / slices as u32).max(Duration::from_nanos(1));
         Timeline { slice, counts: vec![0; slices] }
     }
 
-    /// Counts `records` done `after` the start.
+    /// Counts `records` that completed `after` the start.
     pub fn add(&mut self, after: Duration, records: u64) {
         let at = (after.as_nanos() / self.slice.as_nanos()) as usize;
         let last = self.counts.len() - 1;
@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_comes_late_counts_in_the_last_slice() {
+    fn late_completions_count_in_the_last_slice() {
         let mut timeline = Timeline::new(Duration::from_secs(1), 4);
         timeline.add(Duration::ZERO, 1);
         timeline.add(Duration::from_millis(999), 2);

@@ -1,5 +1,6 @@
-//! The bare disk at a size: so many bytes written durably into new files, and read back. A disk is often slower for much than for
-//! little, when a cache of its own runs over; that is not the node's doing.
+//! The disk baseline of the growth benchmark: writes a given amount durably to new files and reads it back. A
+//! disk often slows down at large sizes when its internal cache overflows, which must not be blamed on the
+//! node.
 
 use crate::baseline::aligned::Aligned;
 use crate::baseline::scratch::{create_direct, open_read};
@@ -10,10 +11,10 @@ use std::path::Path;
 use std::thread;
 use std::time::Instant;
 
-/// Files that are written, and then read, at once.
+/// Number of files that are written, and then read, concurrently.
 const LANES: u64 = 4;
 const WRITE_BYTES: usize = 1 << 20;
-/// What a node's catch-up reads ask for.
+/// The same size as a node's catch-up reads.
 const READ_BYTES: usize = 128 * 1024;
 
 /// How long the disk took.
@@ -25,7 +26,7 @@ pub(super) struct Times {
 /// Writes `bytes`, or a little more, into files that stay in `dir`, and reads them.
 pub(super) fn write_and_read(dir: &Path, bytes: u64) -> Result<Times> {
     let lane_bytes = bytes.div_ceil(LANES).next_multiple_of(WRITE_BYTES as u64);
-    let refused = |error| failed(format!("the disk failed under {}", dir.display()), error);
+    let refused = |error| failed(format!("disk I/O failed in {}", dir.display()), error);
     let write = |path: &Path| {
         let (file, noise) = (create_direct(path, true).map_err(refused)?, Aligned::noise(WRITE_BYTES));
         let mut positions = (0..lane_bytes).step_by(WRITE_BYTES);
@@ -39,7 +40,7 @@ pub(super) fn write_and_read(dir: &Path, bytes: u64) -> Result<Times> {
     Ok(Times { write_seconds: in_lanes(dir, &write)?, read_seconds: in_lanes(dir, &read)? })
 }
 
-/// The seconds until each lane has done the work on its file.
+/// Runs `work` on each file concurrently, and returns the total seconds.
 fn in_lanes(dir: &Path, work: &(impl Fn(&Path) -> Result<()> + Sync)) -> Result<f64> {
     let began = Instant::now();
     thread::scope(|scope| {
@@ -56,7 +57,7 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn the_disk_takes_all_that_was_asked_and_no_zeros() {
+    fn all_requested_bytes_are_written_and_none_are_zeros() {
         let dir = tempfile::tempdir_in(".").unwrap();
         write_and_read(dir.path(), 5_000_000).unwrap();
         let files = fs::read_dir(dir.path()).unwrap();

@@ -1,5 +1,5 @@
-//! `bench growth`: the same work at a hundredth, a tenth and all of a large size, each on a new node. Time and memory must grow no
-//! faster than the work.
+//! `bench growth`: runs each workload at 1 %, 10 % and 100 % of a large size, each time on a new node. Time
+//! and memory must grow at most linearly.
 
 mod disk;
 mod report;
@@ -16,12 +16,12 @@ use crate::sys;
 use flumen_model::error::{Code, Error, Result};
 use workloads::{GIGABYTE, Site, Workload};
 
-/// The parts of the largest size that are measured.
+/// The divisors of the largest size.
 const PARTS: [u64; 3] = [100, 10, 1];
-/// Left free beside what is stored.
+/// Disk space that must remain free.
 const SPARE_BYTES: u64 = 4 * GIGABYTE;
 
-/// Runs the works that are asked for, with so many gigabytes stored at most.
+/// Runs the selected workloads, storing at most `gigabytes`.
 pub(crate) fn run(
     environment: &Environment,
     common: &Common,
@@ -29,7 +29,7 @@ pub(crate) fn run(
     gigabytes: u32,
 ) -> Result<Report> {
     let works = chosen(common, u64::from(gigabytes) * GIGABYTE)?;
-    sys::raise_open_files_limit().map_err(|error| failed("cannot allow a thousand connections", error))?;
+    sys::raise_open_files_limit().map_err(|error| failed("failed to raise the open file limit for a thousand connections", error))?;
     let (dir, cpu) = (environment.testbed.path().join("growth"), environment.testbed.pins.server);
     let site = Site { nodes, start: Start::usual(dir, cpu, environment.backend.name()) };
     let progress = Progress::new(works.len() * PARTS.len(), common.rounds.into(), common.json_only);
@@ -52,17 +52,17 @@ fn chosen(common: &Common, stored_bytes: u64) -> Result<Vec<Workload>> {
     let mut works = workloads::all(stored_bytes);
     let names: Vec<_> = works.iter().map(|work| work.name).collect();
     if let Some(unknown) = common.only.iter().find(|name| !names.contains(&name.as_str())) {
-        return refuse(format!("bench growth has no part '{unknown}'; there are: {}", names.join(", ")));
+        return refuse(format!("bench growth has no part '{unknown}'; available parts: {}", names.join(", ")));
     }
     if common.server.is_some() {
-        return refuse("bench growth needs a new node for each size: leave --server out".to_owned());
+        return refuse("bench growth needs a new node for each size; omit --server".to_owned());
     }
     let free =
-        sys::free_bytes(&common.dir).map_err(|error| failed("cannot ask for the free space", error))?;
+        sys::free_bytes(&common.dir).map_err(|error| failed("failed to read the free disk space", error))?;
     if common.wants(&["stored"]) && free < stored_bytes + stored_bytes / 8 + SPARE_BYTES {
         let fit = free.saturating_sub(SPARE_BYTES) / 9 * 8 / GIGABYTE;
         return refuse(format!(
-            "{} has room for --gigabytes {fit} at most: say so, or name another --dir",
+            "{} has space for at most --gigabytes {fit}; pass that, or choose another --dir",
             common.dir.display()
         ));
     }

@@ -1,4 +1,4 @@
-//! What growth has found: curves of time and memory over size, as JSON, as text and as a page. Pure.
+//! The report of `bench growth`: time and memory by size, as JSON, text and HTML. Does no I/O.
 
 use super::workloads::{Measurement, Step};
 use crate::measure::RoundStats;
@@ -8,7 +8,7 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-/// Ten times the work may cost so many times as much: what is over ten is left to the machine's noise.
+/// The allowed cost factor for ten times the size. The excess over ten allows for noise.
 const TENFOLD_MAX: f64 = 12.5;
 
 /// One size of a curve.
@@ -21,18 +21,18 @@ struct Point {
     disk_seconds: Option<RoundStats>,
 }
 
-/// One step of a work at all sizes.
+/// One step of a workload at all sizes.
 #[derive(Clone, Debug, Serialize)]
 struct Curve {
     what: &'static str,
-    /// What its sizes count.
+    /// The unit of the sizes.
     unit: &'static str,
     points: Vec<Point>,
-    /// The largest size's as multiples of those of a tenth of it, within each round.
+    /// The ratio of the largest size to a tenth of it, within each round.
     tenfold_time: RoundStats,
     tenfold_cpu: RoundStats,
     tenfold_memory: RoundStats,
-    /// The same of the bare disk, for steps whose work is its bytes.
+    /// The same ratio for the disk baseline, for steps whose size is in bytes.
     tenfold_disk: Option<RoundStats>,
     holds: bool,
 }
@@ -46,7 +46,7 @@ pub(crate) struct Report {
 }
 
 impl Curve {
-    /// `found` has each size once a round, in the order of the rounds.
+    /// `found` has each size once per round, in round order.
     fn of(step: Step, found: &[Measurement]) -> Option<Curve> {
         let of_step = || found.iter().filter(|one| one.step == step);
         let at = |size: u64| of_step().filter(move |one| one.size == size);
@@ -176,12 +176,12 @@ impl Report {
         Report { bench: "growth", curves: curves.collect(), machine }
     }
 
-    /// Whether nothing grows faster than its work.
+    /// Whether every step scales at most linearly.
     pub(crate) fn holds(&self) -> bool {
         self.curves.iter().all(|curve| curve.holds)
     }
 
-    /// For programs.
+    /// The report as JSON.
     pub(crate) fn json(&self) -> String {
         serde_json::to_string_pretty(self).expect("a report is plain data")
     }
@@ -199,7 +199,7 @@ impl Report {
         text
     }
 
-    /// A page that needs nothing else.
+    /// The report as a self-contained HTML page.
     pub(crate) fn page(&self) -> String {
         let mut page = html::begin("flumen bench growth");
         let _ = write!(
@@ -218,7 +218,8 @@ impl Report {
 mod tests {
     use super::*;
 
-    /// Three rounds of a step whose time and memory are these powers of its size; the machine is ever slower.
+    /// Three rounds of a step whose time and memory are these powers of its size, on a machine that gets
+    /// slower each round.
     fn report(time: i32, memory: i32) -> Report {
         let rounds = [1.0, 2.0, 40.0].into_iter().flat_map(|slow| [100, 1, 10].map(|size| (slow, size)));
         let one = |(slow, size): (f64, u64)| Measurement {
@@ -233,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn what_grows_faster_than_its_work_is_missed_and_a_slow_round_is_not() {
+    fn superlinear_growth_misses_the_target_but_a_slow_round_does_not() {
         assert!(report(1, 1).holds() && report(0, 0).holds());
         assert!(!report(2, 1).holds() && !report(1, 2).holds());
         assert!(
@@ -244,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn time_that_went_into_waiting_is_told_from_the_nodes_own() {
+    fn cpu_time_is_reported_separately_from_elapsed_time() {
         assert!(
             report(2, 0)
                 .text()
@@ -253,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bare_disk_is_told_beside_a_step_that_has_one() {
+    fn the_disk_baseline_is_shown_for_steps_that_have_one() {
         let (with, without) = (report(2, 0), report(1, 0));
         assert!(with.text().contains("The bare disk took 1000.0 (1000.0–1000.0) times as long"));
         assert!(
@@ -263,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_has_a_curve_of_time_and_one_of_memory_beside_the_work() {
+    fn the_page_plots_time_and_memory_against_the_size() {
         let page = report(1, 0).page();
         let path = |name: &str| {
             let before = &page[..page.find(&format!("\"><title>{name}</title>")).expect("it is drawn")];

@@ -1,4 +1,5 @@
-//! The works that grow: many partitions, many connections, much that is stored. Each is done to its end and timed as a whole.
+//! The workloads of `bench growth`: many partitions, many connections and much stored data. Each runs to
+//! completion and is timed as a whole.
 
 use super::disk;
 use crate::drive::run_count;
@@ -13,15 +14,15 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 pub(super) const GIGABYTE: u64 = 1_000_000_000;
-/// What each partition, and each connection, gets to write.
+/// How much is written per partition and per connection.
 const BATCHES_EACH: u64 = 32;
 const RECORDS_EACH: u64 = 500;
-/// A node that has spread nothing for so long keeps the rest in memory.
+/// A node that has flushed nothing to segments for this long is keeping the rest in memory.
 const SEGMENT_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 const WIDE: Load = Load { topic: "bench-wide", records: 16, in_flight: 256, ..SINGLE };
 const CROWDED: Load = Load { topic: "bench-crowded", partitions: 16, ..SINGLE };
-/// Keeps everything, in small segments: there are sixteen times as many as with the default.
+/// Retains everything in small segments, so there are sixteen times as many as by default.
 const DEEP: Load = Load {
     topic: "bench-deep",
     partitions: 4,
@@ -31,39 +32,39 @@ const DEEP: Load = Load {
     ..SINGLE
 };
 
-/// Where a work's node comes from. Its directory is empty when the work begins.
+/// Starts the node of a workload. Its directory is empty at the start.
 pub(super) struct Site<'a> {
     pub(super) nodes: &'a dyn Nodes,
     pub(super) start: Start,
 }
 
 impl Site<'_> {
-    /// Empties the directory. The node must have ended.
+    /// Empties the directory. The node must have exited.
     pub(super) fn clear(&self) -> Result<()> {
         let cleared = fs::remove_dir_all(&self.start.dir).and_then(|()| fs::create_dir(&self.start.dir));
-        cleared.map_err(|error| failed("cannot remove a node's data", error))
+        cleared.map_err(|error| failed("failed to remove a node's data", error))
     }
 }
 
-/// One step of a work at one size.
+/// The measurements of one step at one size.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Measurement {
     pub(super) step: Step,
     pub(super) size: u64,
     pub(super) seconds: f64,
-    /// Of the node: waits for the disk are not in it.
+    /// The node's CPU time, which excludes waiting for the disk.
     pub(super) cpu_seconds: f64,
-    /// Of the node, when the step is done.
+    /// The node's resident memory after the step.
     pub(super) resident_bytes: u64,
-    /// What the bare disk took for as many bytes, where they are the work.
+    /// The disk baseline's time for the same number of bytes, if the size is in bytes.
     pub(super) disk_seconds: Option<f64>,
 }
 
-/// What is done, and what its size counts.
+/// A step's description and the unit of its size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Step(pub(super) &'static str, pub(super) &'static str);
 
-/// Something to do at any size.
+/// A workload that can run at any size.
 pub(super) struct Workload {
     pub(super) name: &'static str,
     pub(super) largest: u64,
@@ -78,7 +79,7 @@ pub(super) fn all(stored_bytes: u64) -> Vec<Workload> {
     ]
 }
 
-/// When a step began, and the CPU time that its node had used by then.
+/// A step's start time, and the node's CPU time at that point.
 type Began = (Instant, Duration);
 
 fn begin(node: &dyn Node) -> Result<Began> {
@@ -103,8 +104,8 @@ fn write(node: &dyn Node, load: &Load, requests: u64) -> Result<()> {
     run_count(node.producer(load)?.as_mut(), load.in_flight.into(), requests)
 }
 
-/// Waits until most of what was acked lies in segments: a little fits into journal and cache, and would be timed without the
-/// making of its files.
+/// Waits until most acknowledged data is in segments. A small size fits in the journal and the cache, and
+/// would otherwise be timed without creating its files.
 fn wait_for_segments(node: &dyn Node, bytes: u64) -> Result<()> {
     let (mut flushed, mut since) = (0, Instant::now());
     while flushed < bytes / 10 * 9 && since.elapsed() < SEGMENT_FLUSH_TIMEOUT {
@@ -117,7 +118,7 @@ fn wait_for_segments(node: &dyn Node, bytes: u64) -> Result<()> {
     Ok(())
 }
 
-/// Kills a node, and starts it until all partitions answer and one acks.
+/// Kills and restarts a node, and measures the time until all partitions respond and one acks.
 fn restart(
     site: &Site<'_>,
     node: &dyn Node,
@@ -145,7 +146,7 @@ fn partitions(site: &Site<'_>, count: u64) -> Result<Vec<Measurement>> {
 fn connections(site: &Site<'_>, count: u64) -> Result<Vec<Measurement>> {
     let node = site.nodes.open(&site.start)?;
     write(&*node, &CROWDED, 1)?;
-    // All are open before the first writes, and until the node's memory is looked at.
+    // All connections open before the first write, and stay open until the node's memory is measured.
     let gate = Barrier::new(count as usize + 1);
     let writer = || {
         let mut target = node.producer(&CROWDED);
@@ -179,7 +180,7 @@ fn stored(site: &Site<'_>, bytes: u64) -> Result<Vec<Measurement>> {
     write(&*node, &DEEP, bytes.div_ceil(u64::from(DEEP.records * DEEP.record_bytes)))?;
     let written = found(Step("write", "bytes"), bytes, began, &*node)?;
     let (node, restarted) = restart(site, &*node, &DEEP, (Step("restart after kill -9", "bytes"), bytes))?;
-    // A cache would hold much of a small size and nothing of a large one.
+    // Disable the cache, which would hold much of a small size and little of a large one.
     node.kill()?;
     let node = site.nodes.open(&Start { caches: false, ..site.start.clone() })?;
     write(&*node, &DEEP, 1)?;

@@ -1,43 +1,44 @@
-//! What a run cost and how quiet the machine was: CPU of this program and of everybody else, writes and flushes of
-//! the disk. Reads counters of the kernel before and after; it must never sample while a part runs.
+//! Resource accounting for a run: the CPU time of the benchmark and of other processes, and disk writes and
+//! flushes. It reads kernel counters before and after a part, never during it.
 
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::ops::AddAssign;
 use std::time::Instant;
 
-/// The kernel's sector, whatever the disk's.
+/// The kernel's sector size, which is independent of the disk's.
 const SECTOR_BYTES: u64 = 512;
 
-/// What was used between two readings. All zero where the kernel does not tell.
+/// Resource use between two readings. A field is zero if the kernel does not report it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
     /// Wall time in microseconds.
     pub wall_us: u64,
-    /// CPU time there was: wall time × all CPUs of the machine, in ticks of 10 ms.
+    /// Available CPU time: wall time × all CPUs of the machine, in ticks of 10 ms.
     pub cpu_ticks: u64,
     /// CPU time of this program and the processes it watches.
     pub own_ticks: u64,
-    /// CPU time that all others used. Kernel workers that work for us count here.
+    /// CPU time of all other processes, including kernel workers that serve the benchmark.
     pub other_ticks: u64,
     /// Reads that the disk completed.
     pub disk_reads: u64,
     /// Writes that the disk completed.
     pub disk_writes: u64,
-    /// Bytes that the disk wrote, of everybody.
+    /// Bytes that the disk wrote, for all processes.
     pub disk_write_bytes: u64,
     /// Flushes that the disk completed.
     pub disk_flushes: u64,
 }
 
 impl Account {
-    /// The share of all CPU time that others used, 0 to 1. Above about a half, latencies say little.
+    /// The share of all CPU time that other processes used, from 0 to 1. Above about a half, latencies are
+    /// unreliable.
     pub fn other_share(&self) -> f64 {
         self.other_ticks as f64 / self.cpu_ticks.max(1) as f64
     }
 
-    /// Microseconds of our CPU per record, at so many records a second; 0 for none. By rate and not by count, since
-    /// the warm-up costs too but is not counted.
+    /// Microseconds of the benchmark's CPU time per record, or 0 without records. It uses the rate rather
+    /// than the count, because the warm-up uses CPU but is not counted.
     pub fn own_us_per_record(&self, records_per_s: f64) -> f64 {
         let records = records_per_s * self.wall_us as f64 / 1e6;
         if records < 1.0 { 0.0 } else { self.own_ticks as f64 * 10_000.0 / records }
@@ -57,14 +58,14 @@ impl AddAssign for Account {
     }
 }
 
-/// What to read beside the processors: which disk is meant.
+/// Selects the disk whose counters are read along with the CPU's.
 #[derive(Clone, Debug, Default)]
 pub struct Watch {
     /// The disk's `major:minor`, when known.
     pub device: Option<String>,
 }
 
-/// A reading to take the difference from.
+/// The counters at the start of an interval.
 pub struct Reading<'a> {
     watch: &'a Watch,
     pids: &'a [u32],
@@ -81,7 +82,7 @@ struct Counters {
 }
 
 impl Watch {
-    /// Starts an account of this process and of `pids`: the server under test.
+    /// Starts accounting for this process and for `pids`, the server under test.
     pub fn start<'a>(&'a self, pids: &'a [u32]) -> Reading<'a> {
         Reading { watch: self, pids, began: Instant::now(), before: self.read(pids) }
     }
@@ -103,7 +104,7 @@ impl Watch {
 }
 
 impl Reading<'_> {
-    /// Ends the account.
+    /// Ends the interval and returns the resource use.
     pub fn end(self) -> Account {
         let (before, after) = (self.before, self.watch.read(self.pids));
         let own = after.own.saturating_sub(before.own);
@@ -121,7 +122,7 @@ impl Reading<'_> {
     }
 }
 
-/// Memory that a process has resident (`VmRSS`, which is in KiB); 0 when it is gone.
+/// A process's resident memory in bytes (from `VmRSS`), or 0 if it has exited.
 pub(crate) fn resident_bytes(pid: u32) -> u64 {
     let status = read(&["/proc/", &pid.to_string(), "/status"]).unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
@@ -143,8 +144,8 @@ fn machine_ticks(stat: &str) -> Option<(u64, u64)> {
     Some((total, total - ticks[3] - ticks[4]))
 }
 
-/// User and system ticks of `/proc/PID/stat`, threads that have ended included. The program's name may hold
-/// anything but its last bracket.
+/// User and system ticks from `/proc/PID/stat`, including exited threads. The command name may contain any
+/// character, so parsing starts after the last `)`.
 fn process_ticks(stat: &str) -> Option<u64> {
     let mut rest = stat.rsplit_once(')')?.1.split_ascii_whitespace().skip(11);
     let (user, system): (u64, u64) = (rest.next()?.parse().ok()?, rest.next()?.parse().ok()?);
@@ -181,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn work_of_this_program_is_its_own() {
+    fn this_process_counts_as_own_cpu_time() {
         let watch = Watch::default();
         let reading = watch.start(&[]);
         let mut x = 1u64;
@@ -189,7 +190,7 @@ mod tests {
             (0..100_000).for_each(|i| x = std::hint::black_box(x.wrapping_mul(31) + i));
         }
         let account = reading.end();
-        // The kernel counts the machine's ticks and a process's at moments of their own.
+        // The kernel updates the machine's and the process's ticks at different times.
         assert!(account.own_ticks >= 3 && account.cpu_ticks + 2 >= account.own_ticks, "{account:?}");
     }
 }

@@ -1,15 +1,15 @@
-//! A limit and whether the run kept it. A claim is judged by the median of its rounds and says its spread; it must
-//! never be called kept on fewer rounds than [`ROUNDS_MIN`].
+//! The verdict on a performance target. It is based on the median of the rounds and reports their range. A
+//! target never counts as met with fewer than [`ROUNDS_MIN`] rounds.
 
 use super::journal::{JournalTurns, TURNS_MIN};
 use super::round_stats::RoundStats;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Rounds below which nothing is claimed: a median of fewer moves with one bad round.
+/// The minimum number of rounds for a verdict. With fewer, one bad round moves the median.
 pub const ROUNDS_MIN: usize = 9;
 
-/// Which side of the limit is good.
+/// Whether a threshold is an upper or a lower bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Sense {
@@ -19,34 +19,34 @@ pub enum Sense {
     AtLeast,
 }
 
-/// What the run says about a claim.
+/// The outcome for a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// The median is within the limit, over enough rounds.
+    /// The median meets the target, over enough rounds.
     Holds,
-    /// The median is beyond the limit, over enough rounds.
+    /// The median misses the target, over enough rounds.
     Missed,
-    /// Fewer than [`ROUNDS_MIN`] rounds: a hint, not a claim.
+    /// There were fewer than [`ROUNDS_MIN`] rounds, so the result is only indicative.
     TooFewRounds,
-    /// The server's journal was not turned often enough: the load never met what a full journal does.
+    /// The server's journal did not wrap often enough, so the load never ran against a full journal.
     EmptyJournal,
 }
 
-/// One limit with its measured value.
+/// A target with its measured value.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Claim {
-    /// What is limited, in words: `ack p50 ÷ host floor p50`.
+    /// A description of the value, such as `ack p50 ÷ host_floor`.
     pub name: String,
     /// The part that is judged.
     pub part: String,
-    /// Which side of the limit is good.
+    /// Whether the threshold is an upper or a lower bound.
     pub sense: Sense,
-    /// The limit.
+    /// The threshold.
     pub limit: f64,
     /// What the rounds measured.
     pub measured: RoundStats,
-    /// The medians of the same on the hosts that were measured beside, by their names.
+    /// The medians of the same value on the other backends, by name.
     #[serde(default)]
     pub beside: BTreeMap<String, f64>,
     /// How many rounds.
@@ -59,7 +59,7 @@ impl Claim {
     /// Judges one value per round.
     ///
     /// # Panics
-    /// Without rounds: a claim about nothing is a bug of the caller.
+    /// If `values` is empty.
     pub fn judge(name: impl Into<String>, part: &str, sense: Sense, limit: f64, values: &[f64]) -> Claim {
         let measured = RoundStats::of(values.iter().copied()).expect("a claim needs rounds");
         let within = match sense {
@@ -91,7 +91,7 @@ impl Claim {
         }
     }
 
-    /// Takes back a verdict that was won in an empty journal. A limit that was missed even there stays missed.
+    /// Withdraws a positive verdict if the journal did not wrap often enough. A missed target stays missed.
     #[must_use]
     pub fn over(mut self, journal: Option<JournalTurns>) -> Claim {
         let empty = journal.is_some_and(|journal| journal.turns < TURNS_MIN);
@@ -103,7 +103,7 @@ impl Claim {
 }
 
 impl Verdict {
-    /// The judgement in words.
+    /// The verdict as text.
     pub fn text(self) -> &'static str {
         match self {
             Verdict::Holds => "holds",
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_claim_holds_when_its_median_does_whatever_one_round_says() {
+    fn the_median_decides_regardless_of_one_outlier() {
         let mut values = [1.1; 9];
         values[4] = 7.0;
         let claim = Claim::judge("p50", "ack", Sense::AtMost, 1.2, &values);
@@ -132,14 +132,14 @@ mod tests {
     }
 
     #[test]
-    fn eight_rounds_are_no_claim_even_when_they_are_good() {
+    fn eight_rounds_give_no_verdict() {
         let claim = Claim::judge("p50", "ack", Sense::AtMost, 1.2, &[1.0; 8]);
         assert_eq!(claim.verdict, Verdict::TooFewRounds);
         assert!(claim.within());
     }
 
     #[test]
-    fn a_limit_kept_in_an_empty_journal_is_no_proof() {
+    fn a_target_met_with_an_empty_journal_does_not_count() {
         let turned = |turns| Some(JournalTurns { turns, ..JournalTurns::default() });
         let holds = Claim::judge("p50", "ack", Sense::AtMost, 1.2, &[1.0; 9]);
         assert_eq!(holds.clone().over(turned(1.9)).verdict, Verdict::EmptyJournal);

@@ -1,11 +1,11 @@
-//! The figures of one part and their ratios to the floors. Names and units are those of the JSON report, which
-//! other programs read: they must never change meaning.
+//! The results of one part, and their ratios to the baselines. Other programs read these names and units in
+//! the JSON report, so their meaning must never change.
 
 use super::histogram::round;
 use super::server::ServerFigures;
 use serde::{Deserialize, Serialize};
 
-/// What one part measured. Latencies are 0 where a part has none (a plain stream of bytes).
+/// The results of one part. Latencies are 0 for a part that has none, such as a byte stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Figures {
     /// Median latency in microseconds.
@@ -16,36 +16,36 @@ pub struct Figures {
     pub p999_us: f64,
     /// 99.99th percentile in microseconds.
     pub p9999_us: f64,
-    /// The longest in microseconds.
+    /// Maximum latency in microseconds.
     pub max_us: f64,
-    /// Records (or operations) a second.
+    /// Records (or operations) per second.
     pub records_per_s: f64,
-    /// Payload bytes a second.
+    /// Payload bytes per second.
     pub bytes_per_s: f64,
-    /// Latencies counted.
+    /// Number of latency samples.
     pub n: u64,
-    /// What the server used for it.
+    /// The server's resource use.
     #[serde(default)]
     pub server: ServerFigures,
 }
 
-/// A result as multiples of the floors of the same run; each is the median over the rounds of the ratio within
-/// one round. 0 where either side has no such figure.
+/// A result relative to the baselines of the same run. Each value is the median of the per-round ratios, or 0
+/// if either side lacks the metric.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Ratios {
-    /// Median to the blocking floor's.
+    /// p50 relative to the blocking baseline.
     pub floor_p50: f64,
-    /// 99th percentile to the blocking floor's.
+    /// p99 relative to the blocking baseline.
     pub floor_p99: f64,
-    /// 99.9th percentile to the blocking floor's.
+    /// p99.9 relative to the blocking baseline.
     pub floor_p999: f64,
-    /// Median to the host floor's.
+    /// p50 relative to the backend baseline.
     pub host_floor_p50: f64,
-    /// 99th percentile to the host floor's.
+    /// p99 relative to the backend baseline.
     pub host_floor_p99: f64,
 }
 
-/// One of the figures, to compare parts by.
+/// A metric by which parts are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Figure {
     /// [`Figures::p50_us`].
@@ -69,12 +69,12 @@ pub enum Figure {
 }
 
 impl Figure {
-    /// Whether less is better: then 0 means that nothing was measured, and not that it was good.
+    /// Whether lower is better. For such a metric, 0 means that nothing was measured.
     pub fn is_cost(self) -> bool {
         !matches!(self, Figure::Records | Figure::Bytes)
     }
 
-    /// Its name in a claim, and its unit where it stands for itself.
+    /// The metric's name in a target, and its unit for absolute targets.
     pub fn text(self) -> (&'static str, &'static str) {
         match self {
             Figure::P50 => ("p50", " in µs"),
@@ -91,7 +91,7 @@ impl Figure {
 }
 
 impl Figures {
-    /// One figure by its name.
+    /// The value of one metric.
     pub fn get(&self, figure: Figure) -> f64 {
         match figure {
             Figure::P50 => self.p50_us,
@@ -111,7 +111,7 @@ impl Figures {
         self.n > 0
     }
 
-    /// The same, rounded to what the measurement can tell.
+    /// The results rounded to the precision of the measurement.
     pub(crate) fn rounded(self) -> Figures {
         Figures {
             p50_us: round(self.p50_us, 1e3),

@@ -1,14 +1,14 @@
-//! Latencies, counted with three digits. Nanoseconds inside, microseconds outside; it must never drop a value:
-//! what is out of range counts at the edge.
+//! A latency histogram with three significant digits. It stores nanoseconds and reports microseconds.
+//! Out-of-range values are clamped, never dropped.
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The largest latency told apart; longer ones count as this. Ten minutes is longer than any part runs.
+/// Larger latencies are clamped to this. Ten minutes is longer than any part runs.
 const NANOS_MAX: u64 = 600 * 1_000_000_000;
-/// Digits that every value keeps.
+/// Significant digits.
 const DIGITS: u8 = 3;
-/// Points of a percentile curve per factor of ten of its tail: smooth at any width of a page.
+/// Points of a percentile curve per decade of its tail, enough for a smooth line at any page width.
 const POINTS_PER_DECADE: u32 = 12;
 
 /// An HDR histogram of latencies.
@@ -62,8 +62,8 @@ impl Histogram {
         micros(self.0.max())
     }
 
-    /// The curve for a plot: evenly spaced on a logarithmic tail (0 %, …, 90 %, …, 99 %, …), ending at the last
-    /// quantile that the number of values can tell.
+    /// The percentile curve for a plot, evenly spaced on a logarithmic tail (0 %, …, 90 %, …, 99 %, …). It
+    /// ends at the highest quantile that the sample count resolves.
     pub fn curve(&self) -> Vec<Point> {
         if self.0.is_empty() {
             return Vec::new();
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_latency_out_of_range_counts_at_the_edge() {
+    fn an_out_of_range_latency_is_clamped() {
         let mut histogram = Histogram::new();
         histogram.record(Duration::ZERO);
         histogram.record(Duration::from_secs(10_000));

@@ -1,20 +1,20 @@
-//! What a server's journal did during a load. A load that did not go round at least twice ran in an empty journal:
-//! it never met a checkpoint, a spread or a recycled file, and must never be taken for proof.
+//! Journal activity of a server during a load. Unless the journal wraps at least twice, the load has not met
+//! checkpoints, segment flushes and file reuse, and its result proves nothing.
 
 use super::server::ServerUse;
 use serde::{Deserialize, Serialize};
 use std::ops::AddAssign;
 use std::time::Duration;
 
-/// Turns below which a load proves nothing.
+/// The minimum number of journal wraps for a valid result.
 pub const TURNS_MIN: f64 = 2.0;
 
-/// What the journal did.
+/// The journal's activity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct JournalTurns {
-    /// Times that the journal was filled.
+    /// How many times the journal wrapped around.
     pub turns: f64,
-    /// Bytes moved from the journal to segments.
+    /// Bytes flushed to segments.
     pub bytes_spread: u64,
     /// Checkpoints taken.
     pub checkpoints: u64,
@@ -28,20 +28,20 @@ impl AddAssign for JournalTurns {
     }
 }
 
-/// A server's counters, summed over its shards. What a server does not tell stays 0.
+/// A server's counters, summed over its shards. A counter that the server does not report is 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct ServerCounters {
-    /// Times that the journal was filled, of the shard whose journal was filled most often.
+    /// Journal wraps of the shard with the most.
     pub turns: f64,
-    /// Bytes moved to segments.
+    /// Bytes flushed to segments.
     pub segment_flush_bytes: u64,
     /// Checkpoints taken.
     pub checkpoints: u64,
-    /// Segments begun.
+    /// Segments rolled.
     pub rolls: u64,
     /// Segments deleted.
     pub deletions: u64,
-    /// Microseconds that the device took for slow writes of the journal.
+    /// Microseconds that the device spent on slow journal writes.
     pub slow_us: u64,
     /// Appends acked.
     pub acks: u64,
@@ -69,7 +69,7 @@ impl AddAssign for ServerCounters {
 }
 
 impl ServerCounters {
-    /// What happened since `before`. A server that was started anew in between counts from its start.
+    /// The journal activity since `before`. If the server restarted in between, it counts from the restart.
     pub fn since(self, before: ServerCounters) -> JournalTurns {
         let grown = |now: u64, before: u64| now.checked_sub(before).unwrap_or(now);
         JournalTurns {
@@ -79,7 +79,7 @@ impl ServerCounters {
         }
     }
 
-    /// What the server used since `before`, so long ago.
+    /// The server's resource use since `before`, which was `elapsed` ago.
     pub fn used_since(self, before: ServerCounters, elapsed: Duration) -> ServerUse {
         ServerUse {
             elapsed,
@@ -90,7 +90,7 @@ impl ServerCounters {
         }
     }
 
-    /// What the server did since `before` that may hold up appends, and for how long it did where that is known.
+    /// The server's activities since `before` that can delay appends, each with its duration if known.
     pub fn activities(self, before: ServerCounters) -> impl Iterator<Item = (&'static str, Duration)> {
         let slow = Duration::from_micros(self.slow_us.saturating_sub(before.slow_us));
         let kinds = [
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn counters_that_begin_again_count_from_the_restart() {
+    fn counters_that_reset_count_from_the_restart() {
         let turned = JournalTurns { turns: 2.0, bytes_spread: 80, checkpoints: 2 };
         assert_eq!(at(7.0, 90, 7).since(at(5.0, 10, 5)), turned);
         assert_eq!(
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_grew_was_done() {
+    fn only_increased_counters_are_activities() {
         let kinds =
             |now: ServerCounters| now.activities(at(1.0, 10, 5)).map(|(kind, _)| kind).collect::<Vec<_>>();
         assert_eq!(kinds(at(1.0, 11, 6)), ["spread", "checkpoint"]);

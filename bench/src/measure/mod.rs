@@ -1,5 +1,5 @@
-//! What is measured and how it is judged: histograms, figures, interleaved rounds, claims, accounts. Pure except
-//! for [`accounts`], which reads counters of the kernel. It must never know what the parts do.
+//! Measurement and evaluation: histograms, results, interleaved rounds, verdicts and resource accounting.
+//! Only [`accounts`] does I/O, to read kernel counters. Nothing here knows what the parts do.
 
 pub mod accounts;
 pub mod claim;

@@ -1,9 +1,9 @@
-//! A median and how far the rounds lie apart. It must never hide the extremes.
+//! The minimum, median and maximum of a value over the rounds. The extremes are always reported.
 
 use super::histogram::round;
 use serde::{Deserialize, Serialize};
 
-/// One value of several rounds.
+/// Summary statistics of one value over several rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RoundStats {
     /// The smallest round.
@@ -15,7 +15,7 @@ pub struct RoundStats {
 }
 
 impl RoundStats {
-    /// The spread of the rounds' values; `None` without rounds. Values that are not numbers are a bug.
+    /// Summarizes the rounds' values, or returns `None` if there are none. NaN is a bug.
     pub fn of(values: impl IntoIterator<Item = f64>) -> Option<RoundStats> {
         let mut values: Vec<f64> = values.into_iter().collect();
         values.sort_by(|a, b| a.partial_cmp(b).expect("figures are numbers"));

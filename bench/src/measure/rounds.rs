@@ -1,5 +1,5 @@
-//! Interleaved rounds: every part runs once a round, so that a machine that gets slower or busier does so for all
-//! of them. Each round starts with another part; it must never let one part have all the good moments.
+//! Interleaved rounds. Every part runs once per round, so a machine that slows down affects all parts
+//! equally. Each round starts with a different part, so that none is favored by its position.
 
 use super::accounts::Account;
 use super::figures::{Figure, Figures, Ratios};
@@ -11,14 +11,14 @@ use super::stalls::Stall;
 use flumen_model::error::Result;
 use std::time::Duration;
 
-/// Something that can be measured again and again. Starts and ends whatever it needs within one run, so that
-/// nothing of it works, waits or spins beside the other parts.
+/// One repeatable measurement. A part starts and stops everything that it needs within a run, so that it uses
+/// no resources while other parts run.
 pub trait Part {
     /// A short name, unique in a run: `floor`.
     fn name(&self) -> &str;
-    /// One line: what it does.
+    /// A one-line description.
     fn about(&self) -> &str;
-    /// Processes beside this one that work for it.
+    /// Other processes whose resource use belongs to this part.
     fn pids(&self) -> Vec<u32> {
         Vec::new()
     }
@@ -26,14 +26,14 @@ pub trait Part {
     fn run(&mut self, length: Duration) -> Result<Sample>;
 }
 
-/// A part that is run in another way than by itself, under its own name.
+/// A wrapper that changes how a part runs, and keeps its name.
 pub struct RunAs<F> {
     part: Box<dyn Part>,
     way: F,
 }
 
 impl<F: FnMut(&mut dyn Part, Duration) -> Result<Sample>> RunAs<F> {
-    /// `way` is given the part and the length of a round.
+    /// `way` is called with the part and the length of a round.
     pub fn new(part: Box<dyn Part>, way: F) -> RunAs<F> {
         RunAs { part, way }
     }
@@ -57,26 +57,26 @@ impl<F: FnMut(&mut dyn Part, Duration) -> Result<Sample>> Part for RunAs<F> {
     }
 }
 
-/// What one run of a part brought.
+/// The measurements of one run of a part.
 #[derive(Clone, Debug, Default)]
 pub struct Sample {
     /// The latencies; empty for a plain stream of bytes.
     pub latencies: Histogram,
-    /// Records (or operations) done.
+    /// Completed records (or operations).
     pub records: u64,
-    /// Payload bytes done.
+    /// Completed payload bytes.
     pub bytes: u64,
     /// The time they took.
     pub elapsed: Duration,
-    /// Records done in each slice of the run, when the part keeps them.
+    /// Completed records per time slice, if the part tracks them.
     pub timeline: Vec<u64>,
-    /// The longest waits with their causes, when the part keeps them.
+    /// The longest stalls with their causes, if the part tracks them.
     pub stalls: Vec<Stall>,
-    /// What the run cost.
+    /// The run's resource use.
     pub account: Account,
-    /// What the server's journal did; none where no server ran.
+    /// The server's journal activity, if a server ran.
     pub journal: Option<JournalTurns>,
-    /// What the server used; all zero where none is watched.
+    /// The server's resource use; all zero if no server is monitored.
     pub server: ServerUse,
 }
 
@@ -85,21 +85,21 @@ pub struct Sample {
 pub struct Series {
     /// The part's name.
     pub name: String,
-    /// What it does.
+    /// The part's description.
     pub about: String,
     /// One sample a round, in order.
     pub samples: Vec<Sample>,
 }
 
 impl Sample {
-    /// Bytes that the disk wrote for each payload byte, at least 1. By rates and not by counts, since the warm-up
-    /// is written too but not counted.
+    /// Bytes that the disk wrote per payload byte, at least 1. It uses rates rather than counts, because the
+    /// warm-up is written but not counted.
     pub fn write_amplification(&self) -> f64 {
         let payload = self.figures().bytes_per_s * self.account.wall_us as f64 / 1e6;
         (self.account.disk_write_bytes as f64 / payload.max(1.0)).max(1.0)
     }
 
-    /// The figures of this run alone.
+    /// The results of this run alone.
     pub fn figures(&self) -> Figures {
         let seconds = self.elapsed.as_secs_f64().max(1e-9);
         Figures {
@@ -123,13 +123,13 @@ impl Series {
         Series { name: part.name().to_owned(), about: part.about().to_owned(), samples: Vec::new() }
     }
 
-    /// The figures of all rounds: each the median of the rounds', but the longest of all as the maximum, since a
-    /// median of maxima hides the worst.
+    /// The results over all rounds. Each is the median of the rounds, except the maximum latency, because a
+    /// median of maxima would hide the worst case.
     pub fn figures(&self) -> Figures {
         let rounds: Vec<Figures> = self.samples.iter().map(Sample::figures).collect();
         let middle = |values: Vec<f64>| RoundStats::of(values).map_or(0.0, |spread| spread.median);
         let median = |get: fn(&Figures) -> f64| middle(rounds.iter().map(get).collect());
-        // A round without a latency says nothing about latencies.
+        // Ignore rounds without latency samples.
         let timed =
             |get: fn(&Figures) -> f64| middle(rounds.iter().filter(|f| f.has_latency()).map(get).collect());
         Figures {
@@ -146,7 +146,7 @@ impl Series {
         .rounded()
     }
 
-    /// How far the rounds lie apart in one figure.
+    /// The minimum, median and maximum of one metric over the rounds.
     pub fn round_stats(&self, figure: Figure) -> Option<RoundStats> {
         let values = self.samples.iter().map(|sample| sample.figures().get(figure));
         RoundStats::of(values.filter(|value| *value > 0.0 || !figure.is_cost()))
@@ -159,7 +159,7 @@ impl Series {
         all
     }
 
-    /// What the server's journal did in all rounds; none where no server ran.
+    /// The server's total journal activity, if a server ran.
     pub fn journal(&self) -> Option<JournalTurns> {
         let kept = self.samples.iter().filter_map(|sample| sample.journal);
         kept.fold(None, |all, one| {
@@ -169,14 +169,14 @@ impl Series {
         })
     }
 
-    /// This part's figure as a multiple of another's, round by round. Rounds in which the other has none are left
-    /// out.
+    /// This part's metric divided by another part's, per round. Rounds in which the other part lacks it are
+    /// skipped.
     pub fn ratios(&self, other: &Series, figure: Figure) -> Vec<f64> {
         self.ratios_to(figure, |round| other.samples.get(round).map_or(0.0, |s| s.figures().get(figure)))
     }
 
-    /// This part's figure as a multiple of what `base` says for a round (by number, from 0). Rounds with a base of
-    /// zero or less are left out, and so are those in which this part has no such cost: they must not pass for good.
+    /// This part's metric divided by `base(round)`, with rounds numbered from 0. It skips rounds whose base
+    /// is not positive, and rounds in which a cost metric is missing, which would otherwise look perfect.
     pub fn ratios_to(&self, figure: Figure, base: impl Fn(usize) -> f64) -> Vec<f64> {
         let values = self.samples.iter().map(|sample| sample.figures().get(figure)).enumerate();
         let pairs = values.map(|(round, value)| (value, base(round)));
@@ -186,7 +186,7 @@ impl Series {
 }
 
 impl Ratios {
-    /// The ratios of a result to both floors of the same rounds.
+    /// The ratios of a result to both baselines of the same rounds.
     pub fn of(result: &Series, baseline: &Series, backend_baseline: &Series) -> Ratios {
         let median = |base: &Series, figure| {
             RoundStats::of(result.ratios(base, figure)).map_or(0.0, |spread| spread.median)
@@ -201,8 +201,8 @@ impl Ratios {
     }
 }
 
-/// Runs all parts `rounds` times, interleaved, each for `length`. `progress` hears the name of each part before it
-/// runs. The first part that fails ends the run.
+/// Runs all parts `rounds` times, interleaved, each for `length`. `progress` is called before each part. The
+/// first failure ends the run.
 pub fn run_rounds(
     parts: &mut [Box<dyn Part>],
     rounds: usize,

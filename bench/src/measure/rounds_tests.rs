@@ -1,4 +1,4 @@
-//! What interleaving and medians promise.
+//! Tests of interleaved rounds and their statistics.
 
 use super::*;
 use flumen_model::error::{Code, Error};

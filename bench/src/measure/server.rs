@@ -1,15 +1,15 @@
-//! What a server used for what it did: its CPU time and system calls for an ack, what it takes while nobody wants
-//! anything. Counts come in and figures go out; it must never read a counter itself.
+//! A server's resource use: CPU time and system calls per ack, and its idle cost. This module only converts
+//! counts into results; it reads no counters.
 
 use super::histogram::round;
 use super::round_stats::RoundStats;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// What a server used between two looks. What was not told is 0.
+/// A server's resource use between two readings. Unreported values are 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct ServerUse {
-    /// The time between the looks.
+    /// The time between the readings.
     pub elapsed: Duration,
     /// CPU time of all its threads.
     pub cpu: Duration,
@@ -17,25 +17,25 @@ pub struct ServerUse {
     pub acks: u64,
     /// Calls of `io_uring_enter`.
     pub enters: u64,
-    /// Memory that each connection takes.
+    /// Memory per connection.
     pub connection_bytes: f64,
 }
 
-/// The same as figures. 0 where there is none.
+/// Resource use per ack and per core. Missing values are 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ServerFigures {
-    /// Microseconds of CPU time for an ack.
+    /// Microseconds of CPU time per ack.
     pub cpu_us_per_ack: f64,
-    /// Calls of `io_uring_enter` for an ack.
+    /// Calls of `io_uring_enter` per ack.
     pub enters_per_ack: f64,
     /// CPU time as a percentage of one core.
     pub cpu_percent: f64,
-    /// Bytes of memory for a connection.
+    /// Bytes of memory per connection.
     pub connection_bytes: f64,
 }
 
 impl ServerUse {
-    /// What that is for one ack, and for a core.
+    /// Converts the totals to values per ack and per core.
     pub fn figures(&self) -> ServerFigures {
         let per_ack = |used: f64| if self.acks == 0 { 0.0 } else { used / self.acks as f64 };
         let percent = self.cpu.as_secs_f64() / self.elapsed.as_secs_f64().max(1e-9) * 100.0;
@@ -49,7 +49,7 @@ impl ServerUse {
 }
 
 impl ServerFigures {
-    /// The median of each figure over the rounds that have it.
+    /// The median of each value over the rounds that have it.
     pub fn median(rounds: &[ServerFigures]) -> ServerFigures {
         let middle = |get: fn(&ServerFigures) -> f64| {
             let told = rounds.iter().map(get).filter(|value| *value > 0.0);
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_used_is_told_for_each_ack_and_for_a_core() {
+    fn resource_use_is_reported_per_ack_and_per_core() {
         let used = ServerUse {
             elapsed: Duration::from_secs(2),
             cpu: Duration::from_millis(100),

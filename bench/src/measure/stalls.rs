@@ -1,38 +1,39 @@
-//! The longest waits of a run, each with its cause. Keeps a fixed number of them; a stall without a known event
-//! beside it is the device's or the machine's, and must never be given another cause.
+//! The longest stalls of a run, with their causes. A fixed number is kept. A stall that overlaps no known
+//! server event is always attributed to the device or the CPU.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The cause of a stall beside which the server did nothing: the disk was slow, or no CPU was free.
+/// The cause of a stall that overlaps no server event: the disk was slow, or no CPU was free.
 pub const NO_EVENT: &str = "device or CPU";
 
-/// One long wait.
+/// One stall.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stall {
     /// When the request was due, since the start of the run.
     pub due: Duration,
     /// How long it took.
     pub latency: Duration,
-    /// What the server did meanwhile: spread, checkpoint, roll, retention; or [`NO_EVENT`].
+    /// What the server did meanwhile: `spread` (segment flush), `checkpoint`, `roll`, `retention`; or
+    /// [`NO_EVENT`].
     pub cause: String,
 }
 
-/// Something the server did that may hold up appends.
+/// A server activity that can delay appends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
     /// When it began, since the start of the run.
     pub from: Duration,
     /// When it ended.
     pub to: Duration,
-    /// What: `checkpoint`.
+    /// The kind of activity, such as `checkpoint`.
     pub what: String,
     /// How long appends certainly waited for it; zero where that is not known.
     pub held: Duration,
 }
 
-/// The longest waits so far, longest first.
+/// The longest stalls so far, longest first.
 #[derive(Clone, Debug)]
 pub struct Stalls {
     kept: Vec<Stall>,
@@ -45,8 +46,8 @@ impl Stalls {
         Stalls { kept: Vec::with_capacity(most + 1), most }
     }
 
-    /// Sees one wait. Requests held up by the same stall come in a row: of waits that overlap only the longest is
-    /// kept.
+    /// Records one latency. Consecutive requests are delayed by the same stall, so only the longest of
+    /// overlapping waits is kept.
     pub fn see(&mut self, due: Duration, latency: Duration) {
         if self.kept.len() == self.most && self.kept.last().is_none_or(|least| least.latency >= latency) {
             return;
@@ -61,8 +62,8 @@ impl Stalls {
         self.kept.truncate(self.most);
     }
 
-    /// Gives each stall its causes: every kind of event that overlaps it, with the time that it held appends up where
-    /// that is known, or [`NO_EVENT`].
+    /// Attributes each stall to every kind of event that overlaps it, with the known delay, or to
+    /// [`NO_EVENT`].
     pub fn explained_by(mut self, events: &[Event]) -> Vec<Stall> {
         for stall in &mut self.kept {
             let end = stall.due + stall.latency;
@@ -102,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stall_is_explained_by_what_ran_beside_it_and_else_by_the_device() {
+    fn a_stall_is_attributed_to_overlapping_events_or_the_device() {
         let mut stalls = Stalls::new(2);
         stalls.see(ms(100), ms(10));
         stalls.see(ms(300), ms(5));

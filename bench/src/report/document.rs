@@ -1,5 +1,5 @@
-//! The document of one run, which JSON, page and table are made of. Its field names are read by other programs:
-//! they must never change meaning.
+//! The report data of one run, from which the JSON, HTML and text reports are rendered. Other programs read
+//! its field names, so their meaning must never change.
 
 use super::machine::MachineInfo;
 use crate::measure::figures::Figure;
@@ -8,44 +8,44 @@ use crate::profile::Profile;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One run of one bench.
+/// One run of one benchmark.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Document {
-    /// Which bench: `floor`.
+    /// The benchmark's name, such as `ack`.
     pub bench: String,
     /// When it started: `2026-11-22T08:15:00Z`.
     pub started: String,
-    /// Which host served: `glommio`.
+    /// The I/O backend, such as `glommio`.
     pub host: String,
-    /// What an answer promised: `quorum-durable`.
+    /// What an ack guaranteed, such as `quorum-durable`.
     pub durability: String,
     /// Interleaved rounds.
     pub rounds: usize,
-    /// What the bench is about.
+    /// The results of the main part.
     pub result: Figures,
-    /// The blocking floor of the same run.
+    /// The blocking baseline of the same run.
     pub floor: Figures,
-    /// The host's floor of the same run.
+    /// The backend baseline of the same run.
     pub host_floor: Figures,
-    /// The result as multiples of the floors.
+    /// The main result relative to the baselines.
     pub ratio: Ratios,
-    /// The name of the part that `result` is.
+    /// The name of the main part.
     pub result_part: String,
-    /// Limits and whether they were kept.
+    /// The targets and their verdicts.
     pub claims: Vec<Claim>,
-    /// Where the time went in the parts that missed a limit.
+    /// Profiles of the parts that missed a target.
     pub profiles: Vec<Profile>,
     /// Every part of the run.
     pub parts: Vec<PartReport>,
-    /// What the server's journal did under the result's load; none where no server ran.
+    /// The server's journal activity during the main part, if a server ran.
     pub journal: Option<JournalTurns>,
-    /// The longest waits with their causes; only of open loads that keep them.
+    /// The longest stalls with their causes, for open-loop loads.
     pub stalls: Vec<Stall>,
     /// The machine.
     pub machine: MachineInfo,
     /// How the run was set up, by name.
     pub configuration: BTreeMap<String, String>,
-    /// What a reader must know: a busy machine, a missing part.
+    /// Warnings, such as a busy machine or a missing part.
     pub notes: Vec<String>,
 }
 
@@ -54,19 +54,19 @@ pub struct Document {
 pub struct PartReport {
     /// Its name.
     pub name: String,
-    /// What it does.
+    /// Its description.
     pub about: String,
-    /// Its figures: medians of the rounds.
+    /// Its results, as medians of the rounds.
     pub figures: Figures,
-    /// How far the rounds lie apart, of the figures that it has.
+    /// The range over the rounds of each metric that it has.
     pub spread: BTreeMap<String, RoundStats>,
     /// All latencies of all rounds as a curve.
     pub curve: Vec<Point>,
-    /// Records a second over the time of the run, averaged over the rounds; empty where not kept.
+    /// Records per second over time, averaged over the rounds. Empty if not tracked.
     pub timeline_per_s: Vec<f64>,
-    /// What all its rounds cost.
+    /// The resource use of all its rounds.
     pub account: Account,
-    /// What the server's journal did in all its rounds; none where no server ran.
+    /// The server's journal activity in all its rounds, if a server ran.
     pub journal: Option<JournalTurns>,
 }
 
@@ -100,7 +100,7 @@ impl PartReport {
     }
 }
 
-/// The longest waits of all rounds, longest first: as many as one round keeps.
+/// The longest stalls of all rounds, longest first, limited to the number that one round keeps.
 fn stalls(series: &Series) -> Vec<Stall> {
     let most = series.samples.iter().map(|sample| sample.stalls.len()).max().unwrap_or(0);
     let mut all: Vec<Stall> =
@@ -110,7 +110,7 @@ fn stalls(series: &Series) -> Vec<Stall> {
     all
 }
 
-/// Records a second in each slice, averaged over the rounds that kept a timeline.
+/// Records per second in each slice, averaged over the rounds that have a timeline.
 fn timeline(series: &Series) -> Vec<f64> {
     let kept: Vec<_> = series.samples.iter().filter(|sample| !sample.timeline.is_empty()).collect();
     let slices = kept.iter().map(|sample| sample.timeline.len()).min().unwrap_or(0);
@@ -125,8 +125,8 @@ fn timeline(series: &Series) -> Vec<f64> {
 }
 
 impl Document {
-    /// A document of parts; the result and the floors are found by the names of their parts. A part that the run
-    /// did not have gives figures of zero.
+    /// Builds the report data. The main part and the baselines are looked up by name, and a missing one gives
+    /// zeros.
     pub fn of(bench: &str, series: &[Series], result: &str, floor: &str, host_floor: &str) -> Document {
         let find = |name: &str| series.iter().find(|series| series.name == name);
         let figures = |name: &str| find(name).map(Series::figures).unwrap_or_default();
@@ -156,7 +156,7 @@ impl Document {
         }
     }
 
-    /// The hosts that some claim was measured on beside the one that it judges.
+    /// The other backends on which any target was measured.
     pub fn other_backends(&self) -> BTreeSet<&str> {
         self.claims.iter().flat_map(|claim| claim.beside.keys().map(String::as_str)).collect()
     }
@@ -166,13 +166,13 @@ impl Document {
         serde_json::to_string_pretty(self).expect("a document is plain data with string keys")
     }
 
-    /// Whether every claim holds (or has too few rounds to say).
+    /// Whether no target was missed.
     pub fn claims_hold(&self) -> bool {
         self.claims.iter().all(|claim| claim.verdict != crate::measure::Verdict::Missed)
     }
 }
 
-/// A moment as text, from milliseconds since the Unix epoch (civil-from-days, Howard Hinnant).
+/// Formats milliseconds since the Unix epoch as UTC (Howard Hinnant's civil-from-days algorithm).
 pub fn utc(unix_ms: i64) -> String {
     let seconds = unix_ms.div_euclid(1000);
     let (days, second) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400));

@@ -1,10 +1,11 @@
-//! What other programs may rely on in the JSON document.
+//! Tests of the JSON report's stable fields.
 
 use super::*;
 use crate::measure::{Claim, Sample, Sense};
 use std::time::Duration;
 
-/// A run of nine rounds: a floor of about 100 µs, a host's of 150, a pipelined one.
+/// A run of nine rounds with a blocking baseline of about 100 µs, a backend baseline of 150 µs, and a
+/// pipelined one.
 pub(crate) fn example() -> Document {
     let series = [
         part("write_4k", 70.0, 1),
@@ -93,7 +94,7 @@ fn a_part_that_did_not_run_gives_zeros_and_no_ratio() {
 }
 
 #[test]
-fn moments_are_read_as_dates() {
+fn timestamps_are_formatted_as_utc() {
     assert_eq!(utc(0), "1970-01-01T00:00:00Z");
     assert_eq!(utc(951_782_400_000), "2000-02-29T00:00:00Z");
     assert_eq!(utc(1_795_680_061_999), "2026-11-26T08:01:01Z");

@@ -1,5 +1,5 @@
-//! The page of a run: one file that needs nothing else, no script, no font, no network; light and dark. It must
-//! never show a text of the run unescaped.
+//! The HTML report: one self-contained file without scripts, fonts or network access, with light and dark
+//! themes. All text from the run must be escaped.
 
 use super::MachineInfo;
 use super::document::{Document, PartReport};
@@ -9,10 +9,10 @@ use crate::measure::{Claim, RoundStats, Verdict};
 use std::fmt::Write;
 
 const STYLE: &str = include_str!("page.css");
-/// Parts with larger operations are streams of bytes: in the tables, but not among the latencies of single requests.
+/// Parts with larger operations are byte streams. They appear in the tables but not in the latency plot.
 const PLOTTED_BYTES_MAX: f64 = 64.0 * 1024.0;
 
-/// The whole page.
+/// Renders the whole page.
 pub fn page(document: &Document) -> String {
     let title = format!("flumen bench {}", escape(&document.bench));
     let mut page = begin(&title);
@@ -31,7 +31,7 @@ pub fn page(document: &Document) -> String {
     page
 }
 
-/// A page up to its content.
+/// The start of a page, up to its content.
 pub(crate) fn begin(title: &str) -> String {
     let mut page = String::with_capacity(64 * 1024);
     let _ = write!(page, "<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\">");
@@ -46,7 +46,7 @@ fn head(page: &mut String, document: &Document, title: &str) {
     let _ = write!(page, "<header><h1>{title}</h1><p class=\"sub\">");
     let chips = [
         format!("result <b>{}</b>", escape(&document.result_part)),
-        format!("host <b>{}</b>", escape(&document.host)),
+        format!("I/O backend <b>{}</b>", escape(&document.host)),
         format!("durability <b>{}</b>", escape(&document.durability)),
         format!("<b>{}</b>", units::plural(document.rounds as u64, "interleaved round")),
         started,
@@ -62,14 +62,14 @@ fn tiles(page: &mut String, document: &Document) {
     let (result, ratio) = (&document.result, &document.ratio);
     let against = |floor: f64, backend: f64| match (floor > 0.0, backend > 0.0) {
         (false, false) => String::new(),
-        _ => format!("{} × floor · {} × host floor", units::multiple(floor), units::multiple(backend)),
+        _ => format!("{} × baseline · {} × backend baseline", units::multiple(floor), units::multiple(backend)),
     };
     let tiles = [
         ("p50", units::latency(result.p50_us), against(ratio.floor_p50, ratio.host_floor_p50)),
         ("p99", units::latency(result.p99_us), against(ratio.floor_p99, ratio.host_floor_p99)),
         ("p99.9", units::latency(result.p999_us), against_floor(ratio.floor_p999)),
         (
-            "records a second",
+            "records per second",
             units::rate(result.records_per_s),
             format!("{}/s", units::bytes(result.bytes_per_s)),
         ),
@@ -85,7 +85,7 @@ fn tiles(page: &mut String, document: &Document) {
 }
 
 fn against_floor(floor: f64) -> String {
-    if floor > 0.0 { format!("{} × floor", units::multiple(floor)) } else { String::new() }
+    if floor > 0.0 { format!("{} × baseline", units::multiple(floor)) } else { String::new() }
 }
 
 fn notes(page: &mut String, document: &Document) {
@@ -100,9 +100,9 @@ fn claims(page: &mut String, document: &Document) {
     }
     let _ = write!(
         page,
-        "<section><h2>Claims</h2><div class=\"scroll\"><table><thead><tr><th>claim</th><th>limit</th>"
+        "<section><h2>Targets</h2><div class=\"scroll\"><table><thead><tr><th>value</th><th>target</th>"
     );
-    let _ = write!(page, "<th>median</th><th>spread</th><th class=\"wide\">rounds against the limit</th>");
+    let _ = write!(page, "<th>median</th><th>range</th><th class=\"wide\">rounds and target</th>");
     let _ = write!(page, "<th>verdict</th>");
     let backends = document.other_backends();
     for backend in &backends {
@@ -130,7 +130,8 @@ fn claims(page: &mut String, document: &Document) {
     let _ = write!(page, "</tbody></table></div></section>");
 }
 
-/// A claim's rounds as a bar from the smallest to the largest, the median a dot, the limit a rule.
+/// Draws a target's rounds as a bar from minimum to maximum, with a dot at the median and a line at the
+/// threshold.
 fn range(claim: &Claim) -> String {
     let high = claim.measured.max.max(claim.limit) * 1.1;
     let x = |value: f64| 4.0 + value.clamp(0.0, high) / high.max(1e-9) * 192.0;
@@ -156,7 +157,8 @@ fn plotted(part: &PartReport) -> bool {
     f.has_latency() && f.bytes_per_s < PLOTTED_BYTES_MAX * f.records_per_s.max(1.0)
 }
 
-/// The lines of some parts; a part has the same colour in every plot, the result the first.
+/// The plot lines of the selected parts. A part has the same colour in every plot, and the main part has the
+/// first.
 fn lines<'a, P>(
     document: &'a Document,
     shown: impl Fn(&PartReport) -> bool,
@@ -186,7 +188,8 @@ fn latencies(page: &mut String, document: &Document) {
     let _ = write!(page, "</figure><p class=\"dim\">All rounds together; both axes logarithmic. ");
     let _ = write!(
         page,
-        "The figures below are medians of the rounds, the maximum is the worst of all.</p></section>"
+        "The results below are medians of the rounds, except that max is the worst of all \
+         rounds.</p></section>"
     );
 }
 
@@ -206,7 +209,7 @@ pub(crate) fn legend<P>(page: &mut String, lines: &[Line<'_, P>]) {
 }
 
 fn figures(page: &mut String, document: &Document) {
-    let _ = write!(page, "<section><h2>Figures</h2><div class=\"scroll\"><table><thead><tr><th>part</th>");
+    let _ = write!(page, "<section><h2>Results</h2><div class=\"scroll\"><table><thead><tr><th>part</th>");
     for name in ["p50", "p99", "p99.9", "p99.99", "max", "records/s", "bytes/s", "n"] {
         let _ = write!(page, "<th class=\"n\">{name}</th>");
     }
@@ -237,7 +240,7 @@ fn figures(page: &mut String, document: &Document) {
     let _ = write!(page, "</tbody></table></div></section>");
 }
 
-/// The smallest and largest round under a figure.
+/// The minimum and maximum over the rounds, shown below a value.
 fn spread(part: &PartReport, key: &str, text: fn(f64) -> String) -> String {
     let found = part.spread.get(key).filter(|spread| spread.min < spread.max);
     found.map_or_else(String::new, |s| format!("<small>{} – {}</small>", text(s.min), text(s.max)))
@@ -247,7 +250,7 @@ fn throughput(page: &mut String, document: &Document) {
     let lines = lines(document, |part| !part.timeline_per_s.is_empty(), |part| &part.timeline_per_s);
     let svg = plot::timeline(&lines);
     if !svg.is_empty() {
-        let _ = write!(page, "<section><h2>Records a second over the time of a round</h2><figure>{svg}");
+        let _ = write!(page, "<section><h2>Throughput during a round (records/s)</h2><figure>{svg}");
         legend(page, &lines);
         let _ = write!(page, "</figure></section>");
     }
@@ -263,7 +266,7 @@ fn stalls(page: &mut String, document: &Document) {
     );
     let _ = write!(
         page,
-        "<th class=\"n\">at</th><th class=\"n\">length</th><th>beside it</th></tr></thead><tbody>"
+        "<th class=\"n\">at</th><th class=\"n\">length</th><th>cause</th></tr></thead><tbody>"
     );
     for stall in &document.stalls {
         let latency = units::latency(stall.latency.as_secs_f64() * 1e6);
@@ -279,18 +282,18 @@ fn stalls(page: &mut String, document: &Document) {
 
 fn profiles(page: &mut String, document: &Document) {
     for profile in &document.profiles {
-        let _ = write!(page, "<section><h2>Where the time goes: {}</h2>", escape(&profile.part));
+        let _ = write!(page, "<section><h2>CPU profile: {}</h2>", escape(&profile.part));
         let _ = write!(page, "<pre>{}</pre></section>", escape(&profile.text));
     }
 }
 
 fn costs(page: &mut String, document: &Document) {
-    let _ = write!(page, "<section><h2>Costs</h2><div class=\"scroll\"><table><thead><tr><th>part</th>");
+    let _ = write!(page, "<section><h2>Resource use</h2><div class=\"scroll\"><table><thead><tr><th>part</th>");
     let names = [
-        "our CPU per record",
-        "server’s CPU per ack",
-        "enters per ack",
-        "others’ CPU",
+        "total CPU per record",
+        "server CPU per ack",
+        "io_uring_enter per ack",
+        "other processes’ CPU",
         "disk reads",
         "disk writes",
         "bytes written",
@@ -324,7 +327,8 @@ fn costs(page: &mut String, document: &Document) {
     );
     let _ = write!(
         page,
-        "are everybody’s; kernel workers that complete our writes count as others.</p></section>"
+        "include all processes; kernel workers that complete the benchmark’s writes count as other \
+         processes.</p></section>"
     );
 }
 
@@ -344,14 +348,14 @@ fn facts(page: &mut String, document: &Document) {
         let _ = write!(page, "<dt>{}</dt><dd>{}</dd>", escape(name), escape(value));
     }
     if let Some(journal) = document.journal {
-        let _ = write!(page, "<dt>journal turns</dt><dd>{}</dd>", units::digits(journal.turns));
-        let _ = write!(page, "<dt>bytes spread</dt><dd>{}</dd>", units::bytes(journal.bytes_spread as f64));
+        let _ = write!(page, "<dt>journal wraps</dt><dd>{}</dd>", units::digits(journal.turns));
+        let _ = write!(page, "<dt>flushed to segments</dt><dd>{}</dd>", units::bytes(journal.bytes_spread as f64));
         let _ = write!(page, "<dt>checkpoints</dt><dd>{}</dd>", journal.checkpoints);
     }
     let _ = write!(page, "</dl></div></section>");
 }
 
-/// Text as HTML.
+/// Escapes text for HTML.
 pub(crate) fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {

@@ -1,4 +1,4 @@
-//! What the page promises: whole, alone, escaped.
+//! Tests that the HTML report is complete, self-contained and escaped.
 
 use super::*;
 use crate::report::document::tests::example;

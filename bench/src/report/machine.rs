@@ -1,11 +1,11 @@
-//! What a run stood on: kernel, CPUs, memory, disk and filesystem, read from the kernel's own files. A fact that
-//! the kernel does not tell is `unknown`; it must never be guessed.
+//! A description of the machine: kernel, CPUs, memory, disk and filesystem, read from `/proc` and `/sys`. A
+//! value that the kernel does not report is `unknown`, never a guess.
 
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::path::Path;
 
-/// The machine under a run.
+/// The machine on which a benchmark ran.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MachineInfo {
     /// `Linux 6.18.44`.
@@ -25,7 +25,7 @@ pub struct MachineInfo {
 }
 
 impl MachineInfo {
-    /// Reads the facts; `dir` says which disk and filesystem are meant.
+    /// Reads the description. `dir` selects the disk and the filesystem.
     pub fn read(dir: &Path, cpus: usize) -> MachineInfo {
         let mounts = text("/proc/self/mountinfo");
         let dir = fs::canonicalize(dir).unwrap_or_else(|_| dir.to_owned());
@@ -64,7 +64,8 @@ struct Mount<'a> {
 }
 
 impl<'a> Mount<'a> {
-    /// The mount that `path` lies in: the longest mount point above it, the last of equals.
+    /// The mount that contains `path`: the longest matching mount point, and the last one if several are
+    /// equal.
     fn under(mounts: &'a str, path: &Path) -> Option<Mount<'a>> {
         let above = mounts.lines().filter_map(Mount::parse).filter(|(point, _)| path.starts_with(point));
         above.max_by_key(|(point, _)| point.len()).map(|(_, mount)| mount)
@@ -79,7 +80,7 @@ impl<'a> Mount<'a> {
     }
 }
 
-/// A block device in words. A partition's queue is its parent's.
+/// Describes a block device. A partition uses its parent's queue settings.
 fn disk(mount: &Mount<'_>) -> String {
     let node = format!("/sys/dev/block/{}", mount.device);
     let queue = |name: &str| {

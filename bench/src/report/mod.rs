@@ -1,5 +1,5 @@
-//! Reports: one document of a run, as JSON, as a page and as a table. Pure: values in, text out; only
-//! [`progress`] touches the terminal. It must never compute a figure: that is measure's.
+//! Report rendering: one run as JSON, HTML or a text table. Only [`progress`] writes to the terminal. Results
+//! are computed in `measure`, never here.
 
 pub mod document;
 pub mod html;

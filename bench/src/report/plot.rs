@@ -1,11 +1,11 @@
-//! Plots as inline SVG: latency by percentile on a logarithmic tail, throughput over time, growth. Colours come from
-//! the page's style, so that light and dark both work; it must never name a colour of its own.
+//! Inline SVG plots: latency by percentile, throughput over time, and growth. Colours come only from the
+//! page's stylesheet, so that both light and dark themes work.
 
 use super::units;
 use crate::measure::Point;
 use std::fmt::Write;
 
-/// Lines told apart by colour; further ones begin again, dashed.
+/// Number of line colours. Further lines reuse them, dashed.
 pub(crate) const COLOURS: usize = 8;
 const WIDTH: f64 = 960.0;
 const HEIGHT: f64 = 400.0;
@@ -13,7 +13,7 @@ const LEFT: f64 = 68.0;
 const RIGHT: f64 = 16.0;
 const TOP: f64 = 14.0;
 const BOTTOM: f64 = 44.0;
-/// Percentiles that the tail axis names.
+/// The labels of the percentile axis.
 const PERCENTILES: [(f64, &str); 8] = [
     (0.0, "0 %"),
     (0.5, "50 %"),
@@ -30,7 +30,7 @@ const PERCENTILES: [(f64, &str); 8] = [
 pub struct Line<'a, P> {
     /// Its name in the legend.
     pub name: &'a str,
-    /// Drawn bolder: what the page is about.
+    /// Whether it is the main result, which is drawn thicker.
     pub bold: bool,
     /// Its number among all lines of the page, which gives its colour.
     pub colour: usize,
@@ -38,7 +38,7 @@ pub struct Line<'a, P> {
     pub points: &'a [P],
 }
 
-/// A range of values on one axis, linear in whatever it is given (a logarithm for a log axis).
+/// Maps a range of values linearly to one axis. For a logarithmic axis, the values are logarithms.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Scale {
     low: f64,
@@ -62,13 +62,12 @@ impl Scale {
     }
 }
 
-/// Where a quantile stands on the tail axis: one step for each nine.
+/// A quantile's position on the percentile axis: one unit per nine.
 fn tail(quantile: f64) -> f64 {
     -(1.0 - quantile).max(1e-12).log10()
 }
 
-/// Latency by percentile: the percentile axis gives each nine the same room, the latency axis each factor of ten.
-/// Empty without points.
+/// Plots latency by percentile, with both axes logarithmic. Returns an empty string without points.
 pub fn percentiles(lines: &[Line<'_, Point>]) -> String {
     let points = || lines.iter().flat_map(|line| line.points);
     let (low, high) = points().fold((f64::MAX, 0f64), |(low, high), p| (low.min(p.us), high.max(p.us)));
@@ -91,7 +90,8 @@ pub fn percentiles(lines: &[Line<'_, Point>]) -> String {
     svg + "</svg>"
 }
 
-/// Records a second over the time of a run, from zero. Empty without points.
+/// Plots records per second over time, with the axis starting at zero. Returns an empty string without
+/// points.
 pub fn timeline(lines: &[Line<'_, f64>]) -> String {
     let high = lines.iter().flat_map(|line| line.points).copied().fold(0.0, f64::max);
     if high <= 0.0 {
@@ -99,7 +99,7 @@ pub fn timeline(lines: &[Line<'_, f64>]) -> String {
     }
     let step = linear_step(high);
     let y = Scale::y(0.0, high * 1.08);
-    let mut svg = open("Records a second over the time of the run");
+    let mut svg = open("Throughput over time");
     for n in 0..=(high * 1.08 / step) as usize {
         let value = n as f64 * step;
         rule(&mut svg, y.at(value), &if n == 0 { "0".to_owned() } else { units::rate(value) }, n == 0);
@@ -116,7 +116,8 @@ pub fn timeline(lines: &[Line<'_, f64>]) -> String {
     svg + "</svg>"
 }
 
-/// Multiples over sizes, both logarithmic; `name` says what a size is. All lines have the same sizes, ascending.
+/// Plots ratios by size, with both axes logarithmic. `name` formats a size. All lines must have the same
+/// ascending sizes.
 pub fn growth(lines: &[Line<'_, (f64, f64)>], name: impl Fn(f64) -> String) -> String {
     let sizes: Vec<f64> = lines.iter().take(1).flat_map(|line| line.points).map(|(size, _)| *size).collect();
     let (Some(first), Some(last)) = (sizes.first(), sizes.last()) else { return String::new() };
@@ -136,7 +137,7 @@ pub fn growth(lines: &[Line<'_, (f64, f64)>], name: impl Fn(f64) -> String) -> S
     svg + "</svg>"
 }
 
-/// The class of line number `at`: its colour, and dashes when the colours begin again.
+/// The CSS class of line number `at`: its colour, and dashes once the colours repeat.
 pub(crate) fn class(at: usize) -> String {
     let dashed = if at >= COLOURS { " dashed" } else { "" };
     format!("s{}{dashed}", at % COLOURS)
@@ -150,7 +151,7 @@ fn log_ticks(low: f64, high: f64) -> Vec<f64> {
     ticks.filter(|us| (low * 0.85..=high * 1.15).contains(us)).collect()
 }
 
-/// A round step that gives four to ten rules.
+/// A round step that gives four to ten grid lines.
 fn linear_step(high: f64) -> f64 {
     let power = 10f64.powf((high / 5.0).log10().floor());
     let steps = [1.0, 2.0, 5.0, 10.0].map(|step| step * power);
@@ -161,7 +162,7 @@ fn open(label: &str) -> String {
     format!("<svg class=\"plot\" viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\" aria-label=\"{label}\">")
 }
 
-/// A horizontal rule with its value.
+/// Draws a horizontal grid line with its label.
 fn rule(svg: &mut String, y: f64, name: &str, strong: bool) {
     let class = if strong { "grid strong" } else { "grid" };
     let end = WIDTH - RIGHT;
@@ -174,7 +175,7 @@ fn rule(svg: &mut String, y: f64, name: &str, strong: bool) {
     );
 }
 
-/// A vertical rule with its name.
+/// Draws a vertical grid line with its label.
 fn post(svg: &mut String, x: f64, name: &str) {
     let (top, bottom) = (TOP, HEIGHT - BOTTOM);
     let _ = write!(svg, "<line class=\"grid\" x1=\"{x:.1}\" x2=\"{x:.1}\" y1=\"{top}\" y2=\"{bottom}\"/>");
@@ -197,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_nine_has_the_same_room() {
+    fn each_nine_has_the_same_width() {
         assert!((tail(0.9) - 1.0).abs() < 1e-9 && (tail(0.999) - 3.0).abs() < 1e-9);
         assert!(tail(1.0).is_finite());
     }

@@ -1,5 +1,5 @@
-//! The progress bar: which part runs, how long it will take. On a terminal only; it must never write where a
-//! program reads.
+//! The progress bar, with the current part and the remaining time. It is shown only on a terminal, and never
+//! on standard output.
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::io::{self, Write};
@@ -12,9 +12,10 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Over `parts` in `rounds`. Hidden when `quiet` or when standard error is no terminal.
+    /// Creates a bar for `parts` × `rounds` steps. It is hidden if `quiet` or if standard error is not a
+    /// terminal.
     pub fn new(parts: usize, rounds: usize, quiet: bool) -> Progress {
-        // indicatif hides the bar itself where standard error is no terminal.
+        // indicatif itself hides the bar if standard error is not a terminal.
         let target = if quiet { ProgressDrawTarget::hidden() } else { ProgressDrawTarget::stderr() };
         let bar = ProgressBar::with_draw_target(Some((parts * rounds) as u64), target);
         let style = ProgressStyle::with_template("{msg:32} {wide_bar:.blue} {pos}/{len}  {eta:>4} left");
@@ -22,7 +23,7 @@ impl Progress {
         Progress { bar, quiet }
     }
 
-    /// Something that takes a while and has no end that is known. Hidden like a bar.
+    /// Creates a spinner for work of unknown duration. It is hidden under the same conditions as a bar.
     pub fn waiting(text: &'static str, quiet: bool) -> Progress {
         let target = if quiet { ProgressDrawTarget::hidden() } else { ProgressDrawTarget::stderr() };
         let spinner = ProgressBar::with_draw_target(None, target);
@@ -31,21 +32,21 @@ impl Progress {
         Progress { bar: spinner, quiet }
     }
 
-    /// A part is about to run, or (before the first) to be set up.
+    /// Sets the message.
     pub fn says(&self, text: String) {
         self.bar.set_message(text);
     }
 
-    /// Something that stays to be read: above the bar, or by itself where there is none.
+    /// Prints a permanent line above the bar, or on its own if the bar is hidden.
     pub fn line(&self, text: &str) {
         if !self.quiet && self.bar.is_hidden() {
-            // Whoever closed standard error does not want to read it.
+            // Ignore a closed standard error.
             let _ = writeln!(io::stderr(), "{text}");
         }
         self.bar.println(text);
     }
 
-    /// A part is about to run in a round (from 0).
+    /// Shows that a part is about to run in a round (numbered from 0).
     pub fn part(&self, done: usize, round: usize, name: &str) {
         self.bar.set_position(done as u64);
         self.bar.set_message(format!("round {}: {name}", round + 1));

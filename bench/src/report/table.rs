@@ -1,10 +1,10 @@
-//! The run on a terminal: aligned columns, plain text. It must never wrap a row.
+//! The text report: aligned columns without wrapping.
 
 use super::document::Document;
 use super::units;
 use std::fmt::Write;
 
-/// Everything that a reader at a terminal needs of a run.
+/// Renders a run for the terminal.
 pub fn text(document: &Document) -> String {
     let mut text = String::new();
     let rounds = units::plural(document.rounds as u64, "round");
@@ -90,7 +90,7 @@ fn stalls(document: &Document) -> Vec<Vec<String>> {
     rows
 }
 
-/// Rows with the first column to the left and the others to the right, a rule under the head.
+/// Aligns the first column left and the others right, with a line under the header.
 fn align(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width =
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn the_terminal_tells_result_ratios_and_verdicts() {
+    fn the_text_report_has_result_ratios_and_verdicts() {
         let text = text(&example());
         for word in ["host_floor ÷ floor: p50 1.50", "missed", "too few rounds", "9 rounds", "glommio"] {
             assert!(text.contains(word), "{word} in {text}");

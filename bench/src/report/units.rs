@@ -1,4 +1,4 @@
-//! Numbers for people: three digits and a unit. It must never be used where a program reads.
+//! Human-readable numbers with three digits and a unit. Not for machine-readable output.
 
 use crate::measure::{Claim, Sense};
 
@@ -12,7 +12,7 @@ pub(crate) fn latency(us: f64) -> String {
     }
 }
 
-/// A count a second: `10.1 k`, `1.52 M`; a dash for none.
+/// A rate per second: `10.1 k`, `1.52 M`; a dash for none.
 pub(crate) fn rate(per_s: f64) -> String {
     match per_s {
         n if n <= 0.0 => "–".to_owned(),
@@ -33,12 +33,12 @@ pub(crate) fn bytes(n: f64) -> String {
     }
 }
 
-/// A share of one: `12 %`.
+/// A fraction as a percentage: `12 %`.
 pub(crate) fn share(of_one: f64) -> String {
     format!("{:.0} %", of_one * 100.0)
 }
 
-/// A multiple: `1.08`; a dash for none.
+/// A ratio: `1.08`; a dash for none.
 pub(crate) fn multiple(n: f64) -> String {
     if n <= 0.0 { "–".to_owned() } else { digits(n) }
 }
@@ -48,17 +48,17 @@ pub(crate) fn plural(n: u64, noun: &str) -> String {
     if n == 1 { format!("1 {noun}") } else { format!("{n} {noun}s") }
 }
 
-/// A claim's value: a multiple, or something large in its own unit.
+/// A target's value: a ratio, or a large number with a unit prefix.
 pub(crate) fn value(n: f64) -> String {
     if n >= 10_000.0 { rate(n) } else { digits(n) }
 }
 
-/// A claim's value on a host beside; a dash for none.
+/// A target's value on another backend; a dash for none.
 pub(crate) fn other_backend_value(claim: &Claim, backend: &str) -> String {
     claim.beside.get(backend).map_or_else(|| "–".to_owned(), |median| value(*median))
 }
 
-/// A claim's limit as a sign and a value: `≤ 1.20`.
+/// A target's threshold with its sign: `≤ 1.20`.
 pub(crate) fn limit(claim: &Claim) -> String {
     let sign = match claim.sense {
         Sense::AtMost => '≤',
@@ -67,7 +67,7 @@ pub(crate) fn limit(claim: &Claim) -> String {
     format!("{sign} {}", value(claim.limit))
 }
 
-/// Three digits, more only in front of the point.
+/// Three significant digits, or more if the integer part needs them.
 pub(crate) fn digits(n: f64) -> String {
     match n.abs() {
         a if a >= 99.95 => format!("{n:.0}"),

@@ -1,4 +1,5 @@
-//! `bench ack`: one durable record in flight, held against the floors of the same rounds.
+//! `bench ack`: produce latency with one durable record in flight, compared with the baselines of the same
+//! rounds.
 
 use super::baseline::baselines;
 use super::node::{SINGLE, backends, open_as};

@@ -1,5 +1,5 @@
-//! `bench hosts`: every host that a node can run on, side by side in the same rounds: its floors, the node on it, what
-//! both cost. From this the default is chosen.
+//! `bench backends`: compares all I/O backends in the same rounds, with their baselines, a node on each, and
+//! their resource use. The default backend is chosen from these results.
 
 use super::baseline::baselines;
 use super::load::{BATCHES, LARGE, MANY, PARTITIONS_RATE, SINGLES};
@@ -22,14 +22,14 @@ use crate::sys;
 use flumen_model::error::Result;
 use std::sync::Arc;
 
-/// Silent connections of a node.
+/// Idle connections per node.
 const CONNECTIONS: usize = 10_000;
-/// Descriptors that a process needs beside its connections.
+/// File descriptors that a process needs in addition to its connections.
 const OTHER_DESCRIPTORS: usize = 1_000;
 
 const IN_MEMORY: Load = Load { topic: "bench-memory", in_memory: true, ..SINGLE };
 
-/// The plan of `bench hosts`. Nodes are only started for parts that are wanted.
+/// The plan of `bench backends`. Nodes are started only for the selected parts.
 pub fn plan(environment: &Environment, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<Plan> {
     let testbed = &environment.testbed;
     let mut parts = baselines(environment);
@@ -53,7 +53,7 @@ pub fn plan(environment: &Environment, common: &Common, nodes: &Arc<dyn Nodes>) 
     })
 }
 
-/// What is measured of a node on a host. What would weigh on other parts has a node of its own.
+/// The parts that measure a node on one backend. A part that would affect others gets its own node.
 fn of_node(
     environment: &Environment,
     backend: &BackendEntry,
@@ -85,8 +85,8 @@ fn of_node(
     }
     if common.wants(&["idle", "connections"]) {
         let most =
-            sys::raise_open_files_limit().map_err(|e| failed("cannot raise the limit of descriptors", e))?;
-        // The clients of all hosts' nodes are this process.
+            sys::raise_open_files_limit().map_err(|e| failed("failed to raise the open file limit", e))?;
+        // This process holds the client ends of the connections to all backends' nodes.
         let each = (most as usize).saturating_sub(OTHER_DESCRIPTORS) / backends(environment).count();
         let connections = CONNECTIONS.min(each);
         let [alone, crowded] =

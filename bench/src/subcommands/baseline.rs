@@ -1,5 +1,6 @@
-//! `bench floor`: the raw machine, the blocking floor, the host's floor with one and with many in flight. Floors
-//! are what others are measured by, and claim nothing but whether writing records once would pay on this disk.
+//! `bench baseline`: the raw disk and loopback, the blocking baseline, and the backend baseline with one and
+//! with many requests in flight. Baselines are references for other results. Their only target is whether
+//! journal bypass pays off on this disk.
 
 use crate::baseline::backend::BackendBaseline;
 use crate::baseline::blocking::Blocking;
@@ -11,7 +12,7 @@ use crate::measure::Part;
 use crate::measure::figures::Figure;
 use crate::plan::{Environment, Plan};
 
-/// The parts that every other verb measures beside its own: the two floors.
+/// The blocking and backend baselines, which the other subcommands measure along with their own parts.
 pub fn baselines(environment: &Environment) -> Vec<Box<dyn Part>> {
     let Environment { testbed, backend, other_backends: beside, .. } = environment;
     let mut parts: Vec<Box<dyn Part>> = vec![
@@ -26,7 +27,7 @@ pub fn baselines(environment: &Environment) -> Vec<Box<dyn Part>> {
     parts
 }
 
-/// The plan of `bench floor`.
+/// The plan of `bench baseline`.
 pub fn plan(environment: &Environment) -> Plan {
     let Environment { testbed, backend, .. } = environment;
     let mut parts: Vec<Box<dyn Part>> = vec![
@@ -51,7 +52,7 @@ pub fn plan(environment: &Environment) -> Plan {
     }
 }
 
-/// The plan of `bench floor --runs`.
+/// The plan of `bench baseline --runs`.
 pub fn runs(environment: &Environment) -> Plan {
     const WORTH_IT: f64 = 1.5;
     let mut parts = baselines(environment);

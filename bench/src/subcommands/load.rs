@@ -1,5 +1,5 @@
-//! `bench load`: the most that a node takes, held against the pipelined host floor, the loopback and the raw disk of
-//! the same rounds; and many partitions against one.
+//! `bench load`: a node's maximum throughput, compared with the pipelined baseline, loopback and the raw
+//! disk. Also compares latency with many partitions and with one.
 
 use super::baseline::baselines;
 use super::node::{OPEN, RECORD_BYTES, SINGLE, backends, open_as, pipelined_baseline};
@@ -14,9 +14,9 @@ use crate::subject::{Load, Nodes, Until};
 use flumen_model::error::Result;
 use std::sync::Arc;
 
-/// Appends a second over one and over many partitions.
+/// Appends per second in the comparison of one partition with many.
 pub(super) const PARTITIONS_RATE: f64 = 10_000.0;
-/// Records a second that batches must bring to a subscriber.
+/// The target for batches delivered to a subscriber, in records per second.
 const BATCHES_RECORDS: f64 = 1_500_000.0;
 
 pub(super) const SINGLES: Load = Load { topic: "bench-singles", in_flight: 256, ..SINGLE };
@@ -30,7 +30,7 @@ pub(super) const BATCHES: Load = Load {
     keep_bytes: None,
     in_memory: false,
 };
-/// One record that fills a batch of 1 MiB, the header left over.
+/// One record that fills a 1 MiB batch, leaving space for the header.
 pub(super) const LARGE: Load = Load {
     topic: "bench-large",
     partitions: 1,
@@ -56,7 +56,8 @@ pub fn plan(environment: &Environment, common: &Common, nodes: &Arc<dyn Nodes>) 
         parts.push(subject.produce("singles", SINGLES, LoadMode::Window));
         parts.push(subject.produce("batches", BATCHES, LoadMode::Window));
         parts.push(subject.produce("large", LARGE, LoadMode::Window));
-        // A thousand partitions are checkpointed once a turn, which the fast loads would pay for.
+        // Use a separate node: checkpointing a thousand partitions on each journal wrap would slow the other
+        // loads.
         let many = open_as("many", backend, environment, common, nodes)?;
         parts.push(many.produce("partitions_1", OPEN, LoadMode::Rate(PARTITIONS_RATE)));
         parts.push(many.produce("partitions_1000", MANY, LoadMode::Rate(PARTITIONS_RATE)));

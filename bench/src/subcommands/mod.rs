@@ -1,4 +1,4 @@
-//! The verbs: which parts each runs and which limits it claims. They must never measure anything themselves.
+//! The subcommands: each defines its parts and targets. They measure nothing themselves.
 
 pub mod ack;
 pub mod backends;

@@ -1,4 +1,4 @@
-//! What the verbs that load a node have in common: how the node is opened and the loads by name.
+//! Helpers for the subcommands that load a node: opening the node, and the standard loads.
 
 use crate::args::Common;
 use crate::baseline::BackendEntry;
@@ -10,12 +10,12 @@ use crate::subject::{Load, Nodes, Start, Until};
 use flumen_model::error::{Code, Error, Result};
 use std::sync::Arc;
 
-/// Payload bytes of a record, as in every figure of the house.
+/// The record payload size, the same in all benchmarks.
 pub const RECORD_BYTES: u32 = 256;
-/// Requests that an open load may have in flight: more than any stall of a second gathers.
+/// The limit on requests in flight for an open-loop load, more than accumulate during a one-second stall.
 pub const OPEN_IN_FLIGHT: u32 = 65_536;
 
-/// One record a request to one partition, one in flight.
+/// One record per request to one partition, with one request in flight.
 pub const SINGLE: Load = Load {
     topic: "bench-one",
     partitions: 1,
@@ -27,21 +27,21 @@ pub const SINGLE: Load = Load {
     in_memory: false,
 };
 
-/// The same, as many in flight as the due times ask for.
+/// The same for an open-loop load.
 pub const OPEN: Load = Load { in_flight: OPEN_IN_FLIGHT, ..SINGLE };
 
-/// Large batches to turn a new node's journal once before anything is measured: what is measured in fresh files is
-/// not what goes on for ever in recycled ones. Larger ones would be written once, and pass the journal by.
+/// Batches that wrap a new node's journal once before measuring, because new files behave differently from
+/// the reused files of steady state. Larger batches would bypass the journal.
 pub const TURN: Load =
     Load { topic: "bench-turn", records: 128, in_flight: 128, keep_bytes: Some(64 << 20), ..SINGLE };
 
-/// Reaches the node that was named, or starts one on the stage and turns its journal once.
+/// Connects to the node given by `--server`, or starts one and wraps its journal once.
 pub fn open(environment: &Environment, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<NodeUnderTest> {
     open_as("node", &environment.backend, environment, common, nodes)
 }
 
-/// The same under another name, and on a host: a node beside, for parts that would weigh on the others, or that are
-/// to be compared.
+/// Like [`open`], with a name and a backend. Used for parts that would affect others, and to compare
+/// backends.
 pub fn open_as(
     name: &str,
     backend: &BackendEntry,
@@ -52,7 +52,7 @@ pub fn open_as(
     begin(start(name, backend, environment, common)?, environment.suffix(backend), environment, nodes)
 }
 
-/// The same, on a core that sleeps as soon as it has nothing to do.
+/// Like [`open_as`], with a core that sleeps instead of spinning when idle.
 pub fn open_parked(
     name: &str,
     backend: &BackendEntry,
@@ -67,7 +67,7 @@ pub fn open_parked(
 fn start(name: &str, backend: &BackendEntry, environment: &Environment, common: &Common) -> Result<Start> {
     let suffix = environment.suffix(backend);
     if !suffix.is_empty() && common.server.is_some() {
-        let text = "a running node has one host: leave --server out, or --host";
+        let text = "a running node has only one I/O backend; omit --server or --io-backend";
         return Err(Error::new(Code::InvalidSetting, text));
     }
     let dir = environment.testbed.path().join(format!("{name}{suffix}"));
@@ -89,12 +89,12 @@ fn begin(
     Ok(subject)
 }
 
-/// The hosts that are measured, each of them.
+/// All backends that are measured, the primary one first.
 pub fn backends(environment: &Environment) -> impl Iterator<Item = &BackendEntry> {
     std::iter::once(&environment.backend).chain(&environment.other_backends)
 }
 
-/// The floor that pipelined loads are held against: (d).
+/// The baseline for pipelined loads.
 pub fn pipelined_baseline(environment: &Environment) -> Box<dyn Part> {
     Box::new(BackendBaseline::pipelined(&environment.testbed, &environment.backend))
 }

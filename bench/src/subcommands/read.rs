@@ -1,5 +1,5 @@
-//! `bench read`: catching up from segments against raw reads and the loopback, producers beside a reader against
-//! producers alone, delivery at the tail against the ack.
+//! `bench read`: compares catch-up reads with raw disk reads and loopback, produce latency with and without a
+//! concurrent reader, and end-to-end latency with produce latency.
 
 use super::baseline::baselines;
 use super::node::{OPEN, RECORD_BYTES, SINGLE, open};
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// Stored before the first round: several times what caches and journals hold, so that reads come from segments.
 pub(super) const STORED_BYTES: u64 = 2 << 30;
-/// Appends a second, alone and beside a reader.
+/// Appends per second, with and without a concurrent reader.
 pub(super) const RATE: f64 = 1_000.0;
 
 pub(super) const STORED: Load = Load {
@@ -31,7 +31,7 @@ pub(super) const STORED: Load = Load {
 };
 const TAIL: Load = Load { topic: "bench-tail", until: Until::Delivered, ..SINGLE };
 
-/// The plan of `bench read`; stores what is to be read.
+/// The plan of `bench read`. Also writes the data to be read.
 pub fn plan(environment: &Environment, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<Plan> {
     let subject = open(environment, common, nodes)?;
     subject.fill(&STORED, STORED_BYTES)?;

@@ -1,5 +1,5 @@
-//! `bench replicated`: what a durable ack of three nodes costs, held against a bare leader with two bare followers; the same
-//! with one slow follower, with one that is filled, and beside a move; and how long a dead leader's partitions take no records.
+//! `bench replicated`: produce latency on three nodes, compared with the replicated baseline. Also measures
+//! it with a slow follower and during catch-up, reassignment and backup, and measures failover time.
 
 use super::baseline::baselines;
 use super::node::{SINGLE, TURN};
@@ -16,22 +16,23 @@ use flumen_model::node::limits::Limits;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What each durable write of the slow follower takes longer.
+/// The delay added to each durable write of the slow follower.
 const LATE: Duration = Duration::from_millis(20);
-/// A producer at full speed, whose batches are written once.
+/// A producer at full speed, whose batches bypass the journal.
 const FULL: Load = Load { records: 1024, in_flight: 16, ..TURN };
-/// What a follower misses. Retention must not take it away while it is fetched.
+/// The load that a paused follower misses. Retention must keep it until the follower has fetched it.
 const MISSED: Load = Load { topic: "bench-missed", keep_bytes: Some(1 << 30), ..FULL };
-/// What moves.
+/// The load whose topic is reassigned.
 const MOVED: Load = Load { topic: "bench-moved", keep_bytes: None, ..FULL };
-/// The longest that a dead leader's partitions may take no records, in microseconds: the median, and nearly all.
+/// The failover time targets in microseconds, for p50 and p99.
 const RESUMED_US_MAX: [f64; 2] = [1_300_000.0, 2_000_000.0];
 
 /// The plan of `bench replicated`.
 pub fn plan(environment: &Environment, common: &Common, members: &Arc<dyn Members>) -> Result<Plan> {
     if common.server.is_some() || !environment.other_backends.is_empty() {
         let text =
-            "bench replicated starts its own nodes, on one host: leave --server out, and name one --host";
+            "bench replicated starts its own nodes on one backend; omit --server and pass at most one \
+             --io-backend";
         return Err(Error::new(Code::InvalidSetting, text));
     }
     let testbed = &environment.testbed;
@@ -44,7 +45,7 @@ pub fn plan(environment: &Environment, common: &Common, members: &Arc<dyn Member
     };
     let mut parts = baselines(environment);
     let baseline = Replicated::new(testbed)?;
-    // What a fill costs anybody who shares its disk and CPUs.
+    // Shows how much a catch-up slows any process that shares the disk and CPUs.
     let bystander = Box::new(baseline.with_name("floor_filled"));
     parts.push(Box::new(baseline));
     let (cluster, subject) = start("direct", Setup::Plain)?;

@@ -1,5 +1,5 @@
-//! `bench restart`: from kill -9 to the first ack, with a full journal; with ten times the stored data; with many
-//! partitions.
+//! `bench restart`: the time from kill -9 to the first ack, with a full journal, with ten times the stored
+//! data, and with many partitions.
 
 use super::baseline::baselines;
 use super::node::RECORD_BYTES;
@@ -12,7 +12,7 @@ use crate::subject::{Load, Nodes, Until};
 use flumen_model::error::{Code, Error, Result};
 use std::sync::Arc;
 
-/// The longest restart, in microseconds.
+/// The restart time target, in microseconds.
 const SERVING_US_MAX: f64 = 3_000_000.0;
 const STORED_BYTES: u64 = 1 << 30;
 
@@ -34,7 +34,7 @@ const LOAD: Load = Load {
 pub fn plan(environment: &Environment, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<Plan> {
     if common.server.is_some() {
         let text =
-            "bench restart kills the node with -9: leave --server out, so that it starts one of its own";
+            "bench restart kills its node with SIGKILL; omit --server so that it starts its own";
         return Err(Error::new(Code::InvalidSetting, text));
     }
     let stored = |stored_bytes, partitions| {

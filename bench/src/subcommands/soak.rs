@@ -1,5 +1,5 @@
-//! `bench soak`: a steady open load for minutes in one round; the far percentiles and the longest stalls with their
-//! causes. No limit is claimed: one round proves none.
+//! `bench soak`: one round of open-loop load for several minutes, reporting tail latency and the longest
+//! stalls with their causes. It has no targets, because one round cannot support a verdict.
 
 use super::baseline::baselines;
 use super::node::{OPEN, open};
@@ -23,7 +23,7 @@ pub fn plan(
     let subject = open(environment, common, nodes)?;
     let mut parts = baselines(environment);
     let part = subject.produce("soak", OPEN, LoadMode::Rate(f64::from(rate)));
-    // For its own time, however long the others of its round run.
+    // The soak has its own duration, independent of the other parts.
     let length = Duration::from_secs(60) * minutes;
     parts.push(Box::new(RunAs::new(part, move |part, _| part.run(length))));
     Ok(Plan {

@@ -1,5 +1,5 @@
-//! Nodes that this program starts: a child process on a CPU of its own, waited for until it serves, killed with -9
-//! in the end. The binary knows the command; nothing here knows its flags.
+//! Nodes that the benchmark starts as child processes. Each is pinned to a CPU, awaited until ready, and
+//! killed with SIGKILL at the end. The binary supplies the command, so this module knows no flags.
 
 use super::native::NativeNode;
 use super::{IdleConnections, Load, Node, Nodes, Reader, Start};
@@ -18,23 +18,23 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// A node must serve within this time: recovery is bounded by seconds, formatting a journal may take some more.
+/// Timeout for a node to become ready. Recovery takes seconds, and formatting a journal can take longer.
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// Between two tries to connect: fine enough to time a restart.
+/// The delay between connection attempts, short enough to time a restart.
 const RETRY_DELAY: Duration = Duration::from_millis(2);
-/// Bytes of a dead node's log that are told.
+/// How much of a dead node's log is included in the error.
 const LOG_TAIL_BYTES: usize = 2000;
 
 type Make = dyn Fn(&Start, SocketAddr) -> Command + Send + Sync;
 
-/// Starts nodes, or reaches those that run.
+/// Starts nodes, or connects to running ones.
 pub struct ChildNodes {
     command: Box<Make>,
 }
 
 impl ChildNodes {
-    /// `command` makes the command that starts a node with its data in the start's directory, on its CPU, with the
-    /// native protocol on the address.
+    /// `command` builds the command that starts a node with the given directory, CPU and native protocol
+    /// address.
     pub fn new(command: impl Fn(&Start, SocketAddr) -> Command + Send + Sync + 'static) -> ChildNodes {
         ChildNodes { command: Box::new(command) }
     }
@@ -61,7 +61,7 @@ impl Nodes for ChildNodes {
     }
 }
 
-/// The end of what a process has said.
+/// The end of a process's log.
 pub(crate) fn log_tail(log: &Path) -> String {
     let log = fs::read(log).unwrap_or_default();
     String::from_utf8_lossy(&log[log.len().saturating_sub(LOG_TAIL_BYTES)..]).into_owned()
@@ -76,14 +76,14 @@ struct Running {
 impl Running {
     fn start(mut command: Command, start: &Start) -> Result<Running> {
         let log = start.dir.with_extension("log");
-        let at = |e| failed(format!("cannot start a node in {}", start.dir.display()), e);
+        let at = |e| failed(format!("failed to start a node in {}", start.dir.display()), e);
         fs::create_dir_all(&start.dir).map_err(at)?;
         let file = File::create(&log).map_err(at)?;
         let errors = file.try_clone().map_err(at)?;
         sys::die_with_parent(&mut command);
         let child = command.stdin(Stdio::null()).stdout(file).stderr(errors).spawn().map_err(at)?;
         let running = Running { child, log };
-        // Threads that it starts later inherit this, those of its cores among them.
+        // Threads that the node starts later, including its core threads, inherit this affinity.
         sys::pin(running.child.id(), &[start.cpu]).map_err(at)?;
         Ok(running)
     }
@@ -95,22 +95,22 @@ impl Running {
                 let tail = log_tail(&self.log);
                 Err(Error::new(
                     Code::Closed,
-                    format!("the node ended with {status}; its log ends with:\n{tail}"),
+                    format!("the node exited with {status}; its log ends with:\n{tail}"),
                 ))
             }
-            Err(error) => Err(failed("cannot ask how the node does", error)),
+            Err(error) => Err(failed("failed to check whether the node is running", error)),
         }
     }
 
     fn kill(&mut self) -> Result<()> {
         let killed = self.child.kill().and_then(|()| self.child.wait());
-        killed.map(|_| ()).map_err(|e| failed("cannot kill the node", e))
+        killed.map(|_| ()).map_err(|e| failed("failed to kill the node", e))
     }
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // Killed already, or nothing more can be done about it.
+        // An error means that the node is already dead or cannot be killed.
         let _ = self.kill();
     }
 }
@@ -140,7 +140,7 @@ impl Node for ChildNode {
     }
 
     fn counters(&self) -> Result<ServerCounters> {
-        let cpu = sys::cpu_time(self.pid).map_err(|e| failed("cannot ask what the node uses", e))?;
+        let cpu = sys::cpu_time(self.pid).map_err(|e| failed("failed to read the node's CPU time", e))?;
         let resident_bytes = resident_bytes(self.pid);
         Ok(ServerCounters { cpu, resident_bytes, ..self.node.counters()? })
     }
@@ -150,7 +150,7 @@ impl Node for ChildNode {
     }
 
     fn set_paused(&self, paused: bool) -> Result<()> {
-        sys::set_paused(self.pid, paused).map_err(|e| failed("cannot let the node stand still or go on", e))
+        sys::set_paused(self.pid, paused).map_err(|e| failed("failed to pause or resume the node", e))
     }
 
     fn kill(&self) -> Result<()> {
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_ends_at_once_is_told_with_the_end_of_its_log() {
+    fn an_early_exit_is_reported_with_the_log_tail() {
         let dir = tempfile::tempdir().unwrap();
         let nodes = ChildNodes::new(|_, _| {
             let mut command = Command::new("sh");

@@ -1,5 +1,5 @@
-//! A node that nobody asks for anything: what it takes of its core and of memory, alone and with many connections that
-//! say nothing. It must never send a request while it looks.
+//! The idle benchmark: a node's CPU and memory use without requests, with and without many idle connections.
+//! It sends no requests during the measurement.
 
 use super::IdleConnections;
 use super::parts::NodeUnderTest;
@@ -8,31 +8,32 @@ use flumen_model::error::Result;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// A node that stood still does first what was due meanwhile.
+/// Time for a resumed node to run the timers that expired while it was paused.
 const CATCH_UP: Duration = Duration::from_millis(100);
-/// After so long a node has taken back what a new connection needed only to begin.
+/// Time for a node to release the memory that new connections need only at first.
 const CONNECTION_WARM_UP: Duration = Duration::from_secs(3);
 
-/// A node and its silent connections.
+/// The part that measures an idle node.
 pub struct Idle {
     subject: NodeUnderTest,
     name: String,
     about: String,
     connections: usize,
     idle_connections: Option<IdleConnections>,
-    /// Its memory before the first of them came.
+    /// The node's memory before the first connection.
     empty_bytes: u64,
 }
 
 impl Idle {
-    /// With so many connections. The node must not be anybody else's: what loads leave behind is memory too.
+    /// Creates the part. The node must not be shared with other parts, because their loads leave memory
+    /// allocated.
     pub fn new(subject: &NodeUnderTest, name: &str, connections: usize) -> Idle {
         let name = format!("{name}{}", subject.suffix);
-        let about = format!("a node that nobody asks anything, with {connections} connections");
+        let about = format!("an idle node with {connections} connections");
         Idle { subject: subject.clone(), name, about, connections, idle_connections: None, empty_bytes: 0 }
     }
 
-    /// Opens the connections that are not there.
+    /// Opens the connections, unless they are still open.
     fn open_connections(&mut self) -> Result<()> {
         if self.connections == 0 || self.idle_connections.as_mut().is_some_and(IdleConnections::is_open) {
             return Ok(());

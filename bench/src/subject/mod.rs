@@ -1,5 +1,5 @@
-//! The product under test, as the load verbs see it: a node that takes producers and readers and tells its
-//! counters. The client stands behind these traits; nothing here may know the protocol.
+//! The system under test as the subcommands see it: a node that provides producers, readers and counters. The
+//! traits hide the client, so nothing here depends on the protocol.
 
 pub mod child;
 pub mod idle;
@@ -20,12 +20,12 @@ use flumen_model::error::Result;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// When a request counts as done.
+/// When a request counts as complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Until {
-    /// Its ack is here.
+    /// When it is acknowledged.
     Acked,
-    /// Its ack is here, and a subscriber on a connection of its own has the records too.
+    /// When it is acknowledged and a subscriber on another connection has received its records.
     Delivered,
 }
 
@@ -42,19 +42,19 @@ pub struct Load {
     pub record_bytes: u32,
     /// Requests that the producer must be able to have in flight.
     pub in_flight: u32,
-    /// When a request is done.
+    /// When a request is complete.
     pub until: Until,
-    /// Bytes that the topic keeps, all partitions together, in small segments; none keeps all. Only for a topic that
-    /// is created by this load.
+    /// The topic's total retention in bytes, with small segments. `None` retains everything. Applies only if
+    /// this load creates the topic.
     pub keep_bytes: Option<u64>,
-    /// An ack only promises a quorum's memory: `quorum-memory`. Only for a topic that is created by this load.
+    /// Whether the topic has `quorum-memory` durability. Applies only if this load creates the topic.
     pub in_memory: bool,
 }
 
-/// Records taken by a reader.
+/// The amount that a reader has read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReadCount {
-    /// How many.
+    /// The number of records.
     pub records: u64,
     /// Their payload bytes.
     pub bytes: u64,
@@ -62,10 +62,10 @@ pub struct ReadCount {
 
 /// Reads a topic.
 pub trait Reader {
-    /// Waits at most `wait` for records; none when it is over.
+    /// Waits up to `wait` for records. Returns zero counts on timeout.
     fn read(&mut self, wait: Duration) -> Result<ReadCount>;
 
-    /// Whether it has read all that was there when it was opened.
+    /// Whether it has read everything that existed when it was opened.
     fn at_end(&self) -> bool;
 }
 
@@ -74,7 +74,7 @@ pub trait Node: Send + Sync {
     /// Its processes, when this program started them.
     fn pids(&self) -> Vec<u32>;
 
-    /// What its ack promises on the benches' topics: `quorum-durable`.
+    /// The durability of the benchmark's topics, such as `quorum-durable`.
     fn durability(&self) -> String;
 
     /// A producer on a connection of its own. Called on the thread that will drive it.
@@ -86,31 +86,31 @@ pub trait Node: Send + Sync {
     /// Its counters now.
     fn counters(&self) -> Result<ServerCounters>;
 
-    /// So many connections that said hello and nothing more.
+    /// Opens `connections` connections that stay idle after the handshake.
     fn idle_connections(&self, connections: usize) -> Result<IdleConnections>;
 
-    /// Lets its process stand still, or go on: a node that is not measured must cost nothing. Does nothing to one that
-    /// this program did not start.
+    /// Pauses or resumes the process, so that a node uses no resources while other parts are measured. Does
+    /// nothing to a node that the benchmark did not start.
     fn set_paused(&self, paused: bool) -> Result<()>;
 
-    /// Ends its process at once (kill -9). A node that this program did not start refuses.
+    /// Kills the process with SIGKILL. Fails for a node that the benchmark did not start.
     fn kill(&self) -> Result<()>;
 }
 
-/// How a node is to be had.
+/// How to start or reach a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Start {
-    /// The address of a running node; none: start one.
+    /// The address of a running node, or `None` to start one.
     pub server: Option<String>,
     /// Where a started node keeps its data; may hold data of an earlier start.
     pub dir: PathBuf,
     /// The CPU of a started node.
     pub cpu: usize,
-    /// The host that a started node runs on.
+    /// The I/O backend of a started node.
     pub backend: &'static str,
-    /// Whether a started node's idle core spins as it does by default; else it sleeps at once.
+    /// Whether a started node's idle core spins, as by default, instead of sleeping at once.
     pub spins: bool,
-    /// Whether a started node keeps its newest records in memory as it does by default; else hardly any.
+    /// Whether a started node has its default cache instead of a minimal one.
     pub caches: bool,
 }
 
@@ -121,8 +121,8 @@ impl Start {
     }
 }
 
-/// Where nodes come from: the binary knows how to start one, the client how to reach it.
+/// A source of nodes, implemented by the binary.
 pub trait Nodes: Send + Sync {
-    /// Reaches or starts a node and returns when it serves.
+    /// Connects to or starts a node, and returns when it is ready.
     fn open(&self, start: &Start) -> Result<Box<dyn Node>>;
 }

@@ -1,5 +1,5 @@
-//! A node behind the native protocol: connections by shard, topics, counters. Speaks through the client's raw
-//! connections, one batch a request, so that nothing of a client's batching or waiting is measured.
+//! A node accessed through the native protocol: per-shard connections, topics and counters. It uses raw
+//! connections with one batch per request, so that client-side batching and lingering are not measured.
 
 use super::reading::NativeReader;
 use super::target::NativeTarget;
@@ -17,32 +17,32 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// A new topic's partitions must all serve within this time.
+/// Timeout for all partitions of a new topic to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Between two looks at something that is not ready yet.
+/// The delay between readiness polls.
 const RETRY_DELAY: Duration = Duration::from_millis(5);
 
-/// Segments of a topic that keeps few bytes: what it keeps is a whole number of them.
+/// The segment size of a topic with a retention limit, which is a whole number of segments.
 const SEGMENT_BYTES: u64 = 16 << 20;
 
-/// Where a partition lies.
+/// The location of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PartitionLocation {
     pub(super) raft_group: RaftGroupId,
     pub(super) shard: ShardId,
-    /// The offset behind its last record when it was asked.
+    /// Its high watermark at the time of the lookup.
     pub(super) end: Offset,
 }
 
 /// A node at an address.
 pub struct NativeNode {
     address: String,
-    /// For counters, one connection a shard; kept, so that a look costs one round trip.
+    /// One persistent connection per shard, so that reading the counters costs one round trip.
     inspectors: Mutex<Vec<RawConnection>>,
 }
 
 impl NativeNode {
-    /// Connects to a node that serves.
+    /// Connects to a running node.
     pub fn connect(address: &str) -> Result<NativeNode> {
         let first = RawConnection::connect(address, Some(ShardId(0)))?;
         let shards = first.hello().shards;
@@ -58,12 +58,12 @@ impl NativeNode {
         RawConnection::connect(self.address.as_str(), Some(shard))
     }
 
-    /// A topic's partitions, all of which serve; the topic is created when missing.
+    /// Returns a topic's partitions once all are ready. Creates the topic if it is missing.
     fn topic(&self, name: &str, load: Option<&Load>) -> Result<Vec<PartitionLocation>> {
         let mut connection = self.dial(ShardId(0))?;
         if find(&mut connection, name)?.is_none() {
             let load = load.ok_or_else(|| {
-                Error::new(Code::UnknownTopic, format!("there is no topic '{name}' to read: fill it first"))
+                Error::new(Code::UnknownTopic, format!("topic '{name}' does not exist; write to it before reading"))
             })?;
             let (partitions, settings) = (load.partitions, settings(load));
             connection.call(&CreateTopicRequest { name: name.to_owned(), partitions, settings })?;
@@ -78,7 +78,7 @@ impl NativeNode {
         self.wait_until_ready(&topic.partitions, name, deadline)
     }
 
-    /// Asks each shard for its partitions until all of them can be described.
+    /// Polls each shard until all of its partitions can be described.
     fn wait_until_ready(
         &self,
         partitions: &[PartitionMetadata],
@@ -107,7 +107,7 @@ impl NativeNode {
         let place = |(partition, end): (&PartitionMetadata, Option<Offset>)| PartitionLocation {
             raft_group: partition.group,
             shard: partition.shard,
-            end: end.expect("settled just above"),
+            end: end.expect("resolved above"),
         };
         Ok(partitions.iter().zip(ends).map(place).collect())
     }
@@ -127,23 +127,23 @@ fn settings(load: &Load) -> Vec<(String, String)> {
     settings
 }
 
-/// Connections that do nothing.
+/// Idle connections.
 #[derive(Debug, Default)]
 pub struct IdleConnections(Vec<RawConnection>);
 
 impl IdleConnections {
-    /// Whether they are still there: a node closes what is silent for too long.
+    /// Whether all are still open. A node closes connections that are idle for too long.
     pub fn is_open(&mut self) -> bool {
         self.0.iter_mut().all(|connection| matches!(connection.poll(), Ok(None)))
     }
 }
 
-/// Whether a group serves; an error that waiting does not heal ends the run.
+/// Whether a partition is ready. A non-retriable error ends the run.
 fn is_ready(error: Option<Code>, name: &str) -> Result<bool> {
     match error {
         None => Ok(true),
         Some(code) if code.kind() == Kind::Retry => Ok(false),
-        Some(code) => Err(Error::new(code, format!("a partition of '{name}' cannot be used: {code:?}"))),
+        Some(code) => Err(Error::new(code, format!("a partition of topic '{name}' is unusable: {code:?}"))),
     }
 }
 
@@ -156,7 +156,7 @@ fn pause(deadline: Instant, name: &str) -> Result<()> {
     if Instant::now() > deadline {
         return Err(Error::new(
             Code::Timeout,
-            format!("'{name}' does not serve after {} s", READY_TIMEOUT.as_secs()),
+            format!("topic '{name}' is not ready after {} s", READY_TIMEOUT.as_secs()),
         ));
     }
     thread::sleep(RETRY_DELAY);
@@ -169,7 +169,7 @@ impl Node for NativeNode {
     }
 
     fn durability(&self) -> String {
-        // The topics of the benches are created without settings, so this is what theirs is.
+        // The benchmark's topics use the default durability.
         "quorum-durable".to_owned()
     }
 
@@ -210,13 +210,13 @@ impl Node for NativeNode {
     }
 
     fn kill(&self) -> Result<()> {
-        let text = "this node was not started here: only one that bench starts can be killed";
+        let text = "cannot kill a node that the benchmark did not start";
         Err(Error::new(Code::Unsupported, text))
     }
 }
 
-/// How often a journal was filled: by its bytes where its capacity is told, else in whole turns. What it only refers to
-/// counts too: that brings checkpoints as well.
+/// How often a journal has wrapped: computed from bytes if the capacity is reported, otherwise in whole
+/// wraps. Bytes that bypassed the journal count too, because they also cause checkpoints.
 fn turns(journal: &serde_json::Value, referred_bytes: u64) -> Option<f64> {
     let written = journal["bytes"]
         .as_f64()
@@ -226,11 +226,11 @@ fn turns(journal: &serde_json::Value, referred_bytes: u64) -> Option<f64> {
     exact.or_else(|| journal["turns"].as_f64())
 }
 
-/// A shard's core and counters out of its state. Counters that it does not have are 0; without its journal's turns no load
-/// could be believed, so those must be there.
+/// Parses a shard's core and counters from its status. Missing counters are 0, except for the journal wraps,
+/// without which no result can be validated.
 fn counters_of(json: &str) -> Result<(u64, ServerCounters)> {
     let unexpected_frame =
-        || Error::new(Code::Unsupported, "the node's state has no journal turns: it is of another release");
+        || Error::new(Code::Unsupported, "the node's status lacks the journal wrap count; it runs an incompatible release");
     let state: serde_json::Value = serde_json::from_str(json).map_err(|_| unexpected_frame())?;
     let count = |name: &str| state[name].as_u64().unwrap_or(0);
     let counters = ServerCounters {

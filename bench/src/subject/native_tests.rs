@@ -1,5 +1,5 @@
-//! Producer, subscriber, reader and counters against a tiny node of one shard in this process, which speaks the
-//! real protocol over a real socket and keeps its log in memory.
+//! Tests of the producer, subscriber, reader and counters against an in-process mock node. The mock has one
+//! shard, uses the real protocol over a socket, and keeps its log in memory.
 
 use super::*;
 use crate::drive::{ClosedLoop, OpenLoop, run_closed, run_count, run_open};
@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 const FIRST_GROUP: u64 = 16;
 
-/// Where pushes of a group go.
+/// A subscriber of a partition.
 struct Subscriber {
     stream: Arc<Mutex<TcpStream>>,
     handle: u32,
@@ -117,7 +117,7 @@ fn push(subscriber: &Subscriber, raft_group: RaftGroupId, end: u64, batch: &[u8]
         &mut out,
     );
     out.extend_from_slice(batch);
-    // A subscriber that has gone is no matter of the producer's.
+    // A disconnected subscriber does not affect the producer.
     let _ = subscriber.stream.lock().unwrap().write_all(&out);
 }
 
@@ -160,7 +160,7 @@ fn answer(memory: &Mutex<Memory>, stream: &Arc<Mutex<TcpStream>>, correlation: u
     let _ = stream.lock().unwrap().write_all(&out);
 }
 
-/// Takes one opening or request off the start of `received`.
+/// Consumes one preface or request from the start of `received`.
 fn take(
     memory: &Mutex<Memory>,
     stream: &Arc<Mutex<TcpStream>>,
@@ -243,7 +243,7 @@ fn what_was_acked_is_what_a_reader_gets() {
 fn a_delivered_request_waits_for_its_subscriber_over_both_drivers() {
     let node = node();
     let load = Load { until: Until::Delivered, ..LOAD };
-    // What lies there from before must not count as delivered.
+    // Earlier records must not count as delivered.
     run_count(node.producer(&LOAD).unwrap().as_mut(), 1, 1).unwrap();
     let closed = run_closed(node.producer(&load).unwrap().as_mut(), SHORT).unwrap();
     assert!(closed.records > 0);
@@ -254,7 +254,7 @@ fn a_delivered_request_waits_for_its_subscriber_over_both_drivers() {
 }
 
 #[test]
-fn counters_come_from_the_node_and_an_unknown_topic_is_told() {
+fn counters_come_from_the_node_and_an_unknown_topic_is_an_error() {
     let node = node();
     assert_eq!(node.counters().unwrap().turns, 2.0);
     let error = node.reader("nowhere").err().unwrap();
@@ -263,7 +263,7 @@ fn counters_come_from_the_node_and_an_unknown_topic_is_told() {
 }
 
 #[test]
-fn counters_are_read_by_name_and_may_be_fewer_but_for_the_turns() {
+fn all_counters_except_journal_wraps_are_optional() {
     let json =
         r#"{"shard":0,"journal":{"turns":3,"bytes":9},"spread_bytes":70,"checkpoints":4,"full":false}"#;
     let (_, counters) = counters_of(json).unwrap();
@@ -279,7 +279,7 @@ fn counters_are_read_by_name_and_may_be_fewer_but_for_the_turns() {
 }
 
 #[test]
-fn a_partition_that_waits_is_asked_again_and_a_damaged_one_is_not() {
+fn a_partition_that_is_not_ready_is_retried_but_a_corrupt_one_is_not() {
     assert!(is_ready(None, "t").unwrap());
     assert!(!is_ready(Some(Code::NotReady), "t").unwrap());
     assert_eq!(is_ready(Some(Code::Corrupt), "t").unwrap_err().code, Code::Corrupt);

@@ -1,5 +1,5 @@
-//! Parts that load a node: closed, open, reading, both at once. They must never prepare or clean within the
-//! measured time.
+//! Parts that load a node: closed-loop and open-loop producers, a reader, and both together. Setup and
+//! cleanup are never within the measured time.
 
 use super::watching::watch;
 use super::{Load, Node, ReadCount};
@@ -13,45 +13,46 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// A reader looks this often whether its time is over.
+/// How often a reader checks whether its time is up.
 const READ_WAIT: Duration = Duration::from_millis(50);
-/// A reader that gets nothing for this long will get nothing.
+/// A reader fails after this long without records.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Payload between two looks at whether the journal has turned.
+/// Payload written between checks of whether the journal has wrapped.
 const TURN_STEP_BYTES: u64 = 32 << 20;
-/// A journal that has not turned after so much is none.
+/// Give up if the journal has not wrapped after this much payload.
 const TURN_BYTES_MAX: u64 = 64 << 30;
-/// After a load a node is looked at so often, and so many times at most, whether it still works on it.
+/// After a load, the node is polled at this interval, up to this many times, until its background work has
+/// stopped.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const POLLS_MAX: usize = 200;
-/// Slices of an open load's throughput over time.
+/// Number of time slices in an open-loop throughput timeline.
 const SLICES: usize = 60;
 /// The longest stalls that are kept.
 const STALLS: usize = 10;
 
-/// A node on the stage.
+/// A node with its testbed.
 #[derive(Clone)]
 pub struct NodeUnderTest {
-    /// Where it plays.
+    /// The testbed.
     pub testbed: Arc<Testbed>,
     /// The node.
     pub node: Arc<dyn Node>,
-    /// What the names of its parts end in: nothing, or a host's name where several are measured.
+    /// The suffix of its parts' names: empty, or the backend's name if several are measured.
     pub suffix: String,
 }
 
-/// How a part presses.
+/// How a part generates load.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum LoadMode {
-    /// A window, always full: as many as the load has in flight.
+    /// Closed loop, with the load's `in_flight` as the window.
     Window,
-    /// Requests a second, by due time.
+    /// Open loop, at this many requests per second.
     Rate(f64),
-    /// The same, with a reader of the named topic at full speed beside it.
+    /// Open loop, while a reader reads the named topic at full speed.
     RateBesideReader(f64, &'static str),
 }
 
-/// A producer under load.
+/// The part that measures a producer.
 pub struct Produce {
     subject: NodeUnderTest,
     name: String,
@@ -61,7 +62,7 @@ pub struct Produce {
 }
 
 impl NodeUnderTest {
-    /// A part that presses `load` on the node.
+    /// Creates a part that produces `load` to the node.
     pub fn produce(&self, name: &'static str, load: Load, press: LoadMode) -> Box<dyn Part> {
         let until = if load.until == super::Until::Delivered { "delivered to a subscriber" } else { "acked" };
         let size = format!(
@@ -70,10 +71,10 @@ impl NodeUnderTest {
         );
         let about = match press {
             LoadMode::Window => format!("{size}; {} in flight", load.in_flight),
-            LoadMode::Rate(rate) => format!("{size}; open load of {rate} requests a second"),
+            LoadMode::Rate(rate) => format!("{size}; open loop at {rate} requests/s"),
             LoadMode::RateBesideReader(rate, topic) => {
                 format!(
-                    "{size}; open load of {rate} requests a second beside a reader of '{topic}' at full speed"
+                    "{size}; open loop at {rate} requests/s while a reader reads '{topic}' at full speed"
                 )
             }
         };
@@ -81,12 +82,13 @@ impl NodeUnderTest {
         Box::new(Produce { subject: self.clone(), name, about, load, press })
     }
 
-    /// A part that reads `topic` from its first offset, again and again.
+    /// Creates a part that repeatedly reads `topic` from its first offset.
     pub fn catch_up(&self, name: &str, topic: &'static str) -> Box<dyn Part> {
         Box::new(CatchUp { subject: self.clone(), name: format!("{name}{}", self.suffix), topic })
     }
 
-    /// Lets the node go on for the time of `work`, and until it has done what it put off: it works beside no other.
+    /// Resumes the node for `work` and until its background work has finished, then pauses it so that it does
+    /// not disturb other parts.
     pub fn while_resumed<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         self.node.set_paused(false)?;
         let done = work()?;
@@ -103,7 +105,7 @@ impl NodeUnderTest {
         Ok(done)
     }
 
-    /// Presses `load` until the node has taken `bytes` of payload; nothing is measured.
+    /// Produces `bytes` of payload with `load`, without measuring.
     pub fn fill(&self, load: &Load, bytes: u64) -> Result<()> {
         self.while_resumed(|| self.press(load, bytes))
     }
@@ -114,7 +116,7 @@ impl NodeUnderTest {
         run_count(target.as_mut(), u64::from(load.in_flight), requests)
     }
 
-    /// Presses `load` until the node's journal has been all round `turns` times more; nothing is measured.
+    /// Produces `load` until the journal has wrapped `turns` more times, without measuring.
     pub fn wrap_journal(&self, load: &Load, turns: f64) -> Result<()> {
         self.while_resumed(|| {
             let before = self.node.counters()?;
@@ -122,7 +124,7 @@ impl NodeUnderTest {
             while self.node.counters()?.since(before).turns < turns {
                 if filled > TURN_BYTES_MAX {
                     let text =
-                        format!("the journal did not turn after {} GB of records", filled / 1_000_000_000);
+                        format!("the journal did not wrap after {} GB of records", filled / 1_000_000_000);
                     return Err(Error::new(Code::LimitReached, text));
                 }
                 self.press(load, TURN_STEP_BYTES)?;
@@ -132,7 +134,7 @@ impl NodeUnderTest {
         })
     }
 
-    /// Runs `client` on the client's CPU; adds what the run cost.
+    /// Runs `client` on the client's CPU, and adds the resource use to its sample.
     fn counted(&self, client: impl FnOnce() -> Result<Sample> + Send) -> Result<Sample> {
         let pids = self.node.pids();
         let run = || {
@@ -168,7 +170,7 @@ impl Produce {
         let load = OpenLoop { rate, warm_up: warm_up(length), length, slices: SLICES, stalls: STALLS };
         let mut target = self.subject.node.producer(&self.load)?;
         let over = AtomicBool::new(false);
-        // Stalls count from the end of the warm-up, and so must what is held against them.
+        // Stall times count from the end of the warm-up, so the server's events must too.
         let (before, start) = (self.subject.node.counters()?, Instant::now() + load.warm_up);
         thread::scope(|scope| {
             let watching = scope.spawn(|| watch(self.subject.node.as_ref(), before, start, &over));
@@ -199,7 +201,7 @@ impl Produce {
             match read.records {
                 0 => Err(Error::new(
                     Code::InvalidSetting,
-                    format!("the reader of '{topic}' got nothing: fill it first"),
+                    format!("topic '{topic}' is empty; write to it before reading"),
                 )),
                 _ => sample,
             }
@@ -239,7 +241,7 @@ impl Part for CatchUp {
     }
 
     fn about(&self) -> &str {
-        "a reader from the first offset to the end, again and again; bytes are payload"
+        "repeated reads from the first offset to the end; bytes are payload"
     }
 
     fn pids(&self) -> Vec<u32> {
@@ -265,7 +267,7 @@ impl Part for CatchUp {
     }
 }
 
-/// Reads from the first offset to what was the end, or until `over`.
+/// Reads from the first offset to the end as of the start, or until `over` returns true.
 pub(crate) fn read_to_end(node: &dyn Node, topic: &str, over: impl Fn() -> bool) -> Result<ReadCount> {
     let mut reader = node.reader(topic)?;
     let mut all = ReadCount::default();
@@ -278,7 +280,7 @@ pub(crate) fn read_to_end(node: &dyn Node, topic: &str, over: impl Fn() -> bool)
             last_progress = Instant::now();
         } else if last_progress.elapsed() > TIMEOUT {
             let text =
-                format!("a reader of '{topic}' gets nothing any more, before its end: see the node's log");
+                format!("reading topic '{topic}' stalled before its end; see the node's log");
             return Err(Error::new(Code::Timeout, text));
         }
     }

@@ -1,4 +1,4 @@
-//! What the load parts promise, on a node that lives in this process.
+//! Tests of the load parts against an in-process fake node.
 
 use super::*;
 use crate::baseline::{FileSizes, Pins};
@@ -7,11 +7,11 @@ use crate::measure::ServerCounters;
 use crate::subject::{IdleConnections, Reader, Until};
 use std::sync::atomic::AtomicU64;
 
-/// Acks everything at the next poll and keeps what it took in mind.
+/// A fake node that acks everything at the next poll and counts the bytes.
 #[derive(Default)]
 struct Tame {
     taken: Arc<AtomicU64>,
-    /// Looks at the counters: each shows one more checkpoint.
+    /// Counter reads so far. Each read reports one more checkpoint.
     looks: AtomicU64,
     mute: bool,
 }
@@ -49,7 +49,7 @@ impl Target for TameTarget {
     }
 }
 
-/// Gives what was taken when it was opened, in pieces.
+/// Returns, in pieces, the bytes that were written before it was opened.
 struct TameReader(u64);
 
 impl Reader for TameReader {
@@ -111,7 +111,7 @@ fn scene(node: Tame) -> (tempfile::TempDir, NodeUnderTest) {
 }
 
 #[test]
-fn a_window_is_pressed_and_the_journals_turns_are_kept() {
+fn a_closed_loop_part_reports_journal_wraps() {
     let (_dir, scene) = scene(Tame::default());
     let sample = scene.produce("window", LOAD, LoadMode::Window).run(SHORT).unwrap();
     assert!(sample.records > 0 && sample.bytes == sample.records * 256);

@@ -1,11 +1,11 @@
-//! Counts what each request still waits for: an ack, and a delivery when one is asked for. Requests are numbered in
-//! their order and mostly end in it, so a queue is enough; it must never search.
+//! Tracks what each request still waits for: an ack, and optionally a delivery. Requests are numbered
+//! consecutively and mostly complete in order, so a queue is enough and nothing is searched.
 
 use std::collections::VecDeque;
 
-/// Requests that have not ended.
+/// Requests in flight.
 pub(super) struct InOrder {
-    /// What a new request waits for.
+    /// The number of events that a new request waits for.
     steps: u8,
     /// The number of the first one in the queue.
     first: u64,
@@ -13,12 +13,12 @@ pub(super) struct InOrder {
 }
 
 impl InOrder {
-    /// Requests that each end after `steps`.
+    /// Creates a tracker whose requests complete after `steps` events.
     pub(super) fn new(steps: u8) -> InOrder {
         InOrder { steps, first: 0, left: VecDeque::new() }
     }
 
-    /// Request `id`, the next number, begins.
+    /// Starts request `id`, which must be the next id.
     pub(super) fn begin(&mut self, id: u64) {
         if self.left.is_empty() {
             self.first = id;
@@ -27,7 +27,7 @@ impl InOrder {
         self.left.push_back(self.steps);
     }
 
-    /// One thing that `id` waited for is here; with the last one it goes to `done`.
+    /// Records one event for `id`. After its last event, `id` is appended to `done`.
     pub(super) fn step(&mut self, id: u64, done: &mut Vec<u64>) {
         let left = &mut self.left[(id - self.first) as usize];
         *left = left.checked_sub(1).expect("a request takes as many steps as it has");

@@ -1,5 +1,5 @@
-//! The reader under load: subscriptions of all partitions from their first offsets, on one raw connection a shard.
-//! Counts records and payload; it must never keep what it read.
+//! The benchmark's reader: subscribes to all partitions from their first offsets, with one raw connection per
+//! shard. It counts records and payload bytes, and keeps no data.
 
 use super::native::PartitionLocation;
 use super::{ReadCount, Reader};
@@ -14,7 +14,7 @@ use flumen_model::{Offset, ShardId};
 use flumen_wire::{CreditRequest, SubscribeRequest};
 use std::time::Duration;
 
-/// Bytes that may be pushed before more credit comes, of each partition.
+/// Flow-control credit per partition, in bytes.
 const CREDIT_BYTES: u32 = 8 << 20;
 
 /// A reader of a topic.
@@ -32,7 +32,7 @@ struct Lane {
 }
 
 impl NativeReader {
-    /// Subscribes to all places. A subscription's handle is its partition's number.
+    /// Subscribes to all partitions. A subscription's handle is its partition number.
     pub(super) fn open(
         places: &[PartitionLocation],
         dial: impl Fn(ShardId) -> Result<RawConnection>,
@@ -81,7 +81,8 @@ impl NativeReader {
     }
 }
 
-/// Adds records and their bytes, the batches' headers left out. Tells the offset behind the last batch.
+/// Adds the records and their bytes, excluding batch headers, to `all`. Returns the offset after the last
+/// batch.
 fn count(batches: &Bytes, all: &mut ReadCount) -> Option<Offset> {
     let mut next = None;
     for batch in Batches::new(batches) {
@@ -94,7 +95,7 @@ fn count(batches: &Bytes, all: &mut ReadCount) -> Option<Offset> {
 
 #[cold]
 fn unexpected_frame() -> Error {
-    Error::new(Code::InvalidRequest, "the node sent what nobody asked for: this is a bug of the node")
+    Error::new(Code::InvalidRequest, "the node sent an unexpected frame; this is a bug in the node")
 }
 
 impl Reader for NativeReader {
@@ -104,7 +105,7 @@ impl Reader for NativeReader {
             return Ok(taken);
         }
         let sockets = self.connections.iter().map(RawConnection::socket);
-        sys::wait_any(sockets, wait).map_err(|e| failed("cannot wait for the node", e))?;
+        sys::wait_any(sockets, wait).map_err(|e| failed("failed to wait for the node", e))?;
         self.sweep()
     }
 

@@ -1,5 +1,5 @@
-//! Restart: a node with a full journal is killed with -9 and started again; the time until it acks is measured.
-//! Each part keeps its own directory from round to round; nothing but the start may be in the measured time.
+//! The restart benchmark: kills a node with a full journal, restarts it, and measures the time to the first
+//! ack. Each part keeps its own directory across rounds. Only the restart is within the measured time.
 
 use super::parts::NodeUnderTest;
 use super::{Load, Node, Nodes, Start};
@@ -10,13 +10,13 @@ use flumen_model::error::Result;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// What is stored before the first round, and what fills the journal before each.
+/// The data that is stored before the first round, and that fills the journal before each round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stored {
-    /// The load that stores and fills.
+    /// The load that writes the data.
     pub load: Load,
-    /// Payload bytes stored before the first round. The journal is filled with more before each kill; the load's
-    /// topic should not keep that.
+    /// Payload bytes stored before the first round. More is written to fill the journal before each kill, so
+    /// the topic's retention should limit it to this size.
     pub stored_bytes: u64,
 }
 
@@ -41,7 +41,8 @@ impl Restart {
         stored: Stored,
     ) -> Restart {
         let about = format!(
-            "kill -9 and start: {} MB stored, {} partitions, the journal all round before; until all answer and one acks",
+            "kill -9 and restart with {} MB stored, {} partitions and a full journal; time until all \
+             partitions respond and one acks",
             stored.stored_bytes / 1_000_000,
             stored.load.partitions
         );
@@ -62,7 +63,7 @@ impl Restart {
         self.nodes.open(&start).map(Arc::from)
     }
 
-    /// Stores what is to be stored, fills the journal and kills the node.
+    /// Stores the data, fills the journal and kills the node.
     fn prepare(&mut self) -> Result<()> {
         let node = self.open()?;
         let subject =

@@ -1,4 +1,5 @@
-//! What the restart part promises: stored once, the journal turned before every kill, nothing left running.
+//! Tests of the restart part: data is stored once, the journal wraps before every kill, and no node is left
+//! running.
 
 use super::*;
 use crate::baseline::{FileSizes, Pins};
@@ -9,7 +10,7 @@ use flumen_model::error::{Code, Error};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A journal of a test's node.
+/// The fake node's journal size.
 const TURN_BYTES: u64 = 64 << 20;
 const STORED_BYTES: u64 = 256 << 20;
 const REQUEST_BYTES: u64 = 1 << 20;

@@ -1,5 +1,5 @@
-//! The producer under load: one raw connection a shard, one prepared batch, acks in the order of the sends; and a
-//! subscriber on connections of its own when delivery is asked for. It must never hold a batch back.
+//! The benchmark's producer: one raw connection per shard, one prebuilt batch, and acks in send order. For
+//! end-to-end latency it adds a subscriber on separate connections. It never lingers.
 
 use super::native::PartitionLocation;
 use super::progress::InOrder;
@@ -18,17 +18,17 @@ use flumen_wire::{Acks, CreditRequest, SubscribeRequest};
 use std::collections::VecDeque;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Bytes that may be pushed before more credit comes.
+/// Flow-control credit per partition, in bytes.
 const CREDIT_BYTES: u32 = 16 << 20;
-/// Credit is given back in steps of this: one frame for many pushes.
+/// Credit is returned in steps of this size, so that one frame covers many pushes.
 const CREDIT_STEP_BYTES: u32 = CREDIT_BYTES / 8;
-/// A wait this long is left to the socket: one system call instead of three.
+/// A wait this long uses a blocking read, which takes one system call instead of three.
 const BLOCKING_WAIT: Duration = Duration::from_secs(1);
 
 /// One shard's connection for appends.
 struct Appends {
     connection: RawConnection,
-    /// Requests without an ack, oldest first: acks come in their order.
+    /// Unacknowledged requests, oldest first. Acks arrive in this order.
     open: VecDeque<u64>,
 }
 
@@ -37,7 +37,7 @@ struct Pushes {
     connection: RawConnection,
 }
 
-/// A partition and what is to be delivered from it.
+/// A partition and its pending deliveries.
 struct Lane {
     raft_group: RaftGroupId,
     appends: usize,
@@ -108,7 +108,7 @@ impl NativeTarget {
         Ok(())
     }
 
-    /// One connection, nothing else to wait for: the read itself waits, and one brings many.
+    /// With a single connection, waits in a blocking read, which can return many acks.
     fn wait_in_read(&mut self, done: &mut Vec<u64>) -> Result<()> {
         let appends = &mut self.appends[0];
         appends.connection.flush()?;
@@ -127,7 +127,7 @@ impl NativeTarget {
         Ok(())
     }
 
-    /// Takes what has come on all connections.
+    /// Processes the events received on all connections.
     fn sweep(&mut self, done: &mut Vec<u64>) -> Result<()> {
         for appends in &mut self.appends {
             appends.connection.flush()?;
@@ -175,7 +175,7 @@ impl Target for NativeTarget {
         }
         let pushes = self.pushes.iter().map(|pushes| pushes.connection.socket());
         let sockets = self.appends.iter().map(|appends| appends.connection.socket()).chain(pushes);
-        sys::wait_any(sockets, wait).map_err(|e| failed("cannot wait for the node", e))?;
+        sys::wait_any(sockets, wait).map_err(|e| failed("failed to wait for the node", e))?;
         self.sweep(done)
     }
 
@@ -199,7 +199,7 @@ impl Appends {
 }
 
 impl Pushes {
-    /// Asks for what comes behind the partition's end.
+    /// Subscribes at the partition's current end.
     fn subscribe(&mut self, handle: u32, place: &PartitionLocation) -> Result<()> {
         let request = SubscribeRequest {
             group: place.raft_group,
@@ -230,7 +230,7 @@ impl Pushes {
         if came.position() != batches.len() {
             return Err(Error::new(
                 Code::InvalidBatch,
-                "the node pushed a batch in pieces: this is a bug of the node",
+                "the node pushed a partial batch; this is a bug in the node",
             ));
         }
         lane.owed_bytes += batches.len() as u32;
@@ -243,10 +243,11 @@ impl Pushes {
 }
 
 fn unexpected_frame() -> Error {
-    Error::new(Code::InvalidRequest, "the node sent what nobody asked for: this is a bug of the node")
+    Error::new(Code::InvalidRequest, "the node sent an unexpected frame; this is a bug in the node")
 }
 
-/// The batch that is sent again and again: built once, since the node and not the producer is measured.
+/// Builds the batch that every request sends. It is built once, because the benchmark measures the node and
+/// not the producer.
 fn batch_of(load: &Load) -> Result<Bytes> {
     let mut builder = BatchBuilder::new(ORDINARY_BATCH_BYTES_MAX, Compression::None)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);

@@ -1,5 +1,5 @@
-//! Watches a node's counters while it is under load, to know afterwards what it did when. It must never ask so
-//! often that it is a load itself.
+//! Polls a node's counters during a load, to reconstruct when it did background work. The polling is
+//! infrequent enough not to be a load itself.
 
 use super::Node;
 use crate::measure::{Event, ServerCounters};
@@ -7,10 +7,11 @@ use flumen_model::error::Result;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// Between two looks. What lies between them may have happened at any time in between.
+/// The polling interval, which is also the time resolution of events.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Looks at `node` until `over`, and tells what it did since it was as in `before`, as events; times count from `start`.
+/// Polls `node` until `over` is set, and returns its activities since `before` as events. Times count from
+/// `start`.
 pub(super) fn watch(
     node: &dyn Node,
     before: ServerCounters,
@@ -20,7 +21,7 @@ pub(super) fn watch(
     let mut log = Log::new(Duration::ZERO, before);
     loop {
         std::thread::sleep(POLL_INTERVAL);
-        // The last look comes behind the end.
+        // Poll once more after the end.
         let is_last = over.load(Ordering::Relaxed);
         log.observe(since(start), node.counters()?);
         if is_last {
@@ -29,12 +30,12 @@ pub(super) fn watch(
     }
 }
 
-/// Zero before the start.
+/// The time since `start`, or zero before it.
 fn since(start: Instant) -> Duration {
     Instant::now().saturating_duration_since(start)
 }
 
-/// What was done, from look to look.
+/// The events derived from successive polls.
 struct Log {
     last: (Duration, ServerCounters),
     events: Vec<Event>,
@@ -45,7 +46,7 @@ impl Log {
         Log { last: (now, counters), events: Vec::new() }
     }
 
-    /// Something that went on from look to look is one event, unless it is known how long it held appends up.
+    /// Merges an activity that continues across polls into one event, unless its delay to appends is known.
     fn observe(&mut self, now: Duration, counters: ServerCounters) {
         let (from, before) = self.last;
         for (what, held) in counters.activities(before) {
@@ -63,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_goes_on_from_look_to_look_is_one_event() {
+    fn a_continuing_activity_is_one_event() {
         let ms = Duration::from_millis;
         let at = |bytes_spread, checkpoints| ServerCounters {
             segment_flush_bytes: bytes_spread,
@@ -86,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn each_look_tells_for_how_long_a_slow_device_held_appends_up() {
+    fn each_poll_reports_the_delay_from_a_slow_device() {
         let ms = Duration::from_millis;
         let at = |slow_us| ServerCounters { slow_us, ..ServerCounters::default() };
         let mut log = Log::new(ms(0), at(0));
