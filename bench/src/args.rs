@@ -10,7 +10,7 @@ use std::time::Duration;
 pub struct BenchArgs {
     /// The benchmark to run.
     #[command(subcommand)]
-    pub verb: BenchCommand,
+    pub command: BenchCommand,
     /// Options shared by all benchmarks.
     #[command(flatten)]
     pub common: Common,
@@ -30,6 +30,9 @@ pub struct Common {
     /// Write the report to this file as a self-contained HTML page with latency plots.
     #[arg(long, value_name = "FILE", global = true)]
     pub html: Option<PathBuf>,
+    /// Write the plot of latency by percentile to this file as SVG.
+    #[arg(long, value_name = "FILE", global = true)]
+    pub svg: Option<PathBuf>,
     /// Print only the JSON report, instead of tables.
     #[arg(long, global = true)]
     pub json_only: bool,
@@ -59,8 +62,8 @@ pub struct Common {
     /// The I/O backend to measure, or several to compare, such as `ring,glommio`. Targets apply to the first;
     /// the other backends' parts get their name as a suffix. Default: the backend that nodes use, or all for
     /// `backends`.
-    #[arg(long, value_name = "HOSTS", value_delimiter = ',', global = true)]
-    pub host: Vec<String>,
+    #[arg(long, alias = "host", value_name = "BACKENDS", value_delimiter = ',', global = true)]
+    pub io_backend: Vec<String>,
 }
 
 impl Common {
@@ -74,13 +77,15 @@ impl Common {
 #[derive(Subcommand, Clone, Debug, PartialEq, Eq)]
 pub enum BenchCommand {
     /// Measure the machine without Flumen: round trips, durable writes, minimal servers and bandwidth.
-    Floor {
+    #[command(alias = "floor")]
+    Baseline {
         /// Instead, compare writing large batches twice (journal and segment) with writing them once.
         #[arg(long)]
         runs: bool,
     },
     /// Compare the I/O backends: baselines, latency, throughput, and resource use when busy and idle.
-    Hosts,
+    #[command(alias = "hosts")]
+    Backends,
     /// Measure produce latency with one request in flight.
     Ack,
     /// Measure maximum throughput: pipelined records, batches with a consumer, large batches, many
@@ -203,7 +208,7 @@ mod tests {
             ["floor --rounds 3 --seconds 0.5 --cpus 1,3-4", "--rounds 3 --seconds 0.5 --cpus 1,3-4 floor"]
         {
             let args = parse(line).unwrap();
-            assert_eq!((args.verb, args.common.rounds), (BenchCommand::Floor { runs: false }, 3));
+            assert_eq!((args.command, args.common.rounds), (BenchCommand::Baseline { runs: false }, 3));
             assert_eq!(args.common.seconds, Duration::from_millis(500));
             assert_eq!(args.common.cpus, CpuList(vec![1, 3, 4]));
         }
@@ -213,6 +218,13 @@ mod tests {
     fn the_default_rounds_are_enough_for_a_verdict() {
         let args = parse("floor").unwrap();
         assert_eq!(usize::from(args.common.rounds), crate::measure::claim::ROUNDS_MIN);
+    }
+
+    #[test]
+    fn released_names_still_work() {
+        let parsed = |line| parse(line).map(|args| (args.command, args.common.io_backend)).unwrap();
+        assert_eq!(parsed("floor --host plain"), parsed("baseline --io-backend plain"));
+        assert_eq!(parsed("hosts"), (BenchCommand::Backends, Vec::new()));
     }
 
     #[test]

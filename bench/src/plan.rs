@@ -82,7 +82,7 @@ pub struct Environment {
 impl Environment {
     /// Selects backends and CPUs, and writes the baselines' files.
     pub fn prepare(common: &Common, backends: &[BackendEntry]) -> Result<Environment> {
-        let (backend, other_backends) = choose(backends, &common.host)?;
+        let (backend, other_backends) = choose(backends, &common.io_backend)?;
         let pins = Pins::choose(&common.cpus.0)?;
         let cpus =
             crate::sys::allowed_cpus().map_err(|e| failed("failed to read the CPU affinity", e))?.len();
@@ -107,7 +107,10 @@ fn choose(backends: &[BackendEntry], wanted: &[String]) -> Result<(BackendEntry,
     let find = |name: &String| {
         backends.iter().find(|backend| backend.name() == name).cloned().ok_or_else(|| {
             let names = backends.iter().map(BackendEntry::name).collect::<Vec<_>>().join(", ");
-            Error::new(Code::InvalidSetting, format!("unknown I/O backend '{name}'; available backends: {names}"))
+            Error::new(
+                Code::InvalidSetting,
+                format!("unknown I/O backend '{name}'; available backends: {names}"),
+            )
         })
     };
     let mut chosen = wanted.iter().map(find).collect::<Result<Vec<_>>>()?;
@@ -115,7 +118,10 @@ fn choose(backends: &[BackendEntry], wanted: &[String]) -> Result<(BackendEntry,
         chosen.extend(backends.first().cloned());
     }
     if chosen.is_empty() {
-        return Err(Error::new(Code::Unsupported, "no I/O backend can run on this machine; see `flumen start`"));
+        return Err(Error::new(
+            Code::Unsupported,
+            "no I/O backend can run on this machine; see `flumen start`",
+        ));
     }
     let backend = chosen.remove(0);
     Ok((backend, chosen))
@@ -179,7 +185,10 @@ fn notes(document: &Document, all: &[Series], environment: &Environment) -> Vec<
         ));
     }
     if environment.testbed.pins.server == environment.testbed.pins.client {
-        notes.push("the server and the client shared one CPU, so round trips are shorter than between two".to_owned());
+        notes.push(
+            "the server and the client shared one CPU, so round trips are shorter than between two"
+                .to_owned(),
+        );
     }
     if document.rounds < ROUNDS_MIN && !document.claims.is_empty() {
         let rounds = plural(document.rounds as u64, "round");

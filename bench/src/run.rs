@@ -8,7 +8,7 @@ use crate::error::failed;
 use crate::growth;
 use crate::plan::{Environment, execute};
 use crate::report::progress::Progress;
-use crate::report::{Document, html, table};
+use crate::report::{Document, html, svg, table};
 use crate::subcommands;
 use crate::subject::Nodes;
 use flumen_model::error::{Code, Error, Result};
@@ -36,15 +36,19 @@ pub struct Launchers {
 
 impl Launchers {
     fn nodes(&self) -> Result<&Arc<dyn Nodes>> {
-        self.nodes.as_ref().ok_or_else(starts_none)
+        self.nodes.as_ref().ok_or_else(cannot_start_nodes)
     }
 
     fn members(&self) -> Result<&Arc<dyn Members>> {
-        self.members.as_ref().ok_or_else(starts_none)
+        self.members.as_ref().ok_or_else(cannot_start_nodes)
     }
 }
 
-fn starts_none() -> Error {
+fn no_latency_plot() -> Error {
+    Error::new(Code::InvalidSetting, "this benchmark has no latency plot; omit --svg")
+}
+
+fn cannot_start_nodes() -> Error {
     let text = "this program can measure baselines but cannot start nodes; use the full flumen binary";
     Error::new(Code::Unsupported, text)
 }
@@ -52,7 +56,10 @@ fn starts_none() -> Error {
 /// Runs a subcommand. The exit code is 0 on success, 1 if a target was missed or there were anomalies, and 2
 /// if the run failed, with the reason on standard error.
 pub fn run(args: &BenchArgs, launchers: &Launchers) -> ExitCode {
-    let holds = match args.verb {
+    let holds = match args.command {
+        BenchCommand::Cluster { .. } | BenchCommand::Growth { .. } if args.common.svg.is_some() => {
+            Err(no_latency_plot())
+        }
         BenchCommand::Cluster { seed, grow: true, .. } => {
             run_cluster(&args.common, seed, cluster::Origin::Alone, launchers)
         }
@@ -108,20 +115,20 @@ fn run_growth(common: &Common, gigabytes: u32, launchers: &Launchers) -> Result<
 
 /// Runs a measuring subcommand and returns its report data.
 pub fn run_benchmark(args: &BenchArgs, launchers: &Launchers) -> Result<Document> {
-    let common = match args.verb {
+    let common = match args.command {
         BenchCommand::Soak { .. } => Common { rounds: 1, ..args.common.clone() },
-        BenchCommand::Hosts if args.common.host.is_empty() => {
-            let host = launchers.backends.iter().map(|host| host.name().to_owned()).collect();
-            Common { host, ..args.common.clone() }
+        BenchCommand::Backends if args.common.io_backend.is_empty() => {
+            let io_backend = launchers.backends.iter().map(|backend| backend.name().to_owned()).collect();
+            Common { io_backend, ..args.common.clone() }
         }
         _ => args.common.clone(),
     };
     let waiting = Progress::waiting("writing scratch files and starting nodes", common.json_only);
     let environment = Environment::prepare(&common, &launchers.backends)?;
-    let plan = match args.verb {
-        BenchCommand::Floor { runs: false } => subcommands::baseline::plan(&environment),
-        BenchCommand::Floor { runs: true } => subcommands::baseline::runs(&environment),
-        BenchCommand::Hosts => subcommands::backends::plan(&environment, &common, launchers.nodes()?)?,
+    let plan = match args.command {
+        BenchCommand::Baseline { runs: false } => subcommands::baseline::plan(&environment),
+        BenchCommand::Baseline { runs: true } => subcommands::baseline::runs(&environment),
+        BenchCommand::Backends => subcommands::backends::plan(&environment, &common, launchers.nodes()?)?,
         BenchCommand::Ack => subcommands::ack::plan(&environment, &common, launchers.nodes()?)?,
         BenchCommand::Load => subcommands::load::plan(&environment, &common, launchers.nodes()?)?,
         BenchCommand::Read => subcommands::read::plan(&environment, &common, launchers.nodes()?)?,
@@ -152,6 +159,9 @@ pub fn deliver(document: &Document, common: &Common) -> Result<()> {
     }
     if let Some(file) = &common.html {
         write(file, &html::page(document))?;
+    }
+    if let Some(file) = &common.svg {
+        write(file, &svg::latency_plot(document).ok_or_else(no_latency_plot)?)?;
     }
     Ok(())
 }

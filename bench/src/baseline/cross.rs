@@ -64,7 +64,13 @@ impl Part for CrossCore {
         };
         self.testbed.counted(&[], || {
             let latencies = (self.backend.relay)(&place, length).map_err(|e| {
-                failed(format!("failed to exchange messages between two cores of the {} backend", self.backend.name()), e)
+                failed(
+                    format!(
+                        "failed to exchange messages between two cores of the {} backend",
+                        self.backend.name()
+                    ),
+                    e,
+                )
             })?;
             Ok(Sample { records: latencies.count(), elapsed: length, latencies, ..Sample::default() })
         })

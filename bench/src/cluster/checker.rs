@@ -157,8 +157,7 @@ impl Checker {
             Event::AtEnd { by, partition } => self.check_missing(at_ms, by, partition),
             Event::OutOfRange { by, partition } => {
                 let offset = self.position(by, partition);
-                let what =
-                    format!("{} got an out-of-range error at offset {offset}", by.name());
+                let what = format!("{} got an out-of-range error at offset {offset}", by.name());
                 self.add_anomaly(at_ms, Kind::RanBack, partition, offset, what);
             }
             Event::End { partition, known, reported } if reported < known => {
@@ -212,7 +211,11 @@ impl Checker {
         }
         match part.known[at] {
             Some(known) if known != mark => {
-                let what = format!("offset {offset} had {}, but has {} according to {from}", name(known), name(mark));
+                let what = format!(
+                    "offset {offset} had {}, but has {} according to {from}",
+                    name(known),
+                    name(mark)
+                );
                 let at_ms = part.known_at(offset).unwrap_or(at_ms);
                 self.add_anomaly(at_ms, Kind::Differs, partition, offset, what);
             }
@@ -234,7 +237,8 @@ impl Checker {
         };
         let Some(mark) = mark.filter(is_sent) else {
             let is = mark.map_or("an unknown record".to_owned(), name);
-            let what = format!("{} has {is} at offset {offset}, which no writer sent to this partition", by.name());
+            let what =
+                format!("{} has {is} at offset {offset}, which no writer sent to this partition", by.name());
             return self.add_anomaly(at_ms, Kind::Phantom, partition, offset, what);
         };
         self.learn(at_ms, partition, offset, mark, &by.name());
@@ -279,7 +283,10 @@ impl Checker {
             let at = offset.map_or(String::new(), |offset| format!(", once at offset {offset}"));
             let what = match kind {
                 Kind::Lost => format!("{what}, acked{at}, is gone: {} does not have it", by.name()),
-                _ => format!("{what}, never acked, is missing before later records of its writer, according to {}", by.name()),
+                _ => format!(
+                    "{what}, never acked, is missing before later records of its writer, according to {}",
+                    by.name()
+                ),
             };
             let key = u64::from(writer) << 32 | u64::from(numbers.start);
             self.add_anomaly(known_at.unwrap_or(at_ms), kind, partition, key, what);
@@ -294,8 +301,7 @@ impl Checker {
             let what = format!("the committed offset went back from {committed} to {reported}");
             self.add_anomaly(at_ms, Kind::RanBack, partition, committed, what);
         } else if reported > committing {
-            let what =
-                format!("the committed offset is {reported}, but the highest commit was {committing}");
+            let what = format!("the committed offset is {reported}, but the highest commit was {committing}");
             self.add_anomaly(at_ms, Kind::Phantom, partition, reported, what);
         }
     }

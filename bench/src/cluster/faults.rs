@@ -335,8 +335,10 @@ impl FaultInjector {
         let deadline = Instant::now() + TIMEOUT;
         while let Some(what) = wrong(self) {
             if Instant::now() > deadline {
-                let text =
-                    format!("{what} for {} s, although a majority of the nodes is running and connected", TIMEOUT.as_secs());
+                let text = format!(
+                    "{what} for {} s, although a majority of the nodes is running and connected",
+                    TIMEOUT.as_secs()
+                );
                 return Err(Error::new(Code::Timeout, text));
             }
             self.wait(POLL_INTERVAL)?;

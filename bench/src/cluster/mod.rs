@@ -135,7 +135,10 @@ pub fn run(common: &Common, seed: u64, origin: Origin<'_>, members: &Arc<dyn Mem
         None
     });
     if faults.is_empty() {
-        return Err(Error::new(Code::Unsupported, format!("no fault to inject: {}", report.left_out.join(", "))));
+        return Err(Error::new(
+            Code::Unsupported,
+            format!("no fault to inject: {}", report.left_out.join(", ")),
+        ));
     }
     let (context, mut injector) = set_up(dir.path(), (members, origin), WORKLOAD, &mut rng)?;
     injector.disk = disk;
@@ -200,7 +203,9 @@ fn set_up(
 fn begin_load(context: &Arc<RunContext>, rng: Chance) -> Result<JoinHandle<Result<()>>> {
     let context = context.clone();
     let clients = thread::Builder::new().name("clients".into());
-    clients.spawn(move || load::run(&context, rng)).map_err(|e| failed("failed to start the clients' thread", e))
+    clients
+        .spawn(move || load::run(&context, rng))
+        .map_err(|e| failed("failed to start the clients' thread", e))
 }
 
 /// Injects all faults once in random order, and repeats until the requested number of rounds is reached.
@@ -245,9 +250,7 @@ fn wait_for(load: JoinHandle<Result<()>>, injector: &mut FaultInjector) -> Resul
         thread::sleep(Duration::from_millis(50));
     }
     let ended = load.join();
-    ended
-        .unwrap_or_else(|_| Err(Error::new(Code::LogFailed, "the benchmark's clients panicked")))
-        .and(fell)
+    ended.unwrap_or_else(|_| Err(Error::new(Code::LogFailed, "the benchmark's clients panicked"))).and(fell)
 }
 
 /// Stops all nodes and checks the records on each disk. Lagging replicas get several chances to catch up.

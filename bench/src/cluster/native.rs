@@ -65,11 +65,7 @@ pub(super) async fn write(context: Arc<RunContext>, partition: usize, mut rng: C
                 Writer::begin(&context, partition, producer).run(bursts, &mut rng).await;
             }
             Err(error) => {
-                return context.report_anomaly(
-                    Kind::Refused,
-                    "a native producer",
-                    error.to_string(),
-                );
+                return context.report_anomaly(Kind::Refused, "a native producer", error.to_string());
             }
         }
     }
@@ -146,8 +142,7 @@ impl<'a> Writer<'a> {
                 true
             }
             Err(error) => {
-                let what =
-                    format!("native writer {} got an error for record {number}: {error}", self.id);
+                let what = format!("native writer {} got an error for record {number}: {error}", self.id);
                 self.context.report_anomaly(Kind::Refused, &place, what);
                 false
             }

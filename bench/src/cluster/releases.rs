@@ -32,7 +32,8 @@ impl Release {
 
 /// Canonicalizes the path of an earlier release's binary, so that it is not looked up in `PATH`.
 pub(super) fn program(file: &Path) -> Result<PathBuf> {
-    fs::canonicalize(file).map_err(|error| failed(format!("failed to find the binary {}", file.display()), error))
+    fs::canonicalize(file)
+        .map_err(|error| failed(format!("failed to find the binary {}", file.display()), error))
 }
 
 /// The same command with another binary. The arguments must be ones that every release with clusters accepts.
@@ -85,16 +86,16 @@ impl FaultInjector {
         self.fleet.terminate(&[0])?;
         self.fleet.set_release(0, Release::Earlier);
         match (is_held, self.start(&[0])) {
-            (false, started) => {
-                started.map(|()| "the cluster was finalized; both releases support the same features".to_owned())
-            }
+            (false, started) => started
+                .map(|()| "the cluster was finalized; both releases support the same features".to_owned()),
             (true, Ok(())) => {
                 Err(Error::new(Code::Closed, "the earlier release opened a finalized directory"))
             }
             (true, Err(_)) => {
                 self.change(0, Release::Current)?;
                 Ok("finalize was rejected while the earlier release ran and succeeded afterwards; the \
-                     earlier release no longer starts".to_owned())
+                     earlier release no longer starts"
+                    .to_owned())
             }
         }
     }
@@ -103,11 +104,7 @@ impl FaultInjector {
         if self.fleet.release(node) == to {
             return Ok(());
         }
-        self.context.log_action(format!(
-            "SIGTERM for node {}, which restarts with {}",
-            node + 1,
-            to.name()
-        ));
+        self.context.log_action(format!("SIGTERM for node {}, which restarts with {}", node + 1, to.name()));
         self.fleet.terminate(&[node])?;
         self.fleet.set_release(node, to);
         self.start(&[node])?;

@@ -28,8 +28,10 @@ impl SmallDisk {
     pub(super) fn mount(at: &Path, node: usize) -> Result<SmallDisk> {
         let image = at.with_extension("ext4");
         let made = File::create_new(&image).and_then(|file| file.set_len(DISK_BYTES));
-        made.and_then(|()| fs::create_dir(at)).map_err(|error| failed("failed to create the disk image", error))?;
-        sys::unshare_mounts().map_err(|error| failed("failed to create a mount namespace, which needs root", error))?;
+        made.and_then(|()| fs::create_dir(at))
+            .map_err(|error| failed("failed to create the disk image", error))?;
+        sys::unshare_mounts()
+            .map_err(|error| failed("failed to create a mount namespace, which needs root", error))?;
         // Keep these mounts from propagating to other namespaces.
         run("mount", &["--make-rprivate".as_ref(), "/".as_ref()])?;
         run("mkfs.ext4", &["-q".as_ref(), "-m0".as_ref(), "-Tlargefile".as_ref(), image.as_ref()])?;

@@ -189,9 +189,10 @@ impl ThreeNodes {
             })?;
             std::thread::sleep(DELETED_WITHIN);
             match (after, counts_moved) {
-                (0, _) => {
-                    Err(Error::new(Code::Timeout, "the reassignment finished before the measurement ended; run it again"))
-                }
+                (0, _) => Err(Error::new(
+                    Code::Timeout,
+                    "the reassignment finished before the measurement ended; run it again",
+                )),
                 (_, true) => Ok(Sample {
                     bytes: before.saturating_sub(after),
                     elapsed: ended - began,
@@ -219,9 +220,10 @@ impl ThreeNodes {
                 .map_err(at)?;
             match ended.map_err(at)? {
                 None => sample,
-                Some(_) => {
-                    Err(Error::new(Code::Timeout, "the backup finished before the measurement ended; run it again"))
-                }
+                Some(_) => Err(Error::new(
+                    Code::Timeout,
+                    "the backup finished before the measurement ended; run it again",
+                )),
             }
         }))
     }
@@ -262,7 +264,8 @@ impl Node for ThreeNodes {
         let leader = self.leader(load)?;
         for (node, pid) in self.pids.iter().enumerate() {
             let cpu = if node == leader { self.pins.server } else { self.pins.client };
-            sys::pin_threads(*pid, &[cpu]).map_err(|error| failed("failed to pin a node to its CPU", error))?;
+            sys::pin_threads(*pid, &[cpu])
+                .map_err(|error| failed("failed to pin a node to its CPU", error))?;
         }
         self.nodes[leader].producer(load)
     }

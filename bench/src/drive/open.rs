@@ -60,7 +60,10 @@ pub fn run_open(target: &mut (impl Target + ?Sized), load: OpenLoop) -> Result<O
 
 fn run(target: &mut (impl Target + ?Sized), load: OpenLoop, clock: &mut impl Clock) -> Result<OpenLoopRun> {
     if !(load.rate.is_finite() && load.rate > 0.0) {
-        return Err(Error::new(Code::InvalidSetting, format!("invalid rate of {} requests per second", load.rate)));
+        return Err(Error::new(
+            Code::InvalidSetting,
+            format!("invalid rate of {} requests per second", load.rate),
+        ));
     }
     let schedule = Schedule { rate: load.rate };
     let until = load.warm_up + load.length;

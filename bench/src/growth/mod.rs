@@ -29,7 +29,8 @@ pub(crate) fn run(
     gigabytes: u32,
 ) -> Result<Report> {
     let works = chosen(common, u64::from(gigabytes) * GIGABYTE)?;
-    sys::raise_open_files_limit().map_err(|error| failed("failed to raise the open file limit for a thousand connections", error))?;
+    sys::raise_open_files_limit()
+        .map_err(|error| failed("failed to raise the open file limit for a thousand connections", error))?;
     let (dir, cpu) = (environment.testbed.path().join("growth"), environment.testbed.pins.server);
     let site = Site { nodes, start: Start::usual(dir, cpu, environment.backend.name()) };
     let progress = Progress::new(works.len() * PARTS.len(), common.rounds.into(), common.json_only);
@@ -52,7 +53,10 @@ fn chosen(common: &Common, stored_bytes: u64) -> Result<Vec<Workload>> {
     let mut works = workloads::all(stored_bytes);
     let names: Vec<_> = works.iter().map(|work| work.name).collect();
     if let Some(unknown) = common.only.iter().find(|name| !names.contains(&name.as_str())) {
-        return refuse(format!("bench growth has no part '{unknown}'; available parts: {}", names.join(", ")));
+        return refuse(format!(
+            "bench growth has no part '{unknown}'; available parts: {}",
+            names.join(", ")
+        ));
     }
     if common.server.is_some() {
         return refuse("bench growth needs a new node for each size; omit --server".to_owned());

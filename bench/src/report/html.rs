@@ -5,7 +5,7 @@ use super::MachineInfo;
 use super::document::{Document, PartReport};
 use super::plot::{self, Line};
 use super::units;
-use crate::measure::{Claim, RoundStats, Verdict};
+use crate::measure::{Claim, Point, RoundStats, Verdict};
 use std::fmt::Write;
 
 const STYLE: &str = include_str!("page.css");
@@ -62,7 +62,9 @@ fn tiles(page: &mut String, document: &Document) {
     let (result, ratio) = (&document.result, &document.ratio);
     let against = |floor: f64, backend: f64| match (floor > 0.0, backend > 0.0) {
         (false, false) => String::new(),
-        _ => format!("{} × baseline · {} × backend baseline", units::multiple(floor), units::multiple(backend)),
+        _ => {
+            format!("{} × baseline · {} × backend baseline", units::multiple(floor), units::multiple(backend))
+        }
     };
     let tiles = [
         ("p50", units::latency(result.p50_us), against(ratio.floor_p50, ratio.host_floor_p50)),
@@ -177,8 +179,13 @@ fn lines<'a, P>(
     lines
 }
 
+/// The lines of the latency plot.
+pub(super) fn latency_lines(document: &Document) -> Vec<Line<'_, Point>> {
+    lines(document, plotted, |part| &part.curve)
+}
+
 fn latencies(page: &mut String, document: &Document) {
-    let lines = lines(document, plotted, |part| &part.curve);
+    let lines = latency_lines(document);
     let svg = plot::percentiles(&lines);
     if svg.is_empty() {
         return;
@@ -264,10 +271,8 @@ fn stalls(page: &mut String, document: &Document) {
         page,
         "<section><h2>Longest stalls</h2><div class=\"scroll\"><table class=\"narrow\"><thead><tr>"
     );
-    let _ = write!(
-        page,
-        "<th class=\"n\">at</th><th class=\"n\">length</th><th>cause</th></tr></thead><tbody>"
-    );
+    let _ =
+        write!(page, "<th class=\"n\">at</th><th class=\"n\">length</th><th>cause</th></tr></thead><tbody>");
     for stall in &document.stalls {
         let latency = units::latency(stall.latency.as_secs_f64() * 1e6);
         let _ = write!(
@@ -288,7 +293,8 @@ fn profiles(page: &mut String, document: &Document) {
 }
 
 fn costs(page: &mut String, document: &Document) {
-    let _ = write!(page, "<section><h2>Resource use</h2><div class=\"scroll\"><table><thead><tr><th>part</th>");
+    let _ =
+        write!(page, "<section><h2>Resource use</h2><div class=\"scroll\"><table><thead><tr><th>part</th>");
     let names = [
         "total CPU per record",
         "server CPU per ack",
@@ -349,7 +355,11 @@ fn facts(page: &mut String, document: &Document) {
     }
     if let Some(journal) = document.journal {
         let _ = write!(page, "<dt>journal wraps</dt><dd>{}</dd>", units::digits(journal.turns));
-        let _ = write!(page, "<dt>flushed to segments</dt><dd>{}</dd>", units::bytes(journal.bytes_spread as f64));
+        let _ = write!(
+            page,
+            "<dt>flushed to segments</dt><dd>{}</dd>",
+            units::bytes(journal.bytes_spread as f64)
+        );
         let _ = write!(page, "<dt>checkpoints</dt><dd>{}</dd>", journal.checkpoints);
     }
     let _ = write!(page, "</dl></div></section>");

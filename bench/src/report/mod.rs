@@ -1,4 +1,4 @@
-//! Report rendering: one run as JSON, HTML or a text table. Only [`progress`] writes to the terminal. Results
+//! Report rendering: one run as JSON, HTML, SVG or a text table. Only [`progress`] writes to the terminal. Results
 //! are computed in `measure`, never here.
 
 pub mod document;
@@ -6,6 +6,7 @@ pub mod html;
 pub mod machine;
 pub mod plot;
 pub mod progress;
+pub mod svg;
 pub mod table;
 pub(crate) mod units;
 

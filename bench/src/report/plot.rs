@@ -7,9 +7,9 @@ use std::fmt::Write;
 
 /// Number of line colours. Further lines reuse them, dashed.
 pub(crate) const COLOURS: usize = 8;
-const WIDTH: f64 = 960.0;
-const HEIGHT: f64 = 400.0;
-const LEFT: f64 = 68.0;
+pub(super) const WIDTH: f64 = 960.0;
+pub(super) const HEIGHT: f64 = 400.0;
+pub(super) const LEFT: f64 = 68.0;
 const RIGHT: f64 = 16.0;
 const TOP: f64 = 14.0;
 const BOTTOM: f64 = 44.0;

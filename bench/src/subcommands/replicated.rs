@@ -30,8 +30,7 @@ const RESUMED_US_MAX: [f64; 2] = [1_300_000.0, 2_000_000.0];
 /// The plan of `bench replicated`.
 pub fn plan(environment: &Environment, common: &Common, members: &Arc<dyn Members>) -> Result<Plan> {
     if common.server.is_some() || !environment.other_backends.is_empty() {
-        let text =
-            "bench replicated starts its own nodes on one backend; omit --server and pass at most one \
+        let text = "bench replicated starts its own nodes on one backend; omit --server and pass at most one \
              --io-backend";
         return Err(Error::new(Code::InvalidSetting, text));
     }

@@ -33,8 +33,7 @@ const LOAD: Load = Load {
 /// The plan of `bench restart`. Only nodes that this program starts can be killed.
 pub fn plan(environment: &Environment, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<Plan> {
     if common.server.is_some() {
-        let text =
-            "bench restart kills its node with SIGKILL; omit --server so that it starts its own";
+        let text = "bench restart kills its node with SIGKILL; omit --server so that it starts its own";
         return Err(Error::new(Code::InvalidSetting, text));
     }
     let stored = |stored_bytes, partitions| {

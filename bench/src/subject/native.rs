@@ -63,7 +63,10 @@ impl NativeNode {
         let mut connection = self.dial(ShardId(0))?;
         if find(&mut connection, name)?.is_none() {
             let load = load.ok_or_else(|| {
-                Error::new(Code::UnknownTopic, format!("topic '{name}' does not exist; write to it before reading"))
+                Error::new(
+                    Code::UnknownTopic,
+                    format!("topic '{name}' does not exist; write to it before reading"),
+                )
             })?;
             let (partitions, settings) = (load.partitions, settings(load));
             connection.call(&CreateTopicRequest { name: name.to_owned(), partitions, settings })?;
@@ -229,8 +232,12 @@ fn turns(journal: &serde_json::Value, referred_bytes: u64) -> Option<f64> {
 /// Parses a shard's core and counters from its status. Missing counters are 0, except for the journal wraps,
 /// without which no result can be validated.
 fn counters_of(json: &str) -> Result<(u64, ServerCounters)> {
-    let unexpected_frame =
-        || Error::new(Code::Unsupported, "the node's status lacks the journal wrap count; it runs an incompatible release");
+    let unexpected_frame = || {
+        Error::new(
+            Code::Unsupported,
+            "the node's status lacks the journal wrap count; it runs an incompatible release",
+        )
+    };
     let state: serde_json::Value = serde_json::from_str(json).map_err(|_| unexpected_frame())?;
     let count = |name: &str| state[name].as_u64().unwrap_or(0);
     let counters = ServerCounters {

@@ -73,9 +73,7 @@ impl NodeUnderTest {
             LoadMode::Window => format!("{size}; {} in flight", load.in_flight),
             LoadMode::Rate(rate) => format!("{size}; open loop at {rate} requests/s"),
             LoadMode::RateBesideReader(rate, topic) => {
-                format!(
-                    "{size}; open loop at {rate} requests/s while a reader reads '{topic}' at full speed"
-                )
+                format!("{size}; open loop at {rate} requests/s while a reader reads '{topic}' at full speed")
             }
         };
         let name = format!("{name}{}", self.suffix);
@@ -279,8 +277,7 @@ pub(crate) fn read_to_end(node: &dyn Node, topic: &str, over: impl Fn() -> bool)
         if taken.records > 0 {
             last_progress = Instant::now();
         } else if last_progress.elapsed() > TIMEOUT {
-            let text =
-                format!("reading topic '{topic}' stalled before its end; see the node's log");
+            let text = format!("reading topic '{topic}' stalled before its end; see the node's log");
             return Err(Error::new(Code::Timeout, text));
         }
     }

@@ -30,7 +30,7 @@ fn world(common: &Common) -> Launchers {
     let program = std::env::current_exe().ok();
     let journal_mib = common.journal_mib;
     let members = program.clone().map(|program| {
-        let backend = common.host.first().cloned();
+        let backend = common.io_backend.first().cloned();
         Arc::new(Processes { program, journal_mib, backend }) as Arc<dyn Members>
     });
     let nodes = program.map(|program| {
