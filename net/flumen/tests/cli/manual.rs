@@ -1,4 +1,5 @@
-//! The manual is true: its blocks work when they are pasted, and the verbs, flags, files and messages that it names are there.
+//! Tests of the manual: its examples run as written, and the links, subcommands, flags, files and messages that
+//! it names exist.
 
 #[path = "../../../client/examples/hello.rs"]
 mod hello;
@@ -23,6 +24,15 @@ fn blocks(page: &str, language: &str) -> Vec<String> {
         .collect()
 }
 
+/// The anchors of a page's headings, as GitHub derives them.
+fn anchors(page: &str) -> impl Iterator<Item = String> {
+    let headings = page.lines().filter(|line| line.starts_with('#'));
+    headings.map(|line| {
+        let title = line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        title.replace(|char: char| !char.is_alphanumeric() && !"-_".contains(char), "")
+    })
+}
+
 fn shell(script: &str, directory: &Path) -> Command {
     let path =
         format!("{}:{}", Path::new(FLUMEN).parent().unwrap().display(), std::env::var("PATH").unwrap());
@@ -38,13 +48,13 @@ fn the_program() {
 }
 
 #[test]
-fn the_blocks_of_a_first_hour_work_when_they_are_pasted() {
+fn the_single_node_examples_run_as_written() {
     let directory = tempfile::tempdir().unwrap();
     let [_quickstart, _tests, install, start, first, kcat] = &blocks("README.md", "sh")[..] else {
-        panic!("a block is not tried")
+        panic!("the README has a shell block that this test does not run")
     };
     assert!(read(format!("{}/Cargo.toml", install.split_whitespace().last().unwrap())).contains("[[bin]]"));
-    // On free ports, and small.
+    // Use free ports and a small journal.
     let start = format!("exec {} --native 0 --kafka 0 --shards 1 --set journal_bytes=64MiB", start.trim());
     let mut start = shell(&start, directory.path());
     start.stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -78,10 +88,10 @@ fn the_blocks_of_a_first_hour_work_when_they_are_pasted() {
 }
 
 #[test]
-fn three_nodes_on_one_machine_lose_nothing_by_a_kill_when_that_is_pasted() {
+fn the_cluster_example_loses_no_record_to_a_kill() {
     let directory = tempfile::tempdir().unwrap();
     const BOUNDED: &str = "sleep() { [ $SECONDS -lt 120 ] || exit 1; command sleep $1; }";
-    // At an address of its own, where these ports are free.
+    // Use a private loopback address, on which the fixed ports are free.
     let [.., high, low] = std::process::id().to_be_bytes();
     let block =
         blocks("docs/cluster.md", "sh")[0].replace("127.0.0.1", &format!("127.77.{high}.{}", low | 1));
@@ -90,29 +100,34 @@ fn three_nodes_on_one_machine_lose_nothing_by_a_kill_when_that_is_pasted() {
 }
 
 #[test]
-fn links_files_verbs_and_flags_that_a_page_names_are_there() {
+fn links_files_subcommands_and_flags_exist() {
     let pages = std::fs::read_dir(root().join("docs")).unwrap().map(|page| page.unwrap().path());
-    for page in pages.chain([root().join("README.md")]) {
+    for page in pages.filter(|page| page.extension().is_some_and(|kind| kind == "md")).chain([root().join("README.md")]) {
         let (text, name) = (read(&page), page.file_name().unwrap().to_str().unwrap());
         assert!(
             name == "README.md" || read("README.md").contains(&format!("(docs/{name})")),
-            "nothing leads to {name}"
+            "the README does not link to {name}"
         );
-        for link in text.split("](").skip(1).map(|rest| rest.split([')', '#']).next().unwrap()) {
-            assert!(page.with_file_name(link).exists(), "{name}: {link}");
+        for link in text.split("](").skip(1).map(|rest| rest.split(')').next().unwrap()) {
+            let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let target = if file.is_empty() { page.clone() } else { page.with_file_name(file) };
+            assert!(target.exists(), "{name}: {link}");
+            assert!(anchor.is_empty() || anchors(&read(&target)).any(|one| one == anchor), "{name}: {link}");
         }
         for quoted in text.split("```").step_by(2).flat_map(|prose| prose.split('`').skip(1).step_by(2)) {
             match &quoted.split_whitespace().collect::<Vec<_>>()[..] {
-                ["flumen", "VERB", ..] => {}
                 ["flumen", rest @ ..] => {
-                    let verbs = rest.iter().take_while(|word| word.chars().all(char::is_lowercase));
-                    let help = flumen(&verbs.copied().chain(["--help"]).collect::<Vec<_>>());
+                    let is_subcommand = |word: &str| {
+                        !word.starts_with('-') && word.chars().all(|char| char.is_lowercase() || char == '-')
+                    };
+                    let subcommands = rest.iter().take_while(|word| is_subcommand(word));
+                    let help = flumen(&subcommands.copied().chain(["--help"]).collect::<Vec<_>>());
                     let has_flags =
                         rest.iter().all(|word| !word.starts_with("--") || output_text(&help).contains(word));
                     assert!(help.status.success() && has_flags, "{name}: {quoted}");
                 }
                 [path, ..]
-                    if ["net/", "engine/", "bench/", "systemd/", "docs/"]
+                    if ["net/", "engine/", "bench/", "systemd/", "docs/", ".ci/"]
                         .iter()
                         .any(|top| path.starts_with(top)) =>
                 {
@@ -125,13 +140,13 @@ fn links_files_verbs_and_flags_that_a_page_names_are_there() {
 }
 
 #[test]
-fn messages_exit_codes_and_figures_are_quoted_as_they_are() {
-    for message in
-        read("docs/trouble.md").lines().filter_map(|row| row.strip_prefix("| ")?.split(" |").next()).skip(1)
-    {
+fn messages_exit_codes_and_results_are_quoted_exactly() {
+    let trouble = read("docs/trouble.md");
+    let first_cells = trouble.lines().filter_map(|row| row.strip_prefix("| ")?.split(" |").next());
+    for message in first_cells.filter(|cell| *cell != "Message") {
         assert!(
             Command::new("grep").args(["-qF", message, FLUMEN]).status().unwrap().success(),
-            "nobody says: {message}"
+            "the binary has no message with: {message}"
         );
     }
     let help = String::from_utf8(flumen(&["--help"]).stdout).unwrap();
@@ -141,9 +156,9 @@ fn messages_exit_codes_and_figures_are_quoted_as_they_are() {
         assert!(read("docs/operate.md").contains(&format!("| {code} | {meaning} |")), "{code}");
     }
     let (readme, all) = (read("README.md"), read("docs/performance.md"));
-    let figures = readme.split("## ").find(|part| part.starts_with("Figures")).unwrap();
+    let figures = readme.split("## ").find(|part| part.starts_with("Performance")).unwrap();
     let rows: Vec<_> = figures.lines().filter(|row| row.starts_with("| ")).skip(1).collect();
-    assert!(rows.len() == 5 && all.contains("`bench/peers/run"), "five figures, and how they were made");
+    assert!(rows.len() == 5 && all.contains("`bench/peers/run"), "expected five results and their command");
     for row in rows {
         assert!(all.lines().any(|whole| row.split('|').all(|cell| whole.contains(cell.trim()))), "{row}");
     }

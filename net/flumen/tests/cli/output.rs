@@ -1,4 +1,5 @@
-//! `docs/json.md` is what `--json` prints: every verb has exactly the keys that stand there.
+//! Tests that each command's `--json` output has exactly the keys in `docs/json.md`, plus their released names
+//! from `docs/changes.md`.
 
 use crate::common::{FLUMEN, Node, output_text};
 use serde_json::Value;
@@ -6,19 +7,33 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
 const DOCUMENT: &str = include_str!("../../../../docs/json.md");
+const CHANGES: &str = include_str!("../../../../docs/changes.md");
 
-/// The keys of each verb, those of lists within behind them.
-fn documented() -> BTreeMap<String, BTreeSet<String>> {
-    let mut verbs = BTreeMap::new();
-    for row in DOCUMENT.lines().filter(|line| line.starts_with("| `")) {
+/// The commands in the first cell of each table row, with the second cell.
+fn rows(page: &str) -> impl Iterator<Item = (String, &str)> {
+    page.lines().filter(|line| line.starts_with("| `")).flat_map(|row| {
         let cells: Vec<&str> = row.split('|').collect();
-        let keys: BTreeSet<String> = quoted(cells[2]).collect();
-        quoted(cells[1]).for_each(|verb| drop(verbs.insert(verb, keys.clone())));
-    }
-    verbs
+        let second = cells[2];
+        quoted(cells[1]).map(move |command| (command, second))
+    })
 }
 
-/// What stands in backticks.
+/// The keys of each command at any depth, under their documented and their released names.
+fn documented() -> BTreeMap<String, BTreeSet<String>> {
+    let mut commands: BTreeMap<String, BTreeSet<String>> =
+        rows(DOCUMENT).map(|(command, keys)| (command, quoted(keys).collect())).collect();
+    for (command, renames) in rows(CHANGES) {
+        let Some(keys) = commands.get_mut(&command) else { continue };
+        for (old, new) in renames.split(", ").filter_map(|rename| rename.split_once(" → ")) {
+            if quoted(new).next().is_some_and(|new| keys.contains(&new)) {
+                keys.extend(quoted(old));
+            }
+        }
+    }
+    commands
+}
+
+/// The spans of `text` that are in backticks.
 fn quoted(text: &str) -> impl Iterator<Item = String> {
     text.split('`').skip(1).step_by(2).map(str::to_owned)
 }
@@ -36,29 +51,29 @@ fn keys(value: &Value) -> BTreeSet<String> {
 }
 
 #[test]
-fn every_verb_prints_exactly_the_keys_that_are_documented() {
+fn every_command_prints_exactly_the_keys_that_are_documented() {
     let directory = tempfile::tempdir().unwrap();
     let node = Node::start(&directory.path().join("data"));
     let mut printed: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    let mut see = |verb: &str, value: &Value| drop(printed.insert(verb.to_owned(), keys(value)));
-    for (verb, more) in [
+    let mut see = |command: &str, value: &Value| drop(printed.insert(command.to_owned(), keys(value)));
+    for (command, more) in [
         ("topic create", &["orders", "--partitions", "2"][..]),
         ("topic list", &[]),
         ("topic describe", &["orders"]),
         ("topic alter", &["orders", "--set", "retention.ms=-1"]),
-        ("subscription reset", &["billing", "--to", "start", "--topic", "orders"]),
-        ("subscription list", &[]),
-        ("subscription describe", &["billing"]),
+        ("group reset", &["billing", "--to", "start", "--topic", "orders"]),
+        ("group list", &[]),
+        ("group describe", &["billing"]),
         ("topic trim", &["orders", "--partition", "0", "--before", "0"]),
-        ("subscription delete", &["billing"]),
+        ("group delete", &["billing"]),
         ("topic create", &["jobs", "--queue"]),
         ("queue stats", &[]),
         ("queue purge", &["jobs"]),
         ("queue redrive", &["jobs"]),
         ("backup", &[directory.path().join("copy").to_str().unwrap()]),
     ] {
-        let args: Vec<&str> = verb.split(' ').chain(more.iter().copied()).collect();
-        see(verb, &node.json(&args));
+        let args: Vec<&str> = command.split(' ').chain(more.iter().copied()).collect();
+        see(command, &node.json(&args));
     }
     let written = node.feed(&["--json", "produce", "orders"], b"x\n");
     see("produce", &serde_json::from_slice(&written.stdout).unwrap());
@@ -74,16 +89,17 @@ fn every_verb_prints_exactly_the_keys_that_are_documented() {
     let check = Command::new(FLUMEN).args(["--json", "check"]).arg(data).output().unwrap();
     let mut found: Value =
         serde_json::from_slice(&check.stdout).unwrap_or_else(|_| panic!("{}", output_text(&check)));
-    // What a whole directory has none of: corruption.rs looks at that of a damaged one.
-    let place = serde_json::json!({"file": "", "position": 0, "what": "", "topic": "", "partition": 0});
-    found["damage"] = Value::Array(vec![place]);
+    // An intact directory has no such entries. corruption.rs checks those of a corrupt one.
+    let place = serde_json::json!({"file": "", "position": 0, "description": "", "what": "", "topic": "", "partition": 0});
+    assert!(found["corruptions"].is_array() && found["damage"].is_array(), "{found}");
+    found["corruptions"] = Value::Array(vec![place]);
     found["partitions"][0]["lost"] = serde_json::json!([{"from": 0, "to": 1}]);
     see("check", &found);
 
     let documented = documented();
-    for (verb, keys) in &printed {
-        assert_eq!(documented.get(verb), Some(keys), "{verb}");
+    for (command, keys) in &printed {
+        assert_eq!(documented.get(command), Some(keys), "{command}");
     }
-    let unseen: Vec<&String> = documented.keys().filter(|verb| !printed.contains_key(*verb)).collect();
+    let unseen: Vec<&String> = documented.keys().filter(|command| !printed.contains_key(*command)).collect();
     assert_eq!(unseen, ["config", "quickstart", "repair"], "tested elsewhere");
 }
