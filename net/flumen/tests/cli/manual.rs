@@ -102,7 +102,10 @@ fn the_cluster_example_loses_no_record_to_a_kill() {
 #[test]
 fn links_files_subcommands_and_flags_exist() {
     let pages = std::fs::read_dir(root().join("docs")).unwrap().map(|page| page.unwrap().path());
-    for page in pages.filter(|page| page.extension().is_some_and(|kind| kind == "md")).chain([root().join("README.md")]) {
+    for page in pages
+        .filter(|page| page.extension().is_some_and(|kind| kind == "md"))
+        .chain([root().join("README.md")])
+    {
         let (text, name) = (read(&page), page.file_name().unwrap().to_str().unwrap());
         assert!(
             name == "README.md" || read("README.md").contains(&format!("(docs/{name})")),
