@@ -3,6 +3,7 @@
 //! untrusted length field determines the size of an allocation.
 #![forbid(unsafe_code)]
 
+mod aliases;
 mod cluster;
 mod fetch;
 mod fields;
@@ -26,6 +27,7 @@ mod routes;
 mod subscribe;
 mod topics;
 
+pub use aliases::*;
 pub use cluster::*;
 pub use fetch::*;
 pub use frame::{FRAME_HEADER_BYTES, FrameHeader, Next};

@@ -304,8 +304,8 @@ fn routes_and_new_leaders_are_golden() {
         RoutesReply { node: NodeId(2), nodes: vec![node], topics: vec![topic] },
     );
     let mut out = BytesMut::new();
-    let nobody = Leader { node: None, shard: ShardId(0), ..leader() };
-    encode_led(&[leader(), nobody], &mut out);
+    let leaderless = Leader { node: None, shard: ShardId(0), ..leader() };
+    encode_led(&[leader(), leaderless], &mut out);
     let bytes = "28000000 0340 01 00 00000000 00000000 02000000 8877665544332211 03000000 0100 07000000 \
                  8877665544332211 00000000 0000 07000000";
     assert_eq!(out, hex(bytes));
