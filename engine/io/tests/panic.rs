@@ -32,7 +32,7 @@ fn dies(child: &str) {
 fn a_panic_on_a_core_ends_the_process() {
     dies("child_on_glommio");
     dies("child_on_the_ring");
-    dies("child_on_the_plain_host");
+    dies("child_on_the_plain_backend");
 }
 
 fn panics<M: Machine>(make: impl FnOnce(Vec<usize>) -> M) {
@@ -63,7 +63,7 @@ fn child_on_the_ring() {
 
 #[test]
 #[ignore = "panics on purpose; the test above runs it"]
-fn child_on_the_plain_host() {
+fn child_on_the_plain_backend() {
     let (spin, dsync) = (Duration::ZERO, DsyncMethod::ODsync);
     panics(|cpus| PlainMachine::new(CoreConfig { cpus, spin, dsync, read_only: false }));
 }

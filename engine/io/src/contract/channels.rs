@@ -27,7 +27,7 @@ pub(crate) fn values_arrive_in_order<M: Machine>(mut fixture: Fixture<M>) {
     ]);
 }
 
-pub(crate) fn a_full_channel_pushes_back<M: Machine>(mut fixture: Fixture<M>) {
+pub(crate) fn a_full_channel_applies_backpressure<M: Machine>(mut fixture: Fixture<M>) {
     let (tx, rx) = fixture.machine.channel::<usize>(CAPACITY);
     let (go_tx, go_rx) = fixture.machine.channel::<()>(1);
     fixture.run(vec![
@@ -53,7 +53,7 @@ pub(crate) fn a_full_channel_pushes_back<M: Machine>(mut fixture: Fixture<M>) {
     ]);
 }
 
-pub(crate) fn waiting_senders_all_get_through<M: Machine>(mut fixture: Fixture<M>) {
+pub(crate) fn all_waiting_senders_complete<M: Machine>(mut fixture: Fixture<M>) {
     const TASKS: u64 = 8;
     const EACH: u64 = 400;
     let (tx, rx) = fixture.machine.channel::<(u64, u64)>(CAPACITY);
@@ -87,7 +87,7 @@ pub(crate) fn waiting_senders_all_get_through<M: Machine>(mut fixture: Fixture<M
     ]);
 }
 
-pub(crate) fn a_gone_receiver_gives_values_back<M: Machine>(mut fixture: Fixture<M>) {
+pub(crate) fn send_returns_the_value_after_the_receiver_is_dropped<M: Machine>(mut fixture: Fixture<M>) {
     let (tx, rx) = fixture.machine.channel::<u64>(CAPACITY);
     fixture.run(vec![
         main_of(move |backend: M::Backend| async move {
@@ -109,7 +109,7 @@ pub(crate) fn a_gone_receiver_gives_values_back<M: Machine>(mut fixture: Fixture
     ]);
 }
 
-pub(crate) fn the_end_comes_after_the_last_value<M: Machine>(mut fixture: Fixture<M>) {
+pub(crate) fn a_closed_channel_delivers_its_remaining_values<M: Machine>(mut fixture: Fixture<M>) {
     let (tx, rx) = fixture.machine.channel::<String>(CAPACITY);
     fixture.run(vec![
         main_of(move |backend: M::Backend| async move {

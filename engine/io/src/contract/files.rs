@@ -33,7 +33,7 @@ async fn created<B: IoBackend>(backend: &B, path: &Path) -> B::File {
     backend.open(path, Access { create_new: true, ..Access::DURABLE }).await.unwrap()
 }
 
-pub(crate) fn what_was_written_is_read_back_after_reopening<M: Machine>(fixture: Fixture<M>) {
+pub(crate) fn written_data_is_read_back_after_reopening<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, dir| async move {
         let path = dir.join("f");
         let file = created(&backend, &path).await;
@@ -73,7 +73,7 @@ pub(crate) fn dropping_the_cache_loses_no_write<M: Machine>(fixture: Fixture<M>)
     });
 }
 
-pub(crate) fn what_direct_files_cannot_do_is_refused<M: Machine>(fixture: Fixture<M>) {
+pub(crate) fn unaligned_and_forbidden_operations_are_rejected<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, dir| async move {
         let path = dir.join("f");
         assert_eq!(backend.open(&path, Access::READ).await.err().unwrap().kind(), ErrorKind::NotFound);
@@ -107,7 +107,7 @@ pub(crate) fn a_read_ends_at_the_end_of_the_file<M: Machine>(fixture: Fixture<M>
     });
 }
 
-pub(crate) fn reserved_space_reads_as_zeros<M: Machine>(fixture: Fixture<M>) {
+pub(crate) fn allocated_space_reads_as_zeros<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, dir| async move {
         let file = created(&backend, &dir.join("f")).await;
         write(&file, filled(&backend, 1, 9), 0, Durability::Volatile).await;
@@ -120,7 +120,7 @@ pub(crate) fn reserved_space_reads_as_zeros<M: Machine>(fixture: Fixture<M>) {
     });
 }
 
-pub(crate) fn truncate_cuts_and_extends_with_zeros<M: Machine>(fixture: Fixture<M>) {
+pub(crate) fn truncate_shrinks_and_extends_with_zeros<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, dir| async move {
         let file = created(&backend, &dir.join("f")).await;
         write(&file, filled(&backend, 4, 3), 0, Durability::Durable).await;
@@ -136,7 +136,7 @@ pub(crate) fn truncate_cuts_and_extends_with_zeros<M: Machine>(fixture: Fixture<
     });
 }
 
-pub(crate) fn concurrent_writes_all_land<M: Machine>(fixture: Fixture<M>) {
+pub(crate) fn concurrent_writes_all_complete<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, dir| async move {
         let file = created(&backend, &dir.join("f")).await;
         let writes: Vec<_> = (0..64u8)
@@ -156,7 +156,7 @@ pub(crate) fn concurrent_writes_all_land<M: Machine>(fixture: Fixture<M>) {
     });
 }
 
-pub(crate) fn a_dropped_write_harms_neither_memory_nor_file<M: Machine>(fixture: Fixture<M>) {
+pub(crate) fn a_cancelled_write_corrupts_neither_memory_nor_file<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, dir| async move {
         let file = created(&backend, &dir.join("f")).await;
         write(&file, filled(&backend, 32, 1), 0, Durability::Durable).await;
@@ -189,7 +189,7 @@ pub(crate) fn a_dropped_write_harms_neither_memory_nor_file<M: Machine>(fixture:
     });
 }
 
-pub(crate) fn a_file_outlives_its_name_and_keeps_its_size<M: Machine>(fixture: Fixture<M>) {
+pub(crate) fn an_open_file_survives_rename_and_unlink<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, dir| async move {
         let (old, new) = (dir.join("old"), dir.join("new"));
         let file = created(&backend, &old).await;
@@ -206,7 +206,7 @@ pub(crate) fn a_file_outlives_its_name_and_keeps_its_size<M: Machine>(fixture: F
     });
 }
 
-pub(crate) fn abandoned_changes_of_size_still_happen<M: Machine>(fixture: Fixture<M>) {
+pub(crate) fn cancelled_size_changes_still_complete<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, dir| async move {
         let file = created(&backend, &dir.join("f")).await;
         poll_once_and_drop(file.truncate(3 * BLOCK)).await;
@@ -216,7 +216,7 @@ pub(crate) fn abandoned_changes_of_size_still_happen<M: Machine>(fixture: Fixtur
     });
 }
 
-pub(crate) fn create_new_refuses_what_is_there<M: Machine>(fixture: Fixture<M>) {
+pub(crate) fn create_new_rejects_an_existing_file<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, dir| async move {
         let path = dir.join("f");
         drop(created(&backend, &path).await);

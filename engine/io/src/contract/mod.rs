@@ -77,14 +77,14 @@ pub(crate) async fn eventually<B: IoBackend>(backend: &B, what: &str, done: impl
     }
 }
 
-/// Declares one test per contract function for a backend. `$stages` returns the fixtures to run each test on.
+/// Declares one test per contract function for a backend. `$fixtures` returns the fixtures to run each test on.
 macro_rules! contract {
-    ($fixtures:path: $($free_capacity:ident :: { $($promise:ident),* $(,)? })*) => {
-        $(mod $free_capacity {
+    ($fixtures:path: $($module:ident :: { $($test:ident),* $(,)? })*) => {
+        $(mod $module {
             $(#[test]
-            fn $promise() {
-                for stage in $fixtures() {
-                    crate::contract::$free_capacity::$promise(stage);
+            fn $test() {
+                for fixture in $fixtures() {
+                    crate::contract::$module::$test(fixture);
                 }
             })*
         })*
@@ -97,55 +97,55 @@ macro_rules! whole_contract {
     ($fixtures:path) => {
         crate::contract::contract! { $fixtures:
             files::{
-                what_was_written_is_read_back_after_reopening,
+                written_data_is_read_back_after_reopening,
                 durable_writes_and_syncs_keep_the_bytes,
                 dropping_the_cache_loses_no_write,
-                what_direct_files_cannot_do_is_refused,
+                unaligned_and_forbidden_operations_are_rejected,
                 a_read_ends_at_the_end_of_the_file,
-                reserved_space_reads_as_zeros,
-                truncate_cuts_and_extends_with_zeros,
-                concurrent_writes_all_land,
-                a_dropped_write_harms_neither_memory_nor_file,
-                a_file_outlives_its_name_and_keeps_its_size,
-                abandoned_changes_of_size_still_happen,
-                create_new_refuses_what_is_there,
+                allocated_space_reads_as_zeros,
+                truncate_shrinks_and_extends_with_zeros,
+                concurrent_writes_all_complete,
+                a_cancelled_write_corrupts_neither_memory_nor_file,
+                an_open_file_survives_rename_and_unlink,
+                cancelled_size_changes_still_complete,
+                create_new_rejects_an_existing_file,
             }
             names::{
-                directories_are_made_listed_and_removed,
+                directories_are_created_listed_and_removed,
                 a_rename_replaces_the_target,
-                abandoned_changes_of_names_still_happen,
+                abandoned_renames_and_unlinks_still_complete,
                 a_lock_has_one_holder,
-                space_is_told,
+                free_space_is_reported,
             }
             tasks::{
                 timers_fire_in_order_and_never_early,
-                a_task_runs_unwatched_and_gives_its_value,
+                a_task_runs_detached_or_returns_its_value,
                 spawn_does_not_run_on_the_callers_stack,
-                yielding_loops_starve_nobody,
-                chance_and_clocks_move,
-                a_time_limit_ends_a_wait,
+                yielding_loops_starve_no_task,
+                entropy_varies_and_clocks_advance,
+                a_timeout_ends_a_wait,
             }
             channels::{
                 values_arrive_in_order,
-                a_full_channel_pushes_back,
-                waiting_senders_all_get_through,
-                a_gone_receiver_gives_values_back,
-                the_end_comes_after_the_last_value,
+                a_full_channel_applies_backpressure,
+                all_waiting_senders_complete,
+                send_returns_the_value_after_the_receiver_is_dropped,
+                a_closed_channel_delivers_its_remaining_values,
                 ten_thousand_round_trips_between_cores,
             }
             sockets::{
                 an_address_in_use_is_refused,
-                nobody_listening_refuses,
+                connecting_to_a_closed_port_is_refused,
                 two_hundred_connections_are_served,
-                a_client_that_is_gone_does_not_stop_accepting,
+                a_disconnected_client_does_not_stop_accepting,
                 a_dropped_accept_loses_no_connection,
                 a_closed_listener_fails_accepts_and_frees_the_port,
                 a_stream_moves_to_another_core_with_unread_bytes,
             }
             streams::{
                 bytes_arrive_in_order,
-                a_slow_reader_holds_the_writer_back,
-                each_direction_ends_by_itself,
+                a_slow_reader_applies_backpressure,
+                each_direction_shuts_down_separately,
                 a_dropped_read_loses_nothing,
                 a_reset_ends_a_write,
                 shutdown_wakes_a_waiting_read,

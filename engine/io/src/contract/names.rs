@@ -5,7 +5,7 @@ use crate::{Access, File, IoBackend, Machine, PathKind};
 use std::io::ErrorKind;
 use std::time::Duration;
 
-pub(crate) fn directories_are_made_listed_and_removed<M: Machine>(fixture: Fixture<M>) {
+pub(crate) fn directories_are_created_listed_and_removed<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, dir| async move {
         let deep = dir.join("a/b/c");
         backend.create_dir_all(&deep).await.unwrap();
@@ -43,7 +43,7 @@ pub(crate) fn a_rename_replaces_the_target<M: Machine>(fixture: Fixture<M>) {
     });
 }
 
-pub(crate) fn abandoned_changes_of_names_still_happen<M: Machine>(fixture: Fixture<M>) {
+pub(crate) fn abandoned_renames_and_unlinks_still_complete<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, dir| async move {
         let (from, to) = (dir.join("from"), dir.join("to"));
         backend.open(&from, Access::WRITE).await.unwrap();
@@ -72,7 +72,7 @@ pub(crate) fn a_lock_has_one_holder<M: Machine>(fixture: Fixture<M>) {
     });
 }
 
-pub(crate) fn space_is_told<M: Machine>(fixture: Fixture<M>) {
+pub(crate) fn free_space_is_reported<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, dir| async move {
         let space = backend.space(&dir).await.unwrap();
         assert!(space.free > 0 && space.free <= space.total);

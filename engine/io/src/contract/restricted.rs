@@ -34,8 +34,8 @@ fn files_hold_on(mount: &str) {
 }
 
 fn passes(output: &std::process::Output) {
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success() && !said.contains(" 0 passed"), "{said}");
+    let output_text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && !output_text.contains(" 0 passed"), "{output_text}");
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn forbid(command: &mut Command, calls: &[(libc::c_long, libc::c_int)]) {
 fn a_forbidden_io_uring_enter_is_detected_before_a_core_starts() {
     let mut command = Command::new(std::env::current_exe().unwrap());
     forbid(&mut command, &[(libc::SYS_io_uring_enter, libc::EPERM)]);
-    command.args(["--exact", "contract::elsewhere::child_without_entry", "--ignored"]);
+    command.args(["--exact", "contract::restricted::child_without_entry", "--ignored"]);
     passes(&command.output().unwrap());
 }
 

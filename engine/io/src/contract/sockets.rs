@@ -42,7 +42,7 @@ pub(crate) fn an_address_in_use_is_refused<M: Machine>(fixture: Fixture<M>) {
     });
 }
 
-pub(crate) fn nobody_listening_refuses<M: Machine>(fixture: Fixture<M>) {
+pub(crate) fn connecting_to_a_closed_port_is_refused<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, _| async move {
         let listener = backend.listen(LOCALHOST).await.unwrap();
         let address = listener.local_addr();
@@ -78,7 +78,7 @@ pub(crate) fn two_hundred_connections_are_served<M: Machine>(fixture: Fixture<M>
     });
 }
 
-pub(crate) fn a_client_that_is_gone_does_not_stop_accepting<M: Machine>(fixture: Fixture<M>) {
+pub(crate) fn a_disconnected_client_does_not_stop_accepting<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, _| async move {
         let listener = Rc::new(backend.listen(LOCALHOST).await.unwrap());
         let address = listener.local_addr();

@@ -73,7 +73,7 @@ pub(crate) fn bytes_arrive_in_order<M: Machine>(fixture: Fixture<M>) {
     });
 }
 
-pub(crate) fn a_slow_reader_holds_the_writer_back<M: Machine>(fixture: Fixture<M>) {
+pub(crate) fn a_slow_reader_applies_backpressure<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, _| async move {
         let (client, server) = connected(&backend).await;
         let slice = pattern(SLICE_BYTES);
@@ -108,7 +108,7 @@ pub(crate) fn a_slow_reader_holds_the_writer_back<M: Machine>(fixture: Fixture<M
     });
 }
 
-pub(crate) fn each_direction_ends_by_itself<M: Machine>(fixture: Fixture<M>) {
+pub(crate) fn each_direction_shuts_down_separately<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, _| async move {
         let (client, server) = connected(&backend).await;
         send(&client, b"question").await.unwrap();

@@ -32,7 +32,7 @@ pub(crate) fn timers_fire_in_order_and_never_early<M: Machine>(fixture: Fixture<
     });
 }
 
-pub(crate) fn a_task_runs_unwatched_and_gives_its_value<M: Machine>(fixture: Fixture<M>) {
+pub(crate) fn a_task_runs_detached_or_returns_its_value<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, _| async move {
         assert_eq!(backend.core(), Core(0));
         let ran = Rc::new(Cell::new(false));
@@ -61,7 +61,7 @@ pub(crate) fn spawn_does_not_run_on_the_callers_stack<M: Machine>(fixture: Fixtu
     });
 }
 
-pub(crate) fn yielding_loops_starve_nobody<M: Machine>(fixture: Fixture<M>) {
+pub(crate) fn yielding_loops_starve_no_task<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, _| async move {
         let stop = Rc::new(Cell::new(false));
         let rounds = Rc::new([Cell::new(0u64), Cell::new(0)]);
@@ -88,7 +88,7 @@ pub(crate) fn yielding_loops_starve_nobody<M: Machine>(fixture: Fixture<M>) {
     });
 }
 
-pub(crate) fn chance_and_clocks_move<M: Machine>(fixture: Fixture<M>) {
+pub(crate) fn entropy_varies_and_clocks_advance<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, _| async move {
         let draws: Vec<u64> = (0..8).map(|_| backend.entropy()).collect();
         assert!(draws.windows(2).all(|pair| pair[0] != pair[1]), "entropy repeats");
@@ -100,7 +100,7 @@ pub(crate) fn chance_and_clocks_move<M: Machine>(fixture: Fixture<M>) {
     });
 }
 
-pub(crate) fn a_time_limit_ends_a_wait<M: Machine>(fixture: Fixture<M>) {
+pub(crate) fn a_timeout_ends_a_wait<M: Machine>(fixture: Fixture<M>) {
     fixture.one_core(|backend, _| async move {
         let long =
             timeout(&backend, Duration::from_millis(5), backend.sleep(Duration::from_secs(3600))).await;

@@ -76,7 +76,10 @@ impl Core {
     }
 
     /// Spawns a task. It runs to completion even if its handle is dropped.
-    pub(crate) fn spawn<T: 'static>(self: &Rc<Self>, future: impl Future<Output = T> + 'static) -> Wait<T> {
+    pub(crate) fn spawn<T: 'static>(
+        self: &Rc<Self>,
+        future: impl Future<Output = T> + 'static,
+    ) -> TaskHandle<T> {
         let mut tasks = self.tasks.borrow_mut();
         let entry = tasks.vacant_entry();
         let (core, key) = (Rc::clone(self), entry.key());
@@ -90,7 +93,7 @@ impl Core {
         entry.insert(task.waker());
         drop(tasks);
         task.schedule();
-        Wait(Some(wait))
+        TaskHandle(Some(wait))
     }
 
     /// Yields to all other ready tasks, for at least one iteration of the loop.
@@ -265,9 +268,9 @@ impl Drop for Sleep {
 }
 
 /// A handle to a task's result. Dropping it detaches the task.
-pub(crate) struct Wait<T>(pub(super) Option<Task<T>>);
+pub(crate) struct TaskHandle<T>(pub(super) Option<Task<T>>);
 
-impl<T> Future for Wait<T> {
+impl<T> Future for TaskHandle<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
@@ -275,7 +278,7 @@ impl<T> Future for Wait<T> {
     }
 }
 
-impl<T> Drop for Wait<T> {
+impl<T> Drop for TaskHandle<T> {
     fn drop(&mut self) {
         if let Some(task) = self.0.take() {
             task.detach();

@@ -1,7 +1,7 @@
 //! A core's helper threads, for system calls that only exist in blocking form. A started call runs to
 //! completion even if its caller is cancelled. A panic on a helper aborts the process, like one on a core.
 
-use super::core::Wait;
+use super::core::TaskHandle;
 use crate::real::cores::abort_on_panic;
 use async_task::Runnable;
 use std::cell::RefCell;
@@ -49,7 +49,7 @@ impl Helper {
             let _ = calls.send(Some(call));
         });
         call.schedule();
-        Wait(Some(wait))
+        TaskHandle(Some(wait))
     }
 
     /// Waits for all started calls, then joins the threads.
