@@ -7,10 +7,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-/// The copy builds with the release profile, so that it can reuse the release artifacts of dependencies.
-const RELEASE: &str = "release";
-/// The overrides of the release profile for the copy, relative to the root.
-const PROFILE: &str = "bench/sim/injected-bugs/profile.toml";
+/// The cargo profile of the copy. CI builds with it too, so the artifacts of dependencies can be reused.
+const PROFILE: &str = "test";
+
+/// The subfolder of a target folder that this profile writes to.
+const PROFILE_FOLDER: &str = "debug";
 
 /// A copy of the sources.
 pub struct Scratch {
@@ -52,12 +53,12 @@ impl Scratch {
         Ok(scratch)
     }
 
-    /// Copies the release artifacts of external crates from the current executable's folder. They are most of
+    /// Copies the artifacts of external crates from the current executable's folder. They are most of
     /// a build.
     fn take_artifacts(&self) -> Result<(), String> {
         let binary = std::env::current_exe().ok();
-        let from = binary.as_deref().and_then(Path::parent).filter(|folder| folder.ends_with(RELEASE));
-        let to = self.target().join(RELEASE);
+        let from = binary.as_deref().and_then(Path::parent).filter(|folder| folder.ends_with(PROFILE_FOLDER));
+        let to = self.target().join(PROFILE_FOLDER);
         let Some(from) = from.filter(|_| !to.exists()) else { return Ok(()) };
         for part in ["deps", "build", ".fingerprint"] {
             let (from, to) = (from.join(part), to.join(part));
@@ -169,7 +170,7 @@ impl Scratch {
     /// Compiler or filesystem errors.
     pub fn build(&self, run: Simulator, name: &str) -> Result<PathBuf, String> {
         self.cargo("build", run)?;
-        let built = self.target().join(RELEASE).join(run.binary());
+        let built = self.target().join(PROFILE_FOLDER).join(run.binary());
         let kept = self.folder.join(format!("{name}-{}", run.name()));
         // A running binary cannot be overwritten, but it can be unlinked.
         let _ = fs::remove_file(&kept);
@@ -186,7 +187,7 @@ impl Scratch {
         let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
         let mut command = Command::new(cargo);
         command.current_dir(self.tree()).env("CARGO_INCREMENTAL", "1");
-        command.args([what, "--quiet", "--release", "--config", PROFILE, "--target-dir"]).arg(self.target());
+        command.args([what, "--quiet", "--profile", PROFILE, "--target-dir"]).arg(self.target());
         command
     }
 

@@ -4,13 +4,12 @@ use crate::{assert_no_findings, rust};
 use flumen_workspace_checks::rust_text::{functions, without_tests, words};
 
 /// Files outside `engine/io` that may use `unsafe`, each with its reason.
-const UNSAFE: [(&str, &str); 4] = [
+const UNSAFE: [(&str, &str); 3] = [
     ("bench/src/sys.rs", "the harness pins threads and waits finer than a clock tick, outside any node"),
     ("replication/tests/memory.rs", "a counting allocator measures what a replica takes"),
-    ("net/node/tests/memory.rs", "a counting allocator measures what a record takes"),
     (
-        "net/node/tests/common/live.rs",
-        "a counting allocator measures what an untrusted client can make a node allocate",
+        "net/node/tests/node/common/allocator.rs",
+        "a counting allocator measures a node's memory use",
     ),
 ];
 
@@ -74,16 +73,7 @@ fn names_a_crate(line: &str, word: &str) -> bool {
 
 #[test]
 fn only_the_binary_and_the_benchmarks_name_a_real_io_backend() {
-    const BACKENDS: [&str; 8] = [
-        "glommio_host",
-        "GlommioHost",
-        "GlommioMachine",
-        "ring_host",
-        "RingMachine",
-        "plain_host",
-        "PlainMachine",
-        "CoreHost",
-    ];
+    const BACKENDS: [&str; 11] = ["any_backend", "AnyBackend", "AnyMachine", "glommio_backend", "GlommioBackend", "GlommioMachine", "ring_backend", "RingMachine", "plain_backend", "PlainMachine", "CoreBackend"];
     let may =
         |path: &str| is_io_crate(path) || path.starts_with("net/flumen/") || path.starts_with("bench/src/");
     let mut findings = Vec::new();
