@@ -21,7 +21,7 @@ impl Simulator {
         match self {
             Simulator::Sim => "sim",
             Simulator::Cluster => "cluster",
-            Simulator::Raft => "ring",
+            Simulator::Raft => "raft",
         }
     }
 
@@ -89,7 +89,7 @@ impl InjectedBug {
             mistake: needed("mistake:")?,
             invariants: words(needed("invariant:")?),
             run: Simulator::named(&run)
-                .ok_or_else(|| format!("{name}: `run:` is sim, cluster or ring, not {run:?}"))?,
+                .ok_or_else(|| format!("{name}: `run:` is sim, cluster or raft, not {run:?}"))?,
             scenarios: head("scenario:").map(words).unwrap_or_default(),
             rare: head("rare:").is_some(),
             diff: text

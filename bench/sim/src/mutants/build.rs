@@ -26,7 +26,7 @@ const CRATES: [MutatedCrate; 2] = [
     MutatedCrate {
         package: "flumen-log",
         folder: "engine/log",
-        files: &["src/journal/", "src/recovery", "src/group_log.rs", "src/group_state.rs"],
+        files: &["src/journal/", "src/recovery", "src/raft_group_log.rs", "src/raft_group_state.rs"],
     },
 ];
 

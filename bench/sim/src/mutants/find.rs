@@ -51,7 +51,7 @@ pub enum Change {
 const PAIRS: [(&str, &str); 3] = [("min", "max"), ("any", "all"), ("first", "last")];
 
 /// Calls that only count events: no invariant depends on them.
-const ONLY_COUNTS: &str = "ways::take(";
+const ONLY_COUNTS: &str = "recovery_paths::record(";
 
 /// All mutants of a file, outer ones before those nested in them.
 ///
