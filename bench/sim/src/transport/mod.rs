@@ -25,5 +25,5 @@ pub(crate) fn moment(backend: &MemBackend) -> Moment {
 
 /// The simulated network loses bytes but never changes them, so a protocol violation is a bug in the server.
 pub(crate) fn assert_no_protocol_violation(error: &Error) {
-    assert!(!error.message.contains("does not keep to the protocol"), "{error}");
+    assert!(!error.message.contains("protocol violation by the server"), "{error}");
 }

@@ -7,10 +7,7 @@ use flumen_workspace_checks::rust_text::{functions, without_tests, words};
 const UNSAFE: [(&str, &str); 3] = [
     ("bench/src/sys.rs", "the harness pins threads and waits finer than a clock tick, outside any node"),
     ("replication/tests/memory.rs", "a counting allocator measures what a replica takes"),
-    (
-        "net/node/tests/node/common/allocator.rs",
-        "a counting allocator measures a node's memory use",
-    ),
+    ("net/node/tests/node/common/allocator.rs", "a counting allocator measures a node's memory use"),
 ];
 
 /// The crate names of the async runtimes.
@@ -73,7 +70,19 @@ fn names_a_crate(line: &str, word: &str) -> bool {
 
 #[test]
 fn only_the_binary_and_the_benchmarks_name_a_real_io_backend() {
-    const BACKENDS: [&str; 11] = ["any_backend", "AnyBackend", "AnyMachine", "glommio_backend", "GlommioBackend", "GlommioMachine", "ring_backend", "RingMachine", "plain_backend", "PlainMachine", "CoreBackend"];
+    const BACKENDS: [&str; 11] = [
+        "any_backend",
+        "AnyBackend",
+        "AnyMachine",
+        "glommio_backend",
+        "GlommioBackend",
+        "GlommioMachine",
+        "ring_backend",
+        "RingMachine",
+        "plain_backend",
+        "PlainMachine",
+        "CoreBackend",
+    ];
     let may =
         |path: &str| is_io_crate(path) || path.starts_with("net/flumen/") || path.starts_with("bench/src/");
     let mut findings = Vec::new();
