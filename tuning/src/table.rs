@@ -1,34 +1,34 @@
 //! The text rendering of a [`Report`]: one line per finding, followed by the reason and the fix if there is a
 //! problem. The caller chooses colour, since only it knows whether the output is a terminal.
 
-use crate::item::{Item, Report, Verdict};
-use std::fmt::Write as _;
+use crate::item::{Report, Verdict};
+use tabular::{Row, Table};
 
 /// The maximum column width. A longer value shifts only the rest of its own line.
 const COLUMN_MAX: usize = 44;
+/// The length of the longest verdict name, without colour codes.
+const VERDICT_WIDTH: usize = 7;
 
 /// Renders the report as text.
 pub fn render(report: &Report, colour: bool) -> String {
-    let mut out = String::new();
     let devices = if report.devices.is_empty() { "no disk".to_owned() } else { report.devices.join(", ") };
-    let _ = writeln!(out, "{} on {devices}\n", report.data);
-    let width = |text: fn(&Item) -> &str| {
-        report.items.iter().map(|item| text(item).chars().count()).max().unwrap_or(0).min(COLUMN_MAX)
-    };
-    let (ids, nows) = (width(|item| &item.id), width(|item| &item.now));
+    let width = |text: &str| text.chars().count().min(COLUMN_MAX);
+    let mut table = Table::new("{:<}  {:<}  {:<}  {:<}");
     for item in &report.items {
-        let verdict = paint(item.verdict, colour);
-        let line = format!("{verdict}  {:ids$}  {:nows$}  want: {}", item.id, item.now, item.wanted);
-        let _ = writeln!(out, "{}", line.trim_end());
+        let row = Row::new()
+            .with_custom_width_cell(paint(item.verdict, colour), VERDICT_WIDTH)
+            .with_custom_width_cell(&item.id, width(&item.id))
+            .with_custom_width_cell(&item.now, width(&item.now))
+            .with_cell(format!("want: {}", item.wanted).trim_end());
+        table.add_row(row);
         if matches!(item.verdict, Verdict::Warn | Verdict::Fail | Verdict::Unknown) {
-            let _ = writeln!(out, "           why: {}", item.why);
+            table.add_heading(format!("           why: {}", item.why));
         }
         if !item.remedy.is_empty() {
-            let _ = writeln!(out, "           do:  {}", item.remedy);
+            table.add_heading(format!("           do:  {}", item.remedy));
         }
     }
-    let _ = writeln!(out, "\n{}", summary(report));
-    out
+    format!("{} on {devices}\n\n{table}\n{}\n", report.data, summary(report))
 }
 
 fn summary(report: &Report) -> String {
@@ -37,9 +37,9 @@ fn summary(report: &Report) -> String {
     words.join(", ")
 }
 
-/// The verdict's name, padded to seven characters.
+/// The verdict's name, padded to the width of its column.
 fn paint(verdict: Verdict, colour: bool) -> String {
-    let word = format!("{:7}", verdict.name());
+    let word = format!("{:VERDICT_WIDTH$}", verdict.name());
     let code = match verdict {
         Verdict::Ok => 32,
         Verdict::Warn => 33,

@@ -3,6 +3,7 @@
 use super::document::Document;
 use super::units;
 use std::fmt::Write;
+use tabular::{Row, Table};
 
 /// Renders a run for the terminal.
 pub fn text(document: &Document) -> String {
@@ -92,25 +93,13 @@ fn stalls(document: &Document) -> Vec<Vec<String>> {
 
 /// Aligns the first column left and the others right, with a line under the header.
 fn align(rows: &[Vec<String>]) -> String {
-    let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
-    let width =
-        |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max();
-    let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
-    let mut text = String::new();
-    for (at, row) in rows.iter().enumerate() {
-        for (column, cell) in row.iter().enumerate() {
-            let gap = " ".repeat(widths[column] - cell.chars().count());
-            let _ = match column {
-                0 => write!(text, "{cell}{gap}"),
-                _ => write!(text, "  {gap}{cell}"),
-            };
-        }
-        text.push('\n');
-        if at == 0 {
-            let _ = writeln!(text, "{}", "─".repeat(widths.iter().sum::<usize>() + 2 * (columns - 1)));
-        }
+    let mut table = Table::new(&format!("{{:<}}{}", "  {:>}".repeat(rows[0].len() - 1)));
+    for row in rows {
+        table.add_row(Row::from_cells(row));
     }
-    text
+    let text = table.to_string();
+    let (header, body) = text.split_once('\n').expect("a table has a header");
+    format!("{header}\n{}\n{body}", "─".repeat(header.chars().count()))
 }
 
 #[cfg(test)]
