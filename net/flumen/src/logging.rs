@@ -3,38 +3,51 @@
 //!
 //! Under systemd, each line has the priority prefix that sd-daemon(3) describes.
 
+mod filter;
+mod json;
 mod stalls;
+mod targets;
 
 pub(crate) use stalls::StallNotes;
+pub(crate) use targets::is_crate_prefix;
 
 use crate::config::LogFormat;
 use crate::print::escape;
+use filter::LogFilter;
 use flumen_model::{Code, Error, Result};
+use json::JsonFormat;
 use std::fmt;
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use tracing::field::Field;
 use tracing::{Level, Metadata};
-use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::MakeExt;
+use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::format::{FormatFields, Writer, debug_fn};
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
 
 /// Initializes logging. `level` is `info` or a list such as `info,flumen_log=debug`.
 pub(crate) fn start(level: &str, format: LogFormat) -> Result<()> {
-    let filter = EnvFilter::builder()
-        .parse(level)
+    let filter = LogFilter::parse(level)
         .map_err(|error| Error::new(Code::InvalidSetting, format!("invalid log_level {level:?}: {error}")))?;
     let log = Log { is_journal: is_journal() };
     if log.is_journal {
-        let of_panic = log.line(&Level::ERROR);
-        std::panic::set_hook(Box::new(move |panic| of_panic.write_lines(&format!("{panic}\n"))));
+        let panic_writer = log.line(&Level::ERROR);
+        std::panic::set_hook(Box::new(move |panic| panic_writer.write_lines(&format!("{panic}\n"))));
     }
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(log);
+    // The result is cached per call site, so a disabled event costs no more than with `EnvFilter`.
+    let max_level = filter.max_level();
+    let filter = filter_fn(move |event| filter.enables(event)).with_max_level_hint(max_level);
+    let subscriber = tracing_subscriber::registry().with(filter);
+    let layer = tracing_subscriber::fmt::layer().with_writer(log);
     let started = match format {
-        LogFormat::Text => builder.with_ansi(io::stderr().is_terminal()).fmt_fields(text_fields()).try_init(),
-        LogFormat::Json => builder.json().flatten_event(true).with_current_span(false).try_init(),
+        LogFormat::Text => {
+            subscriber.with(layer.with_ansi(io::stderr().is_terminal()).fmt_fields(text_fields())).try_init()
+        }
+        LogFormat::Json => subscriber.with(layer.json().event_format(JsonFormat::new())).try_init(),
     };
     started
         .map_err(|error| Error::new(Code::InvalidSetting, format!("failed to initialize logging: {error}")))
@@ -69,8 +82,9 @@ pub(crate) fn report_error(message: &str) {
 /// Whether standard error is connected to systemd's journal, and has not been redirected.
 fn is_journal() -> bool {
     let stream = std::env::var("JOURNAL_STREAM").unwrap_or_default();
-    let own = io::stderr().as_fd().try_clone_to_owned().and_then(|own| std::fs::File::from(own).metadata());
-    own.is_ok_and(|own| stream == format!("{}:{}", own.dev(), own.ino()))
+    let stderr =
+        io::stderr().as_fd().try_clone_to_owned().and_then(|stderr| std::fs::File::from(stderr).metadata());
+    stderr.is_ok_and(|stderr| stream == format!("{}:{}", stderr.dev(), stderr.ino()))
 }
 
 /// The log's destination.

@@ -286,9 +286,6 @@ impl ValueType<Option<Advertised>> for AdvertisedOrAuto {
 /// Maximum length of a host name (RFC 1035).
 const HOST_BYTES_MAX: usize = 253;
 
-/// What follows `flumen` in the names of the crates that the binary is made of.
-const CRATES: &str = "_bench _client _cores _engine _io _kafka_server _log _model _net _node _peers _replication _state _tuning _wire";
-
 /// A log filter.
 pub(super) struct Filter;
 
@@ -302,15 +299,10 @@ impl ValueType<String> for Filter {
         };
         let mut parts: Vec<_> =
             text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(spelled).collect();
-        // `EnvFilter` would treat any other word as a module name, and silence everything else.
-        let is_known = |part: &String| match part
-            .split([':', '[', '='])
-            .next()
-            .unwrap_or_default()
-            .strip_prefix("flumen")
-        {
-            Some(rest) => CRATES.split(' ').any(|name| name.starts_with(rest)),
-            None => is_level(part) || part.contains('='),
+        // Any other word would be taken as a module name, which silences everything else.
+        let is_known = |part: &String| match part.split([':', '[', '=']).next().unwrap_or_default() {
+            name if name.starts_with("flumen") => crate::logging::is_crate_prefix(name),
+            _ => is_level(part) || part.contains('='),
         };
         let are_known = !parts.is_empty() && parts.iter().all(is_known);
         if !parts.iter().any(|part| is_level(part)) {

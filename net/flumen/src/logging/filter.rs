@@ -1,0 +1,118 @@
+//! The `log_level` filter. It has the syntax of `EnvFilter`, and also understands the log targets of release 0.1.1.
+//!
+//! A directive that names a released crate or module selects events by their released target, so it selects the same events
+//! wherever their code has moved. Any other directive selects events by their current module path.
+
+use super::targets::{self, Target};
+use tracing::Metadata;
+use tracing::level_filters::LevelFilter;
+use tracing_subscriber::filter::{self, ParseError};
+
+/// A parsed `log_level`.
+#[derive(Debug)]
+pub(super) struct LogFilter {
+    /// In order of increasing specificity.
+    directives: Vec<Directive>,
+}
+
+/// `target[{field}]=level`, where the target and the field are optional.
+#[derive(Debug)]
+struct Directive {
+    prefix: String,
+    is_released: bool,
+    field: Option<String>,
+    level: LevelFilter,
+}
+
+impl LogFilter {
+    /// Parses a comma-separated list of directives.
+    pub(super) fn parse(text: &str) -> Result<LogFilter, ParseError> {
+        let mut directives = Vec::new();
+        for part in text.split(',').filter(|part| !part.is_empty()) {
+            directives.extend(Directive::of(&part.parse()?));
+        }
+        // The sort is stable, so the later of two equally specific directives wins.
+        directives
+            .sort_by_key(|one| (one.prefix.matches("::").count(), one.prefix.len(), one.field.is_some()));
+        Ok(LogFilter { directives })
+    }
+
+    /// The most verbose level that any directive enables.
+    pub(super) fn max_level(&self) -> LevelFilter {
+        self.directives.iter().map(|directive| directive.level).max().unwrap_or(LevelFilter::OFF)
+    }
+
+    /// Whether an event is logged.
+    pub(super) fn enables(&self, event: &Metadata<'_>) -> bool {
+        *event.level() <= self.level(Target::of(event), |name| event.fields().field(name).is_some())
+    }
+
+    fn level(&self, target: Target<'_>, has_field: impl Fn(&str) -> bool) -> LevelFilter {
+        let applies = |directive: &&Directive| {
+            let path = if directive.is_released { target.released } else { target.module };
+            path.starts_with(&directive.prefix) && directive.field.as_deref().is_none_or(&has_field)
+        };
+        self.directives.iter().rfind(applies).map_or(LevelFilter::OFF, |directive| directive.level)
+    }
+}
+
+impl Directive {
+    /// `None` for a directive that can only match spans, which Flumen does not create.
+    fn of(parsed: &filter::Directive) -> Option<Directive> {
+        // The parsed directive has no accessors, but it prints in a canonical form.
+        let text = parsed.to_string();
+        let (selector, level) = text.rsplit_once('=').unwrap_or(("", &text));
+        let (prefix, field) = match selector.split_once('[') {
+            None => (selector, None),
+            Some((prefix, rest)) => (prefix, Some(rest.strip_prefix('{')?.strip_suffix("}]")?.to_owned())),
+        };
+        let is_released = targets::is_released(prefix);
+        Some(Directive { prefix: prefix.to_owned(), is_released, field, level: level.parse().ok()? })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::logging::targets::RELEASED;
+    use tracing::Level;
+    use tracing_subscriber::filter::Targets;
+
+    fn level(filter: &str, released: &str, module: &str) -> LevelFilter {
+        LogFilter::parse(filter).unwrap().level(Target { released, module }, |field| field == "topic")
+    }
+
+    #[test]
+    fn every_released_crate_and_module_selects_the_events_that_it_selected_before() {
+        let ancestors =
+            |path: &'static str| path.match_indices("::").map(|(at, _)| &path[..at]).chain([path]);
+        for name in RELEASED.iter().flat_map(|(released, _)| ancestors(released)) {
+            for text in [format!("warn,{name}=debug"), format!("{name}=off,flumen=debug")] {
+                let before: Targets = text.parse().unwrap();
+                for (released, module) in RELEASED {
+                    let is_enabled = level(&text, released, module) >= Level::DEBUG;
+                    assert_eq!(is_enabled, before.would_enable(released, &Level::DEBUG), "{text}: {module}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_current_path_selects_a_moved_event_and_the_more_specific_directive_wins() {
+        let moved = |filter| level(filter, "flumen_cores::steward", "flumen_new::reassignment");
+        assert_eq!(moved("info,flumen_new=debug"), LevelFilter::DEBUG);
+        assert_eq!(moved("flumen_new::reassignment=off,flumen_cores=trace"), LevelFilter::OFF);
+        assert_eq!(moved("flumen_cores::steward=warn,flumen_new=trace"), LevelFilter::WARN);
+        assert_eq!(moved("flumen_other=trace"), LevelFilter::OFF);
+    }
+
+    #[test]
+    fn bare_targets_numeric_levels_and_fields_work_as_in_env_filter() {
+        let of_log = |filter| level(filter, "flumen_log::superblock", "flumen_log::superblock");
+        assert_eq!(of_log("error,flumen_log"), LevelFilter::TRACE);
+        assert_eq!(of_log("INFO,flumen_log=4"), LevelFilter::DEBUG);
+        assert_eq!(of_log("info,warn"), LevelFilter::WARN);
+        assert_eq!(of_log("flumen_log[{topic}]=debug,flumen_log=warn"), LevelFilter::DEBUG);
+        assert_eq!(of_log("info,flumen_log[{node}]=debug,flumen_log[span]=trace"), LevelFilter::INFO);
+    }
+}
