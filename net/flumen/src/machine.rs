@@ -9,6 +9,7 @@ use flumen_io::plain_backend::PlainMachine;
 use flumen_io::ring_backend::{self, RingMachine};
 use flumen_model::{Code, Error, Result};
 use flumen_tuning::DurableWrite;
+use std::path::Path;
 use std::time::Duration;
 
 /// An I/O backend that a node can run on.
@@ -29,6 +30,18 @@ impl Backend {
             Backend::Ring => "ring",
             Backend::Glommio => "glommio",
             Backend::Plain => "plain",
+        }
+    }
+
+    /// Creates an executor. The glommio backend probes the disk under `directory`, and has no read-only mode.
+    fn machine(self, config: CoreConfig, directory: &Path) -> AnyMachine {
+        match self {
+            Backend::Ring => AnyMachine::Ring(RingMachine::new(config)),
+            Backend::Plain => AnyMachine::Plain(PlainMachine::new(config)),
+            Backend::Glommio => {
+                let (CoreConfig { cpus, spin, dsync, .. }, probe_dir) = (config, directory.to_path_buf());
+                AnyMachine::Glommio(GlommioMachine::new(GlommioConfig { cpus, spin, dsync, probe_dir }))
+            }
         }
     }
 
@@ -56,11 +69,11 @@ pub(crate) fn pick(kind: BackendChoice) -> Result<Backend> {
 
 /// The fastest backend that can run here. If that is not `ring`, logs why and what to allow.
 fn best() -> Backend {
-    let Err(refusal) = Backend::Ring.check() else { return Backend::Ring };
+    let Err(reason) = Backend::Ring.check() else { return Backend::Ring };
     let backend = if Backend::Glommio.check().is_ok() { Backend::Glommio } else { Backend::Plain };
-    let refusal = refusal.message;
+    let reason = reason.message;
     tracing::warn!(
-        "using the {} I/O backend, which is slower than the ring backend: {refusal}",
+        "using the {} I/O backend, which is slower than the ring backend: {reason}",
         backend.name()
     );
     backend
@@ -98,70 +111,34 @@ pub(crate) fn for_node(
         DurableWrite::Dsync => DsyncMethod::ODsync,
         DurableWrite::Flush => DsyncMethod::WriteFlush,
     };
-    let (cpus, spin) = (cpus.to_vec(), Duration::from_micros(config.spin_us));
-    match backend {
-        Backend::Ring => {
-            AnyMachine::Ring(RingMachine::new(CoreConfig { cpus, spin, dsync, read_only: false }))
-        }
-        Backend::Plain => {
-            AnyMachine::Plain(PlainMachine::new(CoreConfig { cpus, spin, dsync, read_only: false }))
-        }
-        Backend::Glommio => {
-            let probe_dir = config.data.clone();
-            AnyMachine::Glommio(GlommioMachine::new(GlommioConfig { cpus, spin, dsync, probe_dir }))
-        }
-    }
+    let spin = Duration::from_micros(config.spin_us);
+    backend.machine(CoreConfig { cpus: cpus.to_vec(), spin, dsync, read_only: false }, &config.data)
 }
 
 /// Creates a single-core executor for a tool that reads or changes a data directory. It always uses the plain
 /// backend, which runs everywhere; a tool gains nothing from another.
-pub(crate) fn for_tool(reads_only: bool) -> Result<AnyMachine> {
+pub(crate) fn for_tool(read_only: bool) -> Result<AnyMachine> {
     let cpu = *allowed()?
         .first()
         .ok_or_else(|| Error::new(Code::Unsupported, "this process is not allowed to use any CPU"))?;
     let (spin, dsync) = (Duration::ZERO, DsyncMethod::ODsync);
-    Ok(AnyMachine::Plain(PlainMachine::new(CoreConfig {
-        cpus: vec![cpu],
-        spin,
-        dsync,
-        read_only: reads_only,
-    })))
+    Ok(AnyMachine::Plain(PlainMachine::new(CoreConfig { cpus: vec![cpu], spin, dsync, read_only })))
 }
 
 /// The backends that can run here, the default first, for the benchmark's baselines.
 pub(crate) fn baseline_backends() -> Vec<BackendEntry> {
-    let all = [
-        (
-            Backend::Ring,
-            BackendEntry::new(Backend::Ring.name(), |place| {
-                Ok(AnyMachine::Ring(RingMachine::new(core_config(place))))
-            }),
-        ),
-        (
-            Backend::Glommio,
-            BackendEntry::new(Backend::Glommio.name(), |place| Ok(AnyMachine::Glommio(glommio(place)))),
-        ),
-        (
-            Backend::Plain,
-            BackendEntry::new(Backend::Plain.name(), |place| {
-                Ok(AnyMachine::Plain(PlainMachine::new(core_config(place))))
-            }),
-        ),
-    ];
-    all.into_iter().filter(|(backend, _)| backend.check().is_ok()).map(|(_, entry)| entry).collect()
+    let available = [Backend::Ring, Backend::Glommio, Backend::Plain]
+        .into_iter()
+        .filter(|backend| backend.check().is_ok());
+    let entry = |backend: Backend| {
+        BackendEntry::new(backend.name(), move |placement| {
+            Ok(backend.machine(baseline_config(placement), &placement.dir))
+        })
+    };
+    available.map(entry).collect()
 }
 
-fn spin(place: &Placement) -> Duration {
-    if place.spins { Duration::from_micros(Config::default().spin_us) } else { Duration::ZERO }
-}
-
-/// The configuration for the ring and plain backends.
-fn core_config(place: &Placement) -> CoreConfig {
-    let (cpus, spin) = (place.cpus.clone(), spin(place));
-    CoreConfig { cpus, spin, dsync: DsyncMethod::ODsync, read_only: false }
-}
-
-fn glommio(place: &Placement) -> GlommioMachine {
-    let (cpus, probe_dir) = (place.cpus.clone(), place.dir.clone());
-    GlommioMachine::new(GlommioConfig { cpus, spin: spin(place), dsync: DsyncMethod::ODsync, probe_dir })
+fn baseline_config(placement: &Placement) -> CoreConfig {
+    let spin = Duration::from_micros(if placement.spins { Config::default().spin_us } else { 0 });
+    CoreConfig { cpus: placement.cpus.clone(), spin, dsync: DsyncMethod::ODsync, read_only: false }
 }
