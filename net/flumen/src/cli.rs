@@ -84,8 +84,8 @@ pub(crate) enum Command {
     /// Consume records and print one line for each.
     Consume(ConsumeArgs),
     /// List, describe, reset and delete consumer groups and named subscriptions.
-    #[command(subcommand, visible_alias = "group", aliases = ["groups", "subscriptions"])]
-    Subscription(GroupCommand),
+    #[command(subcommand, visible_alias = "subscription", aliases = ["groups", "subscriptions"])]
+    Group(GroupCommand),
     /// Show the status of a running node and its shards.
     Status,
     /// Inspect a cluster, reassign partitions, and drain or remove nodes.

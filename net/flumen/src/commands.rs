@@ -36,7 +36,7 @@ fn dispatch(cli: &Cli) -> Result<Exit> {
     match &cli.command {
         Command::Topic(command) => topic::run(command, &servers()?, output)?,
         Command::Queue(command) => return queue::run(command, &servers()?, output),
-        Command::Subscription(command) => group::run(command, &servers()?, output)?,
+        Command::Group(command) => group::run(command, &servers()?, output)?,
         Command::Backup(args) => return backup::run(args, &servers()?, output),
         Command::Completion { shell } => print::out(&manual::completion(*shell)),
         Command::Man { directory } => manual::write_pages(directory)?,

@@ -4,6 +4,8 @@
 mod cluster;
 mod file;
 mod keys;
+#[cfg(test)]
+mod reference;
 mod show;
 pub(crate) mod units;
 
@@ -12,7 +14,7 @@ mod tests;
 
 pub(crate) use file::unquoted;
 pub(crate) use keys::to_plain_number;
-pub(crate) use show::{differences, effective_json, effective_text, sample};
+pub(crate) use show::{KeyNames, differences, effective_json, effective_text, sample};
 
 use flumen_model::node::limits::{
     BATCH_BYTES_HARD_MAX, BATCH_BYTES_MAX_MIN, JOURNAL_BYTES_MAX, JOURNAL_BYTES_MIN, Limits,
@@ -94,7 +96,7 @@ pub(crate) struct Config {
     /// Listen address for the other nodes of the cluster; `None` for a standalone node.
     pub(crate) peer: Option<SocketAddr>,
     /// The initial cluster members.
-    pub(crate) form: cluster::Members,
+    pub(crate) initial_cluster: cluster::Members,
     /// Peer addresses of the cluster that a node with an empty directory joins.
     pub(crate) join: Vec<flumen_node::Address>,
     /// The node's rack or zone.
@@ -120,7 +122,7 @@ pub(crate) struct Config {
     /// How long an idle core spins, in microseconds.
     pub(crate) spin_us: u64,
     /// The I/O backend.
-    pub(crate) host: BackendChoice,
+    pub(crate) io_backend: BackendChoice,
     /// How a write is made durable.
     pub(crate) durable_write: DurableChoice,
     /// Path of the device profile; `None` means the one in the data directory.
@@ -147,7 +149,7 @@ impl Default for Config {
             http: None,
             kafka_advertised: vec![None],
             peer: None,
-            form: cluster::Members::new(),
+            initial_cluster: cluster::Members::new(),
             join: Vec::new(),
             rack: String::new(),
             node: None,
@@ -160,7 +162,7 @@ impl Default for Config {
             cores: Cores::Auto,
             shards: None,
             spin_us: 50,
-            host: BackendChoice::Auto,
+            io_backend: BackendChoice::Auto,
             durable_write: DurableChoice::Auto,
             profile: None,
             log_level: "info".to_owned(),
@@ -216,13 +218,13 @@ impl LoadedConfig {
         LoadedConfig::from_text(&name, file::text(&name, &bytes)?, overrides)
     }
 
-    /// Like [`Loaded::read`], from the text of a file called `name`.
+    /// Like [`LoadedConfig::read`], from the text of a file called `name`.
     pub(crate) fn from_text(name: &str, text: &str, overrides: &[Override]) -> Result<LoadedConfig> {
         let keys = keys();
         let mut loaded = LoadedConfig::default();
         for entry in file::entries(name, text)? {
-            let place = format!("{name} line {}", entry.line);
-            loaded.set(&keys, &entry.path, &entry.text, &place, Source::File(entry.line))?;
+            let location = format!("{name} line {}", entry.line);
+            loaded.set(&keys, &entry.path, &entry.text, &location, Source::File(entry.line))?;
         }
         for given in overrides {
             loaded.set(&keys, &given.path, &given.text, &given.flag, Source::Flag(given.flag.clone()))?;
@@ -231,19 +233,25 @@ impl LoadedConfig {
         Ok(loaded)
     }
 
-    fn set(&mut self, keys: &[Key], path: &str, text: &str, place: &str, source: Source) -> Result<()> {
-        let wrong = |message: String| Error::new(Code::InvalidSetting, format!("{place}: {message}"));
-        let Some(key) = keys.iter().find(|key| key.path() == path) else {
+    fn set(&mut self, keys: &[Key], path: &str, text: &str, location: &str, source: Source) -> Result<()> {
+        let invalid = |message: String| Error::new(Code::InvalidSetting, format!("{location}: {message}"));
+        let Some(key) = keys.iter().find(|key| key.path() == path || key.released_path() == path) else {
             let shown: String = path.chars().take(64).collect();
             let hint = match nearest(keys, path) {
                 Some(key) => format!("did you mean {}?", key.path()),
                 None => "`flumen config` lists all keys".to_owned(),
             };
-            return Err(wrong(format!("unknown key {shown:?}; {hint}")));
+            return Err(invalid(format!("unknown key {shown:?}; {hint}")));
         };
-        key.set(&mut self.config, &unquoted(text)).map_err(|message| wrong(format!("{path} {message}")))?;
-        self.config.sources.insert(path.to_owned(), source);
-        Ok(())
+        key.set(&mut self.config, &unquoted(text)).map_err(|message| invalid(format!("{path} {message}")))?;
+        // TOML rejects a repeated key, but cannot know that two names are the same key.
+        match (self.config.sources.insert(key.path(), source.clone()), source) {
+            (Some(Source::File(line)), Source::File(_)) => Err(invalid(format!(
+                "{path} repeats line {line} under another name; keep only {}",
+                key.path()
+            ))),
+            _ => Ok(()),
+        }
     }
 
     /// The source of a key's value.

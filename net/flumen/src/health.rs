@@ -55,15 +55,15 @@ pub(crate) fn check(address: &str, check_kind: Check) -> Result<Verdict> {
 /// A standalone node as a cluster of one.
 fn single_node(shards: Vec<serde_json::Value>) -> Cluster {
     let id = u64::from(NodeId::FIRST.0);
-    let stop_with = [(id.to_string(), total(&shards, "/partitions"))].into();
+    let unavailable_if_node_fails = [(id.to_string(), total(&shards, "/partitions"))].into();
     let mut node = Node { node: id, votes: true, ..Node::default() };
     node.add_own_status(shards);
     let this = Some(id);
     Cluster {
         controller: this,
         coordinator: this,
-        asked: this,
-        stop_with,
+        contacted: this,
+        unavailable_if_node_fails,
         nodes: vec![node],
         ..Cluster::default()
     }
@@ -88,7 +88,7 @@ impl Cluster {
     }
 
     fn member(&self, named: Option<NodeId>) -> Result<u64> {
-        let id = named.map(|node| node.0.into()).or(self.asked).ok_or_else(|| {
+        let id = named.map(|node| node.0.into()).or(self.contacted).ok_or_else(|| {
             let message = "this node's release does not report its id: name the node, as in `--restart 2`";
             Error::new(Code::InvalidRequest, message)
         })?;
@@ -110,7 +110,7 @@ impl Cluster {
                 .then(|| "no group coordinator is known".to_owned()),
             (unavailable > 0)
                 .then(|| format!("no reachable node serves {}", counted(unavailable, "partition"))),
-            (self.moving > 0).then(|| format!("reassigning {}", counted(self.moving, "partition"))),
+            (self.reassigning > 0).then(|| format!("reassigning {}", counted(self.reassigning, "partition"))),
         ];
         let general = general.into_iter().flatten().map(|text| Problem { node: None, text });
         let members = self.nodes.iter().filter(|node| node.state != "lost");
@@ -127,12 +127,12 @@ impl Node {
     fn problems(&self, has_controller: bool) -> Vec<String> {
         if self.shards.is_empty() {
             return vec![match &self.native {
-                Some(address) if !self.away => format!("does not respond at {address}"),
+                Some(address) if !self.offline => format!("does not respond at {address}"),
                 _ => "is offline: start it, or remove it with `flumen cluster remove`".to_owned(),
             }];
         }
         let view = view(&self.shards);
-        let is_isolated = self.away || (has_controller && !view.is_null() && view["controller"].is_null());
+        let is_isolated = self.offline || (has_controller && !view.is_null() && view["controller"].is_null());
         let corrupt = total(&self.shards, "/partitions_damaged");
         let to_copy = match self.records_missing {
             0 => String::new(),

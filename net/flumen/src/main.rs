@@ -5,6 +5,8 @@ mod cli;
 mod commands;
 mod config;
 mod exit;
+#[cfg(test)]
+mod golden;
 mod health;
 mod http;
 mod logging;
@@ -16,7 +18,7 @@ mod start;
 
 use cli::Command;
 use cli::node::{ConfigArgs, ShowConfigArgs};
-use config::LoadedConfig;
+use config::{KeyNames, LoadedConfig};
 use exit::Exit;
 use std::process::ExitCode;
 
@@ -46,7 +48,10 @@ fn show_config(args: &ShowConfigArgs, json: bool) -> Exit {
     }
     match LoadedConfig::read(args.config.config.as_deref(), &args.config.overrides()) {
         Ok(loaded) if json => print::out(&config::effective_json(&loaded)),
-        Ok(loaded) => print::out(&config::effective_text(&loaded)),
+        Ok(loaded) => print::out(&config::effective_text(
+            &loaded,
+            print::label(KeyNames::Documented, KeyNames::Released),
+        )),
         Err(error) => {
             print::report_error(&error.message);
             return Exit::Config;

@@ -2,6 +2,7 @@
 //! and errors go to standard error.
 
 pub(crate) mod escape;
+pub(crate) mod json_keys;
 pub(crate) mod progress;
 pub(crate) mod table;
 pub(crate) mod units;
@@ -44,6 +45,13 @@ pub(crate) fn out(text: &str) {
     let mut out = io::stdout().lock();
     let text = if out.is_terminal() { escape::lines(text) } else { text.into() };
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+}
+
+/// Picks the wording of a header, cell or result line: the documented one on a terminal, and otherwise the one of release 0.1.1,
+/// which scripts match on.
+pub(crate) fn label<T>(terminal: T, piped: T) -> T {
+    // Unit tests see the piped wording, wherever their own output goes.
+    if cfg!(not(test)) && io::stdout().is_terminal() { terminal } else { piped }
 }
 
 /// Prints a line to standard error.

@@ -75,13 +75,13 @@ fn quickstart(args: &QuickstartArgs, output: OutputFormat) -> Result<Exit> {
         }
     };
     // Until here a signal terminates the process immediately, which loses no acknowledged record.
-    let stop = if args.stay { Some(stop_on_signals()?) } else { None };
-    output.print(&report, |report| report.text() + &report.next(args.stay));
+    let stop = if args.keep_running { Some(stop_on_signals()?) } else { None };
+    output.print(&report, |report| report.text() + &report.next(args.keep_running));
     let end = match stop {
         Some(stop) => node.running.watch(&stop),
         None => node.running.stop().map(|()| Exit::Ok)?,
     };
-    Ok(if report.whole { end } else { Exit::Corrupt })
+    Ok(if report.ok { end } else { Exit::Corrupt })
 }
 
 fn target(args: &QuickstartArgs, node: &Node) -> Target {
@@ -174,18 +174,18 @@ fn report(
     let partitions = node_client.topic(&topic.name)?.partitions;
     let states = node_client.describe(&partitions)?;
     let records = states.values().map(|state| state.high_watermark.0.saturating_sub(state.log_start.0)).sum();
-    let turns = |shard| {
+    let wraps = |shard| {
         status::of_shard(&mut node_client, ShardId(shard)).map(|status| status["journal"]["turns"].as_u64())
     };
-    let turns = (0..node.shards).map(turns).collect::<Result<Vec<_>>>()?;
+    let wraps = (0..node.shards).map(wraps).collect::<Result<Vec<_>>>()?;
     let subscribers: Vec<Subscriber> = results
         .into_iter()
         .enumerate()
-        .map(|(place, result)| Subscriber::of(result, place >= EARLY))
+        .map(|(index, result)| Subscriber::of(result, index >= EARLY))
         .collect();
-    let all_there = subscribers.len() == EARLY + 1 && subscribers.iter().all(Subscriber::is_whole);
+    let all_received = subscribers.len() == EARLY + 1 && subscribers.iter().all(Subscriber::is_ok);
     Ok(Report {
-        whole: all_there && records == published.lines,
+        ok: all_received && records == published.lines,
         source: source.name.clone(),
         source_lines: source.len(),
         server: node.address.to_string(),
@@ -198,8 +198,8 @@ fn report(
         records,
         fast: Rate::new(published.fast_lines, published.bytes, published.took),
         ack: Latency::of(&published.acks),
-        floor: published.baseline.as_ref().map(Latency::of),
-        journal_turns: turns.into_iter().flatten().min().unwrap_or(0),
+        baseline: published.baseline.as_ref().map(Latency::of),
+        journal_wraps: wraps.into_iter().flatten().min().unwrap_or(0),
         journal_bytes: node.journal_bytes,
         subscribers,
     })

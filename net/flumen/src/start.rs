@@ -86,7 +86,8 @@ impl Observer for EventSender {
 pub(crate) fn launch(config: &Config) -> Result<RunningNode> {
     let config = &sizing::for_this_machine(config)?;
     // An unavailable backend is a matter of permissions; a newer version of the program would not help.
-    let host = machine::pick(config.host).map_err(|error| Error::new(Code::LimitReached, error.message))?;
+    let host =
+        machine::pick(config.io_backend).map_err(|error| Error::new(Code::LimitReached, error.message))?;
     let mut cpus = machine::cpus(config)?;
     let shards = config.shards.unwrap_or(u16::try_from(cpus.len()).unwrap_or(u16::MAX));
     // A core without a shard would only spin.
@@ -151,7 +152,7 @@ fn cluster_of(config: &Config) -> Result<Option<ClusterConfig>> {
         Secret::from_file(&std::fs::read(file).map_err(unread)?)
     });
     let members = config
-        .form
+        .initial_cluster
         .iter()
         .map(|(number, (host, port))| (NodeId(*number), Address { host: host.clone(), port: *port }));
     let names = dns::Resolver::start().map_err(|error| machine_failed(&error))?;

@@ -45,17 +45,18 @@ Examples:
     /// Reassign the replicas of one partition. The assignment lasts until the next balance.
     #[command(after_help = "\
 Examples:
-  flumen cluster move orders/3 --to 4,2,3
-  flumen cluster move orders/3 --to 4:1,2,3
-  flumen cluster move orders/3 --cancel")]
-    Move(ReassignArgs),
+  flumen cluster reassign orders/3 --to 4,2,3
+  flumen cluster reassign orders/3 --to 4:1,2,3
+  flumen cluster reassign orders/3 --cancel")]
+    #[command(alias = "move")]
+    Reassign(ReassignArgs),
     /// Enable all features of this release. Irreversible: no node can be downgraded afterwards.
     Finalize,
     /// Force the cluster to continue after it has permanently lost a majority of its nodes, or of a
     /// partition's replicas. Acknowledged records may be lost.
     #[command(after_help = "\
-Without --accept-loss it only says what may be lost. Ask a node that is left; all that are left must run, and the lost ones
-must never be started again with their old directories.
+Without --accept-loss, only shows what may be lost. Connect to a surviving node. All surviving nodes must be running, and
+the lost ones must never be started again with their old data directories.
 
 Examples:
   flumen cluster recover --lost 2,3

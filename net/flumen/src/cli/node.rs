@@ -31,6 +31,10 @@ pub(crate) struct ConfigArgs {
     pub(crate) peer: Option<String>,
     /// The initial cluster members, such as 1=node1:9300,2=node2:9300,3=node3:9300 [key: initial_cluster].
     #[arg(long, value_name = "N=ADDR,...")]
+    pub(crate) initial_cluster: Option<String>,
+    /// The former name of --initial-cluster.
+    // A separate argument, not an alias, so that `flumen config` names the flag that was given.
+    #[arg(long, hide = true, conflicts_with = "initial_cluster")]
     pub(crate) form: Option<String>,
     /// Join a running cluster: the comma-separated --peer addresses of one or more of its nodes [key: join].
     #[arg(long, value_name = "ADDR")]
@@ -58,7 +62,10 @@ pub(crate) struct ConfigArgs {
     #[arg(long, value_name = "N")]
     pub(crate) shards: Option<String>,
     /// The I/O backend for disk and network: auto, ring, glommio or plain [key: io_backend].
-    #[arg(long, value_name = "HOST")]
+    #[arg(long, value_name = "BACKEND")]
+    pub(crate) io_backend: Option<String>,
+    /// The former name of --io-backend.
+    #[arg(long, hide = true, conflicts_with = "io_backend")]
     pub(crate) host: Option<String>,
     /// How writes are made durable: auto, dsync or flush [key: durable_write].
     #[arg(long, value_name = "HOW")]
@@ -103,6 +110,7 @@ impl ConfigArgs {
         add("kafka", self.kafka.as_deref());
         add("http", self.http.as_deref());
         add("peer", self.peer.as_deref());
+        add("initial_cluster", self.initial_cluster.as_deref());
         add("form", self.form.as_deref());
         add("join", self.join.as_deref());
         add("rack", self.rack.as_deref());
@@ -112,6 +120,7 @@ impl ConfigArgs {
         add("default_partitions", self.default_partitions.as_deref());
         add("cores", self.cores.as_deref());
         add("shards", self.shards.as_deref());
+        add("io_backend", self.io_backend.as_deref());
         add("host", self.host.as_deref());
         add("durable_write", self.durable_write.as_deref());
         add("log_level", self.log_level.as_deref());
@@ -125,13 +134,13 @@ impl ConfigArgs {
 /// `flumen start`
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-Runs until SIGTERM or SIGINT, then stops cleanly.
+Runs until SIGTERM or SIGINT, then shuts down cleanly.
 
 Examples:
   flumen start --data ./data
   flumen start --config /etc/flumen/flumen.toml
   flumen start --data ./data --http 127.0.0.1:9645
-  flumen start --data ./data --peer 10.0.0.1:9300 --form 1=10.0.0.1:9300,2=10.0.0.2:9300,3=10.0.0.3:9300 \
+  flumen start --data ./data --peer 10.0.0.1:9300 --initial-cluster 1=10.0.0.1:9300,2=10.0.0.2:9300,3=10.0.0.3:9300 \
       --peer-secret-file /etc/flumen/secret --native 10.0.0.1:9644 --kafka 10.0.0.1:9092 --insecure
   flumen start --data ./two --peer 127.0.0.1:9301 --join 127.0.0.1:9300 --native 127.0.0.1:9654 --kafka off
   flumen start --data ./data --cores 0-1 --set limits.connections_max=100")]
@@ -144,13 +153,13 @@ pub(crate) struct StartArgs {
 /// `flumen quickstart`
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-Starts a small node on 127.0.0.1 in a new directory, publishes a log of this machine line by line until the figures
-mean something, lets three subscribers read all of it and compare it with the file, and prints what it cost beside
-what this machine can do at best. Ends with 0 only if every line came back. The data stays.
+Starts a small node on 127.0.0.1 in a new directory, and produces a system log to it, one record per line, repeating the
+file until there is enough to measure. Three consumers read all records and compare them with the file. Prints latency and
+throughput beside this machine's baseline. Exits with 0 only if every line was read back. The data directory is kept.
 
 Examples:
   flumen quickstart
-  flumen quickstart access.log --data ./data --stay")]
+  flumen quickstart access.log --data ./data --keep-running")]
 pub(crate) struct QuickstartArgs {
     /// The file whose lines are produced [default: a system log that contains no user data].
     #[arg(value_name = "FILE", value_parser = existing_path())]
@@ -162,8 +171,8 @@ pub(crate) struct QuickstartArgs {
     #[arg(long, visible_alias = "port", value_name = "ADDR", value_parser = address)]
     pub(crate) native: Option<SocketAddr>,
     /// Keep the node running afterwards, to try other subcommands.
-    #[arg(long)]
-    pub(crate) stay: bool,
+    #[arg(long, alias = "stay")]
+    pub(crate) keep_running: bool,
     /// Number of lines to produce [default: at least 200,000, and until the journal has wrapped around
     /// twice].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
@@ -173,7 +182,8 @@ pub(crate) struct QuickstartArgs {
 /// `flumen config`
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-Prints a complete TOML file. Nothing is started or written. Takes the flags of `flumen start`.
+Prints a complete TOML file, without starting or writing anything. Accepts the flags of `flumen start`. When piped, keys
+that were renamed are printed under their former names, which existing scripts expect.
 
 Examples:
   flumen config
@@ -191,8 +201,8 @@ pub(crate) struct ShowConfigArgs {
 /// `flumen backup`
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-Copies topics, records, queues and positions of a running node, or of a whole cluster. The same command again copies only
-what is new, and deletes what is gone. `flumen start --data DIR` starts a node from it, which is alone.
+Copies the topics, records, queues and committed offsets of a running node or cluster. Repeating the command copies only
+new data, and removes deleted data. `flumen start --data DIR` restores the backup as a standalone node.
 
 Examples:
   flumen backup /backup/flumen
@@ -209,8 +219,8 @@ pub(crate) struct BackupArgs {
 /// `flumen check`
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-Reads everything and changes nothing; the node must be stopped. Exit codes: 0 whole, 65 acked data is damaged, or a
-backup is not complete.
+Reads all data and changes nothing. The node must be stopped. Exits with 0 if the data is intact, and with 65 if
+acknowledged data is corrupt or a backup is incomplete.
 
 Examples:
   flumen check /var/lib/flumen")]
@@ -223,8 +233,8 @@ pub(crate) struct CheckArgs {
 /// `flumen repair`
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-Gives up the damaged records of the partitions named, and of no other, so that the rest is served again. What is
-lost stays lost: look for another copy first. The node must be stopped.
+Discards the corrupt records of the named partitions only, so that their other records can be served again. Irreversible:
+look for another copy of the data first. The node must be stopped.
 
 Examples:
   flumen check /var/lib/flumen
@@ -241,9 +251,10 @@ pub(crate) struct RepairArgs {
 /// `flumen finalize`
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-A directory of an earlier version keeps its format, so that there is a way back: each record is written twice. After this,
-long runs of records go to the disk once, as in a new directory, and earlier versions refuse it. Nothing stored is rewritten.
-The node must be stopped; `flumen cluster finalize` does the same for all nodes of a running cluster.
+A directory from an earlier version keeps its format so that you can downgrade: every record is written twice, to the
+journal and to a segment. After this command, large batches bypass the journal and are written once, as in a new directory,
+and earlier versions refuse to open it. No stored data is rewritten. The node must be stopped; `flumen cluster finalize`
+does the same for all nodes of a running cluster.
 
 Examples:
   flumen finalize /var/lib/flumen")]

@@ -8,14 +8,16 @@ use clap::{Args, Subcommand};
 #[derive(Subcommand, Clone, Debug)]
 pub(crate) enum QueueCommand {
     /// Process records as a worker: acquire each one, print it or pass it to a command, and acknowledge it.
-    Take(WorkerArgs),
+    #[command(alias = "take")]
+    Consume(WorkerArgs),
     /// Show each queue's ready, acquired, waiting and dead records, and the age of the oldest.
     Stats {
         /// Show only this queue.
         name: Option<String>,
     },
     /// Print a queue's dead-letter records, which are stored in the topic dlq.NAME.
-    Dead {
+    #[command(alias = "dead")]
+    DeadLetters {
         /// The queue.
         name: String,
     },
@@ -40,13 +42,14 @@ again: no job is lost, and none is added twice."
 /// `flumen queue consume`
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-Without --exec each record is printed, and then done. With it the command is run for each: the record's value is its standard
-input, and its exit code says what becomes of the record. 0: it is done. 100: it can never be done, and goes to the dead letters.
-Anything else: somebody tries again later. If the shell cannot find or execute the command, the worker stops and no delivery counts.
+Without --exec, each record is printed and then accepted. With --exec, the command runs once per record with the record's
+value on its standard input, and its exit code acknowledges the record: 0 accepts it, 100 rejects it (it goes to the
+dead-letter topic), and any other code releases it for a later retry. If the shell cannot find or execute the command, the
+worker stops, and the delivery attempt is not counted.
 
 Examples:
-  flumen queue take jobs --count 10
-  flumen queue take jobs --exec ./resize.sh")]
+  flumen queue consume jobs --count 10
+  flumen queue consume jobs --exec ./resize.sh")]
 pub(crate) struct WorkerArgs {
     /// The queue.
     pub(crate) name: String,

@@ -48,7 +48,7 @@ fn header(text: &str) -> Result<Header, String> {
 /// `flumen produce`
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-Each line becomes a record; its line break (LF or CR LF) is not part of it. Ends when every record is acked.
+Each line becomes a record, without its line break (LF or CR LF). Exits once every record is acknowledged.
 
 Examples:
   echo hello | flumen produce greetings
@@ -92,11 +92,11 @@ pub(crate) struct ProduceArgs {
 /// `flumen consume`
 #[derive(Args, Clone, Debug, Default)]
 #[command(after_help = "\
-Prints records as they come, until interrupted. Readers with the same --group share the partitions, and go on where the
-group stopped; --from then only says where a new group begins.
+Prints records as they arrive, until interrupted. Consumers with the same --group share the partitions and resume from the
+group's committed offsets; --from then only applies to a new group.
 
-A position is start, end, an offset, or a time: 2026-12-21, '2026-12-21 03:00' (no zone is local), @yesterday, @-1h30m,
-@SECONDS or @MILLISECONDS since 1970.
+A position is start, end, an offset, or a time: 2026-12-21, '2026-12-21 03:00' (local time unless a zone is given),
+@yesterday, @-1h30m, or @SECONDS or @MILLISECONDS since 1970.
 
 Examples:
   flumen consume orders --group billing --from start

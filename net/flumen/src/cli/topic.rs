@@ -144,9 +144,9 @@ pub(crate) enum GroupCommand {
     /// Reset a group's committed offsets. All its consumers must be stopped.
     #[command(after_help = "\
 Examples:
-  flumen subscription reset billing --to start
-  flumen subscription reset billing --to @-2h --topic orders --partition 0,3 --dry-run
-  flumen subscription reset billing --to @2026-03-01T12:00:00Z")]
+  flumen group reset billing --to start
+  flumen group reset billing --to @-2h --topic orders --partition 0,3 --dry-run
+  flumen group reset billing --to @2026-03-01T12:00:00Z")]
     #[command(alias = "seek")]
     Reset(ResetOffsets),
     /// Permanently delete a group and its committed offsets.

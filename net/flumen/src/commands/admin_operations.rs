@@ -6,7 +6,7 @@ use super::node_client::{NodeClient, call_once, settings};
 use super::{cluster, recover};
 use crate::cli::cluster::{ClusterCommand, ReassignArgs, WaitArgs};
 use crate::exit::Exit;
-use crate::print::{self, OutputFormat, progress, units};
+use crate::print::{self, OutputFormat, label, progress, units};
 use flumen_client::Servers;
 use flumen_model::cluster::{Order, Progress};
 use flumen_model::{Code, Error, Kind, NodeId, Result};
@@ -46,11 +46,11 @@ pub(crate) fn run(command: &ClusterCommand, servers: &Servers, output: OutputFor
         ClusterCommand::Drain(of) => (Order::Drain(of.node), of.wait),
         ClusterCommand::Undrain(of) => (Order::Undrain(of.node), of.wait),
         ClusterCommand::Remove { of, shrink } => (Order::Remove(of.node, *shrink), of.wait),
-        ClusterCommand::Move(args) => (reassignment_of(args, servers)?, args.wait),
+        ClusterCommand::Reassign(args) => (reassignment_of(args, servers)?, args.wait),
         ClusterCommand::Finalize => (Order::Finalize, WaitArgs { no_wait: true }),
     };
     let last = submit_and_wait(&mut NodeClient::connect(servers)?, &operation, wait)?;
-    if let ClusterCommand::Move(args) = command
+    if let ClusterCommand::Reassign(args) = command
         && is_done(&operation, &last)
     {
         check_reassigned(args, servers)?;
@@ -63,7 +63,11 @@ pub(crate) fn run(command: &ClusterCommand, servers: &Servers, output: OutputFor
         obstacles: last.obstacles.iter().map(|(_, why)| why.clone()).collect(),
     };
     output.print(&result, |result| {
-        let head = if result.done { done(&operation, &last) } else { format!("under way: {}", left(&last)) };
+        let head = if result.done {
+            done(&operation, &last)
+        } else {
+            format!("{}: {}", label("in progress", "under way"), left(&last))
+        };
         [&[head], &result.obstacles[..]].concat().join("\n") + "\n"
     });
     Ok(Exit::Ok)
@@ -73,10 +77,10 @@ fn reassignment_of(args: &ReassignArgs, servers: &Servers) -> Result<Order> {
     let (mut node_client, name, number) =
         (NodeClient::connect(servers)?, &args.partition.topic, args.partition.partition);
     let raft_group = NodeClient::partition(&node_client.topic(name)?, number)?.group;
-    let has = nodes_of(args, &node_client)?.len();
-    if !(args.cancel || args.shrink) && args.to.len() < has {
+    let replicas = nodes_of(args, &node_client)?.len();
+    if !(args.cancel || args.shrink) && args.to.len() < replicas {
         let message = format!(
-            "{name}/{number} has {has} replicas; name a node for each, or use --shrink to remove the others"
+            "{name}/{number} has {replicas} replicas; name a node for each, or use --shrink to remove the others"
         );
         return Err(Error::new(Code::InvalidRequest, message));
     }
@@ -85,13 +89,13 @@ fn reassignment_of(args: &ReassignArgs, servers: &Servers) -> Result<Order> {
 
 /// The partition's target nodes.
 fn nodes_of(args: &ReassignArgs, node_client: &NodeClient) -> Result<BTreeSet<NodeId>> {
-    let placed = call_once(
+    let placement = call_once(
         node_client.server(),
         &ReplicasRequest { topic: args.partition.topic.clone() },
         &settings(),
     )?;
-    let placed = placed.partitions.get(args.partition.partition.0 as usize);
-    Ok(placed.into_iter().flat_map(|one| &one.wanted).map(|(node, _)| *node).collect())
+    let placement = placement.partitions.get(args.partition.partition.0 as usize);
+    Ok(placement.into_iter().flat_map(|one| &one.wanted).map(|(node, _)| *node).collect())
 }
 
 /// Checks that the partition ended up on the requested nodes. A reassignment also ends when it is cancelled
@@ -121,7 +125,7 @@ pub(super) fn submit_and_wait(
     let mut nodes = VecDeque::from([node_client.server().to_owned()]);
     nodes.extend(cluster::addresses(node_client)?);
     let mut now = call_any_node(&mut nodes, operation)?;
-    let (bar, began) = (progress::fraction("moving"), Instant::now());
+    let (bar, began) = (progress::fraction("reassigning"), Instant::now());
     let (mut most, mut noted, mut changed) = ((0, 0), None::<Instant>, began);
     let waits_for_leaders = !matches!(operation, Order::Remove(..));
     let is_running = |now: &Progress, changed: Instant| {
@@ -135,7 +139,7 @@ pub(super) fn submit_and_wait(
             return Err(Error::new(Code::NotReady, format!("{why}; the operation remains pending")));
         }
         most = (now.bytes_left.max(most.0), partitions_left(&now).max(most.1));
-        let (share, estimate) = estimate(&now, most, began.elapsed());
+        let (fraction, estimate) = estimate(&now, most, began.elapsed());
         let line = [Some(left(&now)), estimate, obstacle.cloned()]
             .into_iter()
             .flatten()
@@ -145,7 +149,7 @@ pub(super) fn submit_and_wait(
             print::note(&line);
             noted = Some(Instant::now());
         }
-        bar.set_position((share * progress::FRACTION_STEPS as f64) as u64);
+        bar.set_position((fraction * progress::FRACTION_STEPS as f64) as u64);
         bar.set_message(line);
         std::thread::sleep(POLL_INTERVAL);
         let next = call_any_node(&mut nodes, &Order::Look)?;
@@ -193,24 +197,30 @@ fn is_done(operation: &Order, progress: &Progress) -> bool {
 fn done(operation: &Order, progress: &Progress) -> String {
     match operation {
         Order::Drain(node) if progress.obstacles.iter().any(|(other, _)| other == node) => {
-            format!("node {node} has given away what it can")
+            format!("node {node} {}", label("is drained as far as possible", "has given away what it can"))
         }
         Order::Drain(node) => format!("node {node} is empty"),
-        Order::Undrain(node) => format!("node {node} takes part again"),
+        Order::Undrain(node) => format!("node {node} {}", label("is active again", "takes part again")),
         Order::Remove(node, _) => format!("node {node} has left the cluster"),
-        Order::Move(..) => "the partition is there".to_owned(),
+        Order::Move(..) => label("the reassignment has finished", "the partition is there").to_owned(),
         Order::Finalize => "all features of this release are on".to_owned(),
         Order::Balance => "the cluster is balanced".to_owned(),
-        Order::Look | Order::StopBalance | Order::Replicate(..) => "nothing moves any more".to_owned(),
+        Order::Look | Order::StopBalance | Order::Replicate(..) => {
+            label("no reassignment is running", "nothing moves any more").to_owned()
+        }
     }
 }
 
 fn left(progress: &Progress) -> String {
     match partitions_left(progress) {
-        0 => format!("{} to hand over", units::counted(progress.leaders_astray.into(), "leader")),
+        0 => {
+            let count = units::counted(progress.leaders_astray.into(), label("leadership", "leader"));
+            format!("{count} to {}", label("transfer", "hand over"))
+        }
         left => format!(
-            "{} to move, {} to copy",
+            "{} to {}, {} to copy",
             units::counted(left, "partition"),
+            label("reassign", "move"),
             units::bytes(progress.bytes_left)
         ),
     }

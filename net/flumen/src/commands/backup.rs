@@ -5,7 +5,7 @@ use super::node_client::{self, NodeClient};
 use crate::cli::node::BackupArgs;
 use crate::exit::Exit;
 use crate::machine;
-use crate::print::{self, OutputFormat, progress, units};
+use crate::print::{self, OutputFormat, json_keys, progress, units};
 use bytes::{Bytes, BytesMut};
 use flumen_client::Servers;
 use flumen_client::blocking::RawConnection;
@@ -34,7 +34,8 @@ struct BackupSummary {
     records: u64,
     bytes: u64,
     seconds: f64,
-    moment_ms: i64,
+    #[serde(flatten, serialize_with = "json_keys::snapshot_time_ms")]
+    snapshot_time_ms: i64,
     missing: Vec<String>,
     deleted: Vec<String>,
 }
@@ -85,15 +86,15 @@ impl RemoteSource {
                 "a node of a different cluster responded; give --server the nodes of one cluster",
             ));
         }
-        let mut whole = BytesMut::new();
+        let mut joined = BytesMut::new();
         loop {
-            let reply = connection.call(&CopyRequest { position: whole.len() as u64, ..request })?;
-            whole.extend_from_slice(&reply.piece);
-            if whole.len() as u64 >= reply.bytes {
+            let reply = connection.call(&CopyRequest { position: joined.len() as u64, ..request })?;
+            joined.extend_from_slice(&reply.piece);
+            if joined.len() as u64 >= reply.bytes {
                 self.connection = Some(connection);
-                return Ok(CopyReply { piece: whole.freeze(), ..reply });
+                return Ok(CopyReply { piece: joined.freeze(), ..reply });
             }
-            if reply.piece.is_empty() || whole.len() > PEER_FRAME_BYTES_MAX {
+            if reply.piece.is_empty() || joined.len() > PEER_FRAME_BYTES_MAX {
                 return Err(Error::new(
                     Code::Corrupt,
                     "the node's response is truncated or too large; check its log",
@@ -150,19 +151,19 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) ->
         topic_defaults: Default::default(),
         version: env!("CARGO_PKG_VERSION"),
     };
-    let (made, copied) = on_one_core(machine::for_tool(false)?, |backend| async move {
-        let made = back_up(&backend, &config, &mut remote).await;
+    let (backup, copied) = on_one_core(machine::for_tool(false)?, |backend| async move {
+        let backup = back_up(&backend, &config, &mut remote).await;
         remote.bar.finish_and_clear();
-        made.map(|made| (made, remote.copied))
+        backup.map(|backup| (backup, remote.copied))
     })?;
     let copied = BackupSummary {
         directory: args.directory.display().to_string(),
         seconds: began.elapsed().as_secs_f64(),
-        topics: made.view.topics().count(),
-        partitions: made.view.partition_count(),
-        moment_ms: made.moment.0,
-        missing: made.missing.iter().map(|(partition, _)| partition.clone()).collect(),
-        deleted: made.deleted.iter().cloned().collect(),
+        topics: backup.view.topics().count(),
+        partitions: backup.view.partition_count(),
+        snapshot_time_ms: backup.moment.0,
+        missing: backup.missing.iter().map(|(partition, _)| partition.clone()).collect(),
+        deleted: backup.deleted.iter().cloned().collect(),
         ..copied
     };
     output.print(&copied, |it| {
@@ -170,20 +171,20 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) ->
             "{} has {} as of {}; {} copied, {} in {}\n",
             it.directory,
             units::counted(it.topics as u64, "topic"),
-            units::time(made.moment),
+            units::time(backup.moment),
             units::counted(it.records, "record"),
             units::bytes(it.bytes),
             units::duration(began.elapsed())
         )
     });
-    for topic in &made.deleted {
+    for topic in &backup.deleted {
         print::note(&format!(
             "note: topic {topic} was deleted during the backup; a partial copy remains until the next \
              backup"
         ));
     }
-    for (partition, error) in &made.missing {
+    for (partition, error) in &backup.missing {
         print::report_error(&format!("failed to copy {partition}: {}", error.message));
     }
-    Ok(made.missing.first().map_or(Exit::Ok, |(_, error)| Exit::of(error)))
+    Ok(backup.missing.first().map_or(Exit::Ok, |(_, error)| Exit::of(error)))
 }

@@ -47,7 +47,7 @@ fn start_command(program: &Path, journal_mib: u32, start: &Start, address: Socke
     let mut command = Command::new(program);
     command.args(["start", "--shards", "1", "--log-level", "warn", "--kafka", "off"]);
     command.arg("--set").arg(format!("journal_bytes={journal_mib}MiB"));
-    command.arg("--host").arg(start.backend);
+    command.arg("--io-backend").arg(start.backend);
     if !start.spins {
         command.args(["--set", "spin_us=0"]);
     }

@@ -4,7 +4,7 @@
 use crate::cli::node::{CheckArgs, FinalizeArgs, RepairArgs};
 use crate::exit::Exit;
 use crate::print::table::{Align, Table};
-use crate::print::{OutputFormat, note, units};
+use crate::print::{OutputFormat, json_keys, label, note, units};
 use crate::{logging, machine};
 use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Error, Offset, Result, UnixMillis};
@@ -17,32 +17,35 @@ use std::path::{Path, PathBuf};
 #[derive(Serialize)]
 struct CheckResult {
     directory: PathBuf,
-    whole: bool,
+    #[serde(flatten, serialize_with = "json_keys::ok")]
+    ok: bool,
     shards: u16,
     topics: usize,
     journal_bytes: u64,
     journal_frames: u64,
     torn_writes: usize,
     partitions: Vec<PartitionResult>,
-    damage: Vec<CorruptionResult>,
+    #[serde(flatten, serialize_with = "json_keys::corruptions")]
+    corruptions: Vec<CorruptionResult>,
     backup: Option<BackupInfo>,
 }
 
 #[derive(Serialize)]
 struct BackupInfo {
     /// `None` until the first backup run has finished.
-    moment_ms: Option<i64>,
+    #[serde(flatten, serialize_with = "json_keys::snapshot_time_ms")]
+    snapshot_time_ms: Option<i64>,
     partitions_missing: usize,
 }
 
 impl BackupInfo {
     fn is_complete(&self) -> bool {
-        self.moment_ms.is_some() && self.partitions_missing == 0
+        self.snapshot_time_ms.is_some() && self.partitions_missing == 0
     }
 
     fn text(&self) -> String {
         let missing = units::counted(self.partitions_missing as u64, "partition");
-        match self.moment_ms.map(|ms| units::time(UnixMillis(ms))) {
+        match self.snapshot_time_ms.map(|ms| units::time(UnixMillis(ms))) {
             None => "UNFINISHED: the backup was interrupted; run `flumen backup` on it again".to_owned(),
             Some(moment) if self.is_complete() => format!("a backup as of {moment}"),
             Some(moment) => {
@@ -56,15 +59,19 @@ impl BackupInfo {
 struct PartitionResult {
     topic: String,
     partition: u32,
-    group: u64,
+    #[serde(flatten, serialize_with = "json_keys::raft_group")]
+    raft_group: u64,
     shard: u16,
     log_start: u64,
     end: u64,
     bytes: u64,
-    damaged_from: Option<u64>,
-    damaged_to: Option<u64>,
+    #[serde(flatten, serialize_with = "json_keys::corrupt_from")]
+    corrupt_from: Option<u64>,
+    #[serde(flatten, serialize_with = "json_keys::corrupt_to")]
+    corrupt_to: Option<u64>,
     /// The number of corrupt regions in its segments.
-    damaged_places: usize,
+    #[serde(flatten, serialize_with = "json_keys::corrupt_regions")]
+    corrupt_regions: usize,
     /// The offsets that a repair would discard from its segments.
     lost: Vec<Range>,
 }
@@ -93,7 +100,8 @@ impl Range {
 struct CorruptionResult {
     file: PathBuf,
     position: u64,
-    what: String,
+    #[serde(flatten, serialize_with = "json_keys::description")]
+    description: String,
     /// The affected partition; `None` for the journal, which all partitions of a shard share.
     topic: Option<String>,
     partition: Option<u32>,
@@ -103,21 +111,27 @@ impl CheckResult {
     fn of(directory: &Path, report: Report) -> CheckResult {
         let partitions = report.partitions.iter().map(|one| PartitionResult::of(one, &report.corruption));
         let partitions: Vec<PartitionResult> = partitions.collect();
-        let damage = report.corruption.into_iter();
-        let damage: Vec<CorruptionResult> = damage
+        let corruptions = report.corruption.into_iter();
+        let corruptions: Vec<CorruptionResult> = corruptions
             .map(|one| {
                 let (topic, partition) = one.owner.map(|(topic, number)| (topic, number.0)).unzip();
-                CorruptionResult { file: one.file, position: one.position, what: one.what, topic, partition }
+                CorruptionResult {
+                    file: one.file,
+                    position: one.position,
+                    description: one.what,
+                    topic,
+                    partition,
+                }
             })
             .collect();
         let backup = report.backup.map(|label| BackupInfo {
-            moment_ms: label.moment.map(|moment| moment.0),
+            snapshot_time_ms: label.moment.map(|moment| moment.0),
             partitions_missing: label.missing,
         });
         CheckResult {
             directory: directory.to_path_buf(),
-            whole: damage.is_empty()
-                && partitions.iter().all(|partition| partition.damaged_from.is_none())
+            ok: corruptions.is_empty()
+                && partitions.iter().all(|partition| partition.corrupt_from.is_none())
                 && backup.as_ref().is_none_or(BackupInfo::is_complete),
             shards: report.shards,
             topics: report.topics,
@@ -125,7 +139,7 @@ impl CheckResult {
             journal_frames: report.journal_frames,
             torn_writes: report.torn,
             partitions,
-            damage,
+            corruptions,
             backup,
         }
     }
@@ -149,8 +163,8 @@ impl CheckResult {
         if !self.partitions.is_empty() {
             let _ = write!(text, "\n{}", self.table());
         }
-        for one in &self.damage {
-            let _ = writeln!(text, "\n{} at byte {}: {}", one.file.display(), one.position, one.what);
+        for one in &self.corruptions {
+            let _ = writeln!(text, "\n{} at byte {}: {}", one.file.display(), one.position, one.description);
             if let (Some(topic), Some(partition)) = (&one.topic, one.partition) {
                 let _ = writeln!(text, "  of {topic}/{partition}");
             }
@@ -158,16 +172,18 @@ impl CheckResult {
         if let Some(backup) = &self.backup {
             let _ = writeln!(text, "\n{}", backup.text());
         }
-        let _ = match self.whole {
-            true => writeln!(text, "\nwhole: every checksum holds"),
+        let _ = match self.ok {
+            true => writeln!(text, "\n{}", label("ok: all checksums match", "whole: every checksum holds")),
             false
-                if self.damage.is_empty() && self.partitions.iter().all(|one| one.damaged_from.is_none()) =>
+                if self.corruptions.is_empty()
+                    && self.partitions.iter().all(|one| one.corrupt_from.is_none()) =>
             {
                 Ok(())
             }
             false => writeln!(
                 text,
-                "\nDAMAGED: restore from another copy (docs/operate.md); `flumen repair --help` is the last resort"
+                "\n{}: restore from another copy (docs/operate.md); `flumen repair --help` is the last resort",
+                label("CORRUPT", "DAMAGED")
             ),
         };
         text
@@ -189,22 +205,7 @@ impl CheckResult {
                 partition.log_start.to_string(),
                 partition.end.to_string(),
                 units::bytes(partition.bytes),
-                match (partition.damaged_from, partition.damaged_to) {
-                    (Some(from), Some(to)) if to > from => format!("damaged: offsets {from} to {}", to - 1),
-                    (Some(_), _) if !partition.lost.is_empty() => {
-                        let first: Vec<String> = partition.lost.iter().take(2).map(Range::text).collect();
-                        let more = if partition.lost.len() > 2 { " and more" } else { "" };
-                        format!("damaged: {}{more}", first.join(", "))
-                    }
-                    (Some(from), _) => format!("damaged from offset {from}"),
-                    _ if partition.damaged_places > 0 => {
-                        format!(
-                            "damaged: {} in its segments",
-                            units::counted(partition.damaged_places as u64, "place")
-                        )
-                    }
-                    _ => "whole".to_owned(),
-                },
+                partition.state(),
             ]);
         }
         table
@@ -212,20 +213,39 @@ impl CheckResult {
 }
 
 impl PartitionResult {
-    fn of(report: &PartitionReport, damage: &[CorruptionReport]) -> PartitionResult {
+    /// The cell in the STATE column.
+    fn state(&self) -> String {
+        let corrupt = label("corrupt", "damaged");
+        match (self.corrupt_from, self.corrupt_to) {
+            (Some(from), Some(to)) if to > from => format!("{corrupt}: offsets {from} to {}", to - 1),
+            (Some(_), _) if !self.lost.is_empty() => {
+                let first: Vec<String> = self.lost.iter().take(2).map(Range::text).collect();
+                let more = if self.lost.len() > 2 { " and more" } else { "" };
+                format!("{corrupt}: {}{more}", first.join(", "))
+            }
+            (Some(from), _) => format!("{corrupt} from offset {from}"),
+            _ if self.corrupt_regions > 0 => {
+                let regions = units::counted(self.corrupt_regions as u64, label("region", "place"));
+                format!("{corrupt}: {regions} in its segments")
+            }
+            _ => label("ok", "whole").to_owned(),
+        }
+    }
+
+    fn of(report: &PartitionReport, corruptions: &[CorruptionReport]) -> PartitionResult {
         let owner = Some((report.topic.clone(), report.partition));
-        let mine = |one: &&CorruptionReport| one.owner == owner;
+        let is_in_partition = |one: &&CorruptionReport| one.owner == owner;
         PartitionResult {
             topic: report.topic.clone(),
             partition: report.partition.0,
-            group: report.raft_group.0,
+            raft_group: report.raft_group.0,
             shard: report.shard.0,
             log_start: report.log_start.0,
             end: report.end.0,
             bytes: report.bytes,
-            damaged_from: report.corrupt.map(|damaged| damaged.from.0),
-            damaged_to: report.corrupt.map(|damaged| damaged.to.0),
-            damaged_places: damage.iter().filter(mine).count(),
+            corrupt_from: report.corrupt.map(|corrupt| corrupt.from.0),
+            corrupt_to: report.corrupt.map(|corrupt| corrupt.to.0),
+            corrupt_regions: corruptions.iter().filter(is_in_partition).count(),
             lost: Range::all_of(&report.lost),
         }
     }
@@ -256,7 +276,7 @@ pub(crate) fn check(args: &CheckArgs, output: OutputFormat) -> Result<Exit> {
     }
     let result = CheckResult::of(path, report);
     output.print(&result, CheckResult::text);
-    Ok(if result.whole { Exit::Ok } else { Exit::Corrupt })
+    Ok(if result.ok { Exit::Ok } else { Exit::Corrupt })
 }
 
 /// The result of `flumen repair`.

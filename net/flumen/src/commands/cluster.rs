@@ -8,7 +8,7 @@ use crate::exit::Exit;
 use crate::health::snapshot::{self, Cluster, Node};
 use crate::health::{self, Check, Verdict};
 use crate::print::table::{Align, Table};
-use crate::print::{OutputFormat, units};
+use crate::print::{OutputFormat, label, units};
 use flumen_client::Servers;
 use flumen_model::{Code, Error, Result, ShardId};
 use serde::Serialize;
@@ -39,8 +39,8 @@ pub(crate) fn check(args: ClusterCheckArgs, servers: &Servers, output: OutputFor
         let message = "with several servers, name the node to restart, as in `--restart 2`";
         return Err(Error::new(Code::InvalidRequest, message));
     }
-    let question = args.restart.map_or(Check::Healthy, Check::Restart);
-    let verdict = health::check(NodeClient::connect(servers)?.server(), question)?;
+    let kind = args.restart.map_or(Check::Healthy, Check::Restart);
+    let verdict = health::check(NodeClient::connect(servers)?.server(), kind)?;
     output.print(&verdict, |Verdict { ok, node, problems, warnings, .. }| {
         let head = match (node, ok) {
             (None, true) => "the cluster is healthy".to_owned(),
@@ -62,7 +62,7 @@ pub(super) fn findings(problems: &[String], warnings: &[String]) -> String {
 /// The native addresses of the cluster's online nodes.
 pub(super) fn addresses(node_client: &mut NodeClient) -> Result<Vec<String>> {
     let cluster = Cluster::of(snapshot::view(&[of_shard(node_client, ShardId(0))?]));
-    Ok(cluster.nodes.into_iter().filter(|node| !node.away).filter_map(|node| node.native).collect())
+    Ok(cluster.nodes.into_iter().filter(|node| !node.offline).filter_map(|node| node.native).collect())
 }
 
 impl Status {
@@ -92,17 +92,17 @@ impl Cluster {
             ("NATIVE", Align::Left),
             ("KAFKA", Align::Left),
             ("LEADS", Align::Right),
-            ("BEHIND", Align::Right),
-            ("ENTRIES", Align::Right),
+            (label("LAGGING", "BEHIND"), Align::Right),
+            (label("MAX LAG", "ENTRIES"), Align::Right),
             ("REPLICAS", Align::Right),
-            ("VOTES", Align::Left),
+            (label("VOTER", "VOTES"), Align::Left),
             ("RACK", Align::Left),
         ]);
-        let is = |node: &Node| match (node.away, node.leads) {
-            (true, _) => "away",
-            (false, None) => "silent",
+        let liveness = |node: &Node| match (node.offline, node.leads) {
+            (true, _) => label("offline", "away"),
+            (false, None) => label("unreachable", "silent"),
             _ if Some(node.node) == self.controller => "controller",
-            _ => "there",
+            _ => label("online", "there"),
         };
         for node in &self.nodes {
             // Only leaders know the lag, so without them 0 would be a guess.
@@ -111,9 +111,9 @@ impl Cluster {
             table.row([
                 node.node.to_string(),
                 if node.state == "active" {
-                    is(node).to_owned()
+                    liveness(node).to_owned()
                 } else {
-                    format!("{},{}", is(node), node.state)
+                    format!("{},{}", liveness(node), node.state)
                 },
                 node.native.clone().unwrap_or("-".to_owned()),
                 node.kafka.join(","),
@@ -162,7 +162,7 @@ impl Cluster {
                 "{stopped} cannot be written to; start the offline nodes, or wait for replicas to catch up"
             ));
         }
-        let mut stop = self.stop_with.iter().filter(|(_, count)| **count > 0).peekable();
+        let mut stop = self.unavailable_if_node_fails.iter().filter(|(_, count)| **count > 0).peekable();
         if stop.peek().is_none() && online.len() > majority {
             lines.push(match is_healthy {
                 true => "the cluster can tolerate the failure of any one node".to_owned(),
@@ -172,7 +172,7 @@ impl Cluster {
         lines.extend(stop.map(|(node, count)| {
             format!("if node {node} failed now, {} would be unavailable", units::counted(*count, "partition"))
         }));
-        lines.extend(self.lost_with.iter().map(|(node, count)| {
+        lines.extend(self.at_risk_if_disk_fails.iter().map(|(node, count)| {
             format!(
                 "if node {node} lost its disk now, acknowledged records of {} could be lost",
                 units::counted(*count, "partition")
@@ -197,9 +197,9 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    fn whole(stopped: u64, stop_with: Value) -> Value {
+    fn view(stopped: u64, unavailable_if_node_fails: Value) -> Value {
         json!({
-            "id": "c", "controller": 2, "coordinator": 1, "partitions": 8, "stopped": stopped, "stop_with": stop_with,
+            "id": "c", "controller": 2, "coordinator": 1, "partitions": 8, "stopped": stopped, "stop_with": unavailable_if_node_fails,
             "topics_with_one_replica": ["scratch"],
             "nodes": [
                 { "node": 1, "away": false, "native": "127.0.0.1:1", "kafka": ["127.0.0.1:2"] },
@@ -219,35 +219,35 @@ mod tests {
 
     #[test]
     fn the_status_describes_the_effect_of_one_more_node_failure() {
-        let said = |stopped, stop_with, responding: &[usize]| {
-            text(Cluster::of(&whole(stopped, stop_with)), responding)
+        let output = |stopped, unavailable_if_node_fails, responding: &[usize]| {
+            text(Cluster::of(&view(stopped, unavailable_if_node_fails)), responding)
         };
-        let all = said(0, json!({ "1": 0 }), &[0, 1, 2]);
+        let all = output(0, json!({ "1": 0 }), &[0, 1, 2]);
         assert!(all.contains("can tolerate the failure of any one node"), "{all}");
         assert!(all.contains("replication factor of 1: scratch"), "{all}");
-        let two = said(0, json!({ "1": 0 }), &[0, 2]);
+        let two = output(0, json!({ "1": 0 }), &[0, 2]);
         assert!(two.contains("one more node failure would stop all writes"), "{two}");
-        let one = said(0, json!({ "1": 0 }), &[0]);
+        let one = output(0, json!({ "1": 0 }), &[0]);
         assert!(one.contains("no writes are possible"), "{one}");
-        let said = said(2, json!({ "1": 5 }), &[0, 1, 2]);
-        assert!(said.contains("if node 1 failed now, 5 partitions would be unavailable"), "{said}");
-        assert!(said.contains("2 partitions cannot be written to"), "{said}");
+        let output = output(2, json!({ "1": 5 }), &[0, 1, 2]);
+        assert!(output.contains("if node 1 failed now, 5 partitions would be unavailable"), "{output}");
+        assert!(output.contains("2 partitions cannot be written to"), "{output}");
     }
 
     #[test]
     fn no_failure_is_tolerated_while_a_node_has_a_full_disk() {
-        let mut cluster = Cluster::of(&whole(0, json!({})));
+        let mut cluster = Cluster::of(&view(0, json!({})));
         cluster.nodes[1].full = true;
-        let said = text(cluster, &[0, 1, 2]);
-        assert!(said.contains("node 2 has a full disk") && !said.contains("can tolerate"), "{said}");
+        let output = text(cluster, &[0, 1, 2]);
+        assert!(output.contains("node 2 has a full disk") && !output.contains("can tolerate"), "{output}");
     }
 
     #[test]
     fn hundreds_of_topics_are_counted_and_not_listed() {
-        let mut cluster = Cluster::of(&whole(0, json!({})));
+        let mut cluster = Cluster::of(&view(0, json!({})));
         cluster.topics_with_one_replica = (0..100).map(|number| format!("topic-{number}")).collect();
         cluster.topics_with_one_replica_count = 305;
-        let said = text(cluster, &[0, 1, 2]);
-        assert!(said.lines().all(|line| line.len() < 160) && said.contains("300"), "{said}");
+        let output = text(cluster, &[0, 1, 2]);
+        assert!(output.lines().all(|line| line.len() < 160) && output.contains("300"), "{output}");
     }
 }

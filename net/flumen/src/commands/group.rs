@@ -5,7 +5,7 @@ use super::node_client::{NodeClient, now};
 use super::queue::is_queue;
 use crate::cli::topic::{GroupCommand, ResetOffsets};
 use crate::print::table::{Align, Table};
-use crate::print::{self, OutputFormat, escape, units};
+use crate::print::{self, OutputFormat, escape, json_keys, label, units};
 use flumen_client::Servers;
 use flumen_engine::metrics::unread;
 use flumen_model::batch::Batches;
@@ -23,11 +23,12 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 /// The maximum decompressed size of a batch that is read for its timestamps.
-const OPENED_BYTES_MAX: usize = 16 * ORDINARY_BATCH_BYTES_MAX;
+const DECOMPRESSED_BYTES_MAX: usize = 16 * ORDINARY_BATCH_BYTES_MAX;
 
 #[derive(Serialize)]
 struct List {
-    subscriptions: Vec<String>,
+    #[serde(flatten, serialize_with = "json_keys::groups")]
+    groups: Vec<String>,
     details: Vec<GroupSummary>,
 }
 
@@ -49,7 +50,8 @@ struct GroupDetails {
     lag_seconds: f64,
     /// Partitions that the lag leaves out.
     partitions_unavailable: usize,
-    positions: Vec<PartitionLag>,
+    #[serde(flatten, serialize_with = "json_keys::offsets")]
+    offsets: Vec<PartitionLag>,
     members: Vec<String>,
     readers: u32,
 }
@@ -75,7 +77,8 @@ struct PartitionLag {
 #[derive(Serialize)]
 struct ResetResult {
     name: String,
-    positions: Vec<NewOffset>,
+    #[serde(flatten, serialize_with = "json_keys::offsets")]
+    offsets: Vec<NewOffset>,
 }
 
 #[derive(Serialize)]
@@ -105,7 +108,7 @@ pub(crate) fn run(command: &GroupCommand, servers: &Servers, output: OutputForma
             check_no_readers(&mut node_client, name)?;
             node_client.call(&DeleteSubscriptionRequest { subscription: name.clone() })?;
             output.print(&GroupName { name: name.clone() }, |it| {
-                format!("deleted subscription {}\n", escape::line(&it.name))
+                format!("deleted {} {}\n", label("group", "subscription"), escape::line(&it.name))
             });
             Ok(())
         }
@@ -114,9 +117,9 @@ pub(crate) fn run(command: &GroupCommand, servers: &Servers, output: OutputForma
 
 fn list(node_client: &mut NodeClient, is_long: bool, output: OutputFormat) -> Result<()> {
     let mut list =
-        List { subscriptions: node_client.call(&ListSubscriptionsRequest {})?.names, details: Vec::new() };
+        List { groups: node_client.call(&ListSubscriptionsRequest {})?.names, details: Vec::new() };
     if !is_long {
-        output.print(&list, |list| list.subscriptions.iter().map(|name| format!("{name}\n")).collect());
+        output.print(&list, |list| list.groups.iter().map(|name| format!("{name}\n")).collect());
         return Ok(());
     }
     let topics = node_client.topics()?;
@@ -132,7 +135,7 @@ fn list(node_client: &mut NodeClient, is_long: bool, output: OutputFormat) -> Re
         ("LAG", Align::Right),
         ("TOPICS", Align::Left),
     ]);
-    for name in &list.subscriptions {
+    for name in &list.groups {
         let (committed_offsets, ReadersReply { members, readers, is_group }) =
             (committed_offsets(node_client, name)?.unwrap_or_default(), readers(node_client, name)?);
         let read = consumed_partitions(&topics, &committed_offsets, is_group);
@@ -171,13 +174,13 @@ pub(crate) fn readers(node_client: &mut NodeClient, name: &str) -> Result<Reader
 /// Rejects a change that an active consumer would overwrite. Waits briefly for a consumer that has just
 /// exited.
 fn check_no_readers(node_client: &mut NodeClient, name: &str) -> Result<()> {
-    const MOMENT: Duration = Duration::from_secs(1);
+    const EXIT_GRACE: Duration = Duration::from_secs(1);
     let began = Instant::now();
     loop {
         let reply = readers(node_client, name)?;
         match reply.members.len() as u64 + u64::from(reply.readers) {
             0 => return Ok(()),
-            _ if began.elapsed() < MOMENT => std::thread::sleep(MOMENT / 20),
+            _ if began.elapsed() < EXIT_GRACE => std::thread::sleep(EXIT_GRACE / 20),
             running => {
                 let running = units::counted(running, "reader");
                 let message = format!(
@@ -216,7 +219,11 @@ pub(crate) fn committed_offsets_or_new(
     }
 }
 
-fn known(node_client: &mut NodeClient, name: &str) -> Result<BTreeMap<RaftGroupId, CommittedPosition>> {
+/// The committed offsets of a group or subscription that must exist.
+fn existing_offsets(
+    node_client: &mut NodeClient,
+    name: &str,
+) -> Result<BTreeMap<RaftGroupId, CommittedPosition>> {
     committed_offsets(node_client, name)?.ok_or_else(|| {
         let message =
             format!("there is no group or subscription {name}; `flumen group list` shows all of them");
@@ -225,7 +232,7 @@ fn known(node_client: &mut NodeClient, name: &str) -> Result<BTreeMap<RaftGroupI
 }
 
 fn describe(node_client: &mut NodeClient, name: &str, output: OutputFormat) -> Result<()> {
-    let committed_offsets = known(node_client, name)?;
+    let committed_offsets = existing_offsets(node_client, name)?;
     let topics = node_client.topics()?;
     let ReadersReply { members, readers, is_group } = readers(node_client, name)?;
     let read = consumed_partitions(&topics, &committed_offsets, is_group);
@@ -242,16 +249,16 @@ fn describe(node_client: &mut NodeClient, name: &str, output: OutputFormat) -> R
             committed_offsets.get(&partition.group),
         )?);
     }
-    let described = GroupDetails {
+    let details = GroupDetails {
         name: name.to_owned(),
         lag_records: lags.iter().map(|lag| lag.lag_records).sum(),
         lag_seconds: lags.iter().map(|lag| lag.lag_seconds).fold(0.0, f64::max),
         partitions_unavailable: lags.iter().filter(|lag| !lag.available).count(),
-        positions: lags,
+        offsets: lags,
         members: members.iter().map(|(client, host)| format!("{client}@{host}")).collect(),
         readers,
     };
-    output.print(&described, GroupDetails::text);
+    output.print(&details, GroupDetails::text);
     Ok(())
 }
 
@@ -291,9 +298,9 @@ fn lag(
     number: u32,
     partition: &PartitionMetadata,
     state: &GroupDescription,
-    position: Option<&CommittedPosition>,
+    committed: Option<&CommittedPosition>,
 ) -> Result<PartitionLag> {
-    let offset = position.map_or(state.log_start, |position| position.offset);
+    let offset = committed.map_or(state.log_start, |committed| committed.offset);
     let (next, lag_records) = unread(offset, state.log_start, state.high_watermark);
     let waiting = if lag_records > 0 { time_of(node_client, partition, next)? } else { None };
     let age = waiting.map_or(0, |time| now().0.saturating_sub(time.0).max(0));
@@ -305,8 +312,8 @@ fn lag(
         high_watermark: state.high_watermark.0,
         lag_records,
         lag_seconds: age as f64 / 1000.0,
-        commit_time_ms: position.map(|position| position.commit_time.0),
-        metadata: position.map(|position| position.metadata.clone()).unwrap_or_default(),
+        commit_time_ms: committed.map(|committed| committed.commit_time.0),
+        metadata: committed.map(|committed| committed.metadata.clone()).unwrap_or_default(),
         available: state.error.is_none(),
     })
 }
@@ -321,7 +328,7 @@ fn time_of(
     let batches = node_client.call_shard(partition.shard, &request)?.batches;
     let mut scratch = Vec::new();
     for batch in Batches::new(&batches) {
-        for record in records::open(&batch, &mut scratch, OPENED_BYTES_MAX)? {
+        for record in records::open(&batch, &mut scratch, DECOMPRESSED_BYTES_MAX)? {
             let record = record?;
             if record.offset >= offset {
                 return Ok(Some(record.timestamp));
@@ -336,20 +343,20 @@ impl GroupDetails {
         let mut table = Table::new(&[
             ("TOPIC", Align::Left),
             ("PARTITION", Align::Right),
-            ("POSITION", Align::Right),
+            (label("OFFSET", "POSITION"), Align::Right),
             ("END", Align::Right),
             ("LAG", Align::Right),
-            ("BEHIND", Align::Right),
+            (label("LAG TIME", "BEHIND"), Align::Right),
             ("COMMITTED", Align::Left),
         ]);
-        for lag in &self.positions {
+        for lag in &self.offsets {
             table.row([
                 lag.topic.clone(),
                 lag.partition.to_string(),
                 units::if_known(lag.available || lag.commit_time_ms.is_some(), lag.offset.to_string()),
                 units::if_known(lag.available, lag.high_watermark.to_string()),
                 units::if_known(lag.available, units::count(lag.lag_records)),
-                units::if_known(lag.available, behind(lag.lag_records, lag.lag_seconds)),
+                units::if_known(lag.available, lag_time(lag.lag_records, lag.lag_seconds)),
                 lag.commit_time_ms.map_or("never".to_owned(), |ms| units::time(UnixMillis(ms))),
             ]);
         }
@@ -360,12 +367,12 @@ impl GroupDetails {
         format!(
             "{}  lag {lag}, {} behind\n{members}\n{table}",
             escape::line(&self.name),
-            known(behind(self.lag_records, self.lag_seconds))
+            known(lag_time(self.lag_records, self.lag_seconds))
         )
     }
 }
 
-fn behind(records: u64, seconds: f64) -> String {
+fn lag_time(records: u64, seconds: f64) -> String {
     if records == 0 { "0 s".to_owned() } else { units::duration(Duration::from_secs_f64(seconds)) }
 }
 
@@ -376,24 +383,26 @@ fn reset(node_client: &mut NodeClient, args: &ResetOffsets, output: OutputFormat
             vec![node_client.topic(topic)?]
         }
         None => {
-            let groups: BTreeSet<RaftGroupId> = known(node_client, &args.name)?.into_keys().collect();
+            let consumed: BTreeSet<RaftGroupId> =
+                existing_offsets(node_client, &args.name)?.into_keys().collect();
             let mut topics = node_client.topics()?;
-            topics.retain(|topic| topic.partitions.iter().any(|partition| groups.contains(&partition.group)));
+            topics
+                .retain(|topic| topic.partitions.iter().any(|partition| consumed.contains(&partition.group)));
             topics
         }
     };
-    let mut result = ResetResult { name: args.name.clone(), positions: Vec::new() };
-    let known = committed_offsets(node_client, &args.name)?.unwrap_or_default();
+    let mut result = ResetResult { name: args.name.clone(), offsets: Vec::new() };
+    let previous = committed_offsets(node_client, &args.name)?.unwrap_or_default();
     let mut committed_offsets = Vec::new();
     for topic in &topics {
         args.partition.iter().try_for_each(|number| NodeClient::partition(topic, *number).map(drop))?;
     }
-    let is_meant = |number: usize| {
-        args.partition.is_empty() || args.partition.iter().any(|meant| meant.0 as usize == number)
+    let is_selected = |number: usize| {
+        args.partition.is_empty() || args.partition.iter().any(|selected| selected.0 as usize == number)
     };
-    for (topic, number, partition) in partitions_of(&topics).filter(|(_, number, _)| is_meant(*number)) {
+    for (topic, number, partition) in partitions_of(&topics).filter(|(_, number, _)| is_selected(*number)) {
         let offset = checked_offset(node_client, topic, number, partition, args)?;
-        let before = known.get(&partition.group).map_or(Offset(0), |known| known.offset);
+        let before = previous.get(&partition.group).map_or(Offset(0), |previous| previous.offset);
         if topic.name == args.name && is_queue(topic) && offset > before {
             let message = format!(
                 "{0} is a queue, and advancing its own group's offsets deletes the skipped records; \
@@ -408,7 +417,7 @@ fn reset(node_client: &mut NodeClient, args: &ResetOffsets, output: OutputFormat
             leader_epoch: partition.leader_epoch,
             metadata: String::new(),
         });
-        result.positions.push(NewOffset {
+        result.offsets.push(NewOffset {
             topic: topic.name.clone(),
             partition: number as u32,
             offset: offset.0,
@@ -424,9 +433,12 @@ fn reset(node_client: &mut NodeClient, args: &ResetOffsets, output: OutputFormat
         })?;
     }
     output.print(&result, |result| {
-        let mut table =
-            Table::new(&[("TOPIC", Align::Left), ("PARTITION", Align::Right), ("POSITION", Align::Right)]);
-        for to in &result.positions {
+        let mut table = Table::new(&[
+            ("TOPIC", Align::Left),
+            ("PARTITION", Align::Right),
+            (label("OFFSET", "POSITION"), Align::Right),
+        ]);
+        for to in &result.offsets {
             table.row([to.topic.clone(), to.partition.to_string(), to.offset.to_string()]);
         }
         table.to_string()

@@ -12,7 +12,7 @@ use crate::cli::values::OffsetSpec;
 use crate::exit::Exit;
 use crate::logging::StallNotes;
 use crate::print::table::{Align, Table};
-use crate::print::{OutputFormat, units};
+use crate::print::{OutputFormat, json_keys, label, units};
 use flumen_client::Servers;
 use flumen_client::blocking::{Admin, Client};
 use flumen_model::node::topic::DEAD_LETTERS_BEFORE;
@@ -31,9 +31,9 @@ struct PurgeResult {
 pub(crate) fn run(command: &QueueCommand, servers: &Servers, output: OutputFormat) -> Result<Exit> {
     StallNotes::All.enable();
     match command {
-        QueueCommand::Take(args) => return worker::run(args, servers, output),
+        QueueCommand::Consume(args) => return worker::run(args, servers, output),
         QueueCommand::Stats { name } => stats(servers, name.as_deref(), output)?,
-        QueueCommand::Dead { name } => return dead(name, servers, output),
+        QueueCommand::DeadLetters { name } => return dead_letters(name, servers, output),
         QueueCommand::Redrive { name } => redrive::run(name, servers, output)?,
         QueueCommand::Purge { name } => purge(&mut NodeClient::connect(servers)?, name, output)?,
     }
@@ -50,10 +50,12 @@ pub(super) fn is_queue(topic: &TopicMetadata) -> bool {
 struct QueueStats {
     name: String,
     ready: u64,
-    lent: u64,
+    #[serde(flatten, serialize_with = "json_keys::acquired")]
+    acquired: u64,
     waiting: u64,
     dead: u64,
-    oldest_ms: Option<i64>,
+    #[serde(flatten, serialize_with = "json_keys::oldest_age_ms")]
+    oldest_age_ms: Option<i64>,
     /// Why the counts are unknown.
     #[serde(skip)]
     error: Option<Error>,
@@ -100,18 +102,23 @@ fn queue_stats(admin: &mut Admin, topic: &TopicMetadata, now: UnixMillis) -> Res
     Ok(QueueStats {
         name: topic.name.clone(),
         ready: sum(|queue| queue.ready),
-        lent: sum(|queue| queue.lent),
+        acquired: sum(|queue| queue.lent),
         waiting: sum(|queue| queue.waiting),
         dead: sum(|queue| queue.dead),
-        oldest_ms: since.map(|since| (now.0 - since.0).max(0)),
+        oldest_age_ms: since.map(|since| (now.0 - since.0).max(0)),
         error,
     })
 }
 
 fn table(stats: &QueueStatsList) -> String {
     let right = Align::Right;
-    let columns =
-        [("queue", Align::Left), ("ready", right), ("lent", right), ("waiting", right), ("dead", right)];
+    let columns = [
+        ("queue", Align::Left),
+        ("ready", right),
+        (label("acquired", "lent"), right),
+        ("waiting", right),
+        ("dead", right),
+    ];
     let mut table = Table::new(&[&columns[..], &[("oldest", right)]].concat());
     for queue in &stats.queues {
         if queue.error.is_some() {
@@ -120,16 +127,16 @@ fn table(stats: &QueueStatsList) -> String {
             }));
             continue;
         }
-        let oldest = queue.oldest_ms.map(|age| units::duration(Duration::from_millis(age as u64)));
-        let counts = [queue.ready, queue.lent, queue.waiting, queue.dead].map(units::count);
-        let [ready, lent, waiting, dead] = counts;
-        table.row([queue.name.clone(), ready, lent, waiting, dead, oldest.unwrap_or_default()]);
+        let oldest = queue.oldest_age_ms.map(|age| units::duration(Duration::from_millis(age as u64)));
+        let counts = [queue.ready, queue.acquired, queue.waiting, queue.dead].map(units::count);
+        let [ready, acquired, waiting, dead] = counts;
+        table.row([queue.name.clone(), ready, acquired, waiting, dead, oldest.unwrap_or_default()]);
     }
     table.to_string()
 }
 
 /// Prints the dead-letter records, which are stored in an ordinary topic.
-fn dead(name: &str, servers: &Servers, output: OutputFormat) -> Result<Exit> {
+fn dead_letters(name: &str, servers: &Servers, output: OutputFormat) -> Result<Exit> {
     let topic = format!("{DEAD_LETTERS_BEFORE}{name}");
     let mut node_client = NodeClient::connect(servers)?;
     let is_known = node_client.topics()?.iter().any(|known| known.name == topic);

@@ -3,7 +3,7 @@
 
 use super::node_client::{call_once, settings};
 use crate::print::table::{Align, Table};
-use crate::print::{self, OutputFormat, units};
+use crate::print::{self, OutputFormat, json_keys, label, units};
 use flumen_client::{Servers, Settings};
 use flumen_model::cluster::Loss;
 use flumen_model::{Kind, NodeId, RaftGroupId, Result};
@@ -21,9 +21,12 @@ struct Recovery {
 
 #[derive(Serialize)]
 struct Row {
-    what: String,
-    kept_by: Option<u32>,
-    may_lose: String,
+    #[serde(flatten, serialize_with = "json_keys::description")]
+    description: String,
+    #[serde(flatten, serialize_with = "json_keys::surviving_node")]
+    surviving_node: Option<u32>,
+    #[serde(flatten, serialize_with = "json_keys::possible_loss")]
+    possible_loss: String,
     /// Whether records are known to be lost. Otherwise a replica survives with every record that it knows of,
     /// and may have missed none.
     certain: bool,
@@ -72,13 +75,13 @@ fn request_recovery(servers: &Servers, lost: &[NodeId], is_confirmed: bool) -> R
 impl Row {
     fn of(loss: &Loss) -> Row {
         let (partition, end) = (format!("{}/{}", loss.topic, loss.partition), loss.end);
-        let (what, may_lose) = match (loss.group, loss.keeper, loss.records_missing) {
+        let (description, possible_loss) = match (loss.group, loss.keeper, loss.records_missing) {
             (RaftGroupId::METADATA, ..) => {
-                ("metadata".to_owned(), "the latest changes to topics and nodes".to_owned())
+                ("metadata".to_owned(), "the last changes of topics and nodes".to_owned())
             }
             (RaftGroupId::POSITIONS, ..) => (
                 "offsets of groups".to_owned(),
-                "the latest commits: consumers read some records again".to_owned(),
+                "the last commits: consumers read some records again".to_owned(),
             ),
             (_, None, _) => (partition, "all records: it restarts empty".to_owned()),
             (.., 0) => (partition, format!("records from offset {end} on, if there were any")),
@@ -91,7 +94,7 @@ impl Row {
             ),
         };
         let certain = loss.keeper.is_none() || loss.records_missing > 0;
-        Row { what, kept_by: loss.keeper.map(|node| node.0), may_lose, certain }
+        Row { description, surviving_node: loss.keeper.map(|node| node.0), possible_loss, certain }
     }
 }
 
@@ -115,9 +118,17 @@ impl Recovery {
 }
 
 fn table_of(heading: &'static str, rows: &[&Row]) -> String {
-    let mut table = Table::new(&[("WHAT", Align::Left), ("KEPT BY", Align::Right), (heading, Align::Left)]);
-    for Row { what, kept_by, may_lose, .. } in rows {
-        table.row([what.clone(), kept_by.map_or("-".to_owned(), |node| node.to_string()), may_lose.clone()]);
+    let mut table = Table::new(&[
+        (label("PARTITION", "WHAT"), Align::Left),
+        (label("SURVIVOR", "KEPT BY"), Align::Right),
+        (heading, Align::Left),
+    ]);
+    for Row { description, surviving_node, possible_loss, .. } in rows {
+        table.row([
+            description.clone(),
+            surviving_node.map_or("-".to_owned(), |node| node.to_string()),
+            possible_loss.clone(),
+        ]);
     }
     table.to_string()
 }

@@ -4,7 +4,7 @@ use super::cluster::findings;
 use super::node_client::NodeClient;
 use crate::health::{snapshot, warnings};
 use crate::print::table::{Align, Table};
-use crate::print::{OutputFormat, units};
+use crate::print::{OutputFormat, json_keys, label, units};
 use flumen_client::Servers;
 use flumen_model::{Code, Error, Result, ShardId};
 use flumen_wire::StatusRequest;
@@ -15,7 +15,8 @@ use serde_json::Value;
 struct Status {
     server: String,
     /// The id of the cluster, or of a standalone node.
-    node: String,
+    #[serde(flatten, serialize_with = "json_keys::cluster_id")]
+    cluster_id: String,
     /// `None` if the node's release does not report it.
     node_id: Option<u64>,
     version: String,
@@ -31,10 +32,11 @@ struct Status {
 pub(crate) fn run(servers: &Servers, output: OutputFormat) -> Result<()> {
     let mut node_client = NodeClient::connect(servers)?;
     let topics = node_client.topics()?;
-    let shards = of_shards(&mut node_client)?;
+    let mut shards = of_shards(&mut node_client)?;
+    shards.iter_mut().for_each(json_keys::add_to_shard_status);
     let status = Status {
         server: node_client.server().to_owned(),
-        node: node_client.hello().node.to_string(),
+        cluster_id: node_client.hello().node.to_string(),
         node_id: snapshot::node_id(&shards),
         version: node_client.hello().server_version.clone(),
         topics: topics.len(),
@@ -98,11 +100,11 @@ impl Status {
         let mut table = Table::new(&[
             ("SHARD", Align::Right),
             ("PARTITIONS", Align::Right),
-            ("JOURNAL TURNS", Align::Right),
+            (label("JOURNAL WRAPS", "JOURNAL TURNS"), Align::Right),
             ("FREE FILES", Align::Right),
             ("WRITES", Align::Right),
             ("WRITTEN", Align::Right),
-            ("SPREAD", Align::Right),
+            (label("FLUSHED", "SPREAD"), Align::Right),
             ("CACHED", Align::Right),
             ("DISK", Align::Left),
         ]);
@@ -121,10 +123,10 @@ impl Status {
             ]);
         }
         let name = match snapshot::view(&self.shards).is_null() {
-            true => self.node.clone(),
+            true => self.cluster_id.clone(),
             false => {
                 let id = self.node_id.map_or(units::UNKNOWN.to_owned(), |id| id.to_string());
-                format!("{id} of cluster {}", self.node)
+                format!("{id} of cluster {}", self.cluster_id)
             }
         };
         format!(

@@ -5,7 +5,7 @@ use super::node_client::{self, NodeClient};
 use crate::cli::topic::{AlterTopic, CreateTopic, DeleteTopics, TopicCommand, TrimTopic};
 use crate::cli::values::pattern;
 use crate::print::table::{Align, Table};
-use crate::print::{self, OutputFormat, units};
+use crate::print::{self, OutputFormat, json_keys, label, units};
 use flumen_client::Servers;
 use flumen_model::cluster::Order;
 use flumen_model::node::limits::{FUTURE_TIMESTAMP_MS, Limits};
@@ -16,7 +16,7 @@ use flumen_wire::{
     GrowTopicRequest, ListOffsetsRequest, OffsetOf, PartitionMetadata, PartitionReplicas, ReplicasRequest,
     TopicMetadata, TrimRequest,
 };
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 /// A row of `flumen topic list`.
 #[derive(Serialize)]
@@ -26,7 +26,8 @@ struct TopicSummary {
     partitions: usize,
     records: u64,
     bytes: u64,
-    state: &'static str,
+    #[serde(flatten)]
+    health: Health,
     /// Partitions that `records` and `bytes` leave out.
     partitions_unavailable: usize,
 }
@@ -57,20 +58,23 @@ struct Setting {
 #[derive(Serialize)]
 struct Partition {
     partition: u32,
-    group: u64,
+    #[serde(flatten, serialize_with = "json_keys::raft_group")]
+    raft_group: u64,
     shard: u16,
     leader_epoch: u32,
     log_start: u64,
     high_watermark: u64,
     records: u64,
     bytes: u64,
-    state: &'static str,
-    damaged_from: Option<u64>,
+    #[serde(flatten)]
+    health: Health,
+    #[serde(flatten, serialize_with = "json_keys::corrupt_from")]
+    corrupt_from: Option<u64>,
     /// The first record whose timestamp is more than an hour ahead of this machine's clock.
     future_offset: Option<u64>,
     future_timestamp_ms: Option<i64>,
     #[serde(flatten)]
-    placed: Option<Placement>,
+    placement: Option<Placement>,
 }
 
 /// The leader and replicas of a partition in a cluster. Each replica is a node and a shard.
@@ -78,32 +82,33 @@ struct Partition {
 struct Placement {
     leader: Option<u32>,
     replicas: Vec<(u32, u16)>,
-    moving_from: Vec<(u32, u16)>,
+    #[serde(flatten, serialize_with = "json_keys::reassigning_from")]
+    reassigning_from: Vec<(u32, u16)>,
 }
 
 impl Placement {
     fn of(reply: &PartitionReplicas) -> Placement {
         let numbers =
-            |places: &[(NodeId, ShardId)]| places.iter().map(|(node, shard)| (node.0, shard.0)).collect();
+            |replicas: &[(NodeId, ShardId)]| replicas.iter().map(|(node, shard)| (node.0, shard.0)).collect();
         Placement {
             leader: reply.leader.map(|node| node.0),
             replicas: numbers(&reply.wanted),
-            moving_from: numbers(&reply.before),
+            reassigning_from: numbers(&reply.before),
         }
     }
 
     fn text(&self) -> String {
-        let list = |places: &[(u32, u16)]| {
-            places.iter().map(|(node, shard)| format!("{node}:{shard}")).collect::<Vec<_>>().join(",")
+        let list = |replicas: &[(u32, u16)]| {
+            replicas.iter().map(|(node, shard)| format!("{node}:{shard}")).collect::<Vec<_>>().join(",")
         };
-        let from = if self.moving_from.is_empty() {
+        let from = if self.reassigning_from.is_empty() {
             String::new()
         } else {
-            format!(", moving from {}", list(&self.moving_from))
+            format!(", {} from {}", label("reassigning", "moving"), list(&self.reassigning_from))
         };
         format!(
             ", led by {} on {}{from}",
-            self.leader.map_or("nobody".to_owned(), |node| node.to_string()),
+            self.leader.map_or(label("no node", "nobody").to_owned(), |node| node.to_string()),
             list(&self.replicas)
         )
     }
@@ -168,11 +173,11 @@ fn delete(node_client: &mut NodeClient, args: &DeleteTopics, output: OutputForma
         }
     }
     let mut done = List { topics: Vec::new() };
-    let ended = topics.into_iter().try_for_each(|topic| {
+    let result = topics.into_iter().try_for_each(|topic| {
         node_client.call(&DeleteTopicRequest { name: topic.name.clone() }).map(|_| done.topics.push(topic))
     });
     output.print(&done, |done| done.topics.iter().map(deleted).collect());
-    ended
+    result
 }
 
 fn create(node_client: &mut NodeClient, args: &CreateTopic, output: OutputFormat) -> Result<()> {
@@ -187,7 +192,7 @@ fn create(node_client: &mut NodeClient, args: &CreateTopic, output: OutputFormat
         None => node_client.call_if_supported(&CreateTopicRequest { partitions: 0, ..request.clone() })?,
     };
     let (id, partitions) = match by_default {
-        Some(made) => (made.id.to_string(), node_client.topic(&args.name)?.partitions.len() as u32),
+        Some(reply) => (reply.id.to_string(), node_client.topic(&args.name)?.partitions.len() as u32),
         None => (node_client.call(&request)?.id.to_string(), request.partitions),
     };
     let created = CreateResult { name: args.name.clone(), id, partitions };
@@ -241,11 +246,11 @@ fn list(node_client: &mut NodeClient, output: OutputFormat) -> Result<()> {
             partitions: topic.partitions.len(),
             records: states.iter().map(|state| records(state)).sum(),
             bytes: states.iter().map(|state| state.bytes).sum(),
-            state: states
+            health: states
                 .iter()
-                .map(|state| self::state(state))
-                .find(|state| *state != HEALTHY)
-                .unwrap_or(HEALTHY),
+                .map(|state| Health::of(state))
+                .find(|health| *health != Health::Healthy)
+                .unwrap_or(Health::Healthy),
             partitions_unavailable: topic.partitions.len()
                 - states.iter().filter(|state| state.error.is_none()).count(),
         }
@@ -268,7 +273,7 @@ fn list(node_client: &mut NodeClient, output: OutputFormat) -> Result<()> {
                     units::record_count(topic.records, topic.bytes),
                 ),
                 units::if_known(topic.partitions_unavailable == 0, units::bytes(topic.bytes)),
-                topic.state.to_owned(),
+                topic.health.text().to_owned(),
             ]);
         }
         table.to_string()
@@ -293,14 +298,14 @@ fn describe(node_client: &mut NodeClient, name: Option<&String>, output: OutputF
 
 fn details(node_client: &mut NodeClient, topic: &TopicMetadata) -> Result<TopicDetails> {
     let states = node_client.describe(&topic.partitions)?;
-    let placed = node_client
+    let placement = node_client
         .call_if_supported(&ReplicasRequest { topic: topic.name.clone() })?
         .map(|reply| reply.partitions)
         .unwrap_or_default();
     let mut partitions = Vec::with_capacity(topic.partitions.len());
     for (number, partition) in topic.partitions.iter().enumerate() {
         let mut shown = Partition::of(number as u32, partition, states.get(&partition.group));
-        shown.placed = placed.get(number).map(Placement::of);
+        shown.placement = placement.get(number).map(Placement::of);
         if shown.records > 0 {
             let of = OffsetOf::Time(UnixMillis(node_client::now().0 + FUTURE_TIMESTAMP_MS));
             // A partition that cannot be searched, such as a corrupt one, is still described.
@@ -346,16 +351,48 @@ fn settings(set: &[(String, String)]) -> Vec<Setting> {
     defaults.filter_map(setting).collect()
 }
 
-const HEALTHY: &str = "healthy";
-const UNAVAILABLE: &str = "unavailable";
+/// The health of a partition, or of a topic's first partition that is not healthy.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Health {
+    Healthy,
+    Corrupt,
+    /// Its disk is full.
+    Full,
+    /// Its shard reported an error.
+    Unavailable,
+}
 
-/// A partition's state in one word; `unavailable` if its shard reported an error.
-pub(crate) fn state(description: &GroupDescription) -> &'static str {
-    match (description.error, description.state) {
-        (Some(_), _) => UNAVAILABLE,
-        (None, GroupState::Healthy) => HEALTHY,
-        (None, GroupState::Damaged) => "damaged",
-        (None, GroupState::Full) => "full",
+impl Health {
+    fn of(description: &GroupDescription) -> Health {
+        match (description.error, description.state) {
+            (Some(_), _) => Health::Unavailable,
+            (None, GroupState::Healthy) => Health::Healthy,
+            (None, GroupState::Damaged) => Health::Corrupt,
+            (None, GroupState::Full) => Health::Full,
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Health::Healthy => "healthy",
+            Health::Corrupt => "corrupt",
+            Health::Full => "full",
+            Health::Unavailable => "unavailable",
+        }
+    }
+
+    fn released_name(self) -> &'static str {
+        if self == Health::Corrupt { "damaged" } else { self.name() }
+    }
+
+    fn text(self) -> &'static str {
+        label(self.name(), self.released_name())
+    }
+}
+
+impl Serialize for Health {
+    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+        serializer.collect_map([("state", self.released_name()), ("health", self.name())])
     }
 }
 
@@ -367,18 +404,18 @@ impl Partition {
     fn of(number: u32, partition: &PartitionMetadata, state: Option<&GroupDescription>) -> Partition {
         Partition {
             partition: number,
-            group: partition.group.0,
+            raft_group: partition.group.0,
             shard: partition.shard.0,
             leader_epoch: state.map_or(partition.leader_epoch, |state| state.leader_epoch),
             log_start: state.map_or(0, |state| state.log_start.0),
             high_watermark: state.map_or(0, |state| state.high_watermark.0),
             records: state.map_or(0, records),
             bytes: state.map_or(0, |state| state.bytes),
-            state: state.map_or(UNAVAILABLE, self::state),
-            damaged_from: state.and_then(|state| state.damaged_from).map(|offset| offset.0),
+            health: state.map_or(Health::Unavailable, Health::of),
+            corrupt_from: state.and_then(|state| state.damaged_from).map(|offset| offset.0),
             future_offset: None,
             future_timestamp_ms: None,
-            placed: None,
+            placement: None,
         }
     }
 }
@@ -403,7 +440,7 @@ impl TopicDetails {
         let mut partitions = Table::new(&[
             ("PARTITION", Align::Right),
             ("SHARD", Align::Right),
-            ("GROUP", Align::Right),
+            (label("RAFT GROUP", "GROUP"), Align::Right),
             ("LOG START", Align::Right),
             ("END", Align::Right),
             ("RECORDS", Align::Right),
@@ -411,20 +448,20 @@ impl TopicDetails {
             ("STATE", Align::Left),
         ]);
         for partition in &self.partitions {
-            let known = |text| units::if_known(partition.state != UNAVAILABLE, text);
+            let known = |text| units::if_known(partition.health != Health::Unavailable, text);
             partitions.row([
                 partition.partition.to_string(),
                 partition.shard.to_string(),
-                partition.group.to_string(),
+                partition.raft_group.to_string(),
                 known(partition.log_start.to_string()),
                 known(partition.high_watermark.to_string()),
                 known(units::record_count(partition.records, partition.bytes)),
                 known(units::bytes(partition.bytes)),
-                match partition.damaged_from {
-                    Some(offset) => format!("damaged from offset {offset}"),
+                match partition.corrupt_from {
+                    Some(offset) => format!("{} from offset {offset}", Health::Corrupt.text()),
                     None => {
-                        partition.state.to_owned()
-                            + &partition.placed.as_ref().map(Placement::text).unwrap_or_default()
+                        partition.health.text().to_owned()
+                            + &partition.placement.as_ref().map(Placement::text).unwrap_or_default()
                     }
                 },
             ]);
@@ -452,6 +489,14 @@ impl TopicDetails {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_corrupt_partition_keeps_its_released_state_in_json() {
+        assert_eq!(
+            serde_json::to_string(&Health::Corrupt).unwrap(),
+            r#"{"state":"damaged","health":"corrupt"}"#
+        );
+    }
 
     #[test]
     fn a_value_that_is_no_longer_accepted_is_shown_as_the_node_reports_it() {

@@ -123,16 +123,16 @@ impl Config {
             let ip = host.parse();
             ip.is_ok_and(|ip| self.peer == Some(SocketAddr::new(ip, *port)))
         };
-        let found = || self.form.iter().find(|(_, at)| is_here(at)).map(|(number, _)| *number);
+        let found = || self.initial_cluster.iter().find(|(_, at)| is_here(at)).map(|(number, _)| *number);
         self.node
             .or_else(found)
-            .filter(|number| self.form.is_empty() || self.form.contains_key(number))
+            .filter(|number| self.initial_cluster.is_empty() || self.initial_cluster.contains_key(number))
             .map(NodeId)
     }
 
     /// The constraints on the cluster settings: for each, whether it holds and the error message if not.
     pub(super) fn cluster_rules(&self) -> [(bool, String); 9] {
-        let (is_cluster, has_initial_cluster) = (self.peer.is_some(), !self.form.is_empty());
+        let (is_cluster, has_initial_cluster) = (self.peer.is_some(), !self.initial_cluster.is_empty());
         let peer = AddressOrOff::literal(&self.peer);
         [
             (
@@ -165,7 +165,7 @@ impl Config {
             ),
             (
                 self.limits.catch_up_bytes_per_second >= 1024,
-                "limits.fill_bytes_per_second must be at least 1 KiB".to_owned(),
+                "limits.catch_up_bytes_per_second must be at least 1 KiB".to_owned(),
             ),
             (
                 !has_initial_cluster || self.number().is_some(),

@@ -46,13 +46,13 @@ fn lookalike_character(text: &str, at: usize) -> Option<String> {
 
 /// Parses the text of a file. `file` is its name, for error messages.
 pub(super) fn entries(file: &str, text: &str) -> Result<Vec<Entry>> {
-    let wrong = |message: String| Error::new(Code::InvalidSetting, format!("{file}: {message}"));
+    let invalid = |message: String| Error::new(Code::InvalidSetting, format!("{file}: {message}"));
     let table = DeTable::parse(text).map_err(|error| {
         let hidden = error.span().and_then(|span| lookalike_character(text, span.start));
-        wrong(hidden.unwrap_or_else(|| error.to_string().trim_end().to_owned()))
+        invalid(hidden.unwrap_or_else(|| error.to_string().trim_end().to_owned()))
     })?;
     let mut entries = Vec::new();
-    flatten(text, "", table.get_ref(), &mut entries).map_err(wrong)?;
+    flatten(text, "", table.get_ref(), &mut entries).map_err(invalid)?;
     entries.sort_by_key(|entry| entry.line);
     Ok(entries)
 }

@@ -8,10 +8,23 @@ use super::units::{
     Filter, Micros, OneOf, PathOrAuto, Shards, Size, Switch, ValueType,
 };
 use crate::config::Config;
-use flumen_model::node::topic::{SETTINGS, Setting};
+use flumen_model::node::topic::{SETTINGS, Setting, SettingType};
 
 /// Topic settings that are left out of `[topic]` because a node-level key already sets their default.
 const NODE_LEVEL_TOPIC_SETTINGS: [&str; 2] = ["segment.bytes", "max.message.bytes"];
+
+/// Keys that release 0.1.1 knew under another name: the documented name, and the released one, which keeps working.
+const RENAMED: [(&str, &str); 9] = [
+    ("io_backend", "host"),
+    ("initial_cluster", "form"),
+    ("catch_up_bytes_per_second", "fill_bytes_per_second"),
+    ("journal_bypass_bytes_min", "write_once_bytes_min"),
+    ("recycled_segments_bytes_max", "spare_bytes_max"),
+    ("reassignment_bytes_max", "moving_bytes_max"),
+    ("scrub_interval_ms", "scrub_every_ms"),
+    ("group_initial_rebalance_delay_ms", "group_first_delay_ms"),
+    ("consumer_groups_max", "subscriptions_max"),
+];
 
 /// A configuration key.
 pub(crate) struct Key {
@@ -34,7 +47,21 @@ enum Storage {
 impl Key {
     /// The dotted key, such as `limits.connections_max`.
     pub(crate) fn path(&self) -> String {
-        if self.table.is_empty() { self.name.to_owned() } else { format!("{}.{}", self.table, self.name) }
+        self.path_of(self.name)
+    }
+
+    /// The name that release 0.1.1 had for this key, if it differs.
+    pub(crate) fn former_name(&self) -> Option<&'static str> {
+        RENAMED.iter().find(|(name, _)| *name == self.name).map(|(_, former)| *former)
+    }
+
+    /// The dotted key as release 0.1.1 had it.
+    pub(crate) fn released_path(&self) -> String {
+        self.path_of(self.former_name().unwrap_or(self.name))
+    }
+
+    fn path_of(&self, name: &str) -> String {
+        if self.table.is_empty() { name.to_owned() } else { format!("{}.{name}", self.table) }
     }
 
     /// Parses and stores a value. The error describes the expected form.
@@ -139,7 +166,7 @@ fn node() -> Vec<Key> {
         key!("" "peer", AddressOrOff, peer,
             "Listen address for the other nodes of a cluster, such as \"10.0.0.1:9300\". off runs a \
              standalone node. Peer traffic is not encrypted, so keep it on a trusted network."),
-        key!("" "form", InitialCluster, form,
+        key!("" "initial_cluster", InitialCluster, initial_cluster,
             "The ids and peer addresses of the three initial cluster members, such as \
              \"1=node1:9300,2=node2:9300,3=node3:9300\". Use the same value on all three, at every \
              start. Their data directories belong to the cluster from then on."),
@@ -192,7 +219,7 @@ fn machine() -> Vec<Key> {
             "How long an idle core spins before it sleeps. Spinning avoids 10 to 40 us of wake-up \
              latency and costs power. At most 100, because a core that keeps spinning starves the \
              kernel work that completes its writes."),
-        key!("" "host", OneOf, host,
+        key!("" "io_backend", OneOf, io_backend,
             "The I/O backend for disk and network. ring is Flumen's own io_uring backend, for Linux \
              5.19 and newer; glommio supports older kernels; plain works where io_uring is not allowed, \
              as in most containers. auto picks the first of these that can run."),
@@ -205,8 +232,9 @@ fn machine() -> Vec<Key> {
              data directory."),
         key!("" "journal_bytes", Size, limits.journal_bytes,
             "Size of each shard's journal (write-ahead log), which is preallocated at the first start. \
-             Recovery time grows with it, by about a second per GiB. If unset, all journals together \
-             use at most a quarter of the free disk space, and at most 4 GiB when shards is auto."),
+             Recovery reads up to three times this much per shard, however much is stored, so a larger \
+             journal means fewer checkpoints and a slower restart. If unset, all journals together use \
+             at most a quarter of the free disk space, and at most 4 GiB when shards is auto."),
         key!("" "cache_bytes", Size, limits.cache_bytes,
             "Size of each shard's cache of recent records, which serves consumers near the end of the \
              log. If unset, all caches together use at most a quarter of the memory."),
@@ -231,19 +259,20 @@ fn topic() -> impl Iterator<Item = Key> {
     SETTINGS.iter().filter(here).map(|setting| Key {
         table: "topic",
         name: setting.key,
-        kind: topic_kind(setting.key),
+        kind: topic_kind(setting),
         meaning: setting.about,
         storage: Storage::Topic(setting),
     })
 }
 
-fn topic_kind(key: &str) -> &'static str {
-    if key.ends_with(".ms") {
-        "duration or milliseconds"
-    } else if key.ends_with(".bytes") {
-        "size or bytes"
-    } else {
-        "word"
+/// The value type of a topic setting, as shown to users.
+pub(super) fn topic_kind(setting: &Setting) -> &'static str {
+    match setting.setting_type() {
+        _ if setting.key.ends_with(".ms") => "duration or milliseconds",
+        _ if setting.key.ends_with(".bytes") => "size or bytes",
+        SettingType::Int | SettingType::Long | SettingType::Double => "number",
+        SettingType::Boolean => "true or false",
+        SettingType::String | SettingType::List => "word",
     }
 }
 
@@ -257,9 +286,9 @@ fn limits() -> Vec<Key> {
         key!("limits" "requests_in_flight_per_connection_max", Count, limits.requests_in_flight_per_connection_max,
             "Maximum number of in-flight requests per connection. At the limit, the node stops reading \
              from the connection."),
-        key!("limits" "subscriptions_max", Count, limits.consumer_groups_max,
-            "Maximum number of named subscriptions on the node."),
-        key!("limits" "group_first_delay_ms", Duration, limits.group_initial_rebalance_delay_ms,
+        key!("limits" "consumer_groups_max", Count, limits.consumer_groups_max,
+            "Maximum number of consumer groups and named subscriptions."),
+        key!("limits" "group_initial_rebalance_delay_ms", Duration, limits.group_initial_rebalance_delay_ms,
             "How long an empty consumer group waits for more members before its first rebalance \
              (Kafka's group.initial.rebalance.delay.ms)."),
         key!("limits" "group_session_ms_min", Duration, limits.group_session_ms_min,
@@ -275,21 +304,21 @@ fn limits() -> Vec<Key> {
             "Time-based retention keeps a record for this long after it was appended, or for \
              retention.ms if that is shorter, so that consumers can read records with old timestamps. A \
              restart starts the period again. Size-based retention is not delayed."),
-        key!("limits" "write_once_bytes_min", Size, limits.journal_bypass_bytes_min,
+        key!("limits" "journal_bypass_bytes_min", Size, limits.journal_bypass_bytes_min,
             "Batches for one partition that arrive together and total at least this size bypass the \
              journal and are written directly to their segment. That halves the bytes written, and adds \
              one flush before the acknowledgement. 0 disables the bypass; a new data directory then \
              uses the original on-disk format."),
-        key!("limits" "spare_bytes_max", Size, limits.recycled_segments_bytes_max,
+        key!("limits" "recycled_segments_bytes_max", Size, limits.recycled_segments_bytes_max,
             "Maximum size of the expired segment files that a shard keeps for 20 seconds, to reuse for \
              batches that bypass the journal. None are kept while disk space is low."),
-        key!("limits" "fill_bytes_per_second", Size, limits.catch_up_bytes_per_second,
+        key!("limits" "catch_up_bytes_per_second", Size, limits.catch_up_bytes_per_second,
             "Per-shard rate limit for replica catch-up after a reassignment or an outage. A higher \
              limit shortens recovery and raises produce latency."),
-        key!("limits" "moving_bytes_max", Size, limits.reassignment_bytes_max,
+        key!("limits" "reassignment_bytes_max", Size, limits.reassignment_bytes_max,
             "The controller starts no further reassignment to a node while the running ones have this \
              much left to copy to it."),
-        key!("limits" "scrub_every_ms", Duration, limits.scrub_interval_ms,
+        key!("limits" "scrub_interval_ms", Duration, limits.scrub_interval_ms,
             "How often a node in a cluster scrubs its data: it reads everything, at 4 MiB/s per shard, \
              and repairs corrupt data from other replicas. 0 disables scrubbing."),
         key!("limits" "producers_per_partition_max", Count, limits.producers_per_partition_max,

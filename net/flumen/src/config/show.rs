@@ -9,14 +9,27 @@ use std::fmt::Write as _;
 /// Maximum line length of the sample file.
 const COLUMNS: usize = 100;
 
+/// Which name is printed for a key that has two.
+#[derive(Clone, Copy)]
+pub(crate) enum KeyNames {
+    /// For a terminal.
+    Documented,
+    /// For a pipe: scripts match on these names, and release 0.1.1 can read them.
+    Released,
+}
+
 /// The output of `flumen config`: a TOML file with every key, and a comment with each value's source and
 /// description.
-pub(crate) fn effective_text(loaded: &LoadedConfig) -> String {
+pub(crate) fn effective_text(loaded: &LoadedConfig, names: KeyNames) -> String {
     let keys = keys();
     let rows: Vec<(String, String, &Key)> = keys
         .iter()
         .map(|key| {
-            let value = format!("{} = {}", key.name, key.literal(&loaded.config));
+            let name = match names {
+                KeyNames::Documented => key.name,
+                KeyNames::Released => key.former_name().unwrap_or(key.name),
+            };
+            let value = format!("{name} = {}", key.literal(&loaded.config));
             (value, source_name(&loaded.source(&key.path())), key)
         })
         .collect();
@@ -52,7 +65,10 @@ pub(crate) fn differences(before: &Config, now: &Config) -> String {
 /// One key of `flumen --json config`.
 #[derive(Serialize)]
 struct Row<'a> {
+    /// The released name.
     key: String,
+    /// The documented name.
+    name: String,
     value: serde_json::Value,
     source: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -74,7 +90,8 @@ pub(crate) fn effective_json(loaded: &LoadedConfig) -> String {
         .map(|key| {
             let source = loaded.source(&key.path());
             Row {
-                key: key.path(),
+                key: key.released_path(),
+                name: key.path(),
                 value: json(&key.literal(&loaded.config)),
                 source: match source {
                     Source::Default => "default",
@@ -106,9 +123,10 @@ fn json(literal: &str) -> serde_json::Value {
 pub(crate) fn sample() -> String {
     let defaults = Config::default();
     let mut out = String::from(
-        "# The configuration of a Flumen node. Every key is here, switched off, with its default; take the # away\n\
-         # to change one. Flags of `flumen start` stand above this file. Sizes take B, KiB, MiB, GiB, TiB; durations\n\
-         # take ms, s, m, h, d, w. `flumen config --config FILE` prints what holds, where it comes from, and why.\n",
+        "# The configuration of a Flumen node. Every key is listed with its default, commented out; uncomment\n\
+         # a key to change it. Flags of `flumen start` override this file. Sizes take B, KiB, MiB, GiB and TiB;\n\
+         # durations take ms, s, m, h, d and w. `flumen config --config FILE` prints the effective values\n\
+         # and their sources.\n",
     );
     let mut table = "";
     for key in keys() {
@@ -129,7 +147,8 @@ pub(crate) fn sample() -> String {
         for line in wrapped(key.meaning, COLUMNS - 2) {
             let _ = writeln!(out, "# {line}");
         }
-        let _ = writeln!(out, "# Type: {}.", key.kind);
+        let former = key.former_name().map(|name| format!(" Also accepted as {name}.")).unwrap_or_default();
+        let _ = writeln!(out, "# Type: {}.{former}", key.kind);
         let _ = writeln!(out, "#{} = {}", key.name, key.literal(&defaults));
     }
     out

@@ -2,6 +2,7 @@
 
 use super::units::{Size, ValueType};
 use super::*;
+use crate::golden;
 use flumen_model::NodeId;
 use proptest::prelude::*;
 
@@ -21,7 +22,7 @@ fn flag(path: &str, text: &str) -> Override {
 
 /// The output of `flumen config` without sources and descriptions.
 fn values(loaded: &LoadedConfig) -> String {
-    let text = effective_text(loaded);
+    let text = effective_text(loaded, KeyNames::Released);
     let lines: Vec<&str> =
         text.lines().map(|line| line.split("  #").next().unwrap_or(line).trim_end()).collect();
     lines.join("\n")
@@ -29,7 +30,7 @@ fn values(loaded: &LoadedConfig) -> String {
 
 /// The non-default values with their sources.
 fn changed(loaded: &LoadedConfig) -> String {
-    let text = effective_text(loaded);
+    let text = effective_text(loaded, KeyNames::Released);
     let of_line = |line: &str| {
         let (value, rest) = line.split_once('#')?;
         let source = rest.trim().split("  ").next()?;
@@ -47,9 +48,7 @@ fn an_empty_file_is_the_defaults() {
 
 #[test]
 fn the_defaults_match_the_golden_file() {
-    let wanted = include_str!("golden_defaults.toml");
-    let now = values(&LoadedConfig::default());
-    assert!(wanted.trim_end() == now, "the defaults now print as:\n{now}");
+    golden::assert_current("src/config/golden_defaults.toml", &(values(&LoadedConfig::default()) + "\n"));
 }
 
 #[test]
@@ -67,7 +66,7 @@ fn the_printed_configuration_parses_back_to_the_same_values() {
         batch_bytes_max = 3_000_000
     "#;
     let loaded = read(text).unwrap();
-    let again = read(&effective_text(&loaded)).unwrap();
+    let again = read(&effective_text(&loaded, KeyNames::Released)).unwrap();
     // Values that were defaults are now set explicitly, to the same values.
     assert_eq!(values(&loaded), values(&again));
     assert!(again.config.is_set("spin_us") && !loaded.config.is_set("spin_us"));
@@ -291,8 +290,7 @@ fn the_sample_gives_the_defaults_both_commented_out_and_uncommented() {
 
 #[test]
 fn the_packaged_sample_file_is_current() {
-    let shipped = include_str!("../../../../systemd/flumen.toml");
-    assert!(shipped == sample(), "write it again: flumen config --sample > systemd/flumen.toml");
+    golden::assert_current("../../systemd/flumen.toml", &sample());
 }
 
 #[test]
@@ -377,5 +375,39 @@ fn invalid_cluster_settings_are_refused_with_the_remedy() {
     ] {
         let message = refused(&text);
         assert!(message.contains(wanted), "{text}\n{message}");
+    }
+}
+
+#[test]
+fn a_renamed_key_works_under_both_names_and_a_file_may_use_only_one() {
+    let members = "\"1=127.0.0.1:1,2=b:1,3=c:1\"";
+    for (name, former, value) in [
+        ("io_backend", "host", "\"plain\""),
+        ("initial_cluster", "form", members),
+        ("limits.catch_up_bytes_per_second", "limits.fill_bytes_per_second", "7000"),
+        ("limits.journal_bypass_bytes_min", "limits.write_once_bytes_min", "7000"),
+        ("limits.recycled_segments_bytes_max", "limits.spare_bytes_max", "7000"),
+        ("limits.reassignment_bytes_max", "limits.moving_bytes_max", "7000"),
+        ("limits.scrub_interval_ms", "limits.scrub_every_ms", "7000"),
+        ("limits.group_initial_rebalance_delay_ms", "limits.group_first_delay_ms", "7000"),
+        ("limits.consumer_groups_max", "limits.subscriptions_max", "7000"),
+    ] {
+        let file = |key: &str| format!("peer = \"127.0.0.1:1\"\n{key} = {value}\n");
+        let loaded = read(&file(name)).unwrap();
+        assert_eq!(read(&file(former)).unwrap(), loaded);
+        assert_eq!(changed(&loaded).lines().count(), 2, "{name}");
+
+        let overridden = LoadedConfig::from_text("x", &file(name), &[flag(former, value)]).unwrap();
+        assert_eq!(overridden.source(name), Source::Flag(format!("--{former}")));
+        let message = refused(&format!("{}{former} = {value}", file(name)));
+        assert!(message.contains("line 3") && message.ends_with(&format!("keep only {name}")), "{message}");
+
+        let prints = |names, key: &str| {
+            let start = format!("{} = ", key.trim_start_matches("limits."));
+            effective_text(&loaded, names).lines().any(|line| line.starts_with(&start))
+        };
+        assert!(prints(KeyNames::Documented, name) && prints(KeyNames::Released, former), "{name}");
+        let rows: Vec<serde_json::Value> = serde_json::from_str(&effective_json(&loaded)).unwrap();
+        assert!(rows.iter().any(|row| row["key"] == former && row["name"] == name), "{name}");
     }
 }

@@ -3,6 +3,7 @@
 
 use crate::commands::node_client::settings;
 use crate::commands::status::parse;
+use crate::print::json_keys;
 use flumen_client::Settings;
 use flumen_client::blocking::RawConnection;
 use flumen_model::{Result, ShardId};
@@ -30,15 +31,18 @@ pub(crate) struct Cluster {
     /// Partitions that no responding node serves: the stopped ones, and those led by an unreachable node.
     pub(crate) unavailable: u64,
     /// By node: the partitions that would lose their majority if it failed now.
-    pub(crate) stop_with: BTreeMap<String, u64>,
+    #[serde(flatten, serialize_with = "json_keys::unavailable_if_node_fails")]
+    pub(crate) unavailable_if_node_fails: BTreeMap<String, u64>,
     /// The first 100 topics with a replication factor of 1. They are unavailable while their node is down.
     pub(crate) topics_with_one_replica: Vec<String>,
     #[serde(skip)]
     pub(crate) topics_with_one_replica_count: u64,
     /// By node: the partitions whose acknowledged records are only known to be on its disk.
-    pub(crate) lost_with: BTreeMap<String, u64>,
+    #[serde(flatten, serialize_with = "json_keys::at_risk_if_disk_fails")]
+    pub(crate) at_risk_if_disk_fails: BTreeMap<String, u64>,
     /// Partitions that are being reassigned.
-    pub(crate) moving: u64,
+    #[serde(flatten, serialize_with = "json_keys::reassigning")]
+    pub(crate) reassigning: u64,
     /// Features of this release that the cluster has not enabled.
     pub(crate) unfinalized: Vec<String>,
     /// One message for each setting whose default differs between nodes.
@@ -47,13 +51,14 @@ pub(crate) struct Cluster {
     pub(crate) retention_held_bytes: BTreeMap<String, u64>,
     /// The id of the node that was contacted first, if its release reports it.
     #[serde(skip)]
-    pub(crate) asked: Option<u64>,
+    pub(crate) contacted: Option<u64>,
 }
 
 #[derive(Serialize, Default)]
 pub(crate) struct Node {
     pub(crate) node: u64,
-    pub(crate) away: bool,
+    #[serde(flatten, serialize_with = "json_keys::offline")]
+    pub(crate) offline: bool,
     /// Active, draining, leaving or lost.
     pub(crate) state: String,
     /// Whether it is a voter in the metadata and offsets Raft groups.
@@ -137,7 +142,7 @@ impl Cluster {
     pub(crate) fn gather(local: &[Value]) -> Option<Cluster> {
         let known = Cluster::of(Some(view(local)).filter(|view| !view.is_null())?);
         // Without a controller, this node's record of the offline nodes may be stale.
-        let others = known.nodes.iter().filter(|node| !node.away || known.controller.is_none());
+        let others = known.nodes.iter().filter(|node| !node.offline || known.controller.is_none());
         let others = others.filter(|node| Some(node.node) != node_id(local));
         let responses = std::thread::scope(|scope| {
             let polls: Vec<_> =
@@ -157,8 +162,8 @@ impl Cluster {
         let mut views = std::iter::once(view(local)).chain(responses.values().map(|shards| view(shards)));
         let mut cluster =
             Cluster::of(views.find(|view| !view["controller"].is_null()).unwrap_or(view(local)));
-        cluster.asked = node_id(local);
-        responses.extend(cluster.asked.map(|node| (node, local.to_vec())));
+        cluster.contacted = node_id(local);
+        responses.extend(cluster.contacted.map(|node| (node, local.to_vec())));
         responses.values().flatten().for_each(|shard| cluster.add_followers(shard));
         for node in &mut cluster.nodes {
             if let Some(shards) = responses.remove(&node.node) {
@@ -186,7 +191,7 @@ impl Cluster {
         };
         let nodes = items(&view["nodes"]).map(|node| Node {
             node: number(node, "/node"),
-            away: node["away"].as_bool().unwrap_or(false),
+            offline: node["away"].as_bool().unwrap_or(false),
             native: node["native"].as_str().map(str::to_owned),
             kafka: strings(&node["kafka"]),
             state: node["state"].as_str().unwrap_or("active").to_owned(),
@@ -202,9 +207,9 @@ impl Cluster {
             nodes: nodes.collect(),
             partitions: number(view, "/partitions"),
             stopped: number(view, "/stopped"),
-            stop_with: by_node("stop_with"),
-            lost_with: by_node("lost_with"),
-            moving: number(view, "/moving"),
+            unavailable_if_node_fails: by_node("stop_with"),
+            at_risk_if_disk_fails: by_node("lost_with"),
+            reassigning: number(view, "/moving"),
             unfinalized: strings(&view["unfinalized"]),
             topics_with_one_replica: strings(&view["topics_with_one_replica"]),
             topics_with_one_replica_count: number(view, "/topics_with_one_replica_count"),
@@ -242,6 +247,6 @@ impl Node {
 
     /// Whether it is an online member and responded.
     pub(crate) fn is_up(&self) -> bool {
-        !self.away && self.leads.is_some()
+        !self.offline && self.leads.is_some()
     }
 }

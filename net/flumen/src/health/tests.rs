@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 /// A node of a healthy cluster, in which each node leads one partition.
 fn status(node: u64) -> Value {
     let members = [1, 2, 3].map(|node| json!({ "node": node, "away": false, "native": "host:9644" }));
-    let whole = json!({ "id": "c", "controller": 1, "coordinator": 1, "partitions": 3, "nodes": members });
-    json!({ "node_id": node, "cluster": { "leads": 1, "available": 1, "behind": [], "whole": whole } })
+    let view = json!({ "id": "c", "controller": 1, "coordinator": 1, "partitions": 3, "nodes": members });
+    json!({ "node_id": node, "cluster": { "leads": 1, "available": 1, "behind": [], "whole": view } })
 }
 
 /// The cluster as node 1 gathers it after a change. A node whose status is null does not respond.
@@ -19,8 +19,8 @@ fn cluster(change: impl FnOnce(&mut [Value; 3])) -> Cluster {
 }
 
 /// Whether the cluster is healthy, and the nodes that may restart.
-fn answers(cluster: &Cluster) -> (bool, Vec<u32>) {
-    let is_ok = |question| cluster.verdict(question).unwrap().ok;
+fn results(cluster: &Cluster) -> (bool, Vec<u32>) {
+    let is_ok = |check| cluster.verdict(check).unwrap().ok;
     (is_ok(Check::Healthy), (1..=3).filter(|node| is_ok(Check::Restart(Some(NodeId(*node))))).collect())
 }
 
@@ -35,7 +35,7 @@ fn entries_in_flight_and_warnings_do_not_fail_the_check() {
         all[1]["min_insync_capped"] = json!({ "count": 1, "topics": ["orders"] });
         all[0]["cluster"]["whole"]["stop_with"] = json!({ "1": 1 });
     });
-    assert_eq!(answers(&cluster), (true, vec![1, 2, 3]));
+    assert_eq!(results(&cluster), (true, vec![1, 2, 3]));
     assert_eq!(cluster.verdict(Check::Restart(None)).unwrap().warnings.len(), 2);
 }
 
@@ -48,7 +48,7 @@ fn mismatches_clock_skew_and_held_deletions_are_warnings() {
             one["retention_held_bytes"] = json!({ "clock": 100 });
         }
     });
-    assert_eq!(answers(&cluster), (true, vec![1, 2, 3]));
+    assert_eq!(results(&cluster), (true, vec![1, 2, 3]));
     assert_eq!((cluster.retention_held_bytes["clock"], cluster.nodes[1].clock_skew_ms), (300, Some(-60_000)));
     let warnings = cluster.warnings();
     assert!(warnings.len() == 3 && warnings[1].contains("node 2"), "{warnings:?}");
@@ -65,7 +65,7 @@ fn only_the_node_with_the_problem_may_restart() {
         |all| (all[0]["cluster"]["available"], all[1]) = (2.into(), Value::Null),
     ];
     for (number, fault) in faults.into_iter().enumerate() {
-        assert_eq!(answers(&cluster(fault)), (false, vec![2]), "fault {number}");
+        assert_eq!(results(&cluster(fault)), (false, vec![2]), "fault {number}");
     }
 }
 
@@ -78,7 +78,7 @@ fn no_node_may_restart_with_problems_on_two_nodes_or_in_the_whole_cluster() {
         |all| all.iter_mut().for_each(|one| one["cluster"]["whole"]["controller"] = Value::Null),
     ];
     for (number, fault) in faults.into_iter().enumerate() {
-        assert_eq!(answers(&cluster(fault)), (false, vec![]), "fault {number}");
+        assert_eq!(results(&cluster(fault)), (false, vec![]), "fault {number}");
     }
 }
 
@@ -90,7 +90,7 @@ fn an_isolated_node_uses_the_view_of_the_majority() {
         (all[1]["cluster"]["available"], all[1]["cluster"]["whole"]["controller"]) = (2.into(), 2.into());
     });
     assert_eq!((cluster.controller, cluster.stopped), (Some(2), 0));
-    assert_eq!(answers(&cluster), (false, vec![1]));
+    assert_eq!(results(&cluster), (false, vec![1]));
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn an_address_that_leads_to_another_node_or_cluster_is_no_response() {
 #[test]
 fn nodes_of_the_previous_release_are_judged_by_what_they_report() {
     let previous = |key: &str, value: Value| {
-        answers(&cluster(|all| {
+        results(&cluster(|all| {
             for one in all.iter_mut() {
                 one.as_object_mut().unwrap().remove("node_id");
                 one["cluster"].as_object_mut().unwrap().remove("available");

@@ -64,7 +64,7 @@ fn cause(reason: HoldReason) -> &'static str {
 /// Warnings about the effects of restarting a node, which occur even in a healthy cluster.
 pub(super) fn of_restart(cluster: &Cluster, node: u64) -> Vec<String> {
     let voters: Vec<u64> = cluster.nodes.iter().filter(|one| one.votes).map(|one| one.node).collect();
-    let stops = cluster.stop_with.get(&node.to_string()).copied().unwrap_or(0);
+    let stops = cluster.unavailable_if_node_fails.get(&node.to_string()).copied().unwrap_or(0);
     let warnings = [
         (voters.contains(&node) && voters.len() < 3)
             .then(|| format!("consumer groups and topic changes stop while node {node} is down")),

@@ -20,10 +20,17 @@ pub(super) use process::{Process, Usage};
 /// The content type of [`text`].
 pub(super) use prometheus_text::CONTENT_TYPE;
 
+/// Families that release 0.1.1 exported under another name: the documented name, the former one, and the former one's help text.
+const RENAMED: [(&str, &str, &str); 3] = [
+    ("partitions_corrupt", "partitions_damaged", "Former name of flumen_partitions_corrupt"),
+    ("segment_flush", "spread", "Former name of flumen_segment_flush_bytes_total"),
+    ("journal_bypass", "written_once", "Former name of flumen_journal_bypass_bytes_total"),
+];
+
 type Labels = Vec<(&'static str, String)>;
 
 /// One sample, or the samples of one histogram.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Value {
     Counter(u64),
     Gauge(u64),
@@ -103,12 +110,22 @@ pub(super) fn text(build: Build, usage: &Usage, cores: &[CoreReport], lags: &[La
     families.extend(of_retention(cores));
     families.extend(cluster::families(cores));
     families.extend(cluster::agreement(cores));
+    families.extend(former_names(&families));
     let mut registry = Registry::default();
     registry.register_collector(Box::new(Families(process::families(usage))));
     registry.sub_registry_with_prefix("flumen").register_collector(Box::new(Families(families)));
     let mut text = String::new();
     prometheus_text::encode(&mut text, &registry).expect("writing to a string cannot fail");
     text
+}
+
+/// Copies of the renamed families under their former names.
+fn former_names(families: &[Family]) -> Vec<Family> {
+    let copy = |(name, former, help)| {
+        let family = families.iter().find(|family| family.name == name).expect("a renamed family exists");
+        Family { name: former, unit: family.unit.clone(), help, rows: family.rows.clone() }
+    };
+    RENAMED.map(copy).into()
 }
 
 fn of_node(Build { version, commit }: Build, cores: &[CoreReport]) -> Vec<Family> {
@@ -256,7 +273,7 @@ fn of_shards(cores: &[CoreReport]) -> Vec<Family> {
             Value::Gauge(shard.partitions.len() as u64)
         }),
         each(
-            "partitions_damaged",
+            "partitions_corrupt",
             None,
             "Partitions whose replica on this node is known to be corrupt",
             |shard| Value::Gauge(shard.partitions_corrupt as u64),
@@ -292,11 +309,11 @@ fn of_shards(cores: &[CoreReport]) -> Vec<Family> {
             Value::Counter(shard.log.files_freed)
         }),
         each("checkpoints", None, "Checkpoints written", |shard| Value::Counter(shard.log.checkpoints)),
-        each("spread", bytes(), "Bytes flushed to segments", |shard| {
+        each("segment_flush", bytes(), "Bytes flushed to segments", |shard| {
             Value::Counter(shard.log.segment_flush_bytes)
         }),
         each(
-            "written_once",
+            "journal_bypass",
             bytes(),
             "Bytes that bypassed the journal and were written only to segments",
             |shard| Value::Counter(shard.log.bypass_bytes),

@@ -66,7 +66,7 @@ pub(crate) struct ReadResult {
     /// The time from the first poll to the last line.
     pub(crate) took: Duration,
     /// The verification error; `None` if every line was received.
-    pub(crate) wrong: Option<String>,
+    pub(crate) error: Option<String>,
 }
 
 /// A running consumer.
@@ -114,13 +114,13 @@ impl ReadJob<'_> {
     fn run(&self, lines: &AtomicU64) -> ReadResult {
         let began = Instant::now();
         let mut verifier = Verifier::new(self.source, self.partitions);
-        let wrong = self.read(&mut verifier, lines).err().map(|error| error.message);
+        let error = self.read(&mut verifier, lines).err().map(|error| error.message);
         lines.store(verifier.lines(), Ordering::Relaxed);
-        ReadResult { lines: verifier.lines(), bytes: verifier.bytes(), took: began.elapsed(), wrong }
+        ReadResult { lines: verifier.lines(), bytes: verifier.bytes(), took: began.elapsed(), error }
     }
 
     fn read(&self, verifier: &mut Verifier<'_>, lines: &AtomicU64) -> Result<()> {
-        let differs = |what: String| Error::new(Code::Corrupt, what);
+        let mismatch = |what: String| Error::new(Code::Corrupt, what);
         let mut subscriber =
             Client::new(&self.server.to_string(), settings()).subscriber(SubscriberSettings::default())?;
         subscriber.add_topic(self.topic);
@@ -129,7 +129,7 @@ impl ReadJob<'_> {
             match subscriber.next(Some(WAIT))? {
                 Some(record) => {
                     let (key, value) = (record.key.as_deref(), record.value.as_deref());
-                    verifier.verify(record.partition, key, value).map_err(differs)?;
+                    verifier.verify(record.partition, key, value).map_err(mismatch)?;
                     let should_report = verifier.lines().is_multiple_of(REPORT_EVERY_LINES);
                     if !should_report && self.shared.total() != Some(verifier.lines()) {
                         continue;
@@ -145,12 +145,12 @@ impl ReadJob<'_> {
                 return Err(Error::new(Code::Closed, "the producer failed"));
             }
             let Some(total) = self.shared.total() else { continue };
-            if verifier.is_complete(total).map_err(differs)? {
+            if verifier.is_complete(total).map_err(mismatch)? {
                 return Ok(());
             }
             if verifier.lines() == lines_then && last.elapsed() > MISSING_TIMEOUT {
                 let missing = total - verifier.lines();
-                return Err(differs(format!("{missing} of {total} lines were never received")));
+                return Err(mismatch(format!("{missing} of {total} lines were never received")));
             }
         }
     }

@@ -2,7 +2,7 @@
 //! I/O.
 
 use super::readers::ReadResult;
-use crate::print::units;
+use crate::print::{json_keys, label, units};
 use flumen_bench::measure::Histogram;
 use serde::Serialize;
 use std::fmt::Write as _;
@@ -13,7 +13,8 @@ use std::time::Duration;
 #[derive(Serialize)]
 pub(crate) struct Report {
     /// Whether every consumer received every line exactly once.
-    pub(crate) whole: bool,
+    #[serde(flatten, serialize_with = "json_keys::ok")]
+    pub(crate) ok: bool,
     /// The name of the produced file.
     pub(crate) source: String,
     /// The number of lines in that file.
@@ -39,9 +40,11 @@ pub(crate) struct Report {
     /// The latency from send to durable acknowledgement, with one line in flight.
     pub(crate) ack: Latency,
     /// The same latency for the baseline server on this machine.
-    pub(crate) floor: Option<Latency>,
+    #[serde(flatten, serialize_with = "json_keys::baseline")]
+    pub(crate) baseline: Option<Latency>,
     /// How many times the journal wrapped around; the minimum over all shards.
-    pub(crate) journal_turns: u64,
+    #[serde(flatten, serialize_with = "json_keys::journal_wraps")]
+    pub(crate) journal_wraps: u64,
     /// The journal size per shard.
     pub(crate) journal_bytes: u64,
     /// The consumers. The last one joined late.
@@ -73,7 +76,8 @@ pub(crate) struct Subscriber {
     late: bool,
     #[serde(flatten)]
     rate: Rate,
-    wrong: Option<String>,
+    #[serde(flatten, serialize_with = "json_keys::error")]
+    error: Option<String>,
 }
 
 impl Rate {
@@ -111,14 +115,15 @@ impl Latency {
         )
     }
 
-    fn over(&self, floor: &Latency) -> String {
-        let ratio =
-            |own: f64, floor: f64| if floor > 0.0 { format!("{:.1} x", own / floor) } else { "-".to_owned() };
+    fn ratio_to(&self, baseline: &Latency) -> String {
+        let ratio = |own: f64, baseline: f64| {
+            if baseline > 0.0 { format!("{:.1} x", own / baseline) } else { "-".to_owned() }
+        };
         format!(
             "p50 {:>9}   p99 {:>9}   p99.9 {:>9}",
-            ratio(self.p50_us, floor.p50_us),
-            ratio(self.p99_us, floor.p99_us),
-            ratio(self.p999_us, floor.p999_us)
+            ratio(self.p50_us, baseline.p50_us),
+            ratio(self.p99_us, baseline.p99_us),
+            ratio(self.p999_us, baseline.p999_us)
         )
     }
 }
@@ -127,20 +132,20 @@ impl Subscriber {
     /// Converts a consumer's result.
     pub(crate) fn of(result: ReadResult, late: bool) -> Subscriber {
         let rate = Rate::new(result.lines, result.bytes, result.took);
-        Subscriber { late, rate, wrong: result.wrong }
+        Subscriber { late, rate, error: result.error }
     }
 
     /// Whether the consumer received every line.
-    pub(crate) fn is_whole(&self) -> bool {
-        self.wrong.is_none()
+    pub(crate) fn is_ok(&self) -> bool {
+        self.error.is_none()
     }
 
     fn text(&self) -> String {
         let name = if self.late { "joined late" } else { "from the start" };
-        match &self.wrong {
+        match &self.error {
             None => format!("{name:<14}  {}", self.rate.text()),
-            Some(wrong) => {
-                format!("{name:<14}  WRONG after {} lines: {wrong}", units::count(self.rate.lines))
+            Some(error) => {
+                format!("{name:<14}  WRONG after {} lines: {error}", units::count(self.rate.lines))
             }
         }
     }
@@ -163,27 +168,27 @@ impl Report {
             "ack",
             &format!("{}   one line at a time, {} of them", self.ack.text(), units::count(self.ack.count)),
         );
-        match &self.floor {
-            Some(floor) => {
+        match &self.baseline {
+            Some(baseline) => {
                 row(
-                    "floor",
+                    label("baseline", "floor"),
                     &format!(
                         "{}   a minimal server on this machine: read 256 bytes, write durably, respond",
-                        floor.text()
+                        baseline.text()
                     ),
                 );
-                row("ack / floor", &self.ack.over(floor));
+                row(label("ratio", "ack / floor"), &self.ack.ratio_to(baseline));
             }
-            None => row("floor", "could not be measured on this disk"),
+            None => row(label("baseline", "floor"), "could not be measured on this disk"),
         }
         let journal = format!(
             "{} in each of {}",
             units::bytes(self.journal_bytes),
             units::counted(self.shards.into(), "shard")
         );
-        row("journal", &format!("{journal}, wrapped around {}", units::counted(self.journal_turns, "time")));
-        for (place, subscriber) in self.subscribers.iter().enumerate() {
-            row(if place == 0 { "read back" } else { "" }, &subscriber.text());
+        row("journal", &format!("{journal}, wrapped around {}", units::counted(self.journal_wraps, "time")));
+        for (index, subscriber) in self.subscribers.iter().enumerate() {
+            row(if index == 0 { "read back" } else { "" }, &subscriber.text());
         }
         row("compared", &self.verdict());
         row("data", &self.data.display().to_string());
@@ -192,7 +197,7 @@ impl Report {
 
     fn verdict(&self) -> String {
         let lines = units::count(self.lines);
-        match self.whole {
+        match self.ok {
             true => {
                 format!("every subscriber received all {lines} lines unchanged, in order and exactly once")
             }
@@ -206,15 +211,18 @@ impl Report {
         }
     }
 
-    /// Commands to try next. `stays` says whether the node keeps running.
-    pub(crate) fn next(&self, stays: bool) -> String {
+    /// Commands to try next. `keeps_running` says whether the node keeps running.
+    pub(crate) fn next(&self, keeps_running: bool) -> String {
         let usual = format!("127.0.0.1:{}", crate::config::NATIVE_PORT);
-        let server =
-            if self.server == usual || !stays { String::new() } else { format!(" --server {}", self.server) };
+        let server = if self.server == usual || !keeps_running {
+            String::new()
+        } else {
+            format!(" --server {}", self.server)
+        };
         let (topic, data) = (&self.topic, self.data.display());
         let mut text = String::from("\nTry next");
-        text.push_str(if stays { ", in another terminal:\n" } else { ":\n" });
-        if !stays {
+        text.push_str(if keeps_running { ", in another terminal:\n" } else { ":\n" });
+        if !keeps_running {
             let _ = writeln!(text, "  flumen start --data {data}");
         }
         let _ = write!(
@@ -223,9 +231,9 @@ impl Report {
              \x20 flumen{server} consume {topic} --from start --count 5 --format json\n\
              \x20 echo hello | flumen{server} produce {topic}\n\
              \x20 flumen{server} status\n\
-             Kill it as hard as you like (kill -9) and start it again on the same directory: everything acked is there.\n",
+             You can kill the node (kill -9) and restart it on the same directory: no acknowledged record is lost.\n",
         );
-        if stays {
+        if keeps_running {
             text.push_str("The node keeps running until Ctrl-C.\n");
         }
         text

@@ -1,5 +1,4 @@
-//! Tests of sizing: a golden file for example machines, and properties that hold on any machine. After an
-//! intended change, run with `BLESS=1` and review the diff.
+//! Tests of sizing: a golden file for example machines, and properties that hold on any machine.
 
 use super::plan::Plan;
 use super::resources::{Directory, Resources};
@@ -145,10 +144,7 @@ fn example_machines_match_the_golden_file() {
             Err(error) => writeln!(text, "ERROR {:?} {}", error.code, error.message).unwrap(),
         }
     }
-    if std::env::var_os("BLESS").is_some() {
-        std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/src/fit/golden.txt"), &text).unwrap();
-    }
-    assert!(text == include_str!("golden.txt"), "the output is now:\n{text}");
+    crate::golden::assert_current("src/sizing/golden.txt", &text);
 }
 
 #[test]

@@ -27,6 +27,7 @@ mod plain;
 mod queue;
 mod quickstart;
 mod reconnect;
+mod released_names;
 mod sizing;
 mod space;
 mod start;

@@ -180,6 +180,7 @@ fn a_blocking_member_keeps_its_partitions_when_a_record_takes_over_half_the_sess
 fn a_client_logs_once_that_it_waits_for_a_node() {
     let (directory, node) = node();
     let (address, log) = (node.addr.to_string(), directory.path().join("log"));
+    // This also collects the events of other tests in this binary, so the lines are filtered by address.
     tracing_subscriber::fmt().with_writer(std::fs::File::create(&log).unwrap()).init();
     let mut waiting = member(&node, false);
     node.kill();

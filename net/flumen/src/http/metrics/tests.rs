@@ -10,10 +10,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const BUILD: Build = Build { version: "1.2.3", commit: "abc1234" };
-const GOLDEN: &str = include_str!("golden.txt");
 const DOCUMENT: &str = include_str!("../../../../../docs/metrics.md");
 const ALERTS: &str = include_str!("../../../../../systemd/prometheus-alerts.yml");
 const DASHBOARD: &str = include_str!("../../../../../systemd/grafana-dashboard.json");
+
+const FORMER_NAMES: [(&str, &str); 3] = [
+    ("flumen_partitions_damaged", "flumen_partitions_corrupt"),
+    ("flumen_spread_bytes_total", "flumen_segment_flush_bytes_total"),
+    ("flumen_written_once_bytes_total", "flumen_journal_bypass_bytes_total"),
+];
 
 fn shard(number: u16) -> ShardReport {
     let figures = flumen_engine::metrics::ConnectionMetrics::default();
@@ -99,7 +104,7 @@ fn names(text: &str) -> BTreeSet<&str> {
 
 #[test]
 fn the_exposition_matches_the_golden_file() {
-    assert_eq!(example(), GOLDEN);
+    crate::golden::assert_current("src/http/metrics/golden.txt", &example());
 }
 
 #[test]
@@ -112,21 +117,38 @@ fn a_starting_node_exports_only_its_build_info() {
 fn every_metric_is_documented_and_nothing_else_is() {
     let names_in = |row: &'static str| row.strip_prefix("| `")?.split('`').next();
     let documented: BTreeSet<&str> = DOCUMENT.lines().filter_map(names_in).filter(is_metric).collect();
-    assert_eq!(documented, names(GOLDEN));
+    let exposition = example();
+    let is_former = |name: &&str| FORMER_NAMES.iter().any(|(former, _)| former == name);
+    let current = |all: BTreeSet<&str>| -> Vec<String> {
+        all.into_iter().filter(|name| !is_former(name)).map(str::to_owned).collect()
+    };
+    assert_eq!(current(documented), current(names(&exposition)));
+    assert!(FORMER_NAMES.iter().all(|(former, _)| DOCUMENT.contains(former)), "former names are mentioned");
 }
 
 #[test]
 fn the_dashboard_and_alerts_use_only_existing_metrics() {
     let is_part = |char: char| char.is_ascii_alphanumeric() || char == '_';
-    let asked =
+    let used =
         [DASHBOARD, ALERTS].into_iter().flat_map(|text| text.split(|char| !is_part(char))).filter(is_metric);
-    let shown: BTreeSet<&str> = GOLDEN
+    let exposition = example();
+    let shown: BTreeSet<&str> = exposition
         .lines()
         .filter(|line| !line.starts_with('#'))
         .filter_map(|line| line.split(['{', ' ']).next())
         .collect();
-    let unknown: Vec<&str> = asked.filter(|name| !shown.contains(name)).collect();
+    let unknown: Vec<&str> = used.filter(|name| !shown.contains(name)).collect();
     assert_eq!(unknown, [""; 0]);
     let dashboard: serde_json::Value = serde_json::from_str(DASHBOARD).unwrap();
     assert!(dashboard["panels"].as_array().unwrap().len() > 5);
+}
+
+#[test]
+fn a_renamed_metric_has_the_same_samples_under_its_former_name() {
+    let exposition = example();
+    let samples = |name| Vec::from_iter(exposition.lines().filter_map(|line| line.strip_prefix(name)));
+    for (former, name) in FORMER_NAMES {
+        assert_eq!((samples(former).len(), samples(former)), (2, samples(name)), "{name}");
+        assert!(!ALERTS.contains(former) && !DASHBOARD.contains(former), "{former}");
+    }
 }
