@@ -14,6 +14,7 @@ mod classic_group;
 mod consumer;
 mod consumer_settings;
 mod coordinator;
+mod events;
 mod member;
 mod requests;
 mod share_group;
@@ -25,6 +26,7 @@ pub use crate::offsets::Protocol;
 pub use consumer::Assigned;
 pub use consumer_settings::{CONSUMER_SETTINGS, CONSUMER_SETTINGS_PREFIX, ConsumerSetting, ConsumerSettings};
 pub use coordinator::{Coordinator, Effect, Now, Settings, StoreReason, check_named, unknown_group};
+pub use events::{GroupEvent, MembershipChanges, Rebalance, RebalanceReason, ShareMembership};
 pub use member::CallId;
 pub use requests::{
     AlterGroupSettings, Answer, Ask, ClearOffsets, CommitOffsets, CommittedOffset, ConsumerDescription,

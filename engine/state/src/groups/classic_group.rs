@@ -4,7 +4,8 @@
 mod rebalance;
 
 use super::consumer::MatchBudget;
-use super::coordinator::{Effect, Settings};
+use super::coordinator::{Effect, Settings, in_group};
+use super::events::{GroupProgress, RebalanceReason, RebalanceTracker, Stage};
 use super::member::{CallId, Member, millis};
 use super::requests::{
     GroupDescription, GroupStatus, Heartbeat, JoinGroup, JoinResponse, Joined, JoinedMember, LeavingMember,
@@ -37,9 +38,15 @@ pub(super) struct Context<'a> {
     pub(super) session_ms: i32,
     pub(super) matching: &'a mut MatchBudget,
     pub(super) out: &'a mut Vec<Effect>,
+    pub(super) rebalance: &'a mut RebalanceTracker,
 }
 
 impl Context<'_> {
+    /// Records that a member has caused a change that needs a rebalance.
+    pub(super) fn note_rebalance(&mut self, reason: RebalanceReason, member: &str) {
+        self.rebalance.trigger(self.now, reason, Some(member));
+    }
+
     fn joined(&mut self, call: CallId, response: Result<JoinResponse>) {
         self.out.push(Effect::Joined(call, response));
     }
@@ -52,7 +59,7 @@ impl Context<'_> {
     pub(super) fn reject(&mut self, call: CallId, is_classic: bool, error: Error) {
         match is_classic {
             true => self.joined(call, Err(error)),
-            false => self.out.push(Effect::HeartbeatResponse(call, Err(error))),
+            false => self.out.push(Effect::HeartbeatResponse(call, Err(in_group(self.name.as_str(), error)))),
         }
     }
 }
@@ -200,6 +207,8 @@ impl ClassicGroup {
             context.joined(call, Ok(JoinResponse::Joined(joined)));
             return Ok(());
         }
+        let reason = if is_same { RebalanceReason::LeaderRejoined } else { RebalanceReason::MetadataChanged };
+        context.note_rebalance(reason, &request.member);
         let member = self.members.get_mut(&*request.member).expect("the member was checked");
         member.update(request);
         if let Some(older) = member.joining.replace(call) {
@@ -284,6 +293,7 @@ impl ClassicGroup {
             return Ok(());
         }
         self.check_member(&id, instance)?;
+        context.note_rebalance(RebalanceReason::MemberLeft, &id);
         self.remove(context, &id);
         Ok(())
     }
@@ -344,6 +354,14 @@ impl ClassicGroup {
             Phase::Completing { .. } => GroupStatus::CompletingRebalance,
             Phase::Stable => GroupStatus::Stable,
         }
+    }
+
+    pub(super) fn progress(&self) -> GroupProgress {
+        let stage = match self.phase {
+            Phase::Preparing { .. } | Phase::Completing { .. } => Stage::Assigning,
+            Phase::Empty | Phase::Stable => Stage::Done,
+        };
+        GroupProgress { protocol: "classic", generation: self.generation, members: self.members.len(), stage }
     }
 
     pub(super) fn describe(&self) -> GroupDescription {

@@ -23,6 +23,7 @@ mod target;
 
 use super::classic_group::{Context, unknown_member};
 use super::coordinator::Effect;
+use super::events::RebalanceReason;
 use super::member::CallId;
 use super::requests::{ConsumerHeartbeat, HeartbeatResponse, LeavingMember};
 use crate::offsets::Entry;
@@ -198,6 +199,7 @@ impl ConsumerGroup {
                 if is_temporary {
                     self.leave_temporarily(context, &id)
                 } else {
+                    context.note_rebalance(RebalanceReason::MemberLeft, &id);
                     self.remove(context, &id)
                 }
                 let response = HeartbeatResponse {
@@ -221,7 +223,7 @@ impl ConsumerGroup {
             && (request.topics.is_some() || request.pattern.is_some())
             && request.owned.is_some();
         if self.update(context, &id, &request) || is_new {
-            self.epoch = next(self.epoch);
+            self.require_target(context, &id, is_new);
             epoch = self.epoch;
         }
         let waiting = PendingRequest {
@@ -232,6 +234,13 @@ impl ConsumerGroup {
         };
         self.wait(context, &id, waiting);
         Ok(())
+    }
+
+    /// Increments the group epoch because a member has joined or changed its subscription.
+    fn require_target(&mut self, context: &mut Context<'_>, id: &str, is_new: bool) {
+        let reason = if is_new { RebalanceReason::MemberJoined } else { RebalanceReason::SubscriptionChanged };
+        context.note_rebalance(reason, id);
+        self.epoch = next(self.epoch);
     }
 
     /// Holds a member's request until the target assignment that it needs is durable, then responds.
@@ -400,6 +409,7 @@ impl ConsumerGroup {
                 .and_then(|instance| self.static_members.get(instance));
             let id = holder.cloned().unwrap_or_else(|| one.member.as_str().into());
             self.check_member(&id, instance)?;
+            context.note_rebalance(RebalanceReason::MemberLeft, &id);
             self.remove(context, &id);
             Ok(())
         };
@@ -483,13 +493,17 @@ impl ConsumerGroup {
     /// due.
     pub(super) fn tick(&mut self, context: &mut Context<'_>) {
         let now = context.now;
-        let is_late = |member: &Member| {
-            let is_silent = member.waiting.is_none() && member.session_deadline <= now;
-            is_silent || member.rebalance_deadline.is_some_and(|until| until <= now)
+        let timeout = |member: &Member| {
+            if member.waiting.is_none() && member.session_deadline <= now {
+                return Some(RebalanceReason::SessionTimeout);
+            }
+            member.rebalance_deadline.filter(|until| *until <= now).map(|_| RebalanceReason::RebalanceTimeout)
         };
-        let late: Vec<_> =
-            self.members.iter().filter(|(_, member)| is_late(member)).map(|(id, _)| id.clone()).collect();
-        late.iter().for_each(|id| self.remove(context, id));
+        let late = self.members.iter().filter_map(|(id, member)| Some((id.clone(), timeout(member)?)));
+        for (id, reason) in late.collect::<Vec<_>>() {
+            context.note_rebalance(reason, &id);
+            self.remove(context, &id);
+        }
         self.match_patterns(context.topics, context.matching, now);
         self.compute_target(context);
     }

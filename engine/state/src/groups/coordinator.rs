@@ -8,6 +8,7 @@ mod admin;
 use super::classic_group::{ClassicGroup, Context, unknown_member};
 use super::consumer::{ConsumerGroup, MatchBudget, check_heartbeat, is_consumer_protocol};
 use super::consumer_settings::ConsumerSettings;
+use super::events::{GroupEvent, RebalanceReason, RebalanceTracker};
 use super::member::CallId;
 use super::requests::{
     CommitOffsets, ConsumerHeartbeat, Heartbeat, HeartbeatResponse, JoinGroup, JoinResponse, LeaveGroup,
@@ -17,7 +18,7 @@ use crate::metadata::MetadataView;
 use crate::offsets::{AllSettings, Generation, Protocol, SubscriptionName};
 use flumen_model::node::limits::{
     CONSUMER_HEARTBEAT_EVERY_MS, CONSUMER_HEARTBEAT_MS, CONSUMER_WAITING_MS_MIN, GROUP_BYTES_MAX,
-    GROUP_PROTOCOLS_MAX, Limits, OFFSETS_BYTES_MAX,
+    GROUP_PROTOCOLS_MAX, Limits, NAME_BYTES_MAX, OFFSETS_BYTES_MAX,
 };
 use flumen_model::{Code, Error, Mono, Result, UnixMillis};
 use std::collections::{BTreeMap, BTreeSet};
@@ -137,11 +138,12 @@ struct GroupEntry {
     bytes: u64,
     /// The number of consumer-protocol members.
     heartbeating: usize,
+    rebalance: RebalanceTracker,
 }
 
 impl GroupEntry {
     fn new(group: GroupKind) -> GroupEntry {
-        GroupEntry { group, wake: None, bytes: 0, heartbeating: 0 }
+        GroupEntry { group, wake: None, bytes: 0, heartbeating: 0, rebalance: RebalanceTracker::default() }
     }
 
     fn is_empty(&self) -> bool {
@@ -163,6 +165,7 @@ pub struct Coordinator {
     group_settings: AllSettings,
     matching: MatchBudget,
     out: Vec<Effect>,
+    events: Vec<GroupEvent>,
 }
 
 impl Coordinator {
@@ -178,6 +181,7 @@ impl Coordinator {
             group_settings: AllSettings::default(),
             matching: MatchBudget::default(),
             out: Vec::new(),
+            events: Vec::new(),
         }
     }
 
@@ -210,6 +214,11 @@ impl Coordinator {
     /// Returns the effects since the last call.
     pub fn take_effects(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.out)
+    }
+
+    /// Returns the events since the last call. Call it whenever [`Coordinator::take_effects`] is called.
+    pub fn take_events(&mut self) -> Vec<GroupEvent> {
+        std::mem::take(&mut self.events)
     }
 
     /// The next deadline for [`Coordinator::tick`].
@@ -304,8 +313,12 @@ impl Coordinator {
         chance: u128,
         stored: Option<&Generation>,
     ) {
-        if let Err(error) = self.try_heartbeat(now, call, request, chance, stored) {
-            self.out.push(Effect::HeartbeatResponse(call, Err(error)));
+        let name = match group_name(&request.group) {
+            Ok(name) => name,
+            Err(error) => return self.out.push(Effect::HeartbeatResponse(call, Err(error))),
+        };
+        if let Err(error) = self.try_heartbeat(now, call, &name, request, chance, stored) {
+            self.out.push(Effect::HeartbeatResponse(call, Err(in_group(name.as_str(), error))));
         }
     }
 
@@ -313,18 +326,18 @@ impl Coordinator {
         &mut self,
         now: Now,
         call: CallId,
+        name: &SubscriptionName,
         request: ConsumerHeartbeat,
         chance: u128,
         stored: Option<&Generation>,
     ) -> Result<()> {
-        let name = group_name(&request.group)?;
         self.matching.refill();
-        match self.groups.get(&name).map(|entry| &entry.group) {
+        match self.groups.get(name).map(|entry| &entry.group) {
             Some(GroupKind::Consumer(group)) => check_heartbeat(&request, Some(group), &mut self.matching)?,
             _ => check_heartbeat(&request, None, &mut self.matching)?,
         }
         let is_join = request.epoch == 0;
-        if !self.groups.contains_key(&name) {
+        if !self.groups.contains_key(name) {
             if !is_join {
                 return Err(unknown_member());
             }
@@ -333,8 +346,8 @@ impl Coordinator {
             self.groups.insert(name.clone(), GroupEntry::new(GroupKind::Consumer(group)));
         }
         let left = self.settings.bytes_max.saturating_sub(self.bytes);
-        let held = self.groups[&name].bytes;
-        self.step(now, &name, |group, context| {
+        let held = self.groups[name].bytes;
+        self.step(now, name, |group, context| {
             let names = request.topics.iter().flatten().chain(&request.pattern);
             let subscription_bytes = names.map(|name| 16 + name.len() as u64).sum();
             let growth = if let GroupKind::Consumer(group) = group {
@@ -402,14 +415,15 @@ impl Coordinator {
         if let Some(entry) = self.groups.get_mut(request.group.as_str()) {
             let (instance, epoch, member) =
                 (request.instance.as_deref(), request.generation, &request.member);
-            return match &mut entry.group {
+            let result = match &mut entry.group {
                 GroupKind::Classic(group) => group.check_commit(now.mono, epoch, member, instance),
                 GroupKind::Consumer(group) => group.check_commit(now.mono, epoch, member, &request.offsets),
             };
+            return result.map_err(|error| in_group(&request.group, error));
         }
         match request.generation {
             ..0 => Ok(()),
-            _ if is_known => Err(unknown_member()),
+            _ if is_known => Err(in_group(&request.group, unknown_member())),
             _ => Err(unknown_group(&request.group)),
         }
     }
@@ -441,6 +455,7 @@ impl Coordinator {
         let (min, max) = CONSUMER_HEARTBEAT_MS;
         let own = settings_of(&self.group_settings, name);
         let heartbeat_ms = own.heartbeat_ms().unwrap_or(wanted.clamp(min, max));
+        let was_rebalancing = entry.rebalance.is_in_progress();
         let mut context = Context {
             now: now.mono,
             wall: now.wall,
@@ -452,14 +467,18 @@ impl Coordinator {
             session_ms: own.session_ms(),
             matching: &mut self.matching,
             out: &mut self.out,
+            rebalance: &mut entry.rebalance,
         };
         let response = step(&mut entry.group, &mut context);
         if let GroupKind::Consumer(group) = &mut entry.group
             && group.has_only_classic_members()
         {
+            context.rebalance.trigger(now.mono, RebalanceReason::ProtocolChanged, None);
             let generation = group.downgrade(&mut context);
             entry.group = GroupKind::Classic(ClassicGroup::downgraded(&mut context, &generation));
         }
+        let progress = either!(&entry.group, group => group.progress());
+        entry.rebalance.report(now.mono, name, was_rebalancing, &progress, &mut self.events);
         self.update_accounting(name);
         Some(response)
     }
@@ -549,4 +568,10 @@ pub fn check_named(id: &str) -> Result<()> {
 /// The error for a group that does not exist.
 pub fn unknown_group(group: &str) -> Error {
     Error::new(Code::UnknownSubscription, format!("group {group} does not exist"))
+}
+
+/// Names the group in an error whose message reaches the client. The responses of the classic protocol have
+/// no message.
+pub(super) fn in_group(group: &str, error: Error) -> Error {
+    Error::new(error.code, format!("group {group:.NAME_BYTES_MAX$}: {}", error.message))
 }

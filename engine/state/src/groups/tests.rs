@@ -3,6 +3,7 @@
 
 mod commits;
 mod consumers;
+mod events;
 mod node;
 mod ring;
 mod rounds;

@@ -227,7 +227,10 @@ impl Metadata {
 
     fn topic(&self, id: TopicId) -> Result<&Arc<Topic>> {
         self.tables.topics.get(&id).ok_or_else(|| {
-            let message = format!("no topic has id {id}; it was deleted or never created");
+            let message = match self.tables.tombstones.get(&id) {
+                Some(tombstone) => format!("topic {} (id {id}) was deleted", tombstone.name),
+                None => format!("no topic has id {id}; it was deleted or never created"),
+            };
             Error::new(Code::UnknownTopic, message)
         })
     }

@@ -277,7 +277,9 @@ fn commands_for_a_topic_that_is_gone_are_refused() {
     raft_group.run(Command::DeleteTopic { topic });
     let alter = AlterTopic::from_pairs(topic, []).expect("empty");
     for command in [Command::DeleteTopic { topic }, Command::AlterTopic(alter), Group::add(topic, 5)] {
-        assert_eq!(raft_group.refused(command).code, Code::UnknownTopic);
+        let error = raft_group.refused(command);
+        assert_eq!(error.code, Code::UnknownTopic);
+        assert!(error.message.starts_with("topic orders "), "{error}");
     }
 }
 

@@ -3,6 +3,7 @@
 
 use super::{ClassicGroup, Context, InitialDelay, NEW_MEMBER_TIMEOUT, Phase, rebalancing, unknown_member};
 use crate::groups::coordinator::{Effect, StoreReason};
+use crate::groups::events::RebalanceReason;
 use crate::groups::member::{CallId, Member, millis};
 use crate::groups::requests::{JoinGroup, JoinResponse};
 use crate::offsets::Generation;
@@ -39,6 +40,7 @@ impl ClassicGroup {
         if let Some(instance) = &member.durable.instance {
             self.static_members.insert(instance.clone(), id.clone());
         }
+        context.note_rebalance(RebalanceReason::MemberJoined, &id);
         self.members.insert(id, member);
         self.rebalance(context);
     }
@@ -78,6 +80,7 @@ impl ClassicGroup {
         if self.phase == Phase::Stable && self.choose_protocol() == self.protocol {
             self.store(context, StoreReason::Replaced { member: id, leader, may_skip });
         } else {
+            context.note_rebalance(RebalanceReason::MetadataChanged, &id);
             self.rebalance(context);
         }
     }
@@ -307,7 +310,8 @@ impl ClassicGroup {
         let late = self.members.iter_mut().filter_map(|(id, member)| member.expires(now).then(|| id.clone()));
         let late: Vec<_> = late.collect();
         late.iter().for_each(|id| self.remove(context, id));
-        if !late.is_empty() {
+        if let Some(id) = late.first() {
+            context.note_rebalance(RebalanceReason::SessionTimeout, id);
             self.rebalance(context);
         } else if pending_count > self.pending_members.len() {
             self.complete_if_all_joined(context);
@@ -315,6 +319,7 @@ impl ClassicGroup {
         if self.sync_until.is_some_and(|until| until <= now) {
             let owing = self.members.values().filter(|member| member.owes_sync);
             let owing: Vec<_> = owing.map(|member| member.durable.id.clone()).collect();
+            context.rebalance.trigger(now, RebalanceReason::RebalanceTimeout, owing.first().map(|id| &**id));
             owing.iter().for_each(|id| self.remove(context, id));
             self.prepare(context);
         }

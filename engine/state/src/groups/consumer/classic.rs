@@ -7,7 +7,7 @@ use super::durable::{CONSUMER, with_topic_ids, with_topic_names};
 use super::embedded::EmbeddedAssignment;
 use super::member::{Member, PendingRequest, embedded_subscription};
 use super::subscription::TopicSubscription;
-use super::{ConsumerGroup, next};
+use super::ConsumerGroup;
 use crate::groups::classic_group::{Context, inconsistent, rebalancing, unknown_member, uuid};
 use crate::groups::coordinator::Effect;
 use crate::groups::member::{CallId, millis, owned};
@@ -69,7 +69,7 @@ impl ConsumerGroup {
         (member.has_left_temporarily, member.assignor, member.classic) =
             (false, None, Some(owned(request.protocols)));
         if self.subscribe(context.topics, &id, TopicSubscription::new(subscription.topics, None)) || is_new {
-            self.epoch = next(self.epoch);
+            self.require_target(context, &id, is_new);
         }
         let owned = Some(with_topic_ids(&subscription.owned, context.topics));
         self.wait(context, &id, PendingRequest { call, epoch: self.epoch, owned, sends_assignment: true });

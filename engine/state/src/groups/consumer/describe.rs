@@ -5,6 +5,7 @@ use super::durable::{CONSUMER, with_topic_names};
 use super::embedded::{EmbeddedAssignment, EmbeddedSubscription};
 use super::member::Member;
 use super::partition_set::by_topic;
+use crate::groups::events::{GroupProgress, Stage};
 use crate::groups::requests::{
     ConsumerDescription, ConsumerGroupDescription, ConsumerStatus, GroupDescription, GroupStatus,
     MemberDescription,
@@ -25,6 +26,15 @@ impl ConsumerGroup {
         } else {
             ConsumerStatus::Reconciling
         }
+    }
+
+    pub(in crate::groups) fn progress(&self) -> GroupProgress {
+        let stage = match self.status() {
+            ConsumerStatus::Assigning => Stage::Assigning,
+            ConsumerStatus::Reconciling => Stage::Reconciling,
+            ConsumerStatus::Empty | ConsumerStatus::Stable => Stage::Done,
+        };
+        GroupProgress { protocol: "consumer", generation: self.epoch, members: self.members.len(), stage }
     }
 
     pub(in crate::groups) fn describe(&self) -> ConsumerGroupDescription {

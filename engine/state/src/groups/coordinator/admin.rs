@@ -1,7 +1,7 @@
 //! The coordinator's admin operations: describing and listing groups, and checks before deleting groups or
 //! offsets.
 
-use super::{Coordinator, GroupKind, unknown_group};
+use super::{Coordinator, GroupKind, in_group, unknown_group};
 use crate::groups::consumer::{describe_empty, is_consumer_protocol};
 use crate::groups::requests::{ConsumerGroupDescription, ConsumerStatus, GroupDescription, GroupListing};
 use crate::offsets::Generation;
@@ -31,16 +31,17 @@ impl Coordinator {
         group: &str,
         topics: impl Iterator<Item = &'a str>,
     ) -> Result<Vec<Result<()>>> {
+        let named = |result: Result<()>| result.map_err(|error| in_group(group, error));
         match self.groups.get(group).map(|entry| &entry.group) {
             None => Ok(topics.map(|_| Ok(())).collect()),
             Some(GroupKind::Consumer(entry_group)) => {
-                Ok(topics.map(|topic| entry_group.check_delete_offsets(topic, &self.topics)).collect())
+                Ok(topics.map(|topic| entry_group.check_delete_offsets(topic, &self.topics)).map(named).collect())
             }
             Some(GroupKind::Classic(entry_group)) => {
                 if !entry_group.is_empty() && entry_group.protocol_type() != "consumer" {
                     self.check_delete(group)?;
                 }
-                Ok(topics.map(|topic| entry_group.check_delete_offsets(topic)).collect())
+                Ok(topics.map(|topic| entry_group.check_delete_offsets(topic)).map(named).collect())
             }
         }
     }

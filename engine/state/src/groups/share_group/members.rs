@@ -3,6 +3,8 @@
 
 use super::{ShareGroup, ShareHeartbeat};
 use crate::groups::classic_group::unknown_member;
+use crate::groups::coordinator::in_group;
+use crate::groups::events::{GroupEvent, MembershipChanges, ShareMembership};
 use crate::groups::member::millis;
 use crate::groups::{
     Assigned, ConsumerDescription, ConsumerGroupDescription, ConsumerStatus, HeartbeatResponse, Settings,
@@ -17,7 +19,7 @@ use std::time::Duration;
 
 const JOIN_EPOCH: i32 = 0;
 const LEAVE_EPOCH: i32 = -1;
-/// How often sessions are checked for expiry.
+/// How often sessions are checked for expiry, and membership changes are reported.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 /// The fixed memory cost of a member, and of each of its topics, excluding strings.
 const MEMBER_BYTES: usize = 200;
@@ -61,6 +63,8 @@ struct Group {
     /// Grows whenever a member joins, leaves or changes its subscription.
     epoch: i32,
     members: BTreeMap<Box<str>, Member>,
+    /// The changes that no event has reported yet.
+    unreported: MembershipChanges,
 }
 
 impl Group {
@@ -88,6 +92,15 @@ impl Group {
     fn note_change(&mut self) {
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
     }
+
+    /// The event for all unreported changes, if there are any.
+    fn take_event(&mut self, name: &str) -> Option<GroupEvent> {
+        let changes = std::mem::take(&mut self.unreported);
+        (changes != MembershipChanges::default()).then(|| {
+            let (group, epoch, members) = (name.into(), self.epoch, self.members.len());
+            GroupEvent::ShareMembershipChanged(ShareMembership { group, epoch, members, changes })
+        })
+    }
 }
 
 /// The members of all share groups.
@@ -98,6 +111,7 @@ pub struct ShareMembers {
     count: i32,
     bytes: u64,
     swept_at: Mono,
+    events: Vec<GroupEvent>,
 }
 
 impl ShareHeartbeat {
@@ -120,7 +134,13 @@ impl ShareHeartbeat {
 }
 
 impl ShareMembers {
-    /// Removes members whose session has expired.
+    /// Returns the events since the last call. A group's changes are combined into one event per sweep, or
+    /// reported immediately when its last member is gone.
+    pub fn take_events(&mut self) -> Vec<GroupEvent> {
+        std::mem::take(&mut self.events)
+    }
+
+    /// Removes members whose session has expired, and reports the membership changes since the last sweep.
     pub fn sweep(&mut self, now: Mono) {
         if now.since(self.swept_at) < SWEEP_EVERY {
             return;
@@ -131,15 +151,18 @@ impl ShareMembers {
             let silent = group.members.iter().filter(|(_, member)| member.session_deadline <= now);
             gone.extend(silent.map(|(id, _)| (name.clone(), id.clone())));
         }
-        gone.iter().for_each(|(group, id)| self.remove(group, id));
+        gone.iter().for_each(|(group, id)| self.remove(group, id, |changes| changes.timed_out += 1));
+        self.events.extend(self.groups.iter_mut().filter_map(|(name, group)| group.take_event(name)));
     }
 
-    fn remove(&mut self, name: &str, id: &str) {
+    fn remove(&mut self, name: &str, id: &str, count: fn(&mut MembershipChanges)) {
         let Some(group) = self.groups.get_mut(name) else { return };
         let Some(member) = group.members.remove(id) else { return };
         (self.count, self.bytes) = (self.count - 1, self.bytes - member.bytes);
         group.note_change();
+        count(&mut group.unreported);
         if group.members.is_empty() {
+            self.events.extend(group.take_event(name));
             self.groups.remove(name);
         }
     }
@@ -159,7 +182,7 @@ impl ShareMembers {
     ) -> Result<HeartbeatResponse> {
         let (joins, id) = (request.is_join()?, request.member.as_str());
         if request.epoch == LEAVE_EPOCH {
-            self.remove(&request.group, id);
+            self.remove(&request.group, id, |changes| changes.left += 1);
             return Ok(HeartbeatResponse {
                 member: id.into(),
                 epoch: LEAVE_EPOCH,
@@ -167,14 +190,13 @@ impl ShareMembers {
                 assigned: None,
             });
         }
-        if !joins && request.epoch > self.member(request).ok_or_else(unknown_member)?.epoch {
-            return Err(Error::new(
-                Code::FencedMemberEpoch,
-                "the member epoch is newer than any that the coordinator issued; rejoin the group",
-            ));
+        let named = |error| in_group(&request.group, error);
+        if !joins && request.epoch > self.member(request).ok_or_else(|| named(unknown_member()))?.epoch {
+            let message = "the member epoch is newer than any that the coordinator issued; rejoin the group";
+            return Err(named(Error::new(Code::FencedMemberEpoch, message)));
         }
         if let Some(names) = &request.topics {
-            self.subscribe(request, names, bounds)?;
+            self.subscribe(request, names, bounds).map_err(named)?;
         }
         let group = self.groups.get_mut(request.group.as_str()).expect("the member's group exists");
         let as_of = (group.epoch, topics.version());
@@ -226,7 +248,9 @@ impl ShareMembers {
         if member.topics != topics {
             member.topics = topics;
             group.note_change();
+            group.unreported.resubscribed += usize::from(before.is_some());
         }
+        group.unreported.joined += usize::from(before.is_none());
         Ok(())
     }
 

@@ -1,7 +1,7 @@
 //! Tests of share group heartbeats, settings and storage.
 
 use super::*;
-use crate::groups::{HeartbeatResponse, Settings};
+use crate::groups::{GroupEvent, MembershipChanges, ShareMembership, HeartbeatResponse, Settings};
 use crate::metadata::{Command, CreateTopic, Init, Metadata, MetadataView, ReplicationFactor};
 use crate::shares::Start;
 use flumen_model::Mono;
@@ -74,6 +74,25 @@ fn an_assignment_is_resent_until_confirmed_and_a_silent_member_expires() {
     assert_eq!(beat(members, topics, 1, lost.epoch + 1).unwrap_err().code, Code::FencedMemberEpoch);
     members.sweep(Mono(45_000_000_000));
     assert_eq!(beat(members, topics, 1, lost.epoch).unwrap_err().code, Code::UnknownMember);
+}
+
+#[test]
+fn membership_changes_are_reported_once_per_sweep_and_when_the_group_is_empty() {
+    let (members, topics) = (&mut ShareMembers::default(), &jobs(2));
+    let event = |epoch, members, changes| {
+        let group = "crew".into();
+        [GroupEvent::ShareMembershipChanged(ShareMembership { group, epoch, members, changes })]
+    };
+    (0..50).for_each(|number| drop(beat(members, topics, number, 0).unwrap()));
+    beat(members, topics, 0, -1).unwrap();
+    assert_eq!(members.take_events(), []);
+    members.sweep(Mono(1_000_000_000));
+    assert_eq!(members.take_events(), event(51, 49, MembershipChanges { joined: 50, left: 1, ..Default::default() }));
+    beat(members, topics, 1, 1).unwrap();
+    members.sweep(Mono(2_000_000_000));
+    assert_eq!(members.take_events(), []);
+    members.sweep(Mono(45_000_000_000));
+    assert_eq!(members.take_events(), event(100, 0, MembershipChanges { timed_out: 49, ..Default::default() }));
 }
 
 fn starting(value: &str) -> Result<ShareGroup> {

@@ -2,6 +2,7 @@
 //! randomized simulation.
 
 mod admins;
+mod events;
 mod groups;
 mod migration;
 mod patterns;

@@ -20,6 +20,15 @@ pub(super) struct Write {
     why: StoreReason,
 }
 
+/// The essentials of an event.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Reported {
+    Started(RebalanceReason),
+    Slow,
+    /// The generation or epoch, and the member count.
+    Completed(i32, usize),
+}
+
 pub(super) struct Node {
     pub(super) coordinator: Coordinator,
     pub(super) offsets: Offsets,
@@ -176,6 +185,17 @@ impl Node {
             }
             self.write_one(Ok(()));
         }
+    }
+
+    /// The events since the last call.
+    pub(super) fn events(&mut self) -> Vec<Reported> {
+        let essentials = |event| match event {
+            GroupEvent::RebalanceStarted(rebalance) => Reported::Started(rebalance.reason),
+            GroupEvent::RebalanceSlow(_) => Reported::Slow,
+            GroupEvent::RebalanceCompleted(done) => Reported::Completed(done.generation, done.members),
+            other => panic!("not an event of a consumer group: {other:?}"),
+        };
+        self.coordinator.take_events().into_iter().map(essentials).collect()
     }
 
     /// The oldest commit becomes durable, or fails.

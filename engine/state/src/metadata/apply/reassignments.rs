@@ -35,7 +35,11 @@ impl MetadataView {
     /// # Errors
     /// [`Code::InvalidReplication`], with the reason.
     pub fn check_places(&self, partition: &Partition, places: &[Place]) -> Result<()> {
-        let refused = |why: String| Err(Error::new(Code::InvalidReplication, why));
+        let refused = |cause: String| {
+            let topic = self.partition(partition.raft_group).map_or("", |(topic, _)| topic.name.as_str());
+            let message = format!("failed to reassign {topic}/{}: {cause}", partition.number.0);
+            Err(Error::new(Code::InvalidReplication, message))
+        };
         if !(1..=REPLICAS_MAX).contains(&places.len()) {
             return refused(format!("a partition needs 1 to {REPLICAS_MAX} replicas, not {}", places.len()));
         }
@@ -65,7 +69,7 @@ impl MetadataView {
         let new = places.iter().filter(|place| partition.at(**place).is_none()).count();
         if partition.replicas.len() + new > REASSIGNMENT_REPLICAS_MAX {
             return refused(
-                "the reassignment's target has changed too often; let it finish, or cancel it".to_owned(),
+                "its target has changed too often; let the reassignment finish, or cancel it".to_owned(),
             );
         }
         Ok(())

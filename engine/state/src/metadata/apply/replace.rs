@@ -46,17 +46,18 @@ impl Metadata {
     pub(super) fn renew_replica(&mut self, raft_group: RaftGroupId, id: ReplicaId) -> Result<Outcome> {
         let view = self.view();
         let Some((topic, partition)) = view.partition(raft_group) else { return Ok(Outcome::Unchanged) };
+        let name = &topic.name;
         let (mut topic, number) = (Topic::clone(topic), partition.number.0 as usize);
         let Some(replica) = topic.partitions[number].replicas.iter_mut().find(|one| one.id == id) else {
             return Ok(Outcome::Unchanged);
         };
         if partition.replicas.len() == 1 {
-            return Err(invalid("the partition has no other replica to recover from; see `flumen repair`"));
+            return Err(invalid(format!("{name}/{number} has no other replica to recover from; see `flumen repair`")));
         }
         if let Some(other) = view.nodes().iter().find(|node| node.is_rebuilding && node.id != replica.node) {
             let message = format!(
-                "node {} is being rebuilt and may still need the corrupt replica's data; the \
-                     replica is replaced afterwards",
+                "node {} is being rebuilt and may still need the corrupt replica of {name}/{number}; \
+                 the replica is replaced afterwards",
                 other.id
             );
             return Err(Error::new(Code::Busy, message));

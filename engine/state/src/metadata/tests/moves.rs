@@ -104,7 +104,7 @@ fn a_node_is_removed_only_without_replicas_or_vote_and_its_number_is_never_reuse
     raft_group.run(TopologyChange::SetVoters([1, 2, 4].map(NodeId).into()).into());
     assert!(raft_group.refused(remove()).message.contains("still in use"));
     raft_group.run(raft_group.finish());
-    assert!(raft_group.refused(assign(id, &[1, 2, 3]).into()).message.contains("is leaving"));
+    assert!(raft_group.refused(assign(id, &[1, 2, 3]).into()).message.contains("orders/0: node 3 is leaving"));
     assert_eq!(
         (raft_group.run(remove()), raft_group.run(remove())),
         (Outcome::TopologyChanged, Outcome::Unchanged)
