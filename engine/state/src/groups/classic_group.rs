@@ -178,12 +178,12 @@ impl ClassicGroup {
         context: &mut Context<'_>,
         call: CallId,
         request: JoinGroup,
-        chance: u128,
+        random_bits: u128,
     ) -> Result<()> {
         self.check_capacity(context.settings, &request)?;
         self.check_protocols(&request)?;
         if request.member.is_empty() {
-            self.join_new(context, call, request, chance);
+            self.join_new(context, call, request, random_bits);
             return Ok(());
         }
         if request.instance.is_none() && self.pending_members.remove(&*request.member).is_some() {
@@ -218,8 +218,8 @@ impl ClassicGroup {
         Ok(())
     }
 
-    fn join_new(&mut self, context: &mut Context<'_>, call: CallId, request: JoinGroup, chance: u128) {
-        let id = format!("{}-{}", request.instance.as_ref().unwrap_or(&request.client_id), uuid(chance));
+    fn join_new(&mut self, context: &mut Context<'_>, call: CallId, request: JoinGroup, random_bits: u128) {
+        let id = format!("{}-{}", request.instance.as_ref().unwrap_or(&request.client_id), uuid(random_bits));
         let holder =
             request.instance.as_deref().and_then(|instance| self.static_members.get(instance)).cloned();
         if let Some(old) = holder {
@@ -511,6 +511,6 @@ pub(super) fn inconsistent(why: &str) -> Error {
 }
 
 /// A version 4 UUID from random bits.
-pub(super) fn uuid(chance: u128) -> uuid::Uuid {
-    uuid::Builder::from_random_bytes(chance.to_be_bytes()).into_uuid()
+pub(super) fn uuid(random_bits: u128) -> uuid::Uuid {
+    uuid::Builder::from_random_bytes(random_bits.to_be_bytes()).into_uuid()
 }

@@ -88,8 +88,8 @@ pub(super) fn check_heartbeat(
     matching: &mut MatchBudget,
 ) -> Result<()> {
     let is_join = request.epoch == 0;
-    let has_nothing = request.owned.as_ref().is_some_and(Vec::is_empty);
-    let wrong = [
+    let owns_nothing = request.owned.as_ref().is_some_and(Vec::is_empty);
+    let checks = [
         (request.member.is_empty() && !is_join, "the member id is empty"),
         (request.instance.as_ref().is_some_and(String::is_empty), "the instance id is empty"),
         (request.epoch < STATIC_LEAVE_EPOCH, "the member epoch is less than -2"),
@@ -97,7 +97,7 @@ pub(super) fn check_heartbeat(
             is_join && request.rebalance_timeout_ms.is_none(),
             "a joining member must send its rebalance timeout",
         ),
-        (is_join && !has_nothing, "a joining member must send an empty list of owned partitions"),
+        (is_join && !owns_nothing, "a joining member must send an empty list of owned partitions"),
         (
             is_join && request.topics.is_none() && request.pattern.is_none(),
             "a joining member must subscribe to topics or a pattern",
@@ -107,8 +107,8 @@ pub(super) fn check_heartbeat(
             "only a static member can leave temporarily (epoch -2)",
         ),
     ];
-    if let Some((_, what)) = wrong.into_iter().find(|(is_wrong, _)| *is_wrong) {
-        return Err(Error::new(Code::InvalidRequest, what));
+    if let Some((_, message)) = checks.into_iter().find(|(is_wrong, _)| *is_wrong) {
+        return Err(Error::new(Code::InvalidRequest, message));
     }
     if let Some(name) = request.assignor.as_deref().filter(|name| Assignor::of_name(name).is_none()) {
         let message = format!("unsupported assignor {name:?}; use uniform or range, or leave it unset");
@@ -185,10 +185,10 @@ impl ConsumerGroup {
         context: &mut Context<'_>,
         call: CallId,
         request: ConsumerHeartbeat,
-        chance: u128,
+        random_bits: u128,
     ) -> Result<()> {
         let id: Box<str> = match request.member.as_str() {
-            "" => super::classic_group::uuid(chance).to_string().into(),
+            "" => super::classic_group::uuid(random_bits).to_string().into(),
             id => id.into(),
         };
         let is_new = match request.epoch {
@@ -238,7 +238,8 @@ impl ConsumerGroup {
 
     /// Increments the group epoch because a member has joined or changed its subscription.
     fn require_target(&mut self, context: &mut Context<'_>, id: &str, is_new: bool) {
-        let reason = if is_new { RebalanceReason::MemberJoined } else { RebalanceReason::SubscriptionChanged };
+        let reason =
+            if is_new { RebalanceReason::MemberJoined } else { RebalanceReason::SubscriptionChanged };
         context.note_rebalance(reason, id);
         self.epoch = next(self.epoch);
     }
@@ -312,8 +313,9 @@ impl ConsumerGroup {
 
     /// Rejects a new member if the group is full.
     pub(super) fn check_join(&self, context: &Context<'_>, request: &ConsumerHeartbeat) -> Result<()> {
-        let has_place = |instance: &String| self.static_members.contains_key(&**instance);
-        match request.instance.as_ref().is_some_and(has_place) || self.members.contains_key(&*request.member)
+        let is_replacement = |instance: &String| self.static_members.contains_key(&**instance);
+        match request.instance.as_ref().is_some_and(is_replacement)
+            || self.members.contains_key(&*request.member)
         {
             true => Ok(()),
             false => self.check_capacity(context),
@@ -445,14 +447,14 @@ impl ConsumerGroup {
             }
             (member.epoch, member.previous_epoch) = (epoch, epoch);
         }
-        let is_had = |(topic, numbers): &(TopicId, Vec<PartitionNumber>)| {
+        let is_assigned = |(topic, numbers): &(TopicId, Vec<PartitionNumber>)| {
             numbers.iter().all(|number| member.assigned.contains_key(&(*topic, *number)))
         };
-        let is_repeated = || {
+        let is_retry = || {
             epoch == member.previous_epoch
-                && request.owned.as_ref().is_some_and(|owned| owned.iter().all(is_had))
+                && request.owned.as_ref().is_some_and(|owned| owned.iter().all(is_assigned))
         };
-        if epoch == member.epoch || is_repeated() {
+        if epoch == member.epoch || is_retry() {
             return Ok(());
         }
         let message = format!("the member epoch is {}, not {epoch}; rejoin the group", member.epoch);
@@ -510,13 +512,13 @@ impl ConsumerGroup {
 
     /// The next deadline for [`ConsumerGroup::tick`].
     pub(super) fn next_wake(&self) -> Option<Mono> {
-        let silent = self.members.values().filter(|member| member.waiting.is_none());
-        let moves = self.members.values().filter_map(|member| member.rebalance_deadline);
-        let shares = (self.pending_target.is_none() && self.needs_target()).then_some(self.assign_not_before);
-        silent
-            .map(|member| member.session_deadline)
-            .chain(moves)
-            .chain(shares)
+        let idle = self.members.values().filter(|member| member.waiting.is_none());
+        let rebalance_deadlines = self.members.values().filter_map(|member| member.rebalance_deadline);
+        let next_target =
+            (self.pending_target.is_none() && self.needs_target()).then_some(self.assign_not_before);
+        idle.map(|member| member.session_deadline)
+            .chain(rebalance_deadlines)
+            .chain(next_target)
             .chain(self.patterns.next_wake())
             .min()
     }
@@ -538,18 +540,18 @@ pub(super) mod tests_of_classic {
     use bytes::{BufMut, Bytes, BytesMut};
     use flumen_model::PartitionNumber;
 
-    pub(in crate::groups) fn given(topic: &str, numbers: &[u32]) -> Bytes {
+    pub(in crate::groups) fn encode_assignment(topic: &str, numbers: &[u32]) -> Bytes {
         let numbers: Vec<_> = numbers.iter().copied().map(PartitionNumber).collect();
         let partitions = if numbers.is_empty() { Vec::new() } else { vec![(topic.into(), numbers)] };
         EmbeddedAssignment::write(&partitions, &[])
     }
 
     /// A version 1 subscription: the topics, no user data, and owned partitions of the first topic.
-    pub(in crate::groups) fn subscription_bytes(topics: &[&str], has: &[u32]) -> Bytes {
+    pub(in crate::groups) fn encode_subscription(topics: &[&str], has: &[u32]) -> Bytes {
         let names: Vec<Box<str>> = topics.iter().copied().map(Into::into).collect();
         let mut out = BytesMut::from(&super::embedded::EmbeddedSubscription::write(names.iter(), &[])[..]);
         out[1] = 1;
-        out.put_slice(&given(topics[0], has)[2..]);
+        out.put_slice(&encode_assignment(topics[0], has)[2..]);
         out.truncate(out.len() - 4);
         out.freeze()
     }

@@ -121,10 +121,10 @@ enum GroupKind {
 
 /// Evaluates the same expression for either kind of group.
 macro_rules! either {
-    ($kind:expr, $group:ident => $what:expr) => {
+    ($kind:expr, $group:ident => $body:expr) => {
         match $kind {
-            GroupKind::Classic($group) => $what,
-            GroupKind::Consumer($group) => $what,
+            GroupKind::Classic($group) => $body,
+            GroupKind::Consumer($group) => $body,
         }
     };
 }
@@ -198,8 +198,8 @@ impl Coordinator {
     /// Restores a group from its durable generation. Sessions restart now, so members that send a heartbeat
     /// in time continue without a rebalance.
     pub fn restore(&mut self, now: Now, name: &SubscriptionName, stored: &Generation) {
-        let take_over = || ConsumerGroup::from_generation(stored, now.mono, &self.topics, &mut self.matching);
-        let group = match is_consumer_protocol(stored).then(take_over).flatten() {
+        let restore = || ConsumerGroup::from_generation(stored, now.mono, &self.topics, &mut self.matching);
+        let group = match is_consumer_protocol(stored).then(restore).flatten() {
             Some(mut group) => {
                 let session_ms = settings_of(&self.group_settings, name).session_ms();
                 group.restart_sessions(now.mono, session_ms);
@@ -242,10 +242,10 @@ impl Coordinator {
         now: Now,
         call: CallId,
         request: JoinGroup,
-        chance: u128,
+        random_bits: u128,
         stored: Option<&Generation>,
     ) {
-        if let Err(error) = self.try_join(now, call, request, chance, stored) {
+        if let Err(error) = self.try_join(now, call, request, random_bits, stored) {
             self.out.push(Effect::Joined(call, Err(error)));
         }
     }
@@ -255,7 +255,7 @@ impl Coordinator {
         now: Now,
         call: CallId,
         request: JoinGroup,
-        chance: u128,
+        random_bits: u128,
         stored: Option<&Generation>,
     ) -> Result<()> {
         let name = group_name(&request.group)?;
@@ -277,7 +277,7 @@ impl Coordinator {
         self.step(now, &name, |group, context| match group {
             GroupKind::Classic(group) => {
                 check_size(group.growth(&request), request.protocols.len(), held, context, left)?;
-                group.join(context, call, request, chance)
+                group.join(context, call, request, random_bits)
             }
             GroupKind::Consumer(group) => {
                 let subscription_bytes = request.protocols.iter().map(Protocol::bytes).sum();
@@ -288,7 +288,7 @@ impl Coordinator {
                     context,
                     left,
                 )?;
-                group.join_classic(context, call, request, chance)
+                group.join_classic(context, call, request, random_bits)
             }
         })
         .expect("the group exists")
@@ -310,14 +310,14 @@ impl Coordinator {
         now: Now,
         call: CallId,
         request: ConsumerHeartbeat,
-        chance: u128,
+        random_bits: u128,
         stored: Option<&Generation>,
     ) {
         let name = match group_name(&request.group) {
             Ok(name) => name,
             Err(error) => return self.out.push(Effect::HeartbeatResponse(call, Err(error))),
         };
-        if let Err(error) = self.try_heartbeat(now, call, &name, request, chance, stored) {
+        if let Err(error) = self.try_heartbeat(now, call, &name, request, random_bits, stored) {
             self.out.push(Effect::HeartbeatResponse(call, Err(in_group(name.as_str(), error))));
         }
     }
@@ -328,7 +328,7 @@ impl Coordinator {
         call: CallId,
         name: &SubscriptionName,
         request: ConsumerHeartbeat,
-        chance: u128,
+        random_bits: u128,
         stored: Option<&Generation>,
     ) -> Result<()> {
         self.matching.refill();
@@ -363,7 +363,7 @@ impl Coordinator {
                 *group = GroupKind::Consumer(upgraded(classic, context, &request)?);
             }
             match group {
-                GroupKind::Consumer(group) => group.consumer_heartbeat(context, call, request, chance),
+                GroupKind::Consumer(group) => group.consumer_heartbeat(context, call, request, random_bits),
                 GroupKind::Classic(_) => unreachable!("the group was just upgraded"),
             }
         })
@@ -450,11 +450,11 @@ impl Coordinator {
         step: impl FnOnce(&mut GroupKind, &mut Context<'_>) -> T,
     ) -> Option<T> {
         let entry = self.groups.get_mut(name)?;
-        let wanted =
+        let scaled_ms =
             i32::try_from(self.heartbeating).unwrap_or(i32::MAX).saturating_mul(CONSUMER_HEARTBEAT_EVERY_MS);
         let (min, max) = CONSUMER_HEARTBEAT_MS;
         let own = settings_of(&self.group_settings, name);
-        let heartbeat_ms = own.heartbeat_ms().unwrap_or(wanted.clamp(min, max));
+        let heartbeat_ms = own.heartbeat_ms().unwrap_or(scaled_ms.clamp(min, max));
         let was_rebalancing = entry.rebalance.is_in_progress();
         let mut context = Context {
             now: now.mono,
@@ -463,7 +463,7 @@ impl Coordinator {
             name,
             topics: &self.topics,
             heartbeat_ms,
-            wait_ms: wanted.clamp(CONSUMER_WAITING_MS_MIN, max).min(heartbeat_ms),
+            wait_ms: scaled_ms.clamp(CONSUMER_WAITING_MS_MIN, max).min(heartbeat_ms),
             session_ms: own.session_ms(),
             matching: &mut self.matching,
             out: &mut self.out,

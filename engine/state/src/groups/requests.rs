@@ -451,29 +451,29 @@ pub trait GroupRequest: Into<Ask> {
     fn from_response(response: Answer) -> Self::Response;
 }
 
-macro_rules! questions {
-    ($($question:ident -> $answer:ty;)*) => {
+macro_rules! requests {
+    ($($request:ident -> $response:ty;)*) => {
         /// Any group request, for sending between cores.
         #[derive(Clone, Debug, PartialEq, Eq)]
-        pub enum Ask { $(#[doc = concat!("See [`", stringify!($question), "`].")] $question($question),)* }
+        pub enum Ask { $(#[doc = concat!("See [`", stringify!($request), "`].")] $request($request),)* }
 
         /// Any group response, for sending between cores.
         #[derive(Clone, Debug, PartialEq, Eq)]
-        pub enum Answer { $(#[doc = concat!("The response to [`", stringify!($question), "`].")] $question($answer),)* }
+        pub enum Answer { $(#[doc = concat!("The response to [`", stringify!($request), "`].")] $request($response),)* }
 
         $(
-            impl From<$question> for Ask {
-                fn from(question: $question) -> Ask {
-                    Ask::$question(question)
+            impl From<$request> for Ask {
+                fn from(request: $request) -> Ask {
+                    Ask::$request(request)
                 }
             }
 
-            impl GroupRequest for $question {
-                type Response = $answer;
+            impl GroupRequest for $request {
+                type Response = $response;
 
-                fn from_response(answer: Answer) -> $answer {
-                    match answer {
-                        Answer::$question(answer) => answer,
+                fn from_response(response: Answer) -> $response {
+                    match response {
+                        Answer::$request(response) => response,
                         other => unreachable!("response does not match the request type: {other:?}"),
                     }
                 }
@@ -482,7 +482,7 @@ macro_rules! questions {
     };
 }
 
-questions! {
+requests! {
     JoinGroup -> JoinResponse;
     SyncGroup -> SyncResponse;
     Heartbeat -> ();

@@ -241,8 +241,8 @@ pub fn topic_exists(name: &str) -> Error {
     Error::new(Code::TopicExists, format!("topic {name} already exists; use it, or delete it first"))
 }
 
-fn invalid(why: impl Into<String>) -> Error {
-    Error::new(Code::InvalidRequest, why)
+fn invalid(cause: impl Into<String>) -> Error {
+    Error::new(Code::InvalidRequest, cause)
 }
 
 fn invalid_partitions(message: String) -> Error {

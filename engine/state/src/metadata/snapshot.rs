@@ -109,9 +109,9 @@ impl Metadata {
 
     fn head(&self) -> Head {
         let tables = &self.tables;
-        let alone = tables.nodes.first().filter(|_| !tables.is_cluster());
+        let standalone = tables.nodes.first().filter(|_| !tables.is_cluster());
         Head {
-            shards: alone.map_or(0, |node| node.shards).into(),
+            shards: standalone.map_or(0, |node| node.shards).into(),
             reserved: 0.into(),
             applied: self.applied.into(),
             version: tables.version.into(),
@@ -119,9 +119,9 @@ impl Metadata {
             next_raft_group: self.next_raft_group.into(),
             next_producer: self.next_producer.into(),
             next_replica: self.next_replica.into(),
-            cluster: tables.identity.map_or([0; 16], |birth| birth.cluster.into_bytes()),
-            directory: alone.map_or([0; 16], |node| node.directory.into_bytes()),
-            created: tables.identity.map_or(0, |birth| birth.time.0).into(),
+            cluster: tables.identity.map_or([0; 16], |identity| identity.cluster.into_bytes()),
+            directory: standalone.map_or([0; 16], |node| node.directory.into_bytes()),
+            created: tables.identity.map_or(0, |identity| identity.time.0).into(),
         }
     }
 }

@@ -26,7 +26,7 @@ impl Metadata {
         };
         let mut tables = Tables {
             version: self.tables.version,
-            identity: self.tables.identity.map(|birth| ClusterIdentity { cluster: directory, ..birth }),
+            identity: self.tables.identity.map(|identity| ClusterIdentity { cluster: directory, ..identity }),
             nodes: Arc::new(vec![Node::from_member(&Member {
                 id: NodeId::FIRST,
                 directory,

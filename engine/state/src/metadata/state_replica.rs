@@ -21,11 +21,11 @@ pub fn state_replica(node: NodeId, later: Option<Uuid>) -> ReplicaId {
     match later {
         None => ReplicaId(node.0.into()),
         Some(directory) => {
-            let chance = directory.as_u128() as u64;
+            let random_bits = directory.as_u128() as u64;
             let high = if node.0 < 1 << SHORT_BITS {
-                LATER | chance << SHORT_BITS
+                LATER | random_bits << SHORT_BITS
             } else {
-                (chance | 1) << NODE_BITS & !LATER
+                (random_bits | 1) << NODE_BITS & !LATER
             };
             ReplicaId(high | u64::from(node.0))
         }

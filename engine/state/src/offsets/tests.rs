@@ -59,12 +59,12 @@ fn set_generation(group: &str, number: i32, members: Vec<GroupMember>) -> Comman
 
 /// A state machine and the index of its last command.
 #[derive(Default)]
-struct Group {
+struct Fixture {
     machine: Offsets,
     index: u64,
 }
 
-impl Group {
+impl Fixture {
     fn apply(&mut self, command: Command) -> Result<Outcome> {
         self.index += 1;
         self.machine.apply(self.index, &command.encode())
@@ -100,7 +100,7 @@ fn counted(machine: &Offsets) -> u64 {
 
 #[test]
 fn a_commit_creates_the_subscription_and_the_last_one_wins() {
-    let mut group = Group::default();
+    let mut group = Fixture::default();
     assert_eq!(group.run(commit("s", 10, vec![entry(1, 0, 5, "x"), entry(1, 1, 6, "")])), Outcome::Committed);
     group.run(commit("s", 12, vec![entry(1, 0, 3, "back"), entry(1, 1, 7, "a"), entry(1, 1, 8, "bc")]));
     let subscription = group.machine.subscription("s").expect("it was made");
@@ -117,7 +117,7 @@ fn a_commit_creates_the_subscription_and_the_last_one_wins() {
 
 #[test]
 fn new_subscriptions_beyond_the_limit_are_rejected_and_existing_ones_continue() {
-    let mut group = Group::default();
+    let mut group = Fixture::default();
     for subscription in ["a", "b", "c"] {
         group.run(commit(subscription, 1, vec![]));
     }
@@ -131,7 +131,7 @@ fn new_subscriptions_beyond_the_limit_are_rejected_and_existing_ones_continue() 
 
 #[test]
 fn a_state_at_its_limit_takes_commits_that_do_not_grow_it() {
-    let mut group = Group::default();
+    let mut group = Fixture::default();
     let big = "m".repeat(800);
     group.run(commit("a", 1, vec![entry(1, 0, 1, &big), entry(1, 1, 1, "")]));
     let error = group.refused(commit("a", 2, vec![entry(1, 0, 9, ""), entry(2, 0, 1, &"n".repeat(60))]));
@@ -150,7 +150,7 @@ fn a_state_at_its_limit_takes_commits_that_do_not_grow_it() {
 fn metadata_beyond_the_limit_are_refused() {
     assert_eq!(OFFSET_METADATA_BYTES_MAX, 4096, "Kafka's offset.metadata.max.bytes");
     assert!(check_metadata(&"m".repeat(4096)).is_ok());
-    let mut group = Group::default();
+    let mut group = Fixture::default();
     let entries = vec![entry(1, 0, 1, &"m".repeat(4097))];
     assert_eq!(group.refused(commit("a", 1, entries)).code, Code::MetadataTooLarge);
     assert!(group.machine.is_empty());
@@ -158,7 +158,7 @@ fn metadata_beyond_the_limit_are_refused() {
 
 #[test]
 fn a_deleted_subscription_is_unknown() {
-    let mut group = Group::default();
+    let mut group = Fixture::default();
     group.run(commit("a", 1, vec![entry(1, 0, 1, "")]));
     let delete = Command::DeleteSubscription { subscription: name("a") };
     assert_eq!(group.run(delete.clone()), Outcome::Deleted);
@@ -168,7 +168,7 @@ fn a_deleted_subscription_is_unknown() {
 
 #[test]
 fn deleting_a_topic_removes_exactly_its_offsets() {
-    let mut group = Group::default();
+    let mut group = Fixture::default();
     group.run(commit("a", 1, vec![entry(1, 0, 1, ""), entry(2, u32::MAX, 1, "m"), entry(3, 0, 1, "")]));
     group.run(commit("b", 1, vec![entry(2, 0, 1, "")]));
     assert_eq!(group.run(Command::DeleteTopic { topic: topic(2) }), Outcome::Forgotten(2));
@@ -182,7 +182,7 @@ fn deleting_a_topic_removes_exactly_its_offsets() {
 
 #[test]
 fn a_reset_deletes_some_or_all_offsets_of_one_subscription() {
-    let mut group = Group::default();
+    let mut group = Fixture::default();
     let all = || (0..4).map(|partition| entry(1, partition, 9, "")).collect();
     group.run(commit("a", 1, all()));
     group.run(commit("b", 1, all()));
@@ -200,7 +200,7 @@ fn a_reset_deletes_some_or_all_offsets_of_one_subscription() {
 
 #[test]
 fn only_subscriptions_without_a_newer_commit_expire() {
-    let mut group = Group::default();
+    let mut group = Fixture::default();
     group.run(commit("old", 100, vec![entry(1, 0, 1, "")]));
     group.run(commit("edge", 150, vec![]));
     group.run(commit("kept", 300, vec![]));
@@ -279,7 +279,7 @@ fn a_truncated_or_extended_command_is_rejected() {
 }
 
 fn state() -> Offsets {
-    let mut group = Group::default();
+    let mut group = Fixture::default();
     group.run(commit("ab", 7, vec![entry(0xa1, 3, 0x0102, "m"), entry(0xa1, 1, 4, "")]));
     group.run(commit("b", 8, vec![]));
     group.machine
@@ -298,7 +298,7 @@ fn a_snapshot_of_version_1_has_these_bytes_and_round_trips() {
 }
 
 fn state_with_groups() -> Offsets {
-    let mut group = Group { machine: state(), index: 2 };
+    let mut group = Fixture { machine: state(), index: 2 };
     group.run(set_generation("a b", 4, vec![]));
     group.run(set_generation("b", 5, vec![member("m", "x"), member("mm", "")]));
     group.machine
@@ -339,7 +339,7 @@ fn a_truncated_snapshot_is_corrupt_and_another_version_unsupported() {
 
 #[test]
 fn a_generation_replaces_the_previous_one_and_keeps_the_offsets() {
-    let mut group = Group::default();
+    let mut group = Fixture::default();
     group.run(commit("g", 1, vec![entry(1, 0, 5, "")]));
     group.run(set_generation("g", 1, vec![member("a", "p0"), member("b", "p1")]));
     group.run(set_generation("g", 2, vec![member("b", "p0 p1")]));
@@ -351,7 +351,7 @@ fn a_generation_replaces_the_previous_one_and_keeps_the_offsets() {
 
 #[test]
 fn a_generation_beyond_the_limit_is_rejected_but_an_empty_one_never() {
-    let mut group = Group::default();
+    let mut group = Fixture::default();
     group.run(set_generation("g", 1, vec![member("a", &"x".repeat(500))]));
     let larger = set_generation("g", 2, vec![member("a", &"x".repeat(1000))]);
     assert_eq!(group.refused(larger).code, Code::LimitReached);
@@ -362,10 +362,10 @@ fn a_generation_beyond_the_limit_is_rejected_but_an_empty_one_never() {
 
 #[test]
 fn only_groups_without_members_for_long_are_unused() {
-    let mut group = Group::default();
+    let mut group = Fixture::default();
     group.run(commit("native", 1, vec![entry(1, 0, 5, "")]));
     group.run(commit("g", 100, vec![entry(1, 0, 5, "")]));
-    let is_unused = |group: &Group, name: &str, now: i64| {
+    let is_unused = |group: &Fixture, name: &str, now: i64| {
         let of_group = SubscriptionName::of_group(name).expect("short enough");
         group.machine.subscription(name).expect("it is there").is_unused(&of_group, UnixMillis(now), 50)
     };

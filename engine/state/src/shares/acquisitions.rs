@@ -443,7 +443,7 @@ impl Acquisitions {
 
 /// The state that an acknowledgement gives to records with this delivery count.
 fn state(ack_type: AcknowledgeType, deliveries: u8, rules: &Rules, now: UnixMillis) -> RecordState {
-    let given_up = |reason| {
+    let undeliverable = |reason| {
         if rules.has_dead_letters {
             RecordState::Dead { deliveries, reason }
         } else {
@@ -452,11 +452,11 @@ fn state(ack_type: AcknowledgeType, deliveries: u8, rules: &Rules, now: UnixMill
     };
     let after = match ack_type {
         AcknowledgeType::Accept => return RecordState::Acknowledged,
-        AcknowledgeType::Reject => return given_up(DeadLetterReason::Rejected),
+        AcknowledgeType::Reject => return undeliverable(DeadLetterReason::Rejected),
         AcknowledgeType::Return => {
             return RecordState::Released { deliveries: deliveries.saturating_sub(1), due: AT_ONCE };
         }
-        _ if deliveries >= rules.deliveries_max => return given_up(DeadLetterReason::DeliveryLimit),
+        _ if deliveries >= rules.deliveries_max => return undeliverable(DeadLetterReason::DeliveryLimit),
         AcknowledgeType::Release(Some(after)) => u64::from(after),
         AcknowledgeType::Release(None) | AcknowledgeType::Renew => {
             let doubled = rules.retry_ms.saturating_mul(1 << u32::from(deliveries.clamp(1, 32) - 1));

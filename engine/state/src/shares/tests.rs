@@ -32,8 +32,8 @@ fn run(first: u64, end: u64) -> std::ops::Range<Offset> {
 
 #[derive(Clone, Debug)]
 enum Step {
-    Take { member: u64, records_max: u64 },
-    Say { member: u64, first: u64, count: u64, ack_type: u8 },
+    Acquire { member: u64, records_max: u64 },
+    Acknowledge { member: u64, first: u64, count: u64, ack_type: u8 },
     Wait { ms: u64 },
     Leave { member: u64 },
     Commit,
@@ -43,9 +43,9 @@ enum Step {
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        4 => (0..3_u64, 1..9_u64).prop_map(|(member, records_max)| Step::Take { member, records_max }),
+        4 => (0..3_u64, 1..9_u64).prop_map(|(member, records_max)| Step::Acquire { member, records_max }),
         6 => (0..3_u64, 0..RECORDS, 1..9_u64, 0..5_u8)
-            .prop_map(|(member, first, count, ack_type)| Step::Say { member, first, count, ack_type }),
+            .prop_map(|(member, first, count, ack_type)| Step::Acknowledge { member, first, count, ack_type }),
         3 => (1..60_u64).prop_map(|ms| Step::Wait { ms }),
         1 => (0..3_u64).prop_map(|member| Step::Leave { member }),
         6 => Just(Step::Commit),
@@ -58,15 +58,15 @@ fn step() -> impl Strategy<Value = Step> {
 #[derive(Clone, Copy, Default)]
 struct Seen {
     holder: Option<u64>,
-    settled: bool,
+    acknowledged: bool,
     deliveries: u32,
     /// Deliveries that leader changes may have lost from its count.
     forgotten: u32,
 }
 
-struct Game {
+struct Model {
     shares: Shares,
-    lending: Acquisitions,
+    acquisitions: Acquisitions,
     /// Proposed, in order, not committed yet.
     proposed: VecDeque<Acknowledge>,
     seen: Vec<Seen>,
@@ -74,20 +74,20 @@ struct Game {
     log_start: u64,
 }
 
-impl Game {
-    fn new() -> Game {
+impl Model {
+    fn new() -> Model {
         let mut shares = Shares::default();
         shares.apply(&Command::Open { name: "jobs".into(), start: Offset(0), deletes_acknowledged: true });
-        let lending = Acquisitions::new(shares.get("jobs").unwrap());
+        let acquisitions = Acquisitions::new(shares.get("jobs").unwrap());
         let seen = vec![Seen::default(); RECORDS as usize];
-        Game { shares, lending, proposed: VecDeque::new(), seen, ms: 0, log_start: 0 }
+        Model { shares, acquisitions, proposed: VecDeque::new(), seen, ms: 0, log_start: 0 }
     }
 
     fn ledger(&self) -> &Ledger {
         self.shares.get("jobs").unwrap()
     }
 
-    fn wanted(&self) -> PartitionBounds {
+    fn bounds(&self) -> PartitionBounds {
         let (log_start, end) = (Offset(self.log_start), Offset(RECORDS));
         PartitionBounds { log_start, end, start: self.ledger().start(), now: at(self.ms) }
     }
@@ -96,11 +96,11 @@ impl Game {
         if states.is_empty() {
             return;
         }
-        self.lending.mark_committing(&states);
+        self.acquisitions.mark_committing(&states);
         for (range, _) in &states {
             (range.start.0..range.end.0).for_each(|offset| self.seen[offset as usize].holder = None);
         }
-        let (acquired_to, log_start) = (self.lending.acquired_to(), Offset(self.log_start));
+        let (acquired_to, log_start) = (self.acquisitions.acquired_to(), Offset(self.log_start));
         self.proposed.push_back(Acknowledge { name: "jobs".into(), acquired_to, log_start, states });
     }
 
@@ -108,7 +108,7 @@ impl Game {
         let Some(acknowledge) = self.proposed.pop_front() else { return };
         for (range, state) in &acknowledge.states {
             for offset in range.start.0..range.end.0 {
-                self.seen[offset as usize].settled |=
+                self.seen[offset as usize].acknowledged |=
                     matches!(state, RecordState::Acknowledged | RecordState::Dead { .. });
             }
         }
@@ -119,7 +119,7 @@ impl Game {
         if let Command::Acknowledge(acknowledge) = &command
             && is_leader
         {
-            self.lending.apply_committed(acknowledge);
+            self.acquisitions.apply_committed(acknowledge);
         }
     }
 
@@ -129,27 +129,31 @@ impl Game {
             self.commit(true);
         }
         for offset in records.map(Offset).filter(|offset| offset.0 < RECORDS) {
-            let is_settled = offset < self.ledger().start()
+            let is_acknowledged = offset < self.ledger().start()
                 || self.ledger().runs().get(&offset) == Some(&RecordState::Acknowledged);
-            assert!(is_settled, "{offset} was accepted, but can be redelivered");
+            assert!(is_acknowledged, "{offset} was accepted, but can be redelivered");
         }
     }
 
     fn play(&mut self, step: Step) {
         match step {
-            Step::Take { member, records_max } => {
-                let wanted = self.wanted();
-                let Some(first) = self.lending.first_free(&wanted, &RULES) else { return };
+            Step::Acquire { member, records_max } => {
+                let bounds = self.bounds();
+                let Some(first) = self.acquisitions.first_free(&bounds, &RULES) else { return };
                 let within = first..Offset((first.0 + 5).min(RECORDS));
-                let lent = self.lending.acquire(holder(member), within, records_max, &wanted, &RULES);
-                assert!(!lent.is_empty(), "an available record can be acquired");
-                assert!(lent.iter().map(|lent| lent.end.0 - lent.first.0).sum::<u64>() <= records_max);
-                for lent in lent {
-                    assert!(lent.end.0 <= self.ledger().start().0.max(self.log_start) + RULES.window);
-                    for offset in lent.first.0..lent.end.0 {
+                let acquired =
+                    self.acquisitions.acquire(holder(member), within, records_max, &bounds, &RULES);
+                assert!(!acquired.is_empty(), "an available record can be acquired");
+                assert!(
+                    acquired.iter().map(|acquired| acquired.end.0 - acquired.first.0).sum::<u64>()
+                        <= records_max
+                );
+                for acquired in acquired {
+                    assert!(acquired.end.0 <= self.ledger().start().0.max(self.log_start) + RULES.window);
+                    for offset in acquired.first.0..acquired.end.0 {
                         let seen = &mut self.seen[offset as usize];
                         assert!(offset >= self.log_start, "{offset} is deleted");
-                        assert!(!seen.settled, "{offset} was acknowledged, but was redelivered");
+                        assert!(!seen.acknowledged, "{offset} was acknowledged, but was redelivered");
                         assert_eq!(seen.holder.replace(member), None, "{offset} has two holders");
                         seen.deliveries += 1;
                         let most = u32::from(RULES.deliveries_max) + seen.forgotten;
@@ -157,7 +161,7 @@ impl Game {
                     }
                 }
             }
-            Step::Say { member, first, count, ack_type } => {
+            Step::Acknowledge { member, first, count, ack_type } => {
                 let ack_type = match ack_type {
                     0 | 1 => AcknowledgeType::Accept,
                     2 => AcknowledgeType::Release(None),
@@ -166,14 +170,14 @@ impl Game {
                 };
                 let range = run(first, (first + count).min(RECORDS));
                 let holders: Vec<_> = self.seen[first as usize..range.end.0 as usize].to_vec();
-                let judged = self.lending.resolve_acknowledgements(
+                let resolved = self.acquisitions.resolve_acknowledgements(
                     Member(member),
                     &[(range, ack_type)],
                     &RULES,
                     at(self.ms),
                 );
                 let is_others = holders.iter().any(|seen| seen.holder.is_some_and(|holder| holder != member));
-                match judged {
+                match resolved {
                     Ok(states) => {
                         assert!(!is_others, "another worker holds one of them");
                         self.propose(states);
@@ -186,20 +190,20 @@ impl Game {
             }
             Step::Wait { ms } => {
                 self.ms += ms;
-                let states = self.lending.expired(None, &RULES, at(self.ms));
+                let states = self.acquisitions.expired(None, &RULES, at(self.ms));
                 self.propose(states);
             }
             Step::Leave { member } => {
-                let states = self.lending.expired(Some(member), &RULES, at(self.ms));
+                let states = self.acquisitions.expired(Some(member), &RULES, at(self.ms));
                 self.propose(states);
             }
             Step::Commit => self.commit(true),
             Step::Delete { to } => {
-                self.log_start = self.log_start.max(to.min(self.lending.acquired_to().0));
+                self.log_start = self.log_start.max(to.min(self.acquisitions.acquired_to().0));
                 // Deleted records have no holder.
                 self.seen[..self.log_start as usize].iter_mut().for_each(|seen| seen.holder = None);
                 // An acknowledge command writes the new log start to the log.
-                let (acquired_to, log_start) = (self.lending.acquired_to(), Offset(self.log_start));
+                let (acquired_to, log_start) = (self.acquisitions.acquired_to(), Offset(self.log_start));
                 let acknowledge =
                     Acknowledge { name: "jobs".into(), acquired_to, log_start, states: Vec::new() };
                 self.proposed.push_back(acknowledge);
@@ -213,10 +217,10 @@ impl Game {
                 }
                 let (_, shares) = split(&join(Bytes::new(), &self.shares)).unwrap();
                 assert_eq!(shares, self.shares, "a checkpoint keeps everything");
-                self.lending = Acquisitions::new(self.ledger());
+                self.acquisitions = Acquisitions::new(self.ledger());
             }
         }
-        let counts = self.lending.counts(&self.wanted(), &RULES);
+        let counts = self.acquisitions.counts(&self.bounds(), &RULES);
         let all = counts.ready + counts.acquired + counts.waiting + counts.dead;
         assert!(all <= RECORDS - self.ledger().start().0, "no record is counted twice");
     }
@@ -229,105 +233,108 @@ proptest! {
     fn a_record_has_one_holder_and_is_never_redelivered_after_its_acknowledgement(
         steps in prop::collection::vec(step(), 1..150)
     ) {
-        let mut game = Game::new();
-        steps.into_iter().for_each(|step| game.play(step));
+        let mut model = Model::new();
+        steps.into_iter().for_each(|step| model.play(step));
     }
 }
 
 /// A leader on which one worker has acquired this many records.
-fn lent(records: u64) -> Game {
-    let mut game = Game::new();
-    let wanted = game.wanted();
-    let lent = game.lending.acquire(holder(1), run(0, records), records, &wanted, &RULES);
-    assert_eq!(lent, [Acquired { first: Offset(0), end: Offset(records), deliveries: 1 }]);
-    game
+fn acquired(records: u64) -> Model {
+    let mut model = Model::new();
+    let bounds = model.bounds();
+    let acquired = model.acquisitions.acquire(holder(1), run(0, records), records, &bounds, &RULES);
+    assert_eq!(acquired, [Acquired { first: Offset(0), end: Offset(records), deliveries: 1 }]);
+    model
 }
 
 #[test]
 fn the_start_offset_advances_over_acknowledged_records_only() {
-    let mut game = lent(10);
+    let mut model = acquired(10);
     for (range, start) in [(run(3, 5), 0), (run(0, 3), 5), (run(6, 10), 5), (run(5, 6), 10)] {
-        let states = game
-            .lending
+        let states = model
+            .acquisitions
             .resolve_acknowledgements(Member(1), &[(range, AcknowledgeType::Accept)], &RULES, at(0))
             .unwrap();
-        game.propose(states);
-        game.commit(true);
-        assert_eq!(game.ledger().start(), Offset(start));
+        model.propose(states);
+        model.commit(true);
+        assert_eq!(model.ledger().start(), Offset(start));
     }
-    assert!(game.lending.is_idle());
+    assert!(model.acquisitions.is_idle());
 }
 
 #[test]
 fn a_released_record_backs_off_longer_each_time_and_is_dead_after_the_last_delivery() {
-    let mut game = lent(1);
+    let mut model = acquired(1);
     for (waits, deliveries) in [(10, 2), (20, 3)] {
         let release = [(run(0, 1), AcknowledgeType::Release(None))];
-        let states = game.lending.resolve_acknowledgements(Member(1), &release, &RULES, at(game.ms)).unwrap();
-        game.propose(states);
-        game.commit(true);
-        let next = |game: &Game| game.lending.first_free(&game.wanted(), &RULES);
-        game.ms += waits - 1;
-        assert_eq!(next(&game), Some(Offset(1)), "others are not held up");
-        game.ms += 1;
-        assert_eq!(next(&game), Some(Offset(0)));
-        let wanted = game.wanted();
-        let again = game.lending.acquire(holder(1), run(0, 1), 1, &wanted, &RULES);
+        let states =
+            model.acquisitions.resolve_acknowledgements(Member(1), &release, &RULES, at(model.ms)).unwrap();
+        model.propose(states);
+        model.commit(true);
+        let next = |model: &Model| model.acquisitions.first_free(&model.bounds(), &RULES);
+        model.ms += waits - 1;
+        assert_eq!(next(&model), Some(Offset(1)), "others are not held up");
+        model.ms += 1;
+        assert_eq!(next(&model), Some(Offset(0)));
+        let bounds = model.bounds();
+        let again = model.acquisitions.acquire(holder(1), run(0, 1), 1, &bounds, &RULES);
         assert_eq!(again[0].deliveries, deliveries);
     }
-    let states = game.lending.resolve_acknowledgements(
+    let states = model.acquisitions.resolve_acknowledgements(
         Member(1),
         &[(run(0, 1), AcknowledgeType::Release(None))],
         &RULES,
-        at(game.ms),
+        at(model.ms),
     );
-    game.propose(states.unwrap());
-    game.commit(true);
-    assert_eq!(game.lending.dead(Offset(0)), Some((run(0, 1), 3, DeadLetterReason::DeliveryLimit)));
-    assert_eq!(game.ledger().start(), Offset(0), "it stays until its dead-letter record is written");
+    model.propose(states.unwrap());
+    model.commit(true);
+    assert_eq!(model.acquisitions.dead(Offset(0)), Some((run(0, 1), 3, DeadLetterReason::DeliveryLimit)));
+    assert_eq!(model.ledger().start(), Offset(0), "it stays until its dead-letter record is written");
 }
 
 #[test]
 fn a_returned_record_does_not_count_as_delivered() {
-    let mut game = lent(2);
-    let states = game
-        .lending
+    let mut model = acquired(2);
+    let states = model
+        .acquisitions
         .resolve_acknowledgements(Member(1), &[(run(0, 2), AcknowledgeType::Return)], &RULES, at(0))
         .unwrap();
-    game.propose(states);
-    game.commit(true);
-    let wanted = game.wanted();
-    assert_eq!(game.lending.acquire(holder(2), run(0, 2), 9, &wanted, &RULES)[0].deliveries, 1);
+    model.propose(states);
+    model.commit(true);
+    let bounds = model.bounds();
+    assert_eq!(model.acquisitions.acquire(holder(2), run(0, 2), 9, &bounds, &RULES)[0].deliveries, 1);
 }
 
 #[test]
 fn an_accept_succeeds_after_lock_expiry_or_failover_unless_another_worker_holds_the_record() {
-    let mut game = lent(2);
-    let mut next = Acquisitions::new(&Ledger { acquired_to: Offset(2), ..game.ledger().clone() });
+    let mut model = acquired(2);
+    let mut next = Acquisitions::new(&Ledger { acquired_to: Offset(2), ..model.ledger().clone() });
     let accept = [(run(0, 1), AcknowledgeType::Accept)];
     assert_eq!(
         next.resolve_acknowledgements(Member(1), &accept, &RULES, at(0)).unwrap(),
         [(run(0, 1), RecordState::Acknowledged)]
     );
-    let wanted = game.wanted();
-    next.acquire(holder(2), run(0, 1), 1, &wanted, &RULES);
+    let bounds = model.bounds();
+    next.acquire(holder(2), run(0, 1), 1, &bounds, &RULES);
     assert_eq!(
         next.resolve_acknowledgements(Member(1), &accept, &RULES, at(0)).unwrap_err().code,
         Code::NotLent
     );
-    game.ms = 50;
-    let states = game.lending.expired(None, &RULES, at(50));
+    model.ms = 50;
+    let states = model.acquisitions.expired(None, &RULES, at(50));
     assert_eq!(states, [(run(0, 2), RecordState::Released { deliveries: 1, due: UnixMillis(1060) })]);
 }
 
 #[test]
 fn a_renewal_extends_the_lock_and_records_never_acquired_cannot_be_acknowledged() {
-    let mut game = lent(2);
+    let mut model = acquired(2);
     let renew = [(run(0, 1), AcknowledgeType::Renew)];
-    assert!(game.lending.resolve_acknowledgements(Member(1), &renew, &RULES, at(40)).unwrap().is_empty());
-    let states = game.lending.expired(None, &RULES, at(60));
+    assert!(
+        model.acquisitions.resolve_acknowledgements(Member(1), &renew, &RULES, at(40)).unwrap().is_empty()
+    );
+    let states = model.acquisitions.expired(None, &RULES, at(60));
     assert_eq!(states.iter().map(|(range, _)| range.clone()).collect::<Vec<_>>(), [run(1, 2)]);
-    let beyond = game.lending.resolve_acknowledgements(
+    let beyond = model.acquisitions.resolve_acknowledgements(
         Member(1),
         &[(run(1, 3), AcknowledgeType::Accept)],
         &RULES,
@@ -363,14 +370,14 @@ fn the_encoding_is_as_documented() {
 
 #[test]
 fn a_repeatedly_redelivered_record_is_delivered_alone() {
-    let mut game = lent(4);
+    let mut model = acquired(4);
     for _ in 0..2 {
-        let states = game.lending.expired(Some(1), &RULES, at(game.ms));
-        game.propose(states);
-        game.commit(true);
-        let wanted = game.wanted();
-        let again = game.lending.acquire(holder(1), run(0, 6), 9, &wanted, &RULES);
-        game.ms += 1;
+        let states = model.acquisitions.expired(Some(1), &RULES, at(model.ms));
+        model.propose(states);
+        model.commit(true);
+        let bounds = model.bounds();
+        let again = model.acquisitions.acquire(holder(1), run(0, 6), 9, &bounds, &RULES);
+        model.ms += 1;
         match again[0].deliveries {
             2 => assert_eq!(again.last().unwrap().end, Offset(6)),
             _ => assert_eq!(again, [Acquired { first: Offset(0), end: Offset(1), deliveries: 3 }]),
@@ -380,10 +387,10 @@ fn a_repeatedly_redelivered_record_is_delivered_alone() {
 
 #[test]
 fn nothing_is_acquired_beyond_a_gap() {
-    let mut game = Game::new();
-    let wanted = game.wanted();
-    assert_eq!(game.lending.acquire(holder(1), run(5, 9), 9, &wanted, &RULES), []);
-    assert_eq!(game.lending.first_free(&wanted, &RULES), Some(Offset(0)));
+    let mut model = Model::new();
+    let bounds = model.bounds();
+    assert_eq!(model.acquisitions.acquire(holder(1), run(5, 9), 9, &bounds, &RULES), []);
+    assert_eq!(model.acquisitions.first_free(&bounds, &RULES), Some(Offset(0)));
 }
 
 #[test]
@@ -403,8 +410,8 @@ fn the_window_moves_past_a_bounded_number_of_unwritten_dead_letters() {
             log_start: Offset(0),
             states: states.collect(),
         });
-        let wanted =
+        let bounds =
             PartitionBounds { log_start: Offset(0), end: acquired_to.plus(1), start: Offset(0), now: at(0) };
-        assert_eq!(Acquisitions::new(&ledger).first_free(&wanted, &RULES).is_some(), is_open);
+        assert_eq!(Acquisitions::new(&ledger).first_free(&bounds, &RULES).is_some(), is_open);
     }
 }

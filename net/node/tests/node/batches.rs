@@ -2,7 +2,7 @@
 //! and batches that only Kafka clients can read.
 
 use crate::common::kafka::{KAFKA, KafkaClient, listening, name, produce_of, text};
-use crate::common::{Asker, config, run_node, values_of};
+use crate::common::{NativeClient, config, run_node, values_of};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_io::mem::{MemBackend, MemWorld};
@@ -55,28 +55,28 @@ impl Client {
             .with_replication_factor(1)
             .with_configs(settings.iter().map(config).collect());
         let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(1000);
-        let answer: CreateTopicsResponse = self.0.ask_in(Api::CreateTopics, 5, &request).await;
-        assert_eq!(answer.topics[0].error_code, 0, "{answer:?}");
+        let response: CreateTopicsResponse = self.0.call_version(Api::CreateTopics, 5, &request).await;
+        assert_eq!(response.topics[0].error_code, 0, "{response:?}");
     }
 
     async fn produce(&self, topic: &str, batch: &Bytes) -> PartitionProduceResponse {
         let request = produce_of(topic, 0, -1, batch.clone());
-        let mut answer: ProduceResponse = self.0.ask_in(Api::Produce, 9, &request).await;
-        answer.responses.remove(0).partition_responses.remove(0)
+        let mut response: ProduceResponse = self.0.call_version(Api::Produce, 9, &request).await;
+        response.responses.remove(0).partition_responses.remove(0)
     }
 
     /// Produces a batch, and returns the error code and base offset.
     async fn sent(&self, topic: &str, batch: &Bytes) -> (i16, i64) {
-        let answer = self.produce(topic, batch).await;
-        (answer.error_code, answer.base_offset)
+        let response = self.produce(topic, batch).await;
+        (response.error_code, response.base_offset)
     }
 
     async fn fetch(&self, topic: &str, offset: i64) -> Bytes {
         let part = FetchPartition::default().with_fetch_offset(offset).with_partition_max_bytes(1 << 20);
         let topic = FetchTopic::default().with_topic(name(topic)).with_partitions(vec![part]);
         let request = FetchRequest::default().with_max_bytes(1 << 20).with_topics(vec![topic]);
-        let answer: FetchResponse = self.0.ask_in(Api::Fetch, 11, &request).await;
-        let part = &answer.responses[0].partitions[0];
+        let response: FetchResponse = self.0.call_version(Api::Fetch, 11, &request).await;
+        let part = &response.responses[0].partitions[0];
         assert_eq!(part.error_code, 0);
         part.records.clone().unwrap_or_default()
     }
@@ -86,8 +86,8 @@ impl Client {
         let part = ListOffsetsPartition::default().with_timestamp(time).with_current_leader_epoch(-1);
         let topic = ListOffsetsTopic::default().with_name(name(topic)).with_partitions(vec![part]);
         let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
-        let answer: ListOffsetsResponse = self.0.ask_in(Api::ListOffsets, version, &request).await;
-        let part = &answer.topics[0].partitions[0];
+        let response: ListOffsetsResponse = self.0.call_version(Api::ListOffsets, version, &request).await;
+        let part = &response.topics[0].partitions[0];
         (part.error_code, part.offset, part.timestamp)
     }
 }
@@ -162,8 +162,8 @@ fn timestamps_outside_a_topics_bounds_are_rejected_with_kafkas_code_and_a_messag
                 let one = |time: i64| batch(&[time], 500, codec);
                 let refused = client.produce("plain", &one(now * 1000)).await;
                 assert_eq!(refused.error_code, 32, "microseconds");
-                let sentence = refused.error_message.unwrap();
-                assert!(sentence.contains("message.timestamp.after.max.ms"), "{}", sentence.as_str());
+                let message = refused.error_message.unwrap();
+                assert!(message.contains("message.timestamp.after.max.ms"), "{}", message.as_str());
                 assert_eq!(client.sent("plain", &batch(&[now, now + 2 * HOUR_MS], 500, codec)).await.0, 32);
                 assert_eq!(client.sent("recent", &one(now - 2 * HOUR_MS)).await.0, 32);
                 assert_eq!(client.sent("recent", &one(0)).await.0, 32);
@@ -180,11 +180,11 @@ fn timestamps_outside_a_topics_bounds_are_rejected_with_kafkas_code_and_a_messag
                     assert_eq!(client.sent(topic, &one(time)).await.0, 0, "{topic} {time}");
                 }
             }
-            let asker = Asker::connect(&backend, 0).await;
-            let raft_group = asker.groups("plain").await[0];
+            let connection = NativeClient::connect(&backend, 0).await;
+            let raft_group = connection.groups("plain").await[0];
             let batch = batch(&[now * 1000], 1, Compression::None);
             let request = wire::ProduceRequest { group: raft_group, acks: wire::Acks::Quorum, batch };
-            assert_eq!(asker.ask(&request).await.unwrap_err().code, Code::InvalidTimestamp);
+            assert_eq!(connection.call(&request).await.unwrap_err().code, Code::InvalidTimestamp);
         },
     );
 }
@@ -248,7 +248,7 @@ fn special_times_are_known_from_the_version_that_brought_them_and_others_are_uns
 }
 
 /// Limits with a journal that accepts batches of a little over 5 MiB.
-fn roomy(limits: &mut Limits) {
+fn large_journal(limits: &mut Limits) {
     *limits = Limits { journal_bytes: 96 << 20, ..Limits::small() };
 }
 
@@ -271,7 +271,7 @@ fn a_large_batch_is_accepted_once_a_topic_allows_it_and_only_then_sets_the_featu
     let large = batch(&times, 1 << 20, Compression::None);
     assert!(large.len() > ORDINARY_BATCH_BYTES_MAX);
     let sent = large.clone();
-    on_a_node(&world, roomy, |backend| async move {
+    on_a_node(&world, large_journal, |backend| async move {
         let client = Client::connect(&backend).await;
         client.create("usual", &[]).await;
         client.create("large", &[("max.message.bytes", "15728640")]).await;
@@ -280,7 +280,7 @@ fn a_large_batch_is_accepted_once_a_topic_allows_it_and_only_then_sets_the_featu
     });
     assert_eq!(features(&world), 0, "no stored batch exceeds 4 MiB");
     let sent = large.clone();
-    on_a_node(&world, roomy, |backend| async move {
+    on_a_node(&world, large_journal, |backend| async move {
         let client = Client::connect(&backend).await;
         for number in 0..8 {
             assert_eq!(client.sent("large", &sent).await, (0, 1 + 5 * number));
@@ -290,7 +290,7 @@ fn a_large_batch_is_accepted_once_a_topic_allows_it_and_only_then_sets_the_featu
     });
     assert_eq!(features(&world), 1);
     world.crash(3);
-    on_a_node(&world, roomy, |backend| async move {
+    on_a_node(&world, large_journal, |backend| async move {
         let client = Client::connect(&backend).await;
         for number in 0..8 {
             assert_eq!(client.fetch("large", 1 + 5 * number).await[16..], large[16..], "batch {number}");
@@ -303,7 +303,7 @@ fn a_large_batch_is_accepted_once_a_topic_allows_it_and_only_then_sets_the_featu
 #[test]
 fn a_native_reader_gets_an_error_for_an_oversized_batch_and_can_read_past_it() {
     let world = MemWorld::new();
-    on_a_node(&world, roomy, |backend| async move {
+    on_a_node(&world, large_journal, |backend| async move {
         let client = Client::connect(&backend).await;
         client.create("large", &[("max.message.bytes", "15728640")]).await;
         for (number, value_bytes) in (0..).zip([100, 5 << 20, 100]) {
@@ -313,47 +313,47 @@ fn a_native_reader_gets_an_error_for_an_oversized_batch_and_can_read_past_it() {
         read_around(&backend).await;
     });
     // The same from disk.
-    on_a_node(&world, roomy, |backend| async move { read_around(&backend).await });
+    on_a_node(&world, large_journal, |backend| async move { read_around(&backend).await });
 }
 
 #[test]
 fn a_worker_gets_an_error_for_an_oversized_record_and_then_the_next_one() {
-    on_a_node(&MemWorld::new(), roomy, |backend| async move {
+    on_a_node(&MemWorld::new(), large_journal, |backend| async move {
         let client = Client::connect(&backend).await;
         client.create("large", &[("queue", "true"), ("max.message.bytes", "15728640")]).await;
         for value_bytes in [5 << 20, 100] {
             client.sent("large", &batch(&[1_000], value_bytes, Compression::None)).await;
         }
-        let worker = Asker::connect_newest(&backend, 0).await;
+        let worker = NativeClient::connect_newest(&backend, 0).await;
         let groups = worker.groups("large").await;
         let take = wire::TakeRequest { groups, worker: 1, records_max: 1, bytes_max: 65536, wait_ms: 0 };
-        let error = worker.ask(&take).await.unwrap_err();
+        let error = worker.call(&take).await.unwrap_err();
         assert_eq!(error.code, Code::BatchTooLarge);
         assert!(error.message.contains("offset 0 "), "{error}");
-        assert_eq!(worker.ask(&take).await.unwrap().lent[0].first, Offset(1));
+        assert_eq!(worker.call(&take).await.unwrap().lent[0].first, Offset(1));
     });
 }
 
 /// Reads batches 0 and 2, and checks the error for batch 1.
 async fn read_around(backend: &MemBackend) {
-    let asker = Asker::connect(backend, 0).await;
-    let raft_group = asker.groups("large").await[0];
+    let connection = NativeClient::connect(backend, 0).await;
+    let raft_group = connection.groups("large").await[0];
     let subscribe = |handle, offset| wire::SubscribeRequest {
         group: raft_group,
         handle,
         offset: Offset(offset),
         credit_bytes: 64 << 20,
     };
-    asker.ask(&subscribe(1, 0)).await.unwrap();
-    let pushed = asker.take_pushes().await;
+    connection.call(&subscribe(1, 0)).await.unwrap();
+    let pushed = connection.take_pushes().await;
     assert_eq!(
         values_of(&wire::Body::get(&pushed[0].1).map(|push: wire::Push| push.batches).unwrap()).len(),
         1
     );
-    while asker.ended.borrow().is_empty() {
-        asker.ask(&wire::PingRequest {}).await.unwrap();
+    while connection.ended.borrow().is_empty() {
+        connection.call(&wire::PingRequest {}).await.unwrap();
     }
-    let (handle, error) = asker.ended.borrow()[0].clone();
+    let (handle, error) = connection.ended.borrow()[0].clone();
     assert_eq!((handle, error.code), (1, Code::BatchTooLarge));
     assert!(error.message.contains("offset 1 ") && error.message.contains("Kafka client"), "{error}");
     let fetch = |offset| wire::FetchRequest {
@@ -363,11 +363,11 @@ async fn read_around(backend: &MemBackend) {
         wait_ms: 0,
         bytes_min: 0,
     };
-    assert_eq!(values_of(&asker.ask(&fetch(0)).await.unwrap().batches).len(), 1);
-    assert_eq!(asker.ask(&fetch(1)).await.unwrap_err().code, Code::BatchTooLarge);
-    assert_eq!(values_of(&asker.ask(&fetch(2)).await.unwrap().batches)[0].0, 2);
-    asker.ask(&subscribe(2, 2)).await.unwrap();
-    assert_eq!(asker.take_pushes().await[0].0, 2);
+    assert_eq!(values_of(&connection.call(&fetch(0)).await.unwrap().batches).len(), 1);
+    assert_eq!(connection.call(&fetch(1)).await.unwrap_err().code, Code::BatchTooLarge);
+    assert_eq!(values_of(&connection.call(&fetch(2)).await.unwrap().batches)[0].0, 2);
+    connection.call(&subscribe(2, 2)).await.unwrap();
+    assert_eq!(connection.take_pushes().await[0].0, 2);
 }
 
 #[test]
@@ -384,8 +384,8 @@ fn a_batch_too_large_for_the_journal_is_rejected_with_the_needed_size_and_blocks
                 // Only its size is checked.
                 let refused = client.produce("large", &vec![0; bytes].into()).await;
                 assert_eq!(refused.error_code, 10);
-                let sentence = refused.error_message.unwrap();
-                assert!(sentence.contains(says), "{}", sentence.as_str());
+                let message = refused.error_message.unwrap();
+                assert!(message.contains(says), "{}", message.as_str());
             }
             assert_eq!(client.sent("large", &batch(&[1_000], 1, Compression::None)).await, (0, 0));
         },

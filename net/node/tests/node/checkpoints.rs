@@ -26,13 +26,14 @@ fn journal_files_with(partitions: u32, record_bytes: usize) -> usize {
         config.clone(),
         |machine| machine,
         move |backend| async move {
-            let asker = Asker::connect(&backend, 0).await;
-            for raft_group in asker.create("quiet", partitions).await {
-                asker.produce(raft_group, &[&"x".repeat(record_bytes)]).await.unwrap();
+            let connection = NativeClient::connect(&backend, 0).await;
+            for raft_group in connection.create("quiet", partitions).await {
+                connection.produce(raft_group, &[&"x".repeat(record_bytes)]).await.unwrap();
             }
-            let (busy, large) = (asker.create("busy", 1).await[0], "x".repeat(256 << 10));
+            let (busy, large) = (connection.create("busy", 1).await[0], "x".repeat(256 << 10));
             for _ in 0..128 {
-                let acked = timeout(&backend, Duration::from_secs(10), asker.produce(busy, &[&large])).await;
+                let acked =
+                    timeout(&backend, Duration::from_secs(10), connection.produce(busy, &[&large])).await;
                 acked.expect("the journal has free space again").unwrap();
             }
             backend.sleep(Duration::from_secs(1)).await;
@@ -45,9 +46,9 @@ fn journal_files_with(partitions: u32, record_bytes: usize) -> usize {
         config,
         |machine| machine,
         move |backend| async move {
-            let asker = Asker::connect(&backend, 0).await;
-            for raft_group in asker.groups("quiet").await {
-                assert_eq!(asker.read_all(raft_group, 0).await.unwrap()[0].1.len(), record_bytes);
+            let connection = NativeClient::connect(&backend, 0).await;
+            for raft_group in connection.groups("quiet").await {
+                assert_eq!(connection.read_all(raft_group, 0).await.unwrap()[0].1.len(), record_bytes);
             }
         },
     );

@@ -22,7 +22,7 @@ use flumen_io::local::{join2, timeout};
 use flumen_io::mem::{DiskTrigger, Link, MemCluster};
 use flumen_kafka::messages::*;
 use flumen_kafka::{Api, codes};
-use nodes::{Nodes, PARTITIONS_MAX, WELL_WITHIN, ms};
+use nodes::{Nodes, PARTITIONS_MAX, RECOVERS_WITHIN, ms};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -53,7 +53,7 @@ fn each_unstarted<F: Future<Output = ()> + 'static>(
     for seed in seeds(few) {
         let cluster = MemCluster::new();
         cluster.set_event_log(std::env::var("FLUMEN_STORY").is_ok());
-        let _last = Last { seed, cluster: cluster.clone() };
+        let _last = SeedReporter { seed, cluster: cluster.clone() };
         let shared = cluster.clone();
         let run = cluster.run(seed, move |backend| script(Nodes::new(backend, shared)));
         run.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
@@ -62,12 +62,12 @@ fn each_unstarted<F: Future<Output = ()> + 'static>(
 }
 
 /// Prints the seed and the most recent events when a test panics.
-struct Last {
+struct SeedReporter {
     seed: u64,
     cluster: MemCluster,
 }
 
-impl Drop for Last {
+impl Drop for SeedReporter {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("seed {}\n{}", self.seed, self.cluster.take_event_log().join("\n"));
@@ -78,9 +78,9 @@ impl Drop for Last {
 impl Nodes {
     async fn create(&self, topic: &str, partitions: i32, replicas: i16) {
         let request = create(topic, partitions, replicas);
-        self.ask((Api::CreateTopics, 5), &request, |answer: CreateTopicsResponse| {
+        self.call((Api::CreateTopics, 5), &request, |response: CreateTopicsResponse| {
             // An attempt whose response was lost may have created it.
-            [codes::NONE, 36].contains(&answer.topics[0].error_code).then_some(())
+            [codes::NONE, 36].contains(&response.topics[0].error_code).then_some(())
         })
         .await;
     }
@@ -89,31 +89,32 @@ impl Nodes {
         let request = DeleteTopicsRequest::default()
             .with_topic_names(vec![TopicName(client::text(topic))])
             .with_timeout_ms(10_000);
-        self.ask((Api::DeleteTopics, 5), &request, |answer: DeleteTopicsResponse| {
-            [codes::NONE, 3].contains(&answer.responses[0].error_code).then_some(())
+        self.call((Api::DeleteTopics, 5), &request, |response: DeleteTopicsResponse| {
+            [codes::NONE, 3].contains(&response.responses[0].error_code).then_some(())
         })
         .await;
     }
 
     async fn produce(&self, topic: &str, partition: i32, value: &str) {
         let request = produce(topic, partition, value);
-        self.ask((Api::Produce, 9), &request, |answer: ProduceResponse| {
-            (answer.responses[0].partition_responses[0].error_code == codes::NONE).then_some(())
+        self.call((Api::Produce, 9), &request, |response: ProduceResponse| {
+            (response.responses[0].partition_responses[0].error_code == codes::NONE).then_some(())
         })
         .await;
     }
 
     /// A topic's partition count on a node; `None` if the node does not know the topic.
     async fn partitions_of(&self, node: usize, topic: &str) -> Option<usize> {
-        let answer: Option<MetadataResponse> = self.ask_one(node, Api::Metadata, 9, &describe(topic)).await;
-        let topic = &answer?.topics[0];
+        let response: Option<MetadataResponse> =
+            self.call_node(node, Api::Metadata, 9, &describe(topic)).await;
+        let topic = &response?.topics[0];
         (topic.error_code == codes::NONE).then_some(topic.partitions.len())
     }
 
     async fn commit(&self, topic: &str, offset: i64, member: (&str, i32)) {
-        self.ask((Api::OffsetCommit, 7), &commit("billing", topic, offset, member), |answer| {
-            let answer: OffsetCommitResponse = answer;
-            let code = answer.topics[0].partitions[0].error_code;
+        self.call((Api::OffsetCommit, 7), &commit("billing", topic, offset, member), |response| {
+            let response: OffsetCommitResponse = response;
+            let code = response.topics[0].partitions[0].error_code;
             assert!([codes::NONE, 14, 16].contains(&code), "a commit is refused with {code}");
             (code == codes::NONE).then_some(())
         })
@@ -122,18 +123,18 @@ impl Nodes {
 
     /// Makes a group of one member.
     async fn join(&self) -> JoinGroupResponse {
-        let joined = |answer: JoinGroupResponse| (answer.error_code == codes::NONE).then_some(answer);
-        let joined = self.ask((Api::JoinGroup, 3), &join("billing", ""), joined).await;
-        let synced = |answer: SyncGroupResponse| (answer.error_code == codes::NONE).then_some(());
+        let joined = |response: JoinGroupResponse| (response.error_code == codes::NONE).then_some(response);
+        let joined = self.call((Api::JoinGroup, 3), &join("billing", ""), joined).await;
+        let synced = |response: SyncGroupResponse| (response.error_code == codes::NONE).then_some(());
         let member = (joined.member_id.as_str(), joined.generation_id);
-        self.ask((Api::SyncGroup, 3), &sync("billing", member), synced).await;
+        self.call((Api::SyncGroup, 3), &sync("billing", member), synced).await;
         joined
     }
 
     async fn new_producer(&self) -> i64 {
         let request = InitProducerIdRequest::default().with_transactional_id(None);
-        self.ask((Api::InitProducerId, 1), &request, |answer: InitProducerIdResponse| {
-            (answer.error_code == codes::NONE).then_some(answer.producer_id.0)
+        self.call((Api::InitProducerId, 1), &request, |response: InitProducerIdResponse| {
+            (response.error_code == codes::NONE).then_some(response.producer_id.0)
         })
         .await
     }
@@ -158,16 +159,16 @@ fn groups_topics_and_producers_survive_any_kill_and_the_restarted_node_catches_u
             // The member does not have to rejoin.
             nodes.commit("orders", before + 2, member).await;
             nodes
-                .ask((Api::Heartbeat, 3), &heartbeat("billing", member), |answer: HeartbeatResponse| {
-                    assert!([codes::NONE, 16].contains(&answer.error_code), "{answer:?}");
-                    (answer.error_code == codes::NONE).then_some(())
+                .call((Api::Heartbeat, 3), &heartbeat("billing", member), |response: HeartbeatResponse| {
+                    assert!([codes::NONE, 16].contains(&response.error_code), "{response:?}");
+                    (response.error_code == codes::NONE).then_some(())
                 })
                 .await;
             nodes.create(&format!("round-{round}"), 2, -1).await;
             nodes.produce("orders", 1, "goes on").await;
             producers.insert(nodes.new_producer().await);
             let took = nodes.backend.now().since(began);
-            assert!(took < WELL_WITHIN, "recovery took {took:?}");
+            assert!(took < RECOVERS_WITHIN, "recovery took {took:?}");
             nodes.start(killed);
             nodes.wait_ready().await;
             nodes.wait_equal().await;
@@ -205,13 +206,14 @@ fn a_join_pending_at_an_isolated_coordinator_fails_with_a_retriable_error() {
         let client = nodes.connect(coordinator).await;
         // The first member does not come back, so the second one waits for ten seconds.
         let request = join("billing", "");
-        let second = client.ask::<JoinGroupResponse>(Api::JoinGroup, 3, &request);
+        let second = client.call::<JoinGroupResponse>(Api::JoinGroup, 3, &request);
         let cut = async {
             nodes.backend.sleep(ms(200)).await;
             nodes.cut_off(coordinator);
         };
-        let (answer, ()) = timeout(&nodes.backend, Duration::from_secs(5), join2(second, cut)).await.unwrap();
-        let code = answer.unwrap().error_code;
+        let (response, ()) =
+            timeout(&nodes.backend, Duration::from_secs(5), join2(second, cut)).await.unwrap();
+        let code = response.unwrap().error_code;
         assert!([14, 16].contains(&code), "{code}");
     });
 }
@@ -226,8 +228,8 @@ fn topic_creation_returns_when_all_partitions_have_leaders() {
         nodes.backend.sleep(Duration::from_secs(1)).await;
         let controller = nodes.leaders().await.0.unwrap();
         let (client, request) = (nodes.connect(controller).await, create("orders", 6, -1));
-        let answer: CreateTopicsResponse = client.ask(Api::CreateTopics, 5, &request).await.unwrap();
-        assert_eq!(answer.topics[0].error_code, codes::NONE);
+        let response: CreateTopicsResponse = client.call(Api::CreateTopics, 5, &request).await.unwrap();
+        assert_eq!(response.topics[0].error_code, codes::NONE);
         assert_eq!(nodes.leaderless(controller).await, 0);
     });
 }
@@ -248,10 +250,10 @@ fn no_node_returns_an_older_committed_offset_than_was_acked() {
                 while !is_over.get() {
                     let before: i64 = acked.get();
                     let request = committed("billing", "orders");
-                    let answer: Option<OffsetFetchResponse> =
-                        nodes.ask_one(node, Api::OffsetFetch, 7, &request).await;
-                    if let Some(answer) = answer.filter(|answer| answer.error_code == codes::NONE) {
-                        let told = answer.topics[0].partitions[0].committed_offset;
+                    let response: Option<OffsetFetchResponse> =
+                        nodes.call_node(node, Api::OffsetFetch, 7, &request).await;
+                    if let Some(response) = response.filter(|response| response.error_code == codes::NONE) {
+                        let told = response.topics[0].partitions[0].committed_offset;
                         assert!(told >= before, "node {} says {told} after {before} was acked", node + 1);
                         reads.set(reads.get() + 1);
                     }
@@ -336,20 +338,20 @@ fn topic_creations_and_deletions_reach_all_nodes_and_survive_a_full_restart() {
 #[test]
 fn new_partitions_go_to_online_nodes() {
     each(1, |nodes| async move {
-        let away = (nodes.backend.entropy() % 3) as usize;
-        nodes.kill(away);
+        let offline = (nodes.backend.entropy() % 3) as usize;
+        nodes.kill(offline);
         nodes.backend.sleep(Duration::from_secs(6)).await;
         nodes.create("single", 6, 1).await;
         let mut held = 0;
-        for node in (0..3).filter(|node| *node != away) {
+        for node in (0..3).filter(|node| *node != offline) {
             held += nodes.ends(node).await.len();
         }
         assert_eq!(held, 6, "a partition with one replica lies on a dead node");
-        nodes.start(away);
+        nodes.start(offline);
         nodes.wait_ready().await;
         // The others try to reconnect once a second.
         nodes.backend.sleep(Duration::from_secs(3)).await;
         nodes.create("more", 6, 1).await;
-        assert!(!nodes.ends(away).await.is_empty(), "it is back, and has the fewest partitions");
+        assert!(!nodes.ends(offline).await.is_empty(), "it is back, and has the fewest partitions");
     });
 }

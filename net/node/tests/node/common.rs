@@ -1,11 +1,11 @@
 //! Shared test fixtures: a node on the simulated machine, and scripted clients.
 
 pub mod allocator;
-pub mod chance;
 pub mod kafka;
 pub mod packed;
 mod packed_files;
 pub mod raw;
+pub mod rng;
 
 use bytes::{Buf, Bytes, BytesMut};
 use flumen_io::mem::{MemMachine, MemWorld};
@@ -44,12 +44,12 @@ pub fn config(shards: u16) -> NodeConfig {
 }
 
 #[derive(Default)]
-pub struct Seen {
+pub struct NodeEvents {
     pub ready: OnceLock<SocketAddr>,
     pub failed: OnceLock<Error>,
 }
 
-impl Observer for Seen {
+impl Observer for NodeEvents {
     fn formatting(&self, _: u64, _: u64) {}
 
     fn ready(&self, listening: Listening) {
@@ -70,19 +70,19 @@ pub fn run_node<F>(
     config: NodeConfig,
     limit: impl FnOnce(MemMachine) -> MemMachine,
     client: impl FnOnce(MemHost) -> F + Send + 'static,
-) -> Arc<Seen>
+) -> Arc<NodeEvents>
 where
     F: Future<Output = ()> + 'static,
 {
     let mut machine = limit(MemMachine::new(world.clone(), seed));
-    let seen = Arc::new(Seen::default());
+    let seen = Arc::new(NodeEvents::default());
     let handle = Arc::new(Handle::new(cores));
     let mut all: Vec<Main<MemHost>> = mains(&mut machine, cores, config, seen.clone(), handle.clone());
-    let eyes = seen.clone();
+    let observer = seen.clone();
     all.push(Box::new(move |backend: MemHost| {
         Box::pin(async move {
-            while eyes.ready.get().is_none() {
-                assert!(eyes.failed.get().is_none(), "the node failed: {:?}", eyes.failed.get());
+            while observer.ready.get().is_none() {
+                assert!(observer.failed.get().is_none(), "the node failed: {:?}", observer.failed.get());
                 backend.sleep(Duration::from_millis(1)).await;
             }
             client(backend).await;
@@ -98,7 +98,7 @@ pub fn run_one<F>(
     world: &MemWorld,
     seed: u64,
     client: impl FnOnce(MemHost) -> F + Send + 'static,
-) -> Arc<Seen>
+) -> Arc<NodeEvents>
 where
     F: Future<Output = ()> + 'static,
 {
@@ -109,18 +109,18 @@ where
 /// journal write each.
 pub fn fill(world: &MemWorld, records: u64) {
     run_one(world, 1, move |backend| async move {
-        let asker = Asker::connect(&backend, 0).await;
-        let raft_group = asker.create("orders", 1).await[0];
-        let other = asker.create("other", 1).await[0];
+        let connection = NativeClient::connect(&backend, 0).await;
+        let raft_group = connection.create("orders", 1).await[0];
+        let other = connection.create("other", 1).await[0];
         for number in 0..records {
-            asker.produce(raft_group, &[&format!("order {number}.")]).await.unwrap();
-            asker.produce(other, &[&format!("other {number}.")]).await.unwrap();
+            connection.produce(raft_group, &[&format!("order {number}.")]).await.unwrap();
+            connection.produce(other, &[&format!("other {number}.")]).await.unwrap();
         }
     });
 }
 
 /// A single-connection native client that sends a request and waits for the response.
-pub struct Asker<B: IoBackend = MemHost> {
+pub struct NativeClient<B: IoBackend = MemHost> {
     stream: B::Stream,
     received: RefCell<BytesMut>,
     next: RefCell<u32>,
@@ -128,27 +128,27 @@ pub struct Asker<B: IoBackend = MemHost> {
     pub ended: RefCell<Vec<(u32, Error)>>,
 }
 
-impl<B: IoBackend> Asker<B> {
-    pub async fn connect(backend: &B, shard: u16) -> Rc<Asker<B>> {
-        Asker::connect_to(backend, NATIVE.parse().unwrap(), shard).await
+impl<B: IoBackend> NativeClient<B> {
+    pub async fn connect(backend: &B, shard: u16) -> Rc<NativeClient<B>> {
+        NativeClient::connect_to(backend, NATIVE.parse().unwrap(), shard).await
     }
 
-    pub async fn connect_to(backend: &B, native: SocketAddr, shard: u16) -> Rc<Asker<B>> {
-        Asker::greet(backend, native, HelloRequest::new("test", Some(ShardId(shard)))).await
+    pub async fn connect_to(backend: &B, native: SocketAddr, shard: u16) -> Rc<NativeClient<B>> {
+        NativeClient::handshake(backend, native, HelloRequest::new("test", Some(ShardId(shard)))).await
     }
 
-    /// Like [`Asker::connect`], in the newest version of the protocol.
-    pub async fn connect_newest(backend: &B, shard: u16) -> Rc<Asker<B>> {
-        Asker::connect_newest_to(backend, NATIVE.parse().unwrap(), shard).await
+    /// Like [`NativeClient::connect`], in the newest version of the protocol.
+    pub async fn connect_newest(backend: &B, shard: u16) -> Rc<NativeClient<B>> {
+        NativeClient::connect_newest_to(backend, NATIVE.parse().unwrap(), shard).await
     }
 
-    pub async fn connect_newest_to(backend: &B, native: SocketAddr, shard: u16) -> Rc<Asker<B>> {
-        Asker::greet(backend, native, HelloRequest::following("test", Some(ShardId(shard)))).await
+    pub async fn connect_newest_to(backend: &B, native: SocketAddr, shard: u16) -> Rc<NativeClient<B>> {
+        NativeClient::handshake(backend, native, HelloRequest::following("test", Some(ShardId(shard)))).await
     }
 
-    async fn greet(backend: &B, native: SocketAddr, hello: HelloRequest) -> Rc<Asker<B>> {
+    async fn handshake(backend: &B, native: SocketAddr, hello: HelloRequest) -> Rc<NativeClient<B>> {
         let stream = backend.connect(native).await.unwrap();
-        let asker = Rc::new(Asker {
+        let connection = Rc::new(NativeClient {
             stream,
             received: RefCell::default(),
             next: RefCell::new(1),
@@ -157,10 +157,10 @@ impl<B: IoBackend> Asker<B> {
         });
         let mut out = BytesMut::new();
         encode_opening(0, &hello, &mut out).unwrap();
-        asker.send(out.freeze()).await;
-        let (_, body) = asker.reply().await.expect("the hello gets a response");
+        connection.send(out.freeze()).await;
+        let (_, body) = connection.reply().await.expect("the hello gets a response");
         assert_eq!(Some(decode_reply::<HelloRequest>(&body).unwrap().shard), hello.shard_wanted);
-        asker
+        connection
     }
 
     pub async fn send(&self, bytes: Bytes) {
@@ -208,30 +208,30 @@ impl<B: IoBackend> Asker<B> {
         }
     }
 
-    pub async fn ask<R: Request>(&self, request: &R) -> Result<R::Reply> {
+    pub async fn call<R: Request>(&self, request: &R) -> Result<R::Reply> {
         let correlation = *self.next.borrow();
         *self.next.borrow_mut() += 1;
         let mut out = BytesMut::new();
         encode_request(correlation, request, &mut out).unwrap();
         self.send(out.freeze()).await;
-        let (answered, body) = self.reply().await.expect("the connection is open");
-        assert_eq!(answered, correlation, "replies come in the order of requests");
+        let (received, body) = self.reply().await.expect("the connection is open");
+        assert_eq!(received, correlation, "replies come in the order of requests");
         decode_reply::<R>(&body)
     }
 
     pub async fn produce(&self, raft_group: RaftGroupId, values: &[&str]) -> Result<Offset> {
         let request = ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: batch(values) };
-        Ok(self.ask(&request).await?.base_offset)
+        Ok(self.call(&request).await?.base_offset)
     }
 
     pub async fn create(&self, name: &str, partitions: u32) -> Vec<RaftGroupId> {
         let request = CreateTopicRequest { name: name.into(), partitions, settings: Vec::new() };
-        self.ask(&request).await.unwrap();
+        self.call(&request).await.unwrap();
         self.groups(name).await
     }
 
     pub async fn groups(&self, name: &str) -> Vec<RaftGroupId> {
-        let topics = self.ask(&MetadataRequest { topics: vec![name.into()] }).await.unwrap().topics;
+        let topics = self.call(&MetadataRequest { topics: vec![name.into()] }).await.unwrap().topics;
         topics.iter().flat_map(|topic| topic.partitions.iter().map(|partition| partition.group)).collect()
     }
 
@@ -242,7 +242,7 @@ impl<B: IoBackend> Asker<B> {
         loop {
             let request =
                 FetchRequest { group: raft_group, offset, bytes_max: 64 * 1024, wait_ms: 0, bytes_min: 0 };
-            let reply = self.ask(&request).await?;
+            let reply = self.call(&request).await?;
             if reply.batches.is_empty() {
                 return Ok(values);
             }

@@ -20,11 +20,11 @@ use std::time::Duration;
 const DATA: &str = "/data";
 const SECOND: Duration = Duration::from_secs(1);
 
-async fn create(asker: &Asker, name: &str, partitions: u32) -> Vec<RaftGroupId> {
+async fn create(connection: &NativeClient, name: &str, partitions: u32) -> Vec<RaftGroupId> {
     let settings = [("retention.ms", "-1"), ("segment.bytes", "262144")];
     let settings = settings.map(|(key, value)| (key.to_string(), value.to_string())).to_vec();
-    asker.ask(&CreateTopicRequest { name: name.into(), partitions, settings }).await.unwrap();
-    asker.groups(name).await
+    connection.call(&CreateTopicRequest { name: name.into(), partitions, settings }).await.unwrap();
+    connection.groups(name).await
 }
 
 /// A large value that starts with its number.
@@ -34,15 +34,15 @@ fn large(number: u64, bytes: usize) -> String {
     value
 }
 
-async fn fill(asker: &Asker, raft_group: RaftGroupId, from: u64, count: u64, bytes: usize) {
+async fn fill(connection: &NativeClient, raft_group: RaftGroupId, from: u64, count: u64, bytes: usize) {
     for number in from..from + count {
-        assert_eq!(asker.produce(raft_group, &[&large(number, bytes)]).await, Ok(Offset(number)));
+        assert_eq!(connection.produce(raft_group, &[&large(number, bytes)]).await, Ok(Offset(number)));
     }
 }
 
 /// Checks that a partition has exactly the records that [`fill`] wrote.
-async fn is_whole(asker: &Asker, raft_group: RaftGroupId, count: u64, bytes: usize) {
-    let read = asker.read_all(raft_group, 0).await.unwrap();
+async fn is_whole(connection: &NativeClient, raft_group: RaftGroupId, count: u64, bytes: usize) {
+    let read = connection.read_all(raft_group, 0).await.unwrap();
     let expected = (0..count).map(|number| (number, large(number, bytes)));
     assert!(read.into_iter().eq(expected), "group {raft_group} has all that was acked and nothing else");
 }
@@ -113,24 +113,25 @@ fn delete_under_load(packed: &[u8], seed: u64) -> bool {
     let hit = Arc::new(AtomicBool::new(false));
     let told = hit.clone();
     let client = move |backend: MemHost| async move {
-        let asker = Asker::connect(&backend, 0).await;
-        let doomed = asker.groups("doomed").await;
-        let topics = asker.ask(&MetadataRequest { topics: vec!["doomed".into()] }).await.unwrap().topics;
+        let connection = NativeClient::connect(&backend, 0).await;
+        let doomed = connection.groups("doomed").await;
+        let topics =
+            connection.call(&MetadataRequest { topics: vec!["doomed".into()] }).await.unwrap().topics;
         let topic = topics[0].id.to_string();
-        let kept = asker.groups("kept").await[0];
+        let kept = connection.groups("kept").await[0];
         let writers = [doomed[0], doomed[1], kept].map(|raft_group| load(&backend, raft_group));
         let (asked, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
         let watched = backend.spawn(watch(backend.clone(), topic, asked.clone(), done.clone()));
         backend.sleep(Duration::from_micros(4_000 + seed * 777)).await;
         asked.store(true, Ordering::Relaxed);
-        asker.ask(&DeleteTopicRequest { name: "doomed".into() }).await.unwrap();
+        connection.call(&DeleteTopicRequest { name: "doomed".into() }).await.unwrap();
         backend.sleep(SECOND).await;
         done.store(true, Ordering::Relaxed);
         told.store(watched.await, Ordering::Relaxed);
         let [_, _, written] = writers;
         let written = written.load(Ordering::Relaxed);
         assert!(written > BEFORE, "the other topic goes on");
-        is_whole(&asker, kept, written, BYTES).await;
+        is_whole(&connection, kept, written, BYTES).await;
     };
     let seen = run_one(&world, seed, client);
     assert_eq!(seen.failed.get(), None, "seed {seed}");
@@ -153,16 +154,16 @@ fn load(backend: &MemHost, raft_group: RaftGroupId) -> Arc<AtomicU64> {
     let (count, backend) = (acked.clone(), backend.clone());
     let own = backend.clone();
     drop(backend.spawn(async move {
-        let asker = Asker::connect(&own, 0).await;
+        let connection = NativeClient::connect(&own, 0).await;
         for first in (BEFORE..BEFORE + LOAD).step_by(4) {
             for number in first..first + 4 {
                 let value = large(number, BYTES);
                 let produce =
                     ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: batch(&[&value]) };
-                asker.send(request(number as u32, &produce)).await;
+                connection.send(request(number as u32, &produce)).await;
             }
             for _ in 0..4 {
-                let Some((_, body)) = asker.reply().await else { return };
+                let Some((_, body)) = connection.reply().await else { return };
                 if decode_reply::<ProduceRequest>(&body).is_err() {
                     return;
                 }
@@ -194,11 +195,11 @@ async fn watch(backend: MemHost, topic: String, asked: Arc<AtomicBool>, done: Ar
 fn two_topics() -> Vec<u8> {
     let world = formatted(config(1));
     run_one(&world, 1, |backend| async move {
-        let asker = Asker::connect(&backend, 0).await;
-        let doomed = create(&asker, "doomed", 2).await;
-        let kept = create(&asker, "kept", 1).await;
+        let connection = NativeClient::connect(&backend, 0).await;
+        let doomed = create(&connection, "doomed", 2).await;
+        let kept = create(&connection, "kept", 1).await;
         for raft_group in doomed.into_iter().chain(kept) {
-            fill(&asker, raft_group, 0, BEFORE, BYTES).await;
+            fill(&connection, raft_group, 0, BEFORE, BYTES).await;
         }
     });
     pack(&world, Path::new(DATA))
@@ -217,8 +218,8 @@ fn delete_and_stop(world: &MemWorld, polls: u64) -> (bool, u64) {
     let acked = Arc::new(AtomicBool::new(false));
     let told = acked.clone();
     let client = |backend: MemHost| async move {
-        let asker = Asker::connect(&backend, 0).await;
-        asker.ask(&DeleteTopicRequest { name: "doomed".into() }).await.unwrap();
+        let connection = NativeClient::connect(&backend, 0).await;
+        connection.call(&DeleteTopicRequest { name: "doomed".into() }).await.unwrap();
         told.store(true, Ordering::Relaxed);
         backend.sleep(SECOND / 5).await;
     };
@@ -232,12 +233,12 @@ fn is_gone_or_whole(world: &MemWorld, acked: bool, what: &str) -> bool {
     let gone = Arc::new(AtomicBool::new(false));
     let told = gone.clone();
     let client = move |backend: MemHost| async move {
-        let asker = Asker::connect(&backend, 0).await;
-        is_whole(&asker, asker.groups("kept").await[0], BEFORE, BYTES).await;
-        let doomed = asker.groups("doomed").await;
+        let connection = NativeClient::connect(&backend, 0).await;
+        is_whole(&connection, connection.groups("kept").await[0], BEFORE, BYTES).await;
+        let doomed = connection.groups("doomed").await;
         told.store(doomed.is_empty(), Ordering::Relaxed);
         for raft_group in doomed {
-            is_whole(&asker, raft_group, BEFORE, BYTES).await;
+            is_whole(&connection, raft_group, BEFORE, BYTES).await;
         }
         backend.sleep(SECOND).await;
     };
@@ -300,10 +301,10 @@ fn recovered_records_of_a_deleted_topic_leave_no_files_however_late_they_are_flu
     for seed in 0..12 {
         let world = formatted(config(1));
         run_one(&world, seed, |backend| async move {
-            let asker = Asker::connect(&backend, 0).await;
-            let doomed = create(&asker, "doomed", 1).await;
-            fill(&asker, doomed[0], 0, 3, BYTES).await;
-            asker.ask(&DeleteTopicRequest { name: "doomed".into() }).await.unwrap();
+            let connection = NativeClient::connect(&backend, 0).await;
+            let doomed = create(&connection, "doomed", 1).await;
+            fill(&connection, doomed[0], 0, 3, BYTES).await;
+            connection.call(&DeleteTopicRequest { name: "doomed".into() }).await.unwrap();
             backend.sleep(SECOND).await;
         });
         assert!(topic_folders(&world).is_empty());

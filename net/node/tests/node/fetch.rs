@@ -10,7 +10,7 @@ mod waits;
 
 use crate::common::kafka::{KAFKA, listening};
 use crate::common::{MemHost, config, run_node};
-use client::{Ask, Client};
+use client::{Client, FetchOptions};
 use flumen_io::IoBackend;
 use flumen_io::local::join2;
 use flumen_io::mem::MemWorld;

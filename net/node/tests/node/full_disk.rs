@@ -18,29 +18,30 @@ fn a_full_disk_rejects_records_while_reads_deletes_and_offset_commits_continue()
     let used: u64 = world.files().iter().map(|(_, bytes)| bytes).sum();
     world.set_space_limit(Some(used + 1024 * 1024));
     run_one(&world, 2, |backend| async move {
-        let asker = Asker::connect(&backend, 0).await;
-        let raft_group = asker.groups("orders").await[0];
+        let connection = NativeClient::connect(&backend, 0).await;
+        let raft_group = connection.groups("orders").await[0];
         backend.sleep(Duration::from_secs(2)).await;
-        assert_eq!(asker.produce(raft_group, &["more"]).await.unwrap_err().code, Code::DiskFull);
-        assert_eq!(asker.read_all(raft_group, 0).await.unwrap().len(), 20);
+        assert_eq!(connection.produce(raft_group, &["more"]).await.unwrap_err().code, Code::DiskFull);
+        assert_eq!(connection.read_all(raft_group, 0).await.unwrap().len(), 20);
         let position =
             Position { group: raft_group, offset: Offset(5), leader_epoch: 0, metadata: String::new() };
         let commit = CommitPositionsRequest { subscription: "s".into(), positions: vec![position] };
-        asker.ask(&commit).await.unwrap();
-        asker.ask(&TrimRequest { group: raft_group, before_offset: Offset(3) }).await.unwrap();
-        asker.ask(&DeleteTopicRequest { name: "other".into() }).await.unwrap();
-        let state = asker.ask(&DescribeRequest { groups: vec![raft_group] }).await.unwrap().groups[0].clone();
+        connection.call(&commit).await.unwrap();
+        connection.call(&TrimRequest { group: raft_group, before_offset: Offset(3) }).await.unwrap();
+        connection.call(&DeleteTopicRequest { name: "other".into() }).await.unwrap();
+        let state =
+            connection.call(&DescribeRequest { groups: vec![raft_group] }).await.unwrap().groups[0].clone();
         assert_eq!((state.state, state.log_start), (GroupState::Full, Offset(3)));
     });
     world.set_space_limit(None);
     run_one(&world, 3, |backend| async move {
-        let asker = Asker::connect(&backend, 0).await;
-        let raft_group = asker.groups("orders").await[0];
-        assert_eq!(asker.produce(raft_group, &["more"]).await, Ok(Offset(20)));
-        assert_eq!(asker.read_all(raft_group, 3).await.unwrap().len(), 18);
+        let connection = NativeClient::connect(&backend, 0).await;
+        let raft_group = connection.groups("orders").await[0];
+        assert_eq!(connection.produce(raft_group, &["more"]).await, Ok(Offset(20)));
+        assert_eq!(connection.read_all(raft_group, 3).await.unwrap().len(), 18);
         assert_eq!(
-            asker
-                .ask(&FetchRequest {
+            connection
+                .call(&FetchRequest {
                     group: raft_group,
                     offset: Offset(0),
                     bytes_max: 1,
@@ -53,7 +54,7 @@ fn a_full_disk_rejects_records_while_reads_deletes_and_offset_commits_continue()
             Code::OffsetOutOfRange
         );
         let positions =
-            asker.ask(&FetchPositionsRequest { subscription: "s".into() }).await.unwrap().positions;
+            connection.call(&FetchPositionsRequest { subscription: "s".into() }).await.unwrap().positions;
         assert_eq!((positions[0].group, positions[0].offset), (raft_group, Offset(5)));
     });
 }
@@ -65,7 +66,7 @@ fn reserve(world: &MemWorld) -> Option<u64> {
 }
 
 /// Bytes of all segments.
-fn spread(world: &MemWorld) -> u64 {
+fn segment_bytes(world: &MemWorld) -> u64 {
     let segments = |path: &Path| path.extension().is_some_and(|extension| extension == "log");
     world.files().iter().filter(|(path, _)| segments(path)).map(|(_, bytes)| bytes).sum()
 }
@@ -81,9 +82,9 @@ fn only_a_reserve() -> NodeConfig {
 }
 
 /// Produces until a record is refused; how many were acked.
-async fn until_refused(asker: &Asker<MemHost>, raft_group: RaftGroupId, value: &str) -> u64 {
+async fn until_refused(connection: &NativeClient<MemHost>, raft_group: RaftGroupId, value: &str) -> u64 {
     for acked in 0..10_000 {
-        match asker.produce(raft_group, &[value]).await {
+        match connection.produce(raft_group, &[value]).await {
             Ok(_) => {}
             Err(error) => {
                 assert_eq!(error.code, Code::DiskFull, "{error}");
@@ -95,14 +96,14 @@ async fn until_refused(asker: &Asker<MemHost>, raft_group: RaftGroupId, value: &
 }
 
 /// Runs a node that only has its reserve to detect a full disk.
-fn life<F: Future<Output = ()> + 'static>(
+fn run_incarnation<F: Future<Output = ()> + 'static>(
     world: &MemWorld,
     seed: u64,
-    client: impl FnOnce(MemHost, Rc<Asker<MemHost>>) -> F + Send + 'static,
+    client: impl FnOnce(MemHost, Rc<NativeClient<MemHost>>) -> F + Send + 'static,
 ) {
     let client = |backend: MemHost| async move {
-        let asker = Asker::connect(&backend, 0).await;
-        client(backend, asker).await;
+        let connection = NativeClient::connect(&backend, 0).await;
+        client(backend, connection).await;
     };
     run_node(world, seed, 1, only_a_reserve(), |machine| machine, client);
 }
@@ -110,32 +111,32 @@ fn life<F: Future<Output = ()> + 'static>(
 #[test]
 fn a_segment_flush_on_a_full_disk_frees_the_reserve_and_records_are_accepted_once_it_is_restored() {
     let world = MemWorld::new();
-    life(&world, 1, |backend, asker| async move {
-        asker.create("orders", 1).await;
+    run_incarnation(&world, 1, |backend, connection| async move {
+        connection.create("orders", 1).await;
         backend.sleep(Duration::from_secs(2)).await;
     });
     assert_eq!(reserve(&world), Some(Limits::simulation().disk_reserve_bytes));
-    assert_eq!(spread(&world), 0);
+    assert_eq!(segment_bytes(&world), 0);
 
     world.set_space_limit(Some(world.files().iter().map(|(_, bytes)| bytes).sum()));
-    life(&world, 2, |backend, asker| async move {
-        let raft_group = asker.groups("orders").await[0];
-        let acked = until_refused(&asker, raft_group, &value()).await;
+    run_incarnation(&world, 2, |backend, connection| async move {
+        let raft_group = connection.groups("orders").await[0];
+        let acked = until_refused(&connection, raft_group, &value()).await;
         assert!(acked > 0, "the journal has free space");
         // Before retention runs, which would delete these old records and free space.
         backend.sleep(Duration::from_secs(3)).await;
-        let error = asker.produce(raft_group, &[&value()]).await.unwrap_err();
+        let error = connection.produce(raft_group, &[&value()]).await.unwrap_err();
         assert_eq!(error.code, Code::DiskFull, "the free space belongs to the reserve");
-        assert_eq!(asker.read_all(raft_group, 0).await.unwrap().len() as u64, acked);
+        assert_eq!(connection.read_all(raft_group, 0).await.unwrap().len() as u64, acked);
     });
     assert_eq!(reserve(&world), None, "the segment flush has used it");
-    assert!(spread(&world) > 0, "the batches lie in a segment");
+    assert!(segment_bytes(&world) > 0, "the batches lie in a segment");
 
     world.set_space_limit(None);
-    life(&world, 3, |backend, asker| async move {
-        let raft_group = asker.groups("orders").await[0];
+    run_incarnation(&world, 3, |backend, connection| async move {
+        let raft_group = connection.groups("orders").await[0];
         backend.sleep(Duration::from_secs(3)).await;
-        asker.produce(raft_group, &[&value()]).await.unwrap();
+        connection.produce(raft_group, &[&value()]).await.unwrap();
     });
     assert_eq!(reserve(&world), Some(Limits::simulation().disk_reserve_bytes));
 }
@@ -147,9 +148,9 @@ fn a_node_with_an_intact_reserve_accepts_records_though_a_second_reserve_would_n
     let used: u64 = world.files().iter().map(|(_, bytes)| bytes).sum();
     world.set_space_limit(Some(used + Limits::simulation().disk_refuse_bytes + 64 * 1024));
     run_one(&world, 2, |backend| async move {
-        let asker = Asker::connect(&backend, 0).await;
-        let raft_group = asker.groups("orders").await[0];
+        let connection = NativeClient::connect(&backend, 0).await;
+        let raft_group = connection.groups("orders").await[0];
         backend.sleep(Duration::from_secs(3)).await;
-        assert_eq!(asker.produce(raft_group, &["more"]).await, Ok(Offset(3)));
+        assert_eq!(connection.produce(raft_group, &["more"]).await, Ok(Offset(3)));
     });
 }

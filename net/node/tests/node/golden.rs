@@ -104,19 +104,19 @@ async fn go_on(backend: MemHost, native: SocketAddr) {
             write_on(owner, partition.group).await;
         }
         if topic.name == TOPIC_TO_DELETE {
-            reader.control.ask(&DeleteTopicRequest { name: topic.name }).await.unwrap();
+            reader.control.call(&DeleteTopicRequest { name: topic.name }).await.unwrap();
         }
     }
     let raft_group = reader.control.create("after", 1).await[0];
     let position =
         Position { group: raft_group, offset: Offset(0), leader_epoch: 0, metadata: "after".into() };
     let commit = CommitPositionsRequest { subscription: "after".into(), positions: vec![position] };
-    reader.control.ask(&commit).await.unwrap();
+    reader.control.call(&commit).await.unwrap();
 }
 
 /// Appends to a healthy partition; a corrupt one must return an error.
-async fn write_on(owner: &Asker<MemHost>, raft_group: RaftGroupId) {
-    let state = owner.ask(&DescribeRequest { groups: vec![raft_group] }).await.unwrap().groups.remove(0);
+async fn write_on(owner: &NativeClient<MemHost>, raft_group: RaftGroupId) {
+    let state = owner.call(&DescribeRequest { groups: vec![raft_group] }).await.unwrap().groups.remove(0);
     let written = owner.produce(raft_group, &["one more", "and another"]).await;
     match state.state {
         GroupState::Healthy => assert_eq!(written, Ok(state.high_watermark)),

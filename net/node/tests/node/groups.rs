@@ -2,7 +2,7 @@
 //! protocol.
 
 use crate::common::kafka::{KafkaClient, listening, name, text};
-use crate::common::{Asker, config, run_node};
+use crate::common::{NativeClient, config, run_node};
 use flumen_io::mem::{MemBackend, MemWorld};
 use flumen_kafka::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use flumen_kafka::messages::*;
@@ -43,15 +43,15 @@ impl Client {
         let topic = OffsetCommitRequestTopic::default().with_name(orders()).with_partitions(parts.collect());
         let request =
             OffsetCommitRequest::default().with_group_id(GroupId(text(group))).with_topics(vec![topic]);
-        let answer: OffsetCommitResponse = self.0.ask_in(Api::OffsetCommit, 8, &request).await;
-        answer.topics[0].partitions.iter().map(|part| part.error_code).collect()
+        let response: OffsetCommitResponse = self.0.call_version(Api::OffsetCommit, 8, &request).await;
+        response.topics[0].partitions.iter().map(|part| part.error_code).collect()
     }
 
     async fn groups(&self) -> Vec<String> {
-        let answer: ListGroupsResponse =
-            self.0.ask_in(Api::ListGroups, 4, &ListGroupsRequest::default()).await;
-        assert_eq!(answer.error_code, codes::NONE);
-        answer.groups.iter().map(|group| group.group_id.to_string()).collect()
+        let response: ListGroupsResponse =
+            self.0.call_version(Api::ListGroups, 4, &ListGroupsRequest::default()).await;
+        assert_eq!(response.error_code, codes::NONE);
+        response.groups.iter().map(|group| group.group_id.to_string()).collect()
     }
 
     async fn join(&self, group: String) -> i16 {
@@ -63,7 +63,7 @@ impl Client {
             .with_rebalance_timeout_ms(10_000)
             .with_protocol_type(StrBytes::from_static_str("consumer"))
             .with_protocols(vec![protocol]);
-        self.0.ask_in::<JoinGroupResponse>(Api::JoinGroup, 5, &request).await.error_code
+        self.0.call_version::<JoinGroupResponse>(Api::JoinGroup, 5, &request).await.error_code
     }
 }
 
@@ -75,7 +75,7 @@ fn orders() -> TopicName {
 fn each_group_is_listed_by_one_broker_and_by_every_connection_of_a_single_one() {
     for broker_per_core in [true, false] {
         on_a_node(broker_per_core, move |backend| async move {
-            let native = Asker::connect(&backend, 0).await;
+            let native = NativeClient::connect(&backend, 0).await;
             native.create("orders", 1).await;
             let first = Client::connect(&backend, KAFKA).await;
             let second = Client::connect(&backend, KAFKA + u16::from(broker_per_core)).await;
@@ -95,7 +95,7 @@ fn each_group_is_listed_by_one_broker_and_by_every_connection_of_a_single_one() 
 #[test]
 fn permanent_failures_get_error_codes_that_clients_do_not_retry() {
     on_a_node(false, |backend| async move {
-        Asker::connect(&backend, 0).await.create("orders", 1_000).await;
+        NativeClient::connect(&backend, 0).await.create("orders", 1_000).await;
         let client = Client::connect(&backend, KAFKA).await;
         // More than the log takes at once.
         assert_eq!(client.commit("billing", &"m".repeat(4_000), 1_000).await, [28; 1_000]);
@@ -118,9 +118,9 @@ fn there_is_no_transaction_coordinator_and_the_error_is_permanent() {
                 ..4 => request.with_key(text("tx")),
                 _ => request.with_coordinator_keys(vec![text("tx")]),
             };
-            let answer: FindCoordinatorResponse =
-                client.0.ask_in(Api::FindCoordinator, version, &request).await;
-            let code = answer.coordinators.first().map_or(answer.error_code, |one| one.error_code);
+            let response: FindCoordinatorResponse =
+                client.0.call_version(Api::FindCoordinator, version, &request).await;
+            let code = response.coordinators.first().map_or(response.error_code, |one| one.error_code);
             assert_eq!(code, 53, "version {version}");
         }
     });
@@ -130,11 +130,11 @@ fn there_is_no_transaction_coordinator_and_the_error_is_permanent() {
 fn a_group_of_any_name_can_be_read_and_reset_natively_but_new_subscriptions_need_valid_names() {
     const NAME: &str = "billing/eu:1 @home";
     on_a_node(false, |backend| async move {
-        let native = Asker::connect(&backend, 0).await;
+        let native = NativeClient::connect(&backend, 0).await;
         let raft_group = native.create("orders", 1).await[0];
         let client = Client::connect(&backend, KAFKA).await;
         assert_eq!(client.commit(NAME, "", 1).await, [codes::NONE]);
-        assert_eq!(native.ask(&ListSubscriptionsRequest {}).await.unwrap().names, [NAME]);
+        assert_eq!(native.call(&ListSubscriptionsRequest {}).await.unwrap().names, [NAME]);
         let position =
             Position { group: raft_group, offset: Offset(0), leader_epoch: 0, metadata: String::new() };
         let reset = |name: &str| CommitPositionsRequest {
@@ -143,21 +143,21 @@ fn a_group_of_any_name_can_be_read_and_reset_natively_but_new_subscriptions_need
         };
         // From both cores.
         for shard in [0, 1] {
-            Asker::connect(&backend, shard).await.ask(&reset(NAME)).await.unwrap();
+            NativeClient::connect(&backend, shard).await.call(&reset(NAME)).await.unwrap();
         }
         let fetch = FetchPositionsRequest { subscription: NAME.to_owned() };
-        assert_eq!(native.ask(&fetch).await.unwrap().positions[0].offset, Offset(0));
+        assert_eq!(native.call(&fetch).await.unwrap().positions[0].offset, Offset(0));
         for new in ["billing/us", "a b", "", ".."] {
-            assert_eq!(native.ask(&reset(new)).await.unwrap_err().code, Code::InvalidName, "{new:?}");
+            assert_eq!(native.call(&reset(new)).await.unwrap_err().code, Code::InvalidName, "{new:?}");
         }
-        assert_eq!(native.ask(&ListSubscriptionsRequest {}).await.unwrap().names, [NAME]);
+        assert_eq!(native.call(&ListSubscriptionsRequest {}).await.unwrap().names, [NAME]);
     });
 }
 
 #[test]
 fn consumer_protocol_groups_are_listed_and_described_with_their_type_and_assignment() {
     on_a_node(false, |backend| async move {
-        Asker::connect(&backend, 0).await.create("orders", 3).await;
+        NativeClient::connect(&backend, 0).await.create("orders", 3).await;
         let client = Client::connect(&backend, KAFKA).await;
         client.commit("classic", "", 1).await;
         let joins = ConsumerGroupHeartbeatRequest::default()
@@ -167,17 +167,17 @@ fn consumer_protocol_groups_are_listed_and_described_with_their_type_and_assignm
             .with_subscribed_topic_regex(Some(text("ord.*")))
             .with_topic_partitions(Some(vec![]));
         let api = Api::ConsumerGroupHeartbeat;
-        let told: ConsumerGroupHeartbeatResponse = client.0.ask_in(api, 1, &joins).await;
+        let told: ConsumerGroupHeartbeatResponse = client.0.call_version(api, 1, &joins).await;
         assert_eq!((told.error_code, told.member_epoch), (codes::NONE, 2), "{:?}", told.error_message);
         assert_eq!(told.assignment.unwrap().topic_partitions[0].partitions, [0, 1, 2]);
         let nobody = joins.clone().with_member_id(text("")).with_member_epoch(4);
-        let refused: ConsumerGroupHeartbeatResponse = client.0.ask_in(api, 1, &nobody).await;
+        let refused: ConsumerGroupHeartbeatResponse = client.0.call_version(api, 1, &nobody).await;
         assert_eq!(refused.error_code, 42);
 
         let groups = vec![GroupId(text("billing")), GroupId(text("classic"))];
         let describe = ConsumerGroupDescribeRequest::default().with_group_ids(groups);
         let described: ConsumerGroupDescribeResponse =
-            client.0.ask_in(Api::ConsumerGroupDescribe, 1, &describe).await;
+            client.0.call_version(Api::ConsumerGroupDescribe, 1, &describe).await;
         let [billing, classic] = &described.groups[..] else { panic!("two were asked for") };
         let member = &billing.members[0];
         assert_eq!(
@@ -188,7 +188,7 @@ fn consumer_protocol_groups_are_listed_and_described_with_their_type_and_assignm
         assert_eq!(classic.error_code, 69, "clients ask DescribeGroups then");
 
         let list = ListGroupsRequest::default().with_types_filter(vec![text("Consumer")]);
-        let listed: ListGroupsResponse = client.0.ask_in(Api::ListGroups, 5, &list).await;
+        let listed: ListGroupsResponse = client.0.call_version(Api::ListGroups, 5, &list).await;
         let listed: Vec<_> =
             listed.groups.iter().map(|one| (&*one.group_id.0, &*one.group_state, &*one.group_type)).collect();
         assert_eq!(listed, [("billing", "Stable", "consumer")]);

@@ -19,7 +19,7 @@ fn checked(world: &MemWorld) -> Report {
 }
 
 /// Flips a bit in the one place of the journal where these bytes are.
-fn rot(world: &MemWorld, needle: &str) -> (PathBuf, u64) {
+fn corrupt(world: &MemWorld, needle: &str) -> (PathBuf, u64) {
     for (path, _) in world.files() {
         let bytes = world.read_file(&path).unwrap();
         if let Some(at) = bytes.windows(needle.len()).position(|window| window == needle.as_bytes()) {
@@ -46,7 +46,7 @@ fn an_intact_directory_has_no_corruption_and_check_lists_its_content() {
 fn corrupt_acked_data_makes_its_partition_read_only_until_the_loss_is_accepted() {
     let world = MemWorld::new();
     fill(&world, 30);
-    let (file, _) = rot(&world, "order 20.");
+    let (file, _) = corrupt(&world, "order 20.");
     let report = checked(&world);
     assert_eq!(report.corruption.len(), 1);
     assert_eq!(report.corruption[0].file, file);
@@ -56,9 +56,9 @@ fn corrupt_acked_data_makes_its_partition_read_only_until_the_loss_is_accepted()
     // Twice: the corruption is remembered even when the journal has moved on.
     for seed in [2, 3] {
         run_one(&world, seed, |backend| async move {
-            let asker = Asker::connect(&backend, 0).await;
-            let raft_group = asker.groups("orders").await[0];
-            let read = asker.read_all(raft_group, 0).await;
+            let connection = NativeClient::connect(&backend, 0).await;
+            let raft_group = connection.groups("orders").await[0];
+            let read = connection.read_all(raft_group, 0).await;
             let read = read.expect_err("a reader gets an error at the corruption, not the end of the log");
             assert_eq!(read.code, Code::Corrupt);
             let fetch = FetchRequest {
@@ -68,13 +68,14 @@ fn corrupt_acked_data_makes_its_partition_read_only_until_the_loss_is_accepted()
                 wait_ms: 0,
                 bytes_min: 0,
             };
-            let served = values_of(&asker.ask(&fetch).await.unwrap().batches);
+            let served = values_of(&connection.call(&fetch).await.unwrap().batches);
             assert_eq!(served.len(), 20, "records before the corruption are served");
-            assert_eq!(asker.produce(raft_group, &["more"]).await.unwrap_err().code, Code::Corrupt);
-            let other = asker.groups("other").await[0];
-            assert!(asker.produce(other, &["more"]).await.is_ok());
-            let state =
-                asker.ask(&DescribeRequest { groups: vec![raft_group] }).await.unwrap().groups[0].clone();
+            assert_eq!(connection.produce(raft_group, &["more"]).await.unwrap_err().code, Code::Corrupt);
+            let other = connection.groups("other").await[0];
+            assert!(connection.produce(other, &["more"]).await.is_ok());
+            let state = connection.call(&DescribeRequest { groups: vec![raft_group] }).await.unwrap().groups
+                [0]
+            .clone();
             assert_eq!((state.state, state.damaged_from), (GroupState::Damaged, Some(Offset(20))));
         });
     }
@@ -91,10 +92,10 @@ fn corrupt_acked_data_makes_its_partition_read_only_until_the_loss_is_accepted()
     );
     assert_eq!(again.unwrap_err().code, Code::InvalidRequest, "there is nothing left to accept");
     run_one(&world, 6, |backend| async move {
-        let asker = Asker::connect(&backend, 0).await;
-        let raft_group = asker.groups("orders").await[0];
-        assert_eq!(asker.produce(raft_group, &["after"]).await, Ok(Offset(30)));
-        let read = asker.read_all(raft_group, 0).await.unwrap();
+        let connection = NativeClient::connect(&backend, 0).await;
+        let raft_group = connection.groups("orders").await[0];
+        assert_eq!(connection.produce(raft_group, &["after"]).await, Ok(Offset(30)));
+        let read = connection.read_all(raft_group, 0).await.unwrap();
         let offsets: Vec<u64> = read.iter().map(|(offset, _)| *offset).collect();
         let expected: Vec<u64> = (0..20).chain(21..31).collect();
         assert_eq!(offsets, expected, "only the corrupt record is gone");
@@ -106,19 +107,19 @@ fn a_reader_of_the_lost_end_of_a_log_skips_nothing_after_a_repair() {
     for damaged in [&["order 29."][..], &["order 20.", "order 29."]] {
         let world = MemWorld::new();
         fill(&world, 30);
-        damaged.iter().for_each(|record| drop(rot(&world, record)));
+        damaged.iter().for_each(|record| drop(corrupt(&world, record)));
         // The node runs once before the repair, and checkpoints what it has found.
         run_one(&world, 2, |_| async {});
         let machine = MemMachine::new(world.clone(), 3);
         accept_loss(machine, "/data".into(), Limits::simulation(), "orders".into(), PartitionNumber(0))
             .unwrap();
         run_one(&world, 4, |backend| async move {
-            let asker = Asker::connect(&backend, 0).await;
-            let raft_group = asker.groups("orders").await[0];
-            assert_eq!(asker.read_all(raft_group, 30).await, Ok(Vec::new()));
-            let first = asker.produce(raft_group, &["a", "b"]).await.unwrap().0;
+            let connection = NativeClient::connect(&backend, 0).await;
+            let raft_group = connection.groups("orders").await[0];
+            assert_eq!(connection.read_all(raft_group, 30).await, Ok(Vec::new()));
+            let first = connection.produce(raft_group, &["a", "b"]).await.unwrap().0;
             assert_eq!(
-                asker.read_all(raft_group, 30).await,
+                connection.read_all(raft_group, 30).await,
                 Ok(vec![(first, "a".into()), (first + 1, "b".into())])
             );
         });
@@ -144,13 +145,13 @@ fn put_back(world: &MemWorld, files: &[(PathBuf, Vec<u8>)]) {
 /// Starts a node with two shards that must fail, and returns its error.
 fn refusal(world: &MemWorld, seed: u64) -> flumen_model::Error {
     let mut machine = MemMachine::new(world.clone(), seed);
-    let (seen, handle) = (Arc::new(Seen::default()), Arc::new(Handle::new(1)));
+    let (seen, handle) = (Arc::new(NodeEvents::default()), Arc::new(Handle::new(1)));
     let mut all: Vec<Main<MemHost>> = mains(&mut machine, 1, config(2), seen.clone(), handle.clone());
-    let eyes = seen.clone();
+    let observer = seen.clone();
     all.push(Box::new(move |backend: MemHost| {
         Box::pin(async move {
-            while eyes.failed.get().is_none() {
-                assert!(eyes.ready.get().is_none(), "the node serves");
+            while observer.failed.get().is_none() {
+                assert!(observer.ready.get().is_none(), "the node serves");
                 backend.sleep(Duration::from_millis(1)).await;
             }
             handle.stop();
@@ -171,10 +172,10 @@ fn a_node_whose_newest_metadata_is_lost_refuses_to_start_and_deletes_nothing() {
             config(2),
             |machine| machine,
             move |backend| async move {
-                Asker::connect(&backend, 0).await.create(name, 2).await;
-                let asker = Asker::connect(&backend, 1).await;
-                let raft_group = asker.groups(name).await[1];
-                assert_eq!(asker.produce(raft_group, &[name]).await, Ok(Offset(0)));
+                NativeClient::connect(&backend, 0).await.create(name, 2).await;
+                let connection = NativeClient::connect(&backend, 1).await;
+                let raft_group = connection.groups(name).await[1];
+                assert_eq!(connection.produce(raft_group, &[name]).await, Ok(Offset(0)));
             },
         )
     };
@@ -197,9 +198,9 @@ fn a_node_whose_newest_metadata_is_lost_refuses_to_start_and_deletes_nothing() {
         config(2),
         |machine| machine,
         |backend| async move {
-            let asker = Asker::connect(&backend, 1).await;
-            let raft_group = asker.groups("second").await[1];
-            assert_eq!(asker.read_all(raft_group, 0).await, Ok(vec![(0, "second".to_string())]));
+            let connection = NativeClient::connect(&backend, 1).await;
+            let raft_group = connection.groups("second").await[1];
+            assert_eq!(connection.read_all(raft_group, 0).await, Ok(vec![(0, "second".to_string())]));
         },
     );
 }

@@ -2,7 +2,7 @@
 //! malformed requests.
 
 use crate::common::kafka::{KAFKA, KafkaClient, name, newest, produce, text};
-use crate::common::{Asker, config, run_node, values_of};
+use crate::common::{NativeClient, config, run_node, values_of};
 use bytes::{Buf, Bytes};
 use flumen_io::local::{join2, timeout};
 use flumen_io::mem::{MemBackend, MemWorld};
@@ -42,8 +42,8 @@ fn on_a_node_of<F: Future<Output = ()> + 'static>(
     assert!(seen.failed.get().is_none(), "{:?}", seen.failed.get());
 }
 
-fn read<A: Decodable>(header: Header, answer: Bytes) -> A {
-    client::read_response(header, answer).unwrap()
+fn read<A: Decodable>(header: Header, response: Bytes) -> A {
+    client::read_response(header, response).unwrap()
 }
 
 /// The last version of Fetch that names topics in the old form.
@@ -62,23 +62,24 @@ fn fetch(topic: &str, partitions: i32, wait_ms: i32) -> FetchRequest {
 #[test]
 fn both_protocols_read_and_write_the_same_log() {
     on_a_node(|backend| async move {
-        let (native, kafka) = (Asker::connect(&backend, 0).await, KafkaClient::connect(&backend).await);
+        let (native, kafka) =
+            (NativeClient::connect(&backend, 0).await, KafkaClient::connect(&backend).await);
         let raft_group = native.create("faces", 1).await[0];
-        let native = Asker::connect(&backend, 0).await;
+        let native = NativeClient::connect(&backend, 0).await;
         let owner = match native.produce(raft_group, &["native"]).await {
             Ok(_) => native,
             Err(_) => {
-                let other = Asker::connect(&backend, 1).await;
+                let other = NativeClient::connect(&backend, 1).await;
                 other.produce(raft_group, &["native"]).await.unwrap();
                 other
             }
         };
         kafka.send(produce("faces", 0, -1, 1, "kafka")).await;
-        let answer: ProduceResponse =
-            read(Header { api: Api::Produce, version: 12, correlation: 1 }, kafka.answer().await.unwrap());
-        assert_eq!(answer.responses[0].partition_responses[0].base_offset, 1);
+        let response: ProduceResponse =
+            read(Header { api: Api::Produce, version: 12, correlation: 1 }, kafka.response().await.unwrap());
+        assert_eq!(response.responses[0].partition_responses[0].base_offset, 1);
         let request = fetch("faces", 1, 0);
-        let fetched: FetchResponse = kafka.ask_in(Api::Fetch, FETCH, &request).await;
+        let fetched: FetchResponse = kafka.call_version(Api::Fetch, FETCH, &request).await;
         let records = fetched.responses[0].partitions[0].records.clone().unwrap();
         assert_eq!(values_of(&records), [(0, "native".to_owned()), (1, "kafka".to_owned())]);
         let request = flumen_wire::FetchRequest {
@@ -88,7 +89,7 @@ fn both_protocols_read_and_write_the_same_log() {
             wait_ms: 0,
             bytes_min: 0,
         };
-        assert_eq!(owner.ask(&request).await.unwrap().batches, records);
+        assert_eq!(owner.call(&request).await.unwrap().batches, records);
     });
 }
 
@@ -102,8 +103,8 @@ fn appends_to_partitions_of_all_cores_are_answered_in_the_order_of_the_requests(
         client.send(burst).await;
         for number in 0..400 {
             let header = Header { api: Api::Produce, version: 12, correlation: number };
-            let answer: ProduceResponse = read(header, client.answer().await.unwrap());
-            let part = &answer.responses[0].partition_responses[0];
+            let response: ProduceResponse = read(header, client.response().await.unwrap());
+            let part = &response.responses[0].partition_responses[0];
             assert_eq!((part.error_code, part.base_offset), (0, i64::from(number / 40 * 10 + number % 10)));
         }
     });
@@ -121,8 +122,9 @@ fn a_connection_that_moves_to_the_owning_core_takes_its_requests_along() {
                 .await;
             for number in 0..200 {
                 let header = Header { api: Api::Produce, version: 12, correlation: number };
-                let answer: ProduceResponse = read(header, client.answer().await.expect("it is not lost"));
-                let part = &answer.responses[0].partition_responses[0];
+                let response: ProduceResponse =
+                    read(header, client.response().await.expect("it is not lost"));
+                let part = &response.responses[0].partition_responses[0];
                 assert_eq!((part.error_code, part.base_offset), (0, i64::from(number)));
             }
         }
@@ -140,7 +142,7 @@ fn what_is_read_ahead_from_disk_is_what_comes_next() {
         for number in 0..RECORDS {
             for partition in 0..2 {
                 client.send(produce("stored", partition, -1, 1, &value(partition, number))).await;
-                client.answer().await.unwrap();
+                client.response().await.unwrap();
             }
         }
         let mut next = [0, 0];
@@ -150,7 +152,7 @@ fn what_is_read_ahead_from_disk_is_what_comes_next() {
                 part.fetch_offset = next[part.partition as usize];
                 part.partition_max_bytes = 20_000;
             }
-            let fetched: FetchResponse = client.ask_in(Api::Fetch, FETCH, &request).await;
+            let fetched: FetchResponse = client.call_version(Api::Fetch, FETCH, &request).await;
             let before = next;
             for part in &fetched.responses[0].partitions {
                 assert_eq!(part.error_code, 0);
@@ -171,9 +173,9 @@ fn each_listener_advertises_its_own_address() {
         for (address, told) in [(KAFKA, ("127.0.0.1", 9092)), (OUTSIDE, ("logs.example.net", 19092))] {
             let client = KafkaClient::connect_to(&backend, address.parse().unwrap()).await.unwrap();
             let request = MetadataRequest::default().with_topics(Some(Vec::new()));
-            let answer: MetadataResponse = client.ask(Api::Metadata, &request).await;
+            let response: MetadataResponse = client.call(Api::Metadata, &request).await;
             let brokers: Vec<_> =
-                answer.brokers.iter().map(|broker| (broker.host.as_str(), broker.port)).collect();
+                response.brokers.iter().map(|broker| (broker.host.as_str(), broker.port)).collect();
             assert_eq!(brokers, [told]);
         }
     });
@@ -193,8 +195,9 @@ fn a_commit_for_an_unknown_group_gets_the_error_code_of_its_version() {
                 .with_generation_id_or_member_epoch(3)
                 .with_member_id(text("someone"))
                 .with_topics(vec![topic.with_partitions(vec![part])]);
-            let answer: OffsetCommitResponse = client.ask_in(Api::OffsetCommit, version, &request).await;
-            assert_eq!(answer.topics[0].partitions[0].error_code, code, "version {version}");
+            let response: OffsetCommitResponse =
+                client.call_version(Api::OffsetCommit, version, &request).await;
+            assert_eq!(response.topics[0].partitions[0].error_code, code, "version {version}");
         }
     });
 }
@@ -207,7 +210,7 @@ fn acks_0_has_no_response_and_a_failure_closes_the_connection() {
         client.send(produce("quiet", 0, 0, 7, "unheard")).await;
         assert_eq!(client.partitions("quiet").await, 4, "the next answer is that of the next request");
         client.send(produce("quiet", 99, 0, 8, "nowhere")).await;
-        assert_eq!(client.answer().await, None);
+        assert_eq!(client.response().await, None);
     });
 }
 
@@ -225,10 +228,10 @@ fn a_fetch_over_all_cores_wakes_for_a_record_on_any() {
             let writes = async {
                 backend.sleep(SECOND).await;
                 writer.send(produce("news", partition, -1, 1, "now")).await;
-                writer.answer().await.unwrap();
+                writer.response().await.unwrap();
             };
             let (fetched, ()) =
-                join2(reader.ask_in::<FetchResponse>(Api::Fetch, FETCH, &request), writes).await;
+                join2(reader.call_version::<FetchResponse>(Api::Fetch, FETCH, &request), writes).await;
             let took = backend.now().since(began);
             assert!((SECOND..2 * SECOND).contains(&took), "{took:?}");
             let parts = &fetched.responses[0].partitions;
@@ -247,7 +250,7 @@ fn a_fetch_that_names_all_it_wants_needs_no_session() {
         for (id, epoch, error) in [(0, 0, 0), (0, -1, 0), (-1, -1, 0), (7, 0, 0), (7, -1, 0), (7, 1, 70)] {
             let request = fetch("whole", 1, 0);
             let request = request.with_session_id(id).with_session_epoch(epoch);
-            let fetched: FetchResponse = client.ask_in(Api::Fetch, FETCH, &request).await;
+            let fetched: FetchResponse = client.call_version(Api::Fetch, FETCH, &request).await;
             let seen = (fetched.error_code, fetched.responses.len(), fetched.session_id != 0);
             assert_eq!(seen, (error, usize::from(error == 0), epoch == 0), "session {id}, epoch {epoch}");
         }
@@ -264,7 +267,7 @@ fn an_incremental_fetch_session_sends_only_changes_on_any_core() {
             let mut wanted = fetch("session", 4, 0);
             wanted.session_epoch = 0;
             wanted.topics[0].partitions.retain(|part| part.partition == partition);
-            let first: FetchResponse = client.ask_in(Api::Fetch, FETCH, &wanted).await;
+            let first: FetchResponse = client.call_version(Api::Fetch, FETCH, &wanted).await;
             let (session, mut epochs) = (first.session_id, 1..);
             assert_eq!((first.responses.len(), session != 0), (1, true));
             let mut go_on = |topics| {
@@ -276,15 +279,15 @@ fn an_incremental_fetch_session_sends_only_changes_on_any_core() {
             };
             for number in 0..40 {
                 client.send(produce("session", partition, -1, 1, "v")).await;
-                client.answer().await.unwrap();
-                let news: FetchResponse = client.ask_in(Api::Fetch, FETCH, &go_on(Vec::new())).await;
+                client.response().await.unwrap();
+                let news: FetchResponse = client.call_version(Api::Fetch, FETCH, &go_on(Vec::new())).await;
                 assert_eq!((news.error_code, news.session_id), (0, session));
                 let part = &news.responses[0].partitions[0];
                 let offset = values_of(part.records.as_ref().unwrap())[0].0;
                 assert_eq!((part.partition_index, offset), (partition, number));
                 wanted.topics[0].partitions[0].fetch_offset = number as i64 + 1;
                 let news: FetchResponse =
-                    client.ask_in(Api::Fetch, FETCH, &go_on(wanted.topics.clone())).await;
+                    client.call_version(Api::Fetch, FETCH, &go_on(wanted.topics.clone())).await;
                 assert_eq!((news.error_code, news.responses.len()), (0, 0), "there is nothing new");
             }
         }
@@ -299,11 +302,11 @@ fn the_ends_of_leader_epochs_are_found_after_a_restart() {
             let client = KafkaClient::connect(&backend).await;
             let wanted = metadata_request::MetadataRequestTopic::default().with_name(Some(name("epochs")));
             let request = MetadataRequest::default().with_topics(Some(vec![wanted]));
-            let metadata: MetadataResponse = client.ask(Api::Metadata, &request).await;
+            let metadata: MetadataResponse = client.call(Api::Metadata, &request).await;
             let epoch = metadata.topics[0].partitions[0].leader_epoch;
             for _ in 0..3 {
                 client.send(produce("epochs", 0, -1, 1, "v")).await;
-                client.answer().await.unwrap();
+                client.response().await.unwrap();
             }
             let end_of = async |asked: i32| {
                 let part = offset_for_leader_epoch_request::OffsetForLeaderPartition::default();
@@ -311,9 +314,9 @@ fn the_ends_of_leader_epochs_are_found_after_a_restart() {
                 let topic = offset_for_leader_epoch_request::OffsetForLeaderTopic::default();
                 let topic = topic.with_topic(name("epochs")).with_partitions(vec![part]);
                 let request = OffsetForLeaderEpochRequest::default().with_topics(vec![topic]);
-                let answer: OffsetForLeaderEpochResponse =
-                    client.ask(Api::OffsetForLeaderEpoch, &request).await;
-                let part = &answer.topics[0].partitions[0];
+                let response: OffsetForLeaderEpochResponse =
+                    client.call(Api::OffsetForLeaderEpoch, &request).await;
+                let part = &response.topics[0].partitions[0];
                 assert_eq!(part.error_code, 0);
                 (part.leader_epoch, part.end_offset)
             };
@@ -341,11 +344,11 @@ fn a_large_request_that_stalls_does_not_block_others_for_long() {
         liar.send(announced).await;
         backend.sleep(SECOND).await;
         client.send(produce("large", 0, -1, 1, &"x".repeat(300_000))).await;
-        let answer = timeout(&backend, 10 * SECOND, client.answer()).await.expect("it has its turn");
+        let response = timeout(&backend, 10 * SECOND, client.response()).await.expect("it has its turn");
         let header = Header { api: Api::Produce, version: 12, correlation: 1 };
-        let answer: ProduceResponse = read(header, answer.unwrap());
-        assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
-        assert_eq!(liar.answer().await, None);
+        let response: ProduceResponse = read(header, response.unwrap());
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+        assert_eq!(liar.response().await, None);
     });
 }
 
@@ -361,7 +364,7 @@ fn topics_are_described_page_by_page() {
             let request = DescribeTopicPartitionsRequest::default().with_response_partition_limit(5);
             let request = request.with_cursor(cursor.take());
             let page: DescribeTopicPartitionsResponse =
-                client.ask(Api::DescribeTopicPartitions, &request).await;
+                client.call(Api::DescribeTopicPartitions, &request).await;
             for topic in &page.topics {
                 let topic_name = topic.name.as_ref().unwrap().to_string();
                 seen.extend(topic.partitions.iter().map(|part| (topic_name.clone(), part.partition_index)));
@@ -405,7 +408,7 @@ fn a_client_may_place_partitions_where_they_lie_anyway_and_names_each_topic_once
             topic("twice", &[1]),
         ];
         let created: CreateTopicsResponse =
-            client.ask(Api::CreateTopics, &CreateTopicsRequest::default().with_topics(topics)).await;
+            client.call(Api::CreateTopics, &CreateTopicsRequest::default().with_topics(topics)).await;
         let told =
             created.topics.iter().map(|topic| (topic.name.as_str(), topic.error_code, topic.num_partitions));
         assert_eq!(
@@ -423,8 +426,8 @@ fn a_client_may_place_partitions_where_they_lie_anyway_and_names_each_topic_once
             let topic = CreatePartitionsTopic::default().with_name(name("here")).with_count(count);
             let topic = topic.with_assignments(Some(vec![assignment]));
             let request = CreatePartitionsRequest::default().with_topics(vec![topic]);
-            let answer: CreatePartitionsResponse = client.ask(Api::CreatePartitions, &request).await;
-            grown.push(answer.results[0].error_code);
+            let response: CreatePartitionsResponse = client.call(Api::CreatePartitions, &request).await;
+            grown.push(response.results[0].error_code);
         }
         assert_eq!(grown, [codes::INVALID_REPLICA_ASSIGNMENT, codes::INVALID_REPLICA_ASSIGNMENT, 0]);
         assert_eq!(client.partitions("here").await, 3);
@@ -440,8 +443,8 @@ fn a_newer_api_versions_is_answered_in_version_0_and_the_connection_lives() {
         newer[6..8].copy_from_slice(&99_i16.to_be_bytes());
         client.send(newer).await;
         let header = Header { api: Api::ApiVersions, version: 0, correlation: 5 };
-        let answer: ApiVersionsResponse = read(header, client.answer().await.unwrap());
-        assert_eq!((answer.error_code, answer.api_keys.len()), (35, APIS.len()));
+        let response: ApiVersionsResponse = read(header, client.response().await.unwrap());
+        assert_eq!((response.error_code, response.api_keys.len()), (35, APIS.len()));
         client.partitions("alive").await;
     });
 }
@@ -454,10 +457,10 @@ fn every_api_is_answered_in_every_version() {
                 let client = KafkaClient::connect(&backend).await;
                 let header = Header { api: row.api, version, correlation: 77 };
                 client.send(frame(header, &example(header))).await;
-                let answer =
-                    timeout(&backend, 90 * SECOND, client.answer()).await.expect("it is answered in time");
-                let mut answer = answer.unwrap_or_else(|| panic!("{header:?} ended the connection"));
-                assert_eq!(answer.get_i32(), 77, "{header:?}");
+                let response =
+                    timeout(&backend, 90 * SECOND, client.response()).await.expect("it is answered in time");
+                let mut response = response.unwrap_or_else(|| panic!("{header:?} ended the connection"));
+                assert_eq!(response.get_i32(), 77, "{header:?}");
             }
         }
     });
@@ -480,7 +483,7 @@ fn truncated_or_mutated_requests_do_not_affect_other_clients() {
                     client.send(bytes).await;
                     let _ = client.stream.shutdown(std::net::Shutdown::Write);
                     // Expect a response or a close, with a timeout because some requests are long polls.
-                    let _ = timeout(&backend, SECOND, client.answer()).await;
+                    let _ = timeout(&backend, SECOND, client.response()).await;
                 }
             }
             assert_eq!(bystander.partitions("served").await, 4, "after {}", row.name);

@@ -15,8 +15,8 @@ fn batch_of(records: usize) -> bytes::Bytes {
 /// Counts the allocations of the whole simulated machine, including the client and I/O backend, while batches
 /// are produced and pushed.
 async fn allocations(
-    asker: &Rc<Asker>,
-    pushed: &Rc<Asker>,
+    connection: &Rc<NativeClient>,
+    pushed: &Rc<NativeClient>,
     raft_group: RaftGroupId,
     records: usize,
     batches: u64,
@@ -25,12 +25,12 @@ async fn allocations(
     // The frames are built before the count: the client's work is not the node's.
     let request = ProduceRequest { group: raft_group, acks: Acks::Quorum, batch };
     for _ in 0..16 {
-        asker.ask(&request).await.unwrap();
+        connection.call(&request).await.unwrap();
         pushed.take_pushes().await;
     }
     let before = allocator::allocations();
     for _ in 0..batches {
-        asker.ask(&request).await.unwrap();
+        connection.call(&request).await.unwrap();
         pushed.take_pushes().await;
     }
     allocator::allocations() - before
@@ -48,18 +48,18 @@ fn a_record_costs_no_allocation_on_produce_and_push_and_a_batch_a_small_number()
         config(1),
         |machine| machine,
         move |backend| async move {
-            let asker = Asker::connect(&backend, 0).await;
-            let raft_group = asker.create("orders", 1).await[0];
-            let pushed = Asker::connect(&backend, 0).await;
+            let connection = NativeClient::connect(&backend, 0).await;
+            let raft_group = connection.create("orders", 1).await[0];
+            let pushed = NativeClient::connect(&backend, 0).await;
             let subscribe =
                 SubscribeRequest { group: raft_group, handle: 1, offset: Offset(0), credit_bytes: 1 << 20 };
-            pushed.ask(&subscribe).await.unwrap();
+            pushed.call(&subscribe).await.unwrap();
             for records in [1, 64] {
                 let credit = CreditRequest { handle: 1, credit_bytes: 1 << 20 };
                 let mut frame = bytes::BytesMut::new();
                 encode_request(0, &credit, &mut frame).unwrap();
                 pushed.send(frame.freeze()).await;
-                let count = allocations(&asker, &pushed, raft_group, records, BATCHES).await;
+                let count = allocations(&connection, &pushed, raft_group, records, BATCHES).await;
                 out.lock().unwrap().push(count);
             }
         },
@@ -85,8 +85,8 @@ fn ten_times_the_cache_goes_through_and_memory_stays_within_its_bound() {
         config(1),
         |machine| machine,
         |backend| async move {
-            let asker = Asker::connect(&backend, 0).await;
-            let groups = asker.create("orders", 4).await;
+            let connection = NativeClient::connect(&backend, 0).await;
+            let groups = connection.create("orders", 4).await;
             let cache = config(1).limits.cache_bytes as u64;
             let batch = batch_of(400);
             let mut sent = 0;
@@ -95,10 +95,10 @@ fn ten_times_the_cache_goes_through_and_memory_stays_within_its_bound() {
                 for raft_group in &groups {
                     let request =
                         ProduceRequest { group: *raft_group, acks: Acks::Quorum, batch: batch.clone() };
-                    asker.ask(&request).await.unwrap();
+                    connection.call(&request).await.unwrap();
                     sent += batch.len() as u64;
                 }
-                let status = asker.ask(&StatusRequest {}).await.unwrap().json;
+                let status = connection.call(&StatusRequest {}).await.unwrap().json;
                 let cached =
                     status.split("\"cached_bytes\":").nth(1).unwrap().split([',', '}']).next().unwrap();
                 cached_max = cached_max.max(cached.parse::<u64>().unwrap());
@@ -108,7 +108,7 @@ fn ten_times_the_cache_goes_through_and_memory_stays_within_its_bound() {
             assert!(cached_max <= bound, "{cached_max} bytes cached, {bound} allowed");
             for raft_group in groups {
                 assert_eq!(
-                    asker.read_all(raft_group, 0).await.unwrap().len() as u64,
+                    connection.read_all(raft_group, 0).await.unwrap().len() as u64,
                     sent / 4 / batch.len() as u64 * 400
                 );
             }

@@ -7,7 +7,7 @@ mod nodes;
 mod routing;
 mod workers;
 
-use crate::common::{Asker, values_of};
+use crate::common::{NativeClient, values_of};
 use bytes::{Bytes, BytesMut};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
@@ -20,27 +20,31 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Every request succeeds within this time, whichever node was killed.
-const PATIENCE: Duration = Duration::from_secs(8);
+const TIMEOUT: Duration = Duration::from_secs(8);
 const CREDIT: u32 = 2_000;
 
 /// Retries until the response is not a retriable error.
-async fn insist<R: Request + std::fmt::Debug>(nodes: &Nodes, asker: &Asker, request: &R) -> Result<R::Reply> {
-    let until = nodes.backend.now().plus(PATIENCE);
+async fn call_with_retry<R: Request + std::fmt::Debug>(
+    nodes: &Nodes,
+    connection: &NativeClient,
+    request: &R,
+) -> Result<R::Reply> {
+    let until = nodes.backend.now().plus(TIMEOUT);
     loop {
-        let asked = timeout(&nodes.backend, PATIENCE, asker.ask(request)).await;
+        let asked = timeout(&nodes.backend, TIMEOUT, connection.call(request)).await;
         match asked.unwrap_or_else(|_| panic!("every request is answered: {request:?}")) {
             Err(error) if matches!(error.kind(), Kind::Retry | Kind::NotLeader | Kind::Closed) => {
-                assert!(nodes.backend.now() < until, "still after {PATIENCE:?}: {error}");
+                assert!(nodes.backend.now() < until, "still after {TIMEOUT:?}: {error}");
                 nodes.backend.sleep(Duration::from_millis(20)).await;
             }
-            answer => return answer,
+            response => return response,
         }
     }
 }
 
 /// An idempotent producer of numbered records, one per batch, that retries on errors.
 struct Writer {
-    asker: Rc<Asker>,
+    connection: Rc<NativeClient>,
     raft_group: RaftGroupId,
     id: InitProducerReply,
     next: Cell<i32>,
@@ -48,9 +52,10 @@ struct Writer {
 
 impl Writer {
     async fn new(nodes: &Nodes, node: usize) -> Writer {
-        let (asker, raft_group) = nodes.home(node, "t").await;
-        let id = insist(nodes, &*nodes.connect(node, 0).await, &InitProducerRequest {}).await.unwrap();
-        Writer { asker, raft_group, id, next: Cell::new(0) }
+        let (connection, raft_group) = nodes.home(node, "t").await;
+        let id =
+            call_with_retry(nodes, &*nodes.connect(node, 0).await, &InitProducerRequest {}).await.unwrap();
+        Writer { connection, raft_group, id, next: Cell::new(0) }
     }
 
     fn batch(&self, number: i32) -> Bytes {
@@ -65,7 +70,7 @@ impl Writer {
         for number in self.next.get()..self.next.get() + count {
             let request =
                 ProduceRequest { group: self.raft_group, acks: Acks::Quorum, batch: self.batch(number) };
-            match insist(nodes, &self.asker, &request).await {
+            match call_with_retry(nodes, &self.connection, &request).await {
                 Ok(reply) => assert_eq!(reply.base_offset, Offset(number as u64), "each record once"),
                 Err(error) => assert_eq!(error.code, Code::DuplicateSequence, "{error}"),
             }
@@ -78,15 +83,15 @@ type Got = Rc<RefCell<Vec<(u64, String)>>>;
 
 /// Reads a subscription that never ends, within its credit.
 async fn subscribe(nodes: &Rc<Nodes>, node: usize) -> Got {
-    let (asker, raft_group) = nodes.home(node, "t").await;
+    let (connection, raft_group) = nodes.home(node, "t").await;
     let request = SubscribeRequest { group: raft_group, handle: 1, offset: Offset(0), credit_bytes: CREDIT };
-    asker.ask(&request).await.unwrap();
+    connection.call(&request).await.unwrap();
     let got = Got::default();
     let all = got.clone();
     drop(nodes.backend.spawn(async move {
         loop {
             let mut used = 0;
-            for (_, body) in asker.take_pushes().await {
+            for (_, body) in connection.take_pushes().await {
                 let push = Push::get(&body).unwrap();
                 used += push.batches.len() as u32;
                 all.borrow_mut().extend(values_of(&push.batches));
@@ -94,7 +99,7 @@ async fn subscribe(nodes: &Rc<Nodes>, node: usize) -> Got {
             assert!(used <= CREDIT + 100, "credit holds but for one batch: {used}");
             let mut out = BytesMut::new();
             encode_request(0, &CreditRequest { handle: 1, credit_bytes: used }, &mut out).unwrap();
-            asker.send(out.freeze()).await;
+            connection.send(out.freeze()).await;
         }
     }));
     got
@@ -119,7 +124,7 @@ fn any_node_accepts_and_pushes_every_record_once_and_in_order_while_leaders_die(
             nodes.cut_off(writes, Duration::from_secs(5));
             writer.write(&nodes, 100).await;
             let all = || got.borrow().len() >= 400;
-            assert!(nodes.cluster.until(PATIENCE, all).await, "{} of 400 came", got.borrow().len());
+            assert!(nodes.cluster.until(TIMEOUT, all).await, "{} of 400 came", got.borrow().len());
             let wanted = (0..400).map(|number| (number, number.to_string()));
             assert!(got.borrow().iter().cloned().eq(wanted), "{:?}", got.borrow());
         });
@@ -139,24 +144,30 @@ fn any_node_serves_topic_offset_commit_and_producer_requests() {
             let of = |step: usize| alive[(round + step) % alive.len()];
             let topic = format!("topic-{round}");
             let create = CreateTopicRequest { name: topic.clone(), partitions: 1, settings: Vec::new() };
-            let asker = nodes.connect(of(0), 0).await;
-            if let Err(error) = insist(&nodes, &asker, &create).await {
+            let connection = nodes.connect(of(0), 0).await;
+            if let Err(error) = call_with_retry(&nodes, &connection, &create).await {
                 assert_eq!(error.code, Code::TopicExists, "it may have been done when its controller died");
             }
             let settings = vec![("retention.ms".to_owned(), "5000000".to_owned())];
-            insist(&nodes, &asker, &AlterTopicRequest { name: topic.clone(), settings }).await.unwrap();
-            let told = asker.ask(&MetadataRequest { topics: vec![topic.clone()] }).await.unwrap();
-            assert!(told.topics[0].settings.contains(&("retention.ms".into(), "5000000".into())));
+            call_with_retry(&nodes, &connection, &AlterTopicRequest { name: topic.clone(), settings })
+                .await
+                .unwrap();
+            let metadata = connection.call(&MetadataRequest { topics: vec![topic.clone()] }).await.unwrap();
+            assert!(metadata.topics[0].settings.contains(&("retention.ms".into(), "5000000".into())));
 
             let (one, raft_group) = nodes.home(of(0), &topic).await;
             for value in ["a", "b", "c"] {
                 let batch = crate::common::batch(&[value]);
-                insist(&nodes, &one, &ProduceRequest { group: raft_group, acks: Acks::Quorum, batch })
-                    .await
-                    .unwrap();
+                call_with_retry(
+                    &nodes,
+                    &one,
+                    &ProduceRequest { group: raft_group, acks: Acks::Quorum, batch },
+                )
+                .await
+                .unwrap();
             }
             for node in &alive {
-                let (asker, _) = nodes.home(*node, &topic).await;
+                let (connection, _) = nodes.home(*node, &topic).await;
                 let fetch = FetchRequest {
                     group: raft_group,
                     offset: Offset(1),
@@ -164,42 +175,54 @@ fn any_node_serves_topic_offset_commit_and_producer_requests() {
                     wait_ms: 100,
                     bytes_min: 1,
                 };
-                let fetched = insist(&nodes, &asker, &fetch).await.unwrap();
+                let fetched = call_with_retry(&nodes, &connection, &fetch).await.unwrap();
                 assert_eq!(values_of(&fetched.batches), [(1, "b".into()), (2, "c".into())]);
                 let latest = ListOffsetsRequest { group: raft_group, of: OffsetOf::Latest };
-                assert_eq!(insist(&nodes, &asker, &latest).await.unwrap().offset, Some(Offset(3)));
+                assert_eq!(
+                    call_with_retry(&nodes, &connection, &latest).await.unwrap().offset,
+                    Some(Offset(3))
+                );
                 let described =
-                    insist(&nodes, &asker, &DescribeRequest { groups: vec![raft_group] }).await.unwrap();
+                    call_with_retry(&nodes, &connection, &DescribeRequest { groups: vec![raft_group] })
+                        .await
+                        .unwrap();
                 assert_eq!(
                     (described.groups[0].error, described.groups[0].high_watermark),
                     (None, Offset(3))
                 );
                 let beyond = FetchRequest { offset: Offset(99), ..fetch };
-                assert_eq!(insist(&nodes, &asker, &beyond).await.unwrap_err().code, Code::OffsetOutOfRange);
+                assert_eq!(
+                    call_with_retry(&nodes, &connection, &beyond).await.unwrap_err().code,
+                    Code::OffsetOutOfRange
+                );
             }
             let (other, _) = nodes.home(of(1), &topic).await;
             let trim = TrimRequest { group: raft_group, before_offset: Offset(2) };
-            assert_eq!(insist(&nodes, &other, &trim).await.unwrap().log_start, Offset(2));
+            assert_eq!(call_with_retry(&nodes, &other, &trim).await.unwrap().log_start, Offset(2));
 
             let (one, other) = (nodes.connect(of(0), 0).await, nodes.connect(of(1), 0).await);
             let position =
                 Position { group: raft_group, offset: Offset(2), leader_epoch: 1, metadata: "mine".into() };
             let commit = CommitPositionsRequest { subscription: topic.clone(), positions: vec![position] };
-            insist(&nodes, &one, &commit).await.unwrap();
+            call_with_retry(&nodes, &one, &commit).await.unwrap();
             let ask = FetchPositionsRequest { subscription: topic.clone() };
-            assert_eq!(insist(&nodes, &other, &ask).await.unwrap().positions[0].offset, Offset(2));
+            assert_eq!(call_with_retry(&nodes, &other, &ask).await.unwrap().positions[0].offset, Offset(2));
             let unknown = FetchPositionsRequest { subscription: "nobody".into() };
-            assert_eq!(insist(&nodes, &other, &unknown).await.unwrap_err().code, Code::UnknownSubscription);
-            let names = insist(&nodes, &one, &ListSubscriptionsRequest {}).await.unwrap().names;
+            assert_eq!(
+                call_with_retry(&nodes, &other, &unknown).await.unwrap_err().code,
+                Code::UnknownSubscription
+            );
+            let names = call_with_retry(&nodes, &one, &ListSubscriptionsRequest {}).await.unwrap().names;
             assert!(names.contains(&topic), "{names:?}");
-            for asker in [&one, &other] {
-                let id = insist(&nodes, asker, &InitProducerRequest {}).await.unwrap().producer_id;
+            for connection in [&one, &other] {
+                let id =
+                    call_with_retry(&nodes, connection, &InitProducerRequest {}).await.unwrap().producer_id;
                 assert!(!ids.borrow().contains(&id), "an id is given once");
                 ids.borrow_mut().push(id);
             }
-            insist(&nodes, &other, &DeleteTopicRequest { name: topic.clone() }).await.unwrap();
-            let told = other.ask(&MetadataRequest { topics: vec![topic] }).await.unwrap();
-            assert!(told.topics.is_empty(), "the node that was asked knows it");
+            call_with_retry(&nodes, &other, &DeleteTopicRequest { name: topic.clone() }).await.unwrap();
+            let metadata = other.call(&MetadataRequest { topics: vec![topic] }).await.unwrap();
+            assert!(metadata.topics.is_empty(), "the node that was asked knows it");
         }
     });
 }
@@ -208,7 +231,7 @@ fn any_node_serves_topic_offset_commit_and_producer_requests() {
 fn a_node_knows_a_change_by_the_time_it_responds_to_it() {
     on_three(8, |nodes| async move {
         nodes.delay_links();
-        insist(
+        call_with_retry(
             &nodes,
             &*nodes.connect(0, 0).await,
             &CreateTopicRequest { name: "t".into(), partitions: 1, settings: Vec::new() },
@@ -216,13 +239,13 @@ fn a_node_knows_a_change_by_the_time_it_responds_to_it() {
         .await
         .unwrap();
         for node in 0..3 {
-            let asker = nodes.connect(node, 0).await;
+            let connection = nodes.connect(node, 0).await;
             for number in 1..=60 {
                 let settings = vec![("retention.ms".to_owned(), (number * 1_000_000 + node).to_string())];
                 let alter = AlterTopicRequest { name: "t".into(), settings: settings.clone() };
-                insist(&nodes, &asker, &alter).await.unwrap();
-                let told = asker.ask(&MetadataRequest { topics: vec!["t".into()] }).await.unwrap();
-                assert!(told.topics[0].settings.contains(&settings[0]), "{number} on node {node}");
+                call_with_retry(&nodes, &connection, &alter).await.unwrap();
+                let metadata = connection.call(&MetadataRequest { topics: vec!["t".into()] }).await.unwrap();
+                assert!(metadata.topics[0].settings.contains(&settings[0]), "{number} on node {node}");
             }
         }
     });

@@ -14,7 +14,7 @@ fn commit(raft_group: RaftGroupId, offset: u64) -> CommitPositionsRequest {
 }
 
 /// Flips a bit of the first commit in the journal.
-fn rot_a_commit(world: &MemWorld) {
+fn corrupt_a_commit(world: &MemWorld) {
     let needle = SUBSCRIPTION.as_bytes();
     for (path, _) in world.files() {
         let bytes = world.read_file(&path).unwrap();
@@ -29,29 +29,29 @@ fn rot_a_commit(world: &MemWorld) {
 fn corrupt_committed_offsets_return_errors_and_every_topic_is_served() {
     let world = MemWorld::new();
     let filled = |backend| async move {
-        let asker = Asker::connect(&backend, 0).await;
-        let raft_group = asker.create("orders", 1).await[0];
+        let connection = NativeClient::connect(&backend, 0).await;
+        let raft_group = connection.create("orders", 1).await[0];
         for number in 0..5 {
-            asker.produce(raft_group, &["one"]).await.unwrap();
-            asker.ask(&commit(raft_group, number)).await.unwrap();
+            connection.produce(raft_group, &["one"]).await.unwrap();
+            connection.call(&commit(raft_group, number)).await.unwrap();
         }
     };
     run_one(&world, 1, filled);
-    rot_a_commit(&world);
+    corrupt_a_commit(&world);
     // Twice: the corruption is remembered.
     for seed in [2, 3] {
         let asks = move |backend| async move {
-            let asker = Asker::connect(&backend, 0).await;
-            let raft_group = asker.groups("orders").await[0];
-            assert!(asker.produce(raft_group, &["more"]).await.is_ok());
+            let connection = NativeClient::connect(&backend, 0).await;
+            let raft_group = connection.groups("orders").await[0];
+            assert!(connection.produce(raft_group, &["more"]).await.is_ok());
             let fetch = FetchPositionsRequest { subscription: SUBSCRIPTION.into() };
-            assert_eq!(asker.ask(&fetch).await.unwrap_err().code, Code::Corrupt);
-            assert_eq!(asker.ask(&ListSubscriptionsRequest {}).await.unwrap_err().code, Code::Corrupt);
-            assert_eq!(asker.ask(&commit(raft_group, 1)).await.unwrap_err().code, Code::Corrupt);
+            assert_eq!(connection.call(&fetch).await.unwrap_err().code, Code::Corrupt);
+            assert_eq!(connection.call(&ListSubscriptionsRequest {}).await.unwrap_err().code, Code::Corrupt);
+            assert_eq!(connection.call(&commit(raft_group, 1)).await.unwrap_err().code, Code::Corrupt);
             let name = format!("made-in-life-{seed}");
-            asker.create(&name, 1).await;
-            asker
-                .ask(&DeleteTopicRequest { name })
+            connection.create(&name, 1).await;
+            connection
+                .call(&DeleteTopicRequest { name })
                 .await
                 .expect("deleting a topic needs no committed offsets");
         };

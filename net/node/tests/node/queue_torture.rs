@@ -5,8 +5,8 @@
 //! `FLUMEN_TORTURE_SEEDS` runs more seeds, and `FLUMEN_TORTURE_FIRST` sets the first. A failure names its
 //! seed.
 
-use crate::common::chance::Chance;
-use crate::common::{Asker, MemHost, config, run_node, values_of};
+use crate::common::rng::Rng;
+use crate::common::{MemHost, NativeClient, config, run_node, values_of};
 use flumen_io::IoBackend;
 use flumen_io::mem::{MemMachine, MemWorld};
 use flumen_model::{Code, Offset, RaftGroupId};
@@ -26,23 +26,23 @@ const POLLS_MAX: u64 = 400_000_000;
 
 /// What the clients have observed, across all restarts of the node.
 #[derive(Debug, Default)]
-struct Book {
+struct History {
     next_id: u64,
     acked: BTreeSet<u64>,
     /// The offsets whose accept succeeded.
     accepted: BTreeSet<u64>,
     /// The ids for which an accept or reject was sent; the response may have been lost.
-    spoken: BTreeSet<u64>,
+    acknowledged: BTreeSet<u64>,
 }
 
-type Shared = Arc<Mutex<Book>>;
+type Shared = Arc<Mutex<History>>;
 /// The holder of each offset since the node started, and the earliest end of its lock.
 type Held = Rc<RefCell<BTreeMap<u64, (u64, flumen_io::Mono)>>>;
 
 async fn find(backend: &MemHost, name: &str) -> Option<(RaftGroupId, u16)> {
-    let native = Asker::connect(backend, 0).await;
-    let told = native.ask(&MetadataRequest { topics: vec![name.to_owned()] }).await.unwrap();
-    let partition = &told.topics.first()?.partitions[0];
+    let native = NativeClient::connect(backend, 0).await;
+    let metadata = native.call(&MetadataRequest { topics: vec![name.to_owned()] }).await.unwrap();
+    let partition = &metadata.topics.first()?.partitions[0];
     Some((partition.group, partition.shard.0))
 }
 
@@ -59,7 +59,7 @@ async fn queue(backend: &MemHost) -> (RaftGroupId, u16) {
     ];
     let settings = settings.map(|(key, value)| (key.to_owned(), value)).to_vec();
     let create = CreateTopicRequest { name: "jobs".to_owned(), partitions: 1, settings };
-    Asker::connect(backend, 0).await.ask(&create).await.unwrap();
+    NativeClient::connect(backend, 0).await.call(&create).await.unwrap();
     find(backend, "jobs").await.unwrap()
 }
 
@@ -67,22 +67,22 @@ struct Worker {
     backend: MemHost,
     queue: (RaftGroupId, u16),
     number: u64,
-    asker: Rc<Asker>,
-    book: Shared,
+    connection: Rc<NativeClient>,
+    history: Shared,
     held: Held,
-    rng: Chance,
+    rng: Rng,
 }
 
 impl Worker {
-    async fn take(&self, records_max: u32, wait_ms: u32) -> TakeReply {
+    async fn acquire(&self, records_max: u32, wait_ms: u32) -> TakeReply {
         let groups = vec![self.queue.0];
         let take = TakeRequest { groups, worker: self.number, records_max, bytes_max: 4096, wait_ms };
         let asked = self.backend.now();
-        let taken = self.asker.ask(&take).await.unwrap();
+        let taken = self.connection.call(&take).await.unwrap();
         for lent in &taken.lent {
             for offset in lent.first.0..lent.end.0 {
                 assert!(
-                    !self.book.lock().unwrap().accepted.contains(&offset),
+                    !self.history.lock().unwrap().accepted.contains(&offset),
                     "{offset} was accepted, but was redelivered"
                 );
                 let before = self.held.borrow_mut().insert(offset, (self.number, asked.plus(LOCK)));
@@ -93,14 +93,14 @@ impl Worker {
         taken
     }
 
-    async fn say(&self, first: u64, end: u64, verdict: Verdict) -> bool {
+    async fn acknowledge(&self, first: u64, end: u64, verdict: Verdict) -> bool {
         let settlements = vec![Settlement { first: Offset(first), end: Offset(end), verdict }];
         let settle = SettleRequest { group: self.queue.0, worker: self.number, settlements };
         // From here on other workers may acquire them.
         self.held
             .borrow_mut()
             .retain(|offset, (holder, _)| *holder != self.number || !(first..end).contains(offset));
-        match self.asker.ask(&settle).await {
+        match self.connection.call(&settle).await {
             Ok(_) => true,
             Err(error) => {
                 assert_eq!(error.code, Code::NotLent, "{error}");
@@ -116,28 +116,28 @@ impl Worker {
 
     async fn step(&mut self) {
         let records_max = 1 + self.rng.below(4) as u32;
-        let taken = self.take(records_max, 30).await;
+        let taken = self.acquire(records_max, 30).await;
         let ids: BTreeMap<u64, u64> =
             values_of(&taken.batches).into_iter().map(|(offset, id)| (offset, id.parse().unwrap())).collect();
         for lent in taken.lent {
             let (first, end) = (lent.first.0, lent.end.0);
-            let spoken = ids.range(first..end).map(|(_, id)| *id);
+            let acknowledged = ids.range(first..end).map(|(_, id)| *id);
             match self.rng.below(10) {
                 0..6 => {
-                    self.book.lock().unwrap().spoken.extend(spoken);
-                    if self.say(first, end, Verdict::Accept).await {
-                        self.book.lock().unwrap().accepted.extend(first..end);
+                    self.history.lock().unwrap().acknowledged.extend(acknowledged);
+                    if self.acknowledge(first, end, Verdict::Accept).await {
+                        self.history.lock().unwrap().accepted.extend(first..end);
                     }
                 }
-                6 => drop(self.say(first, end, Verdict::Release(None)).await),
+                6 => drop(self.acknowledge(first, end, Verdict::Release(None)).await),
                 7 => {
-                    self.book.lock().unwrap().spoken.extend(spoken);
-                    self.say(first, end, Verdict::Reject).await;
+                    self.history.lock().unwrap().acknowledged.extend(acknowledged);
+                    self.acknowledge(first, end, Verdict::Reject).await;
                 }
                 8 => {
                     // The worker disconnects silently, and a new one replaces it.
                     self.end();
-                    self.asker = Asker::connect_newest(&self.backend, self.queue.1).await;
+                    self.connection = NativeClient::connect_newest(&self.backend, self.queue.1).await;
                     self.number += WORKERS;
                 }
                 _ => self.backend.sleep(LOCK / 2).await,
@@ -149,40 +149,40 @@ impl Worker {
 async fn produce(
     backend: MemHost,
     (raft_group, shard): (RaftGroupId, u16),
-    book: Shared,
-    mut rng: Chance,
+    history: Shared,
+    mut rng: Rng,
     steps: u64,
 ) {
-    let asker = Asker::connect(&backend, shard).await;
+    let connection = NativeClient::connect(&backend, shard).await;
     for _ in 0..steps {
         let ids: Vec<u64> = {
-            let book = &mut *book.lock().unwrap();
-            let first = book.next_id;
-            book.next_id += 1 + rng.below(3);
-            (first..book.next_id).collect()
+            let history = &mut *history.lock().unwrap();
+            let first = history.next_id;
+            history.next_id += 1 + rng.below(3);
+            (first..history.next_id).collect()
         };
         let values: Vec<String> = ids.iter().map(u64::to_string).collect();
         let values: Vec<&str> = values.iter().map(String::as_str).collect();
-        asker.produce(raft_group, &values).await.unwrap();
-        book.lock().unwrap().acked.extend(ids);
+        connection.produce(raft_group, &values).await.unwrap();
+        history.lock().unwrap().acked.extend(ids);
         backend.sleep(Duration::from_millis(rng.below(20))).await;
     }
 }
 
-async fn live(backend: MemHost, book: Shared, seed: u64, steps: u64) {
+async fn live(backend: MemHost, history: Shared, seed: u64, steps: u64) {
     let queue = queue(&backend).await;
     let held = Held::default();
-    let producing = backend.spawn(produce(backend.clone(), queue, book.clone(), Chance::of(seed, 1), steps));
+    let producing = backend.spawn(produce(backend.clone(), queue, history.clone(), Rng::of(seed, 1), steps));
     let mut working = Vec::new();
     for number in 0..WORKERS {
         let mut worker = Worker {
             backend: backend.clone(),
             queue,
             number,
-            asker: Asker::connect_newest(&backend, queue.1).await,
-            book: book.clone(),
+            connection: NativeClient::connect_newest(&backend, queue.1).await,
+            history: history.clone(),
             held: held.clone(),
-            rng: Chance::of(seed, 100 + number),
+            rng: Rng::of(seed, 100 + number),
         };
         working.push(backend.spawn(async move {
             for _ in 0..steps {
@@ -198,23 +198,24 @@ async fn live(backend: MemHost, book: Shared, seed: u64, steps: u64) {
 }
 
 /// Processes all remaining records, and checks that none was lost.
-async fn finish(backend: MemHost, book: Shared) {
+async fn finish(backend: MemHost, history: Shared) {
     let queue = queue(&backend).await;
-    let asker = Asker::connect_newest(&backend, queue.1).await;
+    let connection = NativeClient::connect_newest(&backend, queue.1).await;
     let number = u64::MAX;
-    let (held, rng) = (Held::default(), Chance::of(0, 0));
-    let worker = Worker { backend: backend.clone(), queue, number, asker, book: book.clone(), held, rng };
+    let (held, rng) = (Held::default(), Rng::of(0, 0));
+    let worker =
+        Worker { backend: backend.clone(), queue, number, connection, history: history.clone(), held, rng };
     let until = backend.now().plus(Duration::from_secs(60));
     loop {
-        let taken = worker.take(100, 100).await;
+        let taken = worker.acquire(100, 100).await;
         let ids = values_of(&taken.batches);
         for lent in taken.lent {
             let own = ids.iter().filter(|(offset, _)| (lent.first.0..lent.end.0).contains(offset));
-            book.lock().unwrap().spoken.extend(own.map(|(_, id)| id.parse::<u64>().unwrap()));
-            assert!(worker.say(lent.first.0, lent.end.0, Verdict::Accept).await);
+            history.lock().unwrap().acknowledged.extend(own.map(|(_, id)| id.parse::<u64>().unwrap()));
+            assert!(worker.acknowledge(lent.first.0, lent.end.0, Verdict::Accept).await);
         }
         let ask = DescribeQueuesRequest { groups: vec![queue.0] };
-        let queue = worker.asker.ask(&ask).await.unwrap().queues[0].clone();
+        let queue = worker.connection.call(&ask).await.unwrap().queues[0].clone();
         if queue.first == queue.end {
             break;
         }
@@ -222,15 +223,15 @@ async fn finish(backend: MemHost, book: Shared) {
     }
     // After a start, the next retention pass deletes the processed records.
     backend.sleep(Duration::from_secs(8)).await;
-    let native = Asker::connect(&backend, queue.1).await;
+    let native = NativeClient::connect(&backend, queue.1).await;
     assert_eq!(native.read_all(queue.0, 0).await.unwrap(), [], "what is done is gone");
-    let mut known = book.lock().unwrap().spoken.clone();
+    let mut known = history.lock().unwrap().acknowledged.clone();
     if let Some((letters, shard)) = find(&backend, "dlq.jobs").await {
-        let letters = Asker::connect(&backend, shard).await.read_all(letters, 0).await.unwrap();
+        let letters = NativeClient::connect(&backend, shard).await.read_all(letters, 0).await.unwrap();
         known.extend(letters.into_iter().map(|(_, id)| id.parse::<u64>().unwrap()));
     }
-    let book = book.lock().unwrap();
-    let lost: Vec<_> = book.acked.difference(&known).collect();
+    let history = history.lock().unwrap();
+    let lost: Vec<_> = history.acked.difference(&known).collect();
     assert!(lost.is_empty(), "neither processed nor dead-lettered: {lost:?}");
 }
 
@@ -239,9 +240,9 @@ fn env(name: &str, default: u64) -> u64 {
 }
 
 /// Prints the seed when a run fails.
-struct Named(u64);
+struct SeedReporter(u64);
 
-impl Drop for Named {
+impl Drop for SeedReporter {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("FAILED at seed {}", self.0);
@@ -253,11 +254,11 @@ impl Drop for Named {
 fn no_record_is_skipped_or_processed_twice_across_kills_and_power_losses() {
     let first = env("FLUMEN_TORTURE_FIRST", 0);
     for seed in first..first + env("FLUMEN_TORTURE_SEEDS", 12) {
-        let _named = Named(seed);
-        let (world, book, mut rng) = (MemWorld::new(), Shared::default(), Chance::of(seed, 1));
+        let _named = SeedReporter(seed);
+        let (world, history, mut rng) = (MemWorld::new(), Shared::default(), Rng::of(seed, 1));
         const ROUNDS: u64 = 6;
         for round in 0..=ROUNDS {
-            let (is_last, shared, run) = (round == ROUNDS, book.clone(), rng.next());
+            let (is_last, shared, run) = (round == ROUNDS, history.clone(), rng.next());
             let polls = rng.skewed(200, 40_000);
             let client = move |backend: MemHost| async move {
                 match is_last {

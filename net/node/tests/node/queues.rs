@@ -2,7 +2,7 @@
 //! and no others.
 
 use crate::common::kafka::{KafkaClient, listening, name, text};
-use crate::common::{Asker, config, run_node};
+use crate::common::{NativeClient, config, run_node};
 use flumen_io::IoBackend;
 use flumen_io::mem::{MemBackend, MemWorld};
 use flumen_kafka::messages::join_group_request::JoinGroupRequestProtocol;
@@ -30,18 +30,23 @@ fn on_a_node<F: Future<Output = ()> + 'static>(client: impl FnOnce(MemBackend) -
 }
 
 /// A queue of one partition on another shard than the groups.
-async fn queue(native: &Rc<Asker<MemBackend>>, settings: &[(&str, &str)]) -> RaftGroupId {
+async fn queue(native: &Rc<NativeClient<MemBackend>>, settings: &[(&str, &str)]) -> RaftGroupId {
     let all = [("queue", "true")].iter().chain(settings);
     let settings = all.map(|(key, value)| (key.to_string(), value.to_string())).collect();
-    native.ask(&CreateTopicRequest { name: "jobs".to_owned(), partitions: 1, settings }).await.unwrap();
+    native.call(&CreateTopicRequest { name: "jobs".to_owned(), partitions: 1, settings }).await.unwrap();
     native.groups("jobs").await[0]
 }
 
-async fn commit(native: &Rc<Asker<MemBackend>>, subscription: &str, raft_group: RaftGroupId, offset: u64) {
+async fn commit(
+    native: &Rc<NativeClient<MemBackend>>,
+    subscription: &str,
+    raft_group: RaftGroupId,
+    offset: u64,
+) {
     let position =
         Position { group: raft_group, offset: Offset(offset), leader_epoch: 0, metadata: String::new() };
     let commit = CommitPositionsRequest { subscription: subscription.to_owned(), positions: vec![position] };
-    native.ask(&commit).await.unwrap();
+    native.call(&commit).await.unwrap();
 }
 
 /// What Kafka's clients are told that a group has committed.
@@ -49,27 +54,27 @@ async fn committed(client: &KafkaClient, group: &str) -> i64 {
     let topic = OffsetFetchRequestTopic::default().with_name(name("jobs")).with_partition_indexes(vec![0]);
     let request =
         OffsetFetchRequest::default().with_group_id(GroupName(text(group))).with_topics(Some(vec![topic]));
-    let answer: OffsetFetchResponse = client.ask_in(Api::OffsetFetch, 7, &request).await;
-    answer.topics[0].partitions[0].committed_offset
+    let response: OffsetFetchResponse = client.call_version(Api::OffsetFetch, 7, &request).await;
+    response.topics[0].partitions[0].committed_offset
 }
 
 #[test]
 fn a_topic_cannot_become_a_queue_if_its_dead_letter_topic_name_would_be_too_long() {
     on_a_node(|backend| async move {
-        let native = Asker::connect(&backend, 0).await;
+        let native = NativeClient::connect(&backend, 0).await;
         let (name, queue) = ("x".repeat(248), vec![("queue".to_owned(), "true".to_owned())]);
         let create = |settings| CreateTopicRequest { name: name.clone(), partitions: 1, settings };
-        assert_eq!(native.ask(&create(queue.clone())).await.unwrap_err().code, Code::InvalidName);
-        native.ask(&create(Vec::new())).await.unwrap();
+        assert_eq!(native.call(&create(queue.clone())).await.unwrap_err().code, Code::InvalidName);
+        native.call(&create(Vec::new())).await.unwrap();
         let alter = AlterTopicRequest { name: name.clone(), settings: queue };
-        assert_eq!(native.ask(&alter).await.unwrap_err().code, Code::InvalidName);
+        assert_eq!(native.call(&alter).await.unwrap_err().code, Code::InvalidName);
     });
 }
 
 #[test]
 fn what_the_owner_has_committed_is_gone_and_a_consumer_without_an_offset_begins_with_what_is_left() {
     on_a_node(|backend| async move {
-        let native = Asker::connect(&backend, 0).await;
+        let native = NativeClient::connect(&backend, 0).await;
         let raft_group = queue(&native, &[]).await;
         for value in 0..10 {
             native.produce(raft_group, &[&value.to_string()]).await.unwrap();
@@ -90,7 +95,7 @@ fn what_the_owner_has_committed_is_gone_and_a_consumer_without_an_offset_begins_
 #[test]
 fn a_commit_from_outside_the_group_cannot_skip_unread_records() {
     on_a_node(|backend| async move {
-        let native = Asker::connect(&backend, 0).await;
+        let native = NativeClient::connect(&backend, 0).await;
         let raft_group = queue(&native, &[]).await;
         for _ in 0..5 {
             native.produce(raft_group, &["job"]).await.unwrap();
@@ -104,8 +109,8 @@ fn a_commit_from_outside_the_group_cannot_skip_unread_records() {
             let request = OffsetCommitRequest::default()
                 .with_group_id(GroupName(text("jobs")))
                 .with_topics(vec![topic]);
-            let answer: OffsetCommitResponse = client.ask_in(Api::OffsetCommit, 8, &request).await;
-            assert_eq!(answer.topics[0].partitions[0].error_code == codes::NONE, is_taken, "to {offset}");
+            let response: OffsetCommitResponse = client.call_version(Api::OffsetCommit, 8, &request).await;
+            assert_eq!(response.topics[0].partitions[0].error_code == codes::NONE, is_taken, "to {offset}");
         }
     });
 }
@@ -113,7 +118,7 @@ fn a_commit_from_outside_the_group_cannot_skip_unread_records() {
 #[test]
 fn a_full_queue_rejects_records_and_drops_none_until_some_are_consumed() {
     on_a_node(|backend| async move {
-        let native = Asker::connect(&backend, 0).await;
+        let native = NativeClient::connect(&backend, 0).await;
         let raft_group = queue(&native, &[("retention.bytes", "1")]).await;
         native.produce(raft_group, &["first"]).await.unwrap();
         assert_eq!(native.produce(raft_group, &["second"]).await.unwrap_err().code, Code::DiskFull);
@@ -136,14 +141,14 @@ async fn join(client: &KafkaClient, group: &str) -> (GroupName, JoinGroupRespons
         .with_rebalance_timeout_ms(10_000)
         .with_protocol_type(text("consumer"))
         .with_protocols(vec![protocol]);
-    let promised: JoinGroupResponse = client.ask_in(Api::JoinGroup, 5, &request).await;
+    let promised: JoinGroupResponse = client.call_version(Api::JoinGroup, 5, &request).await;
     let request = request.with_member_id(promised.member_id);
-    let joined: JoinGroupResponse = client.ask_in(Api::JoinGroup, 5, &request).await;
+    let joined: JoinGroupResponse = client.call_version(Api::JoinGroup, 5, &request).await;
     let sync = SyncGroupRequest::default()
         .with_group_id(raft_group.clone())
         .with_generation_id(joined.generation_id)
         .with_member_id(joined.member_id.clone());
-    let synced: SyncGroupResponse = client.ask_in(Api::SyncGroup, 3, &sync).await;
+    let synced: SyncGroupResponse = client.call_version(Api::SyncGroup, 3, &sync).await;
     assert_eq!(synced.error_code, codes::NONE);
     (raft_group, joined)
 }
@@ -151,7 +156,7 @@ async fn join(client: &KafkaClient, group: &str) -> (GroupName, JoinGroupRespons
 #[test]
 fn a_member_of_a_deleted_queue_commits_nothing_in_the_one_that_takes_its_name() {
     on_a_node(|backend| async move {
-        let native = Asker::connect(&backend, 0).await;
+        let native = NativeClient::connect(&backend, 0).await;
         queue(&native, &[]).await;
         let client = KafkaClient::connect(&backend).await;
         let (raft_group, member) = join(&client, "jobs").await;
@@ -164,11 +169,11 @@ fn a_member_of_a_deleted_queue_commits_nothing_in_the_one_that_takes_its_name() 
                 .with_generation_id_or_member_epoch(member.generation_id)
                 .with_member_id(member.member_id.clone())
                 .with_topics(vec![topic]);
-            let answer: OffsetCommitResponse = client.ask_in(Api::OffsetCommit, 8, &request).await;
-            answer.topics[0].partitions[0].error_code
+            let response: OffsetCommitResponse = client.call_version(Api::OffsetCommit, 8, &request).await;
+            response.topics[0].partitions[0].error_code
         };
         assert_eq!(commit().await, codes::NONE);
-        native.ask(&DeleteTopicRequest { name: "jobs".to_owned() }).await.unwrap();
+        native.call(&DeleteTopicRequest { name: "jobs".to_owned() }).await.unwrap();
         let fresh = queue(&native, &[]).await;
         for _ in 0..8 {
             native.produce(fresh, &["job"]).await.unwrap();

@@ -34,15 +34,15 @@ fn filled() -> MemWorld {
         config(1),
         |machine| machine.poll_budget(50_000_000),
         |backend| async move {
-            let asker = Asker::connect(&backend, 0).await;
-            let orders = asker.create("orders", 1).await[0];
-            let other = asker.create("other", 1).await[0];
+            let connection = NativeClient::connect(&backend, 0).await;
+            let orders = connection.create("orders", 1).await[0];
+            let other = connection.create("other", 1).await[0];
             for number in 0..ORDERS {
-                assert_eq!(asker.produce(orders, &[&order(number)]).await, Ok(Offset(number)));
+                assert_eq!(connection.produce(orders, &[&order(number)]).await, Ok(Offset(number)));
             }
             let filling = "x".repeat(1_000_000);
             for _ in 0..60 {
-                asker.produce(other, &[&filling]).await.unwrap();
+                connection.produce(other, &[&filling]).await.unwrap();
             }
         },
     );
@@ -66,7 +66,7 @@ fn segments(world: &MemWorld) -> Vec<(PathBuf, Range<u64>)> {
 }
 
 /// Flips a bit in the middle of a record; the offsets that touch its chunk.
-fn rot(world: &MemWorld, number: u64) -> Range<u64> {
+fn corrupt(world: &MemWorld, number: u64) -> Range<u64> {
     let (path, offsets) = segments(world).into_iter().find(|(_, offsets)| offsets.contains(&number)).unwrap();
     let bytes = world.read_file(&path).unwrap();
     let place = |number: u64| {
@@ -105,7 +105,7 @@ fn repair(world: &MemWorld, seed: u64) -> Result<Vec<(Offset, Offset)>> {
 fn run<F>(
     world: &MemWorld,
     seed: u64,
-    client: impl FnOnce(MemHost, Rc<Asker>, RaftGroupId, RaftGroupId) -> F + Send + 'static,
+    client: impl FnOnce(MemHost, Rc<NativeClient>, RaftGroupId, RaftGroupId) -> F + Send + 'static,
 ) where
     F: Future<Output = ()> + 'static,
 {
@@ -116,25 +116,32 @@ fn run<F>(
         config(1),
         |machine| machine.poll_budget(50_000_000),
         |backend| async move {
-            let asker = Asker::connect(&backend, 0).await;
-            let (orders, other) = (asker.groups("orders").await[0], asker.groups("other").await[0]);
-            client(backend, asker, orders, other).await;
+            let connection = NativeClient::connect(&backend, 0).await;
+            let (orders, other) = (connection.groups("orders").await[0], connection.groups("other").await[0]);
+            client(backend, connection, orders, other).await;
         },
     );
 }
 
-async fn fetch(asker: &Asker, raft_group: RaftGroupId, offset: u64) -> Result<Vec<(u64, String)>> {
+async fn fetch(
+    connection: &NativeClient,
+    raft_group: RaftGroupId,
+    offset: u64,
+) -> Result<Vec<(u64, String)>> {
     let offset = Offset(offset);
     let request = FetchRequest { group: raft_group, offset, bytes_max: 64 * 1024, wait_ms: 0, bytes_min: 0 };
-    Ok(values_of(&asker.ask(&request).await?.batches))
+    Ok(values_of(&connection.call(&request).await?.batches))
 }
 
 /// Reads from an offset until an error; what was served, and where the error was met.
-async fn read_up(asker: &Asker, raft_group: RaftGroupId) -> (Vec<(u64, String)>, Option<(u64, Code)>) {
+async fn read_up(
+    connection: &NativeClient,
+    raft_group: RaftGroupId,
+) -> (Vec<(u64, String)>, Option<(u64, Code)>) {
     let mut served: Vec<(u64, String)> = Vec::new();
     loop {
         let next = served.last().map_or(0, |last| last.0 + 1);
-        match fetch(asker, raft_group, next).await {
+        match fetch(connection, raft_group, next).await {
             Ok(values) if values.is_empty() => return (served, None),
             Ok(values) => served.extend(values),
             Err(error) => return (served, Some((next, error.code))),
@@ -151,7 +158,7 @@ fn orders_without(lost: &Range<u64>, end: u64) -> Vec<(u64, String)> {
 fn a_corrupt_segment_makes_its_partition_read_only_until_the_loss_is_accepted() {
     let world = filled();
     assert!(is_whole(&checked(&world)));
-    let lost = rot(&world, 30);
+    let lost = corrupt(&world, 30);
     let report = checked(&world);
     assert_eq!(report.corruption.len(), 1);
     assert_eq!(report.corruption[0].owner, Some(("orders".into(), PartitionNumber(0))));
@@ -160,42 +167,44 @@ fn a_corrupt_segment_makes_its_partition_read_only_until_the_loss_is_accepted() 
     assert_eq!(report.partitions[1].corrupt, None, "the other topic is unharmed");
 
     let hit = lost.clone();
-    run(&world, 2, move |_, asker, orders, other| async move {
+    run(&world, 2, move |_, connection, orders, other| async move {
         assert_eq!(
-            asker.produce(orders, &[&order(ORDERS)]).await,
+            connection.produce(orders, &[&order(ORDERS)]).await,
             Ok(Offset(ORDERS)),
             "the corruption is not detected yet"
         );
         // A reader that comes from behind meets it first.
-        assert_eq!(fetch(&asker, orders, hit.start + 2).await.unwrap_err().code, Code::Corrupt);
-        let (served, at) = read_up(&asker, orders).await;
+        assert_eq!(fetch(&connection, orders, hit.start + 2).await.unwrap_err().code, Code::Corrupt);
+        let (served, at) = read_up(&connection, orders).await;
         assert_eq!(at, Some((hit.start, Code::Corrupt)), "the error is at the exact offset");
         assert_eq!(served, orders_without(&(0..0), hit.start));
         for beyond in [hit.end, ORDERS, ORDERS + 1] {
-            let error = fetch(&asker, orders, beyond).await.unwrap_err();
+            let error = fetch(&connection, orders, beyond).await.unwrap_err();
             assert_eq!(
                 error.code,
                 Code::Corrupt,
                 "not out of range, which would reset the consumer's offset"
             );
         }
-        assert_eq!(asker.produce(orders, &["more"]).await.unwrap_err().code, Code::Corrupt);
-        let trim = asker.ask(&TrimRequest { group: orders, before_offset: Offset(3) }).await;
+        assert_eq!(connection.produce(orders, &["more"]).await.unwrap_err().code, Code::Corrupt);
+        let trim = connection.call(&TrimRequest { group: orders, before_offset: Offset(3) }).await;
         assert_eq!(trim.unwrap_err().code, Code::Corrupt, "nothing moves before its operator has decided");
-        assert!(asker.produce(other, &["more"]).await.is_ok());
-        let state = asker.ask(&DescribeRequest { groups: vec![orders] }).await.unwrap().groups[0].clone();
+        assert!(connection.produce(other, &["more"]).await.is_ok());
+        let state =
+            connection.call(&DescribeRequest { groups: vec![orders] }).await.unwrap().groups[0].clone();
         assert_eq!((state.state, state.damaged_from), (GroupState::Damaged, Some(Offset(hit.start))));
     });
     // Twice: it is remembered, without a reader that meets it again.
     for seed in [3, 4] {
         let from = Offset(lost.start);
-        run(&world, seed, move |_, asker, orders, other| async move {
-            assert_eq!(asker.produce(orders, &["more"]).await.unwrap_err().code, Code::Corrupt);
-            let state = asker.ask(&DescribeRequest { groups: vec![orders] }).await.unwrap().groups[0].clone();
+        run(&world, seed, move |_, connection, orders, other| async move {
+            assert_eq!(connection.produce(orders, &["more"]).await.unwrap_err().code, Code::Corrupt);
+            let state =
+                connection.call(&DescribeRequest { groups: vec![orders] }).await.unwrap().groups[0].clone();
             assert_eq!((state.state, state.damaged_from), (GroupState::Damaged, Some(from)));
-            let (served, at) = read_up(&asker, orders).await;
+            let (served, at) = read_up(&connection, orders).await;
             assert_eq!((served.len() as u64, at), (from.0, Some((from.0, Code::Corrupt))));
-            assert!(asker.produce(other, &["more"]).await.is_ok());
+            assert!(connection.produce(other, &["more"]).await.is_ok());
         });
     }
 
@@ -204,12 +213,12 @@ fn a_corrupt_segment_makes_its_partition_read_only_until_the_loss_is_accepted() 
     assert!(is_whole(&checked(&world)));
     for seed in [7, 8] {
         let (lost, end) = (lost.clone(), ORDERS + seed - 6);
-        run(&world, seed, move |_, asker, orders, _| async move {
-            let (served, at) = read_up(&asker, orders).await;
+        run(&world, seed, move |_, connection, orders, _| async move {
+            let (served, at) = read_up(&connection, orders).await;
             assert_eq!((served, at), (orders_without(&lost, end), None), "only the corrupt records are gone");
-            assert_eq!(asker.produce(orders, &[&order(end)]).await, Ok(Offset(end)));
+            assert_eq!(connection.produce(orders, &[&order(end)]).await, Ok(Offset(end)));
             let of = OffsetOf::Time(flumen_model::UnixMillis(1_000));
-            let found = asker.ask(&ListOffsetsRequest { group: orders, of }).await.unwrap();
+            let found = connection.call(&ListOffsetsRequest { group: orders, of }).await.unwrap();
             assert_eq!(found.offset, Some(Offset(0)));
         });
     }
@@ -220,21 +229,21 @@ fn a_corrupt_segment_makes_its_partition_read_only_until_the_loss_is_accepted() 
 fn a_transient_read_error_can_be_retried_and_is_not_corruption() {
     let world = filled();
     world.fail_next(DiskOp::Read, ".log");
-    run(&world, 2, move |_, asker, orders, _| async move {
-        assert_eq!(fetch(&asker, orders, 0).await.unwrap_err().code, Code::ReadFailed);
-        assert_eq!(read_up(&asker, orders).await, (orders_without(&(0..0), ORDERS), None));
-        assert!(asker.produce(orders, &["more"]).await.is_ok(), "it is not read-only");
+    run(&world, 2, move |_, connection, orders, _| async move {
+        assert_eq!(fetch(&connection, orders, 0).await.unwrap_err().code, Code::ReadFailed);
+        assert_eq!(read_up(&connection, orders).await, (orders_without(&(0..0), ORDERS), None));
+        assert!(connection.produce(orders, &["more"]).await.is_ok(), "it is not read-only");
     });
 }
 
 #[test]
 fn a_repair_finds_corruption_that_no_reader_has_hit() {
     let world = filled();
-    let lost = rot(&world, 100);
+    let lost = corrupt(&world, 100);
     assert_eq!(repair(&world, 2), Ok(vec![(Offset(lost.start), Offset(lost.end))]));
     assert!(is_whole(&checked(&world)));
-    run(&world, 3, move |_, asker, orders, _| async move {
-        assert_eq!(read_up(&asker, orders).await, (orders_without(&lost, ORDERS), None));
+    run(&world, 3, move |_, connection, orders, _| async move {
+        assert_eq!(read_up(&connection, orders).await, (orders_without(&lost, ORDERS), None));
     });
 }
 
@@ -255,8 +264,8 @@ fn a_corrupt_index_costs_no_record() {
             assert_eq!(repair(&world, seed), Ok(vec![]), "no record is lost");
             assert!(is_whole(&checked(&world)));
         }
-        run(&world, seed + 10, move |_, asker, orders, _| async move {
-            assert_eq!(read_up(&asker, orders).await, (orders_without(&(0..0), ORDERS), None));
+        run(&world, seed + 10, move |_, connection, orders, _| async move {
+            assert_eq!(read_up(&connection, orders).await, (orders_without(&(0..0), ORDERS), None));
         });
         assert!(is_whole(&checked(&world)), "a reader rebuilds it too");
     }
@@ -265,52 +274,52 @@ fn a_corrupt_index_costs_no_record() {
 #[test]
 fn corruption_of_a_record_below_the_log_start_and_of_its_index_entry_costs_nothing() {
     let world = filled();
-    run(&world, 2, |_, asker, orders, _| async move {
+    run(&world, 2, |_, connection, orders, _| async move {
         let trim = TrimRequest { group: orders, before_offset: Offset(30) };
-        assert_eq!(asker.ask(&trim).await.unwrap().log_start, Offset(30));
+        assert_eq!(connection.call(&trim).await.unwrap().log_start, Offset(30));
     });
-    assert!(rot(&world, 3).end < 30);
+    assert!(corrupt(&world, 3).end < 30);
     // The index entry of that record's chunk, which cannot be rebuilt from the batches.
     world.corrupt(segments(&world)[0].0.with_extension("idx"), BLOCK_BYTES as u64 + 9, 2).unwrap();
-    run(&world, 3, |_, asker, orders, _| async move {
+    run(&world, 3, |_, connection, orders, _| async move {
         // The first reader may have to retry.
-        let first = fetch(&asker, orders, 30).await;
+        let first = fetch(&connection, orders, 30).await;
         assert!(first.is_ok() || first.unwrap_err().code == Code::ReadFailed);
         let mut next = 30;
         while next < ORDERS {
-            for value in fetch(&asker, orders, next).await.unwrap() {
+            for value in fetch(&connection, orders, next).await.unwrap() {
                 assert_eq!(value, (next, order(next)));
                 next += 1;
             }
         }
-        assert!(asker.produce(orders, &["more"]).await.is_ok(), "it is not read-only");
+        assert!(connection.produce(orders, &["more"]).await.is_ok(), "it is not read-only");
     });
 }
 
 #[test]
 fn corruption_in_the_last_segment_costs_its_chunk_and_appends_continue_at_the_old_end() {
     let world = filled();
-    let lost = rot(&world, ORDERS - 2);
+    let lost = corrupt(&world, ORDERS - 2);
     let hit = lost.clone();
-    run(&world, 2, move |_, asker, orders, _| async move {
-        let (served, at) = read_up(&asker, orders).await;
+    run(&world, 2, move |_, connection, orders, _| async move {
+        let (served, at) = read_up(&connection, orders).await;
         assert_eq!((served.len() as u64, at), (hit.start, Some((hit.start, Code::Corrupt))));
     });
     let given_up = repair(&world, 3).unwrap();
     assert_eq!((given_up.len(), given_up[0].0), (1, Offset(lost.start)));
     let lost = lost.start..given_up[0].1.0;
     assert!(lost.end == ORDERS && is_whole(&checked(&world)));
-    run(&world, 4, move |backend, asker, orders, _| async move {
-        assert_eq!(read_up(&asker, orders).await, (orders_without(&lost, ORDERS), None));
+    run(&world, 4, move |backend, connection, orders, _| async move {
+        assert_eq!(read_up(&connection, orders).await, (orders_without(&lost, ORDERS), None));
         // A subscriber in the lost end waits there, and goes on with what comes.
-        let subscriber = Asker::connect(&backend, 0).await;
+        let subscriber = NativeClient::connect(&backend, 0).await;
         let offset = Offset(lost.start + 1);
         let request = SubscribeRequest { group: orders, handle: 9, offset, credit_bytes: 20_000 };
-        subscriber.ask(&request).await.unwrap();
+        subscriber.call(&request).await.unwrap();
         backend.sleep(std::time::Duration::from_millis(100)).await;
-        assert_eq!(fetch(&asker, orders, lost.start + 1).await, Ok(vec![]));
-        assert_eq!(asker.produce(orders, &[&order(ORDERS)]).await, Ok(Offset(ORDERS)), "at the old end");
-        assert_eq!(fetch(&asker, orders, lost.start + 1).await, Ok(vec![(ORDERS, order(ORDERS))]));
+        assert_eq!(fetch(&connection, orders, lost.start + 1).await, Ok(vec![]));
+        assert_eq!(connection.produce(orders, &[&order(ORDERS)]).await, Ok(Offset(ORDERS)), "at the old end");
+        assert_eq!(fetch(&connection, orders, lost.start + 1).await, Ok(vec![(ORDERS, order(ORDERS))]));
         let pushes = subscriber.take_pushes().await;
         let pushed = values_of(&Push::get(&pushes[0].1).unwrap().batches);
         assert_eq!((pushes.len(), pushed), (1, vec![(ORDERS, order(ORDERS))]));
@@ -323,9 +332,9 @@ fn killed_while_found(world: &MemWorld, seed: u64, from: u64, polls: u64) -> (BT
     let (acked, hear) = mpsc::channel();
     let (met, heard) = mpsc::channel();
     let client = move |backend: MemHost| async move {
-        let asker = Asker::connect(&backend, 0).await;
-        let orders = asker.groups("orders").await[0];
-        let producer = Asker::connect(&backend, 0).await;
+        let connection = NativeClient::connect(&backend, 0).await;
+        let orders = connection.groups("orders").await[0];
+        let producer = NativeClient::connect(&backend, 0).await;
         let value = move |number: u32| format!("late {seed} {number}");
         for number in 1..200 {
             let batch = batch(&[&value(number)]);
@@ -341,7 +350,7 @@ fn killed_while_found(world: &MemWorld, seed: u64, from: u64, polls: u64) -> (BT
                 }
             }
         });
-        assert_eq!(fetch(&asker, orders, from).await.unwrap_err().code, Code::Corrupt);
+        assert_eq!(fetch(&connection, orders, from).await.unwrap_err().code, Code::Corrupt);
         met.send(()).unwrap();
         replies.await;
         std::future::pending::<()>().await;
@@ -358,15 +367,15 @@ fn records_acked_while_corruption_is_detected_survive_kills_and_a_repair() {
     let (mut met, mut met_and_acked) = (0, 0);
     for round in 0..8 {
         let number = 5 + 13 * round;
-        rot(&world, number);
+        corrupt(&world, number);
         let (new, has_met) = killed_while_found(&world, round + 2, number, 640 + 30 * round);
         met += u64::from(has_met);
         met_and_acked += u64::from(has_met && !new.is_empty());
         acked.extend(new);
         given_up.extend(repair(&world, round + 200).unwrap());
         let (say, hear) = mpsc::channel();
-        run(&world, round + 100, move |_, asker, orders, _| async move {
-            let (served, at) = read_up(&asker, orders).await;
+        run(&world, round + 100, move |_, connection, orders, _| async move {
+            let (served, at) = read_up(&connection, orders).await;
             assert_eq!(at, None);
             say.send(served).unwrap();
         });
@@ -382,12 +391,12 @@ fn records_acked_while_corruption_is_detected_survive_kills_and_a_repair() {
 fn a_mark_without_corruption_is_cleared_by_a_repair_that_discards_nothing() {
     let world = filled();
     let before: Vec<_> = segments(&world).iter().map(|(path, _)| world.read_file(path).unwrap()).collect();
-    rot(&world, 10);
-    run(&world, 2, move |_, asker, orders, _| async move {
-        assert!(read_up(&asker, orders).await.1.is_some());
+    corrupt(&world, 10);
+    run(&world, 2, move |_, connection, orders, _| async move {
+        assert!(read_up(&connection, orders).await.1.is_some());
     });
     // The same bit again: the file was restored from a copy.
-    rot(&world, 10);
+    corrupt(&world, 10);
     let after: Vec<_> = segments(&world).iter().map(|(path, _)| world.read_file(path).unwrap()).collect();
     assert!(before == after);
     let report = checked(&world);
@@ -399,8 +408,8 @@ fn a_mark_without_corruption_is_cleared_by_a_repair_that_discards_nothing() {
     );
     assert_eq!(repair(&world, 3), Ok(vec![]));
     assert!(is_whole(&checked(&world)));
-    run(&world, 4, move |_, asker, orders, _| async move {
-        assert_eq!(read_up(&asker, orders).await, (orders_without(&(0..0), ORDERS), None));
-        assert!(asker.produce(orders, &["more"]).await.is_ok());
+    run(&world, 4, move |_, connection, orders, _| async move {
+        assert_eq!(read_up(&connection, orders).await, (orders_without(&(0..0), ORDERS), None));
+        assert!(connection.produce(orders, &["more"]).await.is_ok());
     });
 }

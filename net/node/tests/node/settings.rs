@@ -2,7 +2,7 @@
 //! messages, and broker settings.
 
 use crate::common::kafka::{KafkaClient, listening, name, text};
-use crate::common::{Asker, MemHost, config, run_node};
+use crate::common::{MemHost, NativeClient, config, run_node};
 use create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use describe_configs_response::DescribeConfigsResourceResult;
 use flumen_io::mem::MemWorld;
@@ -33,7 +33,7 @@ fn node(defaults: &[(&str, &str)], broker_per_core: bool) -> NodeConfig {
 }
 
 /// Runs a node of two cores until its client is done.
-fn life<F: Future<Output = ()> + 'static>(
+fn run_incarnation<F: Future<Output = ()> + 'static>(
     world: &MemWorld,
     config: NodeConfig,
     client: impl FnOnce(MemHost) -> F + Send + 'static,
@@ -43,11 +43,11 @@ fn life<F: Future<Output = ()> + 'static>(
 }
 
 fn on_a_node<F: Future<Output = ()> + 'static>(client: impl FnOnce(MemHost) -> F + Send + 'static) {
-    life(&MemWorld::new(), node(&[], false), client);
+    run_incarnation(&MemWorld::new(), node(&[], false), client);
 }
 
 /// The feature bits of the running node's directory, except those that every new directory has.
-async fn formats_taken_on(backend: &MemHost) -> u64 {
+async fn enabled_features(backend: &MemHost) -> u64 {
     let (superblock, _) = Superblock::read(backend, &config(1).data).await.unwrap().unwrap();
     superblock.features & !(flumen_log::superblock::Feature::JournalBypass as u64)
 }
@@ -67,7 +67,7 @@ impl Admin {
     /// Creates a topic. Returns Kafka's error code and message.
     async fn create(&self, topic: CreatableTopic) -> (i16, String) {
         let request = CreateTopicsRequest::default().with_topics(vec![topic]);
-        let created: CreateTopicsResponse = self.0.ask(Api::CreateTopics, &request).await;
+        let created: CreateTopicsResponse = self.0.call(Api::CreateTopics, &request).await;
         let created = &created.topics[0];
         (created.error_code, created.error_message.as_ref().map(|text| text.to_string()).unwrap_or_default())
     }
@@ -90,7 +90,7 @@ impl Admin {
             .with_configs(configs.collect());
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
         let altered: IncrementalAlterConfigsResponse =
-            self.0.ask(Api::IncrementalAlterConfigs, &request).await;
+            self.0.call(Api::IncrementalAlterConfigs, &request).await;
         let altered = &altered.responses[0];
         (altered.error_code, altered.error_message.as_ref().map(|text| text.to_string()).unwrap_or_default())
     }
@@ -106,7 +106,7 @@ impl Admin {
             .with_resource_name(text(of))
             .with_configs(configs.collect());
         let request = AlterConfigsRequest::default().with_resources(vec![resource]);
-        let altered: AlterConfigsResponse = self.0.ask(Api::AlterConfigs, &request).await;
+        let altered: AlterConfigsResponse = self.0.call(Api::AlterConfigs, &request).await;
         let altered = &altered.responses[0];
         (altered.error_code, altered.error_message.as_ref().map(|text| text.to_string()).unwrap_or_default())
     }
@@ -118,7 +118,7 @@ impl Admin {
             .with_configuration_keys(None);
         let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
         let request = request.with_include_synonyms(true);
-        let mut described: DescribeConfigsResponse = self.0.ask(Api::DescribeConfigs, &request).await;
+        let mut described: DescribeConfigsResponse = self.0.call(Api::DescribeConfigs, &request).await;
         let result = described.results.remove(0);
         (result.error_code, result.configs)
     }
@@ -150,7 +150,7 @@ fn topic(topic: &str, pairs: &[(&str, &str)]) -> CreatableTopic {
 #[test]
 fn compaction_is_rejected_by_every_api_and_no_topic_is_created_without_it() {
     on_a_node(|backend| async move {
-        let (admin, native) = (Admin::connect(&backend).await, Asker::connect(&backend, 0).await);
+        let (admin, native) = (Admin::connect(&backend).await, NativeClient::connect(&backend, 0).await);
         let compact = ("cleanup.policy", "compact");
         let refused = admin.create(topic("connect-configs", &[compact])).await;
         assert_eq!((refused.0, refused.1.contains("compaction is not available")), (INVALID_CONFIG, true));
@@ -170,7 +170,7 @@ fn compaction_is_rejected_by_every_api_and_no_topic_is_created_without_it() {
         let settings = vec![(compact.0.to_owned(), compact.1.to_owned())];
         let create = CreateTopicRequest { name: "other".into(), partitions: 1, settings: settings.clone() };
         let alter = AlterTopicRequest { name: "plain".into(), settings };
-        let refused = [native.ask(&create).await.unwrap_err(), native.ask(&alter).await.unwrap_err()];
+        let refused = [native.call(&create).await.unwrap_err(), native.call(&alter).await.unwrap_err()];
         assert!(refused.iter().all(|error| error.code == Code::InvalidSetting), "{refused:?}");
     });
 }
@@ -190,10 +190,10 @@ fn creating_an_existing_topic_reports_that_before_any_other_error() {
         ] {
             assert_eq!(admin.create(again.clone()).await.0, 36, "{again:?}");
         }
-        let native = Asker::connect(&backend, 0).await;
+        let native = NativeClient::connect(&backend, 0).await;
         let settings = vec![("no.such.setting".into(), "1".into())];
         let again = CreateTopicRequest { name: "there".into(), partitions: 0, settings };
-        assert_eq!(native.ask(&again).await.unwrap_err().code, Code::TopicExists);
+        assert_eq!(native.call(&again).await.unwrap_err().code, Code::TopicExists);
         assert_eq!(admin.create(topic("new", &[("cleanup.policy", "")])).await.0, INVALID_CONFIG);
     });
 }
@@ -204,19 +204,23 @@ fn a_nodes_defaults_hold_for_every_topic_without_a_value_of_its_own_also_when_th
     let key = "max.message.bytes";
     let large = "x".repeat(3000);
     let in_small = large.clone();
-    life(&world, node(&[(key, "2048"), ("retention.ms", "60000")], false), move |backend| async move {
-        let (admin, native) = (Admin::connect(&backend).await, Asker::connect(&backend, 0).await);
-        admin.create(topic("follows", &[])).await;
-        admin.create(topic("own", &[(key, "4096")])).await;
-        assert_eq!(admin.setting("follows", key).await, ("2048".into(), 4));
-        assert_eq!(admin.setting("own", key).await, ("4096".into(), 1));
-        // The first partition lies on the first shard.
-        let raft_group = native.groups("follows").await[0];
-        let refused = native.produce(raft_group, &[&in_small]).await.unwrap_err();
-        assert_eq!(refused.code, Code::BatchTooLarge, "the default is enforced, not only shown");
-    });
-    life(&world, node(&[(key, "8192")], false), move |backend| async move {
-        let (admin, native) = (Admin::connect(&backend).await, Asker::connect(&backend, 0).await);
+    run_incarnation(
+        &world,
+        node(&[(key, "2048"), ("retention.ms", "60000")], false),
+        move |backend| async move {
+            let (admin, native) = (Admin::connect(&backend).await, NativeClient::connect(&backend, 0).await);
+            admin.create(topic("follows", &[])).await;
+            admin.create(topic("own", &[(key, "4096")])).await;
+            assert_eq!(admin.setting("follows", key).await, ("2048".into(), 4));
+            assert_eq!(admin.setting("own", key).await, ("4096".into(), 1));
+            // The first partition lies on the first shard.
+            let raft_group = native.groups("follows").await[0];
+            let refused = native.produce(raft_group, &[&in_small]).await.unwrap_err();
+            assert_eq!(refused.code, Code::BatchTooLarge, "the default is enforced, not only shown");
+        },
+    );
+    run_incarnation(&world, node(&[(key, "8192")], false), move |backend| async move {
+        let (admin, native) = (Admin::connect(&backend).await, NativeClient::connect(&backend, 0).await);
         assert_eq!(admin.setting("follows", key).await, ("8192".into(), 4));
         assert_eq!(admin.setting("follows", "retention.ms").await, ("604800000".into(), 5));
         assert_eq!(admin.setting("own", key).await, ("4096".into(), 1), "its own value stays");
@@ -235,13 +239,13 @@ fn a_nodes_defaults_hold_for_every_topic_without_a_value_of_its_own_also_when_th
 #[test]
 fn kafkas_internal_topics_cannot_be_created() {
     on_a_node(|backend| async move {
-        let (admin, native) = (Admin::connect(&backend).await, Asker::connect(&backend, 0).await);
+        let (admin, native) = (Admin::connect(&backend).await, NativeClient::connect(&backend, 0).await);
         for reserved in ["__consumer_offsets", "__transaction_state"] {
             assert_eq!(admin.want(reserved).await, 3);
-            let (code, sentence) = admin.create(topic(reserved, &[])).await;
-            assert_eq!((code, sentence.contains("reserved")), (17, true), "{sentence}");
+            let (code, message) = admin.create(topic(reserved, &[])).await;
+            assert_eq!((code, message.contains("reserved")), (17, true), "{message}");
             let create = CreateTopicRequest { name: reserved.into(), partitions: 1, settings: Vec::new() };
-            assert_eq!(native.ask(&create).await.unwrap_err().code, Code::InvalidName);
+            assert_eq!(native.call(&create).await.unwrap_err().code, Code::InvalidName);
             assert_eq!(admin.want(reserved).await, 3, "it is not there now, either");
         }
         assert_eq!(admin.want("__schemas").await, 0, "other names with that prefix are allowed");
@@ -272,21 +276,21 @@ fn a_broker_describes_the_settings_that_tools_read_as_read_only() {
         assert!(configs.iter().all(|config| config.read_only && !config.synonyms.is_empty()));
         assert_eq!(admin.describe(BROKER, "").await, (0, Vec::new()), "nothing was changed while it runs");
         assert_eq!(admin.describe(BROKER, "9").await.0, INVALID_REQUEST);
-        let (code, sentence) = admin.replace(BROKER, "1", &[("num.partitions", "9")]).await;
-        assert_eq!((code, sentence.contains("configuration")), (INVALID_REQUEST, true), "{sentence}");
+        let (code, message) = admin.replace(BROKER, "1", &[("num.partitions", "9")]).await;
+        assert_eq!((code, message.contains("configuration")), (INVALID_REQUEST, true), "{message}");
     });
 }
 
 #[test]
 fn brokers_of_one_node_show_each_partition_and_their_disk_once() {
-    life(&MemWorld::new(), node(&[], true), |backend| async move {
+    run_incarnation(&MemWorld::new(), node(&[], true), |backend| async move {
         let brokers = [Admin::connect_to(&backend, PORT).await, Admin::connect_to(&backend, PORT + 1).await];
         brokers[0].want("spread").await;
         let (mut seen, mut disks) = (Vec::new(), 0);
         for broker in &brokers {
             let request = DescribeLogDirsRequest::default().with_topics(None);
-            let answer: DescribeLogDirsResponse = broker.0.ask(Api::DescribeLogDirs, &request).await;
-            let disk = &answer.results[0];
+            let response: DescribeLogDirsResponse = broker.0.call(Api::DescribeLogDirs, &request).await;
+            let disk = &response.results[0];
             disks += usize::from(disk.total_bytes >= 0);
             assert!(disk.topics.iter().all(|topic| topic.partitions.len() == 2), "each core has its half");
             seen.extend(
@@ -308,8 +312,8 @@ fn an_unknown_topic_is_reported_with_the_requested_id() {
             let wanted =
                 metadata_request::MetadataRequestTopic::default().with_topic_id(gone).with_name(name.clone());
             let request = MetadataRequest::default().with_topics(Some(vec![wanted]));
-            let answer: MetadataResponse = admin.0.ask(Api::Metadata, &request).await;
-            let topic = &answer.topics[0];
+            let response: MetadataResponse = admin.0.call(Api::Metadata, &request).await;
+            let topic = &response.topics[0];
             assert_eq!((topic.error_code, topic.topic_id), (100, gone), "named {name:?}");
         }
     });
@@ -322,9 +326,9 @@ fn a_change_that_older_versions_cannot_read_sets_a_feature_bit() {
         admin.create(topic("grows", &[])).await;
         let key = "max.message.bytes";
         assert_eq!(admin.change("grows", &[(key, SET, Some("4194304"))]).await.0, 0);
-        assert_eq!(formats_taken_on(&backend).await, 0, "they know this one");
+        assert_eq!(enabled_features(&backend).await, 0, "they know this one");
         assert_eq!(admin.change("grows", &[(key, SET, Some("4194305"))]).await.0, 0);
-        assert_eq!(formats_taken_on(&backend).await, Feature::LargeBatches as u64);
+        assert_eq!(enabled_features(&backend).await, Feature::LargeBatches as u64);
     });
 }
 
@@ -334,7 +338,7 @@ fn lists_are_appended_to_and_subtracted_from_and_other_settings_are_not() {
         let admin = Admin::connect(&backend).await;
         admin.create(topic("lists", &[])).await;
         let throttled = "leader.replication.throttled.replicas";
-        assert_eq!(formats_taken_on(&backend).await, 0, "an older version still opens the directory");
+        assert_eq!(enabled_features(&backend).await, 0, "an older version still opens the directory");
         for (operation, items, after) in [
             (APPEND, "0:1", "0:1"),
             (APPEND, "0:1,1:1", "0:1,1:1"),
@@ -345,7 +349,7 @@ fn lists_are_appended_to_and_subtracted_from_and_other_settings_are_not() {
             assert_eq!(admin.change("lists", &[(throttled, operation, Some(items))]).await.0, 0);
             assert_eq!(admin.setting("lists", throttled).await, (after.into(), 1), "{operation} {items}");
         }
-        assert_eq!(formats_taken_on(&backend).await, Feature::SettingsAsText as u64);
+        assert_eq!(enabled_features(&backend).await, Feature::SettingsAsText as u64);
         assert_eq!(admin.change("lists", &[("cleanup.policy", APPEND, Some("delete"))]).await.0, 0);
         for (changes, code) in [
             (&[("retention.ms", APPEND, Some("5"))][..], INVALID_CONFIG),
@@ -378,8 +382,8 @@ fn describing_controller_endpoints_at_a_broker_is_rejected() {
         let admin = Admin::connect(&backend).await;
         for (endpoints, code) in [(1, 0), (2, 114), (3, 115)] {
             let request = DescribeClusterRequest::default().with_endpoint_type(endpoints);
-            let answer: DescribeClusterResponse = admin.0.ask(Api::DescribeCluster, &request).await;
-            assert_eq!(answer.error_code, code, "type {endpoints}");
+            let response: DescribeClusterResponse = admin.0.call(Api::DescribeCluster, &request).await;
+            assert_eq!(response.error_code, code, "type {endpoints}");
         }
     });
 }
@@ -391,13 +395,13 @@ fn a_client_with_transactions_is_told_at_once_that_there_are_none() {
         for (kind, code) in [(0, 0), (1, 53), (2, INVALID_REQUEST)] {
             let request = FindCoordinatorRequest::default().with_key_type(kind);
             let request = request.with_coordinator_keys(vec![text("payments")]);
-            let found: FindCoordinatorResponse = admin.0.ask(Api::FindCoordinator, &request).await;
+            let found: FindCoordinatorResponse = admin.0.call(Api::FindCoordinator, &request).await;
             let coordinator = &found.coordinators[0];
             assert_eq!((coordinator.error_code, coordinator.node_id.0 > 0), (code, code == 0), "type {kind}");
         }
         let request = InitProducerIdRequest::default();
         let request = request.with_transactional_id(Some(TransactionalId(text("payments"))));
-        let refused: InitProducerIdResponse = admin.0.ask(Api::InitProducerId, &request).await;
+        let refused: InitProducerIdResponse = admin.0.call(Api::InitProducerId, &request).await;
         assert_eq!(refused.error_code, 53);
     });
 }

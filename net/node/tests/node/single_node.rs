@@ -20,12 +20,12 @@ fn records_come_back_as_they_went_in_on_one_core_and_on_two() {
             config(shards),
             |machine| machine,
             |backend| async move {
-                let control = Asker::connect(&backend, 0).await;
+                let control = NativeClient::connect(&backend, 0).await;
                 let groups = control.create("orders", 4).await;
                 assert_eq!(groups.len(), 4);
-                let topics = control.ask(&MetadataRequest { topics: Vec::new() }).await.unwrap().topics;
+                let topics = control.call(&MetadataRequest { topics: Vec::new() }).await.unwrap().topics;
                 for (number, partition) in topics[0].partitions.iter().enumerate() {
-                    let owner = Asker::connect(&backend, partition.shard.0).await;
+                    let owner = NativeClient::connect(&backend, partition.shard.0).await;
                     let first = format!("first of {number}");
                     assert_eq!(owner.produce(partition.group, &[&first, "second"]).await, Ok(Offset(0)));
                     assert_eq!(owner.produce(partition.group, &["third"]).await, Ok(Offset(2)));
@@ -47,16 +47,16 @@ fn a_request_for_another_shard_names_the_owner() {
         config(2),
         |machine| machine,
         |backend| async move {
-            let control = Asker::connect(&backend, 0).await;
+            let control = NativeClient::connect(&backend, 0).await;
             let groups = control.create("orders", 2).await;
-            let other = Asker::connect(&backend, 1).await;
+            let other = NativeClient::connect(&backend, 1).await;
             let results = [other.produce(groups[0], &["a"]).await, other.produce(groups[1], &["a"]).await];
             let refused: Vec<_> = results.into_iter().filter_map(Result::err).collect();
             assert_eq!(refused.len(), 1);
             assert_eq!(refused[0].code, Code::WrongShard);
             assert!(refused[0].message.contains("shard 0"), "{}", refused[0].message);
             let error =
-                other.ask(&CreateTopicRequest { name: "x".into(), partitions: 1, settings: vec![] }).await;
+                other.call(&CreateTopicRequest { name: "x".into(), partitions: 1, settings: vec![] }).await;
             assert_eq!(error.unwrap_err().code, Code::WrongShard);
         },
     );
@@ -70,16 +70,16 @@ fn acked_records_survive_a_kill_at_any_moment_and_nothing_else_appears() {
         for round in 0..3_u64 {
             let log = acked.clone();
             let client = move |backend: MemHost| async move {
-                let asker = Asker::connect(&backend, 0).await;
-                let raft_group = match asker.groups("orders").await.first() {
+                let connection = NativeClient::connect(&backend, 0).await;
+                let raft_group = match connection.groups("orders").await.first() {
                     Some(raft_group) => *raft_group,
-                    None => asker.create("orders", 1).await[0],
+                    None => connection.create("orders", 1).await[0],
                 };
-                let read = asker.read_all(raft_group, 0).await.unwrap();
+                let read = connection.read_all(raft_group, 0).await.unwrap();
                 check_prefix(&log.lock().unwrap(), &read);
                 for number in 0..200 {
                     let value = format!("{round}/{number}");
-                    let offset = asker.produce(raft_group, &[&value]).await.unwrap();
+                    let offset = connection.produce(raft_group, &[&value]).await.unwrap();
                     log.lock().unwrap().push((offset.0, value));
                 }
             };
@@ -97,9 +97,9 @@ fn acked_records_survive_a_kill_at_any_moment_and_nothing_else_appears() {
         }
         let log = acked.clone();
         run_one(&world, seed, move |backend| async move {
-            let asker = Asker::connect(&backend, 0).await;
-            if let Some(raft_group) = asker.groups("orders").await.first() {
-                let read = asker.read_all(*raft_group, 0).await.unwrap();
+            let connection = NativeClient::connect(&backend, 0).await;
+            if let Some(raft_group) = connection.groups("orders").await.first() {
+                let read = connection.read_all(*raft_group, 0).await.unwrap();
                 check_prefix(&log.lock().unwrap(), &read);
             } else {
                 assert!(log.lock().unwrap().is_empty(), "a topic with acked records is gone");
@@ -127,15 +127,15 @@ fn push_brings_every_record_in_order_within_its_credit() {
         config(1),
         |machine| machine,
         |backend| async move {
-            let producer = Asker::connect(&backend, 0).await;
+            let producer = NativeClient::connect(&backend, 0).await;
             let raft_group = producer.create("orders", 1).await[0];
             for number in 0..50 {
                 producer.produce(raft_group, &[&format!("early {number}")]).await.unwrap();
             }
-            let subscriber = Asker::connect(&backend, 0).await;
+            let subscriber = NativeClient::connect(&backend, 0).await;
             let request =
                 SubscribeRequest { group: raft_group, handle: 9, offset: Offset(10), credit_bytes: 500 };
-            let reply = subscriber.ask(&request).await.unwrap();
+            let reply = subscriber.call(&request).await.unwrap();
             assert_eq!((reply.offset, reply.high_watermark), (Offset(10), Offset(50)));
             let mut got: Vec<(u64, String)> = Vec::new();
             let mut unpaid = 0;
@@ -169,21 +169,21 @@ fn push_brings_every_record_in_order_within_its_credit() {
 fn a_deleted_topic_is_gone_and_its_successor_starts_empty() {
     let world = MemWorld::new();
     run_one(&world, 5, |backend| async move {
-        let asker = Asker::connect(&backend, 0).await;
-        let old = asker.create("orders", 2).await;
-        asker.produce(old[0], &["old"]).await.unwrap();
-        asker.ask(&DeleteTopicRequest { name: "orders".into() }).await.unwrap();
-        assert_eq!(asker.produce(old[0], &["late"]).await.unwrap_err().code, Code::UnknownTopic);
-        let new = asker.create("orders", 2).await;
+        let connection = NativeClient::connect(&backend, 0).await;
+        let old = connection.create("orders", 2).await;
+        connection.produce(old[0], &["old"]).await.unwrap();
+        connection.call(&DeleteTopicRequest { name: "orders".into() }).await.unwrap();
+        assert_eq!(connection.produce(old[0], &["late"]).await.unwrap_err().code, Code::UnknownTopic);
+        let new = connection.create("orders", 2).await;
         assert!(new.iter().all(|raft_group| !old.contains(raft_group)), "Raft group ids are never reused");
-        assert_eq!(asker.read_all(new[0], 0).await.unwrap(), []);
+        assert_eq!(connection.read_all(new[0], 0).await.unwrap(), []);
         backend.sleep(Duration::from_millis(200)).await;
     });
     run_one(&world, 6, |backend| async move {
-        let asker = Asker::connect(&backend, 0).await;
-        let groups = asker.groups("orders").await;
+        let connection = NativeClient::connect(&backend, 0).await;
+        let groups = connection.groups("orders").await;
         assert_eq!(groups.len(), 2);
-        assert_eq!(asker.read_all(groups[0], 0).await.unwrap(), []);
+        assert_eq!(connection.read_all(groups[0], 0).await.unwrap(), []);
     });
 }
 
@@ -198,15 +198,15 @@ fn offsets_are_committed_through_any_core_and_survive_a_restart() {
             config(2),
             |machine| machine,
             move |backend| async move {
-                let control = Asker::connect(&backend, 0).await;
+                let control = NativeClient::connect(&backend, 0).await;
                 let raft_group = match control.groups("orders").await.first() {
                     Some(raft_group) => *raft_group,
                     None => control.create("orders", 1).await[0],
                 };
                 let fetch = FetchPositionsRequest { subscription: "s".into() };
-                let before = control.ask(&fetch).await.map(|reply| reply.positions[0].offset.0);
+                let before = control.call(&fetch).await.map(|reply| reply.positions[0].offset.0);
                 assert_eq!(before.unwrap_or(0), round - 1);
-                let other = Asker::connect(&backend, 1).await;
+                let other = NativeClient::connect(&backend, 1).await;
                 let position = Position {
                     group: raft_group,
                     offset: Offset(round),
@@ -214,8 +214,8 @@ fn offsets_are_committed_through_any_core_and_survive_a_restart() {
                     metadata: String::new(),
                 };
                 let commit = CommitPositionsRequest { subscription: "s".into(), positions: vec![position] };
-                other.ask(&commit).await.unwrap();
-                let after = control.ask(&fetch).await.unwrap().positions;
+                other.call(&commit).await.unwrap();
+                let after = control.call(&fetch).await.unwrap().positions;
                 assert_eq!((after.len(), after[0].offset), (1, Offset(round)));
             },
         );
@@ -231,11 +231,11 @@ fn a_failed_flush_in_the_page_cache_costs_no_record_that_is_read_or_acked_after_
         let script = move |backend: MemHost| async move {
             let machine = shared.machine("node", [10, 0, 0, 1].into());
             let start = async || {
-                let (seen, handle) = (Arc::new(Seen::default()), Arc::new(Handle::new(1)));
+                let (seen, handle) = (Arc::new(NodeEvents::default()), Arc::new(Handle::new(1)));
                 let config = NodeConfig { native: machine.address(9644), ..config(1) };
                 let process = machine.start(|machine| mains(machine, 1, config, seen.clone(), handle));
                 assert!(shared.until(Duration::from_secs(30), || seen.ready.get().is_some()).await);
-                (process, Asker::connect_to(&backend, machine.address(9644), 0).await)
+                (process, NativeClient::connect_to(&backend, machine.address(9644), 0).await)
             };
             let value = "x".repeat(value_bytes);
             let (process, client) = start().await;

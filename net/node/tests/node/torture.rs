@@ -7,8 +7,8 @@
 //! `FLUMEN_TORTURE_SEEDS` runs more seeds, and `FLUMEN_TORTURE_FIRST` sets the first. A failure names its
 //! seed.
 
-use crate::common::chance::Chance;
 use crate::common::raw::request;
+use crate::common::rng::Rng;
 use crate::common::*;
 use bytes::Bytes;
 use flumen_io::IoBackend;
@@ -105,7 +105,7 @@ impl Part {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Life {
+enum TopicState {
     Creating,
     Live,
     Deleting,
@@ -113,7 +113,7 @@ enum Life {
 
 #[derive(Debug)]
 struct Known {
-    life: Life,
+    state: TopicState,
     partitions: u32,
     bounded: bool,
     groups: Vec<u64>,
@@ -148,27 +148,27 @@ struct Style {
 
 struct Client {
     backend: MemHost,
-    control: Rc<Asker>,
-    askers: Vec<Rc<Asker>>,
+    control: Rc<NativeClient>,
+    connections: Vec<Rc<NativeClient>>,
     model: Shared,
-    rng: Chance,
+    rng: Rng,
     large: u64,
 }
 
 impl Client {
     async fn connect(backend: MemHost, model: Shared, seed: u64, style: Style) -> Client {
-        let mut askers = Vec::new();
+        let mut connections = Vec::new();
         for shard in 0..style.shards {
-            askers.push(Asker::connect(&backend, shard).await);
+            connections.push(NativeClient::connect(&backend, shard).await);
         }
-        let control = Asker::connect(&backend, 0).await;
-        let rng = Chance::of(seed, 77);
-        Client { backend, control, askers, model, rng, large: style.large }
+        let control = NativeClient::connect(&backend, 0).await;
+        let rng = Rng::of(seed, 77);
+        Client { backend, control, connections, model, rng, large: style.large }
     }
 
-    fn asker(&self, group: u64) -> Rc<Asker> {
+    fn connection(&self, group: u64) -> Rc<NativeClient> {
         let shard = self.model.lock().unwrap().parts[&group].shard;
-        self.askers[usize::from(shard)].clone()
+        self.connections[usize::from(shard)].clone()
     }
 
     fn groups(&self) -> Vec<u64> {
@@ -185,7 +185,7 @@ impl Client {
     }
 
     async fn learn_topics(&self) {
-        let topics = self.control.ask(&MetadataRequest { topics: Vec::new() }).await.unwrap().topics;
+        let topics = self.control.call(&MetadataRequest { topics: Vec::new() }).await.unwrap().topics;
         let model = &mut *self.model.lock().unwrap();
         model.served = true;
         let found: BTreeMap<String, &TopicMetadata> =
@@ -203,7 +203,7 @@ impl Client {
                         "a topic is there whole or not at all"
                     );
                     assert!(
-                        known.life == Life::Creating || known.groups == groups,
+                        known.state == TopicState::Creating || known.groups == groups,
                         "{name} has other groups"
                     );
                     assert!(
@@ -214,10 +214,10 @@ impl Client {
                         let part = model.parts.entry(partition.group.0).or_default();
                         (part.shard, part.bounded) = (partition.shard.0, known.bounded);
                     }
-                    (known.life, known.groups) = (Life::Live, groups);
+                    (known.state, known.groups) = (TopicState::Live, groups);
                 }
                 (Some(known), None) => {
-                    assert_ne!(known.life, Life::Live, "topic {name} is gone");
+                    assert_ne!(known.state, TopicState::Live, "topic {name} is gone");
                     let known = model.topics.remove(&name).expect("it was there");
                     forget(model, &known);
                 }
@@ -227,9 +227,10 @@ impl Client {
     }
 
     async fn verify_group(&mut self, group: u64) {
-        let asker = self.asker(group);
+        let connection = self.connection(group);
         let described =
-            asker.ask(&DescribeRequest { groups: vec![RaftGroupId(group)] }).await.unwrap().groups[0].clone();
+            connection.call(&DescribeRequest { groups: vec![RaftGroupId(group)] }).await.unwrap().groups[0]
+                .clone();
         assert_eq!((described.error, described.state), (None, GroupState::Healthy), "group {group}");
         let (start, end) = (described.log_start.0, described.high_watermark.0);
         {
@@ -265,7 +266,7 @@ impl Client {
 
     /// Reads from a start to an end and checks every record. Returns base offsets and ids.
     async fn read(&self, group: u64, start: u64, end: u64) -> Vec<(u64, u64)> {
-        let asker = self.asker(group);
+        let connection = self.connection(group);
         let mut found = Vec::new();
         let mut next = start;
         while next < end {
@@ -276,7 +277,7 @@ impl Client {
                 wait_ms: 0,
                 bytes_min: 0,
             };
-            let reply = match asker.ask(&fetch).await {
+            let reply = match connection.call(&fetch).await {
                 Ok(reply) => reply,
                 // Retention went on meanwhile.
                 Err(error) if error.code == Code::OffsetOutOfRange && self.is_bounded(group) => {
@@ -318,7 +319,7 @@ impl Client {
     }
 
     async fn verify_positions(&self) {
-        let positions = match self.control.ask(&FetchPositionsRequest { subscription: "s".into() }).await {
+        let positions = match self.control.call(&FetchPositionsRequest { subscription: "s".into() }).await {
             Ok(reply) => reply.positions,
             Err(error) => {
                 assert_eq!(error.code, Code::UnknownSubscription, "{error}");
@@ -400,14 +401,14 @@ impl Client {
             all.push(sent);
         }
         let producer = self.model.lock().unwrap().parts[&group].producer;
-        let asker = self.asker(group);
+        let connection = self.connection(group);
         for sent in &all {
             let acks = if self.rng.below(2) == 0 { Acks::Leader } else { Acks::Quorum };
             let frame = request(
                 sent.id as u32,
                 &ProduceRequest { group: RaftGroupId(group), acks, batch: sent.batch(producer) },
             );
-            asker.send(frame).await;
+            connection.send(frame).await;
         }
         all
     }
@@ -436,7 +437,7 @@ impl Client {
         if self.model.lock().unwrap().parts[&group].producer.is_some() {
             return;
         }
-        let reply = self.control.ask(&InitProducerRequest {}).await.unwrap();
+        let reply = self.control.call(&InitProducerRequest {}).await.unwrap();
         let model = &mut *self.model.lock().unwrap();
         let taken = model.parts.values().any(|part| part.producer == Some(reply.producer_id));
         assert!(!taken, "producer id {} was given twice", reply.producer_id);
@@ -447,9 +448,9 @@ impl Client {
     /// refuse.
     async fn take_acks(&mut self, asked: Vec<(u64, Vec<Sent>)>, deleted: Option<&[u64]>) {
         for (group, all) in asked {
-            let asker = self.asker(group);
+            let connection = self.connection(group);
             for sent in all {
-                let (correlation, body) = asker.reply().await.expect("the connection is open");
+                let (correlation, body) = connection.reply().await.expect("the connection is open");
                 assert_eq!(correlation, sent.id as u32, "replies come in the order of requests");
                 match decode_reply::<ProduceRequest>(&body) {
                     Ok(reply) => self.acked(group, &sent, reply.base_offset.0),
@@ -489,12 +490,12 @@ impl Client {
             let model = &mut *self.model.lock().unwrap();
             let new = !model.topics.contains_key(&name);
             if new {
-                let known = Known { life: Life::Creating, partitions, bounded, groups: Vec::new() };
+                let known = Known { state: TopicState::Creating, partitions, bounded, groups: Vec::new() };
                 model.topics.insert(name.clone(), known);
             }
             new
         };
-        let created = self.control.ask(&CreateTopicRequest { name, partitions, settings }).await;
+        let created = self.control.call(&CreateTopicRequest { name, partitions, settings }).await;
         match new {
             true => drop(created.unwrap()),
             false => assert_eq!(created.unwrap_err().code, Code::TopicExists),
@@ -512,12 +513,12 @@ impl Client {
             }
             let name = names[self.rng.below(names.len() as u64) as usize].clone();
             let known = model.topics.get_mut(&name).unwrap();
-            known.life = Life::Deleting;
+            known.state = TopicState::Deleting;
             (name, known.groups.clone())
         };
-        self.control.ask(&DeleteTopicRequest { name: name.clone() }).await.unwrap();
+        self.control.call(&DeleteTopicRequest { name: name.clone() }).await.unwrap();
         self.take_acks(asked, Some(&groups)).await;
-        let error = self.control.ask(&DeleteTopicRequest { name: name.clone() }).await.unwrap_err();
+        let error = self.control.call(&DeleteTopicRequest { name: name.clone() }).await.unwrap_err();
         assert_eq!(error.code, Code::UnknownTopic);
         let model = &mut *self.model.lock().unwrap();
         let known = model.topics.remove(&name).unwrap();
@@ -538,8 +539,8 @@ impl Client {
             to
         };
         let reply = self
-            .asker(group)
-            .ask(&TrimRequest { group: RaftGroupId(group), before_offset: Offset(to) })
+            .connection(group)
+            .call(&TrimRequest { group: RaftGroupId(group), before_offset: Offset(to) })
             .await
             .unwrap();
         assert!(reply.log_start.0 >= to);
@@ -559,7 +560,7 @@ impl Client {
             }
         }
         let request = CommitPositionsRequest { subscription: "s".into(), positions: positions.clone() };
-        self.control.ask(&request).await.unwrap();
+        self.control.call(&request).await.unwrap();
         let model = &mut *self.model.lock().unwrap();
         for position in positions {
             model.parts.get_mut(&position.group.0).unwrap().position_acked = position.offset.0;
@@ -567,8 +568,8 @@ impl Client {
     }
 
     async fn note_turns(&self) {
-        for asker in &self.askers {
-            let status = asker.ask(&StatusRequest {}).await.unwrap().json;
+        for connection in &self.connections {
+            let status = connection.call(&StatusRequest {}).await.unwrap().json;
             let turns = status.split("\"turns\":").nth(1).unwrap().split([',', '}']).next().unwrap();
             let model = &mut *self.model.lock().unwrap();
             model.turns = model.turns.max(turns.parse().unwrap());
@@ -598,7 +599,7 @@ fn check_directory(world: &MemWorld, model: &Shared) {
 fn torture(seed: u64, style: Style) -> Shared {
     let world = MemWorld::new();
     let model: Shared = Arc::default();
-    let mut rng = Chance::of(seed, 1);
+    let mut rng = Rng::of(seed, 1);
     for round in 0..=style.rounds {
         let last = round == style.rounds;
         let polls = if last { u64::MAX } else { rng.skewed(10, style.polls_max) };
@@ -637,9 +638,9 @@ fn env(name: &str, default: u64) -> u64 {
 }
 
 /// Prints the seed when a run fails.
-struct Named(u64, Style);
+struct SeedReporter(u64, Style);
 
-impl Drop for Named {
+impl Drop for SeedReporter {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("FAILED at seed {} of {:?}", self.0, self.1);
@@ -653,7 +654,7 @@ fn what_was_acked_survives_kills_and_power_losses_at_any_moment() {
     for seed in first..first + env("FLUMEN_TORTURE_SEEDS", 24) {
         let (cores, shards) = [(1, 1), (2, 2), (1, 2), (1, 1)][seed as usize % 4];
         let style = Style { cores, shards, rounds: 8, steps: 120, large: seed % 3 * 8, polls_max: 30_000 };
-        let _named = Named(seed, style);
+        let _named = SeedReporter(seed, style);
         torture(seed, style);
     }
 }
@@ -664,7 +665,7 @@ fn nothing_is_lost_while_the_journal_wraps_around_and_segments_come_and_go() {
     let mut turns = 0;
     for seed in first..first + env("FLUMEN_TORTURE_SEEDS", 24).div_ceil(24) {
         let style = Style { cores: 1, shards: 1, rounds: 5, steps: 1_000, large: 70, polls_max: 400_000 };
-        let _named = Named(seed, style);
+        let _named = SeedReporter(seed, style);
         let model = torture(seed, style);
         let model = model.lock().unwrap();
         println!("{} batches acked, the journal turned {} times", model.acked, model.turns);

@@ -49,64 +49,64 @@ fn attack_with<F: Future<Output = ()> + 'static>(
         config,
         |machine| machine.poll_budget(POLLS_MAX),
         |backend| async move {
-            let bystander = Asker::connect(&backend, 0).await;
+            let bystander = NativeClient::connect(&backend, 0).await;
             for name in ["orders", "witness", "bystander"] {
                 let settings = vec![("retention.ms".to_string(), "-1".to_string())];
                 bystander
-                    .ask(&CreateTopicRequest { name: name.into(), partitions: 1, settings })
+                    .call(&CreateTopicRequest { name: name.into(), partitions: 1, settings })
                     .await
                     .unwrap();
             }
             let raft_group = bystander.groups("orders").await[0];
             let over = Rc::new(Cell::new(false));
-            let beside = backend.spawn(stand_by(backend.clone(), bystander, over.clone()));
+            let beside = backend.spawn(run_bystander(backend.clone(), bystander, over.clone()));
             attack(backend.clone(), raft_group).await;
             over.set(true);
             beside.await;
-            full_service(&Asker::connect(&backend, 0).await).await;
+            full_service(&NativeClient::connect(&backend, 0).await).await;
         },
     );
     assert_eq!(seen.failed.get(), None, "the node lives");
 }
 
 /// Appends once a second and expects a timely ack, until `over` is set.
-async fn stand_by(backend: MemHost, asker: Rc<Asker>, over: Rc<Cell<bool>>) {
-    let raft_group = asker.groups("bystander").await[0];
+async fn run_bystander(backend: MemHost, connection: Rc<NativeClient>, over: Rc<Cell<bool>>) {
+    let raft_group = connection.groups("bystander").await[0];
     let mut next = 0;
     while !over.get() {
         let began = backend.now();
-        assert_eq!(asker.produce(raft_group, &["still here"]).await, Ok(Offset(next)));
+        assert_eq!(connection.produce(raft_group, &["still here"]).await, Ok(Offset(next)));
         assert!(backend.now().since(began) < SECOND, "the bystander waited {:?}", backend.now().since(began));
         next += 1;
         backend.sleep(SECOND).await;
     }
-    assert_eq!(asker.read_all(raft_group, 0).await.unwrap().len() as u64, next);
+    assert_eq!(connection.read_all(raft_group, 0).await.unwrap().len() as u64, next);
 }
 
 /// Checks produce, fetch, push and the control requests.
-async fn full_service(asker: &Rc<Asker>) {
-    let raft_group = asker.groups("witness").await[0];
-    let at = asker.produce(raft_group, &["a", "b"]).await.unwrap();
-    let read = asker.read_all(raft_group, at.0).await.unwrap();
+async fn full_service(connection: &Rc<NativeClient>) {
+    let raft_group = connection.groups("witness").await[0];
+    let at = connection.produce(raft_group, &["a", "b"]).await.unwrap();
+    let read = connection.read_all(raft_group, at.0).await.unwrap();
     assert_eq!(read, [(at.0, "a".to_string()), (at.0 + 1, "b".to_string())]);
-    asker
-        .ask(&SubscribeRequest { group: raft_group, handle: 77, offset: at, credit_bytes: 1000 })
+    connection
+        .call(&SubscribeRequest { group: raft_group, handle: 77, offset: at, credit_bytes: 1000 })
         .await
         .unwrap();
-    let pushed: usize = asker
+    let pushed: usize = connection
         .take_pushes()
         .await
         .iter()
         .map(|(_, body)| values_of(&Push::get(body).unwrap().batches).len())
         .sum();
     assert_eq!(pushed, 2);
-    asker.ask(&UnsubscribeRequest { handle: 77 }).await.unwrap();
-    asker.ask(&InitProducerRequest {}).await.unwrap();
-    assert!(asker.ask(&StatusRequest {}).await.unwrap().json.contains("\"shard\":0"));
+    connection.call(&UnsubscribeRequest { handle: 77 }).await.unwrap();
+    connection.call(&InitProducerRequest {}).await.unwrap();
+    assert!(connection.call(&StatusRequest {}).await.unwrap().json.contains("\"shard\":0"));
 }
 
 /// Waits until the node's memory use is back near `before`.
-async fn settles(backend: &MemHost, before: isize, slack: isize) {
+async fn assert_memory_released(backend: &MemHost, before: isize, slack: isize) {
     for _ in 0..120 {
         backend.sleep(SECOND).await;
         if allocator::live_bytes() - before <= slack {
@@ -122,9 +122,9 @@ fn filler(bytes: usize) -> Bytes {
 }
 
 /// A small seeded RNG, so that a seed reproduces a failure.
-struct Chance(u64);
+struct Rng(u64);
 
-impl Chance {
+impl Rng {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         let mixed = (self.0 ^ (self.0 >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
@@ -137,13 +137,13 @@ impl Chance {
 }
 
 /// A valid frame that may then be mutated: bits flipped, truncated, extended, or replaced by noise.
-fn hurt(rng: &mut Chance, raft_group: RaftGroupId) -> Bytes {
+fn mutated_frame(rng: &mut Rng, raft_group: RaftGroupId) -> Bytes {
     let raft_group = if rng.below(4) == 0 { RaftGroupId(rng.below(16)) } else { raft_group };
     let offset = Offset(if rng.below(4) == 0 { rng.next() } else { rng.below(4) });
     let handle = rng.below(4) as u32;
     let correlation = rng.next() as u32;
     let small = rng.below(2_000) as u32;
-    let honest = match rng.below(14) {
+    let valid = match rng.below(14) {
         0 => request(
             correlation,
             &ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: batch(&["fuzz", "fuzz"]) },
@@ -194,7 +194,7 @@ fn hurt(rng: &mut Chance, raft_group: RaftGroupId) -> Bytes {
         12 => request(correlation, &DeleteTopicRequest { name: format!("fuzz{}", rng.below(5)) }),
         _ => request(correlation, &TrimRequest { group: raft_group, before_offset: offset }),
     };
-    let mut bytes = honest.to_vec();
+    let mut bytes = valid.to_vec();
     match rng.below(8) {
         0 => {
             let at = rng.below(bytes.len() as u64) as usize;
@@ -220,18 +220,18 @@ fn random_frames_on_one_connection_never_harm_another() {
     for seed in 0..seeds {
         println!("seed {seed}");
         attack(1000 + seed, move |backend, raft_group| async move {
-            let mut rng = Chance(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) + 1);
-            let witness = Asker::connect(&backend, 0).await;
+            let mut rng = Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) + 1);
+            let witness = NativeClient::connect(&backend, 0).await;
             let own = witness.create("own", 1).await[0];
             let before = allocator::live_bytes();
             for round in 0..25_u64 {
-                let mut raw = Raw::connect(&backend).await;
+                let mut raw = RawClient::connect(&backend).await;
                 if rng.below(10) > 0 {
-                    raw = Raw::greeted(&backend, 0).await;
+                    raw = RawClient::handshaken(&backend, 0).await;
                 }
                 let mut all = BytesMut::new();
                 for _ in 0..rng.below(40) {
-                    all.put(hurt(&mut rng, raft_group));
+                    all.put(mutated_frame(&mut rng, raft_group));
                 }
                 let sent = raw.send_within(all.freeze(), SECOND).await;
                 let value = format!("round {round}");

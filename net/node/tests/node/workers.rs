@@ -4,7 +4,7 @@
 mod dead_letters;
 mod log_start;
 
-use crate::common::{Asker, MemHost, config, run_node, values_of};
+use crate::common::{MemHost, NativeClient, config, run_node, values_of};
 use flumen_io::IoBackend;
 use flumen_io::mem::MemWorld;
 use flumen_model::batch::{BatchBuilder, Batches, Compression};
@@ -28,67 +28,67 @@ fn on_a_node<F: Future<Output = ()> + 'static>(
 
 /// A queue with so many records, each a batch of its own, and a connection to its shard.
 async fn queue(backend: &MemHost, settings: &[(&str, &str)], records: u64) -> (RaftGroupId, u16) {
-    let first = Asker::connect(backend, 0).await;
+    let first = NativeClient::connect(backend, 0).await;
     let all = [("queue", "true")].iter().chain(settings);
     let settings = all.map(|(key, value)| (key.to_string(), value.to_string())).collect();
-    first.ask(&CreateTopicRequest { name: "jobs".to_owned(), partitions: 1, settings }).await.unwrap();
+    first.call(&CreateTopicRequest { name: "jobs".to_owned(), partitions: 1, settings }).await.unwrap();
     let (raft_group, shard) = place(&first, "jobs").await;
-    let owner = Asker::connect(backend, shard).await;
+    let owner = NativeClient::connect(backend, shard).await;
     for number in 0..records {
         owner.produce(raft_group, &[&number.to_string()]).await.unwrap();
     }
     (raft_group, shard)
 }
 
-async fn place(asker: &Asker, name: &str) -> (RaftGroupId, u16) {
+async fn place(connection: &NativeClient, name: &str) -> (RaftGroupId, u16) {
     let request = flumen_wire::MetadataRequest { topics: vec![name.to_owned()] };
-    let topics = asker.ask(&request).await.unwrap().topics;
+    let topics = connection.call(&request).await.unwrap().topics;
     let partition = &topics.first().unwrap_or_else(|| panic!("there is no topic {name}")).partitions[0];
     (partition.group, partition.shard.0)
 }
 
 /// A worker on a connection of its own.
 struct Worker {
-    asker: Rc<Asker>,
+    connection: Rc<NativeClient>,
     raft_group: RaftGroupId,
     number: u64,
 }
 
 impl Worker {
     async fn new(backend: &MemHost, (raft_group, shard): (RaftGroupId, u16), number: u64) -> Worker {
-        Worker { asker: Asker::connect_newest(backend, shard).await, raft_group, number }
+        Worker { connection: NativeClient::connect_newest(backend, shard).await, raft_group, number }
     }
 
-    async fn take(&self, records_max: u32, wait_ms: u32) -> TakeReply {
+    async fn acquire(&self, records_max: u32, wait_ms: u32) -> TakeReply {
         let groups = vec![self.raft_group];
         let take = TakeRequest { groups, worker: self.number, records_max, bytes_max: 65536, wait_ms };
-        self.asker.ask(&take).await.unwrap()
+        self.connection.call(&take).await.unwrap()
     }
 
     /// Acquires one record. Returns its offset and delivery count.
-    async fn one(&self, wait_ms: u32) -> Option<(u64, u8)> {
-        let taken = self.take(1, wait_ms).await;
+    async fn acquire_one(&self, wait_ms: u32) -> Option<(u64, u8)> {
+        let taken = self.acquire(1, wait_ms).await;
         let LentRecords { first, end, deliveries } = taken.lent.first()?.clone();
         assert_eq!(end, first.plus(1));
         assert!(values_of(&taken.batches).contains(&(first.0, first.0.to_string())));
         Some((first.0, deliveries))
     }
 
-    async fn say(&self, first: u64, end: u64, verdict: Verdict) -> Result<()> {
+    async fn acknowledge(&self, first: u64, end: u64, verdict: Verdict) -> Result<()> {
         let settlements = vec![Settlement { first: Offset(first), end: Offset(end), verdict }];
         let settle = SettleRequest { group: self.raft_group, worker: self.number, settlements };
-        self.asker.ask(&settle).await.map(|_| ())
+        self.connection.call(&settle).await.map(|_| ())
     }
 }
 
 async fn left(backend: &MemHost, (raft_group, shard): (RaftGroupId, u16)) -> Vec<u64> {
-    let all = Asker::connect(backend, shard).await.read_all(raft_group, 0).await.unwrap();
+    let all = NativeClient::connect(backend, shard).await.read_all(raft_group, 0).await.unwrap();
     all.into_iter().map(|(offset, _)| offset).collect()
 }
 
 async fn stats(backend: &MemHost, raft_group: RaftGroupId) -> QueueDescription {
-    let asker = Asker::connect_newest(backend, 0).await;
-    asker.ask(&DescribeQueuesRequest { groups: vec![raft_group] }).await.unwrap().queues.remove(0)
+    let connection = NativeClient::connect_newest(backend, 0).await;
+    connection.call(&DescribeQueuesRequest { groups: vec![raft_group] }).await.unwrap().queues.remove(0)
 }
 
 fn pairs(settings: &[(&str, &str)]) -> Vec<(String, String)> {
@@ -106,17 +106,20 @@ async fn produce_at(
     let mut batch = BatchBuilder::new(0, compression).unwrap().with_uncompressed_limit(usize::MAX);
     values.iter().for_each(|value| _ = batch.append(UnixMillis(time_ms), None, Some(value), &[]).unwrap());
     let produce = ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: batch.finish() };
-    Asker::connect(backend, shard).await.ask(&produce).await.map(drop)
+    NativeClient::connect(backend, shard).await.call(&produce).await.map(drop)
 }
 
 #[test]
 fn stats_count_partitions_on_every_shard_of_a_single_node() {
     on_a_node(&MemWorld::new(), |backend| async move {
-        let asker = Asker::connect_newest(&backend, 0).await;
+        let connection = NativeClient::connect_newest(&backend, 0).await;
         let settings = pairs(&[("queue", "true")]);
-        asker.ask(&CreateTopicRequest { name: "jobs".to_owned(), partitions: 4, settings }).await.unwrap();
-        let groups = asker.groups("jobs").await;
-        let described = asker.ask(&DescribeQueuesRequest { groups }).await.unwrap();
+        connection
+            .call(&CreateTopicRequest { name: "jobs".to_owned(), partitions: 4, settings })
+            .await
+            .unwrap();
+        let groups = connection.groups("jobs").await;
+        let described = connection.call(&DescribeQueuesRequest { groups }).await.unwrap();
         assert_eq!(described.queues.iter().map(|queue| queue.error).collect::<Vec<_>>(), [None; 4]);
     });
 }
@@ -127,18 +130,18 @@ fn each_record_has_one_worker_and_accepted_records_stay_gone_after_a_restart() {
     on_a_node(&world, |backend| async move {
         let queue = queue(&backend, &[], 6).await;
         let (one, two) = (Worker::new(&backend, queue, 1).await, Worker::new(&backend, queue, 2).await);
-        assert_eq!(one.take(2, 0).await.lent[0].end, Offset(2));
-        assert_eq!(two.take(2, 0).await.lent[0].first, Offset(2));
-        let error = two.say(1, 3, Verdict::Accept).await.unwrap_err();
+        assert_eq!(one.acquire(2, 0).await.lent[0].end, Offset(2));
+        assert_eq!(two.acquire(2, 0).await.lent[0].first, Offset(2));
+        let error = two.acknowledge(1, 3, Verdict::Accept).await.unwrap_err();
         assert_eq!(
             error.code,
             Code::NotLent,
             "another worker holds the first record, so the whole request fails"
         );
-        two.say(2, 4, Verdict::Accept).await.unwrap();
-        one.say(0, 1, Verdict::Accept).await.unwrap();
+        two.acknowledge(2, 4, Verdict::Accept).await.unwrap();
+        one.acknowledge(0, 1, Verdict::Accept).await.unwrap();
         // A retry, as after a lost response.
-        one.say(0, 1, Verdict::Accept).await.unwrap();
+        one.acknowledge(0, 1, Verdict::Accept).await.unwrap();
         backend.sleep(Duration::from_secs(2)).await;
         assert_eq!(
             left(&backend, queue).await,
@@ -147,15 +150,15 @@ fn each_record_has_one_worker_and_accepted_records_stay_gone_after_a_restart() {
         );
     });
     on_a_node(&world, |backend| async move {
-        let native = Asker::connect(&backend, 0).await;
+        let native = NativeClient::connect(&backend, 0).await;
         let queue = place(&native, "jobs").await;
         let worker = Worker::new(&backend, queue, 3).await;
         let mut again = Vec::new();
-        while let Some(one) = worker.one(0).await {
+        while let Some(one) = worker.acquire_one(0).await {
             again.push(one);
         }
         assert_eq!(again, [(1, 2), (4, 1), (5, 1)], "1 is redelivered, and the accepted records are not");
-        worker.say(1, 6, Verdict::Accept).await.unwrap();
+        worker.acknowledge(1, 6, Verdict::Accept).await.unwrap();
         backend.sleep(Duration::from_secs(2)).await;
         assert_eq!(left(&backend, queue).await, [0; 0]);
     });
@@ -166,20 +169,20 @@ fn records_are_released_immediately_on_disconnect_and_otherwise_when_their_lock_
     on_a_node(&MemWorld::new(), |backend| async move {
         let queue = queue(&backend, &[("queue.lock.ms", "2000"), ("queue.retry.ms", "0")], 2).await;
         let (gone, silent) = (Worker::new(&backend, queue, 1).await, Worker::new(&backend, queue, 2).await);
-        assert_eq!((gone.one(0).await, silent.one(0).await), (Some((0, 1)), Some((1, 1))));
+        assert_eq!((gone.acquire_one(0).await, silent.acquire_one(0).await), (Some((0, 1)), Some((1, 1))));
         let next = Worker::new(&backend, queue, 3).await;
-        assert_eq!(next.one(0).await, None);
+        assert_eq!(next.acquire_one(0).await, None);
         let began = backend.now();
         drop(gone);
-        assert_eq!(next.one(5000).await, Some((0, 2)));
+        assert_eq!(next.acquire_one(5000).await, Some((0, 2)));
         assert!(backend.now().since(began) < Duration::from_millis(500));
-        next.say(0, 1, Verdict::Accept).await.unwrap();
+        next.acknowledge(0, 1, Verdict::Accept).await.unwrap();
         // The silent worker renews its lock once.
         backend.sleep(Duration::from_millis(1500)).await;
-        silent.say(1, 2, Verdict::Renew).await.unwrap();
-        assert_eq!(next.one(1000).await, None);
-        assert_eq!(next.one(5000).await, Some((1, 2)));
-        assert_eq!(silent.say(1, 2, Verdict::Accept).await.unwrap_err().code, Code::NotLent);
+        silent.acknowledge(1, 2, Verdict::Renew).await.unwrap();
+        assert_eq!(next.acquire_one(1000).await, None);
+        assert_eq!(next.acquire_one(5000).await, Some((1, 2)));
+        assert_eq!(silent.acknowledge(1, 2, Verdict::Accept).await.unwrap_err().code, Code::NotLent);
     });
 }
 
@@ -189,16 +192,16 @@ fn an_unprocessable_record_becomes_a_dead_letter_and_blocks_no_other() {
         let queue = queue(&backend, &[("queue.deliveries.max", "2"), ("queue.retry.ms", "0")], 3).await;
         let worker = Worker::new(&backend, queue, 1).await;
         for deliveries in 1..=2 {
-            assert_eq!(worker.one(1000).await, Some((0, deliveries)));
-            worker.say(0, 1, Verdict::Release(None)).await.unwrap();
+            assert_eq!(worker.acquire_one(1000).await, Some((0, deliveries)));
+            worker.acknowledge(0, 1, Verdict::Release(None)).await.unwrap();
         }
-        assert_eq!(worker.one(1000).await, Some((1, 1)));
-        worker.say(1, 2, Verdict::Reject).await.unwrap();
+        assert_eq!(worker.acquire_one(1000).await, Some((1, 1)));
+        worker.acknowledge(1, 2, Verdict::Reject).await.unwrap();
         backend.sleep(Duration::from_secs(3)).await;
         assert_eq!(left(&backend, queue).await, [2]);
-        let native = Asker::connect(&backend, 0).await;
+        let native = NativeClient::connect(&backend, 0).await;
         let (letters, shard) = place(&native, "dlq.jobs").await;
-        let letters = Asker::connect(&backend, shard).await.read_all(letters, 0).await.unwrap();
+        let letters = NativeClient::connect(&backend, shard).await.read_all(letters, 0).await.unwrap();
         assert_eq!(letters, [(0, "0".to_owned()), (1, "1".to_owned())]);
     });
 }
@@ -208,18 +211,18 @@ fn a_waiting_worker_gets_a_record_as_soon_as_it_is_there_and_stats_say_where_all
     on_a_node(&MemWorld::new(), |backend| async move {
         let queue = queue(&backend, &[], 0).await;
         let worker = Worker::new(&backend, queue, 1).await;
-        let producer = Asker::connect(&backend, queue.1).await;
+        let producer = NativeClient::connect(&backend, queue.1).await;
         let (mine, raft_group) = (backend.clone(), queue.0);
         drop(backend.spawn(async move {
             mine.sleep(Duration::from_secs(1)).await;
             producer.produce(raft_group, &["0", "1", "2"]).await.unwrap();
         }));
         let began = backend.now();
-        assert_eq!(worker.one(30_000).await, Some((0, 1)));
+        assert_eq!(worker.acquire_one(30_000).await, Some((0, 1)));
         let took = backend.now().since(began);
         assert!(took < Duration::from_millis(1100), "{took:?}");
-        let stats = Asker::connect_newest(&backend, 0).await;
-        let described = stats.ask(&DescribeQueuesRequest { groups: vec![raft_group] }).await.unwrap();
+        let stats = NativeClient::connect_newest(&backend, 0).await;
+        let described = stats.call(&DescribeQueuesRequest { groups: vec![raft_group] }).await.unwrap();
         let queue = &described.queues[0];
         assert_eq!((queue.error, queue.ready, queue.lent, queue.waiting, queue.dead), (None, 2, 1, 0, 0));
         assert_eq!((queue.first, queue.end), (Offset(0), Offset(3)));

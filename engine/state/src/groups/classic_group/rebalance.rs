@@ -343,14 +343,14 @@ impl ClassicGroup {
 
     /// The next deadline for [`ClassicGroup::tick`].
     pub(crate) fn next_wake(&self) -> Option<Mono> {
-        let round = match self.phase {
+        let join_deadline = match self.phase {
             Phase::Preparing { until, .. } => Some(until),
             _ => None,
         };
         let members = self.members.values().filter_map(|member| member.session_deadline);
         members
             .chain(self.pending_members.values().copied())
-            .chain(round)
+            .chain(join_deadline)
             .chain(self.sync_until)
             .chain(self.retry_store_empty_at)
             .min()

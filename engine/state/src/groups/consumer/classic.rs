@@ -3,11 +3,11 @@
 //! heartbeat response makes them rejoin when they have partitions to revoke or acquire. When only classic
 //! members remain, the group is downgraded to a classic group.
 
+use super::ConsumerGroup;
 use super::durable::{CONSUMER, with_topic_ids, with_topic_names};
 use super::embedded::EmbeddedAssignment;
 use super::member::{Member, PendingRequest, embedded_subscription};
 use super::subscription::TopicSubscription;
-use super::ConsumerGroup;
 use crate::groups::classic_group::{Context, inconsistent, rebalancing, unknown_member, uuid};
 use crate::groups::coordinator::Effect;
 use crate::groups::member::{CallId, millis, owned};
@@ -22,7 +22,7 @@ impl ConsumerGroup {
         context: &mut Context<'_>,
         call: CallId,
         request: JoinGroup,
-        chance: u128,
+        random_bits: u128,
     ) -> Result<()> {
         let subscription =
             embedded_subscription(&request.protocols).filter(|_| request.protocol_type == CONSUMER);
@@ -40,7 +40,8 @@ impl ConsumerGroup {
             request.instance.as_ref().and_then(|instance| self.static_members.get(&**instance)).cloned();
         let id: Box<str> = match request.member.as_str() {
             "" => {
-                format!("{}-{}", request.instance.as_ref().unwrap_or(&request.client_id), uuid(chance)).into()
+                format!("{}-{}", request.instance.as_ref().unwrap_or(&request.client_id), uuid(random_bits))
+                    .into()
             }
             id => id.into(),
         };

@@ -45,8 +45,8 @@ impl ConsumerGroup {
             };
             let assignment =
                 EmbeddedAssignment::write(&with_topic_names(target.iter(), context.topics), &beyond);
-            let subscription = member.classic.clone().unwrap_or_else(|| protocols(member, &common));
-            member.stored(id, assignment, subscription)
+            let protocols = member.classic.clone().unwrap_or_else(|| protocols(member, &common));
+            member.stored(id, assignment, protocols)
         };
         Generation {
             number: next.epoch,
@@ -175,8 +175,8 @@ pub(super) fn with_topic_names<'a>(
 }
 
 /// Resolves topic names to ids, omitting partitions that do not exist.
-pub(super) fn with_topic_ids(with_topic_names: &NamedPartitions, topics: &MetadataView) -> PartitionSet {
-    let known = with_topic_names.iter().filter_map(|(name, numbers)| Some((topics.topic(name)?, numbers)));
+pub(super) fn with_topic_ids(named: &NamedPartitions, topics: &MetadataView) -> PartitionSet {
+    let known = named.iter().filter_map(|(name, numbers)| Some((topics.topic(name)?, numbers)));
     let each = known.flat_map(|(topic, numbers)| numbers.iter().map(move |number| (topic, *number)));
     each.filter(|(topic, number)| topic.partition(*number).is_some())
         .map(|(topic, number)| (topic.id, number))

@@ -34,9 +34,10 @@ impl Coordinator {
         let named = |result: Result<()>| result.map_err(|error| in_group(group, error));
         match self.groups.get(group).map(|entry| &entry.group) {
             None => Ok(topics.map(|_| Ok(())).collect()),
-            Some(GroupKind::Consumer(entry_group)) => {
-                Ok(topics.map(|topic| entry_group.check_delete_offsets(topic, &self.topics)).map(named).collect())
-            }
+            Some(GroupKind::Consumer(entry_group)) => Ok(topics
+                .map(|topic| entry_group.check_delete_offsets(topic, &self.topics))
+                .map(named)
+                .collect()),
             Some(GroupKind::Classic(entry_group)) => {
                 if !entry_group.is_empty() && entry_group.protocol_type() != "consumer" {
                     self.check_delete(group)?;

@@ -73,10 +73,10 @@ impl Group {
     fn stripes_of(&self, id: &str, topics: &MetadataView) -> Vec<Stripe> {
         // For each of the member's topics: the number of subscribers, and how many of them sort before the
         // member.
-        let (own, mut readers) = (&self.members[id].topics, BTreeMap::<&str, (usize, usize)>::new());
+        let (own, mut subscribers) = (&self.members[id].topics, BTreeMap::<&str, (usize, usize)>::new());
         for (known, member) in &self.members {
             for name in member.topics.intersection(own) {
-                let (all, before) = readers.entry(name).or_default();
+                let (all, before) = subscribers.entry(name).or_default();
                 (*all, *before) = (*all + 1, *before + usize::from(**known < *id));
             }
         }
@@ -86,7 +86,7 @@ impl Group {
             let step = all.div_ceil(SHARE_MEMBERS_PER_PARTITION).min(partitions);
             Some(Stripe { topic: topic.id, partitions, first: before % step, step })
         };
-        readers.into_iter().filter_map(stripe).collect()
+        subscribers.into_iter().filter_map(stripe).collect()
     }
 
     fn note_change(&mut self) {
@@ -120,7 +120,7 @@ impl ShareHeartbeat {
     /// # Errors
     /// [`Code::InvalidRequest`].
     pub fn is_join(&self) -> Result<bool> {
-        let wrong = match self.epoch {
+        let message = match self.epoch {
             _ if self.group.is_empty() => "the group id is empty; set a group id",
             _ if self.member.is_empty() => "the member id is empty; the client must generate one",
             JOIN_EPOCH if self.topics.as_ref().is_none_or(Vec::is_empty) => {
@@ -129,7 +129,7 @@ impl ShareHeartbeat {
             epoch if epoch < LEAVE_EPOCH => "the member epoch is less than -1",
             epoch => return Ok(epoch == JOIN_EPOCH),
         };
-        Err(Error::new(Code::InvalidRequest, wrong))
+        Err(Error::new(Code::InvalidRequest, message))
     }
 }
 
@@ -148,8 +148,8 @@ impl ShareMembers {
         self.swept_at = now;
         let mut gone = Vec::new();
         for (name, group) in &self.groups {
-            let silent = group.members.iter().filter(|(_, member)| member.session_deadline <= now);
-            gone.extend(silent.map(|(id, _)| (name.clone(), id.clone())));
+            let expired = group.members.iter().filter(|(_, member)| member.session_deadline <= now);
+            gone.extend(expired.map(|(id, _)| (name.clone(), id.clone())));
         }
         gone.iter().for_each(|(group, id)| self.remove(group, id, |changes| changes.timed_out += 1));
         self.events.extend(self.groups.iter_mut().filter_map(|(name, group)| group.take_event(name)));
@@ -225,9 +225,10 @@ impl ShareMembers {
     }
 
     fn subscribe(&mut self, request: &ShareHeartbeat, names: &[String], bounds: &Settings) -> Result<()> {
-        let words = request.member.len() + request.client_id.len() + request.client_host.len();
-        let bytes =
-            (MEMBER_BYTES + words + names.iter().map(|name| TOPIC_BYTES + name.len()).sum::<usize>()) as u64;
+        let strings = request.member.len() + request.client_id.len() + request.client_host.len();
+        let bytes = (MEMBER_BYTES
+            + strings
+            + names.iter().map(|name| TOPIC_BYTES + name.len()).sum::<usize>()) as u64;
         let before = self.member(request).map(|member| member.bytes);
         let members = self.groups.get(request.group.as_str()).map_or(0, |group| group.members.len());
         let all_bytes = self.bytes - before.unwrap_or(0) + bytes;

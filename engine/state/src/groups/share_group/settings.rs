@@ -117,7 +117,7 @@ impl ShareSetting {
     }
 
     fn check(&self, value: &str) -> Result<()> {
-        let (fits, wanted) = match self.values {
+        let (fits, expected) = match self.values {
             Values::Number { min, max, .. } => {
                 (value.parse().is_ok_and(|number| (min..=max).contains(&number)), format!("{min} to {max}"))
             }
@@ -131,7 +131,7 @@ impl ShareSetting {
         };
         match fits && value.len() <= VALUE_BYTES_MAX {
             true => Ok(()),
-            false => Err(invalid(format!("{} must be {wanted}", self.key))),
+            false => Err(invalid(format!("{} must be {expected}", self.key))),
         }
     }
 }

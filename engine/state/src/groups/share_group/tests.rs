@@ -1,7 +1,7 @@
 //! Tests of share group heartbeats, settings and storage.
 
 use super::*;
-use crate::groups::{GroupEvent, MembershipChanges, ShareMembership, HeartbeatResponse, Settings};
+use crate::groups::{GroupEvent, HeartbeatResponse, MembershipChanges, Settings, ShareMembership};
 use crate::metadata::{Command, CreateTopic, Init, Metadata, MetadataView, ReplicationFactor};
 use crate::shares::Start;
 use flumen_model::Mono;
@@ -26,7 +26,7 @@ fn jobs(partitions: u32) -> MetadataView {
     metadata.view()
 }
 
-fn beat(
+fn heartbeat(
     members: &mut ShareMembers,
     topics: &MetadataView,
     number: usize,
@@ -50,30 +50,31 @@ fn up_to_a_hundred_members_share_all_partitions_and_more_are_striped() {
         [(100, 8, 100..=100), (101, 8, 50..=51), (350, 8, 87..=88), (350, 1, 350..=350)]
     {
         let (mut members, topics) = (ShareMembers::default(), jobs(partitions));
-        (0..2 * count)
-            .for_each(|turn| drop(beat(&mut members, &topics, turn % count, (turn / count) as i32).unwrap()));
+        (0..2 * count).for_each(|turn| {
+            drop(heartbeat(&mut members, &topics, turn % count, (turn / count) as i32).unwrap())
+        });
         let mut readers = vec![0; partitions as usize];
         for member in members.describe("crew").members {
             assert!(!member.assigned[0].1.is_empty());
             member.assigned[0].1.iter().for_each(|number| readers[number.0 as usize] += 1);
         }
         assert!(readers.iter().all(|readers| each.contains(readers)), "{count} members: {readers:?}");
-        assert_eq!(beat(&mut members, &topics, count, 0).is_err(), count == 350, "the group is full");
+        assert_eq!(heartbeat(&mut members, &topics, count, 0).is_err(), count == 350, "the group is full");
     }
 }
 
 #[test]
 fn an_assignment_is_resent_until_confirmed_and_a_silent_member_expires() {
     let (members, topics) = (&mut ShareMembers::default(), &jobs(2));
-    let first = beat(members, &MetadataView::default(), 1, 0).unwrap();
+    let first = heartbeat(members, &MetadataView::default(), 1, 0).unwrap();
     assert_eq!(first.assigned, Some(Vec::new()));
-    let lost = beat(members, topics, 1, first.epoch).unwrap();
+    let lost = heartbeat(members, topics, 1, first.epoch).unwrap();
     assert_eq!(lost.assigned.as_ref().unwrap()[0].1.len(), 2);
-    assert_eq!(beat(members, topics, 1, first.epoch).unwrap(), lost);
-    assert_eq!(beat(members, topics, 1, lost.epoch).unwrap().assigned, None);
-    assert_eq!(beat(members, topics, 1, lost.epoch + 1).unwrap_err().code, Code::FencedMemberEpoch);
+    assert_eq!(heartbeat(members, topics, 1, first.epoch).unwrap(), lost);
+    assert_eq!(heartbeat(members, topics, 1, lost.epoch).unwrap().assigned, None);
+    assert_eq!(heartbeat(members, topics, 1, lost.epoch + 1).unwrap_err().code, Code::FencedMemberEpoch);
     members.sweep(Mono(45_000_000_000));
-    assert_eq!(beat(members, topics, 1, lost.epoch).unwrap_err().code, Code::UnknownMember);
+    assert_eq!(heartbeat(members, topics, 1, lost.epoch).unwrap_err().code, Code::UnknownMember);
 }
 
 #[test]
@@ -83,16 +84,22 @@ fn membership_changes_are_reported_once_per_sweep_and_when_the_group_is_empty() 
         let group = "crew".into();
         [GroupEvent::ShareMembershipChanged(ShareMembership { group, epoch, members, changes })]
     };
-    (0..50).for_each(|number| drop(beat(members, topics, number, 0).unwrap()));
-    beat(members, topics, 0, -1).unwrap();
+    (0..50).for_each(|number| drop(heartbeat(members, topics, number, 0).unwrap()));
+    heartbeat(members, topics, 0, -1).unwrap();
     assert_eq!(members.take_events(), []);
     members.sweep(Mono(1_000_000_000));
-    assert_eq!(members.take_events(), event(51, 49, MembershipChanges { joined: 50, left: 1, ..Default::default() }));
-    beat(members, topics, 1, 1).unwrap();
+    assert_eq!(
+        members.take_events(),
+        event(51, 49, MembershipChanges { joined: 50, left: 1, ..Default::default() })
+    );
+    heartbeat(members, topics, 1, 1).unwrap();
     members.sweep(Mono(2_000_000_000));
     assert_eq!(members.take_events(), []);
     members.sweep(Mono(45_000_000_000));
-    assert_eq!(members.take_events(), event(100, 0, MembershipChanges { timed_out: 49, ..Default::default() }));
+    assert_eq!(
+        members.take_events(),
+        event(100, 0, MembershipChanges { timed_out: 49, ..Default::default() })
+    );
 }
 
 fn starting(value: &str) -> Result<ShareGroup> {

@@ -1,11 +1,11 @@
 //! Tests of consumer-protocol groups (KIP-848): the response to each heartbeat, rule by rule, and a
 //! randomized simulation.
 
-mod admins;
+mod admin;
 mod events;
+mod fixture;
 mod groups;
 mod migration;
 mod patterns;
-mod rig;
-mod ring;
-mod statics;
+mod randomized;
+mod static_members;

@@ -37,7 +37,9 @@ fn each_change_of_a_stable_group_is_reported_with_its_reason() {
         (|node, ids| _ = node.leave(&ids[1], None), MemberLeft),
         (|node, ids| _ = node.join(consumer(&ids[0])), LeaderRejoined),
         (
-            |node, ids| _ = node.join(JoinGroup { protocols: protocols(&["range", "x"]), ..consumer(&ids[1]) }),
+            |node, ids| {
+                _ = node.join(JoinGroup { protocols: protocols(&["range", "x"]), ..consumer(&ids[1]) })
+            },
             MetadataChanged,
         ),
         (

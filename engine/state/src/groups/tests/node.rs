@@ -17,7 +17,7 @@ pub(super) const FIRST_MS: u64 = 3_000;
 pub(super) struct Write {
     group: SubscriptionName,
     generation: Generation,
-    why: StoreReason,
+    reason: StoreReason,
 }
 
 /// The essentials of an event.
@@ -123,9 +123,9 @@ impl Node {
 
     pub(super) fn join(&mut self, request: JoinGroup) -> CallId {
         let call = self.call();
-        let chance = 0x1234_5678 * u128::from(call.0);
+        let random_bits = 0x1234_5678 * u128::from(call.0);
         let stored = self.offsets.subscription(&request.group).and_then(Subscription::generation);
-        self.coordinator.join(self.now, call, request, chance, stored);
+        self.coordinator.join(self.now, call, request, random_bits, stored);
         self.work();
         call
     }
@@ -138,12 +138,12 @@ impl Node {
     }
 
     /// Replaces the topic metadata.
-    pub(super) fn know(&mut self, topics: MetadataView) {
+    pub(super) fn set_metadata(&mut self, topics: MetadataView) {
         self.coordinator.set_metadata(topics.clone());
         self.topics = topics;
     }
 
-    pub(super) fn beat(&mut self, request: ConsumerHeartbeat) -> CallId {
+    pub(super) fn consumer_heartbeat(&mut self, request: ConsumerHeartbeat) -> CallId {
         let call = self.call();
         let stored = self.offsets.subscription(&request.group).and_then(Subscription::generation);
         self.coordinator.consumer_heartbeat(self.now, call, request, u128::from(call.0), stored);
@@ -173,8 +173,8 @@ impl Node {
                     Effect::HeartbeatResponse(call, response) => {
                         self.response.insert(call, response).map(|_| ())
                     }
-                    Effect::Store { group, generation, reason: why } => {
-                        self.writes.push(Write { group, generation, why });
+                    Effect::Store { group, generation, reason } => {
+                        self.writes.push(Write { group, generation, reason });
                         None
                     }
                 };
@@ -200,13 +200,13 @@ impl Node {
 
     /// The oldest commit becomes durable, or fails.
     pub(super) fn write_one(&mut self, result: Result<()>) {
-        let Write { group, generation, why } = self.writes.remove(0);
+        let Write { group, generation, reason } = self.writes.remove(0);
         if result.is_ok() {
             let bounds = Bounds { subscriptions_max: 10, state_bytes_max: 1 << 20 };
             let set = SetGeneration { group: group.clone(), bounds, generation };
             self.apply(&Command::SetGeneration(set));
         }
-        self.coordinator.stored(self.now, &group, why, result);
+        self.coordinator.stored(self.now, &group, reason, result);
         self.work();
     }
 

@@ -10,22 +10,22 @@ use std::sync::Arc;
 
 impl Metadata {
     pub(super) fn init(&mut self, init: &Init) -> Result<Outcome> {
-        if let Some(born) = self.tables.identity {
+        if let Some(identity) = self.tables.identity {
             let is_known = |&Member { id, directory, shards, .. }: &Member| {
                 let known = self.tables.node(id);
                 known.is_some_and(|known| (known.directory, known.shards) == (directory, shards))
             };
-            let same = born.cluster == init.cluster && init.members.iter().all(is_known);
-            return if same { Ok(Outcome::Unchanged) } else { Err(self.already_initialized(&born)) };
+            let same = identity.cluster == init.cluster && init.members.iter().all(is_known);
+            return if same { Ok(Outcome::Unchanged) } else { Err(self.already_initialized(&identity)) };
         }
         let members = init.members.iter().map(|member| (member.id, member.directory, member.shards));
-        let sound = (1..=NODES_MAX).contains(&members.len())
+        let is_valid = (1..=NODES_MAX).contains(&members.len())
             && are_members(members, false)
             && (init.standalone_member().is_some() || init.is_cluster())
             && init.next_raft_group >= RaftGroupId::FIRST_DATA
             && init.next_producer.0 >= 0
             && init.next_replica >= FIRST_DATA_REPLICA;
-        if !sound {
+        if !is_valid {
             return Err(invalid(
                 "initialization needs nodes numbered from 1, each with at least one shard and its own \
                  data directory, and counters above the reserved ids",
@@ -123,14 +123,14 @@ impl Metadata {
         Outcome::Node
     }
 
-    fn already_initialized(&self, born: &ClusterIdentity) -> Error {
+    fn already_initialized(&self, identity: &ClusterIdentity) -> Error {
         let nodes = self.tables.nodes.iter();
         let nodes =
             nodes.map(|node| format!("{} with {} shards in {}", node.id, node.shards, node.directory));
         let nodes = nodes.take(3).collect::<Vec<_>>().join(", ");
         let message = format!(
             "the metadata is already initialized as cluster {} with node {nodes}, and that cannot change",
-            born.cluster
+            identity.cluster
         );
         Error::new(Code::InvalidRequest, message)
     }

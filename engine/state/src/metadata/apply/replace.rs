@@ -52,7 +52,9 @@ impl Metadata {
             return Ok(Outcome::Unchanged);
         };
         if partition.replicas.len() == 1 {
-            return Err(invalid(format!("{name}/{number} has no other replica to recover from; see `flumen repair`")));
+            return Err(invalid(format!(
+                "{name}/{number} has no other replica to recover from; see `flumen repair`"
+            )));
         }
         if let Some(other) = view.nodes().iter().find(|node| node.is_rebuilding && node.id != replica.node) {
             let message = format!(

@@ -32,21 +32,21 @@ pub(super) fn standalone_nodes(head: &Head) -> Vec<Node> {
 impl Restorer {
     pub(super) fn new(head: &Head, nodes: Vec<Node>) -> Checked<Restorer> {
         let members = nodes.iter().map(|node| (node.id, node.directory, node.shards));
-        let announcement = |node: &Node| {
+        let is_announcement_valid = |node: &Node| {
             node.addresses
                 .as_ref()
-                .is_none_or(|told| is_valid_announcement(node.batch_bytes_max, &node.rack, told))
+                .is_none_or(|addresses| is_valid_announcement(node.batch_bytes_max, &node.rack, addresses))
         };
         let has_reassignments = head.features.get() & FEATURE_REASSIGNMENTS != 0;
-        let is_deserted = !nodes.is_empty() && !nodes.iter().any(Node::stays);
+        let are_all_leaving = !nodes.is_empty() && !nodes.iter().any(Node::stays);
         if nodes.len() > NODES_MAX
-            || is_deserted
+            || are_all_leaving
             || !are_members(members, has_reassignments)
-            || !nodes.iter().all(announcement)
+            || !nodes.iter().all(is_announcement_valid)
         {
             return Err("its node list is invalid");
         }
-        let birth =
+        let identity =
             ClusterIdentity { cluster: Uuid::from_bytes(head.cluster), time: UnixMillis(head.created.get()) };
         let state = Metadata {
             applied: head.applied.get(),
@@ -57,7 +57,7 @@ impl Restorer {
         };
         let tables = Tables {
             version: head.version.get(),
-            identity: (!nodes.is_empty()).then_some(birth),
+            identity: (!nodes.is_empty()).then_some(identity),
             features: head.features.get(),
             nodes: Arc::new(nodes),
             ..Tables::default()
@@ -90,19 +90,19 @@ impl Restorer {
         places: &[(NodeId, ShardId)],
         wanted: usize,
     ) -> Checked<()> {
-        let given = raft_group >= RaftGroupId::FIRST_DATA && raft_group.0 < self.state.next_raft_group;
-        if !given || !self.raft_groups.insert(raft_group) {
+        let is_allocated = raft_group >= RaftGroupId::FIRST_DATA && raft_group.0 < self.state.next_raft_group;
+        if !is_allocated || !self.raft_groups.insert(raft_group) {
             return Err("a Raft group id is duplicated or was never allocated");
         }
-        let is_there = |&(node, shard): &_| {
+        let exists = |&(node, shard): &_| {
             self.tables.node(node).is_some_and(|node: &Node| ShardId(node.shards) > shard)
         };
-        let is_alone = |at: usize| places[..at].iter().all(|(node, _)| *node != places[at].0);
-        let right = (1..=REPLICAS_MAX).contains(&wanted)
-            && places.iter().all(is_there)
-            && (0..wanted).all(is_alone)
+        let is_on_own_node = |at: usize| places[..at].iter().all(|(node, _)| *node != places[at].0);
+        let is_valid = (1..=REPLICAS_MAX).contains(&wanted)
+            && places.iter().all(exists)
+            && (0..wanted).all(is_on_own_node)
             && BTreeSet::from_iter(places).len() == places.len();
-        if right {
+        if is_valid {
             Ok(())
         } else {
             Err("a partition has no replicas, two on one node, or one on a shard that does not exist")
@@ -111,11 +111,12 @@ impl Restorer {
 
     pub(super) fn topic(&mut self, topic: Topic) -> Checked<()> {
         for partition in &topic.partitions {
-            let given = |id: ReplicaId| (FIRST_DATA_REPLICA.0..self.state.next_replica).contains(&id.0);
-            let born = (1..=REPLICAS_MAX).contains(&partition.initial_replicas.count.into());
+            let is_allocated =
+                |id: ReplicaId| (FIRST_DATA_REPLICA.0..self.state.next_replica).contains(&id.0);
+            let is_count_valid = (1..=REPLICAS_MAX).contains(&partition.initial_replicas.count.into());
             let mut ids =
                 partition.stored().map(|replica| replica.id).chain(partition.initial_replicas.ids());
-            if !born || !ids.all(given) {
+            if !is_count_valid || !ids.all(is_allocated) {
                 return Err("a partition has a replica id that was never allocated");
             }
             let places: Vec<_> = partition.stored().map(Replica::place).collect();
@@ -151,7 +152,7 @@ impl Restorer {
 
     pub(super) fn finish(self) -> Checked<Metadata> {
         let Restorer { mut state, tables, .. } = self;
-        let sound = match tables.identity {
+        let is_valid = match tables.identity {
             Some(_) => {
                 state.next_raft_group >= RaftGroupId::FIRST_DATA.0
                     && state.next_producer >= 0
@@ -162,7 +163,7 @@ impl Restorer {
                     == (0, 0, 0, 0)
             }
         };
-        if !sound {
+        if !is_valid {
             return Err("its counters are invalid");
         }
         state.tables = Arc::new(tables);

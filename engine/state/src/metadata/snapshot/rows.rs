@@ -143,10 +143,10 @@ fn read_partition(
         })
     };
     let replicas: Replicas = (0..row.replicas.get()).map(|_| replica(reader)).collect::<Result<_>>()?;
-    let alone = replicas.first().map_or(ReplicaId::NONE, |replica| replica.id);
-    let born = match lowest {
+    let only = replicas.first().map_or(ReplicaId::NONE, |replica| replica.id);
+    let initial_replicas = match lowest {
         Some(lowest) => InitialReplicas { lowest, count: shard_or_first },
-        None => InitialReplicas { lowest: alone, count: 1 },
+        None => InitialReplicas { lowest: only, count: 1 },
     };
     let (is_single, reassignment, retired) = match version {
         1 | 2 => (replication.is_single(), None, Vec::new()),
@@ -156,7 +156,7 @@ fn read_partition(
         number: PartitionNumber(number),
         raft_group: RaftGroupId(row.raft_group.get()),
         replicas,
-        initial_replicas: born,
+        initial_replicas,
         leader_epoch_base: row.leader_epoch_base.get(),
         is_single,
         reassignment,

@@ -14,7 +14,7 @@ fn id() -> TopicId {
 
 /// Every command with its golden bytes.
 fn golden() -> Vec<(Command, &'static str)> {
-    [alone(), clustered()].concat()
+    [standalone(), clustered()].concat()
 }
 
 /// The commands that only a cluster writes.
@@ -59,7 +59,7 @@ fn clustered() -> Vec<(Command, &'static str)> {
 }
 
 /// The commands that a standalone node writes: version 1, which every release can read.
-fn alone() -> Vec<(Command, &'static str)> {
+fn standalone() -> Vec<(Command, &'static str)> {
     let create = CreateTopic {
         name: name("ab"),
         id_bits: 0x0102,
@@ -98,7 +98,7 @@ fn alone() -> Vec<(Command, &'static str)> {
 
 #[test]
 fn every_command_has_its_golden_encoding_and_round_trips() {
-    assert!(alone().iter().all(|(_, bytes)| bytes[5..].starts_with("0100")), "older releases read them");
+    assert!(standalone().iter().all(|(_, bytes)| bytes[5..].starts_with("0100")), "older releases read them");
     for (command, bytes) in golden() {
         assert_eq!(hex(&command.encode()), bytes.replace(' ', ""), "{command:?}");
         assert_eq!(Command::decode(&command.encode()), Ok(command));
@@ -132,20 +132,20 @@ fn an_illegal_topic_name_is_refused() {
     let mut bytes = golden()[1].0.encode().to_vec();
     let at = bytes.windows(2).position(|two| two == b"ab").expect("the name");
     bytes[at] = b'/';
-    let mut raft_group = Group::born(1);
-    assert_eq!(raft_group.machine.apply(2, &bytes).expect_err("a slash").code, Code::InvalidName);
-    assert_eq!(raft_group.machine.applied(), 2, "a refused command is applied all the same");
+    let mut fixture = Fixture::standalone(1);
+    assert_eq!(fixture.machine.apply(2, &bytes).expect_err("a slash").code, Code::InvalidName);
+    assert_eq!(fixture.machine.applied(), 2, "a refused command is applied all the same");
 }
 
 /// A state with a topic, a grown topic and a tombstone.
 fn state() -> Metadata {
-    let mut raft_group = Group::born(2);
+    let mut fixture = Fixture::standalone(2);
     let command = CreateTopic { settings: settings(&[("retention.ms", "5")]), ..create("b", 1) };
-    raft_group.run(Command::CreateTopic(command));
-    let gone = raft_group.create("a", 1);
-    raft_group.run(Command::DeleteTopic { topic: gone.id });
-    raft_group.run(Command::AllocateProducers { count: 3 });
-    raft_group.machine
+    fixture.run(Command::CreateTopic(command));
+    let gone = fixture.create("a", 1);
+    fixture.run(Command::DeleteTopic { topic: gone.id });
+    fixture.run(Command::AllocateProducers { count: 3 });
+    fixture.machine
 }
 
 #[test]
@@ -163,18 +163,18 @@ fn a_snapshot_of_version_1_has_these_bytes() {
 /// Two nodes, one of them announced, draining and offline; a topic on both; and one replica that is not
 /// purged.
 fn state_of_two() -> Metadata {
-    let mut raft_group = Group { machine: Metadata::new(), index: 0 };
-    raft_group.run(Command::Init(Init::cluster(DIRECTORY, vec![member(1, 1), member(2, 2)], UnixMillis(5))));
-    let mut said = announcement(2);
-    said.addresses.kafka = vec![address("c", 3)];
-    raft_group.run(Command::Announce(said));
-    raft_group.run(Command::SetNodeState { node: NodeId(2), state: NodeState::Draining });
-    raft_group.run(Command::SetOffline { node: NodeId(2), offline: true });
-    raft_group.create_replicated("b", 1, 2).expect("two nodes give two replicas");
-    let gone = raft_group.create("a", 1);
-    raft_group.run(Command::DeleteTopic { topic: gone.id });
-    raft_group.run(Command::PurgeDone { topic: gone.id, node: NodeId(1), shard: ShardId(0) });
-    raft_group.machine
+    let mut fixture = Fixture { machine: Metadata::new(), index: 0 };
+    fixture.run(Command::Init(Init::cluster(DIRECTORY, vec![member(1, 1), member(2, 2)], UnixMillis(5))));
+    let mut announced = announcement(2);
+    announced.addresses.kafka = vec![address("c", 3)];
+    fixture.run(Command::Announce(announced));
+    fixture.run(Command::SetNodeState { node: NodeId(2), state: NodeState::Draining });
+    fixture.run(Command::SetOffline { node: NodeId(2), offline: true });
+    fixture.create_replicated("b", 1, 2).expect("two nodes give two replicas");
+    let gone = fixture.create("a", 1);
+    fixture.run(Command::DeleteTopic { topic: gone.id });
+    fixture.run(Command::PurgeDone { topic: gone.id, node: NodeId(1), shard: ShardId(0) });
+    fixture.machine
 }
 
 #[test]
@@ -194,7 +194,7 @@ fn a_snapshot_of_version_2_has_these_bytes() {
 
 #[test]
 fn a_snapshot_round_trips() {
-    for state in [Metadata::new(), Group::born(3).machine, state(), state_of_two()] {
+    for state in [Metadata::new(), Fixture::standalone(3).machine, state(), state_of_two()] {
         let restored = Metadata::restore(&state.snapshot()).expect("its own bytes");
         assert_eq!(restored.snapshot(), state.snapshot());
         assert_eq!(restored.loads, state.loads);
@@ -247,13 +247,13 @@ proptest! {
     #[test]
     fn random_bytes_never_panic(mut bytes in prop::collection::vec(any::<u8>(), 0..300), kind in 0..15_u8, version in 1..3_u8) {
         let _ = Metadata::restore(&bytes);
-        let _ = Group::born(1).machine.apply(2, &bytes);
+        let _ = Fixture::standalone(1).machine.apply(2, &bytes);
         if bytes.len() >= 4 {
             bytes[..4].copy_from_slice(&[version, 0, version, 0]);
             let _ = Metadata::restore(&bytes);
             bytes[0] = kind;
             let _ = Metadata::new().apply(2, &bytes);
-            let _ = Group::born(1).machine.apply(2, &bytes);
+            let _ = Fixture::standalone(1).machine.apply(2, &bytes);
         }
     }
 
@@ -275,6 +275,6 @@ proptest! {
         if let Ok(command) = Command::decode(&bytes) {
             prop_assert_eq!(&command.encode()[..], &bytes[..]);
         }
-        let _ = Group::born(2).machine.apply(2, &bytes);
+        let _ = Fixture::standalone(2).machine.apply(2, &bytes);
     }
 }

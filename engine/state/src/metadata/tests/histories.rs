@@ -20,7 +20,7 @@ enum Step {
     Finalize { features: u64 },
     Announce { node: u32, port: u16 },
     Drain { node: u32, is_over: bool },
-    Away { node: u32, offline: bool },
+    Offline { node: u32, offline: bool },
     Replace { node: u32, directory: u8, shards: u16 },
     Restart,
 }
@@ -37,7 +37,7 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(tombstone, node, shard)| Step::Purge { tombstone, node, shard }),
         1 => (node.clone(), 0..3_u16).prop_map(|(node, port)| Step::Announce { node, port }),
         1 => (node.clone(), any::<bool>()).prop_map(|(node, is_over)| Step::Drain { node, is_over }),
-        1 => (node.clone(), any::<bool>()).prop_map(|(node, offline)| Step::Away { node, offline }),
+        1 => (node.clone(), any::<bool>()).prop_map(|(node, offline)| Step::Offline { node, offline }),
         2 => (node, 0..9_u8, SHARDS..SHARDS + 2)
             .prop_map(|(node, directory, shards)| Step::Replace { node, directory, shards }),
         1 => (0..9_u32).prop_map(|count| Step::Allocate { count }),
@@ -74,15 +74,15 @@ fn command(state: &Metadata, step: &Step) -> Option<Command> {
             Command::PurgeDone { topic: dead(tombstone), node: NodeId(node), shard: ShardId(shard) }
         }
         Step::Announce { node, port } => {
-            let mut said = announcement(node);
-            said.addresses.native.port = port;
-            Command::Announce(said)
+            let mut announced = announcement(node);
+            announced.addresses.native.port = port;
+            Command::Announce(announced)
         }
         Step::Drain { node, is_over } => {
             let state = if is_over { NodeState::Active } else { NodeState::Draining };
             Command::SetNodeState { node: NodeId(node), state }
         }
-        Step::Away { node, offline } => Command::SetOffline { node: NodeId(node), offline },
+        Step::Offline { node, offline } => Command::SetOffline { node: NodeId(node), offline },
         Step::Replace { node, directory, shards } => {
             let directory = Uuid::from_u128(directory.into());
             Command::ReplaceNode(Member { directory, shards, ..member(node, 1) })
@@ -131,8 +131,8 @@ proptest! {
         nodes in 0..=NODES_MAX,
         steps in prop::collection::vec(step(), 1..150),
     ) {
-        let born = if nodes == 0 { Group::born(SHARDS) } else { Group::cluster(nodes, SHARDS) };
-        let (mut replica, mut restarted) = (born.machine.clone(), born.machine);
+        let initial = if nodes == 0 { Fixture::standalone(SHARDS) } else { Fixture::cluster(nodes, SHARDS) };
+        let (mut replica, mut restarted) = (initial.machine.clone(), initial.machine);
         for (index, step) in (2..).zip(&steps) {
             let Some(command) = command(&replica, step) else {
                 restarted = Metadata::restore(&restarted.snapshot()).expect("its own bytes");

@@ -5,7 +5,7 @@ mod offsets;
 mod tools;
 mod topics;
 
-use crate::brokers::fixture::{FAILOVER_MOST, on_three, topic};
+use crate::brokers::fixture::{FAILOVER_MAX, on_three, topic};
 use crate::common::batch;
 use crate::common::kafka::{name, produce_of, text};
 use flumen_io::IoBackend;
@@ -22,8 +22,8 @@ fn a_topic_gets_the_requested_replicas_and_metadata_lists_them() {
         for (wanted, given) in [(1, 1), (2, 2), (3, 3), (-1, 3)] {
             let named = format!("of_{wanted}");
             assert_eq!(three.create(controller, topic(&named, 2, wanted, &[])).await, (0, String::new()));
-            let told = three.client(controller).await.topic(&named).await;
-            for part in &told.topics[0].partitions {
+            let view = three.client(controller).await.topic(&named).await;
+            for part in &view.topics[0].partitions {
                 assert_eq!((part.replica_nodes.len(), part.isr_nodes.len()), (given, given), "{wanted}");
             }
         }
@@ -37,14 +37,14 @@ fn topics_are_created_grown_and_deleted_at_any_broker_which_sees_the_change_imme
         for id in 1..=3 {
             let (client, named) = (three.client(id).await, format!("at_{id}"));
             assert_eq!(three.create(id, topic(&named, 2, -1, &[])).await, (0, String::new()));
-            let is_led = async || three.told(id, &[&named]).await.unwrap().is_led();
+            let is_led = async || three.metadata(id, &[&named]).await.unwrap().is_led();
             assert!(is_led().await && client.partitions(&named).await == 2);
 
             let grown = create_partitions_request::CreatePartitionsTopic::default().with_name(name(&named));
             let grown = grown.with_count(5).with_assignments(None);
             let request = CreatePartitionsRequest::default().with_topics(vec![grown]);
-            let answer: CreatePartitionsResponse = client.ask(Api::CreatePartitions, &request).await;
-            assert_eq!(answer.results[0].error_code, 0);
+            let response: CreatePartitionsResponse = client.call(Api::CreatePartitions, &request).await;
+            assert_eq!(response.results[0].error_code, 0);
             assert!(is_led().await && client.partitions(&named).await == 5);
 
             assert!(client.partitions(&format!("used_at_{id}")).await == 6, "auto-created");
@@ -52,9 +52,9 @@ fn topics_are_created_grown_and_deleted_at_any_broker_which_sees_the_change_imme
             // A broker that does not know the topic yet can still delete it.
             let deleted = delete_topics_request::DeleteTopicState::default().with_name(Some(name(&named)));
             let request = DeleteTopicsRequest::default().with_topics(vec![deleted]);
-            let answer: DeleteTopicsResponse =
-                three.client(1 + id % 3).await.ask(Api::DeleteTopics, &request).await;
-            assert_eq!(answer.responses[0].error_code, 0);
+            let response: DeleteTopicsResponse =
+                three.client(1 + id % 3).await.call(Api::DeleteTopics, &request).await;
+            assert_eq!(response.responses[0].error_code, 0);
         }
     });
 }
@@ -72,27 +72,27 @@ fn a_broker_describes_its_own_settings_and_log_dirs() {
                     .with_resource_name(text(&other.to_string()))
                     .with_configuration_keys(None);
                 let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-                let answer: DescribeConfigsResponse = client.ask(Api::DescribeConfigs, &request).await;
-                let answer = &answer.results[0];
-                assert_eq!(answer.error_code, if other == id { 0 } else { codes::INVALID_REQUEST });
+                let response: DescribeConfigsResponse = client.call(Api::DescribeConfigs, &request).await;
+                let response = &response.results[0];
+                assert_eq!(response.error_code, if other == id { 0 } else { codes::INVALID_REQUEST });
                 let value = |key: &str| {
-                    let config = answer.configs.iter().find(|config| config.name.as_str() == key);
+                    let config = response.configs.iter().find(|config| config.name.as_str() == key);
                     config.and_then(|config| config.value.clone()).map(|value| value.to_string())
                 };
                 let expected = (other == id).then(|| (id.to_string(), "3".to_owned()));
                 assert_eq!(value("broker.id").zip(value("default.replication.factor")), expected);
             }
             let request = DescribeLogDirsRequest::default().with_topics(None);
-            let disk: DescribeLogDirsResponse = client.ask(Api::DescribeLogDirs, &request).await;
+            let disk: DescribeLogDirsResponse = client.call(Api::DescribeLogDirs, &request).await;
             let parts = disk.results[0].topics.iter().flat_map(|topic| &topic.partitions);
             shown.extend(parts.map(|part| (part.partition_index, id)));
         }
         shown.sort_unstable();
-        let led = three.told(1, &["single"]).await.unwrap().leaders();
+        let led = three.metadata(1, &["single"]).await.unwrap().leaders();
         for id in 1..=3 {
             // A broker without a replica knows the location of the only one, but reports no epoch: clients
             // would trust a wrong one.
-            for (error, leader, epoch) in three.told(id, &["single"]).await.unwrap().partitions {
+            for (error, leader, epoch) in three.metadata(id, &["single"]).await.unwrap().partitions {
                 assert_eq!((error, epoch > 0, epoch == -1), (0, leader == id, leader != id), "broker {id}");
             }
         }
@@ -108,13 +108,13 @@ fn an_append_is_rejected_while_the_isr_is_below_min_insync_replicas() {
         let client = three.client(leader).await;
         let append = async |acks| {
             let request = produce_of("safe", 0, acks, batch(&["v"]));
-            let answer: ProduceResponse = client.ask_in(Api::Produce, 12, &request).await;
-            answer.responses[0].partition_responses[0].error_code
+            let response: ProduceResponse = client.call_version(Api::Produce, 12, &request).await;
+            response.responses[0].partition_responses[0].error_code
         };
         assert_eq!(append(-1).await, 0);
         let follower = 1 + leader % 3;
         three.kill(follower);
-        three.backend.sleep(FAILOVER_MOST).await;
+        three.backend.sleep(FAILOVER_MAX).await;
         assert_eq!((append(-1).await, append(1).await), (NOT_ENOUGH_REPLICAS, 0));
         three.start(follower);
         three.wait("the follower is back in the ISR", async || (append(-1).await == 0).then_some(())).await;

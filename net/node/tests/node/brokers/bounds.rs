@@ -34,7 +34,7 @@ async fn time_to_append(three: &Three, node: i32, batches: usize) -> Duration {
     if batches == 0 {
         assert_eq!(append(&client, "orders", batch(&["v"])).await, 0);
     } else {
-        let response: ProduceResponse = client.ask_in(Api::Produce, 12, &large_produce(batches)).await;
+        let response: ProduceResponse = client.call_version(Api::Produce, 12, &large_produce(batches)).await;
         assert!(response.responses[0].partition_responses.iter().all(|part| part.error_code == 0));
     }
     three.backend.now().since(began)
@@ -76,11 +76,11 @@ fn producers_that_go_silent_in_the_middle_of_a_request_hold_up_no_other() {
 fn large_fetch_requests_that_wait_for_records_hold_up_no_producer() {
     on_three(26, |three| async move {
         three.make(topic("orders", 2, 3, &[])).await;
-        let told = three.told(1, &["orders"]).await.unwrap();
+        let view = three.metadata(1, &["orders"]).await.unwrap();
         let mut request = fetch_of([0].into_iter()).with_min_bytes(i32::MAX).with_max_wait_ms(20_000);
         request.unknown_tagged_fields.insert(99, vec![0; 2 << 20].into());
         let header = Header { api: Api::Fetch, version: 12, correlation: 1 };
-        let leader = told.leaders()[0];
+        let leader = view.leaders()[0];
         let _waiting =
             connections_that_sent(&three, leader, &client::request(header, "test", &request)).await;
         assert!(time_to_append(&three, leader, 0).await < AT_ONCE);
@@ -99,13 +99,13 @@ fn a_topic_or_partition_that_a_request_repeats_is_answered_once() {
         let wanted = (0..50).flat_map(|n| [by_name("orders"), by_name("missing"), by_id(n)]);
         let request = MetadataRequest::default().with_topics(Some(wanted.collect()));
         let response: MetadataResponse =
-            client.ask(Api::Metadata, &request.with_allow_auto_topic_creation(false)).await;
+            client.call(Api::Metadata, &request.with_allow_auto_topic_creation(false)).await;
         let errors: Vec<i16> = response.topics.iter().map(|topic| topic.error_code).collect();
         assert_eq!(errors, [0, codes::UNKNOWN_TOPIC_OR_PARTITION]);
 
         let mut request = fetch_of([0; 50].into_iter());
         request.topics.push(request.topics[0].clone());
-        let response: FetchResponse = client.ask_in(Api::Fetch, 12, &request).await;
+        let response: FetchResponse = client.call_version(Api::Fetch, 12, &request).await;
         assert_eq!(response.responses.iter().flat_map(|topic| &topic.partitions).count(), 1);
     });
 }
@@ -122,7 +122,7 @@ fn a_request_gets_a_bounded_number_of_offset_lookups_in_one_partition() {
         let topic = offset_for_leader_epoch_request::OffsetForLeaderTopic::default();
         let topic = topic.with_topic(name("orders")).with_partitions(vec![part; 1000]);
         let request = OffsetForLeaderEpochRequest::default().with_topics(vec![topic]);
-        let response: OffsetForLeaderEpochResponse = client.ask(Api::OffsetForLeaderEpoch, &request).await;
+        let response: OffsetForLeaderEpochResponse = client.call(Api::OffsetForLeaderEpoch, &request).await;
         let ends = &response.topics[0].partitions;
         assert_eq!((ends[0].error_code, ends[999].error_code), (0, codes::INVALID_REQUEST));
     });
@@ -137,7 +137,8 @@ fn fetches_shrink_while_other_clients_leave_their_responses_unread() {
         time_to_append(&three, leader, 20).await;
         let request = fetch_of([0].into_iter());
         let fetched_bytes = async || {
-            let response: FetchResponse = three.client(leader).await.ask_in(Api::Fetch, 12, &request).await;
+            let response: FetchResponse =
+                three.client(leader).await.call_version(Api::Fetch, 12, &request).await;
             response.responses[0].partitions[0].records.as_ref().unwrap().len()
         };
         let header = Header { api: Api::Fetch, version: 12, correlation: 1 };
@@ -158,7 +159,7 @@ fn unknown_topics_fill_a_page_of_described_partitions() {
         };
         let request = DescribeTopicPartitionsRequest::default().with_topics((0..3000).map(unknown).collect());
         let response: DescribeTopicPartitionsResponse =
-            three.client(1).await.ask(Api::DescribeTopicPartitions, &request).await;
+            three.client(1).await.call(Api::DescribeTopicPartitions, &request).await;
         assert!(response.topics.len() < 3000 && response.next_cursor.is_some());
     });
 }

@@ -41,7 +41,7 @@ fn a_client_of_an_isolated_leader_finds_the_new_leader() {
         let wanted = metadata_request::MetadataRequestTopic::default().with_name(Some(name("orders")));
         let request = MetadataRequest::default().with_topics(Some(vec![wanted]));
         retry_from(&three, old, async |client| {
-            let response: MetadataResponse = client.try_ask(Api::Metadata, 12, &request).await?;
+            let response: MetadataResponse = client.try_call(Api::Metadata, 12, &request).await?;
             Some(others(old).contains(&response.topics[0].partitions[0].leader_id.0))
         })
         .await;
@@ -58,7 +58,7 @@ fn a_group_member_of_an_isolated_coordinator_reaches_the_new_coordinator() {
         let request = HeartbeatRequest::default().with_group_id(GroupId(text("billing")));
         let request = request.with_member_id(text("member"));
         retry_from(&three, old, async |client| {
-            let response: HeartbeatResponse = client.try_ask(Api::Heartbeat, 4, &request).await?;
+            let response: HeartbeatResponse = client.try_call(Api::Heartbeat, 4, &request).await?;
             // UNKNOWN_MEMBER_ID, which only a coordinator can know.
             Some(response.error_code == 25)
         })
@@ -73,7 +73,7 @@ fn a_new_producer_at_an_isolated_follower_gets_its_id_elsewhere() {
         three.isolate(follower);
         let request = InitProducerIdRequest::default().with_transactional_id(None);
         retry_from(&three, follower, async |client| {
-            let response: InitProducerIdResponse = client.try_ask(Api::InitProducerId, 4, &request).await?;
+            let response: InitProducerIdResponse = client.try_call(Api::InitProducerId, 4, &request).await?;
             Some(response.error_code == 0)
         })
         .await;
@@ -107,8 +107,8 @@ fn with_one_link_cut_every_node_names_a_leader_for_every_partition() {
             three.backend.sleep(RESUMES_WITHIN).await;
             // A node without a controller sends its clients away instead.
             for id in (1..=3).filter(|id| !(cuts_off_controller && *id == a)) {
-                let told = three.told(id, &["orders"]).await.unwrap();
-                assert!(told.is_led(), "seed {seed}, node {id}: {told:?}");
+                let view = three.metadata(id, &["orders"]).await.unwrap();
+                assert!(view.is_led(), "seed {seed}, node {id}: {view:?}");
             }
         });
     }

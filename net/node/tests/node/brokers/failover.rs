@@ -1,6 +1,6 @@
 //! Tests of leader failover while clients produce and consume.
 
-use crate::brokers::fixture::{FAILOVER_MOST, SECOND, on_three, topic};
+use crate::brokers::fixture::{FAILOVER_MAX, SECOND, on_three, topic};
 use crate::brokers::producer::Producer;
 use crate::brokers::reader::Reader;
 use flumen_io::IoBackend;
@@ -15,9 +15,9 @@ fn writes_go_on_with_the_next_leader_and_every_record_is_read_once_and_in_order(
             let reader = Rc::new(Reader::new("orders"));
             let (writer, at) = (producer.clone(), three.clone());
             let writing = three.backend.spawn(async move { writer.run(&at).await });
-            let (writer, at, eyes) = (producer.clone(), three.clone(), reader.clone());
+            let (writer, at, observer) = (producer.clone(), three.clone(), reader.clone());
             let has_all = move |read| writer.ends.get() && read == writer.acked.get();
-            let reading = three.backend.spawn(async move { eyes.run(&at, has_all).await });
+            let reading = three.backend.spawn(async move { observer.run(&at, has_all).await });
             for _ in 0..3 {
                 three.backend.sleep(SECOND).await;
                 let (_, leader) = producer.last.get();
@@ -25,7 +25,7 @@ fn writes_go_on_with_the_next_leader_and_every_record_is_read_once_and_in_order(
                 let killed = three.backend.now();
                 let is_led = async || (producer.last.get().1 != leader).then(|| producer.last.get().0);
                 let took = three.wait("another leads", is_led).await.since(killed);
-                assert!(took < FAILOVER_MOST, "seed {seed}: the next ack came after {took:?}");
+                assert!(took < FAILOVER_MAX, "seed {seed}: the next ack came after {took:?}");
                 three.start(leader);
                 three.backend.sleep(SECOND).await;
             }

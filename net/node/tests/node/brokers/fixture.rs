@@ -2,7 +2,7 @@
 //! metadata.
 
 use crate::common::kafka::{KafkaClient, listening, name, text};
-use crate::common::{MemHost, Seen, config};
+use crate::common::{MemHost, NodeEvents, config};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_io::mem::{ClusterMachine, Link, MemCluster, MemProcess};
@@ -22,9 +22,9 @@ use std::time::Duration;
 
 pub const SECOND: Duration = Duration::from_secs(1);
 /// A cluster of three has a new leader for everything within this time.
-pub const FAILOVER_MOST: Duration = Duration::from_secs(3);
+pub const FAILOVER_MAX: Duration = Duration::from_secs(3);
 /// The polling interval of [`Three::wait`].
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_EVERY: Duration = Duration::from_millis(20);
 const PEERS: u16 = 9300;
 const NATIVE: u16 = 9644;
 const KAFKA: u16 = 9092;
@@ -33,7 +33,7 @@ const CORES: usize = 2;
 struct Node {
     machine: ClusterMachine,
     process: RefCell<Option<MemProcess>>,
-    seen: RefCell<Arc<Seen>>,
+    seen: RefCell<Arc<NodeEvents>>,
 }
 
 /// The nodes are numbered from 1, as brokers are.
@@ -74,7 +74,9 @@ pub fn on_three_with<F: Future<Output = ()> + 'static>(
         let three = Rc::new(Three { backend, cluster: network, limits, nodes });
         (1..=3).for_each(|id| three.start(id));
         for id in 1..=3 {
-            three.wait("knows all three", async || three.told(id, &[]).await?.is_whole().then_some(())).await;
+            three
+                .wait("knows all three", async || three.metadata(id, &[]).await?.is_whole().then_some(()))
+                .await;
         }
         client(three.clone()).await;
         for node in &three.nodes {
@@ -88,7 +90,7 @@ pub fn on_three_with<F: Future<Output = ()> + 'static>(
 
 /// A node's metadata response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Told {
+pub struct ClusterView {
     /// Each broker with its address.
     pub brokers: Vec<(i32, String)>,
     pub controller: i32,
@@ -96,7 +98,7 @@ pub struct Told {
     pub partitions: Vec<(i16, i32, i32)>,
 }
 
-impl Told {
+impl ClusterView {
     pub fn is_whole(&self) -> bool {
         self.brokers.len() == 3 && self.controller > 0 && self.is_led()
     }
@@ -138,7 +140,7 @@ impl Three {
             limits: self.limits.clone(),
             ..config(CORES as u16)
         };
-        let seen = Arc::new(Seen::default());
+        let seen = Arc::new(NodeEvents::default());
         node.seen.replace(seen.clone());
         let handle = Arc::new(Handle::new(CORES));
         let process = node.machine.start(|machine| mains(machine, CORES, config, seen, handle));
@@ -186,7 +188,7 @@ impl Three {
     }
 
     /// A node's metadata for these topics; `None` if it does not respond.
-    pub async fn told(&self, id: i32, topics: &[&str]) -> Option<Told> {
+    pub async fn metadata(&self, id: i32, topics: &[&str]) -> Option<ClusterView> {
         let client = self.connect(id).await?;
         let wanted = topics
             .iter()
@@ -194,14 +196,14 @@ impl Three {
         let request = MetadataRequest::default()
             .with_topics(Some(wanted.collect()))
             .with_allow_auto_topic_creation(false);
-        let asked = client.try_ask::<MetadataResponse>(Api::Metadata, 13, &request);
-        let told = timeout(&self.backend, SECOND, asked).await.ok()??;
-        let brokers = told.brokers.iter().map(|one| (one.node_id.0, format!("{}:{}", &*one.host, one.port)));
-        let topics = told.topics.iter().filter(|topic| topic.error_code == 0);
+        let asked = client.try_call::<MetadataResponse>(Api::Metadata, 13, &request);
+        let view = timeout(&self.backend, SECOND, asked).await.ok()??;
+        let brokers = view.brokers.iter().map(|one| (one.node_id.0, format!("{}:{}", &*one.host, one.port)));
+        let topics = view.topics.iter().filter(|topic| topic.error_code == 0);
         let partitions = topics.flat_map(|topic| &topic.partitions);
-        Some(Told {
+        Some(ClusterView {
             brokers: brokers.collect(),
-            controller: told.controller_id.0,
+            controller: view.controller_id.0,
             partitions: partitions
                 .map(|part| (part.error_code, part.leader_id.0, part.leader_epoch))
                 .collect(),
@@ -219,14 +221,14 @@ impl Three {
             assert!(
                 waited < 20 * SECOND,
                 "timed out after {waited:?} waiting until: {what}; {}",
-                self.in_words()
+                self.describe()
             );
-            self.backend.sleep(LOOK_EVERY).await;
+            self.backend.sleep(POLL_EVERY).await;
         }
     }
 
     /// The state of the nodes, for failure messages.
-    fn in_words(&self) -> String {
+    fn describe(&self) -> String {
         let nodes = self.nodes.iter().map(|node| {
             let seen = node.seen.borrow();
             format!("{}: serves {:?}, failed {:?}", node.machine.name(), seen.ready.get(), seen.failed.get())
@@ -237,8 +239,8 @@ impl Three {
     /// Creates a topic through a node. Returns Kafka's error code and message.
     pub async fn create(&self, id: i32, topic: CreatableTopic) -> (i16, String) {
         let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(5000);
-        let answer: CreateTopicsResponse = self.client(id).await.ask(Api::CreateTopics, &request).await;
-        let topic = &answer.topics[0];
+        let response: CreateTopicsResponse = self.client(id).await.call(Api::CreateTopics, &request).await;
+        let topic = &response.topics[0];
         (topic.error_code, topic.error_message.as_ref().map(|text| text.to_string()).unwrap_or_default())
     }
 
@@ -248,9 +250,9 @@ impl Three {
         let created = self.create(self.controller().await, topic).await;
         assert_eq!(created, (0, String::new()));
         for id in self.alive() {
-            let told =
-                async || self.told(id, &[&name]).await.filter(|told| told.partitions.len() == partitions);
-            self.wait("all know the topic", async || told().await?.is_led().then_some(())).await;
+            let view =
+                async || self.metadata(id, &[&name]).await.filter(|view| view.partitions.len() == partitions);
+            self.wait("all know the topic", async || view().await?.is_led().then_some(())).await;
         }
     }
 
@@ -258,7 +260,7 @@ impl Three {
         self.wait("there is a controller", async || {
             let client = self.connect(self.alive()[0]).await?;
             let request = DescribeClusterRequest::default().with_endpoint_type(1);
-            let cluster: DescribeClusterResponse = client.try_ask(Api::DescribeCluster, 1, &request).await?;
+            let cluster: DescribeClusterResponse = client.try_call(Api::DescribeCluster, 1, &request).await?;
             Some(cluster.controller_id.0).filter(|id| *id > 0)
         })
         .await
@@ -267,7 +269,7 @@ impl Three {
     /// The error code and the broker that a node returns for the coordinator of a consumer group.
     pub async fn coordinator(&self, id: i32) -> (i16, i32) {
         let request = FindCoordinatorRequest::default().with_coordinator_keys(vec![text("billing")]);
-        let found: FindCoordinatorResponse = self.client(id).await.ask(Api::FindCoordinator, &request).await;
+        let found: FindCoordinatorResponse = self.client(id).await.call(Api::FindCoordinator, &request).await;
         (found.coordinators[0].error_code, found.coordinators[0].node_id.0)
     }
 
@@ -275,7 +277,8 @@ impl Three {
     pub async fn leader(&self, topic: &str) -> i32 {
         self.wait("the partition has a leader", async || {
             for id in self.alive() {
-                let leader = self.told(id, &[topic]).await.and_then(|told| told.leaders().first().copied());
+                let leader =
+                    self.metadata(id, &[topic]).await.and_then(|view| view.leaders().first().copied());
                 if let Some(leader) = leader.filter(|leader| self.alive().contains(leader)) {
                     return Some(leader);
                 }

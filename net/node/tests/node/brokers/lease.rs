@@ -26,7 +26,7 @@ async fn fetch_error(client: &KafkaClient, offset: i64) -> i16 {
     let part = fetch_request::FetchPartition::default().with_fetch_offset(offset);
     let topic = fetch_request::FetchTopic::default().with_topic(name("orders")).with_partitions(vec![part]);
     let response: FetchResponse =
-        client.ask_in(Api::Fetch, 12, &FetchRequest::default().with_topics(vec![topic])).await;
+        client.call_version(Api::Fetch, 12, &FetchRequest::default().with_topics(vec![topic])).await;
     response.responses[0].partitions[0].error_code
 }
 
@@ -56,7 +56,7 @@ fn a_starved_controller_does_not_deny_a_topic_that_its_successor_created() {
         three.backend.sleep(Duration::from_secs(2)).await;
         assert_eq!(three.create(next, topic("new", 1, 1, &[])).await.0, 0);
         let request = DeleteTopicsRequest::default().with_topic_names(vec![name("new")]);
-        let response: DeleteTopicsResponse = stale.ask_in(Api::DeleteTopics, 5, &request).await;
+        let response: DeleteTopicsResponse = stale.call_version(Api::DeleteTopics, 5, &request).await;
         assert_eq!(response.responses[0].error_code, 41, "NOT_CONTROLLER");
     });
 }
@@ -75,9 +75,9 @@ fn a_starved_coordinator_does_not_list_groups_without_those_of_its_successor() {
             .with_group_id(GroupId(text("billing")))
             .with_topics(vec![topic.with_partitions(vec![part])]);
         let next = three.client(others(old)[0]).await;
-        let committed: OffsetCommitResponse = next.ask_in(Api::OffsetCommit, 8, &commit).await;
+        let committed: OffsetCommitResponse = next.call_version(Api::OffsetCommit, 8, &commit).await;
         assert_eq!(committed.topics[0].partitions[0].error_code, 0);
-        let listed: ListGroupsResponse = stale.ask(Api::ListGroups, &ListGroupsRequest::default()).await;
+        let listed: ListGroupsResponse = stale.call(Api::ListGroups, &ListGroupsRequest::default()).await;
         assert_ne!(listed.error_code, 0, "{:?}", listed.groups);
     });
 }

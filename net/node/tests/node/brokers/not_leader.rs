@@ -18,18 +18,21 @@ fn endpoint(id: BrokerId, host: &StrBytes, port: i32) -> (i32, String) {
 fn a_follower_rejects_produce_and_fetch_and_names_the_leader() {
     on_three(3, |three| async move {
         three.make(topic("orders", 1, 3, &[])).await;
-        let told = three.told(1, &["orders"]).await.unwrap();
-        let (_, leader, epoch) = told.partitions[0];
-        let endpoints: Endpoints = vec![told.brokers[leader as usize - 1].clone()];
+        let view = three.metadata(1, &["orders"]).await.unwrap();
+        let (_, leader, epoch) = view.partitions[0];
+        let endpoints: Endpoints = vec![view.brokers[leader as usize - 1].clone()];
         let follower = three.client(1 + leader % 3).await;
 
         let request = produce_of("orders", 0, -1, batch(&["lost"]));
         for version in [9, 12] {
-            let answer: ProduceResponse = follower.ask_in(Api::Produce, version, &request).await;
-            let part = &answer.responses[0].partition_responses[0];
+            let response: ProduceResponse = follower.call_version(Api::Produce, version, &request).await;
+            let part = &response.responses[0].partition_responses[0];
             let named = (part.current_leader.leader_id.0, part.current_leader.leader_epoch);
-            let at: Endpoints =
-                answer.node_endpoints.iter().map(|one| endpoint(one.node_id, &one.host, one.port)).collect();
+            let at: Endpoints = response
+                .node_endpoints
+                .iter()
+                .map(|one| endpoint(one.node_id, &one.host, one.port))
+                .collect();
             assert_eq!(part.error_code, NOT_LEADER_OR_FOLLOWER);
             match version {
                 9 => assert_eq!((named, at), ((-1, -1), vec![]), "this version has no leader hint"),
@@ -43,11 +46,14 @@ fn a_follower_rejects_produce_and_fetch_and_names_the_leader() {
             let topic = fetch_request::FetchTopic::default().with_partitions(vec![part]);
             let topic = if version < 13 { topic.with_topic(name("orders")) } else { topic.with_topic_id(id) };
             let request = FetchRequest::default().with_max_wait_ms(10_000).with_topics(vec![topic]);
-            let answer: FetchResponse = follower.ask_in(Api::Fetch, version, &request).await;
-            let part = &answer.responses[0].partitions[0];
+            let response: FetchResponse = follower.call_version(Api::Fetch, version, &request).await;
+            let part = &response.responses[0].partitions[0];
             let named = (part.current_leader.leader_id.0, part.current_leader.leader_epoch);
-            let at: Endpoints =
-                answer.node_endpoints.iter().map(|one| endpoint(one.node_id, &one.host, one.port)).collect();
+            let at: Endpoints = response
+                .node_endpoints
+                .iter()
+                .map(|one| endpoint(one.node_id, &one.host, one.port))
+                .collect();
             assert_eq!(part.error_code, NOT_LEADER_OR_FOLLOWER);
             assert_eq!(named, if is_named { (leader, epoch) } else { (-1, -1) }, "version {version}");
             assert_eq!(at, if has_endpoints { endpoints.clone() } else { vec![] }, "version {version}");
@@ -67,25 +73,25 @@ fn a_follower_rejects_requests_that_only_the_leader_can_serve() {
             let topic = list_offsets_request::ListOffsetsTopic::default().with_name(name("orders"));
             let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1));
             let request = request.with_topics(vec![topic.with_partitions(vec![part])]);
-            let offsets: ListOffsetsResponse = client.ask(Api::ListOffsets, &request).await;
+            let offsets: ListOffsetsResponse = client.call(Api::ListOffsets, &request).await;
 
             let part = offset_for_leader_epoch_request::OffsetForLeaderPartition::default();
             let part = part.with_current_leader_epoch(-1).with_leader_epoch(1);
             let topic = offset_for_leader_epoch_request::OffsetForLeaderTopic::default();
             let topic = topic.with_topic(name("orders")).with_partitions(vec![part]);
             let request = OffsetForLeaderEpochRequest::default().with_topics(vec![topic]);
-            let ends: OffsetForLeaderEpochResponse = client.ask(Api::OffsetForLeaderEpoch, &request).await;
+            let ends: OffsetForLeaderEpochResponse = client.call(Api::OffsetForLeaderEpoch, &request).await;
 
             let part = delete_records_request::DeleteRecordsPartition::default().with_offset(-1);
             let topic = delete_records_request::DeleteRecordsTopic::default().with_name(name("orders"));
             let topic = topic.with_partitions(vec![part]);
             let request = DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(1000);
-            let deleted: DeleteRecordsResponse = client.ask(Api::DeleteRecords, &request).await;
+            let deleted: DeleteRecordsResponse = client.call(Api::DeleteRecords, &request).await;
 
             let topic = describe_producers_request::TopicRequest::default().with_name(name("orders"));
             let topic = topic.with_partition_indexes(vec![0]);
             let request = DescribeProducersRequest::default().with_topics(vec![topic]);
-            let producers: DescribeProducersResponse = client.ask(Api::DescribeProducers, &request).await;
+            let producers: DescribeProducersResponse = client.call(Api::DescribeProducers, &request).await;
 
             let seen = [
                 offsets.topics[0].partitions[0].error_code,

@@ -15,7 +15,8 @@ const MAX_TIMESTAMP: i64 = -3;
 
 /// Appends a batch to partition 0 with `acks=all`, and returns the error code.
 pub async fn append(client: &KafkaClient, topic: &str, batch: Bytes) -> i16 {
-    let response: ProduceResponse = client.ask_in(Api::Produce, 12, &produce_of(topic, 0, -1, batch)).await;
+    let response: ProduceResponse =
+        client.call_version(Api::Produce, 12, &produce_of(topic, 0, -1, batch)).await;
     response.responses[0].partition_responses[0].error_code
 }
 
@@ -24,7 +25,7 @@ pub async fn list_offsets(client: &KafkaClient, topic: &str, times: &[i64]) -> V
     let parts = times.iter().map(|time| ListOffsetsPartition::default().with_timestamp(*time));
     let topic = ListOffsetsTopic::default().with_name(name(topic)).with_partitions(parts.collect());
     let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
-    let response: ListOffsetsResponse = client.ask(Api::ListOffsets, &request).await;
+    let response: ListOffsetsResponse = client.call(Api::ListOffsets, &request).await;
     response.topics[0]
         .partitions
         .iter()
@@ -48,13 +49,13 @@ fn an_offset_carries_the_epoch_of_its_batch_and_the_log_end_the_current_epoch() 
             let client = three.client(leader).await;
             let serves = async || (list_offsets(&client, "orders", &[LATEST]).await[0].0 == 0).then_some(());
             three.wait("the leader serves", serves).await;
-            epochs.push(three.told(leader, &["orders"]).await.unwrap().partitions[0].2);
+            epochs.push(three.metadata(leader, &["orders"]).await.unwrap().partitions[0].2);
             if let Some(time) = time {
                 assert_eq!(append(&client, "orders", batch_at(time)).await, 0);
                 three.kill(leader);
                 three.leader("orders").await;
                 three.start(leader);
-                three.wait("it is back", async || three.told(leader, &[]).await).await;
+                three.wait("it is back", async || three.metadata(leader, &[]).await).await;
             }
         }
         let [first, second, current] = epochs[..] else { unreachable!() };

@@ -34,10 +34,10 @@ impl Producer {
     /// A producer with an id from a node.
     pub async fn new(three: &Three, node: i32, topic: &'static str) -> Producer {
         let request = InitProducerIdRequest::default().with_transactional_id(None);
-        let answer: InitProducerIdResponse =
-            three.client(node).await.ask(Api::InitProducerId, &request).await;
-        assert_eq!(answer.error_code, 0);
-        let id = ProducerId(answer.producer_id.0);
+        let response: InitProducerIdResponse =
+            three.client(node).await.call(Api::InitProducerId, &request).await;
+        assert_eq!(response.error_code, 0);
+        let id = ProducerId(response.producer_id.0);
         Producer {
             topic,
             id,
@@ -85,11 +85,11 @@ impl Producer {
             if sent == self.acked.get() {
                 return;
             }
-            let Ok(Some(answer)) = timeout(&three.backend, SECOND, client.answer()).await else { return };
+            let Ok(Some(response)) = timeout(&three.backend, SECOND, client.response()).await else { return };
             let number = self.acked.get();
             let header = Header { api: Api::Produce, version: PRODUCE, correlation: number as i32 };
-            let answer: ProduceResponse = client::read_response(header, answer).unwrap();
-            let part = &answer.responses[0].partition_responses[0];
+            let response: ProduceResponse = client::read_response(header, response).unwrap();
+            let part = &response.responses[0].partition_responses[0];
             match part.error_code {
                 0 => assert_eq!(part.base_offset, number as i64, "a retried batch keeps its first offset"),
                 // UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER and REQUEST_TIMED_OUT: clients send again.

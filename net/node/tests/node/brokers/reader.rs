@@ -45,7 +45,7 @@ impl Reader {
         let topic = list_offsets_request::ListOffsetsTopic::default().with_name(name(self.topic));
         let topic = topic.with_partitions(vec![part.with_current_leader_epoch(-1)]);
         let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
-        let ends: ListOffsetsResponse = client.try_ask(Api::ListOffsets, 10, &request).await?;
+        let ends: ListOffsetsResponse = client.try_call(Api::ListOffsets, 10, &request).await?;
         let end = &ends.topics[0].partitions[0];
         self.go_on(end.error_code)?;
         assert!(
@@ -65,7 +65,7 @@ impl Reader {
             .with_min_bytes(1)
             .with_max_bytes(1 << 20)
             .with_topics(vec![topic]);
-        let fetched: FetchResponse = client.try_ask(Api::Fetch, 12, &request).await?;
+        let fetched: FetchResponse = client.try_call(Api::Fetch, 12, &request).await?;
         let part = &fetched.responses[0].partitions[0];
         self.go_on(part.error_code)?;
         for (offset, value) in values_of(&part.records.clone().unwrap_or_default()) {

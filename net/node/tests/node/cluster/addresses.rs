@@ -23,7 +23,7 @@ impl Nodes {
         for node in 0..count {
             self.start_joining(node, PEERS, &[0][..node.min(1)]);
             self.wait_ready().await;
-            self.carry_out(Order::Look).await;
+            self.run_operation(Order::Look).await;
         }
     }
 
@@ -59,7 +59,7 @@ fn voters_that_all_moved_find_each_other_through_a_node_that_does_not_vote() {
     each_unstarted(1, |nodes| async move {
         nodes.grow_to(4).await;
         nodes.create("orders", 1, -1).await;
-        nodes.carry_out(nodes.move_of("orders", &[1, 2, 3]).await).await;
+        nodes.run_operation(nodes.reassignment_of("orders", &[1, 2, 3]).await).await;
         (0..4).for_each(|node| nodes.kill(node));
         (0..4).for_each(|node| nodes.start_joining(node, PEERS + 1, &[3]));
         nodes.assert_healthy().await;
@@ -90,7 +90,7 @@ fn nodes_form_and_join_a_cluster_when_the_first_address_of_each_name_refuses_or_
             nodes.create("orders", 1, -1).await;
             start(3);
             nodes.wait_ready().await;
-            nodes.carry_out(nodes.move_of("orders", &[1, 2, 3]).await).await;
+            nodes.run_operation(nodes.reassignment_of("orders", &[1, 2, 3]).await).await;
             nodes.assert_healthy().await;
         });
     }

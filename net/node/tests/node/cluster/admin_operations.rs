@@ -2,7 +2,7 @@
 
 use crate::cluster::client::fetch;
 use crate::cluster::nodes::{MACHINES, NATIVE, Nodes, ms};
-use crate::common::raw::{Raw, request};
+use crate::common::raw::{RawClient, request};
 use bytes::BytesMut;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
@@ -19,9 +19,9 @@ use flumen_wire::{
 impl Nodes {
     /// Sends a native request to one node; `None` if it does not respond.
     pub async fn native<R: Request>(&self, node: usize, asked: &R) -> Option<Result<R::Reply>> {
-        let answer = async {
+        let response = async {
             let (raw, mut opening) = (
-                Raw::connect_to(&self.backend, self.machine(node).address(NATIVE)).await.ok()?,
+                RawClient::connect_to(&self.backend, self.machine(node).address(NATIVE)).await.ok()?,
                 BytesMut::new(),
             );
             encode_opening(0, &HelloRequest::following(RECOVERY_CLIENT_ID, None), &mut opening).unwrap();
@@ -29,15 +29,17 @@ impl Nodes {
             raw.frame().await.ok()??;
             Some(decode_reply::<R>(&raw.frame().await.ok()??.body))
         };
-        timeout(&self.backend, ms(20_000), answer).await.ok()?
+        timeout(&self.backend, ms(20_000), response).await.ok()?
     }
 
     /// Tries the nodes in turn until the request succeeds or fails permanently.
-    pub async fn insist<R: Request>(&self, asked: &R) -> Result<R::Reply> {
+    pub async fn call_with_retry<R: Request>(&self, asked: &R) -> Result<R::Reply> {
         for node in (0..MACHINES).cycle().filter(|node| self.runs(*node)).take(300) {
             match self.native(node, asked).await {
-                Some(answer) if answer.as_ref().err().is_none_or(|error| error.kind() == Kind::Invalid) => {
-                    return answer;
+                Some(response)
+                    if response.as_ref().err().is_none_or(|error| error.kind() == Kind::Invalid) =>
+                {
+                    return response;
                 }
                 _ => self.backend.sleep(ms(100)).await,
             }
@@ -45,46 +47,50 @@ impl Nodes {
         panic!("{:?} is not answered", R::KIND);
     }
 
-    pub async fn order(&self, order: Order) -> Result<Progress> {
-        Ok(self.insist(&OrderRequest { order }).await?.progress)
+    pub async fn admin_operation(&self, order: Order) -> Result<Progress> {
+        Ok(self.call_with_retry(&OrderRequest { order }).await?.progress)
     }
 
     /// Submits an admin operation, and waits until no reassignment is in progress.
-    pub async fn carry_out(&self, order: Order) {
-        let mut progress = self.order(order).await.unwrap();
+    pub async fn run_operation(&self, order: Order) {
+        let mut progress = self.admin_operation(order).await.unwrap();
         for _ in 0..300 {
             self.backend.sleep(ms(200)).await;
             if progress == Progress::default() {
                 return;
             }
-            progress = self.order(Order::Look).await.unwrap();
+            progress = self.admin_operation(Order::Look).await.unwrap();
         }
         panic!("it does not end: {progress:?}");
     }
 
     /// The operation that reassigns a topic's first partition to these nodes.
-    pub async fn move_of(&self, topic: &str, to: &[u32]) -> Order {
+    pub async fn reassignment_of(&self, topic: &str, to: &[u32]) -> Order {
         self.backend.sleep(ms(100)).await;
-        let told = self.insist(&MetadataRequest { topics: vec![topic.to_owned()] }).await.unwrap();
-        Order::Move(told.topics[0].partitions[0].group, to.iter().map(|node| (NodeId(*node), None)).collect())
+        let metadata =
+            self.call_with_retry(&MetadataRequest { topics: vec![topic.to_owned()] }).await.unwrap();
+        Order::Move(
+            metadata.topics[0].partitions[0].group,
+            to.iter().map(|node| (NodeId(*node), None)).collect(),
+        )
     }
 
     pub async fn let_join(&self, node: usize) {
         self.start(node);
         self.wait_ready().await;
-        self.carry_out(Order::Look).await;
+        self.run_operation(Order::Look).await;
     }
 
     /// The nodes that hold a topic's first partition, in ascending order.
-    pub async fn holders(&self, topic: &str) -> Vec<u32> {
-        let told = self.insist(&ReplicasRequest { topic: topic.to_owned() }).await.unwrap();
-        let mut nodes: Vec<u32> = told.partitions[0].wanted.iter().map(|(node, _)| node.0).collect();
+    pub async fn replica_nodes(&self, topic: &str) -> Vec<u32> {
+        let metadata = self.call_with_retry(&ReplicasRequest { topic: topic.to_owned() }).await.unwrap();
+        let mut nodes: Vec<u32> = metadata.partitions[0].wanted.iter().map(|(node, _)| node.0).collect();
         nodes.sort_unstable();
         nodes
     }
 
     /// Creates a topic with so many records of 20 kB in its one partition.
-    pub async fn stock(&self, topic: &str, replicas: i16, records: usize) {
+    pub async fn create_filled(&self, topic: &str, replicas: i16, records: usize) {
         self.create(topic, 1, replicas).await;
         for _ in 0..records {
             self.produce(topic, 0, &"x".repeat(20_000)).await;
@@ -95,11 +101,11 @@ impl Nodes {
     pub async fn count(&self, topic: &str) -> usize {
         let (mut next, mut count) = (0, 0);
         loop {
-            let part = |mut answer: FetchResponse| {
-                answer.responses.pop()?.partitions.pop().filter(|part| part.error_code == 0)
+            let part = |mut response: FetchResponse| {
+                response.responses.pop()?.partitions.pop().filter(|part| part.error_code == 0)
             };
             let records =
-                self.ask((Api::Fetch, 11), &fetch(topic, 0, next), part).await.records.unwrap_or_default();
+                self.call((Api::Fetch, 11), &fetch(topic, 0, next), part).await.records.unwrap_or_default();
             let Some(last) = Batches::new(&records).last() else { return count };
             (next, count) = (last.next_offset().0 as i64, count + Batches::new(&records).count());
         }

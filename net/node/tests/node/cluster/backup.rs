@@ -29,14 +29,16 @@ impl BackupSource for Cluster {
     async fn snapshot(&mut self, raft_group: RaftGroupId) -> Result<Bytes> {
         Ok(self
             .0
-            .insist(&CopyRequest { group: raft_group, from: None, to: Offset(0), position: 0 })
+            .call_with_retry(&CopyRequest { group: raft_group, from: None, to: Offset(0), position: 0 })
             .await?
             .piece)
     }
 
     async fn records(&mut self, raft_group: RaftGroupId, (from, to): (Offset, Offset)) -> Result<Records> {
-        let reply =
-            self.0.insist(&CopyRequest { group: raft_group, from: Some(from), to, position: 0 }).await?;
+        let reply = self
+            .0
+            .call_with_retry(&CopyRequest { group: raft_group, from: Some(from), to, position: 0 })
+            .await?;
         Ok(Records { runs: vec![reply.piece], end: reply.end })
     }
 
@@ -75,26 +77,27 @@ async fn back_up_until(nodes: &Rc<Nodes>, changes: u64) -> u64 {
 #[test]
 fn a_power_loss_leaves_a_backup_consistent_and_never_shorter() {
     each(4, |nodes| async move {
-        nodes.stock("orders", -1, 20).await;
-        let raft_group = nodes.insist(&MetadataRequest { topics: Vec::new() }).await.unwrap().topics[0]
-            .partitions[0]
+        nodes.create_filled("orders", -1, 20).await;
+        let raft_group = nodes.call_with_retry(&MetadataRequest { topics: Vec::new() }).await.unwrap().topics
+            [0]
+        .partitions[0]
             .group;
         let mut end = back_up_until(&nodes, u64::MAX).await;
         assert_eq!(end, 20);
         for round in 0..6 {
-            nodes.stock("passing", -1, 2).await;
+            nodes.create_filled("passing", -1, 2).await;
             nodes.kill(round % 3);
             for _ in 0..15 {
                 nodes.produce("orders", 0, &"x".repeat(20_000)).await;
             }
             nodes
-                .insist(&TrimRequest { group: raft_group, before_offset: Offset(18 * round as u64) })
+                .call_with_retry(&TrimRequest { group: raft_group, before_offset: Offset(18 * round as u64) })
                 .await
                 .unwrap();
             let before =
                 std::mem::replace(&mut end, back_up_until(&nodes, 1 + nodes.backend.entropy() % 60).await);
             assert!(end >= before);
-            nodes.insist(&DeleteTopicRequest { name: "passing".into() }).await.unwrap();
+            nodes.call_with_retry(&DeleteTopicRequest { name: "passing".into() }).await.unwrap();
             nodes.start(round % 3);
             nodes.wait_ready().await;
         }
@@ -111,7 +114,7 @@ fn a_node_that_lags_gives_a_backup_what_was_acked_or_an_error_to_retry() {
             nodes.cut_off(lagging);
             nodes.avoided.set(Some(lagging));
             nodes.within.set(ms(20_000));
-            nodes.stock(&name, -1, 1).await;
+            nodes.create_filled(&name, -1, 1).await;
             let healthy = (lagging + 1) % 3;
             let described = nodes.native(healthy, &MetadataRequest { topics: vec![name.clone()] }).await;
             let raft_group = described.unwrap().unwrap().topics[0].partitions[0].group;

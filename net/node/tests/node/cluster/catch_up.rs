@@ -26,10 +26,11 @@ impl Nodes {
     async fn isr_by_node(&self) -> Vec<Vec<i32>> {
         let mut all = Vec::new();
         for node in 0..3 {
-            let answer: MetadataResponse =
-                self.ask_one(node, Api::Metadata, 9, &describe("orders")).await.unwrap();
-            assert_eq!(answer.brokers.len(), 3);
-            let mut isr: Vec<i32> = answer.topics[0].partitions[0].isr_nodes.iter().map(|id| id.0).collect();
+            let response: MetadataResponse =
+                self.call_node(node, Api::Metadata, 9, &describe("orders")).await.unwrap();
+            assert_eq!(response.brokers.len(), 3);
+            let mut isr: Vec<i32> =
+                response.topics[0].partitions[0].isr_nodes.iter().map(|id| id.0).collect();
             isr.sort_unstable();
             all.push(isr);
         }

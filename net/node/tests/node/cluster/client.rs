@@ -30,14 +30,14 @@ impl Client {
     }
 
     /// The response, unless the connection closes first.
-    pub async fn ask<A: Decodable>(&self, api: Api, version: i16, request: &impl Encodable) -> Option<A> {
+    pub async fn call<A: Decodable>(&self, api: Api, version: i16, request: &impl Encodable) -> Option<A> {
         let header = Header { api, version, correlation: 7 };
         self.stream.write(vec![client::request(header, "test", request).into()]).await.0.ok()?;
         loop {
             let mut received = self.received.take();
-            if let Some(answer) = client::next_response(&mut received) {
+            if let Some(response) = client::next_response(&mut received) {
                 self.received.replace(received);
-                return Some(client::read_response(header, answer).unwrap());
+                return Some(client::read_response(header, response).unwrap());
             }
             received.reserve(64 * 1024);
             let (read, buf) = self.stream.read(received).await;

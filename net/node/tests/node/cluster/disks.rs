@@ -10,7 +10,7 @@ use flumen_kafka::messages::{FetchResponse, MetadataResponse};
 use std::time::Duration;
 
 /// After this long a new disk has all data, votes, and leads its preferred partitions.
-const WHOLE_AFTER: Duration = Duration::from_secs(30);
+const REBUILT_AFTER: Duration = Duration::from_secs(30);
 
 impl Nodes {
     /// Simulates a disk failure and an operator who restarts the node on a new disk.
@@ -22,25 +22,27 @@ impl Nodes {
 
     /// A partition's leader epoch.
     async fn epoch_of(&self, topic: &str, partition: usize) -> i32 {
-        let epoch = |answer: MetadataResponse| {
-            let parts = &answer.topics[0].partitions;
+        let epoch = |response: MetadataResponse| {
+            let parts = &response.topics[0].partitions;
             let part = parts.iter().find(|part| part.partition_index == partition as i32)?;
             (part.error_code == codes::NONE).then_some(part.leader_epoch)
         };
-        self.ask((Api::Metadata, 9), &describe(topic), epoch).await
+        self.call((Api::Metadata, 9), &describe(topic), epoch).await
     }
 
     /// Reads a whole partition from its leader. Returns the leader and the values.
     async fn read(&self, topic: &str, partition: usize) -> (usize, Vec<String>) {
-        let until = self.backend.now().plus(WHOLE_AFTER);
+        let until = self.backend.now().plus(REBUILT_AFTER);
         let (mut next, mut values) = (0, Vec::new());
         loop {
             assert!(self.backend.now() < until, "no node serves {topic}/{partition}");
             for node in (0..3).filter(|node| self.runs(*node)) {
                 let request = fetch(topic, partition as i32, next);
-                let answer: Option<FetchResponse> = self.ask_one(node, Api::Fetch, 11, &request).await;
-                let Some(mut answer) = answer.filter(|answer| !answer.responses.is_empty()) else { continue };
-                let part = answer.responses.remove(0).partitions.remove(0);
+                let response: Option<FetchResponse> = self.call_node(node, Api::Fetch, 11, &request).await;
+                let Some(mut response) = response.filter(|response| !response.responses.is_empty()) else {
+                    continue;
+                };
+                let part = response.responses.remove(0).partitions.remove(0);
                 if part.error_code != codes::NONE {
                     continue;
                 }
@@ -77,7 +79,7 @@ fn every_disk_may_be_lost_one_after_the_other_and_everything_is_still_there() {
             }
             nodes.create(&format!("during-{round}"), 2, -1).await;
             nodes.wait_ready().await;
-            nodes.backend.sleep(WHOLE_AFTER).await;
+            nodes.backend.sleep(REBUILT_AFTER).await;
             nodes.wait_equal().await;
         }
         assert_eq!(nodes.positions().await, 1, "the committed offset outlives all original disks");
@@ -132,15 +134,16 @@ fn a_new_disk_waits_for_a_quorum_and_does_not_bootstrap() {
     each(2, |nodes| async move {
         nodes.create("orders", 2, -1).await;
         nodes.produce("orders", 0, "kept").await;
-        let (lost, away) = (nodes.backend.entropy() as usize % 3, nodes.backend.entropy() as usize % 2 + 1);
-        let away = (lost + away) % 3;
-        nodes.kill(away);
+        let (lost, offline) =
+            (nodes.backend.entropy() as usize % 3, nodes.backend.entropy() as usize % 2 + 1);
+        let offline = (lost + offline) % 3;
+        nodes.kill(offline);
         nodes.lose_disk(lost);
         nodes.backend.sleep(Duration::from_secs(20)).await;
         assert!(!nodes.is_ready(lost), "one disk of three is no majority");
-        nodes.start(away);
+        nodes.start(offline);
         nodes.wait_ready().await;
-        nodes.backend.sleep(WHOLE_AFTER).await;
+        nodes.backend.sleep(REBUILT_AFTER).await;
         nodes.wait_equal().await;
         assert_eq!(nodes.read("orders", 0).await.1, ["kept"]);
     });
@@ -148,7 +151,7 @@ fn a_new_disk_waits_for_a_quorum_and_does_not_bootstrap() {
 
 impl Nodes {
     /// Flips a bit wherever a node's journals contain a text.
-    fn damage_journals(&self, node: usize, text: &str) {
+    fn corrupt_journals(&self, node: usize, text: &str) {
         let disk = self.machine(node).world();
         let journals =
             disk.files().into_iter().filter(|(path, _)| path.to_string_lossy().contains("/journal/"));
@@ -173,13 +176,13 @@ fn a_replica_with_a_corrupt_journal_is_rebuilt_and_votes_again() {
             }
             nodes.wait_equal().await;
             nodes.kill(node);
-            nodes.damage_journals(node, &format!("rotten-{node}"));
+            nodes.corrupt_journals(node, &format!("rotten-{node}"));
             nodes.start(node);
             // Kill it once more: before, during or after the rebuild.
             nodes.backend.sleep(ms(4_900 + nodes.backend.entropy() % 1_500)).await;
             nodes.kill(node);
             nodes.start(node);
-            nodes.backend.sleep(WHOLE_AFTER).await;
+            nodes.backend.sleep(REBUILT_AFTER).await;
             nodes.wait_equal().await;
         }
         let (_, mut values) = nodes.read("orders", 0).await;
@@ -201,10 +204,10 @@ fn corrupt_replicas_are_kept_while_the_others_are_no_majority() {
         let followers = [(leader + 1) % 3, (leader + 2) % 3];
         for node in followers {
             nodes.kill(node);
-            nodes.damage_journals(node, "rotten");
+            nodes.corrupt_journals(node, "rotten");
             nodes.start(node);
         }
-        nodes.backend.sleep(WHOLE_AFTER).await;
+        nodes.backend.sleep(REBUILT_AFTER).await;
         for node in followers {
             assert_eq!(nodes.ends(node).await.into_values().map(|end| end.0).sum::<u64>(), 1);
         }

@@ -23,9 +23,9 @@ const QUEUES: u64 = Feature::Queues as u64;
 const MOVES: u64 = Feature::Reassignments as u64;
 const ALL: u64 = FEATURES_KNOWN & !FEATURES_OF_MEMBERS;
 
-struct Ears(Weak<Router<MemBackend>>);
+struct FakeInbound(Weak<Router<MemBackend>>);
 
-impl LinkHandler for Ears {
+impl LinkHandler for FakeInbound {
     fn on_message(&self, _: RaftGroupId, _: Message) {}
 
     fn on_message_dropped(&self, _: RaftGroupId, _: ReplicaId, _: bool) {}
@@ -40,22 +40,23 @@ impl LinkHandler for Ears {
 }
 
 /// A stand-in for a node that only talks to the controller.
-struct Played {
+struct FakeNode {
     roster: Rc<Roster>,
     router: Rc<Router<MemBackend>>,
     controller: NodeId,
 }
 
-impl Played {
-    fn start(nodes: &Nodes, me: Identity, (controller, member): (NodeId, Member)) -> Played {
+impl FakeNode {
+    fn start(nodes: &Nodes, me: Identity, (controller, member): (NodeId, Member)) -> FakeNode {
         let roster = Rc::new(Roster::new(me, Some(Secret::from_file(SECRET).unwrap())));
         roster.set_members([(controller, member)]);
         let router = Router::new(nodes.backend.clone(), 0, 1, |_, _| false);
-        let links = Links::new(nodes.backend.clone(), roster.clone(), Rc::new(Ears(Rc::downgrade(&router))));
+        let links =
+            Links::new(nodes.backend.clone(), roster.clone(), Rc::new(FakeInbound(Rc::downgrade(&router))));
         router.connect_nodes(me.node.unwrap(), move |(node, shard), parcel| {
             links.send_request(node, shard, parcel)
         });
-        Played { roster, router, controller }
+        FakeNode { roster, router, controller }
     }
 
     async fn finalize(&self, features: u64) -> Result<()> {
@@ -65,14 +66,14 @@ impl Played {
 }
 
 /// Whether both superblock copies of a node have the queue feature.
-fn has_taken_on(nodes: &Nodes, node: usize) -> bool {
+fn has_enabled_queues(nodes: &Nodes, node: usize) -> bool {
     ["super.A", "super.B"].iter().all(|copy| {
         let block = nodes.machine(node).world().read_file(format!("/data/{copy}")).unwrap();
         u64::from_le_bytes(block[32..40].try_into().unwrap()) & QUEUES != 0
     })
 }
 
-fn stranger(features_known: u64) -> Identity {
+fn unknown_node(features_known: u64) -> Identity {
     Identity {
         cluster: None,
         node: None,
@@ -86,7 +87,7 @@ fn stranger(features_known: u64) -> Identity {
 
 impl Nodes {
     async fn identity_of(&self, node: usize) -> Identity {
-        let roster = Roster::new(stranger(u64::MAX), Some(Secret::from_file(SECRET).unwrap()));
+        let roster = Roster::new(unknown_node(u64::MAX), Some(Secret::from_file(SECRET).unwrap()));
         introduce(&self.backend, &roster, self.machine(node).address(PEERS)).await.unwrap()
     }
 
@@ -96,7 +97,7 @@ impl Nodes {
         (0..2).for_each(|node| self.start(node));
         let features_known = FEATURES_OF_MEMBERS | FEATURES_BEFORE_JOURNAL_BYPASS;
         let directory = flumen_model::TopicId::from_random(7).0;
-        let old = Identity { node: Some(NodeId(3)), directory, ..stranger(features_known) };
+        let old = Identity { node: Some(NodeId(3)), directory, ..unknown_node(features_known) };
         let address = self.machine(2).address(PEERS);
         let process = self.machine(2).start(|_| {
             let secret = Secret::from_file(SECRET).unwrap();
@@ -133,7 +134,7 @@ fn a_cluster_of_empty_nodes_of_one_release_has_all_features_and_creates_a_queue_
             nodes.backend.sleep(Duration::from_secs(6)).await;
             let settings = vec![("queue".to_owned(), "true".to_owned())];
             nodes
-                .insist(&CreateTopicRequest { name: "jobs".to_owned(), partitions: 1, settings })
+                .call_with_retry(&CreateTopicRequest { name: "jobs".to_owned(), partitions: 1, settings })
                 .await
                 .unwrap();
             assert_eq!(nodes.identity_of(0).await.features_needed, ALL);
@@ -171,25 +172,28 @@ fn a_feature_is_finalized_only_when_all_nodes_support_it_and_then_excludes_older
         let place = (there.node.unwrap(), place);
 
         nodes.kill(third);
-        let old = Played::start(&nodes, Identity { features_known: MOVES, ..today }, place.clone());
-        let said = old.finalize(QUEUES).await.unwrap_err().message;
+        let old = FakeNode::start(&nodes, Identity { features_known: MOVES, ..today }, place.clone());
+        let message = old.finalize(QUEUES).await.unwrap_err().message;
         let third_id = third + 1;
-        assert_eq!(said, format!("node {third_id} runs a release that cannot read queues: upgrade it first"));
+        assert_eq!(
+            message,
+            format!("node {third_id} runs a release that cannot read queues: upgrade it first")
+        );
         assert!(old.finalize(1 << 62).await.unwrap_err().message.contains("0x4000000000000000: upgrade it"));
         nodes.backend.sleep(Duration::from_secs(5)).await;
-        let said = old.finalize(QUEUES).await.unwrap_err().message;
-        assert!(said.starts_with(&format!("node {third_id} does not answer")), "{said}");
-        assert!((0..3).all(|node| !has_taken_on(&nodes, node)), "a rejected request enabled nothing");
+        let message = old.finalize(QUEUES).await.unwrap_err().message;
+        assert!(message.starts_with(&format!("node {third_id} does not answer")), "{message}");
+        assert!((0..3).all(|node| !has_enabled_queues(&nodes, node)), "a rejected request enabled nothing");
 
         nodes.start(third);
         nodes.wait_ready().await;
         nodes.backend.sleep(Duration::from_secs(2)).await;
-        let new = Played::start(&nodes, today, place);
+        let new = FakeNode::start(&nodes, today, place);
         assert_eq!(new.finalize(QUEUES).await, Ok(()));
-        assert!(has_taken_on(&nodes, controller), "what comes next may need it");
+        assert!(has_enabled_queues(&nodes, controller), "what comes next may need it");
         assert_eq!(new.finalize(QUEUES).await, Ok(()), "it is on already");
         nodes.backend.sleep(Duration::from_secs(3)).await;
-        assert!((0..3).all(|node| has_taken_on(&nodes, node)));
+        assert!((0..3).all(|node| has_enabled_queues(&nodes, node)));
 
         assert!(old.finalize(QUEUES).await.is_err(), "its connection has ended");
         let cluster = today.cluster.unwrap();

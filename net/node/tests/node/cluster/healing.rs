@@ -14,7 +14,7 @@ impl Nodes {
         let mut progress = Progress::default();
         for _ in 0..100 {
             self.backend.sleep(ms(200)).await;
-            progress = self.order(Order::Look).await.unwrap();
+            progress = self.admin_operation(Order::Look).await.unwrap();
             if is_so(&progress) {
                 return progress;
             }
@@ -22,13 +22,13 @@ impl Nodes {
         panic!("it stays at {progress:?}");
     }
 
-    pub async fn held_up_by(&self, words: &str) {
+    pub async fn wait_blocked_by(&self, words: &str) {
         self.progress_when(|progress| progress.obstacles.iter().any(|(_, why)| why.contains(words))).await;
     }
 
     async fn replicas_on(&self, topic: &str, node: u32) -> usize {
-        let told = self.insist(&ReplicasRequest { topic: topic.to_owned() }).await.unwrap();
-        told.partitions.iter().flat_map(|one| &one.wanted).filter(|(on, _)| on.0 == node).count()
+        let metadata = self.call_with_retry(&ReplicasRequest { topic: topic.to_owned() }).await.unwrap();
+        metadata.partitions.iter().flat_map(|one| &one.wanted).filter(|(on, _)| on.0 == node).count()
     }
 }
 
@@ -37,17 +37,17 @@ fn a_full_node_gets_no_drained_replicas_and_is_named_by_a_reassignment_that_wait
     each(2, |nodes| async move {
         nodes.let_join(3).await;
         nodes.let_join(4).await;
-        nodes.stock("orders", -1, 20).await;
-        nodes.carry_out(nodes.move_of("orders", &[1, 2, 3]).await).await;
+        nodes.create_filled("orders", -1, 20).await;
+        nodes.run_operation(nodes.reassignment_of("orders", &[1, 2, 3]).await).await;
         nodes.machine(3).world().set_free_space(Some(1 << 20));
         nodes.backend.sleep(ms(3_000)).await;
-        nodes.carry_out(Order::Drain(NodeId(3))).await;
-        assert_eq!(nodes.holders("orders").await, [1, 2, 5]);
-        nodes.order(nodes.move_of("orders", &[1, 4, 5]).await).await.unwrap();
-        nodes.held_up_by("node 4 has a full disk").await;
+        nodes.run_operation(Order::Drain(NodeId(3))).await;
+        assert_eq!(nodes.replica_nodes("orders").await, [1, 2, 5]);
+        nodes.admin_operation(nodes.reassignment_of("orders", &[1, 4, 5]).await).await.unwrap();
+        nodes.wait_blocked_by("node 4 has a full disk").await;
         nodes.machine(3).world().set_free_space(None);
-        nodes.carry_out(Order::Look).await;
-        assert_eq!((nodes.holders("orders").await, nodes.count("orders").await), (vec![1, 4, 5], 20));
+        nodes.run_operation(Order::Look).await;
+        assert_eq!((nodes.replica_nodes("orders").await, nodes.count("orders").await), (vec![1, 4, 5], 20));
     });
 }
 
@@ -56,16 +56,19 @@ fn replacing_a_dead_node_waits_neither_for_a_large_reassignment_nor_for_a_stale_
     each(1, |nodes| async move {
         nodes.let_join(3).await;
         for (topic, records, on) in [("large", 250, &[2][..]), ("a", 20, &[1, 2, 3]), ("b", 20, &[1, 2, 3])] {
-            nodes.stock(topic, on.len() as i16, records).await;
-            nodes.carry_out(nodes.move_of(topic, on).await).await;
+            nodes.create_filled(topic, on.len() as i16, records).await;
+            nodes.run_operation(nodes.reassignment_of(topic, on).await).await;
         }
         nodes.throttle(4, Some("1000")).await;
-        let Order::Move(large, _) = nodes.move_of("large", &[]).await else { unreachable!() };
-        nodes.order(Order::Move(large, vec![(NodeId(4), Some(ShardId(0)))])).await.unwrap();
+        let Order::Move(large, _) = nodes.reassignment_of("large", &[]).await else { unreachable!() };
+        nodes.admin_operation(Order::Move(large, vec![(NodeId(4), Some(ShardId(0)))])).await.unwrap();
         nodes.kill(0);
         nodes.backend.sleep(ms(10_000)).await;
         nodes.progress_when(|progress| progress.moving == [large] && progress.waiting == 0).await;
-        assert_eq!((nodes.holders("a").await, nodes.holders("b").await), (vec![2, 3, 4], vec![2, 3, 4]));
+        assert_eq!(
+            (nodes.replica_nodes("a").await, nodes.replica_nodes("b").await),
+            (vec![2, 3, 4], vec![2, 3, 4])
+        );
     });
 }
 
@@ -76,15 +79,15 @@ fn a_fresh_disk_replaces_its_predecessor_immediately_which_then_blocks_no_featur
         (0..3).for_each(|node| nodes.kill(node));
         (0..4).for_each(start);
         nodes.wait_ready().await;
-        nodes.stock("orders", -1, 5).await;
-        nodes.carry_out(nodes.move_of("orders", &[1, 2, 4]).await).await;
+        nodes.create_filled("orders", -1, 5).await;
+        nodes.run_operation(nodes.reassignment_of("orders", &[1, 2, 4]).await).await;
         nodes.kill(3);
         nodes.machine(3).replace_disk();
         start(3);
         nodes.wait_ready().await;
-        nodes.carry_out(Order::Look).await;
-        assert!(!nodes.holders("orders").await.contains(&4));
-        nodes.order(Order::Finalize).await.unwrap();
+        nodes.run_operation(Order::Look).await;
+        assert!(!nodes.replica_nodes("orders").await.contains(&4));
+        nodes.admin_operation(Order::Finalize).await.unwrap();
     });
 }
 
@@ -95,7 +98,7 @@ fn a_node_that_was_drained_as_dead_gets_replicas_back_even_after_a_controller_fa
         nodes.let_join(3).await;
         nodes.kill(3);
         nodes.backend.sleep(ms(10_000)).await;
-        nodes.carry_out(Order::Look).await;
+        nodes.run_operation(Order::Look).await;
         assert_eq!(nodes.replicas_on("orders", 4).await, 0);
         let controller = nodes.leaders().await.0.unwrap();
         nodes.kill(controller);
@@ -103,7 +106,7 @@ fn a_node_that_was_drained_as_dead_gets_replicas_back_even_after_a_controller_fa
         nodes.backend.sleep(ms(2_500)).await;
         nodes.start(3);
         nodes.backend.sleep(ms(3_000)).await;
-        nodes.carry_out(Order::Look).await;
+        nodes.run_operation(Order::Look).await;
         assert_eq!(nodes.replicas_on("orders", 4).await, 3);
     });
 }
@@ -115,18 +118,18 @@ fn only_a_node_replacement_enables_reassignments_while_a_nodes_release_is_unknow
         (0..2).for_each(|node| nodes.kill(node));
         (0..2).for_each(|node| nodes.start(node));
         nodes.backend.sleep(ms(6_000)).await;
-        let refused = nodes.order(Order::Balance).await.unwrap_err().message;
+        let refused = nodes.admin_operation(Order::Balance).await.unwrap_err().message;
         assert!(refused.contains("node 3 does not answer"), "{refused}");
         nodes.start(3);
         nodes.wait_ready().await;
-        nodes.order(Order::Balance).await.unwrap();
+        nodes.admin_operation(Order::Balance).await.unwrap();
     });
 }
 
 #[test]
 fn partitions_are_added_during_a_join_whichever_node_loses_power() {
     each(3, |nodes| async move {
-        nodes.stock("orders", -1, 10).await;
+        nodes.create_filled("orders", -1, 10).await;
         nodes.start(3);
         let fails = async {
             nodes.backend.sleep(ms(nodes.backend.entropy() % 30)).await;
@@ -137,9 +140,9 @@ fn partitions_are_added_during_a_join_whichever_node_loses_power() {
         };
         // An attempt whose response was lost may have added them.
         let grown = GrowTopicRequest { name: "orders".to_owned(), partitions: 4 };
-        let _ = join2(nodes.insist(&grown), fails).await;
+        let _ = join2(nodes.call_with_retry(&grown), fails).await;
         nodes.wait_ready().await;
-        nodes.carry_out(Order::Balance).await;
+        nodes.run_operation(Order::Balance).await;
         for partition in 0..4 {
             nodes.produce("orders", partition, "on").await;
         }
@@ -153,8 +156,8 @@ fn a_non_voting_node_learns_that_it_was_removed_while_it_was_cut_off() {
         nodes.let_join(3).await;
         nodes.cut_off(3);
         nodes.backend.sleep(ms(4_000)).await;
-        nodes.carry_out(Order::Remove(NodeId(4), false)).await;
+        nodes.run_operation(Order::Remove(NodeId(4), false)).await;
         nodes.cluster.heal_links();
-        assert!(nodes.last_word(3).await.contains("was removed"));
+        assert!(nodes.final_error(3).await.contains("was removed"));
     });
 }

@@ -3,7 +3,7 @@
 use crate::cluster::client::{describe, fetch, produce, text};
 use crate::cluster::nodes::{MACHINES, NATIVE, Nodes, ms};
 use crate::cluster::{codes, each};
-use crate::common::{Asker, values_of};
+use crate::common::{NativeClient, values_of};
 use flumen_io::IoBackend;
 use flumen_kafka::Api;
 use flumen_kafka::messages::share_fetch_request::{FetchPartition, FetchTopic};
@@ -32,10 +32,10 @@ impl Nodes {
     async fn create_both(&self, on: &[u32]) {
         for topic in TOPICS {
             self.create(topic, 1, on.len() as i16).await;
-            self.carry_out(self.move_of(topic, on).await).await;
+            self.run_operation(self.reassignment_of(topic, on).await).await;
         }
         let settings = vec![("queue".to_owned(), "true".to_owned())];
-        self.insist(&AlterTopicRequest { name: "jobs".to_owned(), settings }).await.unwrap();
+        self.call_with_retry(&AlterTopicRequest { name: "jobs".to_owned(), settings }).await.unwrap();
     }
 
     async fn write_both(&self, values: impl IntoIterator<Item = String>) {
@@ -45,8 +45,8 @@ impl Nodes {
                 batch.append(UnixMillis(self.backend.wall_ms()), None, Some(value.as_bytes()), &[]).unwrap();
                 let mut request = produce(topic, 0, "");
                 request.topic_data[0].partition_data[0].records = Some(batch.finish());
-                self.ask((Api::Produce, 9), &request, |answer: ProduceResponse| {
-                    (answer.responses[0].partition_responses[0].error_code == codes::NONE).then_some(())
+                self.call((Api::Produce, 9), &request, |response: ProduceResponse| {
+                    (response.responses[0].partition_responses[0].error_code == codes::NONE).then_some(())
                 })
                 .await;
             }
@@ -55,7 +55,7 @@ impl Nodes {
 
     pub async fn partition_of(&self, topic: &str) -> PartitionMetadata {
         let request = MetadataRequest { topics: vec![topic.to_owned()] };
-        self.insist(&request).await.unwrap().topics.remove(0).partitions.remove(0)
+        self.call_with_retry(&request).await.unwrap().topics.remove(0).partitions.remove(0)
     }
 
     /// Commits the old log end as the queue's owner, which deletes the records below it.
@@ -67,7 +67,9 @@ impl Nodes {
             leader_epoch: 0,
             metadata: String::new(),
         }];
-        self.insist(&CommitPositionsRequest { subscription: "jobs".to_owned(), positions }).await.unwrap();
+        self.call_with_retry(&CommitPositionsRequest { subscription: "jobs".to_owned(), positions })
+            .await
+            .unwrap();
         self.backend.sleep(ms(2_000)).await;
     }
 
@@ -75,12 +77,12 @@ impl Nodes {
     async fn consume(&self, topic: &str, mut next: u64) -> Vec<String> {
         let mut values = Vec::new();
         loop {
-            let records = |mut answer: FetchResponse| {
-                let part = answer.responses.pop()?.partitions.pop()?;
+            let records = |mut response: FetchResponse| {
+                let part = response.responses.pop()?.partitions.pop()?;
                 assert_ne!(part.error_code, OFFSET_OUT_OF_RANGE, "{topic} at {next}");
                 (part.error_code == codes::NONE).then(|| values_of(&part.records.unwrap_or_default()))
             };
-            let records = self.ask((Api::Fetch, 11), &fetch(topic, 0, next as i64), records).await;
+            let records = self.call((Api::Fetch, 11), &fetch(topic, 0, next as i64), records).await;
             let Some((last, _)) = records.last() else { return values };
             next = last + 1;
             values.extend(records.into_iter().map(|(_, value)| value));
@@ -91,9 +93,9 @@ impl Nodes {
 
     /// How many records of the topic a new member of a share group acquires. The group starts at the latest offset.
     async fn acquire(&self) -> i64 {
-        let id = |answer: MetadataResponse| answer.topics.first().map(|topic| topic.topic_id);
+        let id = |response: MetadataResponse| response.topics.first().map(|topic| topic.topic_id);
         let topic = FetchTopic::default()
-            .with_topic_id(self.ask((Api::Metadata, 12), &describe("events"), id).await)
+            .with_topic_id(self.call((Api::Metadata, 12), &describe("events"), id).await)
             .with_partitions(vec![FetchPartition::default()]);
         let request = ShareFetchRequest::default()
             .with_group_id(Some(text("auditors").into()))
@@ -101,23 +103,24 @@ impl Nodes {
             .with_max_records(100)
             .with_max_bytes(1 << 20)
             .with_topics(vec![topic]);
-        self.ask((Api::ShareFetch, 1), &request, |mut answer: ShareFetchResponse| {
+        self.call((Api::ShareFetch, 1), &request, |mut response: ShareFetchResponse| {
             let part =
-                answer.responses.pop().and_then(|mut topic| topic.partitions.pop()).unwrap_or_default();
+                response.responses.pop().and_then(|mut topic| topic.partitions.pop()).unwrap_or_default();
             let counts = part.acquired_records.iter().map(|run| run.last_offset - run.first_offset + 1);
-            (answer.error_code == codes::NONE && part.error_code == codes::NONE).then(|| counts.sum())
+            (response.error_code == codes::NONE && part.error_code == codes::NONE).then(|| counts.sum())
         })
         .await
     }
 
     /// A connection to the shard that leads a queue's partition, and the first records that a worker acquires there.
-    async fn begin_work(&self, take: &TakeRequest) -> (Rc<Asker>, TakeReply) {
+    async fn begin_work(&self, take: &TakeRequest) -> (Rc<NativeClient>, TakeReply) {
         let places = (0..MACHINES).filter(|node| self.runs(*node)).flat_map(|node| [(node, 0), (node, 1)]);
         for (node, shard) in places.cycle().take(200) {
-            let asker =
-                Asker::connect_newest_to(&self.backend, self.machine(node).address(NATIVE), shard).await;
-            if let Ok(taken) = asker.ask(take).await {
-                return (asker, taken);
+            let connection =
+                NativeClient::connect_newest_to(&self.backend, self.machine(node).address(NATIVE), shard)
+                    .await;
+            if let Ok(taken) = connection.call(take).await {
+                return (connection, taken);
             }
             self.backend.sleep(ms(50)).await;
         }
@@ -146,10 +149,10 @@ impl Nodes {
                 verdict: Verdict::Accept,
             });
             leader
-                .ask(&SettleRequest { group: raft_group, worker: 1, settlements: accepted.collect() })
+                .call(&SettleRequest { group: raft_group, worker: 1, settlements: accepted.collect() })
                 .await
                 .unwrap();
-            taken = leader.ask(&take).await.unwrap();
+            taken = leader.call(&take).await.unwrap();
         }
         values
     }
@@ -186,17 +189,17 @@ fn readers_skip_nothing_after_the_only_replica_lost_its_disk() {
 
         let events = nodes.partition_of("events").await;
         let subscriber =
-            Asker::connect_to(&nodes.backend, nodes.machine(2).address(NATIVE), events.shard.0).await;
+            NativeClient::connect_to(&nodes.backend, nodes.machine(2).address(NATIVE), events.shard.0).await;
         let subscribe =
             SubscribeRequest { group: events.group, handle: 1, offset: Offset(OLD), credit_bytes: 1 << 20 };
-        subscriber.ask(&subscribe).await.unwrap();
+        subscriber.call(&subscribe).await.unwrap();
         nodes.assert_nothing_is_skipped().await;
         assert_eq!(nodes.acquire().await, NEW as i64);
         let pushes = subscriber.take_pushes().await;
         let (_, batches) = PushHead::split(&pushes[0].1).unwrap();
         assert_eq!(values_of(&batches.to_vec().into())[0].1, new_values()[0]);
 
-        let described = nodes.insist(&DescribeRequest { groups: vec![events.group] }).await.unwrap();
+        let described = nodes.call_with_retry(&DescribeRequest { groups: vec![events.group] }).await.unwrap();
         let log = &described.groups[0];
         assert_eq!(log.high_watermark.0 - log.log_start.0, NEW as u64, "counts and lag exclude the gap");
     });
@@ -214,10 +217,11 @@ fn readers_skip_nothing_after_the_only_replica_was_declared_lost_twice() {
         nodes.recover(&[4], true).await.unwrap();
         nodes.assert_nothing_is_skipped().await;
 
-        nodes.carry_out(nodes.move_of("events", &[5]).await).await;
+        nodes.run_operation(nodes.reassignment_of("events", &[5]).await).await;
         let raft_group = nodes.partition_of("events").await.group;
-        let end = nodes.insist(&DescribeRequest { groups: vec![raft_group] }).await.unwrap().groups[0]
-            .high_watermark;
+        let end = nodes.call_with_retry(&DescribeRequest { groups: vec![raft_group] }).await.unwrap().groups
+            [0]
+        .high_watermark;
         nodes.lose_power(4);
         nodes.recover(&[5], true).await.unwrap();
         nodes.produce("events", 0, "third").await;
@@ -237,7 +241,7 @@ fn readers_skip_nothing_after_recovery_from_a_lagging_replica_even_under_a_later
             (1..3).for_each(|node| nodes.lose_power(node));
             nodes.start(0);
             nodes.recover(&[2, 3], true).await.unwrap();
-            nodes.carry_out(Order::Look).await;
+            nodes.run_operation(Order::Look).await;
             if changes_leader {
                 nodes.let_join(3).await;
                 nodes.let_join(4).await;

@@ -31,9 +31,9 @@ pub const SECRET: &[u8] = b"known to all three";
 /// The partition limit of a node, including deleted partitions that are not purged everywhere yet.
 pub const PARTITIONS_MAX: usize = 16;
 /// How long a client waits for a response before it tries another node.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 /// The cluster recovers from any kill within this time.
-pub const WELL_WITHIN: Duration = Duration::from_secs(3);
+pub const RECOVERS_WITHIN: Duration = Duration::from_secs(3);
 
 pub const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
@@ -55,12 +55,12 @@ impl Names for Literal {
 
 /// The events that a node has reported.
 #[derive(Default)]
-struct Seen {
+struct NodeEvents {
     ready: OnceLock<()>,
     failed: OnceLock<Error>,
 }
 
-impl Observer for Seen {
+impl Observer for NodeEvents {
     fn formatting(&self, _: u64, _: u64) {}
 
     fn ready(&self, _: Listening) {
@@ -73,9 +73,9 @@ impl Observer for Seen {
 }
 
 /// One run of a node's process.
-struct Life {
+struct Incarnation {
     process: MemProcess,
-    seen: Arc<Seen>,
+    seen: Arc<NodeEvents>,
     handle: Arc<Handle>,
 }
 
@@ -87,7 +87,7 @@ pub struct Nodes {
     /// The deadline for a request to succeed.
     pub within: Cell<Duration>,
     machines: Vec<ClusterMachine>,
-    lives: RefCell<Vec<Option<Life>>>,
+    incarnations: RefCell<Vec<Option<Incarnation>>>,
 }
 
 fn config_of(machines: &[ClusterMachine], node: usize) -> NodeConfig {
@@ -125,14 +125,14 @@ impl Nodes {
     pub fn new(backend: MemBackend, cluster: MemCluster) -> Rc<Nodes> {
         let machine = |number: u8| cluster.machine(&format!("node-{number}"), [10, 0, 0, number].into());
         let machines = (1..=MACHINES as u8).map(machine).collect();
-        let lives = RefCell::new((0..MACHINES).map(|_| None).collect());
+        let incarnations = RefCell::new((0..MACHINES).map(|_| None).collect());
         Rc::new(Nodes {
             backend,
             cluster,
             avoided: Cell::default(),
-            within: Cell::new(WELL_WITHIN),
+            within: Cell::new(RECOVERS_WITHIN),
             machines,
-            lives,
+            incarnations,
         })
     }
 
@@ -146,8 +146,8 @@ impl Nodes {
     }
 
     /// Waits for a node to fail, and returns its error message.
-    pub async fn last_word(&self, node: usize) -> String {
-        let seen = self.lives.borrow()[node].as_ref().expect("it runs").seen.clone();
+    pub async fn final_error(&self, node: usize) -> String {
+        let seen = self.incarnations.borrow()[node].as_ref().expect("it runs").seen.clone();
         assert!(
             self.cluster.until(Duration::from_secs(30), || seen.failed.get().is_some()).await,
             "node {} keeps running",
@@ -159,12 +159,12 @@ impl Nodes {
 
     /// Starts a node with other settings.
     pub fn start_with(&self, node: usize, change: impl FnOnce(&mut NodeConfig)) {
-        let (seen, handle) = (Arc::new(Seen::default()), Arc::new(Handle::new(1)));
+        let (seen, handle) = (Arc::new(NodeEvents::default()), Arc::new(Handle::new(1)));
         let mut config = config_of(&self.machines, node);
         change(&mut config);
         let process =
             self.machines[node].start(|machine| mains(machine, 1, config, seen.clone(), handle.clone()));
-        self.lives.borrow_mut()[node] = Some(Life { process, seen, handle });
+        self.incarnations.borrow_mut()[node] = Some(Incarnation { process, seen, handle });
     }
 
     pub fn config(&self, node: usize) -> NodeConfig {
@@ -173,16 +173,16 @@ impl Nodes {
 
     /// As `kill -9`.
     pub fn kill(&self, node: usize) {
-        self.lives.borrow_mut()[node].take().expect("it runs").process.kill();
+        self.incarnations.borrow_mut()[node].take().expect("it runs").process.kill();
     }
 
     /// Cuts a node's power shortly after a given disk write. Anything that is not durable may be lost.
     pub async fn cut_power_at(&self, node: usize, aim: DiskTrigger) {
-        let process = self.lives.borrow()[node].as_ref().expect("it runs").process.clone();
+        let process = self.incarnations.borrow()[node].as_ref().expect("it runs").process.clone();
         let machine = self.machines[node].clone();
         process.at_change(aim, move || machine.cut_power());
-        timeout(&self.backend, WELL_WITHIN, process.ended()).await.expect("it comes to that change");
-        self.lives.borrow_mut()[node] = None;
+        timeout(&self.backend, RECOVERS_WITHIN, process.ended()).await.expect("it comes to that change");
+        self.incarnations.borrow_mut()[node] = None;
     }
 
     /// Cuts a node off from the others; clients still reach it.
@@ -193,15 +193,20 @@ impl Nodes {
     }
 
     pub fn runs(&self, node: usize) -> bool {
-        self.lives.borrow()[node].is_some()
+        self.incarnations.borrow()[node].is_some()
     }
 
     /// Whether a node serves its clients.
     pub fn is_ready(&self, node: usize) -> bool {
-        let lives = self.lives.borrow();
-        let Some(life) = &lives[node] else { return false };
-        assert!(life.seen.failed.get().is_none(), "node {}: {:?}", node + 1, life.seen.failed.get());
-        life.seen.ready.get().is_some()
+        let incarnations = self.incarnations.borrow();
+        let Some(incarnation) = &incarnations[node] else { return false };
+        assert!(
+            incarnation.seen.failed.get().is_none(),
+            "node {}: {:?}",
+            node + 1,
+            incarnation.seen.failed.get()
+        );
+        incarnation.seen.ready.get().is_some()
     }
 
     pub async fn wait_ready(&self) {
@@ -217,7 +222,7 @@ impl Nodes {
     }
 
     /// Sends a request to one node; `None` on a timeout.
-    pub async fn ask_one<A: Decodable>(
+    pub async fn call_node<A: Decodable>(
         &self,
         node: usize,
         api: Api,
@@ -225,15 +230,15 @@ impl Nodes {
         request: &impl Encodable,
     ) -> Option<A> {
         let address = self.machines[node].address(KAFKA);
-        let answer = async {
+        let response = async {
             let client = Client::connect(&self.backend, address).await?;
-            client.ask(api, version, request).await
+            client.call(api, version, request).await
         };
-        timeout(&self.backend, PATIENCE, answer).await.ok().flatten()
+        timeout(&self.backend, TIMEOUT, response).await.ok().flatten()
     }
 
     /// Tries the nodes in turn until `good` accepts a response, within the deadline.
-    pub async fn ask<A: Decodable, T>(
+    pub async fn call<A: Decodable, T>(
         &self,
         (api, version): (Api, i16),
         request: &impl Encodable,
@@ -242,7 +247,7 @@ impl Nodes {
         let until = self.backend.now().plus(self.within.get());
         loop {
             for node in (0..MACHINES).filter(|node| self.runs(*node) && self.avoided.get() != Some(*node)) {
-                if let Some(good) = self.ask_one(node, api, version, request).await.and_then(&mut good) {
+                if let Some(good) = self.call_node(node, api, version, request).await.and_then(&mut good) {
                     return good;
                 }
             }
@@ -253,7 +258,7 @@ impl Nodes {
 
     /// A node's metrics report.
     async fn report(&self, node: usize) -> CoreReport {
-        let handle = self.lives.borrow()[node].as_ref().expect("it runs").handle.clone();
+        let handle = self.incarnations.borrow()[node].as_ref().expect("it runs").handle.clone();
         handle.request_reports();
         loop {
             if let Some(report) = handle.take_report(0) {

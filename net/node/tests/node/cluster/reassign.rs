@@ -32,18 +32,18 @@ impl Nodes {
         let request = AlterPartitionReassignmentsRequest::default()
             .with_topics(vec![topic])
             .with_allow_replication_factor_change(may_resize);
-        let code = |answer: AlterPartitionReassignmentsResponse| {
-            (answer.error_code == 0).then(|| answer.responses[0].partitions[0].error_code)
+        let code = |response: AlterPartitionReassignmentsResponse| {
+            (response.error_code == 0).then(|| response.responses[0].partitions[0].error_code)
         };
-        self.ask((Api::AlterPartitionReassignments, 1), &request, code).await
+        self.call((Api::AlterPartitionReassignments, 1), &request, code).await
     }
 
     /// For each reassignment: all replicas, those being added, and those being removed.
     async fn listed(&self) -> Vec<[Vec<i32>; 3]> {
         let request = ListPartitionReassignmentsRequest::default().with_topics(None);
-        let answer: ListPartitionReassignmentsResponse =
-            self.ask((Api::ListPartitionReassignments, 0), &request, Some).await;
-        let parts = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        let response: ListPartitionReassignmentsResponse =
+            self.call((Api::ListPartitionReassignments, 0), &request, Some).await;
+        let parts = response.topics.iter().flat_map(|topic| &topic.partitions);
         parts
             .map(|part| {
                 [&part.replicas, &part.adding_replicas, &part.removing_replicas]
@@ -64,16 +64,16 @@ impl Nodes {
             .with_resource_name(name.clone())
             .with_configs(vec![config]);
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-        let answer: IncrementalAlterConfigsResponse =
-            self.ask_one(broker - 1, Api::IncrementalAlterConfigs, 1, &request).await.unwrap();
-        assert_eq!(answer.responses[0].error_code, 0, "{answer:?}");
+        let response: IncrementalAlterConfigsResponse =
+            self.call_node(broker - 1, Api::IncrementalAlterConfigs, 1, &request).await.unwrap();
+        assert_eq!(response.responses[0].error_code, 0, "{response:?}");
         let resource = DescribeConfigsResource::default()
             .with_resource_type(BROKER)
             .with_resource_name(name)
             .with_configuration_keys(Some(vec![text(RATE)]));
         let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
         let mut shown: DescribeConfigsResponse =
-            self.ask_one(broker - 1, Api::DescribeConfigs, 4, &request).await.unwrap();
+            self.call_node(broker - 1, Api::DescribeConfigs, 4, &request).await.unwrap();
         assert_eq!(shown.results[0].configs.pop().and_then(|config| config.value), rate.map(text));
     }
 
@@ -81,42 +81,42 @@ impl Nodes {
         let topic = TopicPartitions::default().with_topic(TopicName(text("orders"))).with_partitions(vec![0]);
         let request =
             ElectLeadersRequest::default().with_election_type(kind).with_topic_partitions(Some(vec![topic]));
-        let answer: ElectLeadersResponse =
-            self.connect(0).await.ask(Api::ElectLeaders, 2, &request).await.unwrap();
-        answer.replica_election_results[0].partition_result[0].error_code
+        let response: ElectLeadersResponse =
+            self.connect(0).await.call(Api::ElectLeaders, 2, &request).await.unwrap();
+        response.replica_election_results[0].partition_result[0].error_code
     }
 
-    async fn told(&self) -> MetadataResponse {
-        self.ask((Api::Metadata, 9), &describe("orders"), Some).await
+    async fn metadata(&self) -> MetadataResponse {
+        self.call((Api::Metadata, 9), &describe("orders"), Some).await
     }
 }
 
 #[test]
 fn a_throttled_reassignment_is_listed_until_it_is_cancelled_or_unthrottled() {
     each(2, |nodes| async move {
-        nodes.stock("orders", -1, 60).await;
+        nodes.create_filled("orders", -1, 60).await;
         nodes.start_with(3, |config| config.cluster.as_mut().unwrap().rack = "east".to_owned());
         nodes.wait_ready().await;
-        nodes.carry_out(Order::Look).await;
-        nodes.carry_out(nodes.move_of("orders", &[1, 2, 3]).await).await;
+        nodes.run_operation(Order::Look).await;
+        nodes.run_operation(nodes.reassignment_of("orders", &[1, 2, 3]).await).await;
         nodes.throttle(4, Some("1000")).await;
         for is_cancelled in [true, false] {
             assert_eq!(nodes.reassign(Some(&[4, 2, 3]), false).await, 0);
             nodes.backend.sleep(ms(5_000)).await;
             assert_eq!(nodes.listed().await, [[vec![4, 2, 3, 1], vec![4], vec![1]]]);
-            let told = nodes.told().await;
+            let metadata = nodes.metadata().await;
             assert_eq!(
-                (numbers(&told.topics[0].partitions[0].isr_nodes), &told.brokers[3].rack),
+                (numbers(&metadata.topics[0].partitions[0].isr_nodes), &metadata.brokers[3].rack),
                 (vec![2, 3, 1], &Some(text("east")))
             );
-            let left = nodes.order(Order::Look).await.unwrap().bytes_left;
+            let left = nodes.admin_operation(Order::Look).await.unwrap().bytes_left;
             assert!((500_000..1_300_000).contains(&left), "{left} bytes of 1.2 MB are left");
             match is_cancelled {
                 true => assert_eq!(nodes.reassign(None, true).await, 0),
                 false => nodes.throttle(4, None).await,
             }
-            nodes.carry_out(Order::Look).await;
-            assert_eq!(nodes.holders("orders").await, if is_cancelled { [1, 2, 3] } else { [2, 3, 4] });
+            nodes.run_operation(Order::Look).await;
+            assert_eq!(nodes.replica_nodes("orders").await, if is_cancelled { [1, 2, 3] } else { [2, 3, 4] });
         }
         assert_eq!((nodes.listed().await.len(), nodes.count("orders").await), (0, 60));
     });
@@ -125,14 +125,17 @@ fn a_throttled_reassignment_is_listed_until_it_is_cancelled_or_unthrottled() {
 #[test]
 fn wrong_assignments_get_kafkas_codes_and_elections_happen_at_once() {
     each(1, |nodes| async move {
-        nodes.stock("orders", -1, 1).await;
+        nodes.create_filled("orders", -1, 1).await;
         for wrong in [&[][..], &[1, 1], &[1, 1, 2], &[1, 2, 9], &[1, 2, -3], &[1, 2, 3, 3]] {
             assert_eq!(nodes.reassign(Some(wrong), true).await, 39, "{wrong:?}");
         }
         assert_eq!((nodes.reassign(None, true).await, nodes.reassign(Some(&[1]), false).await), (85, 38));
-        nodes.carry_out(nodes.move_of("orders", &[1, 2, 3]).await).await;
+        nodes.run_operation(nodes.reassignment_of("orders", &[1, 2, 3]).await).await;
         assert_eq!((nodes.reassign(Some(&[3, 2, 1]), false).await, nodes.listed().await.len()), (0, 0));
-        assert_eq!((nodes.elect(0).await, nodes.told().await.topics[0].partitions[0].leader_id.0), (0, 3));
+        assert_eq!(
+            (nodes.elect(0).await, nodes.metadata().await.topics[0].partitions[0].leader_id.0),
+            (0, 3)
+        );
         assert_eq!((nodes.elect(0).await, nodes.elect(1).await), (84, 84));
         nodes.kill(2);
         nodes.produce("orders", 0, "on").await;
@@ -149,18 +152,18 @@ fn a_drain_starts_no_more_reassignments_than_its_budget_allows() {
         nodes.let_join(3).await;
         for topic in ["a", "b", "c"] {
             nodes.create(topic, 1, -1).await;
-            nodes.carry_out(nodes.move_of(topic, &[1, 2, 3]).await).await;
+            nodes.run_operation(nodes.reassignment_of(topic, &[1, 2, 3]).await).await;
             // Two of them fit.
-            nodes.stock(topic, -1, 90).await;
+            nodes.create_filled(topic, -1, 90).await;
         }
         nodes.throttle(4, Some("1000")).await;
-        nodes.order(Order::Drain(NodeId(1))).await.unwrap();
+        nodes.admin_operation(Order::Drain(NodeId(1))).await.unwrap();
         nodes.backend.sleep(ms(3_000)).await;
-        let progress = nodes.order(Order::Drain(NodeId(1))).await.unwrap();
+        let progress = nodes.admin_operation(Order::Drain(NodeId(1))).await.unwrap();
         assert_eq!((progress.moving.len(), progress.waiting), (2, 1));
         nodes.delete("a").await;
         nodes.throttle(4, None).await;
-        nodes.carry_out(Order::Look).await;
+        nodes.run_operation(Order::Look).await;
         assert_eq!((nodes.ends(0).await.len(), nodes.ends(3).await.len()), (0, 2));
     });
 }

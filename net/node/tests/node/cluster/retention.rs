@@ -4,7 +4,7 @@
 use crate::cluster::client::{committed, create, produce, text};
 use crate::cluster::each;
 use crate::cluster::nodes::Nodes;
-use crate::common::{Asker, config, run_node};
+use crate::common::{NativeClient, config, run_node};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_io::mem::MemWorld;
@@ -49,17 +49,17 @@ impl Nodes {
             CreatableTopicConfig::default().with_name(text(key)).with_value(Some(text(value)))
         };
         request.topics[0].configs = settings.iter().map(setting).collect();
-        let created = |answer: CreateTopicsResponse| {
-            [codes::NONE, 36].contains(&answer.topics[0].error_code).then_some(())
+        let created = |response: CreateTopicsResponse| {
+            [codes::NONE, 36].contains(&response.topics[0].error_code).then_some(())
         };
-        self.ask((Api::CreateTopics, 5), &request, created).await;
+        self.call((Api::CreateTopics, 5), &request, created).await;
         for partition in 0..partitions {
             let mut request = produce(topic, partition, "");
             request.topic_data[0].partition_data[0].records = Some(batch_at(timestamp, 10));
-            let stored = |answer: ProduceResponse| {
-                (answer.responses[0].partition_responses[0].error_code == codes::NONE).then_some(())
+            let stored = |response: ProduceResponse| {
+                (response.responses[0].partition_responses[0].error_code == codes::NONE).then_some(())
             };
-            self.ask((Api::Produce, 7), &request, stored).await;
+            self.call((Api::Produce, 7), &request, stored).await;
         }
     }
 
@@ -71,8 +71,8 @@ impl Nodes {
             let topic =
                 ListOffsetsTopic::default().with_name(TopicName(text(topic))).with_partitions(vec![earliest]);
             let request = ListOffsetsRequest::default().with_replica_id((-1).into()).with_topics(vec![topic]);
-            let start = self.ask((Api::ListOffsets, 2), &request, |answer: ListOffsetsResponse| {
-                let partition = &answer.topics[0].partitions[0];
+            let start = self.call((Api::ListOffsets, 2), &request, |response: ListOffsetsResponse| {
+                let partition = &response.topics[0].partitions[0];
                 (partition.error_code == codes::NONE).then_some(partition.offset)
             });
             truncated += usize::from(start.await > 0);
@@ -131,8 +131,8 @@ fn a_coordinator_whose_clock_is_ahead_keeps_the_committed_offsets() {
         nodes.set_clock(nodes.leaders().await.1.unwrap(), DAY_MS);
         nodes.backend.sleep(Duration::from_secs(65)).await;
         let request = committed("billing", "orders");
-        let offset = nodes.ask((Api::OffsetFetch, 5), &request, |answer: OffsetFetchResponse| {
-            (answer.error_code == codes::NONE).then(|| answer.topics[0].partitions[0].committed_offset)
+        let offset = nodes.call((Api::OffsetFetch, 5), &request, |response: OffsetFetchResponse| {
+            (response.error_code == codes::NONE).then(|| response.topics[0].partitions[0].committed_offset)
         });
         assert_eq!(offset.await, 1);
     });
@@ -153,7 +153,7 @@ fn a_leader_whose_clock_is_behind_does_not_stamp_records_as_expired() {
 /// A single node with a native client.
 struct Single {
     backend: crate::common::MemHost,
-    client: Rc<Asker>,
+    client: Rc<NativeClient>,
 }
 
 impl Single {
@@ -165,7 +165,7 @@ impl Single {
             config,
             |machine| machine,
             async |backend| {
-                let client = Asker::connect(&backend, 0).await;
+                let client = NativeClient::connect(&backend, 0).await;
                 script(Single { backend, client }).await;
             },
         );
@@ -174,7 +174,7 @@ impl Single {
     async fn create(&self, topic: &str, settings: &[(&str, &str)]) -> RaftGroupId {
         let settings = settings.iter().map(|&(key, value)| (key.to_owned(), value.to_owned())).collect();
         self.client
-            .ask(&wire::CreateTopicRequest { name: topic.to_owned(), partitions: 1, settings })
+            .call(&wire::CreateTopicRequest { name: topic.to_owned(), partitions: 1, settings })
             .await
             .unwrap();
         self.client.groups(topic).await[0]
@@ -186,12 +186,12 @@ impl Single {
             acks: wire::Acks::Quorum,
             batch: batch_at(timestamp, bytes),
         };
-        self.client.ask(&request).await.unwrap();
+        self.client.call(&request).await.unwrap();
     }
 
     async fn log_start(&self, topic: &str) -> u64 {
         let groups = self.client.groups(topic).await;
-        self.client.ask(&wire::DescribeRequest { groups }).await.unwrap().groups[0].log_start.0
+        self.client.call(&wire::DescribeRequest { groups }).await.unwrap().groups[0].log_start.0
     }
 }
 

@@ -46,13 +46,13 @@ impl KafkaClient {
     }
 
     /// The next response without its length prefix; `None` if the connection is closed.
-    pub async fn answer(&self) -> Option<Bytes> {
+    pub async fn response(&self) -> Option<Bytes> {
         loop {
             let mut received = self.received.take();
-            let answer = client::next_response(&mut received);
-            if answer.is_some() {
+            let response = client::next_response(&mut received);
+            if response.is_some() {
                 self.received.replace(received);
-                return answer;
+                return response;
             }
             received.reserve(64 * 1024);
             let (read, buf) = self.stream.read(received).await;
@@ -64,25 +64,30 @@ impl KafkaClient {
     }
 
     /// Sends a request in a given version; `None` if the connection is closed.
-    pub async fn try_ask<A: Decodable>(&self, api: Api, version: i16, request: &impl Encodable) -> Option<A> {
+    pub async fn try_call<A: Decodable>(
+        &self,
+        api: Api,
+        version: i16,
+        request: &impl Encodable,
+    ) -> Option<A> {
         let header = Header { api, version, correlation: 7 };
         self.send(client::request(header, "test", request)).await;
-        Some(client::read_response(header, self.answer().await?).unwrap())
+        Some(client::read_response(header, self.response().await?).unwrap())
     }
 
-    pub async fn ask_in<A: Decodable>(&self, api: Api, version: i16, request: &impl Encodable) -> A {
-        self.try_ask(api, version, request).await.expect("the connection is open")
+    pub async fn call_version<A: Decodable>(&self, api: Api, version: i16, request: &impl Encodable) -> A {
+        self.try_call(api, version, request).await.expect("the connection is open")
     }
 
     /// Sends a request in the newest version.
-    pub async fn ask<A: Decodable>(&self, api: Api, request: &impl Encodable) -> A {
-        self.ask_in(api, newest(api), request).await
+    pub async fn call<A: Decodable>(&self, api: Api, request: &impl Encodable) -> A {
+        self.call_version(api, newest(api), request).await
     }
 
     /// The metadata of a topic, which may be auto-created.
     pub async fn topic(&self, topic: &str) -> MetadataResponse {
         let wanted = MetadataRequestTopic::default().with_name(Some(name(topic)));
-        self.ask(Api::Metadata, &MetadataRequest::default().with_topics(Some(vec![wanted]))).await
+        self.call(Api::Metadata, &MetadataRequest::default().with_topics(Some(vec![wanted]))).await
     }
 
     /// A topic's partition count.

@@ -14,13 +14,13 @@ use std::time::Duration;
 
 /// A received frame.
 #[derive(Clone, Debug)]
-pub struct Came {
+pub struct ReceivedFrame {
     pub kind: u16,
     pub correlation: u32,
     pub body: Bytes,
 }
 
-impl Came {
+impl ReceivedFrame {
     /// The error in a reply of any kind, or `None` for success.
     pub fn refusal(&self) -> Option<Error> {
         let code = u16::from_le_bytes(self.body[..2].try_into().unwrap());
@@ -33,20 +33,20 @@ impl Came {
 }
 
 /// A raw native connection.
-pub struct Raw {
+pub struct RawClient {
     pub backend: MemHost,
     pub stream: <MemHost as IoBackend>::Stream,
     received: RefCell<BytesMut>,
 }
 
-impl Raw {
+impl RawClient {
     /// Connects without sending anything.
-    pub async fn connect(backend: &MemHost) -> Raw {
-        Raw::connect_to(backend, NATIVE.parse().unwrap()).await.unwrap()
+    pub async fn connect(backend: &MemHost) -> RawClient {
+        RawClient::connect_to(backend, NATIVE.parse().unwrap()).await.unwrap()
     }
 
-    pub async fn connect_to(backend: &MemHost, address: std::net::SocketAddr) -> io::Result<Raw> {
-        Ok(Raw {
+    pub async fn connect_to(backend: &MemHost, address: std::net::SocketAddr) -> io::Result<RawClient> {
+        Ok(RawClient {
             backend: backend.clone(),
             stream: backend.connect(address).await?,
             received: RefCell::default(),
@@ -54,8 +54,8 @@ impl Raw {
     }
 
     /// Connected and past the handshake.
-    pub async fn greeted(backend: &MemHost, shard: u16) -> Raw {
-        let raw = Raw::connect(backend).await;
+    pub async fn handshaken(backend: &MemHost, shard: u16) -> RawClient {
+        let raw = RawClient::connect(backend).await;
         raw.send(opening(shard)).await.unwrap();
         let hello = raw.frame().await.unwrap().expect("the hello gets a response");
         assert_eq!(hello.refusal(), None);
@@ -72,7 +72,7 @@ impl Raw {
     }
 
     /// The next frame, or `None` at the end.
-    pub async fn frame(&self) -> io::Result<Option<Came>> {
+    pub async fn frame(&self) -> io::Result<Option<ReceivedFrame>> {
         loop {
             let mut received = self.received.take();
             if let Next::Frame { header, frame_bytes } =
@@ -81,7 +81,7 @@ impl Raw {
                 let mut frame = received.split_to(frame_bytes);
                 self.received.replace(received);
                 frame.advance(FRAME_HEADER_BYTES);
-                return Ok(Some(Came {
+                return Ok(Some(ReceivedFrame {
                     kind: header.kind(),
                     correlation: header.correlation(),
                     body: frame.freeze(),
@@ -98,11 +98,12 @@ impl Raw {
 
     /// All frames until the connection closes, which it must within `within`. A reset fails the test, because
     /// it could discard the error frame.
-    pub async fn rest(&self, within: Duration) -> Vec<Came> {
+    pub async fn remaining_frames(&self, within: Duration) -> Vec<ReceivedFrame> {
         let mut all = Vec::new();
         let ended = timeout(&self.backend, within, async {
-            while let Some(came) = self.frame().await.expect("the connection is closed, not reset") {
-                all.push(came);
+            while let Some(received_frame) = self.frame().await.expect("the connection is closed, not reset")
+            {
+                all.push(received_frame);
             }
         });
         assert!(ended.await.is_ok(), "the connection is still open after {within:?}");
@@ -110,9 +111,9 @@ impl Raw {
     }
 
     /// The error that the connection ended with.
-    pub async fn last_word(&self, within: Duration) -> Error {
-        let rest = self.rest(within).await;
-        rest.last().and_then(Came::refusal).expect("the last frame has the error")
+    pub async fn final_error(&self, within: Duration) -> Error {
+        let rest = self.remaining_frames(within).await;
+        rest.last().and_then(ReceivedFrame::refusal).expect("the last frame has the error")
     }
 
     /// Whether the connection is gone within a time, however it ended.

@@ -13,7 +13,7 @@ pub struct Client(KafkaClient);
 
 /// The options of a fetch.
 #[derive(Clone, Copy)]
-pub struct Ask {
+pub struct FetchOptions {
     pub bytes_max: i32,
     pub part_bytes_max: i32,
     pub bytes_min: i32,
@@ -22,9 +22,15 @@ pub struct Ask {
     pub session: (i32, i32),
 }
 
-impl Default for Ask {
-    fn default() -> Ask {
-        Ask { bytes_max: 1 << 20, part_bytes_max: 1 << 20, bytes_min: 1, wait_ms: 0, session: (0, -1) }
+impl Default for FetchOptions {
+    fn default() -> FetchOptions {
+        FetchOptions {
+            bytes_max: 1 << 20,
+            part_bytes_max: 1 << 20,
+            bytes_min: 1,
+            wait_ms: 0,
+            session: (0, -1),
+        }
     }
 }
 
@@ -62,38 +68,38 @@ impl Client {
     /// Appends a batch of one record.
     pub async fn produce(&self, partition: i32, value: &str) {
         let request = produce_of(TOPIC, partition, -1, batch(&[value]));
-        let answer: ProduceResponse = self.0.ask_in(Api::Produce, 12, &request).await;
-        assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
+        let response: ProduceResponse = self.0.call_version(Api::Produce, 12, &request).await;
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     }
 
     /// Fetches partitions from offsets on; in a session it also forgets some.
-    pub async fn fetch(&self, ask: Ask, wanted: &[(i32, i64)], forgotten: &[i32]) -> Fetched {
+    pub async fn fetch(&self, options: FetchOptions, wanted: &[(i32, i64)], forgotten: &[i32]) -> Fetched {
         let parts = wanted.iter().map(|&(number, offset)| {
             let part = FetchPartition::default().with_partition(number).with_fetch_offset(offset);
-            part.with_partition_max_bytes(ask.part_bytes_max)
+            part.with_partition_max_bytes(options.part_bytes_max)
         });
         let named = |is_empty| if is_empty { 0 } else { 1 };
         let topic = FetchTopic::default().with_topic(name(TOPIC)).with_partitions(parts.collect());
         let gone = ForgottenTopic::default().with_topic(name(TOPIC)).with_partitions(forgotten.to_vec());
         let request = FetchRequest::default()
-            .with_max_wait_ms(ask.wait_ms)
-            .with_min_bytes(ask.bytes_min)
-            .with_max_bytes(ask.bytes_max)
-            .with_session_id(ask.session.0)
-            .with_session_epoch(ask.session.1)
+            .with_max_wait_ms(options.wait_ms)
+            .with_min_bytes(options.bytes_min)
+            .with_max_bytes(options.bytes_max)
+            .with_session_id(options.session.0)
+            .with_session_epoch(options.session.1)
             .with_topics(vec![topic; named(wanted.is_empty())])
             .with_forgotten_topics_data(vec![gone; named(forgotten.is_empty())]);
         let header = Header { api: Api::Fetch, version: 11, correlation: 7 };
         self.0.send(client::request(header, "test", &request)).await;
-        let answer = self.0.answer().await.expect("the connection is open");
-        let bytes = answer.len();
-        let answer: FetchResponse = client::read_response(header, answer).unwrap();
-        assert_eq!(answer.error_code, 0);
-        let parts = answer.responses.into_iter().flat_map(|topic| topic.partitions).map(|part| Part {
+        let response = self.0.response().await.expect("the connection is open");
+        let bytes = response.len();
+        let response: FetchResponse = client::read_response(header, response).unwrap();
+        assert_eq!(response.error_code, 0);
+        let parts = response.responses.into_iter().flat_map(|topic| topic.partitions).map(|part| Part {
             number: part.partition_index,
             error: part.error_code,
             values: part.records.as_ref().map(values_of).unwrap_or_default(),
         });
-        Fetched { bytes, session: answer.session_id, parts: parts.collect() }
+        Fetched { bytes, session: response.session_id, parts: parts.collect() }
     }
 }

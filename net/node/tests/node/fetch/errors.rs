@@ -9,21 +9,21 @@ fn an_error_is_returned_immediately_and_retries_are_throttled() {
         |_| {},
         |backend| async move {
             let client = Client::connect(&backend, 4).await;
-            let ask = Ask { wait_ms: 500, ..Ask::default() };
+            let options = FetchOptions { wait_ms: 500, ..FetchOptions::default() };
             // No such partition, alone and beside one that waits; an offset that is not there yet, and one that never is.
             for (wanted, error) in
                 [(vec![(99, 0)], 3), (vec![(0, 77), (1, 0)], 1), (vec![(0, -5), (1, 0)], 1)]
             {
-                client.fetch(Ask::default(), &[(2, 0)], &[]).await;
-                let (began, mut answers) = (backend.now(), 0);
+                client.fetch(FetchOptions::default(), &[(2, 0)], &[]).await;
+                let (began, mut responses) = (backend.now(), 0);
                 while backend.now().since(began) < SECOND {
-                    let fetched = client.fetch(ask, &wanted, &[]).await;
+                    let fetched = client.fetch(options, &wanted, &[]).await;
                     assert!(fetched.parts.iter().any(|part| part.error == error), "{:?}", fetched.parts);
-                    answers += 1;
+                    responses += 1;
                     let took = backend.now().since(began);
-                    assert!(answers > 1 || took < SECOND / 20, "the first one after {took:?}");
+                    assert!(responses > 1 || took < SECOND / 20, "the first one after {took:?}");
                 }
-                assert!((3..=11).contains(&answers), "{answers} responses in a second for {wanted:?}");
+                assert!((3..=11).contains(&responses), "{responses} responses in a second for {wanted:?}");
             }
         },
     );
@@ -36,15 +36,15 @@ fn records_are_returned_immediately_beside_a_partition_that_keeps_failing() {
         |_| {},
         |backend| async move {
             let (reader, writer) = (Client::connect(&backend, 4).await, Client::connect(&backend, 4).await);
-            let ask = Ask { wait_ms: 500, ..Ask::default() };
+            let options = FetchOptions { wait_ms: 500, ..FetchOptions::default() };
             let wanted = [(0, 77), (1, 0)];
-            reader.fetch(ask, &wanted, &[]).await;
+            reader.fetch(options, &wanted, &[]).await;
             let write = async {
                 backend.sleep(SECOND / 50).await;
                 writer.produce(1, "now").await;
                 backend.now()
             };
-            let read = async { (reader.fetch(ask, &wanted, &[]).await, backend.now()) };
+            let read = async { (reader.fetch(options, &wanted, &[]).await, backend.now()) };
             let ((fetched, read), written) = join2(read, write).await;
             assert_eq!(fetched.served(), [(1, 1)]);
             assert!(read.since(written) < SECOND / 50);
@@ -74,7 +74,7 @@ fn consumers_read_up_to_corrupt_records_and_then_get_an_error() {
             world.corrupt(path, at as u64, 1).unwrap();
             let mut next = 0;
             let error = loop {
-                let mut fetched = client.fetch(Ask::default(), &[(1, next)], &[]).await;
+                let mut fetched = client.fetch(FetchOptions::default(), &[(1, next)], &[]).await;
                 match fetched.served()[..] {
                     [(1, behind)] => next = behind,
                     _ => break fetched.parts.remove(0).error,

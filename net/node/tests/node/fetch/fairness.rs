@@ -5,20 +5,20 @@ use std::collections::BTreeMap;
 
 /// Reads 12 partitions in one session, and counts how many responses had records for each. The first shard
 /// has small records; the second has large ones, and serves one at a time.
-async fn served(backend: &MemHost, answers: i32, forgets: bool) -> BTreeMap<i32, usize> {
+async fn served(backend: &MemHost, responses: i32, forgets: bool) -> BTreeMap<i32, usize> {
     let client = Client::connect(backend, 12).await;
     for _ in 0..30 {
         for part in 0..12 {
             client.produce(part, &value(if part % 2 == 0 { 2_000 } else { 20_000 })).await;
         }
     }
-    let ask = Ask { part_bytes_max: 5_000, ..Ask::default() };
+    let options = FetchOptions { part_bytes_max: 5_000, ..FetchOptions::default() };
     let all: Vec<(i32, i64)> = (0..12).map(|part| (part, 0)).collect();
-    let first = client.fetch(Ask { session: (0, 0), ..ask }, &all, &[]).await;
+    let first = client.fetch(FetchOptions { session: (0, 0), ..options }, &all, &[]).await;
     let (session, mut news) = (first.session, first.served());
     let mut count = BTreeMap::new();
     let mut away: Vec<(i32, i64)> = Vec::new();
-    for epoch in 1..=answers {
+    for epoch in 1..=responses {
         news.iter().for_each(|(part, _)| *count.entry(*part).or_default() += 1);
         // Java's consumer forgets a partition while its application has records of it, and names it again then.
         let (wanted, forgotten) = match forgets {
@@ -27,7 +27,10 @@ async fn served(backend: &MemHost, answers: i32, forgets: bool) -> BTreeMap<i32,
             }
             false => (news, Vec::new()),
         };
-        news = client.fetch(Ask { session: (session, epoch), ..ask }, &wanted, &forgotten).await.served();
+        news = client
+            .fetch(FetchOptions { session: (session, epoch), ..options }, &wanted, &forgotten)
+            .await
+            .served();
     }
     count
 }
@@ -65,11 +68,11 @@ fn fetching_many_partitions_from_disk_reads_each_byte_about_once() {
             }
         }
         let before = backend.world().bytes_read();
-        let ask = Ask { part_bytes_max: 4 * BATCH as i32 + 1000, ..Ask::default() };
+        let options = FetchOptions { part_bytes_max: 4 * BATCH as i32 + 1000, ..FetchOptions::default() };
         let mut news: Vec<(i32, i64)> = (0..PARTS).map(|part| (part, 0)).collect();
         let (mut session, mut left) = ((0, 0), PARTS as i64 * BATCHES);
         while left > 0 {
-            let fetched = client.fetch(Ask { session, ..ask }, &news, &[]).await;
+            let fetched = client.fetch(FetchOptions { session, ..options }, &news, &[]).await;
             session = (fetched.session, session.1 + 1);
             left -= fetched.parts.iter().map(|part| part.values.len() as i64).sum::<i64>();
             news = fetched.served();

@@ -1,6 +1,6 @@
 //! Tests of fairness between native push subscriptions.
 
-use crate::common::{Asker, config, run_node};
+use crate::common::{NativeClient, config, run_node};
 use bytes::BytesMut;
 use flumen_io::mem::MemWorld;
 use flumen_model::{Offset, RaftGroupId};
@@ -15,14 +15,14 @@ fn a_subscription_with_ample_credit_still_takes_turns_with_the_others() {
     config.limits.cache_bytes = 32 << 20;
     config.limits.credit_bytes_max = 32 << 20;
     let client = |backend| async move {
-        let asker = Asker::connect(&backend, 0).await;
-        let groups: Vec<RaftGroupId> = asker.create("orders", SUBSCRIPTIONS as u32).await;
+        let connection = NativeClient::connect(&backend, 0).await;
+        let groups: Vec<RaftGroupId> = connection.create("orders", SUBSCRIPTIONS as u32).await;
         for _ in 0..EACH {
             for raft_group in &groups {
-                asker.produce(*raft_group, &[&"x".repeat(BATCH)]).await.unwrap();
+                connection.produce(*raft_group, &[&"x".repeat(BATCH)]).await.unwrap();
             }
         }
-        let reader = Asker::connect(&backend, 0).await;
+        let reader = NativeClient::connect(&backend, 0).await;
         let mut requests = BytesMut::new();
         for (handle, &raft_group) in (0..).zip(&groups) {
             let request =

@@ -5,14 +5,14 @@ use super::*;
 /// How long a fetch took, and what it brought, while another client writes one value a second to each of `writes`.
 async fn fetch_beside(
     backend: &MemHost,
-    ask: Ask,
+    options: FetchOptions,
     wanted: &[(i32, i64)],
     writes: &[(i32, usize)],
 ) -> (Duration, client::Fetched) {
     let (reader, writer) = (Client::connect(backend, 4).await, Client::connect(backend, 4).await);
     let began = backend.now();
     let read = async {
-        let fetched = reader.fetch(ask, wanted, &[]).await;
+        let fetched = reader.fetch(options, wanted, &[]).await;
         (backend.now().since(began), fetched)
     };
     let write = async {
@@ -30,9 +30,9 @@ fn min_bytes_counts_over_all_shards() {
         4,
         |_| {},
         |backend| async move {
-            let ask = Ask { bytes_min: 1_500, wait_ms: 30_000, ..Ask::default() };
+            let options = FetchOptions { bytes_min: 1_500, wait_ms: 30_000, ..FetchOptions::default() };
             let (took, fetched) =
-                fetch_beside(&backend, ask, &[(0, 0), (1, 0)], &[(0, 800), (1, 800), (0, 800)]).await;
+                fetch_beside(&backend, options, &[(0, 0), (1, 0)], &[(0, 800), (1, 800), (0, 800)]).await;
             assert!((2 * SECOND..3 * SECOND).contains(&took), "{took:?}");
             assert_eq!(fetched.served(), [(0, 1), (1, 1)]);
         },
@@ -50,13 +50,19 @@ fn a_lagging_consumer_does_not_wait() {
                 writer.produce(0, &value(2_000)).await;
             }
             // More than the partition may bring at once.
-            let ask = Ask { bytes_min: 10_000, part_bytes_max: 5_000, wait_ms: 30_000, ..Ask::default() };
-            let (took, fetched) = fetch_beside(&backend, ask, &[(0, 0), (1, 0)], &[]).await;
+            let options = FetchOptions {
+                bytes_min: 10_000,
+                part_bytes_max: 5_000,
+                wait_ms: 30_000,
+                ..FetchOptions::default()
+            };
+            let (took, fetched) = fetch_beside(&backend, options, &[(0, 0), (1, 0)], &[]).await;
             assert!(took < SECOND, "{took:?}");
             assert_eq!(fetched.served(), [(0, 2)]);
             // Once it has reached the log end, the fetch waits for more.
             let (took, fetched) =
-                fetch_beside(&backend, Ask { wait_ms: 3_000, ..ask }, &[(0, 8), (1, 0)], &[]).await;
+                fetch_beside(&backend, FetchOptions { wait_ms: 3_000, ..options }, &[(0, 8), (1, 0)], &[])
+                    .await;
             assert!((3 * SECOND..4 * SECOND).contains(&took), "{took:?}");
             assert_eq!(fetched.served(), [(0, 10)]);
         },
@@ -69,8 +75,9 @@ fn an_unknown_partition_does_not_end_the_wait() {
         4,
         |_| {},
         |backend| async move {
-            let ask = Ask { wait_ms: 10_000, ..Ask::default() };
-            let (took, fetched) = fetch_beside(&backend, ask, &[(99, 0), (0, 0), (1, 0)], &[(1, 10)]).await;
+            let options = FetchOptions { wait_ms: 10_000, ..FetchOptions::default() };
+            let (took, fetched) =
+                fetch_beside(&backend, options, &[(99, 0), (0, 0), (1, 0)], &[(1, 10)]).await;
             assert!((SECOND..2 * SECOND).contains(&took), "{took:?}");
             assert_eq!(fetched.served(), [(1, 1)]);
             assert_eq!(fetched.parts.iter().find(|part| part.number == 99).unwrap().error, 3);

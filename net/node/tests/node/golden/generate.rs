@@ -36,12 +36,12 @@ const PASSING: [(&str, &str); 2] = [FOR_EVER, ("retention.bytes", "1000000")];
 const SMALL_SEGMENTS: (&str, &str) = ("segment.bytes", "262144");
 
 /// Runs a node until its client returns.
-fn live<F: Future<Output = ()> + 'static>(
+fn run_incarnation<F: Future<Output = ()> + 'static>(
     world: &MemWorld,
     shards: u16,
-    life: impl FnOnce(Writer) -> F + Send + 'static,
+    script: impl FnOnce(Writer) -> F + Send + 'static,
 ) {
-    let client = |backend: MemHost| async move { life(Writer::connect(backend).await).await };
+    let client = |backend: MemHost| async move { script(Writer::connect(backend).await).await };
     let seen = run_node(world, 1, 1, config(shards), |machine| machine, client);
     assert_eq!(seen.failed.get(), None);
 }
@@ -62,14 +62,14 @@ impl Writer {
         let settings = settings.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
         self.reader
             .control
-            .ask(&CreateTopicRequest { name: name.into(), partitions, settings })
+            .call(&CreateTopicRequest { name: name.into(), partitions, settings })
             .await
             .unwrap();
         self.reader = Reader::connect(&self.backend, NATIVE.parse().unwrap()).await;
     }
 
     async fn delete(&self, name: &str) {
-        self.reader.control.ask(&DeleteTopicRequest { name: name.into() }).await.unwrap();
+        self.reader.control.call(&DeleteTopicRequest { name: name.into() }).await.unwrap();
     }
 
     async fn home(&self, topic: &str, partition: usize) -> PartitionMetadata {
@@ -81,17 +81,17 @@ impl Writer {
     async fn produce(&self, topic: &str, partition: usize, batch: Bytes) -> Offset {
         let home = self.home(topic, partition).await;
         let request = ProduceRequest { group: home.group, acks: Acks::Quorum, batch };
-        self.reader.owner(home.shard).ask(&request).await.unwrap().base_offset
+        self.reader.owner(home.shard).call(&request).await.unwrap().base_offset
     }
 
     async fn trim(&self, topic: &str, partition: usize, before_offset: u64) {
         let home = self.home(topic, partition).await;
         let request = TrimRequest { group: home.group, before_offset: Offset(before_offset) };
-        self.reader.owner(home.shard).ask(&request).await.unwrap();
+        self.reader.owner(home.shard).call(&request).await.unwrap();
     }
 
     async fn producer(&self) -> ProducerId {
-        self.reader.control.ask(&InitProducerRequest {}).await.unwrap().producer_id
+        self.reader.control.call(&InitProducerRequest {}).await.unwrap().producer_id
     }
 
     async fn commit(&self, subscription: &str, positions: &[(RaftGroupId, u64, &str)]) {
@@ -103,7 +103,7 @@ impl Writer {
         };
         let positions = positions.iter().map(position).collect();
         let request = CommitPositionsRequest { subscription: subscription.into(), positions };
-        self.reader.control.ask(&request).await.unwrap();
+        self.reader.control.call(&request).await.unwrap();
     }
 }
 
@@ -139,7 +139,7 @@ fn bulky(number: u64, bytes: usize) -> Bytes {
 /// A node that was stopped cleanly, with two shards and everything that a healthy one has.
 fn closed() -> MemWorld {
     let world = formatted(config(2));
-    live(&world, 2, |mut writer| async move {
+    run_incarnation(&world, 2, |mut writer| async move {
         write_orders(&mut writer).await;
         write_segments(&mut writer).await;
         write_special(&mut writer).await;
@@ -147,7 +147,7 @@ fn closed() -> MemWorld {
         writer.backend.sleep(20 * SECOND).await;
     });
     // A second run adds later terms, and records that are only in the journal.
-    live(&world, 2, |writer| async move {
+    run_incarnation(&world, 2, |writer| async move {
         writer.produce("orders", 0, rich(Compression::Zstd, 500, 3, None)).await;
         writer.produce("special.memory", 0, rich(Compression::None, 20, 2, None)).await;
     });
@@ -181,7 +181,7 @@ async fn write_orders(writer: &mut Writer) {
     writer.commit("audit", &[(three, 0, "nothing yet")]).await;
     writer.commit("forgotten", &[(one, 1, "")]).await;
     let forget = DeleteSubscriptionRequest { subscription: "forgotten".into() };
-    writer.reader.control.ask(&forget).await.unwrap();
+    writer.reader.control.call(&forget).await.unwrap();
 }
 
 /// Partitions of several segments with their indexes, whole and trimmed.
@@ -204,7 +204,7 @@ async fn write_special(writer: &mut Writer) {
     let settings = [("segment.ms", ""), ("retention.bytes", "50000000")];
     let settings = settings.map(|(key, value)| (key.to_string(), value.to_string())).to_vec();
     let alter = AlterTopicRequest { name: "special.altered".into(), settings };
-    writer.reader.control.ask(&alter).await.unwrap();
+    writer.reader.control.call(&alter).await.unwrap();
     writer.create("special.empty", 4, &[]).await;
     for name in ["deleted", "deleted.and.made.again"] {
         writer.create(name, 2, &[FOR_EVER, SMALL_SEGMENTS]).await;
@@ -279,7 +279,7 @@ async fn busy(mut writer: Writer) {
 /// content.
 fn turned() -> MemWorld {
     let world = formatted(config(1));
-    live(&world, 1, |mut writer| async move {
+    run_incarnation(&world, 1, |mut writer| async move {
         writer.create("kept", 2, &[FOR_EVER]).await;
         writer.create("passing", 1, &PASSING).await;
         let producer = writer.producer().await;
@@ -301,7 +301,7 @@ async fn turn_journal(writer: &Writer) {
         writer.produce("passing", 0, bulky(number, bytes as usize)).await;
         writer.backend.sleep(SECOND / 4).await;
     }
-    let status = writer.reader.control.ask(&StatusRequest {}).await.unwrap().json;
+    let status = writer.reader.control.call(&StatusRequest {}).await.unwrap().json;
     let turns = status.split("\"turns\":").nth(1).unwrap().split([',', '}']).next().unwrap();
     assert!(turns.parse::<u64>().unwrap() > 0, "the journal has turned: {status}");
 }
@@ -311,7 +311,7 @@ async fn turn_journal(writer: &Writer) {
 /// One topic is intact.
 fn damaged() -> MemWorld {
     let world = formatted(config(1));
-    live(&world, 1, |mut writer| async move {
+    run_incarnation(&world, 1, |mut writer| async move {
         for (name, first) in [("sealed", 0), ("sealed.given.up", 100)] {
             writer.create(name, 1, &[FOR_EVER, SMALL_SEGMENTS]).await;
             for number in first..first + 24 {
@@ -331,23 +331,23 @@ fn damaged() -> MemWorld {
         }
         writer.backend.sleep(5 * SECOND).await;
     });
-    rot(&world, "/journal/", "given.up 9.");
-    give_up(&world, "given.up");
-    rot(&world, "/t/", "bulky 105.");
-    give_up(&world, "sealed.given.up");
-    rot(&world, "/journal/", "hurt 15.");
-    rot(&world, "/t/", "bulky 3.");
+    corrupt(&world, "/journal/", "given.up 9.");
+    discard_corrupt(&world, "given.up");
+    corrupt(&world, "/t/", "bulky 105.");
+    discard_corrupt(&world, "sealed.given.up");
+    corrupt(&world, "/journal/", "hurt 15.");
+    corrupt(&world, "/t/", "bulky 3.");
     world
 }
 
-fn give_up(world: &MemWorld, topic: &str) {
+fn discard_corrupt(world: &MemWorld, topic: &str) {
     let machine = MemMachine::new(world.clone(), 4);
     let limits = Limits::simulation();
     accept_loss(machine, DATA.into(), limits, topic.into(), PartitionNumber(0)).expect("there is damage");
 }
 
 /// Flips a bit in the one place of such files where these bytes are.
-fn rot(world: &MemWorld, folder: &str, needle: &str) {
+fn corrupt(world: &MemWorld, folder: &str, needle: &str) {
     let files = world.files();
     for (path, _) in files.iter().filter(|(path, _)| path.to_string_lossy().contains(folder)) {
         let bytes = world.read_file(path).unwrap();

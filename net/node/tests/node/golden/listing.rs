@@ -2,7 +2,7 @@
 //! offsets, and the responses to producer retries. Creating it changes nothing on the node. Also lists the
 //! findings of `check`, without its wording, which may change.
 
-use crate::common::Asker;
+use crate::common::NativeClient;
 use bytes::BytesMut;
 use flumen_io::IoBackend;
 use flumen_model::batch::{BatchView, Batches};
@@ -42,29 +42,29 @@ pub struct Listing {
 
 /// A client with a connection to each shard.
 pub struct Reader<B: IoBackend> {
-    pub control: Rc<Asker<B>>,
-    owners: BTreeMap<ShardId, Rc<Asker<B>>>,
+    pub control: Rc<NativeClient<B>>,
+    owners: BTreeMap<ShardId, Rc<NativeClient<B>>>,
 }
 
 impl<B: IoBackend> Reader<B> {
     pub async fn connect(backend: &B, native: SocketAddr) -> Reader<B> {
-        let control = Asker::connect_to(backend, native, 0).await;
-        let topics = control.ask(&MetadataRequest { topics: Vec::new() }).await.unwrap().topics;
+        let control = NativeClient::connect_to(backend, native, 0).await;
+        let topics = control.call(&MetadataRequest { topics: Vec::new() }).await.unwrap().topics;
         let mut owners = BTreeMap::from([(ShardId(0), control.clone())]);
         for shard in topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.shard) {
             if let Entry::Vacant(vacant) = owners.entry(shard) {
-                vacant.insert(Asker::connect_to(backend, native, shard.0).await);
+                vacant.insert(NativeClient::connect_to(backend, native, shard.0).await);
             }
         }
         Reader { control, owners }
     }
 
-    pub fn owner(&self, shard: ShardId) -> &Asker<B> {
+    pub fn owner(&self, shard: ShardId) -> &NativeClient<B> {
         &self.owners[&shard]
     }
 
     pub async fn topics(&self) -> Vec<TopicMetadata> {
-        self.control.ask(&MetadataRequest { topics: Vec::new() }).await.unwrap().topics
+        self.control.call(&MetadataRequest { topics: Vec::new() }).await.unwrap().topics
     }
 
     /// Reads everything.
@@ -88,7 +88,7 @@ impl<B: IoBackend> Reader<B> {
     async fn partition(&self, partition: &PartitionMetadata) -> PartitionListing {
         let owner = self.owner(partition.shard);
         let describe = DescribeRequest { groups: vec![partition.group] };
-        let state = owner.ask(&describe).await.unwrap().groups.remove(0);
+        let state = owner.call(&describe).await.unwrap().groups.remove(0);
         assert_eq!(state.error, None);
         let mut head = format!(
             "group {} shard {} from {} to {} {:?}",
@@ -105,7 +105,7 @@ impl<B: IoBackend> Reader<B> {
                 wait_ms: 0,
                 bytes_min: 0,
             };
-            let batches = match owner.ask(&fetch).await {
+            let batches = match owner.call(&fetch).await {
                 Ok(reply) => reply.batches,
                 Err(error) => {
                     listed.records.push(format!("{next}: {:?}", error.code));
@@ -124,10 +124,10 @@ impl<B: IoBackend> Reader<B> {
 
     async fn positions(&self, names: &BTreeMap<RaftGroupId, String>) -> Vec<String> {
         let mut lines = Vec::new();
-        for name in self.control.ask(&ListSubscriptionsRequest {}).await.unwrap().names {
+        for name in self.control.call(&ListSubscriptionsRequest {}).await.unwrap().names {
             lines.push(format!("subscription {name}"));
             let fetch = FetchPositionsRequest { subscription: name };
-            for position in self.control.ask(&fetch).await.unwrap().positions {
+            for position in self.control.call(&fetch).await.unwrap().positions {
                 let group = names.get(&position.group).cloned();
                 lines.push(format!(
                     "  {} at {} epoch {} time {} metadata {:?}",
@@ -191,7 +191,7 @@ fn sum(bytes: Option<&[u8]>) -> String {
 
 /// The response when an idempotent batch is retried, as by a client that saw no ack.
 async fn repeat<B: IoBackend>(
-    owner: &Asker<B>,
+    owner: &NativeClient<B>,
     raft_group: RaftGroupId,
     batch: &BatchView<'_>,
 ) -> Option<String> {
@@ -200,12 +200,12 @@ async fn repeat<B: IoBackend>(
     // Reset the offset and leader epoch, which the checksum does not cover.
     flumen_model::batch::assign(&mut bytes, Offset(0), 0);
     let again = ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: bytes.freeze() };
-    let answer = match owner.ask(&again).await {
+    let response = match owner.call(&again).await {
         Ok(reply) => reply.base_offset.to_string(),
         Err(error) => format!("{:?}", error.code),
     };
     let (epoch, sequence) = (batch.producer_epoch(), batch.base_sequence());
-    Some(format!("producer {producer}/{epoch} at {sequence} again: {answer}"))
+    Some(format!("producer {producer}/{epoch} at {sequence} again: {response}"))
 }
 
 impl Listing {

@@ -2,7 +2,7 @@
 //! begins.
 
 use super::DATA;
-use crate::common::{MemHost, Seen, config};
+use crate::common::{MemHost, NodeEvents, config};
 use flumen_io::mem::{MemMachine, MemWorld};
 use flumen_io::{IoBackend, Machine};
 use flumen_model::node::limits::Limits;
@@ -33,13 +33,13 @@ pub fn serve<T: Send + 'static, F: Future<Output = T> + 'static>(
 ) -> T {
     let config = NodeConfig { require_existing: true, version: "golden", ..config(1) };
     let mut machine = machine(world);
-    let (seen, handle) = (Arc::new(Seen::default()), Arc::new(Handle::new(CORES)));
+    let (seen, handle) = (Arc::new(NodeEvents::default()), Arc::new(Handle::new(CORES)));
     let told: Arc<Mutex<Option<T>>> = Arc::default();
-    let (eyes, stop, tell) = (seen.clone(), handle.clone(), told.clone());
+    let (observer, stop, tell) = (seen.clone(), handle.clone(), told.clone());
     let mut all = simulated::mains(&mut machine, CORES, config, seen.clone(), handle);
     all.push(Box::new(move |backend: MemHost| {
         Box::pin(async move {
-            let native = ready(&backend, &eyes).await;
+            let native = ready(&backend, &observer).await;
             let value = client(backend, native).await;
             *tell.lock().unwrap() = Some(value);
             stop.stop();
@@ -50,7 +50,7 @@ pub fn serve<T: Send + 'static, F: Future<Output = T> + 'static>(
     told.lock().unwrap().take().expect("the client returned")
 }
 
-async fn ready(backend: &MemHost, seen: &Seen) -> SocketAddr {
+async fn ready(backend: &MemHost, seen: &NodeEvents) -> SocketAddr {
     loop {
         assert_eq!(seen.failed.get(), None, "the node does not start");
         match seen.ready.get() {

@@ -16,7 +16,7 @@ use std::time::Duration;
 /// An address without a listener.
 const DEAD: &str = "10.0.0.9:9644";
 /// After any failure, all records are written and read within this time.
-const PATIENCE: Duration = Duration::from_secs(8);
+const TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Sends numbers, each to the partition that it belongs to, several batches in flight.
 pub struct Writer {
@@ -66,7 +66,7 @@ impl Writer {
         let began = backend.now();
         while self.look() < self.next.get() as usize {
             let waited = backend.now().since(began);
-            assert!(waited < PATIENCE, "{} of {} after {waited:?}", self.look(), self.next.get());
+            assert!(waited < TIMEOUT, "{} of {} after {waited:?}", self.look(), self.next.get());
             self.client.news().await;
         }
         backend.now().since(began)
@@ -103,7 +103,7 @@ impl Reader {
     pub async fn has_all(&self, backend: &MemHost, writer: &Writer) {
         let began = backend.now();
         while self.look() < writer.next.get() as usize {
-            assert!(backend.now().since(began) < PATIENCE, "{} of {} came", self.look(), writer.next.get());
+            assert!(backend.now().since(began) < TIMEOUT, "{} of {} came", self.look(), writer.next.get());
             self.client.news().await;
         }
         let got = self.got.borrow();

@@ -1,6 +1,6 @@
 //! A fixture of three simulated nodes, as native clients see them.
 
-use crate::common::{Asker, MemHost, Seen, config};
+use crate::common::{MemHost, NativeClient, NodeEvents, config};
 use flumen_io::IoBackend;
 use flumen_io::mem::{ClusterMachine, Link, MemCluster, MemProcess};
 use flumen_model::{NodeId, RaftGroupId};
@@ -34,29 +34,29 @@ pub struct Nodes {
     pub cluster: MemCluster,
     machines: [ClusterMachine; 3],
     /// The host that all nodes advertise to clients, if it differs from their listen address.
-    told: Option<&'static str>,
-    lives: RefCell<Vec<(MemProcess, Arc<Seen>)>>,
+    advertised: Option<&'static str>,
+    incarnations: RefCell<Vec<(MemProcess, Arc<NodeEvents>)>>,
 }
 
 /// Runs a client beside three nodes that have formed a cluster.
 pub fn on_three<F: Future<Output = ()> + 'static>(seed: u64, client: impl FnOnce(Rc<Nodes>) -> F + 'static) {
-    on_three_told(seed, None, client);
+    on_three_advertising(seed, None, client);
 }
 
 /// As [`on_three`], with another advertised host.
-pub fn on_three_told<F: Future<Output = ()> + 'static>(
+pub fn on_three_advertising<F: Future<Output = ()> + 'static>(
     seed: u64,
-    told: Option<&'static str>,
+    advertised: Option<&'static str>,
     client: impl FnOnce(Rc<Nodes>) -> F + 'static,
 ) {
     let cluster = MemCluster::new();
     let machines = [1, 2, 3].map(|id| cluster.machine(&format!("node {id}"), [10, 0, 0, id].into()));
     let shared = cluster.clone();
     let script = move |backend: MemHost| async move {
-        let lives = RefCell::default();
-        let nodes = Rc::new(Nodes { backend, cluster: shared, machines, told, lives });
-        let born = (0..3).map(|node| nodes.begin(node)).collect();
-        nodes.lives.replace(born);
+        let incarnations = RefCell::default();
+        let nodes = Rc::new(Nodes { backend, cluster: shared, machines, advertised, incarnations });
+        let started = (0..3).map(|node| nodes.begin(node)).collect();
+        nodes.incarnations.replace(started);
         nodes.wait_ready().await;
         client(nodes).await;
     };
@@ -65,7 +65,7 @@ pub fn on_three_told<F: Future<Output = ()> + 'static>(
 }
 
 impl Nodes {
-    fn begin(&self, node: usize) -> (MemProcess, Arc<Seen>) {
+    fn begin(&self, node: usize) -> (MemProcess, Arc<NodeEvents>) {
         let at = |machine: &ClusterMachine| Address { host: machine.ip().to_string(), port: PEERS };
         let machine = &self.machines[node];
         let cluster = ClusterConfig {
@@ -75,13 +75,13 @@ impl Nodes {
             listen: machine.address(PEERS),
             members: (1..).map(NodeId).zip(self.machines.iter().map(at)).collect(),
             peer_advertised: None,
-            native_advertised: self.told.map(|host| Advertised { host: host.to_owned(), port: None }),
+            native_advertised: self.advertised.map(|host| Advertised { host: host.to_owned(), port: None }),
             secret: Some(flumen_node::Secret::from_file(b"known to all three").unwrap()),
             resolver: Arc::new(Numbers),
         };
         let native = machine.address(NATIVE);
         let config = NodeConfig { native, cluster: Some(cluster), ..config(CORES as u16) };
-        let (seen, handle) = (Arc::new(Seen::default()), Arc::new(Handle::new(CORES)));
+        let (seen, handle) = (Arc::new(NodeEvents::default()), Arc::new(Handle::new(CORES)));
         let process = machine.start(|machine| mains(machine, CORES, config, seen.clone(), handle));
         (process, seen)
     }
@@ -93,13 +93,13 @@ impl Nodes {
 
     /// As `kill -9`.
     pub fn kill(&self, node: usize) {
-        self.lives.borrow()[node].0.kill();
+        self.incarnations.borrow()[node].0.kill();
     }
 
     /// Starts a node that was killed, on its old disk.
     pub async fn restart(&self, node: usize) {
-        let life = self.begin(node);
-        self.lives.borrow_mut()[node] = life;
+        let incarnation = self.begin(node);
+        self.incarnations.borrow_mut()[node] = incarnation;
         self.wait_ready().await;
     }
 
@@ -124,7 +124,7 @@ impl Nodes {
     }
 
     async fn wait_ready(&self) {
-        let are_ready = || self.lives.borrow().iter().all(|(_, seen)| seen.ready.get().is_some());
+        let are_ready = || self.incarnations.borrow().iter().all(|(_, seen)| seen.ready.get().is_some());
         let most = Duration::from_secs(20);
         assert!(self.cluster.until(most, are_ready).await, "a node does not begin to serve");
     }
@@ -135,14 +135,14 @@ impl Nodes {
     }
 
     /// A connection to a shard of a node.
-    pub async fn connect(&self, node: usize, shard: u16) -> Rc<Asker> {
-        Asker::connect_to(&self.backend, self.native(node), shard).await
+    pub async fn connect(&self, node: usize, shard: u16) -> Rc<NativeClient> {
+        NativeClient::connect_to(&self.backend, self.native(node), shard).await
     }
 
     /// A connection to the shard that a node reports for a topic's only partition.
-    pub async fn home(&self, node: usize, topic: &str) -> (Rc<Asker>, RaftGroupId) {
-        let asker = self.connect(node, 0).await;
-        let topics = asker.ask(&MetadataRequest { topics: vec![topic.into()] }).await.unwrap().topics;
+    pub async fn home(&self, node: usize, topic: &str) -> (Rc<NativeClient>, RaftGroupId) {
+        let connection = self.connect(node, 0).await;
+        let topics = connection.call(&MetadataRequest { topics: vec![topic.into()] }).await.unwrap().topics;
         let partition = &topics[0].partitions[0];
         (self.connect(node, partition.shard.0).await, partition.group)
     }
@@ -157,7 +157,7 @@ impl Nodes {
         loop {
             for &node in alive {
                 for shard in 0..CORES as u16 {
-                    let status = self.connect(node, shard).await.ask(&StatusRequest {}).await.unwrap();
+                    let status = self.connect(node, shard).await.call(&StatusRequest {}).await.unwrap();
                     if status.json.contains(r#""leads":1"#) {
                         return node;
                     }

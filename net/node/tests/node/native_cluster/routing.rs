@@ -1,10 +1,10 @@
 //! Tests of the shipped client's routing: it sends records directly to the leader, follows failovers, and
 //! uses forwarding when leaders are unreachable.
 
+use crate::native_cluster::call_with_retry;
 use crate::native_cluster::client::Client;
 use crate::native_cluster::failover::{Reader, Writer};
-use crate::native_cluster::insist;
-use crate::native_cluster::nodes::{on_three, on_three_told};
+use crate::native_cluster::nodes::{on_three, on_three_advertising};
 use flumen_client::core::subscriber::SubscriberEngine;
 use flumen_client::{Settings, Start, SubscriberSettings};
 use flumen_io::IoBackend;
@@ -44,7 +44,7 @@ fn a_client_reaches_the_new_leader_right_after_the_election_with_few_route_reque
 
 #[test]
 fn requests_for_unreachable_leaders_are_forwarded_by_the_reachable_node() {
-    on_three_told(5, Some("10.0.0.66"), |nodes| async move {
+    on_three_advertising(5, Some("10.0.0.66"), |nodes| async move {
         let backend = nodes.backend.clone();
         nodes.connect(0, 0).await.create("t", 3).await;
         let writer = Writer::start(&backend, &nodes.native(1).to_string(), 3);
@@ -62,18 +62,18 @@ fn requests_for_unreachable_leaders_are_forwarded_by_the_reachable_node() {
 fn a_subscriber_is_told_that_the_log_start_of_a_queue_has_passed_it() {
     // A node that forwards the subscription learns of the gap when its fetch times out.
     for (hidden, seconds) in [(None, 1), (Some("10.0.0.66"), 12)] {
-        on_three_told(3, hidden, move |nodes| async move {
+        on_three_advertising(3, hidden, move |nodes| async move {
             let backend = nodes.backend.clone();
             let settings = vec![("queue".to_owned(), "true".to_owned())];
             let create = CreateTopicRequest { name: "t".into(), partitions: 1, settings };
-            insist(&nodes, &*nodes.connect(0, 0).await, &create).await.unwrap();
+            call_with_retry(&nodes, &*nodes.connect(0, 0).await, &create).await.unwrap();
             let leader = nodes.leader().await;
             let (old_client, raft_group) = nodes.home(leader, "t").await;
             old_client.produce(raft_group, &["a", "b", "c"]).await.unwrap();
-            old_client.ask(&TrimRequest { group: raft_group, before_offset: Offset(3) }).await.unwrap();
+            old_client.call(&TrimRequest { group: raft_group, before_offset: Offset(3) }).await.unwrap();
             let subscribe =
                 SubscribeRequest { group: raft_group, handle: 1, offset: Offset(1), credit_bytes: 1000 };
-            old_client.ask(&subscribe).await.unwrap();
+            old_client.call(&subscribe).await.unwrap();
 
             let settings = SubscriberSettings { start: Start::Offset(Offset(1)), ..Default::default() };
             let engine = SubscriberEngine::new(Settings::default(), settings).unwrap();

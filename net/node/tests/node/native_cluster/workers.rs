@@ -1,8 +1,8 @@
 //! Tests of queue workers on three nodes. After a leader failure, accepted records stay done and acquired
 //! records are redelivered.
 
-use crate::common::{Asker, values_of};
-use crate::native_cluster::insist;
+use crate::common::{NativeClient, values_of};
+use crate::native_cluster::call_with_retry;
 use crate::native_cluster::nodes::{Nodes, on_three};
 use flumen_io::IoBackend;
 use flumen_model::{Code, Offset, RaftGroupId};
@@ -14,13 +14,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// A connection to the leader of the queue, in the version of the protocol that has queues.
-async fn leader(nodes: &Nodes, alive: &[usize]) -> (usize, Rc<Asker>, RaftGroupId) {
+async fn leader(nodes: &Nodes, alive: &[usize]) -> (usize, Rc<NativeClient>, RaftGroupId) {
     let node = nodes.leader_of(alive).await;
     let first = nodes.connect(node, 0).await;
-    let told = first.ask(&MetadataRequest { topics: vec!["jobs".into()] }).await.unwrap();
-    let partition = &told.topics[0].partitions[0];
-    let asker = Asker::connect_newest_to(&nodes.backend, nodes.native(node), partition.shard.0).await;
-    (node, asker, partition.group)
+    let metadata = first.call(&MetadataRequest { topics: vec!["jobs".into()] }).await.unwrap();
+    let partition = &metadata.topics[0].partitions[0];
+    let connection =
+        NativeClient::connect_newest_to(&nodes.backend, nodes.native(node), partition.shard.0).await;
+    (node, connection, partition.group)
 }
 
 fn take(raft_group: RaftGroupId, records_max: u32) -> TakeRequest {
@@ -33,14 +34,14 @@ fn after_a_failover_acquired_records_are_redelivered_and_accepted_ones_are_not()
         on_three(seed, |nodes| async move {
             let settings = vec![("queue".to_owned(), "true".to_owned())];
             let create = CreateTopicRequest { name: "jobs".into(), partitions: 1, settings };
-            insist(&nodes, &*nodes.connect(0, 0).await, &create).await.unwrap();
-            let (dies, asker, raft_group) = leader(&nodes, &[0, 1, 2]).await;
+            call_with_retry(&nodes, &*nodes.connect(0, 0).await, &create).await.unwrap();
+            let (dies, connection, raft_group) = leader(&nodes, &[0, 1, 2]).await;
             for number in 0..6 {
                 let batch = crate::common::batch(&[&number.to_string()]);
                 let produce = ProduceRequest { group: raft_group, acks: Acks::Quorum, batch };
-                insist(&nodes, &asker, &produce).await.unwrap();
+                call_with_retry(&nodes, &connection, &produce).await.unwrap();
             }
-            let taken = insist(&nodes, &asker, &take(raft_group, 4)).await.unwrap();
+            let taken = call_with_retry(&nodes, &connection, &take(raft_group, 4)).await.unwrap();
             assert_eq!((taken.lent[0].first, taken.lent[0].end), (Offset(0), Offset(4)));
             let accept = |first: u64, end: u64| SettleRequest {
                 group: raft_group,
@@ -51,26 +52,28 @@ fn after_a_failover_acquired_records_are_redelivered_and_accepted_ones_are_not()
                     verdict: Verdict::Accept,
                 }],
             };
-            insist(&nodes, &asker, &accept(1, 3)).await.unwrap();
+            call_with_retry(&nodes, &connection, &accept(1, 3)).await.unwrap();
             nodes.kill(dies);
 
             let alive: Vec<usize> = (0..3).filter(|node| *node != dies).collect();
-            let (_, asker, _) = leader(&nodes, &alive).await;
+            let (_, connection, _) = leader(&nodes, &alive).await;
             let mut came = Vec::new();
             while came.len() < 4 {
-                let taken = insist(&nodes, &asker, &take(raft_group, 1)).await.unwrap();
+                let taken = call_with_retry(&nodes, &connection, &take(raft_group, 1)).await.unwrap();
                 let lent = taken.lent.first().expect("unacknowledged records are redelivered").clone();
                 let value = values_of(&taken.batches).into_iter().find(|(offset, _)| *offset == lent.first.0);
                 assert_eq!(value.unwrap().1, lent.first.0.to_string());
                 came.push((lent.first.0, lent.deliveries));
             }
             assert_eq!(came, [(0, 2), (3, 2), (4, 1), (5, 1)]);
-            insist(&nodes, &asker, &accept(0, 6)).await.unwrap();
+            call_with_retry(&nodes, &connection, &accept(0, 6)).await.unwrap();
             // The restarted node catches up, from the log or from a checkpoint.
             nodes.restart(dies).await;
             nodes.backend.sleep(Duration::from_secs(15)).await;
-            let (_, asker, _) = leader(&nodes, &[0, 1, 2]).await;
-            assert!(insist(&nodes, &asker, &take(raft_group, 9)).await.unwrap().lent.is_empty());
+            let (_, connection, _) = leader(&nodes, &[0, 1, 2]).await;
+            assert!(
+                call_with_retry(&nodes, &connection, &take(raft_group, 9)).await.unwrap().lent.is_empty()
+            );
         });
     }
 }
@@ -80,35 +83,36 @@ fn dead_letters_are_replicated_on_full_disks_until_half_of_the_free_space_is_use
     on_three(1, |nodes| async move {
         let settings = vec![("queue".to_owned(), "true".to_owned())];
         let create = CreateTopicRequest { name: "jobs".into(), partitions: 1, settings };
-        insist(&nodes, &*nodes.connect(0, 0).await, &create).await.unwrap();
-        let (_, asker, raft_group) = leader(&nodes, &[0, 1, 2]).await;
+        call_with_retry(&nodes, &*nodes.connect(0, 0).await, &create).await.unwrap();
+        let (_, connection, raft_group) = leader(&nodes, &[0, 1, 2]).await;
         let produce = ProduceRequest {
             group: raft_group,
             acks: Acks::Quorum,
             batch: crate::common::batch(&["a", "b"]),
         };
-        insist(&nodes, &asker, &produce).await.unwrap();
+        call_with_retry(&nodes, &connection, &produce).await.unwrap();
         for (offset, free) in [(0, 1 << 20), (1, 1 << 18)] {
             (0..3).for_each(|node| nodes.world(node).set_free_space(Some(free)));
             nodes.backend.sleep(Duration::from_secs(10)).await;
             // A client of the first protocol version is served by any node.
             let (any, _) = nodes.home(0, "jobs").await;
-            assert_eq!(any.ask(&produce).await.unwrap_err().code, Code::DiskFull);
+            assert_eq!(any.call(&produce).await.unwrap_err().code, Code::DiskFull);
             let (first, end) = (Offset(offset), Offset(offset + 1));
             let settlements = vec![Settlement { first, end, verdict: Verdict::Reject }];
             let reject = SettleRequest { group: raft_group, worker: 1, settlements };
             for (node, shard) in (0..3).flat_map(|node| [(node, 0), (node, 1)]) {
-                let asker = Asker::connect_newest_to(&nodes.backend, nodes.native(node), shard).await;
-                if asker.ask(&take(raft_group, 1)).await.is_ok() {
-                    asker.ask(&reject).await.unwrap();
+                let connection =
+                    NativeClient::connect_newest_to(&nodes.backend, nodes.native(node), shard).await;
+                if connection.call(&take(raft_group, 1)).await.is_ok() {
+                    connection.call(&reject).await.unwrap();
                 }
             }
             nodes.backend.sleep(Duration::from_secs(10)).await;
-            let (asker, letters) = nodes.home(0, "dlq.jobs").await;
-            assert_eq!(asker.read_all(letters, 0).await.unwrap(), [(0, "a".to_owned())]);
+            let (connection, letters) = nodes.home(0, "dlq.jobs").await;
+            assert_eq!(connection.read_all(letters, 0).await.unwrap(), [(0, "a".to_owned())]);
         }
-        let (asker, _) = nodes.home(0, "jobs").await;
-        assert_eq!(asker.read_all(raft_group, 1).await.unwrap(), [(1, "b".to_owned())]);
+        let (connection, _) = nodes.home(0, "jobs").await;
+        assert_eq!(connection.read_all(raft_group, 1).await.unwrap(), [(1, "b".to_owned())]);
     });
 }
 
@@ -117,21 +121,23 @@ fn a_leader_whose_clock_is_ahead_does_not_postpone_a_retry_for_its_successor() {
     on_three(1, |nodes| async move {
         let settings = vec![("queue".to_owned(), "true".to_owned())];
         let create = CreateTopicRequest { name: "jobs".into(), partitions: 1, settings };
-        insist(&nodes, &*nodes.connect(0, 0).await, &create).await.unwrap();
-        let (ahead, asker, raft_group) = leader(&nodes, &[0, 1, 2]).await;
+        call_with_retry(&nodes, &*nodes.connect(0, 0).await, &create).await.unwrap();
+        let (ahead, connection, raft_group) = leader(&nodes, &[0, 1, 2]).await;
         let produce =
             ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: crate::common::batch(&["job"]) };
-        insist(&nodes, &asker, &produce).await.unwrap();
+        call_with_retry(&nodes, &connection, &produce).await.unwrap();
         nodes.world(ahead).set_wall_clock(8 * 86_400_000, 0);
         nodes.backend.sleep(Duration::from_secs(6)).await;
-        insist(&nodes, &asker, &take(raft_group, 1)).await.unwrap();
+        call_with_retry(&nodes, &connection, &take(raft_group, 1)).await.unwrap();
         let settlements =
             vec![Settlement { first: Offset(0), end: Offset(1), verdict: Verdict::Release(Some(500)) }];
-        insist(&nodes, &asker, &SettleRequest { group: raft_group, worker: 1, settlements }).await.unwrap();
+        call_with_retry(&nodes, &connection, &SettleRequest { group: raft_group, worker: 1, settlements })
+            .await
+            .unwrap();
         nodes.kill(ahead);
 
         let alive: Vec<usize> = (0..3).filter(|node| *node != ahead).collect();
-        let (_, asker, _) = leader(&nodes, &alive).await;
-        assert_eq!(insist(&nodes, &asker, &take(raft_group, 1)).await.unwrap().lent.len(), 1);
+        let (_, connection, _) = leader(&nodes, &alive).await;
+        assert_eq!(call_with_retry(&nodes, &connection, &take(raft_group, 1)).await.unwrap().lent.len(), 1);
     });
 }

@@ -13,7 +13,7 @@ const LOADING: i16 = 14;
 const NOT_EMPTY: i16 = 68;
 const NO_SUCH_GROUP: i16 = 69;
 
-impl Rig {
+impl Fixture {
     async fn reset(&self, group: &str, start: i64) -> (i16, String) {
         let part = AlterShareGroupOffsetsRequestPartition::default().with_start_offset(start);
         let topic = AlterShareGroupOffsetsRequestTopic::default()
@@ -22,10 +22,10 @@ impl Rig {
         let request = AlterShareGroupOffsetsRequest::default()
             .with_group_id(GroupId(text(group)))
             .with_topics(vec![topic]);
-        let answer: AlterShareGroupOffsetsResponse =
-            self.admin.ask(Api::AlterShareGroupOffsets, &request).await;
-        let Some(part) = answer.responses.first().map(|topic| &topic.partitions[0]) else {
-            return (answer.error_code, String::new());
+        let response: AlterShareGroupOffsetsResponse =
+            self.admin.call(Api::AlterShareGroupOffsets, &request).await;
+        let Some(part) = response.responses.first().map(|topic| &topic.partitions[0]) else {
+            return (response.error_code, String::new());
         };
         (part.error_code, part.error_message.clone().unwrap_or_default().to_string())
     }
@@ -35,9 +35,9 @@ impl Rig {
             .with_group_id(GroupId(text(group)))
             .with_topics(None);
         let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![group]);
-        let answer: DescribeShareGroupOffsetsResponse =
-            self.admin.ask_in(Api::DescribeShareGroupOffsets, 0, &request).await;
-        answer.groups[0]
+        let response: DescribeShareGroupOffsetsResponse =
+            self.admin.call_version(Api::DescribeShareGroupOffsets, 0, &request).await;
+        response.groups[0]
             .topics
             .iter()
             .flat_map(|topic| &topic.partitions)
@@ -47,7 +47,7 @@ impl Rig {
 
     async fn delete(&self, group: &str) -> i16 {
         let request = DeleteGroupsRequest::default().with_groups_names(vec![GroupId(text(group))]);
-        self.admin.ask::<DeleteGroupsResponse>(Api::DeleteGroups, &request).await.results[0].error_code
+        self.admin.call::<DeleteGroupsResponse>(Api::DeleteGroups, &request).await.results[0].error_code
     }
 
     async fn commit(&self, group: &str) -> i16 {
@@ -56,69 +56,75 @@ impl Rig {
             .with_partitions(vec![Default::default()]);
         let request =
             OffsetCommitRequest::default().with_group_id(GroupId(text(group))).with_topics(vec![topic]);
-        self.admin.ask::<OffsetCommitResponse>(Api::OffsetCommit, &request).await.topics[0].partitions[0]
+        self.admin.call::<OffsetCommitResponse>(Api::OffsetCommit, &request).await.topics[0].partitions[0]
             .error_code
     }
 }
 
 #[test]
 fn an_empty_group_stays_until_it_is_reset_or_deleted_and_then_leaves_no_state() {
-    on_a_node(|rig| async move {
-        rig.create(2, &[]).await;
-        rig.produce(0, 5).await;
-        let mut member = rig.member("crew").await;
-        assert_eq!((member.beat(0).await.error_code, member.take(9, 0).await), (0, vec![]));
-        assert_eq!((rig.reset("crew", 2).await.0, rig.delete("crew").await), (NOT_EMPTY, NOT_EMPTY));
+    on_a_node(|fixture| async move {
+        fixture.create(2, &[]).await;
+        fixture.produce(0, 5).await;
+        let mut member = fixture.member("crew").await;
+        assert_eq!((member.heartbeat(0).await.error_code, member.acquire(9, 0).await), (0, vec![]));
+        assert_eq!((fixture.reset("crew", 2).await.0, fixture.delete("crew").await), (NOT_EMPTY, NOT_EMPTY));
         // The member's session expires, and so would a consumer group without offsets.
         for _ in 0..7 {
-            rig.sleep_ms(20_000).await;
-            assert_eq!(rig.starts("crew").await, [5, 0]);
+            fixture.sleep_ms(20_000).await;
+            assert_eq!(fixture.starts("crew").await, [5, 0]);
         }
-        assert_eq!(rig.reset("crew", 2).await.0, 0);
-        assert_eq!(rig.member("crew").await.take(9, 0).await, [(0, 2, 4, 1)]);
-        assert_eq!((rig.delete("crew").await, rig.starts("crew").await), (0, vec![]));
-        assert_eq!(rig.member("crew").await.take(9, 500).await, [], "one of the same name is a new one");
+        assert_eq!(fixture.reset("crew", 2).await.0, 0);
+        assert_eq!(fixture.member("crew").await.acquire(9, 0).await, [(0, 2, 4, 1)]);
+        assert_eq!((fixture.delete("crew").await, fixture.starts("crew").await), (0, vec![]));
+        assert_eq!(
+            fixture.member("crew").await.acquire(9, 500).await,
+            [],
+            "one of the same name is a new one"
+        );
     });
 }
 
 #[test]
 fn an_admin_cannot_make_a_queue_skip_records_or_redeliver_acknowledged_ones() {
-    on_a_node(|rig| async move {
-        rig.create(1, &QUEUE).await;
-        rig.produce(0, 2).await;
-        let (code, message) = rig.reset(TOPIC, 2).await;
+    on_a_node(|fixture| async move {
+        fixture.create(1, &QUEUE).await;
+        fixture.produce(0, 2).await;
+        let (code, message) = fixture.reset(TOPIC, 2).await;
         assert!(
             code == codes::INVALID_REQUEST && message.contains("flumen queue purge jobs"),
             "{code} {message}"
         );
-        let mut member = rig.member(TOPIC).await;
-        member.take(9, 0).await;
-        assert_eq!(member.say(0, 1, &[RELEASE, ACCEPT]).await, 0);
-        assert_eq!((rig.reset(TOPIC, 0).await.0, rig.delete(TOPIC).await), (0, 0));
-        assert_eq!(rig.member(TOPIC).await.take(9, 0).await, [(0, 0, 0, 2)]);
+        let mut member = fixture.member(TOPIC).await;
+        member.acquire(9, 0).await;
+        assert_eq!(member.acknowledge(0, 1, &[RELEASE, ACCEPT]).await, 0);
+        assert_eq!((fixture.reset(TOPIC, 0).await.0, fixture.delete(TOPIC).await), (0, 0));
+        assert_eq!(fixture.member(TOPIC).await.acquire(9, 0).await, [(0, 0, 0, 2)]);
     });
 }
 
 #[test]
 fn a_name_is_one_kind_of_group_until_it_is_deleted() {
-    on_a_node(|rig| async move {
-        rig.create(1, &[]).await;
-        assert_eq!(rig.set_group("crew", (EARLIEST.0, "first")).await, 40);
-        assert_eq!(rig.commit("crew").await, 0, "a setting that is refused has made no group");
-        let member = rig.member("crew").await;
-        assert_eq!(member.beat(0).await.error_code, NO_SUCH_GROUP);
-        assert_eq!((rig.delete("crew").await, member.beat(0).await.error_code), (0, 0));
-        assert_eq!(rig.commit("crew").await, NO_SUCH_GROUP);
+    on_a_node(|fixture| async move {
+        fixture.create(1, &[]).await;
+        assert_eq!(fixture.set_group("crew", (EARLIEST.0, "first")).await, 40);
+        assert_eq!(fixture.commit("crew").await, 0, "a setting that is refused has made no group");
+        let member = fixture.member("crew").await;
+        assert_eq!(member.heartbeat(0).await.error_code, NO_SUCH_GROUP);
+        assert_eq!((fixture.delete("crew").await, member.heartbeat(0).await.error_code), (0, 0));
+        assert_eq!(fixture.commit("crew").await, NO_SUCH_GROUP);
     });
 }
 
 #[test]
 fn a_new_coordinator_deletes_no_group_before_its_members_could_send_a_heartbeat() {
     let world = MemWorld::new();
-    in_world(&world, |rig| async move { assert_eq!(rig.member("crew").await.beat(0).await.error_code, 0) });
-    in_world(&world, |rig| async move {
-        assert_eq!(rig.delete("crew").await, LOADING);
-        rig.sleep_ms(10_000).await;
-        assert_eq!(rig.delete("crew").await, 0);
+    in_world(&world, |fixture| async move {
+        assert_eq!(fixture.member("crew").await.heartbeat(0).await.error_code, 0)
+    });
+    in_world(&world, |fixture| async move {
+        assert_eq!(fixture.delete("crew").await, LOADING);
+        fixture.sleep_ms(10_000).await;
+        assert_eq!(fixture.delete("crew").await, 0);
     });
 }

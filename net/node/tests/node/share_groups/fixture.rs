@@ -1,7 +1,7 @@
 //! A fixture for share group tests: a node with two shards, an admin client, and minimal members.
 
 use crate::common::kafka::{KAFKA, KafkaClient, listening, name, produce_of, text};
-use crate::common::{Asker, MemHost, config, run_node};
+use crate::common::{MemHost, NativeClient, config, run_node};
 use flumen_io::IoBackend;
 use flumen_io::mem::MemWorld;
 use flumen_kafka::Api;
@@ -23,33 +23,33 @@ pub(crate) const ACCEPT: i8 = 1;
 pub(crate) const RELEASE: i8 = 2;
 pub(crate) const REJECT: i8 = 3;
 pub(crate) const RENEW: i8 = 4;
-pub(crate) const NOT_LENT: i16 = 121;
+pub(crate) const INVALID_RECORD_STATE: i16 = 121;
 
 pub(crate) fn in_world<F: Future<Output = ()> + 'static>(
     world: &MemWorld,
-    test: impl FnOnce(Rig) -> F + Send + 'static,
+    test: impl FnOnce(Fixture) -> F + Send + 'static,
 ) {
     let config = NodeConfig { kafka: Some(listening(KAFKA.parse().unwrap(), 1)), ..config(2) };
     let client = |backend: MemHost| async move {
-        test(Rig { admin: KafkaClient::connect(&backend).await, backend }).await
+        test(Fixture { admin: KafkaClient::connect(&backend).await, backend }).await
     };
     assert_eq!(run_node(world, 1, 2, config, |machine| machine, client).failed.get(), None);
 }
 
-pub(crate) fn on_a_node<F: Future<Output = ()> + 'static>(test: impl FnOnce(Rig) -> F + Send + 'static) {
+pub(crate) fn on_a_node<F: Future<Output = ()> + 'static>(test: impl FnOnce(Fixture) -> F + Send + 'static) {
     in_world(&MemWorld::new(), test);
 }
 
-pub(crate) struct Rig {
+pub(crate) struct Fixture {
     pub(crate) backend: MemHost,
     pub(crate) admin: KafkaClient,
 }
 
-impl Rig {
+impl Fixture {
     pub(crate) async fn create(&self, partitions: u32, settings: &[(&str, &str)]) {
         let settings = settings.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
         let create = CreateTopicRequest { name: TOPIC.to_owned(), partitions, settings };
-        Asker::connect(&self.backend, 0).await.ask(&create).await.unwrap();
+        NativeClient::connect(&self.backend, 0).await.call(&create).await.unwrap();
     }
 
     /// One batch of so many records.
@@ -58,9 +58,11 @@ impl Rig {
         (0..records).for_each(|_| {
             _ = batch.append(UnixMillis(self.backend.wall_ms()), None, Some(b"job"), &[]).unwrap()
         });
-        let answer: ProduceResponse =
-            self.admin.ask_in(Api::Produce, 12, &produce_of(TOPIC, partition, -1, batch.finish())).await;
-        assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
+        let response: ProduceResponse = self
+            .admin
+            .call_version(Api::Produce, 12, &produce_of(TOPIC, partition, -1, batch.finish()))
+            .await;
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     }
 
     pub(crate) async fn set_group(&self, group: &str, setting: (&str, &str)) -> i16 {
@@ -76,9 +78,9 @@ impl Rig {
         let resource = AlterConfigsResource::default().with_resource_type(kind).with_resource_name(text(of));
         let request = IncrementalAlterConfigsRequest::default()
             .with_resources(vec![resource.with_configs(vec![config])]);
-        let answer: IncrementalAlterConfigsResponse =
-            self.admin.ask(Api::IncrementalAlterConfigs, &request).await;
-        answer.responses[0].error_code
+        let response: IncrementalAlterConfigsResponse =
+            self.admin.call(Api::IncrementalAlterConfigs, &request).await;
+        response.responses[0].error_code
     }
 
     pub(crate) async fn sleep_ms(&self, ms: u64) {
@@ -90,9 +92,9 @@ impl Rig {
         self.sleep_ms(1_000).await;
         let first = vec![ListOffsetsPartition::default().with_timestamp(-2)];
         let topic = ListOffsetsTopic::default().with_name(name(TOPIC)).with_partitions(first);
-        let answer: ListOffsetsResponse =
-            self.admin.ask(Api::ListOffsets, &ListOffsetsRequest::default().with_topics(vec![topic])).await;
-        answer.topics[0].partitions[0].offset
+        let response: ListOffsetsResponse =
+            self.admin.call(Api::ListOffsets, &ListOffsetsRequest::default().with_topics(vec![topic])).await;
+        response.topics[0].partitions[0].offset
     }
 
     pub(crate) async fn member(&self, group: &str) -> Member {
@@ -131,43 +133,46 @@ impl Member {
             .with_topics(vec![FetchTopic::default().with_topic_id(self.topic.0).with_partitions(all)])
     }
 
-    pub(crate) async fn ask(&self, request: ShareFetchRequest) -> ShareFetchResponse {
-        self.client.ask_in(Api::ShareFetch, 1, &request).await
+    pub(crate) async fn call(&self, request: ShareFetchRequest) -> ShareFetchResponse {
+        self.client.call_version(Api::ShareFetch, 1, &request).await
     }
 
     /// Acquires records. Returns the partition, first and last offset, and delivery count of each range.
-    pub(crate) async fn take(&mut self, records_max: i32, wait_ms: i32) -> Vec<(i32, i64, i64, i16)> {
+    pub(crate) async fn acquire(&mut self, records_max: i32, wait_ms: i32) -> Vec<(i32, i64, i64, i16)> {
         let request = self.next().with_max_records(records_max).with_max_wait_ms(wait_ms);
-        let (answer, mut lent) = (self.ask(request).await, Vec::new());
-        assert_eq!(answer.error_code, 0);
-        for part in answer.responses.iter().flat_map(|topic| &topic.partitions) {
+        let (response, mut acquired) = (self.call(request).await, Vec::new());
+        assert_eq!(response.error_code, 0);
+        for part in response.responses.iter().flat_map(|topic| &topic.partitions) {
             assert_eq!(part.error_code, 0, "{:?}", part.error_message);
             let runs = part.acquired_records.iter();
-            lent.extend(
+            acquired.extend(
                 runs.map(|run| (part.partition_index, run.first_offset, run.last_offset, run.delivery_count)),
             );
         }
-        lent
+        acquired
     }
 
     /// Acknowledges records of the first partition.
-    pub(crate) async fn say(&mut self, first: i64, last: i64, types: &[i8]) -> i16 {
-        let said = AcknowledgementBatch::default().with_first_offset(first).with_last_offset(last);
+    pub(crate) async fn acknowledge(&mut self, first: i64, last: i64, types: &[i8]) -> i16 {
+        let batch = AcknowledgementBatch::default().with_first_offset(first).with_last_offset(last);
         let mut request = self.next();
         request.topics[0].partitions = vec![
             FetchPartition::default()
-                .with_acknowledgement_batches(vec![said.with_acknowledge_types(types.to_vec())]),
+                .with_acknowledgement_batches(vec![batch.with_acknowledge_types(types.to_vec())]),
         ];
-        let answer = self.ask(request).await;
-        answer.responses.first().map_or(answer.error_code, |topic| topic.partitions[0].acknowledge_error_code)
+        let response = self.call(request).await;
+        response
+            .responses
+            .first()
+            .map_or(response.error_code, |topic| topic.partitions[0].acknowledge_error_code)
     }
 
-    pub(crate) async fn beat(&self, epoch: i32) -> ShareGroupHeartbeatResponse {
+    pub(crate) async fn heartbeat(&self, epoch: i32) -> ShareGroupHeartbeatResponse {
         let request = ShareGroupHeartbeatRequest::default()
             .with_group_id(GroupId(text(&self.group)))
             .with_member_id(text(&self.id))
             .with_member_epoch(epoch)
             .with_subscribed_topic_names((epoch == 0).then(|| vec![name(TOPIC)]));
-        self.client.ask(Api::ShareGroupHeartbeat, &request).await
+        self.client.call(Api::ShareGroupHeartbeat, &request).await
     }
 }

@@ -1,6 +1,6 @@
 //! Tests of share sessions: their epochs, their partitions, and how they end.
 
-use crate::common::Asker;
+use crate::common::NativeClient;
 use crate::share_groups::fixture::*;
 use flumen_kafka::codes;
 use flumen_kafka::messages::share_fetch_request::ForgottenTopic;
@@ -8,16 +8,20 @@ use flumen_wire::DeleteTopicRequest;
 
 #[test]
 fn an_out_of_order_or_invalid_request_is_rejected_and_acknowledges_nothing() {
-    on_a_node(|rig| async move {
-        rig.create(1, &QUEUE).await;
-        rig.produce(0, 3).await;
-        let mut member = rig.member(TOPIC).await;
-        assert_eq!(member.say(0, 0, &[ACCEPT]).await, codes::INVALID_REQUEST, "a new session has nothing");
-        assert_eq!(member.say(0, 0, &[ACCEPT]).await, codes::SHARE_SESSION_NOT_FOUND);
+    on_a_node(|fixture| async move {
+        fixture.create(1, &QUEUE).await;
+        fixture.produce(0, 3).await;
+        let mut member = fixture.member(TOPIC).await;
+        assert_eq!(
+            member.acknowledge(0, 0, &[ACCEPT]).await,
+            codes::INVALID_REQUEST,
+            "a new session has nothing"
+        );
+        assert_eq!(member.acknowledge(0, 0, &[ACCEPT]).await, codes::SHARE_SESSION_NOT_FOUND);
         member.epoch = 0;
-        member.take(9, 0).await;
+        member.acquire(9, 0).await;
         member.epoch = 5;
-        assert_eq!(member.say(0, 0, &[ACCEPT]).await, codes::INVALID_SHARE_SESSION_EPOCH);
+        assert_eq!(member.acknowledge(0, 0, &[ACCEPT]).await, codes::INVALID_SHARE_SESSION_EPOCH);
         member.epoch = 1;
         for (first, last, types) in [
             (2, 1, &[ACCEPT][..]),
@@ -27,67 +31,70 @@ fn an_out_of_order_or_invalid_request_is_rejected_and_acknowledges_nothing() {
             (0, 1, &[ACCEPT, 9]),
         ] {
             assert_eq!(
-                member.say(first, last, types).await,
+                member.acknowledge(first, last, types).await,
                 codes::INVALID_REQUEST,
                 "{first} {last} {types:?}"
             );
         }
-        assert_eq!((member.say(0, i64::MAX, &[ACCEPT]).await, rig.log_start().await), (NOT_LENT, 0));
+        assert_eq!(
+            (member.acknowledge(0, i64::MAX, &[ACCEPT]).await, fixture.log_start().await),
+            (INVALID_RECORD_STATE, 0)
+        );
     });
 }
 
 #[test]
 fn closing_a_session_applies_its_acknowledgements_and_releases_the_rest_like_a_disconnect() {
-    on_a_node(|rig| async move {
-        rig.create(1, &QUEUE).await;
-        rig.produce(0, 2).await;
+    on_a_node(|fixture| async move {
+        fixture.create(1, &QUEUE).await;
+        fixture.produce(0, 2).await;
         // Connections begin on different cores, and move to that of the partition.
-        let (mut one, mut other) = (rig.member(TOPIC).await, rig.member(TOPIC).await);
+        let (mut one, mut other) = (fixture.member(TOPIC).await, fixture.member(TOPIC).await);
         for _ in 0..5 {
-            one.take(9, 0).await;
-            other.take(9, 0).await;
+            one.acquire(9, 0).await;
+            other.acquire(9, 0).await;
         }
         one.epoch = -1;
-        assert_eq!(one.say(0, 0, &[ACCEPT]).await, 0);
-        assert_eq!(other.take(9, 0).await, [(0, 1, 1, 2)]);
+        assert_eq!(one.acknowledge(0, 0, &[ACCEPT]).await, 0);
+        assert_eq!(other.acquire(9, 0).await, [(0, 1, 1, 2)]);
         drop(other);
-        assert_eq!(one.take(9, 100).await, [(0, 1, 1, 3)]);
+        assert_eq!(one.acquire(9, 100).await, [(0, 1, 1, 3)]);
     });
 }
 
 #[test]
 fn a_forgotten_partition_delivers_no_more_and_its_acquired_records_can_be_acknowledged() {
-    on_a_node(|rig| async move {
-        rig.create(1, &QUEUE).await;
-        rig.produce(0, 1).await;
-        let mut member = rig.member(TOPIC).await;
-        member.take(9, 0).await;
+    on_a_node(|fixture| async move {
+        fixture.create(1, &QUEUE).await;
+        fixture.produce(0, 1).await;
+        let mut member = fixture.member(TOPIC).await;
+        member.acquire(9, 0).await;
         let gone = ForgottenTopic::default().with_topic_id(member.topic.0).with_partitions(vec![0]);
         let forget = member.next().with_forgotten_topics_data(vec![gone]);
-        member.ask(forget).await;
-        rig.produce(0, 1).await;
-        assert_eq!((member.take(9, 100).await, member.say(0, 0, &[ACCEPT]).await), (vec![], 0));
+        member.call(forget).await;
+        fixture.produce(0, 1).await;
+        assert_eq!((member.acquire(9, 100).await, member.acknowledge(0, 0, &[ACCEPT]).await), (vec![], 0));
     });
 }
 
 #[test]
 fn a_member_of_a_deleted_queue_acknowledges_nothing_in_its_successor_and_is_assigned_to_it() {
-    on_a_node(|rig| async move {
-        rig.create(1, &QUEUE).await;
-        rig.produce(0, 1).await;
-        let mut member = rig.member(TOPIC).await;
-        let epoch = member.beat(0).await.member_epoch;
-        member.take(9, 0).await;
-        Asker::connect(&rig.backend, 0)
+    on_a_node(|fixture| async move {
+        fixture.create(1, &QUEUE).await;
+        fixture.produce(0, 1).await;
+        let mut member = fixture.member(TOPIC).await;
+        let epoch = member.heartbeat(0).await.member_epoch;
+        member.acquire(9, 0).await;
+        NativeClient::connect(&fixture.backend, 0)
             .await
-            .ask(&DeleteTopicRequest { name: TOPIC.to_owned() })
+            .call(&DeleteTopicRequest { name: TOPIC.to_owned() })
             .await
             .unwrap();
-        rig.create(1, &QUEUE).await;
-        rig.produce(0, 1).await;
-        assert_eq!(member.say(0, 0, &[ACCEPT]).await, codes::UNKNOWN_TOPIC_ID);
-        member.topic.0 = member.beat(epoch).await.assignment.unwrap().topic_partitions[0].topic_id;
+        fixture.create(1, &QUEUE).await;
+        fixture.produce(0, 1).await;
+        assert_eq!(member.acknowledge(0, 0, &[ACCEPT]).await, codes::UNKNOWN_TOPIC_ID);
+        member.topic.0 = member.heartbeat(epoch).await.assignment.unwrap().topic_partitions[0].topic_id;
         member.epoch = 0;
-        assert_eq!(member.take(9, 0).await, [(0, 0, 0, 1)]);
+        assert_eq!(member.acquire(9, 0).await, [(0, 0, 0, 1)]);
     });
 }

@@ -17,7 +17,7 @@ fn with_long_pipelines() -> NodeConfig {
 
 /// Sends a request `count` times and reads nothing for a second; then expects every reply. Returns the peak of memory.
 async fn peak_of_pipeline(backend: &MemHost, count: usize, frame: &Bytes) -> isize {
-    let (raw, frames) = (Rc::new(Raw::greeted(backend, 0).await), frame.repeat(count));
+    let (raw, frames) = (Rc::new(RawClient::handshaken(backend, 0).await), frame.repeat(count));
     let (before, sender) = (allocator::live_bytes(), raw.clone());
     let sent = backend.spawn(async move { sender.send(frames).await.unwrap() });
     backend.sleep(SECOND).await;
@@ -30,10 +30,10 @@ async fn peak_of_pipeline(backend: &MemHost, count: usize, frame: &Bytes) -> isi
 
 /// Fills a partition with batches of 60 KB, so that its start is no longer in the cache.
 async fn fill_beyond_cache(backend: &MemHost, raft_group: RaftGroupId) {
-    let client = Asker::connect(backend, 0).await;
+    let client = NativeClient::connect(backend, 0).await;
     for _ in 0..40 {
         client
-            .ask(&ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: filler(60_000) })
+            .call(&ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: filler(60_000) })
             .await
             .unwrap();
     }
@@ -44,16 +44,16 @@ async fn fill_beyond_cache(backend: &MemHost, raft_group: RaftGroupId) {
 #[test]
 fn metadata_describes_a_repeated_topic_once() {
     attack(40, |backend, _| async move {
-        let client = Asker::connect(&backend, 0).await;
+        let client = NativeClient::connect(&backend, 0).await;
         client.create("w", 50).await;
         let topics = ["w", "orders"].repeat(20_000).into_iter().map(Into::into).collect();
         let before = allocator::live_bytes();
-        let reply = client.ask(&MetadataRequest { topics }).await;
+        let reply = client.call(&MetadataRequest { topics }).await;
         let peak = allocator::peak_bytes() - before;
         assert!(peak < 4 << 20, "{peak} bytes");
         let names: Vec<String> = reply.unwrap().topics.into_iter().map(|topic| topic.name).collect();
         assert_eq!(names, ["w", "orders"]);
-        let described = client.ask(&DescribeRequest { groups: client.groups("w").await.repeat(3) }).await;
+        let described = client.call(&DescribeRequest { groups: client.groups("w").await.repeat(3) }).await;
         let described = described.unwrap().groups;
         assert!(described.len() == 150 && described.iter().all(|partition| partition.error.is_none()));
     });
@@ -62,7 +62,7 @@ fn metadata_describes_a_repeated_topic_once() {
 #[test]
 fn a_pipeline_of_requests_for_committed_offsets_builds_few_replies_at_once() {
     attack_with(with_long_pipelines(), 41, |backend, _| async move {
-        let client = Asker::connect(&backend, 0).await;
+        let client = NativeClient::connect(&backend, 0).await;
         let position = |raft_group| Position {
             group: raft_group,
             offset: Offset(0),
@@ -70,7 +70,7 @@ fn a_pipeline_of_requests_for_committed_offsets_builds_few_replies_at_once() {
             metadata: "m".repeat(1_000),
         };
         let positions = client.create("wide", 30).await.into_iter().map(position).collect();
-        client.ask(&CommitPositionsRequest { subscription: "s".into(), positions }).await.unwrap();
+        client.call(&CommitPositionsRequest { subscription: "s".into(), positions }).await.unwrap();
         let frame = request(0, &FetchPositionsRequest { subscription: "s".into() });
         let peak = peak_of_pipeline(&backend, 500, &frame).await;
         assert!(peak < 4 << 20, "{peak} bytes");
@@ -88,7 +88,7 @@ fn a_pipeline_of_one_byte_fetches_reads_few_batches_at_once() {
         let peak = peak_of_pipeline(&backend, 300, &frame).await;
         assert!(peak < 6 << 20, "{peak} bytes");
 
-        let (raw, before) = (Raw::greeted(&backend, 0).await, allocator::live_bytes());
+        let (raw, before) = (RawClient::handshaken(&backend, 0).await, allocator::live_bytes());
         raw.send(frame.repeat(300)).await.unwrap();
         backend.sleep(SECOND).await;
         drop(raw);
@@ -112,15 +112,15 @@ fn long_polls_that_queue_on_one_connection_do_not_add_up_their_waits() {
 #[test]
 fn large_requests_that_wait_are_not_all_read() {
     attack_with(with_long_pipelines(), 44, |backend, _| async move {
-        let client = Asker::connect(&backend, 0).await;
+        let client = NativeClient::connect(&backend, 0).await;
         let settings = vec![("queue".into(), "true".into())];
-        client.ask(&CreateTopicRequest { name: "jobs".into(), partitions: 1, settings }).await.unwrap();
+        client.call(&CreateTopicRequest { name: "jobs".into(), partitions: 1, settings }).await.unwrap();
         let groups = client.groups("jobs").await.repeat(10_000);
         let take = TakeRequest { groups, worker: 1, records_max: 1, bytes_max: 1, wait_ms: 60_000 };
         let mut frames = BytesMut::new();
         encode_opening(0, &HelloRequest::following("test", None), &mut frames).unwrap();
         frames.extend_from_slice(&request(0, &take).repeat(100));
-        let (raw, before) = (Raw::connect(&backend).await, allocator::live_bytes());
+        let (raw, before) = (RawClient::connect(&backend).await, allocator::live_bytes());
         assert!(!raw.send_within(frames.freeze(), 3 * SECOND).await, "all requests were read");
         let peak = allocator::peak_bytes() - before;
         assert!(peak < 4 << 20, "{peak} bytes");
@@ -135,7 +135,7 @@ fn subscriptions_with_one_byte_of_credit_read_few_batches_at_once() {
             request(0, &SubscribeRequest { group: raft_group, handle, offset: Offset(0), credit_bytes: 1 })
         };
         let frames: Vec<Bytes> = (0..300).map(subscribe).collect();
-        let (raw, before) = (Raw::greeted(&backend, 0).await, allocator::live_bytes());
+        let (raw, before) = (RawClient::handshaken(&backend, 0).await, allocator::live_bytes());
         raw.send(frames.concat()).await.unwrap();
         backend.sleep(3 * SECOND).await;
         let peak = allocator::peak_bytes() - before;
@@ -150,13 +150,13 @@ fn producers_that_go_silent_within_a_frame_delay_no_other() {
             request(0, &ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: filler(1_000_000) });
         let mut silent = Vec::new();
         for _ in 0..55 {
-            silent.push(Raw::greeted(&backend, 0).await);
+            silent.push(RawClient::handshaken(&backend, 0).await);
             silent.last().unwrap().send(frame.slice(..100)).await.unwrap();
         }
         backend.sleep(SECOND).await;
-        let (client, began) = (Asker::connect(&backend, 0).await, backend.now());
+        let (client, began) = (NativeClient::connect(&backend, 0).await, backend.now());
         client
-            .ask(&ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: filler(500_000) })
+            .call(&ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: filler(500_000) })
             .await
             .unwrap();
         assert!(backend.now().since(began) < SECOND);

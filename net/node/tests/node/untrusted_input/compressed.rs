@@ -57,15 +57,15 @@ fn bomb(mebibytes: usize) -> Vec<u8> {
     [frame(&record_prefix(mebibytes << 20)), frame(&vec![0; 1 << 20]).repeat(mebibytes), frame(&[0])].concat()
 }
 
-async fn native(client: &Asker, raft_group: RaftGroupId, batch: &Bytes) -> Result<u64, Code> {
+async fn native(client: &NativeClient, raft_group: RaftGroupId, batch: &Bytes) -> Result<u64, Code> {
     let reply =
-        client.ask(&ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: batch.clone() }).await;
+        client.call(&ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: batch.clone() }).await;
     reply.map(|reply| reply.base_offset.0).map_err(|error| error.code)
 }
 
 async fn kafka(client: &KafkaClient, batch: &Bytes) -> i16 {
     let request = produce_of("orders", 0, -1, batch.clone());
-    let response: ProduceResponse = client.ask_in(Api::Produce, 12, &request).await;
+    let response: ProduceResponse = client.call_version(Api::Produce, 12, &request).await;
     response.responses[0].partition_responses[0].error_code
 }
 
@@ -73,7 +73,7 @@ async fn kafka(client: &KafkaClient, batch: &Bytes) -> i16 {
 fn a_broken_payload_or_a_false_count_is_refused_on_both_protocols() {
     attack_with(with_kafka(), 30, |backend, raft_group| async move {
         let (client, kafka_client) =
-            (Asker::connect(&backend, 0).await, KafkaClient::connect(&backend).await);
+            (NativeClient::connect(&backend, 0).await, KafkaClient::connect(&backend).await);
         for (index, codec) in CODECS.into_iter().enumerate() {
             let payload = payload(codec, 1_000);
             for broken in [wrap(codec, 1, b"not compressed at all"), wrap(codec, 2_000_000_000, &payload)] {
@@ -102,7 +102,7 @@ fn a_broken_payload_or_a_false_count_is_refused_on_both_protocols() {
 fn transactional_and_control_batches_are_refused_on_both_protocols() {
     attack_with(with_kafka(), 31, |backend, raft_group| async move {
         let (client, kafka_client) =
-            (Asker::connect(&backend, 0).await, KafkaClient::connect(&backend).await);
+            (NativeClient::connect(&backend, 0).await, KafkaClient::connect(&backend).await);
         let mut builder = BatchBuilder::new(1_000, Compression::None).unwrap();
         builder.append(UnixMillis(1_000), None, Some(b"value"), &[]).unwrap();
         builder.set_sequence(Sequence { producer_id: ProducerId(0), producer_epoch: 0, base_sequence: 0 });
@@ -124,10 +124,10 @@ fn transactional_and_control_batches_are_refused_on_both_protocols() {
 fn the_topic_setting_turns_validation_off_and_what_was_stored_stays_readable() {
     attack_with(with_kafka(), 32, |backend, raft_group| async move {
         let (client, kafka_client) =
-            (Asker::connect(&backend, 0).await, KafkaClient::connect(&backend).await);
+            (NativeClient::connect(&backend, 0).await, KafkaClient::connect(&backend).await);
         let set = async |value: &str| {
             let settings = vec![(SETTING.into(), value.into())];
-            client.ask(&AlterTopicRequest { name: "orders".into(), settings }).await.unwrap();
+            client.call(&AlterTopicRequest { name: "orders".into(), settings }).await.unwrap();
         };
         let broken = wrap(Compression::Gzip, 1_000_000, b"not gzip");
         set("false").await;
@@ -140,7 +140,7 @@ fn the_topic_setting_turns_validation_off_and_what_was_stored_stays_readable() {
         assert_eq!(client.produce(raft_group, &["after"]).await, Ok(Offset(2_000_000)));
         let fetch =
             FetchRequest { group: raft_group, offset: Offset(0), bytes_max: 1, wait_ms: 0, bytes_min: 0 };
-        assert_eq!(client.ask(&fetch).await.unwrap().batches[16..], broken[16..]);
+        assert_eq!(client.call(&fetch).await.unwrap().batches[16..], broken[16..]);
     });
 }
 
@@ -151,12 +151,12 @@ fn the_directory_gets_the_feature_bit_only_when_a_topic_names_the_setting() {
             let (superblock, _) = Superblock::read(&backend, &config(1).data).await.unwrap().unwrap();
             superblock.has(Feature::CompressionValidation)
         };
-        let client = Asker::connect(&backend, 0).await;
+        let client = NativeClient::connect(&backend, 0).await;
         let valid = wrap(Compression::Lz4, 1, &payload(Compression::Lz4, 1_000));
         assert_eq!(native(&client, raft_group, &valid).await, Ok(0));
         assert!(!has_bit().await);
         let settings = vec![(SETTING.into(), "false".into())];
-        client.ask(&CreateTopicRequest { name: "trusted".into(), partitions: 1, settings }).await.unwrap();
+        client.call(&CreateTopicRequest { name: "trusted".into(), partitions: 1, settings }).await.unwrap();
         assert!(has_bit().await);
     });
 }
@@ -164,13 +164,13 @@ fn the_directory_gets_the_feature_bit_only_when_a_topic_names_the_setting() {
 #[test]
 fn bombs_delay_only_their_own_connections_and_keep_their_place_in_them() {
     attack(34, |backend, raft_group| async move {
-        let client = Asker::connect(&backend, 0).await;
+        let client = NativeClient::connect(&backend, 0).await;
         // Takes several time slices, so it has to get past the bombs.
         let ordinary = wrap(Compression::Zstd, 1, &payload(Compression::Zstd, 2 << 20));
         let bomb = bomb(160);
         let mut senders = Vec::new();
         for count in [1, 2] {
-            let sender = Raw::greeted(&backend, 0).await;
+            let sender = RawClient::handshaken(&backend, 0).await;
             let batches = [wrap(Compression::Zstd, count, &bomb), batch(&["behind"])];
             let frames = batches
                 .map(|batch| request(0, &ProduceRequest { group: raft_group, acks: Acks::Quorum, batch }));
@@ -202,7 +202,7 @@ fn many_large_batches_at_once_are_validated_in_the_memory_of_a_few() {
         let frame = request(0, &ProduceRequest { group: raft_group, acks: Acks::Quorum, batch });
         let mut senders = Vec::new();
         for _ in 0..20 {
-            senders.push(Raw::greeted(&backend, 0).await);
+            senders.push(RawClient::handshaken(&backend, 0).await);
         }
         let before = allocator::live_bytes();
         let sending = senders.into_iter().map(|sender| {

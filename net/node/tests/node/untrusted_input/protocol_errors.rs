@@ -25,11 +25,11 @@ fn a_client_of_another_protocol_gets_an_error_and_is_disconnected() {
             (changed(24, 9), Code::Unsupported, "version"),
         ];
         for (bytes, code, says) in cases {
-            let raw = Raw::connect(&backend).await;
+            let raw = RawClient::connect(&backend).await;
             raw.send(bytes).await.unwrap();
-            let word = raw.last_word(5 * SECOND).await;
-            assert_eq!(word.code, code, "{word}");
-            assert!(word.message.contains(says), "{word}");
+            let error = raw.final_error(5 * SECOND).await;
+            assert_eq!(error.code, code, "{error}");
+            assert!(error.message.contains(says), "{error}");
         }
     });
 }
@@ -39,14 +39,14 @@ fn an_incomplete_hello_hits_the_handshake_timeout() {
     attack(2, |backend, _| async move {
         let hello = opening(0);
         for sent in [0, 1, 7, 8, 20, hello.len() - 1] {
-            let raw = Raw::connect(&backend).await;
+            let raw = RawClient::connect(&backend).await;
             if sent > 0 {
                 raw.send(hello.slice(..sent)).await.unwrap();
             }
-            let word = raw.last_word(2 * SECOND).await;
-            assert_eq!(word.code, Code::Timeout, "{word}");
+            let error = raw.final_error(2 * SECOND).await;
+            assert_eq!(error.code, Code::Timeout, "{error}");
             // Trickling bytes does not extend the timeout.
-            let slow = Raw::connect(&backend).await;
+            let slow = RawClient::connect(&backend).await;
             for byte in hello.iter().take(20) {
                 if slow.send(Bytes::copy_from_slice(&[*byte])).await.is_err() {
                     break;
@@ -83,14 +83,14 @@ fn an_invalid_frame_closes_its_connection_with_the_reason() {
         ];
         for (mut bytes, code, says) in cases {
             bytes.resize(bytes.len().max(64), 0);
-            let raw = Raw::greeted(&backend, 0).await;
+            let raw = RawClient::handshaken(&backend, 0).await;
             // The valid request before it gets its response first.
             let good = ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: batch(&["good"]) };
             raw.send([&request(1, &good)[..], &bytes].concat()).await.unwrap();
-            let rest = raw.rest(5 * SECOND).await;
-            let word = rest.last().and_then(Came::refusal).expect("the last frame has the error");
-            assert_eq!(word.code, code, "{word}");
-            assert!(word.message.contains(says), "{word}");
+            let rest = raw.remaining_frames(5 * SECOND).await;
+            let error = rest.last().and_then(ReceivedFrame::refusal).expect("the last frame has the error");
+            assert_eq!(error.code, code, "{error}");
+            assert!(error.message.contains(says), "{error}");
         }
     });
 }
@@ -98,7 +98,7 @@ fn an_invalid_frame_closes_its_connection_with_the_reason() {
 #[test]
 fn a_request_that_is_malformed_is_refused_and_its_connection_goes_on() {
     attack(4, |backend, _| async move {
-        let raw = Raw::greeted(&backend, 0).await;
+        let raw = RawClient::handshaken(&backend, 0).await;
         for kind in 1..=0x14_u16 {
             if kind == FrameKind::Credit.number() {
                 continue;
@@ -107,9 +107,9 @@ fn a_request_that_is_malformed_is_refused_and_its_connection_goes_on() {
             let mut bytes = header(4096, kind, 1, 0, 0);
             bytes.resize(16 + 4096, 0xff);
             raw.send(bytes).await.unwrap();
-            let came = raw.frame().await.unwrap().expect("it is answered");
-            assert_eq!((came.kind, came.correlation), (kind | 0x8000, 7));
-            let error = came.refusal().expect("it is refused");
+            let received_frame = raw.frame().await.unwrap().expect("it is answered");
+            assert_eq!((received_frame.kind, received_frame.correlation), (kind | 0x8000, 7));
+            let error = received_frame.refusal().expect("it is refused");
             assert_eq!(error.code, Code::InvalidRequest, "{kind}: {error}");
             assert!(!error.message.is_empty());
         }
@@ -124,7 +124,7 @@ fn half_a_frame_and_then_silence_costs_little_and_ends_at_the_idle_limit() {
         let before = allocator::live_bytes();
         let mut raws = Vec::new();
         for sent in [1, 15, 16, 17, 4000, 4000, 4000, 4000, 4000, 4000] {
-            let raw = Raw::greeted(&backend, 0).await;
+            let raw = RawClient::handshaken(&backend, 0).await;
             let mut bytes = header(FRAME_BYTES_MAX as u32, FrameKind::Produce.number(), 1, 0, 0);
             bytes.resize(4096, 0);
             bytes.truncate(sent);
@@ -138,6 +138,6 @@ fn half_a_frame_and_then_silence_costs_little_and_ends_at_the_idle_limit() {
             assert!(raw.is_gone(35 * SECOND).await, "a silent connection is closed");
         }
         drop(raws);
-        settles(&backend, before, 512 * 1024).await;
+        assert_memory_released(&backend, before, 512 * 1024).await;
     });
 }

@@ -11,17 +11,18 @@ const LATER: Duration = Duration::from_secs(20);
 
 async fn create_dead_letter_topic(backend: &MemHost, settings: &[(&str, &str)]) {
     let create = CreateTopicRequest { name: "dlq.jobs".to_owned(), partitions: 1, settings: pairs(settings) };
-    Asker::connect(backend, 0).await.ask(&create).await.unwrap();
+    NativeClient::connect(backend, 0).await.call(&create).await.unwrap();
 }
 
 /// The timestamp and the value's length of each dead letter.
 async fn letters(backend: &MemHost) -> Vec<(i64, usize)> {
-    let (raft_group, shard) = place(&*Asker::connect(backend, 0).await, "dlq.jobs").await;
-    let (asker, mut found, mut scratch) = (Asker::connect(backend, shard).await, Vec::new(), Vec::new());
+    let (raft_group, shard) = place(&*NativeClient::connect(backend, 0).await, "dlq.jobs").await;
+    let (connection, mut found, mut scratch) =
+        (NativeClient::connect(backend, shard).await, Vec::new(), Vec::new());
     loop {
         let offset = Offset(found.len() as u64);
         let fetch = FetchRequest { group: raft_group, offset, bytes_max: 1, wait_ms: 0, bytes_min: 0 };
-        let run = asker.ask(&fetch).await.unwrap().batches;
+        let run = connection.call(&fetch).await.unwrap().batches;
         let Some(batch) = Batches::new(&run).next() else { return found };
         let record = records::open(&batch, &mut scratch, 64 << 20).unwrap().next().unwrap().unwrap();
         found.push((record.timestamp.0, record.value.unwrap().len()));
@@ -29,8 +30,8 @@ async fn letters(backend: &MemHost) -> Vec<(i64, usize)> {
 }
 
 async fn reject_next(worker: &Worker, count: u32) {
-    let lent = worker.take(count, 1000).await.lent.remove(0);
-    worker.say(lent.first.0, lent.end.0, Verdict::Reject).await.unwrap();
+    let lent = worker.acquire(count, 1000).await.lent.remove(0);
+    worker.acknowledge(lent.first.0, lent.end.0, Verdict::Reject).await.unwrap();
 }
 
 #[test]
@@ -120,8 +121,8 @@ fn a_refused_dead_letter_stays_in_the_queue_and_blocks_neither_jobs_nor_other_de
         }
         let worker = Worker::new(&backend, queue, 1).await;
         reject_next(&worker, 2).await;
-        while let Some(lent) = worker.take(5000, 1000).await.lent.pop() {
-            worker.say(lent.first.0, lent.end.0, Verdict::Accept).await.unwrap();
+        while let Some(lent) = worker.acquire(5000, 1000).await.lent.pop() {
+            worker.acknowledge(lent.first.0, lent.end.0, Verdict::Accept).await.unwrap();
         }
         let waiting = stats(&backend, queue.0).await;
         assert_eq!((waiting.ready, waiting.dead, waiting.first), (0, 1, Offset(0)));
@@ -131,7 +132,7 @@ fn a_refused_dead_letter_stays_in_the_queue_and_blocks_neither_jobs_nor_other_de
             name: "dlq.jobs".to_owned(),
             settings: pairs(&[("max.message.bytes", "4096")]),
         };
-        Asker::connect(&backend, 0).await.ask(&raise).await.unwrap();
+        NativeClient::connect(&backend, 0).await.call(&raise).await.unwrap();
         backend.sleep(LATER).await;
         assert_eq!(letters(&backend).await, [(1000, 5), (1000, 2000)]);
         assert_eq!(left(&backend, queue).await, [0; 0]);
@@ -157,7 +158,7 @@ fn a_disk_that_a_backlog_has_filled_drains_although_the_first_job_is_rejected() 
         config,
         |machine| machine,
         |backend| async move {
-            let queue = place(&*Asker::connect(&backend, 0).await, "jobs").await;
+            let queue = place(&*NativeClient::connect(&backend, 0).await, "jobs").await;
             let value = vec![7; 64 * 1024];
             let produce = async || produce_at(&backend, queue, 1000, Compression::None, &[&value]).await;
             while produce().await.is_ok() {
@@ -165,8 +166,8 @@ fn a_disk_that_a_backlog_has_filled_drains_although_the_first_job_is_rejected() 
             }
             let worker = Worker::new(&backend, queue, 1).await;
             reject_next(&worker, 1).await;
-            while let Some(lent) = worker.take(100, 1000).await.lent.pop() {
-                worker.say(lent.first.0, lent.end.0, Verdict::Accept).await.unwrap();
+            while let Some(lent) = worker.acquire(100, 1000).await.lent.pop() {
+                worker.acknowledge(lent.first.0, lent.end.0, Verdict::Accept).await.unwrap();
             }
             backend.sleep(Duration::from_secs(8)).await;
             assert_eq!(produce().await, Ok(()));

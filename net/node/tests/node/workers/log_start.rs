@@ -6,9 +6,9 @@ use flumen_io::mem::MemMachine;
 use flumen_node::simulated::accept_loss;
 
 async fn trim(backend: &MemHost, (raft_group, shard): (RaftGroupId, u16), before: u64) {
-    Asker::connect(backend, shard)
+    NativeClient::connect(backend, shard)
         .await
-        .ask(&TrimRequest { group: raft_group, before_offset: Offset(before) })
+        .call(&TrimRequest { group: raft_group, before_offset: Offset(before) })
         .await
         .unwrap();
 }
@@ -18,15 +18,18 @@ fn acquired_and_released_records_can_be_deleted_without_disturbing_their_worker(
     on_a_node(&MemWorld::new(), |backend| async move {
         let queue = queue(&backend, &[], 5).await;
         let worker = Worker::new(&backend, queue, 1).await;
-        assert_eq!(worker.take(4, 0).await.lent[0].end, Offset(4));
-        worker.say(0, 1, Verdict::Release(Some(60_000))).await.unwrap();
+        assert_eq!(worker.acquire(4, 0).await.lent[0].end, Offset(4));
+        worker.acknowledge(0, 1, Verdict::Release(Some(60_000))).await.unwrap();
         trim(&backend, queue, 4).await;
         let counts = stats(&backend, queue.0).await;
         assert_eq!((counts.ready, counts.lent, counts.waiting), (1, 0, 0));
         for (offset, verdict) in [(1, Verdict::Renew), (2, Verdict::Reject), (3, Verdict::Accept)] {
-            worker.say(offset, offset + 1, verdict).await.unwrap();
+            worker.acknowledge(offset, offset + 1, verdict).await.unwrap();
         }
-        assert_eq!((worker.one(0).await, worker.one(40_000).await), (Some((4, 1)), Some((4, 2))));
+        assert_eq!(
+            (worker.acquire_one(0).await, worker.acquire_one(40_000).await),
+            (Some((4, 1)), Some((4, 2)))
+        );
         assert_eq!(stats(&backend, queue.0).await.dead, 0);
     });
 }
@@ -37,14 +40,14 @@ fn a_delay_still_applies_when_the_log_start_moves_into_its_batch() {
     on_a_node(&world, |backend| async move {
         let queue = queue(&backend, &[("queue.delay.ms", "30000")], 0).await;
         produce_at(&backend, queue, backend.wall_ms(), Compression::None, &[b"0", b"1"]).await.unwrap();
-        assert_eq!(Worker::new(&backend, queue, 1).await.one(0).await, None);
+        assert_eq!(Worker::new(&backend, queue, 1).await.acquire_one(0).await, None);
         trim(&backend, queue, 1).await;
         backend.sleep(Duration::from_secs(6)).await;
     });
     on_a_node(&world, |backend| async move {
-        let queue = place(&*Asker::connect(&backend, 0).await, "jobs").await;
+        let queue = place(&*NativeClient::connect(&backend, 0).await, "jobs").await;
         let worker = Worker::new(&backend, queue, 1).await;
-        assert_eq!((worker.one(0).await, worker.one(40_000).await), (None, Some((1, 1))));
+        assert_eq!((worker.acquire_one(0).await, worker.acquire_one(40_000).await), (None, Some((1, 1))));
     });
 }
 
@@ -64,8 +67,8 @@ fn only_unfinished_records_count_towards_the_size_limit() {
             let done = fill().await * 9 / 10;
             for _ in 0..3 {
                 for _ in 0..done {
-                    let lent = worker.take(1, 0).await.lent.remove(0);
-                    worker.say(lent.first.0, lent.end.0, Verdict::Accept).await.unwrap();
+                    let lent = worker.acquire(1, 0).await.lent.remove(0);
+                    worker.acknowledge(lent.first.0, lent.end.0, Verdict::Accept).await.unwrap();
                 }
                 backend.sleep(Duration::from_secs(1)).await;
                 assert_eq!(fill().await, done, "jobs of {job_bytes} bytes");
@@ -80,12 +83,12 @@ fn after_a_repair_workers_get_every_remaining_record_and_no_lost_offset() {
         let world = MemWorld::new();
         on_a_node(&world, |backend| async move {
             let queue = queue(&backend, &[], 0).await;
-            let asker = Asker::connect(&backend, queue.1).await;
+            let connection = NativeClient::connect(&backend, queue.1).await;
             for number in 0..10 {
-                asker.produce(queue.0, &[&format!("job {number}.")]).await.unwrap();
+                connection.produce(queue.0, &[&format!("job {number}.")]).await.unwrap();
             }
             // Corruption in the journal's last write would pass for a torn write.
-            Worker::new(&backend, queue, 1).await.take(1, 0).await;
+            Worker::new(&backend, queue, 1).await.acquire(1, 0).await;
         });
         let needle = format!("job {lost}.");
         for (path, _) in world.files() {
@@ -99,10 +102,10 @@ fn after_a_repair_workers_get_every_remaining_record_and_no_lost_offset() {
         accept_loss(machine, "/data".into(), config(2).limits, "jobs".into(), PartitionNumber(0)).unwrap();
 
         on_a_node(&world, move |backend| async move {
-            let queue = place(&*Asker::connect(&backend, 0).await, "jobs").await;
+            let queue = place(&*NativeClient::connect(&backend, 0).await, "jobs").await;
             let (worker, mut done) = (Worker::new(&backend, queue, 1).await, Vec::new());
             loop {
-                let taken = worker.take(4, 100).await;
+                let taken = worker.acquire(4, 100).await;
                 if taken.lent.is_empty() {
                     break;
                 }
@@ -112,7 +115,10 @@ fn after_a_repair_workers_get_every_remaining_record_and_no_lost_offset() {
                     offsets,
                     Vec::from_iter(taken.lent.iter().flat_map(|lent| lent.first.0..lent.end.0))
                 );
-                worker.say(offsets[0], offsets[offsets.len() - 1] + 1, Verdict::Accept).await.unwrap();
+                worker
+                    .acknowledge(offsets[0], offsets[offsets.len() - 1] + 1, Verdict::Accept)
+                    .await
+                    .unwrap();
                 done.extend(offsets);
             }
             assert_eq!(done, Vec::from_iter((0..10).filter(|offset| *offset != lost)));

@@ -27,8 +27,8 @@ fn kept(
 ) -> (Vec<Vec<TopicPartition>>, BTreeSet<TopicPartition>) {
     let mut taken = BTreeSet::new();
     let kept = members.iter().map(|member| {
-        let wanted = member.previous.iter().filter(|place| member.is_subscribed_to(place, partitions));
-        wanted.copied().filter(|place| taken.insert(*place)).collect()
+        let subscribed = member.previous.iter().filter(|place| member.is_subscribed_to(place, partitions));
+        subscribed.copied().filter(|place| taken.insert(*place)).collect()
     });
     (kept.collect(), taken)
 }

@@ -1,7 +1,7 @@
 //! Tests of the events of consumer-protocol groups: a rebalance lasts until all members have reached their
 //! target assignment.
 
-use super::rig::*;
+use super::fixture::*;
 use crate::groups::RebalanceReason::*;
 use crate::groups::tests::node::Reported::*;
 use crate::groups::tests::node::*;
@@ -11,19 +11,19 @@ use crate::groups::*;
 fn a_rebalance_completes_when_all_members_have_reconciled() {
     let mut node = Node::new();
     let topics = Topics::of(&mut node, &[("orders", 4)]);
-    node.step(joins("a"));
+    node.step(join_of("a"));
     assert_eq!(node.events(), [Started(MemberJoined), Completed(2, 1)]);
-    node.step(joins("b"));
-    node.step(lives("a", 2));
-    node.step(ConsumerHeartbeat { owned: Some(topics.places("orders", &[0, 1])), ..lives("a", 2) });
+    node.step(join_of("b"));
+    node.step(heartbeat_of("a", 2));
+    node.step(ConsumerHeartbeat { owned: Some(topics.places("orders", &[0, 1])), ..heartbeat_of("a", 2) });
     assert_eq!(node.events(), [Started(MemberJoined)], "b has not received its partitions yet");
-    node.step(lives("b", 3));
+    node.step(heartbeat_of("b", 3));
     assert_eq!(node.events(), [Completed(3, 2)]);
-    node.step(lives("a", 3));
-    node.step(lives("b", 3));
+    node.step(heartbeat_of("a", 3));
+    node.step(heartbeat_of("b", 3));
     assert_eq!(node.events(), []);
-    node.step(lives("b", -1));
-    node.step(lives("a", 3));
+    node.step(heartbeat_of("b", -1));
+    node.step(heartbeat_of("a", 3));
     assert_eq!(node.events(), [Started(MemberLeft), Completed(4, 1)]);
     node.pass(45_000);
     assert_eq!(node.events(), [Started(SessionTimeout), Completed(5, 0)]);
@@ -33,13 +33,16 @@ fn a_rebalance_completes_when_all_members_have_reconciled() {
 fn changes_of_subscriptions_and_partitions_are_told_apart() {
     let mut node = Node::new();
     let mut topics = Topics::of(&mut node, &[("orders", 1), ("mail", 1)]);
-    node.step(joins("a"));
+    node.step(join_of("a"));
     node.events();
-    node.step(ConsumerHeartbeat { topics: Some(vec!["orders".into(), "mail".into()]), ..lives("a", 2) });
+    node.step(ConsumerHeartbeat {
+        topics: Some(vec!["orders".into(), "mail".into()]),
+        ..heartbeat_of("a", 2)
+    });
     assert_eq!(node.events(), [Started(SubscriptionChanged), Completed(3, 1)]);
     topics.grow(&mut node, "orders", 2);
     node.pass(1_000);
-    node.step(lives("a", 3));
+    node.step(heartbeat_of("a", 3));
     assert_eq!(node.events(), [Started(PartitionsChanged), Completed(4, 1)]);
 }
 
@@ -47,16 +50,16 @@ fn changes_of_subscriptions_and_partitions_are_told_apart() {
 fn a_coordinator_failover_is_no_rebalance() {
     let mut node = Node::new();
     let topics = Topics::of(&mut node, &[("orders", 2)]);
-    node.step(joins("a"));
+    node.step(join_of("a"));
     node.restart(settings());
-    node.step(ConsumerHeartbeat { owned: Some(topics.places("orders", &[0, 1])), ..lives("a", 2) });
+    node.step(ConsumerHeartbeat { owned: Some(topics.places("orders", &[0, 1])), ..heartbeat_of("a", 2) });
     assert_eq!(node.events(), []);
 }
 
 #[test]
 fn errors_name_the_group() {
     let mut node = Node::new();
-    let call = node.beat(lives("a", 2));
+    let call = node.consumer_heartbeat(heartbeat_of("a", 2));
     let error = node.response[&call].as_ref().expect_err("the member is unknown");
     assert_eq!(error.message, "group g: unknown member id; rejoin the group");
 }

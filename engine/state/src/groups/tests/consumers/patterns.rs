@@ -1,12 +1,12 @@
 //! Tests of subscription patterns: their syntax, their size, and matching in slices.
 
-use super::rig::*;
+use super::fixture::*;
 use crate::groups::tests::node::*;
 use crate::groups::*;
 use flumen_model::Code;
 
 fn by_pattern(pattern: &str) -> ConsumerHeartbeat {
-    ConsumerHeartbeat { topics: None, pattern: Some(pattern.into()), ..joins("a") }
+    ConsumerHeartbeat { topics: None, pattern: Some(pattern.into()), ..join_of("a") }
 }
 
 fn names(count: usize) -> Vec<String> {
@@ -57,23 +57,23 @@ fn a_list_of_thousands_of_names_is_matched_in_slices_and_survives_a_restart() {
     let (mut node, names) = (Node::new(), names(3000));
     let mut topics = Topics::of(&mut node, &[("other", 1)]);
     names.iter().step_by(100).for_each(|name| topics.create(&mut node, name, 1));
-    let call = node.beat(by_pattern(&names.join("|")));
+    let call = node.consumer_heartbeat(by_pattern(&names.join("|")));
     assert!(!node.response.contains_key(&call), "one slice does not match all topics");
     let other = ConsumerHeartbeat { group: "h".into(), ..by_pattern("oth.*") };
-    let other = node.beat(other);
+    let other = node.consumer_heartbeat(other);
     assert!(node.response[&other].is_ok(), "a small pattern does not wait for a large one");
     node.pass(1);
     let response = node.response[&call].clone().unwrap();
     assert_eq!(response.assigned.as_ref().map(Vec::len), Some(30));
 
     node.restart(settings());
-    let again = ConsumerHeartbeat { owned: response.assigned.clone(), ..lives("a", response.epoch) };
+    let again = ConsumerHeartbeat { owned: response.assigned.clone(), ..heartbeat_of("a", response.epoch) };
     assert_eq!(node.durable(again).assigned, None, "nothing is revoked while the pattern is matched again");
     topics.create(&mut node, &names[1], 1);
     for _ in 0..3 {
         node.pass(1_000);
         let epoch = node.consumers().members[0].epoch;
-        node.durable(lives("a", epoch));
+        node.durable(heartbeat_of("a", epoch));
     }
     assert_eq!(node.consumers().members[0].assigned.len(), 31);
 }

@@ -1,6 +1,6 @@
 //! Tests of consumer group settings.
 
-use crate::brokers::fixture::{FAILOVER_MOST, SECOND, on_three, topic};
+use crate::brokers::fixture::{FAILOVER_MAX, SECOND, on_three, topic};
 use crate::common::kafka::{KafkaClient, name, text};
 use flumen_io::IoBackend;
 use flumen_kafka::Api;
@@ -22,7 +22,7 @@ pub(super) async fn alter(client: &KafkaClient, group: &str, changes: &[(&str, O
     let resource = AlterConfigsResource::default().with_resource_type(GROUP).with_resource_name(text(group));
     let request = IncrementalAlterConfigsRequest::default()
         .with_resources(vec![resource.with_configs(configs.collect())]);
-    let response: IncrementalAlterConfigsResponse = client.ask(Api::IncrementalAlterConfigs, &request).await;
+    let response: IncrementalAlterConfigsResponse = client.call(Api::IncrementalAlterConfigs, &request).await;
     response.responses[0].error_code
 }
 
@@ -31,7 +31,7 @@ async fn setting(client: &KafkaClient, key: &str) -> (String, i8) {
     let resource = DescribeConfigsResource::default().with_resource_type(GROUP).with_resource_name(text("g"));
     let request = DescribeConfigsRequest::default()
         .with_resources(vec![resource.with_configuration_keys(Some(vec![text(key)]))]);
-    let response: DescribeConfigsResponse = client.ask(Api::DescribeConfigs, &request).await;
+    let response: DescribeConfigsResponse = client.call(Api::DescribeConfigs, &request).await;
     let config = &response.results[0].configs[0];
     (config.value.as_ref().unwrap().to_string(), config.config_source)
 }
@@ -43,12 +43,12 @@ async fn join(client: &KafkaClient) -> ConsumerGroupHeartbeatResponse {
         .with_rebalance_timeout_ms(60_000)
         .with_subscribed_topic_names(Some(vec![name("orders")]))
         .with_topic_partitions(Some(Vec::new()));
-    client.ask(Api::ConsumerGroupHeartbeat, &request).await
+    client.call(Api::ConsumerGroupHeartbeat, &request).await
 }
 
 async fn members(client: &KafkaClient) -> usize {
     let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![GroupId(text("g"))]);
-    let response: ConsumerGroupDescribeResponse = client.ask(Api::ConsumerGroupDescribe, &request).await;
+    let response: ConsumerGroupDescribeResponse = client.call(Api::ConsumerGroupDescribe, &request).await;
     response.groups[0].members.len()
 }
 
@@ -62,12 +62,12 @@ fn the_session_timeout_of_a_group_is_set_before_it_exists_and_survives_a_failove
         assert_eq!((joined.error_code, joined.heartbeat_interval_ms), (0, 2500));
 
         let request = FindCoordinatorRequest::default().with_key(text("g"));
-        let found: FindCoordinatorResponse = client.ask_in(Api::FindCoordinator, 3, &request).await;
+        let found: FindCoordinatorResponse = client.call_version(Api::FindCoordinator, 3, &request).await;
         three.kill(found.node_id.0);
         three.backend.sleep(60 * SECOND).await;
         let client = three.client(three.alive()[0]).await;
         assert_eq!((setting(&client, SESSION).await, members(&client).await), (("70000".into(), 8), 1));
-        three.backend.sleep(10 * SECOND + FAILOVER_MOST).await;
+        three.backend.sleep(10 * SECOND + FAILOVER_MAX).await;
         assert_eq!(members(&client).await, 0);
 
         assert_eq!(alter(&client, "g", &[(SESSION, None)]).await, 0);

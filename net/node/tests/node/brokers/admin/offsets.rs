@@ -19,7 +19,7 @@ async fn join(client: &KafkaClient) -> i32 {
         .with_rebalance_timeout_ms(60_000)
         .with_subscribed_topic_names(Some(vec![name("orders")]))
         .with_topic_partitions(Some(Vec::new()));
-    let joined: ConsumerGroupHeartbeatResponse = client.ask(Api::ConsumerGroupHeartbeat, &request).await;
+    let joined: ConsumerGroupHeartbeatResponse = client.call(Api::ConsumerGroupHeartbeat, &request).await;
     assert_eq!(joined.error_code, 0);
     joined.member_epoch
 }
@@ -35,7 +35,7 @@ async fn commit(client: &KafkaClient, epoch: Option<i32>, offsets: &[(i32, i64)]
         .with_member_id(text(epoch.map_or("", |_| "m")))
         .with_generation_id_or_member_epoch(epoch.unwrap_or(-1))
         .with_topics(vec![topic]);
-    let response: OffsetCommitResponse = client.ask(Api::OffsetCommit, &request).await;
+    let response: OffsetCommitResponse = client.call(Api::OffsetCommit, &request).await;
     response.topics[0].partitions.iter().map(|partition| partition.error_code).collect()
 }
 
@@ -45,7 +45,7 @@ async fn committed(client: &KafkaClient, partitions: &[i32]) -> Vec<i64> {
         .with_partition_indexes(partitions.into());
     let request =
         OffsetFetchRequest::default().with_group_id(GroupId(text("orders"))).with_topics(Some(vec![topic]));
-    let response: OffsetFetchResponse = client.ask_in(Api::OffsetFetch, 7, &request).await;
+    let response: OffsetFetchResponse = client.call_version(Api::OffsetFetch, 7, &request).await;
     response.topics[0].partitions.iter().map(|partition| partition.committed_offset).collect()
 }
 
@@ -80,11 +80,11 @@ fn a_negative_commit_moves_the_consumer_of_a_queue_to_the_log_start_and_deletes_
         let leader = three.leader("orders").await;
         let at_leader = three.client(leader).await;
         let request = produce_of("orders", 0, -1, batch(&["a", "b", "c"]));
-        at_leader.ask_in::<ProduceResponse>(Api::Produce, 12, &request).await;
+        at_leader.call_version::<ProduceResponse>(Api::Produce, 12, &request).await;
         let before = DeleteRecordsPartition::default().with_offset(2);
         let before = DeleteRecordsTopic::default().with_name(name("orders")).with_partitions(vec![before]);
         let request = DeleteRecordsRequest::default().with_topics(vec![before]);
-        at_leader.ask::<DeleteRecordsResponse>(Api::DeleteRecords, &request).await;
+        at_leader.call::<DeleteRecordsResponse>(Api::DeleteRecords, &request).await;
 
         let client = three.client(1 + leader % 3).await;
         let epoch = join(&client).await;
@@ -106,7 +106,7 @@ fn a_long_list_of_groups_deletes_the_one_that_exists() {
             groups[place] = GroupId(text("orders"));
         }
         let request = DeleteGroupsRequest::default().with_groups_names(groups);
-        let response: DeleteGroupsResponse = client.ask(Api::DeleteGroups, &request).await;
+        let response: DeleteGroupsResponse = client.call(Api::DeleteGroups, &request).await;
         let errors: Vec<_> = response.results.iter().map(|result| result.error_code).collect();
         assert_eq!(
             errors,

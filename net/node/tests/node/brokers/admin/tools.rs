@@ -1,7 +1,7 @@
 //! Tests of the requests that consoles and command-line tools send to learn about a cluster.
 
 use super::group_settings::{SESSION, alter};
-use crate::brokers::fixture::{FAILOVER_MOST, on_three, topic};
+use crate::brokers::fixture::{FAILOVER_MAX, on_three, topic};
 use crate::common::kafka::{KafkaClient, name};
 use flumen_io::IoBackend;
 use flumen_kafka::messages::*;
@@ -11,7 +11,7 @@ async fn quorum(client: &KafkaClient, version: i16, topic: &str) -> DescribeQuor
     let partitions = vec![describe_quorum_request::PartitionData::default()];
     let topic = describe_quorum_request::TopicData::default().with_topic_name(name(topic));
     let request = DescribeQuorumRequest::default().with_topics(vec![topic.with_partitions(partitions)]);
-    client.ask_in(Api::DescribeQuorum, version, &request).await
+    client.call_version(Api::DescribeQuorum, version, &request).await
 }
 
 #[test]
@@ -26,7 +26,7 @@ fn the_quorum_is_described_with_its_leader_and_how_far_each_voter_is() {
         assert_eq!(quorum(&client, 2, "orders").await.error_code, codes::UNKNOWN_TOPIC_OR_PARTITION);
         let before = leaders.pop().unwrap();
         three.kill(before.leader_id.0);
-        three.backend.sleep(FAILOVER_MOST).await;
+        three.backend.sleep(FAILOVER_MAX).await;
         three.make(topic("orders", 1, 1, &[])).await;
 
         let client = three.client(three.alive()[0]).await;
@@ -51,7 +51,7 @@ fn config_resources_are_listed_by_type() {
         let list = async |version, types: &[i8]| {
             let request = ListConfigResourcesRequest::default().with_resource_types(types.into());
             let response: ListConfigResourcesResponse =
-                client.ask_in(Api::ListConfigResources, version, &request).await;
+                client.call_version(Api::ListConfigResources, version, &request).await;
             let resources = response.config_resources.iter();
             let resources = resources.map(|one| format!("{}:{}", one.resource_type, &*one.resource_name));
             (response.error_code, resources.collect::<Vec<_>>().join(" "))
@@ -68,19 +68,19 @@ fn acls_and_quotas_are_refused_entry_by_entry_on_a_connection_that_stays_open() 
     on_three(53, |three| async move {
         let client = three.client(1).await;
         let described: DescribeAclsResponse =
-            client.ask(Api::DescribeAcls, &DescribeAclsRequest::default()).await;
+            client.call(Api::DescribeAcls, &DescribeAclsRequest::default()).await;
         let request = CreateAclsRequest::default().with_creations(vec![Default::default(); 2]);
-        let created: CreateAclsResponse = client.ask(Api::CreateAcls, &request).await;
+        let created: CreateAclsResponse = client.call(Api::CreateAcls, &request).await;
         let request = DeleteAclsRequest::default().with_filters(vec![Default::default(); 2]);
-        let deleted: DeleteAclsResponse = client.ask(Api::DeleteAcls, &request).await;
+        let deleted: DeleteAclsResponse = client.call(Api::DeleteAcls, &request).await;
         let errors =
             [described.error_code, created.results[1].error_code, deleted.filter_results[1].error_code];
         assert_eq!(errors, [codes::SECURITY_DISABLED; 3]);
 
         let described: DescribeClientQuotasResponse =
-            client.ask(Api::DescribeClientQuotas, &DescribeClientQuotasRequest::default()).await;
+            client.call(Api::DescribeClientQuotas, &DescribeClientQuotasRequest::default()).await;
         let request = AlterClientQuotasRequest::default().with_entries(vec![Default::default(); 2]);
-        let altered: AlterClientQuotasResponse = client.ask(Api::AlterClientQuotas, &request).await;
+        let altered: AlterClientQuotasResponse = client.call(Api::AlterClientQuotas, &request).await;
         assert_eq!([described.error_code, altered.entries[1].error_code], [codes::UNSUPPORTED_VERSION; 2]);
     });
 }

@@ -31,7 +31,7 @@ async fn grow(client: &KafkaClient, topic: &str, count: i32, added: &[&[i32]]) -
     let topic = CreatePartitionsTopic::default().with_name(name(topic)).with_count(count);
     let request =
         CreatePartitionsRequest::default().with_topics(vec![topic.with_assignments(Some(added.collect()))]);
-    client.ask::<CreatePartitionsResponse>(Api::CreatePartitions, &request).await.results[0].error_code
+    client.call::<CreatePartitionsResponse>(Api::CreatePartitions, &request).await.results[0].error_code
 }
 
 async fn replicas(client: &KafkaClient, topic: &str) -> Vec<Vec<i32>> {
@@ -49,7 +49,7 @@ async fn reassign(client: &KafkaClient, topic: &str, partitions: &[&[i32]], may_
         .with_allow_replication_factor_change(may_resize)
         .with_topics(vec![topic]);
     let response: AlterPartitionReassignmentsResponse =
-        client.ask(Api::AlterPartitionReassignments, &request).await;
+        client.call(Api::AlterPartitionReassignments, &request).await;
     response.responses[0].partitions.iter().map(|partition| partition.error_code).collect()
 }
 
@@ -58,7 +58,7 @@ async fn stored(three: &Three, topic: &str) -> Vec<usize> {
     let mut counts = Vec::new();
     for id in 1..=3 {
         let request = DescribeLogDirsRequest::default().with_topics(None);
-        let disk: DescribeLogDirsResponse = three.client(id).await.ask(Api::DescribeLogDirs, &request).await;
+        let disk: DescribeLogDirsResponse = three.client(id).await.call(Api::DescribeLogDirs, &request).await;
         let found = disk.results[0].topics.iter().find(|stored| stored.name.as_str() == topic);
         counts.push(found.map_or(0, |stored| stored.partitions.len()));
     }
@@ -67,7 +67,7 @@ async fn stored(three: &Three, topic: &str) -> Vec<usize> {
 
 async fn delete(client: &KafkaClient, topic: DeleteTopicState) -> i16 {
     let request = DeleteTopicsRequest::default().with_topics(vec![topic]);
-    client.ask::<DeleteTopicsResponse>(Api::DeleteTopics, &request).await.responses[0].error_code
+    client.call::<DeleteTopicsResponse>(Api::DeleteTopics, &request).await.responses[0].error_code
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn manual_assignments_decide_replicas_and_leaders_of_new_partitions() {
             assert_eq!(replicas(&client, topic).await, layout[..2]);
             assert_eq!(grow(&client, topic, 4, &layout[2..]).await, 0, "{topic}");
             assert_eq!(replicas(&client, topic).await, layout);
-            assert_eq!(three.told(1, &[topic]).await.unwrap().leaders(), layout.map(|ids| ids[0]));
+            assert_eq!(three.metadata(1, &[topic]).await.unwrap().leaders(), layout.map(|ids| ids[0]));
         }
         assert_eq!(stored(&three, "one").await, [0, 3, 1]);
         assert_eq!(stored(&three, "two").await, [4, 4, 4]);
@@ -144,7 +144,7 @@ fn every_replication_factor_reads_back_as_it_was_set_and_two_keeps_three_copies(
     on_three(24, |three| async move {
         let client = three.client(2).await;
         let request = CreateTopicsRequest::default().with_topics(vec![topic("orders", 2, 2, &[])]);
-        let created: CreateTopicsResponse = client.ask(Api::CreateTopics, &request).await;
+        let created: CreateTopicsResponse = client.call(Api::CreateTopics, &request).await;
         assert_eq!((created.topics[0].error_code, created.topics[0].replication_factor), (0, 2));
         assert_eq!(reassign(&client, "orders", &[&[1, 2], &[2, 3]], false).await, [0, 0]);
         assert_eq!(
@@ -164,7 +164,7 @@ fn every_replication_factor_reads_back_as_it_was_set_and_two_keeps_three_copies(
             let is_done = async || {
                 let request = ListPartitionReassignmentsRequest::default().with_topics(None);
                 let moving: ListPartitionReassignmentsResponse =
-                    client.ask(Api::ListPartitionReassignments, &request).await;
+                    client.call(Api::ListPartitionReassignments, &request).await;
                 // A leader that is not among the two is listed until it has transferred its leadership.
                 (moving.topics.is_empty() && replicas(&client, "orders").await == [ids, ids]).then_some(())
             };

@@ -1,13 +1,11 @@
 //! A small seeded RNG, so that a seed reproduces a failure.
 
 /// A seeded RNG.
-pub(crate) struct Chance(u64);
+pub(crate) struct Rng(u64);
 
-impl Chance {
-    pub(crate) fn of(seed: u64, salt: u64) -> Chance {
-        Chance(
-            seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ salt.wrapping_mul(0xd134_2543_de82_ef95) ^ 0x5851_f42d,
-        )
+impl Rng {
+    pub(crate) fn of(seed: u64, salt: u64) -> Rng {
+        Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ salt.wrapping_mul(0xd134_2543_de82_ef95) ^ 0x5851_f42d)
     }
 
     pub(crate) fn next(&mut self) -> u64 {

@@ -37,19 +37,19 @@ impl Topics {
             replication: ReplicationFactor::Cluster,
         };
         self.run(&Command::CreateTopic(create));
-        node.know(self.metadata.view());
+        node.set_metadata(self.metadata.view());
     }
 
     pub(super) fn grow(&mut self, node: &mut Node, name: &str, partitions: u32) {
         let topic = self.id(name);
         self.run(&Command::AddPartitions { topic, partitions, partitions_per_shard_max: 10_000 });
-        node.know(self.metadata.view());
+        node.set_metadata(self.metadata.view());
     }
 
     pub(super) fn delete(&mut self, node: &mut Node, name: &str) {
         let topic = self.id(name);
         self.run(&Command::DeleteTopic { topic });
-        node.know(self.metadata.view());
+        node.set_metadata(self.metadata.view());
     }
 
     pub(super) fn id(&self, name: &str) -> TopicId {
@@ -66,7 +66,7 @@ impl Topics {
 }
 
 /// A heartbeat without changes.
-pub(super) fn lives(member: &str, epoch: i32) -> ConsumerHeartbeat {
+pub(super) fn heartbeat_of(member: &str, epoch: i32) -> ConsumerHeartbeat {
     ConsumerHeartbeat {
         group: "g".into(),
         member: member.into(),
@@ -83,19 +83,19 @@ pub(super) fn lives(member: &str, epoch: i32) -> ConsumerHeartbeat {
 }
 
 /// The join of a new member that subscribes to `orders`.
-pub(super) fn joins(member: &str) -> ConsumerHeartbeat {
+pub(super) fn join_of(member: &str) -> ConsumerHeartbeat {
     ConsumerHeartbeat {
         rebalance_timeout_ms: Some(REBALANCE_MS as i32),
         topics: Some(vec!["orders".into()]),
         owned: Some(Vec::new()),
-        ..lives(member, 0)
+        ..heartbeat_of(member, 0)
     }
 }
 
 impl Node {
     /// Advances time until the response arrives, because targets of large groups are rate-limited.
     fn response(&mut self, request: ConsumerHeartbeat) -> Result<HeartbeatResponse, Error> {
-        let call = self.beat(request);
+        let call = self.consumer_heartbeat(request);
         while !self.response.contains_key(&call) {
             self.pass(1);
         }

@@ -3,7 +3,7 @@
 //! members consume the same partition, no member commits in a partition that another consumes, and all
 //! partitions are assigned once the faults end.
 
-use super::rig::*;
+use super::fixture::*;
 use crate::groups::tests::node::*;
 use crate::groups::*;
 use crate::offsets::Entry;
@@ -22,21 +22,21 @@ struct Client {
     epoch: i32,
     reads: Places,
     /// An assignment that the client has received but not applied yet, because it commits first.
-    durable: Option<Places>,
+    pending_assignment: Option<Places>,
     /// Its heartbeat in flight.
     waits: Option<CallId>,
     /// Whether its next heartbeat has all fields.
-    sends_assignment: bool,
+    sends_all_fields: bool,
     /// Whether its next heartbeat reports its owned partitions.
-    says_owned: bool,
-    wish: u8,
+    sends_owned: bool,
+    choice: u8,
 }
 
-struct Ring {
+struct Simulation {
     node: Node,
     topics: Topics,
     clients: Vec<Client>,
-    born: u32,
+    started: u32,
 }
 
 fn apart(assigned: Assigned) -> Places {
@@ -52,73 +52,74 @@ fn together(places: &Places) -> Assigned {
     topics.into_iter().collect()
 }
 
-impl Ring {
-    fn new() -> Ring {
+impl Simulation {
+    fn new() -> Simulation {
         let mut node = Node::with(Settings { members_max: 50, ..settings() });
         let topics = Topics::of(&mut node, &[("orders", 5), ("mail", 2)]);
-        let mut ring = Ring { node, topics, clients: vec![Client::default(); CLIENTS], born: 0 };
-        (0..CLIENTS).for_each(|number| ring.begin(number));
-        ring
+        let mut simulation =
+            Simulation { node, topics, clients: vec![Client::default(); CLIENTS], started: 0 };
+        (0..CLIENTS).for_each(|number| simulation.begin(number));
+        simulation
     }
 
     /// Starts a client process. Two of the clients are static members.
     fn begin(&mut self, number: usize) {
-        self.born += 1;
+        self.started += 1;
         self.clients[number] = Client {
-            id: format!("m{}", self.born),
+            id: format!("m{}", self.started),
             instance: (number < 2).then(|| format!("static{number}")),
-            wish: self.clients[number].wish,
+            choice: self.clients[number].choice,
             ..Client::default()
         };
     }
 
     /// The client handles its response, applies an assignment, or sends a request.
-    fn go_on(&mut self, number: usize, chance: u8) {
+    fn step_client(&mut self, number: usize, random: u8) {
         if let Some(call) = self.clients[number].waits {
             match self.node.response.remove(&call) {
                 None => {}
-                Some(Ok(response)) => self.hear(number, response),
+                Some(Ok(response)) => self.receive(number, response),
                 Some(Err(error)) => self.refused(number, error.code),
             }
             return;
         }
-        if let Some(durable) = self.clients[number].durable.take() {
+        if let Some(pending_assignment) = self.clients[number].pending_assignment.take() {
             self.commit(number);
             let client = &mut self.clients[number];
-            (client.reads, client.says_owned) = (durable, true);
+            (client.reads, client.sends_owned) = (pending_assignment, true);
             self.check();
             return;
         }
-        match chance % 24 {
+        match random % 24 {
             // It dies.
             0 => self.begin(number),
-            1 | 2 => self.leave(number, chance),
+            1 | 2 => self.leave(number, random),
             3 => {
                 let client = &mut self.clients[number];
-                (client.wish, client.sends_assignment) = (chance / 24, true);
-                self.say(number);
+                (client.choice, client.sends_all_fields) = (random / 24, true);
+                self.send_heartbeat(number);
             }
             4..8 => self.commit(number),
-            _ => self.say(number),
+            _ => self.send_heartbeat(number),
         }
     }
 
-    fn hear(&mut self, number: usize, response: HeartbeatResponse) {
+    fn receive(&mut self, number: usize, response: HeartbeatResponse) {
         let client = &mut self.clients[number];
         (client.waits, client.epoch) = (None, response.epoch);
-        (client.sends_assignment, client.says_owned) = (false, false);
+        (client.sends_all_fields, client.sends_owned) = (false, false);
         if let Some(assigned) = response.assigned.map(apart) {
-            client.durable = (assigned != client.reads).then_some(assigned);
+            client.pending_assignment = (assigned != client.reads).then_some(assigned);
         }
     }
 
     fn refused(&mut self, number: usize, code: Code) {
         let client = &mut self.clients[number];
-        (client.waits, client.sends_assignment) = (None, true);
+        (client.waits, client.sends_all_fields) = (None, true);
         match code {
             Code::UnknownMember | Code::FencedMemberEpoch => {
                 (client.epoch, client.reads) = (0, Places::new());
-                client.durable = None;
+                client.pending_assignment = None;
             }
             // Fatal for a client, which is then restarted.
             Code::UnreleasedInstance | Code::FencedInstance => self.begin(number),
@@ -127,10 +128,10 @@ impl Ring {
         }
     }
 
-    fn say(&mut self, number: usize) {
+    fn send_heartbeat(&mut self, number: usize) {
         let client = &self.clients[number];
-        let sends_assignment = client.sends_assignment || client.epoch == 0;
-        let (topics, pattern) = match client.wish % 4 {
+        let sends_all_fields = client.sends_all_fields || client.epoch == 0;
+        let (topics, pattern) = match client.choice % 4 {
             0 => (vec!["orders".into()], ""),
             1 => (vec!["mail".into()], ""),
             2 => (vec!["orders".into(), "mail".into()], ""),
@@ -138,20 +139,23 @@ impl Ring {
         };
         let request = ConsumerHeartbeat {
             instance: client.instance.clone(),
-            rebalance_timeout_ms: sends_assignment.then_some(20_000),
-            topics: sends_assignment.then_some(topics),
-            pattern: sends_assignment.then(|| pattern.into()),
-            assignor: (sends_assignment && client.wish > 7).then(|| "range".into()),
-            owned: (sends_assignment || client.says_owned).then(|| together(&client.reads)),
-            ..lives(&client.id, client.epoch)
+            rebalance_timeout_ms: sends_all_fields.then_some(20_000),
+            topics: sends_all_fields.then_some(topics),
+            pattern: sends_all_fields.then(|| pattern.into()),
+            assignor: (sends_all_fields && client.choice > 7).then(|| "range".into()),
+            owned: (sends_all_fields || client.sends_owned).then(|| together(&client.reads)),
+            ..heartbeat_of(&client.id, client.epoch)
         };
-        self.clients[number].waits = Some(self.node.beat(request));
+        self.clients[number].waits = Some(self.node.consumer_heartbeat(request));
     }
 
-    fn leave(&mut self, number: usize, chance: u8) {
+    fn leave(&mut self, number: usize, random: u8) {
         let client = self.clients[number].clone();
-        let epoch = if client.instance.is_some() && chance > 100 { -2 } else { -1 };
-        self.node.beat(ConsumerHeartbeat { instance: client.instance, ..lives(&client.id, epoch) });
+        let epoch = if client.instance.is_some() && random > 100 { -2 } else { -1 };
+        self.node.consumer_heartbeat(ConsumerHeartbeat {
+            instance: client.instance,
+            ..heartbeat_of(&client.id, epoch)
+        });
         self.begin(number);
     }
 
@@ -206,7 +210,7 @@ impl Ring {
     }
 
     /// Injects a coordinator fault, loses a response, or advances time.
-    fn befall(&mut self, kind: u8, ms: u64) {
+    fn inject_fault(&mut self, kind: u8, ms: u64) {
         match kind {
             0 | 1 => {
                 self.node.restart(Settings { members_max: 50, ..settings() });
@@ -232,14 +236,14 @@ impl Ring {
         // The partitions of dead members become free when their sessions expire.
         for _ in 0..10 {
             self.node.pass(6_000);
-            self.settle();
+            self.converge();
         }
         let group = self.node.consumers();
         assert_eq!((group.status, group.members.len()), (ConsumerStatus::Stable, CLIENTS), "{group:?}");
         let read: Places = self.clients.iter().flat_map(|client| client.reads.clone()).collect();
-        let wishes: BTreeSet<u8> = self.clients.iter().map(|client| client.wish % 4).collect();
-        let orders = wishes.iter().any(|wish| *wish != 1);
-        let mail = wishes.iter().any(|wish| *wish != 0);
+        let choices: BTreeSet<u8> = self.clients.iter().map(|client| client.choice % 4).collect();
+        let orders = choices.iter().any(|choice| *choice != 1);
+        let mail = choices.iter().any(|choice| *choice != 0);
         assert_eq!(read.len(), 5 * usize::from(orders) + 2 * usize::from(mail));
         assert!(
             read.iter()
@@ -247,13 +251,13 @@ impl Ring {
         );
     }
 
-    fn settle(&mut self) {
+    fn converge(&mut self) {
         for number in (0..CLIENTS).cycle().take(8 * CLIENTS) {
-            if self.clients[number].waits.is_none() && self.clients[number].durable.is_none() {
-                self.say(number);
+            if self.clients[number].waits.is_none() && self.clients[number].pending_assignment.is_none() {
+                self.send_heartbeat(number);
             }
             self.node.pass(1);
-            self.go_on(number, 23);
+            self.step_client(number, 23);
         }
     }
 }
@@ -261,7 +265,7 @@ impl Ring {
 impl Client {
     /// The connection breaks, and the response is lost.
     fn lose(&mut self) {
-        self.sends_assignment |= self.waits.take().is_some();
+        self.sends_all_fields |= self.waits.take().is_some();
     }
 }
 
@@ -272,13 +276,13 @@ proptest! {
     fn no_partition_has_two_readers_through_any_history(
         steps in prop::collection::vec((0..8_usize, any::<u8>(), 0..20_000_u64), 1..400),
     ) {
-        let mut ring = Ring::new();
-        for (who, chance, ms) in steps {
-            match who {
-                0..CLIENTS => ring.go_on(who, chance),
-                _ => ring.befall(chance % 24, ms / 4),
+        let mut simulation = Simulation::new();
+        for (actor, random, ms) in steps {
+            match actor {
+                0..CLIENTS => simulation.step_client(actor, random),
+                _ => simulation.inject_fault(random % 24, ms / 4),
             }
         }
-        ring.end();
+        simulation.end();
     }
 }

@@ -36,40 +36,40 @@ fn quick() -> Settings {
     Settings { initial_rebalance_delay: Duration::from_millis(200), ..settings() }
 }
 
-struct Ring {
+struct Simulation {
     node: Node,
     clients: Vec<Client>,
     /// The partitions that each member received, by generation. Static members are keyed by instance id.
-    durable: BTreeMap<i32, BTreeMap<String, Vec<u8>>>,
+    received: BTreeMap<i32, BTreeMap<String, Vec<u8>>>,
     /// Makes each assignment differ from the previous one.
     context: u8,
 }
 
-impl Ring {
-    fn new() -> Ring {
+impl Simulation {
+    fn new() -> Simulation {
         let client = |number: usize| Client {
             instance: (number < 2).then(|| format!("static{number}")),
             protocols: vec!["range"],
             ..Client::default()
         };
-        Ring {
+        Simulation {
             node: Node::with(quick()),
             clients: (0..5).map(client).collect(),
-            durable: BTreeMap::new(),
+            received: BTreeMap::new(),
             context: 0,
         }
     }
 
     /// The client handles its response, or sends its next request.
-    fn go_on(&mut self, number: usize, chance: u8) {
+    fn step_client(&mut self, number: usize, random: u8) {
         let client = self.clients[number].clone();
         let state = match client.state {
-            State::Out => self.join(number, chance),
+            State::Out => self.join(number, random),
             State::Joining(call) => match self.node.joins.get(&call).cloned() {
                 None => State::Joining(call),
                 Some(Ok(JoinResponse::MemberIdRequired(id))) => {
                     self.clients[number].id = id;
-                    self.join(number, chance)
+                    self.join(number, random)
                 }
                 Some(Ok(JoinResponse::Joined(joined))) => {
                     self.clients[number].id = joined.member.to_string();
@@ -80,12 +80,12 @@ impl Ring {
             State::Syncing(call, generation) => match self.node.syncs.get(&call).cloned() {
                 None => State::Syncing(call, generation),
                 Some(Ok(synced)) => {
-                    self.check_told(number, generation, &synced.assignment);
+                    self.check_assignment(number, generation, &synced.assignment);
                     State::Reading(generation)
                 }
                 Some(Err(error)) => self.refused(number, error.code),
             },
-            State::Reading(generation) => self.read(number, generation, chance),
+            State::Reading(generation) => self.read(number, generation, random),
         };
         self.clients[number].state = state;
     }
@@ -97,15 +97,15 @@ impl Ring {
         State::Out
     }
 
-    fn join(&mut self, number: usize, chance: u8) -> State {
+    fn join(&mut self, number: usize, random: u8) -> State {
         let client = &mut self.clients[number];
         client.protocols =
-            if chance.is_multiple_of(4) { vec!["sticky", "range"] } else { vec!["range", "sticky"] };
+            if random.is_multiple_of(4) { vec!["sticky", "range"] } else { vec!["range", "sticky"] };
         let request = JoinGroup {
             instance: client.instance.clone(),
             protocols: protocols(&client.protocols),
-            requires_member_id: chance.is_multiple_of(2),
-            may_skip_assignment: chance.is_multiple_of(3),
+            requires_member_id: random.is_multiple_of(2),
+            may_skip_assignment: random.is_multiple_of(3),
             // Shorter than a session, so that a static member can miss a rebalance and remain in the group.
             rebalance_timeout_ms: 4_000,
             ..consumer(&client.id)
@@ -135,28 +135,28 @@ impl Ring {
     }
 
     /// A partition has one reader in a generation, and a member has one assignment.
-    fn check_told(&mut self, number: usize, generation: i32, assignment: &Bytes) {
+    fn check_assignment(&mut self, number: usize, generation: i32, assignment: &Bytes) {
         let client = &self.clients[number];
-        let who = client.instance.clone().unwrap_or_else(|| client.id.clone());
-        let durable = self.durable.entry(generation).or_default();
-        if let Some(before) = durable.insert(who, assignment.to_vec()) {
+        let actor = client.instance.clone().unwrap_or_else(|| client.id.clone());
+        let received = self.received.entry(generation).or_default();
+        if let Some(before) = received.insert(actor, assignment.to_vec()) {
             assert_eq!(before, assignment.to_vec(), "generation {generation} has another assignment now");
         }
-        let all: Vec<u8> = durable.values().flatten().copied().collect();
+        let all: Vec<u8> = received.values().flatten().copied().collect();
         let one_reader = all.iter().collect::<BTreeSet<_>>().len() == all.len();
-        assert!(one_reader, "two members of generation {generation} read one partition: {durable:?}");
+        assert!(one_reader, "two members of generation {generation} read one partition: {received:?}");
     }
 
-    fn read(&mut self, number: usize, generation: i32, chance: u8) -> State {
+    fn read(&mut self, number: usize, generation: i32, random: u8) -> State {
         let client = self.clients[number].clone();
         let now = self.node.now;
-        match chance % 8 {
+        match random % 8 {
             0 => {
                 let _ = self.node.leave(&client.id, client.instance.as_deref());
                 self.clients[number].id.clear();
                 return State::Out;
             }
-            1 => return self.join(number, chance),
+            1 => return self.join(number, random),
             // It restarts without its member id. Only a static member is recognized.
             2 => {
                 self.clients[number].id.clear();
@@ -172,7 +172,7 @@ impl Ring {
                     offsets: Vec::new(),
                 };
                 if self.node.coordinator.check_commit(now, &request, true).is_ok() {
-                    let newest = self.durable.last_key_value().map_or(0, |(newest, _)| *newest);
+                    let newest = self.received.last_key_value().map_or(0, |(newest, _)| *newest);
                     assert!(generation >= newest, "{generation} committed though {newest} reads");
                 }
                 return State::Reading(generation);
@@ -187,7 +187,7 @@ impl Ring {
     }
 
     /// Injects a coordinator fault, or advances time.
-    fn befall(&mut self, kind: u8, ms: u64) {
+    fn inject_fault(&mut self, kind: u8, ms: u64) {
         match kind {
             0 => {
                 self.node.restart(quick());
@@ -245,13 +245,13 @@ proptest! {
     fn assignments_are_consistent_through_any_history(
         steps in prop::collection::vec((0..8_usize, any::<u8>(), 0..8_000_u64), 1..400),
     ) {
-        let mut ring = Ring::new();
-        for (who, chance, ms) in steps {
-            match who {
-                0..5 => ring.go_on(who, chance),
-                _ => ring.befall(chance % 24, ms / 4),
+        let mut simulation = Simulation::new();
+        for (actor, random, ms) in steps {
+            match actor {
+                0..5 => simulation.step_client(actor, random),
+                _ => simulation.inject_fault(random % 24, ms / 4),
             }
         }
-        ring.end();
+        simulation.end();
     }
 }

@@ -37,8 +37,8 @@ fn a_pending_member_id_expires_when_it_is_not_used_in_time() {
 fn a_pending_member_id_delays_the_rebalance_until_it_is_used() {
     let mut node = Node::new();
     let (_, ids) = node.form(1);
-    let promised = node.join(JoinGroup { requires_member_id: true, ..consumer("") });
-    let Ok(JoinResponse::MemberIdRequired(id)) = node.joins[&promised].clone() else {
+    let pending = node.join(JoinGroup { requires_member_id: true, ..consumer("") });
+    let Ok(JoinResponse::MemberIdRequired(id)) = node.joins[&pending].clone() else {
         panic!("an id comes first")
     };
     let leader = node.join(consumer(&ids[0]));
@@ -293,21 +293,21 @@ fn a_full_group_and_a_full_node_refuse_new_members_and_keep_the_old() {
 #[test]
 fn member_metadata_is_limited_per_group_and_in_total() {
     let mut node = Node::with(Settings { group_bytes_max: 1_000, bytes_max: 1_500, ..settings() });
-    let said = |group: &str, len: usize| JoinGroup {
+    let join_with = |group: &str, len: usize| JoinGroup {
         group: group.into(),
         protocols: vec![Protocol { name: "range".into(), metadata: vec![0; len].into() }],
         ..consumer("")
     };
     let too_large = [
-        node.join(said("g", 2_000)),
+        node.join(join_with("g", 2_000)),
         node.join(JoinGroup { protocols: protocols(&["p"; 65]), ..consumer("") }),
     ];
-    node.join(said("g", 800));
-    let beside = [node.join(said("g", 300)), node.join(said("h", 900))];
+    node.join(join_with("g", 800));
+    let beside = [node.join(join_with("g", 300)), node.join(join_with("h", 900))];
     for call in too_large.into_iter().chain(beside) {
         assert_eq!(node.refused_join(call), Code::GroupFull);
     }
-    node.join(said("h", 300));
+    node.join(join_with("h", 300));
     node.pass(FIRST_MS);
     assert_eq!(node.joins.values().filter(|response| response.is_ok()).count(), 2);
 }
