@@ -88,7 +88,8 @@ fn profile_item(root: &Root, data: &Path, mount: Option<&Mount>, disks: &[Disk])
         "profile",
         "Device profile",
         "measured on this device",
-        "A measured profile tells the node which kind of durable write is faster here and what latency is usual.",
+        "The profile tells the node which durable write method is faster on this device, and its normal \
+         latency.",
     );
     let remedy = format!("Run `flumen tune probe --data {}` while the machine is quiet.", data.display());
     let Some(profile) = profile::load_profile(&root.path(data)) else {

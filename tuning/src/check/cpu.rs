@@ -43,7 +43,7 @@ fn cores(root: &Root) -> Item {
         "cpu.allowed",
         "Processors allowed",
         ">= 2",
-        "Each shard has a core of its own, and the kernel's work for it needs time too.",
+        "Each shard runs on its own core, and the kernel needs CPU time for its I/O too.",
     );
     let Some(allowed) = allowed(root) else { return item.unknown("cannot be read") };
     let now = match online(root) {
@@ -75,7 +75,7 @@ fn governor(root: &Root) -> Item {
         "cpu.governor",
         "Frequency governor",
         "performance",
-        "A core that has to speed up first answers the first request after a pause late.",
+        "Frequency scaling adds latency to the first request after an idle period.",
     );
     let mut governors: Vec<String> = root
         .list(&directory)
@@ -101,7 +101,7 @@ fn sleep(root: &Root) -> Item {
         "cpu.sleep",
         "Sleep states",
         format!("exit latency <= {EXIT_LATENCY_US_MAX} us"),
-        "A core in a deep sleep state takes tens to hundreds of microseconds to answer a completion.",
+        "Waking from a deep sleep state adds tens to hundreds of microseconds to each I/O completion.",
     );
     let directory = format!("{CPUS}/cpu0/cpuidle");
     let deepest = root
@@ -128,7 +128,7 @@ fn numa(root: &Root, disks: &[Disk]) -> Item {
         "cpu.numa",
         "Memory nodes",
         "shards beside their disk",
-        "A core far from the memory or the disk that it works with waits longer for each access.",
+        "Access to memory or a disk on another NUMA node has higher latency.",
     );
     let nodes = root
         .list("/sys/devices/system/node")
@@ -157,7 +157,7 @@ fn balancing(root: &Root) -> Item {
         "cpu.numa_balancing",
         "Automatic NUMA balancing",
         "0 (off)",
-        "It unmaps pages to see who uses them, which a pinned core pays for with page faults.",
+        "It unmaps pages to sample their use, which causes page faults on pinned cores.",
     );
     let Some(now) = root.text("/proc/sys/kernel/numa_balancing") else { return item.absent() };
     let fine = now == "0";

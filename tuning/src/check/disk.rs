@@ -25,7 +25,7 @@ fn identity(root: &Root, disk: &Disk) -> Item {
         id("model", disk),
         "Disk",
         "solid state",
-        "A node issues small durable writes all the time, which a rotating disk answers in milliseconds.",
+        "A node constantly issues small durable writes, each of which takes milliseconds on a rotating disk.",
     );
     // Hypervisors and loop devices report a default here, which says nothing about the underlying disk.
     let rotating =
@@ -45,7 +45,7 @@ fn scheduler(root: &Root, disk: &Disk) -> Item {
         id("scheduler", disk),
         "I/O scheduler",
         "none",
-        "A node orders its own writes; a scheduler only adds waiting and processor time to each.",
+        "A node orders its own writes, so a scheduler only adds latency and CPU time.",
     );
     let Some(text) = disk.text(root, "queue/scheduler") else { return item.absent() };
     let chosen = text.split_whitespace().find_map(|word| word.strip_prefix('[')?.strip_suffix(']'));
@@ -59,7 +59,7 @@ fn nomerges(root: &Root, disk: &Disk) -> Item {
         id("nomerges", disk),
         "Request merging",
         "2 (off)",
-        "A node's writes are already large or alone; looking for neighbours to merge costs processor time only.",
+        "A node already batches its writes, so searching for requests to merge only costs CPU time.",
     );
     let Some(now) = disk.text(root, "queue/nomerges") else { return item.absent() };
     let fine = now == "2";
@@ -79,8 +79,8 @@ fn write_cache(root: &Root, disk: &Disk) -> Item {
         id("write_cache", disk),
         "Write cache",
         "known",
-        "It decides what a durable write costs: nothing extra without a volatile cache, one operation with FUA, \
-         else a flush of the whole device.",
+        "It determines the cost of a durable write: nothing extra without a volatile cache, one operation \
+         with FUA, otherwise a flush of the whole device.",
     );
     let Some(cache) = disk.text(root, "queue/write_cache") else { return item.absent() };
     let fua = disk.text(root, "queue/fua").as_deref() == Some("1");
@@ -99,7 +99,8 @@ fn trust(root: &Root, disk: &Disk) -> Item {
         id("flush_trust", disk),
         "Flush can be believed",
         "the drive itself answers",
-        "An ack is only as durable as the flush below it, and some layers answer a flush without doing it.",
+        "An ack is durable only if the disk honors flushes, and some layers complete a flush without \
+         performing it.",
     );
     let through = disk.text(root, "queue/write_cache").as_deref() == Some("write through");
     match disk.kind() {
@@ -112,16 +113,17 @@ fn trust(root: &Root, disk: &Disk) -> Item {
             )),
         DiskKind::Real => item.now("yes: a physical drive"),
         DiskKind::Virtual => item.unknown("virtual disk: the hypervisor decides what a flush does").remedy(
-            "Ask for the disk's cache mode: none, directsync or writethrough keep the promise; unsafe breaks it.",
+            "Check the disk's cache mode in the hypervisor: none, directsync and writethrough are durable; \
+             unsafe is not.",
         ),
         DiskKind::Network => item
             .unknown("network disk: another machine decides what a flush does")
-            .remedy("Ask its operator whether a flush reaches stable storage before it is answered."),
+            .remedy("Ask the storage operator whether a flush reaches stable storage before it completes."),
         DiskKind::Loop => {
             let backing = disk.text(root, "loop/backing_file").unwrap_or_else(|| "a file".into());
             item.now(format!("loop device over {backing}")).verdict(Verdict::Warn).remedy(
-                "Fine for a test. For real data use the disk below it: `flumen tune check --data` the backing \
-                 file's directory.",
+                "Fine for testing. For production use the underlying disk, and check it with `flumen tune \
+                 check --data` on the backing file's directory.",
             )
         }
         DiskKind::Memory => item

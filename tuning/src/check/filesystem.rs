@@ -15,7 +15,7 @@ pub(super) fn items(mount: Option<&Mount>, space: Option<Space>, cpus: usize) ->
     let mut items = match mount {
         Some(mount) => vec![kind(mount), writable(mount), barriers(mount), discard(mount)],
         None => vec![
-            Item::new("fs.type", "Filesystem", "ext4 or xfs", "It decides what a durable write costs.")
+            Item::new("fs.type", "Filesystem", "ext4 or xfs", "It determines the cost of a durable write.")
                 .unknown("the mount table cannot be read"),
         ],
     };
@@ -29,8 +29,8 @@ fn kind(mount: &Mount) -> Item {
         "fs.type",
         "Filesystem",
         "ext4 or xfs",
-        "A node writes directly and durably into blocks that were written before; ext4 and xfs do that in one \
-         operation, copying and network filesystems in several, and some keep nothing at all.",
+        "A node overwrites blocks with direct, durable writes. That takes one operation on ext4 and xfs \
+         and several on copy-on-write and network filesystems; some filesystems are not persistent.",
     )
     .now(format!("{name} at {}", mount.point.display()));
     let remedy = "Put the data directory on ext4 or xfs.";
@@ -48,7 +48,7 @@ fn writable(mount: &Mount) -> Item {
         "fs.writable",
         "Mounted for writing",
         "rw",
-        "A filesystem that met an error remounts itself read-only.",
+        "A filesystem remounts itself read-only after an error.",
     )
     .now(if mount.has("ro") { "ro" } else { "rw" })
     .unless(
@@ -80,7 +80,7 @@ fn discard(mount: &Mount) -> Item {
         "fs.discard",
         "Online discard",
         "off (weekly fstrim instead)",
-        "With it, deleting a segment sends discards to the disk while records wait behind them.",
+        "With online discard, deleting a segment sends discards to the disk, which delay writes.",
     )
     .now(if on { "discard" } else { "off" })
     .unless(!on, Verdict::Warn, "Remove `discard` from the mount options and enable fstrim.timer.")
@@ -95,7 +95,8 @@ fn free(space: Option<Space>, cpus: usize) -> Item {
         "fs.space",
         "Free space",
         format!(">= {}", gib(wanted)),
-        "A node reserves its journals at the start, warns early and refuses records before the disk is full.",
+        "A node preallocates its journals at startup, and warns and then rejects records before the disk \
+         is full.",
     );
     let Some(space) = space else { return item.unknown("cannot be told") };
     let verdict = if space.free < limits.disk_refuse_bytes + limits.disk_reserve_bytes {
@@ -106,7 +107,7 @@ fn free(space: Option<Space>, cpus: usize) -> Item {
     item.now(format!("{} of {}", gib(space.free), gib(space.total))).unless(
         space.free >= wanted,
         verdict,
-        "Free some space, use a larger disk, or lower journal_bytes and the [limits] disk_* marks.",
+        "Free some space, use a larger disk, or lower journal_bytes and the [limits] disk_* thresholds.",
     )
 }
 

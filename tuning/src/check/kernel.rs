@@ -21,7 +21,8 @@ fn version(root: &Root) -> Item {
         "kernel.version",
         "Kernel",
         format!(">= {}.{}", KERNEL_WANTED.0, KERNEL_WANTED.1),
-        "A node drives disk and network through io_uring, which older kernels lack or have only in part.",
+        "A node uses io_uring for disk and network I/O, which older kernels support only partly or not at \
+         all.",
     );
     let Some(release) = root.text("/proc/sys/kernel/osrelease") else {
         return item.unknown("cannot be read");
@@ -42,7 +43,7 @@ fn io_uring(root: &Root, ring: Option<Result<(), String>>) -> Item {
         "kernel.io_uring",
         "io_uring allowed",
         "allowed",
-        "Without io_uring a node runs on the plain host, which takes longer for an ack and more CPU.",
+        "Without io_uring a node uses the plain I/O backend, which has higher ack latency and CPU usage.",
     );
     match ring {
         Some(Ok(())) => return item.now("allowed: a ring was made"),
@@ -92,7 +93,7 @@ fn clocksource(root: &Root) -> Item {
         "kernel.clocksource",
         "Clock source",
         "tsc (or the hypervisor's own)",
-        "The clock is read several times a request, and a slow source costs microseconds each time.",
+        "A node reads the clock several times per request, and a slow source costs microseconds each time.",
     );
     let Some(now) = root.text(format!("{DIRECTORY}/current_clocksource")) else { return item.absent() };
     let available = root.text(format!("{DIRECTORY}/available_clocksource")).unwrap_or_default();

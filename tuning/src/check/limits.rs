@@ -37,8 +37,8 @@ fn memlock(root: &Root, table: &str) -> Item {
         "limit.memlock",
         "Locked memory",
         "unlimited, or >= 256 MiB",
-        "Memory shared with the kernel counts as locked before Linux 5.12; below 512 KiB the glommio host does not \
-         start, and below what its buffers need it falls back to slower ones.",
+        "Memory shared with the kernel counts as locked before Linux 5.12; the glommio backend needs 512 \
+         KiB to start, and falls back to slower buffers if its own exceed the limit.",
     );
     let Some((soft, hard)) = limit(table, "Max locked memory") else { return item.unknown("cannot be read") };
     let capable = root
@@ -54,7 +54,7 @@ fn memlock(root: &Root, table: &str) -> Item {
     item.now(now).unless(
         fine,
         Verdict::Warn,
-        "In the unit: LimitMEMLOCK=infinity; in a shell: ulimit -l unlimited (as far as the hard limit goes).",
+        "In the unit: LimitMEMLOCK=infinity; in a shell: ulimit -l unlimited (up to the hard limit).",
     )
 }
 
@@ -63,7 +63,7 @@ fn nofile(table: &str) -> Item {
         "limit.nofile",
         "Open files",
         format!(">= {NOFILE_WANTED}"),
-        "Every connection and every open segment is a descriptor; at the limit new connections are refused.",
+        "Each connection and open segment uses a file descriptor; at the limit, new connections are refused.",
     );
     let Some((soft, hard)) = limit(table, "Max open files") else { return item.unknown("cannot be read") };
     let verdict = if soft < NOFILE_MIN { Verdict::Fail } else { Verdict::Warn };
@@ -71,7 +71,7 @@ fn nofile(table: &str) -> Item {
     item.now(format!("soft {}, hard {}", count(soft), count(hard))).unless(
         soft >= NOFILE_WANTED,
         verdict,
-        "In the unit: LimitNOFILE=1048576; in a shell: ulimit -n 65536 (as far as the hard limit goes).",
+        "In the unit: LimitNOFILE=1048576; in a shell: ulimit -n 65536 (up to the hard limit).",
     )
 }
 

@@ -16,7 +16,7 @@ fn size(root: &Root, cpus: usize) -> Item {
         "memory.size",
         "Memory per core",
         ">= 2 GiB",
-        "Each core keeps its own caches and buffers; with too little, readers near the end go to the disk.",
+        "Each core has its own caches and buffers; with too little memory, even tail reads go to disk.",
     );
     let kib = root.text("/proc/meminfo").and_then(|text| {
         let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:").map(str::to_owned))?;
@@ -41,7 +41,7 @@ fn huge_pages(root: &Root) -> Item {
         "memory.thp",
         "Transparent huge pages",
         "madvise or never",
-        "With `always` the kernel may stop a core to find and clear 2 MiB pages that nobody asked for.",
+        "With `always` the kernel may stall a core to allocate and zero 2 MiB pages that it did not request.",
     );
     let Some(text) = root.text("/sys/kernel/mm/transparent_hugepage/enabled") else { return item.absent() };
     let now = chosen(&text).to_owned();
@@ -69,7 +69,7 @@ fn swap(root: &Root) -> Item {
         "memory.swap",
         "Swap",
         "none",
-        "A page of the cache or a buffer that was swapped out costs a disk read in the middle of a request.",
+        "A swapped-out cache or buffer page costs a disk read in the middle of a request.",
     );
     let Some(table) = root.text("/proc/swaps") else { return item.absent() };
     let areas: Vec<&str> = table.lines().skip(1).filter_map(|line| line.split_whitespace().next()).collect();
@@ -78,6 +78,7 @@ fn swap(root: &Root) -> Item {
     item.now(now).unless(
         fine,
         Verdict::Warn,
-        "In the unit: MemorySwapMax=0 (it is in ours); or as root: swapoff -a, and a lower vm.swappiness.",
+        "In the unit: MemorySwapMax=0 (the packaged unit has it); or as root: swapoff -a, and a lower \
+         vm.swappiness.",
     )
 }

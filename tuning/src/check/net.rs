@@ -15,8 +15,8 @@ pub(super) fn items(root: &Root) -> Vec<Item> {
                 "net.somaxconn",
                 "Listen backlog",
                 format!(">= {BACKLOG}"),
-                "When many clients connect at once, for instance after a restart, those beyond it are dropped and \
-                 try again a second later.",
+                "When many clients connect at once, for instance after a restart, connections beyond the \
+                 backlog are dropped and retried a second later.",
             ),
             "net.core.somaxconn",
         ),
@@ -26,7 +26,8 @@ pub(super) fn items(root: &Root) -> Vec<Item> {
                 "net.syn_backlog",
                 "SYN backlog",
                 format!(">= {BACKLOG}"),
-                "Half-open connections beyond it are dropped or answered with cookies, which lose TCP options.",
+                "Half-open connections beyond the backlog are dropped or get SYN cookies, which lose TCP \
+                 options.",
             ),
             "net.ipv4.tcp_max_syn_backlog",
         ),
@@ -55,7 +56,7 @@ fn slow_start(root: &Root) -> Item {
         "net.slow_start",
         "Slow start after idle",
         "0 (off)",
-        "A connection that was quiet for a moment falls back to a small window and sends its next burst in steps.",
+        "A briefly idle connection resets its congestion window, which slows its next burst.",
     );
     match root.number(file(NAME)) {
         Some(now) => {

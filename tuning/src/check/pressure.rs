@@ -15,13 +15,13 @@ pub(super) fn items(root: &Root) -> Vec<Item> {
                 id,
                 "Pressure now",
                 format!("some avg10 <= {PERCENT_MAX:.0} %"),
-                "While others wait for the same resource, latency is theirs to decide and measurements mean little.",
+                "Contention for this resource raises latency and makes measurements unreliable.",
             );
             match some_avg10(root, resource) {
                 Some(percent) => item.now(format!("{resource}: some avg10 {percent:.1} %")).unless(
                     percent <= PERCENT_MAX,
                     Verdict::Warn,
-                    "Find out who else is busy on this machine before you measure or go live.",
+                    "Find the other workloads on this machine before benchmarking or going to production.",
                 ),
                 None => item.absent(),
             }
